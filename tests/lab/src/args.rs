@@ -33,9 +33,12 @@ pub enum Command {
         /// Boot the installed Debian in this folder, which `image/extra system` makes.
         #[arg(long, value_name = "DIR")]
         system: Option<PathBuf>,
-        /// Let files in nodeN/vdX.flaws make a data disk slow or dead, or give it bad sectors.
+        /// Let files in nodeN/vdX.flaws make a data disk slow, read-only or dead, or give it bad sectors.
         #[arg(long)]
         flaws: bool,
+        /// This host's flawed disks are NVMe drives, which fail with medium errors as real disks do.
+        #[arg(long, value_name = "NODE", requires = "flaws")]
+        medium_errors: Vec<Node>,
     },
     /// Pass a disk's requests on, with the flaws in a folder.
     #[command(hide = true)]

@@ -34,10 +34,11 @@ const LAB_FAILED: u8 = 125;
 pub fn main(args: Args) -> Result<Exit> {
     let lab = Lab::open()?;
     match args.command {
-        Command::Up { nodes, no_xen, disks, mem, system, flaws } => {
+        Command::Up { nodes, no_xen, disks, mem, system, flaws, medium_errors } => {
             let disks = if disks.is_empty() { vec![512 << 20; 2] } else { disks };
             let mem = mem.unwrap_or(if no_xen { host::DEFAULT_PLAIN_MEM } else { host::DEFAULT_MEM });
-            up(&lab, &Settings { xen: !no_xen, nodes, mem, disks, system, flaws })
+            let medium_errors = medium_errors.into_iter().map(Node::number).collect();
+            up(&lab, &Settings { xen: !no_xen, nodes, mem, disks, system, flaws, medium_errors })
         }
         Command::Relay { server, folder } => flaws::relay(&server, &folder).map(|()| Exit::Ok),
         Command::Down => {

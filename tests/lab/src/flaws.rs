@@ -3,6 +3,7 @@
 //! ```text
 //! bad-N   the sector at byte N cannot be read. A write to it removes the file, as a disk replaces the sector
 //! slow    each request takes as many milliseconds as the file says
+//! frozen  each write fails, as on a worn SSD
 //! dead    each request fails
 //! ```
 //!
@@ -29,6 +30,8 @@ const OPTION: &[u8] = b"IHAV";
 const REQUEST: [u8; 4] = 0x2560_9513u32.to_be_bytes();
 const READ: u64 = 0;
 const WRITE: u64 = 1;
+const FLUSH: u64 = 3;
+const ZEROS: u64 = 6;
 const UNKNOWN_FLAG: u8 = 0x80;
 /// The relay ends if QEMU has not connected after this time.
 const CONNECTS: Duration = Duration::from_secs(60);
@@ -109,10 +112,10 @@ fn fails(folder: &Path, kind: u64, bytes: std::ops::Range<u64>) -> bool {
         place.is_some_and(|place| bytes.contains(&place))
     };
     let mut bad = fs::read_dir(folder).into_iter().flatten().flatten().filter(is_met);
-    if folder.join("dead").exists() {
+    if folder.join("dead").exists() || ![READ, FLUSH].contains(&kind) && folder.join("frozen").exists() {
         return true;
     }
-    if kind == WRITE {
+    if kind == WRITE || kind == ZEROS {
         return bad.any(|file| fs::remove_file(file.path()).is_err());
     }
     kind == READ && bad.next().is_some()

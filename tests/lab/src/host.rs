@@ -36,7 +36,8 @@ const XEN_PROCESSORS: &str = "2";
 /// vector registers of guests get into programs of dom0, which then crash at random. Without XSAVE nobody uses them.
 /// PKU, SMAP and SMEP crash or slow down a PV dom0 under emulation. The remaining features include SVM with nested
 /// paging, which PVH guests need. With ERMS, Linux would copy memory by an instruction that QEMU repeats for each byte.
-const CPU: &str = "max,-pku,-smap,-smep,-xsave,-avx,-avx2,-erms";
+/// QEMU 7.2 has spoiled the flags right after CMPXCHG16B, which Linux can do without.
+const CPU: &str = "max,-pku,-smap,-smep,-xsave,-avx,-avx2,-erms,-cx16";
 
 /// Arguments of the hosts' kernel. QEMU translates a program again when it runs at another address, so addresses are not
 /// random. The others leave out protections, accounting and self-tests, which take long under emulation. On a busy
@@ -142,7 +143,9 @@ fn qemu(lab: &Lab, node: Node, settings: &Settings, disks: &[Disk]) -> Command {
             continue;
         }
         command.args(["-blockdev", &format!("driver=nbd,node-name={name},server.type=unix,server.path={path}")]);
-        command.args(["-device", &format!("virtio-blk-pci,drive={name},serial={name},discard=off,write-zeroes=off")]);
+        let is_nvme = settings.medium_errors.contains(&number) && name != "vda";
+        let kind = if is_nvme { "nvme" } else { "virtio-blk-pci,discard=off,write-zeroes=off" };
+        command.args(["-device", &format!("{kind},drive={name},serial={name}")]);
     }
     command.args(["-device", &format!("virtio-serial-pci,max_ports={}", PORTS + 2)]);
     command.args(["-chardev", &format!("file,id=logs,path={},append=on", sockets.join("daemons.log").display())]);

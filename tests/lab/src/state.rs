@@ -31,6 +31,8 @@ pub struct Settings {
     pub system: Option<PathBuf>,
     /// The data disks can be given flaws, see [`crate::flaws`].
     pub flaws: bool,
+    /// The numbers of the hosts whose flawed disks are NVMe drives. virtio has only one kind of error.
+    pub medium_errors: Vec<u8>,
 }
 
 /// A lab, whether its hosts are up or not.
