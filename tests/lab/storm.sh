@@ -1,8 +1,9 @@
 #!/bin/sh
-# One operation meets one fault, on three hosts with real kernels and without Xen. The guest db has a busy raid1 volume and an
-# idle one. A seed chooses the operation, the fault, its host and its moment: 72 seeds in a row have every pair.
+# One operation meets one or two faults, on three hosts with watchdogs and real kernels, and without Xen. The guest db has a
+# busy raid1 volume and an idle one. A seed chooses the operation, the fault, its host and its moment: 110 seeds in a row have
+# every pair. Unless 3 divides the seed, a second fault hits another leg's host, during the first or before that has healed.
 #
-# Each run takes the next six seeds on this machine. tests/lab/storm.sh SEED... takes those, and prints a line for each.
+# Each run takes the next four seeds on this machine. tests/lab/storm.sh SEED[:OPERATION:FAULT[:SECOND]]... takes those.
 # shellcheck disable=SC2016 # commands for the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
@@ -16,112 +17,155 @@ if [ $# = 0 ]; then
     counter=${FIVENINES_CACHE:-$HOME/.cache/fivenines}/storm-seed
     next=$(cat "$counter" 2>/dev/null || git -C "$top" rev-list --count HEAD)
     # shellcheck disable=SC2046 # a list of numbers
-    set -- $(seq "$next" $((next + 5)))
+    set -- $(seq "$next" $((next + 3)))
 fi
-flawed_hosts
-resyncs_take 1000
+fencing=${FENCING:-watchdog}
+flawed_hosts --medium-errors node2
 for host in $hosts; do
     on node1 "vg-tool lvcreate -qq -an -Zn -n other_$host -L 4M vg $(disk "$host")"
 done
 
+# up_host: one that is on, and if possible without a fault.
+up_host() { "$LAB" status | awk '$2 == "on" { print $1 }' >"$tmp/on" && { grep -vx "$(victims)" "$tmp/on"; cat "$tmp/on"; } | sed -n 1p; }
+victims() { cut -d ' ' -f 2 "$tmp/faults"; }
 # holder: the host that has db, if that is on.
 holder() { on "$(up_host)" 'cluster-stat locks' | awk '$1 == "D_db" { print $3 }' | grep -x "$("$LAB" status | awk '$2 == "on" { print $1 }')"; }
+has_sound_copy() { homes "$(up_host)" "${1:-db}" | tr ' ' '\n' | grep -v -x -e "$(victims)" -e 'old:.*' | grep -q .; }
+# is_able: a majority is left, and no other fault meets a daemon that would have to answer it.
+is_able() {
+    ! grep -q blackout "$tmp/faults" && [ "$(grep -cE 'link|full_var|power_cut|reinstall' "$tmp/faults")" -le 1 ] &&
+        { ! grep -q stopped_daemon "$tmp/faults" || [ "$(wc -l <"$tmp/faults")" = 1 ]; }
+}
+must_write() { is_able && has_sound_copy db && has_sound_copy idle; }
+
 # keeps_writing: db has all that it was told, and writes more. A writer is started where none runs.
 keeps_writing() {
     at=$(holder) || return
     if ! running "$writer"; then
-        on "$at" 'mountpoint -q /run/guests/db' || return
-        "$LAB" exec -n --timeout 60 "$at" records check --upto "$(acknowledged db)" /run/guests/db/records >"$tmp/check" 2>&1 ||
-            { [ $? != 1 ] || cp "$tmp/check" "$tmp/lost"; return 1; }
-        "$LAB" exec -n "$at" sh -c 'echo $$ >/run/db.pid; exec records write --interval-ms 200 /run/guests/db/records' >>"$tmp/db.log" 2>&1 &
+        if grep -qE 'Input/output|Read-only|No data' "$tmp/writer.log"; then
+            [ -e "$tmp/had-no-copy" ] || ! has_sound_copy || echo "an error beside a sound copy: $(cat "$tmp/writer.log")" >"$tmp/wrong"
+            touch "$tmp/had-no-copy"
+            [ ! -s "$tmp/faults" ] && on "$at" 'xen-domctl destroy --again db' && : >"$tmp/writer.log"
+            return 1
+        fi
+        on "$at" 'grep -q " /run/guests/db " /proc/mounts' || return
+        "$LAB" exec -n --timeout 60 "$at" records check --upto "$(acknowledged db)" /run/guests/db/records >"$tmp/writer.log" 2>&1 ||
+            { [ $? != 1 ] || echo "acknowledged records are lost: $(cat "$tmp/writer.log")" >"$tmp/wrong"; return 1; }
+        "$LAB" exec -n "$at" sh -c 'echo $$ >/run/db.pid; exec records write --interval-ms 200 /run/guests/db/records' \
+            >>"$tmp/db.log" 2>"$tmp/writer.log" &
         writer=$! started="$started $!"
     fi
     has_written db "$wanted"
 }
-writes_within() {
-    wanted=$(($(acknowledged db) + 3)) deadline=$(($(date +%s) + $1))
+# writes_or COMMAND...: within 120 s db writes, or the command succeeds. After 75 s without a write the check must not say OK.
+writes_or() {
+    wanted=$(($(acknowledged db) + 3)) silent=$(date +%s)
     until keeps_writing 2>/dev/null; do
-        [ ! -e "$tmp/lost" ] || fail "acknowledged records are lost: $(cat "$tmp/lost")"
-        [ "$(date +%s)" -lt "$deadline" ] || return 1
+        [ ! -e "$tmp/wrong" ] || fail "$(cat "$tmp/wrong")"
+        ! "$@" || return 0
+        [ $(($(date +%s) - silent)) -lt 120 ] || fail "db has not written for 120 s: $(is_well)"
+        [ $(($(date +%s) - silent)) -lt 75 ] || ! is_well >/dev/null || wait_for 3 keeps_writing
         sleep 1
     done
 }
-has_copy_beside() { homes "$(up_host)" db | tr ' ' '\n' | grep -v -x -e "$1" -e 'old:.*' | grep -q .; }
-is_unwell() { ! is_well; }
-follows_advice() { is_well >/dev/null || { follow_advice >>"$tmp/typed" && false; }; }
+is_excused() { ! must_write && ! is_well >/dev/null && echo 'db had to wait' >>"$tmp/typed"; }
+# types_advice: as an admin who keeps watching.
+types_advice() { follow_advice >>"$tmp/typed" && false; }
 
 # The file system has the first half of db. The second half keeps the pattern, and gets the bad sector.
 prepare() {
+    for file in db.log writer.log typed faults; do : >"$tmp/$file"; done
+    rm -f "$tmp/grown" "$tmp/had-no-copy"
     a_volume db "$source" "$partner" && a_volume idle "$source" "$partner"
     on node1 'mkfs.ext4 -q -F -E nodiscard /dev/vg/db 6M'
     a_guest db db idle
     on node1 'touch /run/guests/db/records; sync -f /run/guests/db; xen-domctl enroll db >/dev/null'
-    : >"$tmp/db.log" && : >"$tmp/typed"
     writer=none
-    writes_within 60 || fail 'db does not begin to write'
+    writes_or false
     wait_for 30 is_well
+    resyncs_take 1000
 }
 
-holds_during_the_fault() {
-    # Only a host's power or its disk can take a copy away for good. Its link does that for the guests of other hosts.
-    if ! writes_within 120; then
-        ! has_copy_beside "$victim" || fail 'db has a readable copy in sync, and has not written for 120 s'
-        is_unwell >/dev/null || fail 'db does not write, and the check says OK'
-        echo 'db waited for its only copy' >>"$tmp/typed"
+holds_during_the_faults() {
+    [ -n "$(up_host)" ] || return 0
+    has_sound_copy || touch "$tmp/had-no-copy"
+    writes_or is_excused
+    has_sound_copy || touch "$tmp/had-no-copy"
+    healthy=$(up_host)
+    if is_able && ! victims | grep -qx "$healthy"; then
+        await "$healthy" 30 "vg-tool lvchange -aey vg/other_$healthy && vg-tool lvchange -an vg/other_$healthy"
+        follow_advice >>"$tmp/typed"
     fi
-    for host in $hosts; do
-        [ "$host" = "$victim" ] || [ -e "$(flaws "$host")/dead" ] || healthy=$host
-    done
-    await "$healthy" 30 "vg-tool lvchange -aey vg/other_$healthy && vg-tool lvchange -an vg/other_$healthy"
+}
+
+# A disk that has failed does not come back before db has two copies elsewhere.
+is_rebuilt() {
+    [ "$(homes "$(up_host)" db | tr ' ' '\n' | grep -cvx -e "$(victims)" -e 'old:.*')" -ge 2 ] ||
+        { on "$(holder)" 'xen-domctl heal db --rebuild' >>"$tmp/typed" 2>&1; types_advice; }
+}
+ends_faults() {
+    for line in $(grep -v -e dead_disk -e frozen_disk "$tmp/faults" | tr ' ' :); do ends "${line%:*}" "${line#*:}"; done
+    if [ "$(wc -l <"$tmp/faults")" = 1 ] && ! "$LAB" status | grep -q off && must_write && ! ls "$LAB_DIR"/*/*/bad-* >/dev/null 2>&1; then
+        wait_for 45 is_rebuilt
+    fi
+    for line in $(tr ' ' : <"$tmp/faults" | sort -u); do ends "${line%:*}" "${line#*:}"; done
 }
 
 holds_afterwards() {
-    wait_for 75 eval '! running "$operator"'
     all_hosts_run
     resyncs_take 200000
-    writes_within 120 || fail 'db does not write after the fault'
-    between_looks=5 wait_for 90 follows_advice
+    writes_or types_advice
+    wait_for 75 eval '! running "$operator"'
+    "after_$operation"
+    between_looks=3 wait_for 90 is_well_by_advice
+    writes_or false
     for host in $hosts; do
         await "$host" 30 '! pidof vg-tool xen-domctl'
     done
     at=$(holder)
     on "$at" 'kill $(cat /run/db.pid)'
     await "$at" 30 "records check --upto $(acknowledged db) /run/guests/db/records && xen-domctl shutdown db"
-    given_up=$(for host in $hosts; do on "$host" 'cat /var/log/vg-tool-zeroed.log 2>/dev/null; rm -f /var/log/vg-tool-zeroed.log'; done |
-        sed -n 's/.* at byte \([0-9]*\) .*/\1/p' | xargs)
-    [ -z "$given_up" ] || equal 'what was given up' "$fault $given_up" "bad_sector $spoiled"
     # shellcheck disable=SC2046 # a list of hosts
     has_pattern idle '' $(homes node1 idle)
-    rm -f "$tmp/leg"
+    # Only one disk ever had the bad sector, so nothing may be zeros.
     for host in $(homes node1 db); do
         on "$host" 'sync /dev/vdc'
-        bytes_on "$host" db | head -c 12M >"$tmp/bytes"
-        equal "the sectors of db on $host that differ" "$({ head -c 6M "$tmp/pattern" && tail -c 6M "$tmp/bytes"; } | other_sectors)" "$given_up"
-        [ ! -e "$tmp/leg" ] || cmp "$tmp/bytes" "$tmp/leg"
-        mv "$tmp/bytes" "$tmp/leg"
+        bytes_on "$host" db >"$tmp/bytes"
+        cmp -i 6M -n 6M "$tmp/bytes" "$tmp/pattern"
+        [ ! -e "$tmp/grown" ] || cmp -i 12M:0 -n 4M "$tmp/bytes" "$tmp/pattern"
     done
 }
 
 for seed; do
-    choose "$seed"
+    # shellcheck disable=SC2046 # a list of words
+    choose $(echo "$seed" | tr : ' ')
     began=$(date +%s)
     echo "seed $seed: $operation meets $fault on $victim ($role), after $moment s; legs on $source and $partner"
+    [ -z "$second" ] || echo "    and $second on $second_victim, $(nth "$overlaps" afterwards meanwhile)"
     prepare
     "before_$operation"
     start operation.log "$operation"
-    # shellcheck disable=SC2034 # what wait_for evaluates reads it
     operator=$pid
     sleep "$moment"
-    "$fault"
-    holds_during_the_fault
-    "end_$fault"
-    "after_$operation"
+    running "$operator" || wait "$operator" || fail "$operation has failed without a fault: $(cat "$tmp/operation.log")"
+    strikes "$fault" "$victim"
+    holds_during_the_faults
+    if [ -n "$second" ]; then
+        if [ "$overlaps" = 0 ]; then
+            ends "$fault" "$victim"
+            # A host cannot export a disk that is dead.
+            ! grep -q dead_disk "$tmp/faults" || ends dead_disk "$partner"
+            all_hosts_run
+        fi
+        strikes "$second" "$second_victim"
+        holds_during_the_faults
+    fi
+    ends_faults
     holds_afterwards
     sed 's/^/    /' "$tmp/operation.log" "$tmp/typed" | grep -v WARNING | uniq | tail -n 12
     rm -f "$LAB_DIR"/node*/vdc.flaws/*
     on node1 'xen-domctl unenroll db >/dev/null'
     is_removed db idle
-    resyncs_take 1000
     echo "    held, after $(($(date +%s) - began)) s"
     [ -z "${counter-}" ] || echo $((seed + 1)) >"$counter"
 done

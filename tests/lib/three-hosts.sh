@@ -2,6 +2,8 @@
 # its vdc as e0.N.
 # shellcheck shell=sh disable=SC2154,SC2016 # top, tmp and LAB are the other libraries'; commands for the hosts
 hosts='node1 node2 node3'
+# A power switch is quicker than the watchdog. A test sets this to `watchdog' if the way of fencing makes a difference.
+fencing=${FENCING:-switch}
 
 show() { on "$1" 'tail -n 25 /run/*keeper.log /run/cluster-join.log; cluster-stat; cat /proc/mdstat; dmesg | tail'; }
 # three_hosts [OPTION...]: the options are for lab up.
@@ -11,20 +13,23 @@ three_hosts() {
     cleanup '[ "$status" = 0 ] || for host in $hosts; do show $host || :; done'
     # shellcheck disable=SC2086 # a list of names
     give_programs $hosts && give_scripts $hosts
-    a_power_switch
+    [ "$fencing" = watchdog ] || a_power_switch
     head -c 64 /dev/urandom >"$tmp/cluster.key"
     chmod 600 "$tmp/cluster.key"
     {
         echo '<cluster name="lab" config_version="1"><totem token="5000"/><fence_daemon boot_delay="20" post_join_delay="120"/>'
+        [ "$fencing" = switch ] || echo '<watchdog timeout="20" quorum_grace="15"/>'
         echo '<clusternodes>'
         for host in $hosts; do
             echo "<clusternode name='$host' nodeid='${host#node}'>"
-            echo "<fence><method name='power'><device name='switch' plug='$host' action='off'/></method></fence></clusternode>"
+            [ "$fencing" = watchdog ] || echo "<fence><method name='power'><device name='switch' plug='$host' action='off'/></method></fence>"
+            echo '</clusternode>'
         done
         echo '</clusternodes><fencedevices><fencedevice name="switch" agent="fence_lab" ip="192.168.100.254"/></fencedevices></cluster>'
     } >"$tmp/cluster.conf"
     for host in $hosts; do
         tar -C "$tmp" -c cluster.conf cluster.key | on "$host" 'tar -C /etc/cluster -x'
+        [ "$fencing" = switch ] || give_seal "$host"
         joins "$host"
     done
     for host in $hosts; do await "$host" 60 cluster-stat; done
@@ -38,25 +43,32 @@ three_hosts() {
 }
 
 joins() {
-    on "$1" "modprobe aoe aoe_deadsecs=${dead_seconds:-30} aoe_iflist=eth1"
+    on "$1" "modprobe aoe aoe_deadsecs=${dead_seconds:-30} aoe_iflist=eth1; [ $fencing = switch ] || modprobe i6300esb"
     daemon "$1" cluster-join env FENCE_PATH=/opt/fivenines cluster-join
     daemon "$1" target "$(target_of "$1" "${1#node}")"
 }
 
 # all_hosts_run: the hosts that are off boot, and start their daemons.
-all_hosts_run() {
+all_hosts_run() { wait_for 60 are_all_back; }
+# A sealed host resets when it learns of its fencing, so another one may be off at each look.
+are_all_back() {
     are_off=$("$LAB" status | awk '$2 == "off" { print $1 }')
-    for host in $are_off; do
-        "$LAB" start "$host"
-        joins "$host"
-        on "$host" 'modprobe raid1'
-        daemon "$host" vg-keeper vg-keeper
-        daemon "$host" xen-keeper xen-keeper
-    done
+    for host in $are_off; do "$LAB" start --no-wait "$host"; done
+    for host in $are_off; do starts_daemons "$host"; done
     for host in $hosts; do
-        await "$host" 120 'cluster-stat --json | jq -e ".votes == 3" && aoe-discover && [ $(aoe-stat | grep -c up) = 2 ]'
+        on "$host" 'cluster-stat --json | jq -e ".votes == 3" && aoe-discover && [ $(aoe-stat | grep -c up) = 2 ]' || return
     done
 }
+# starts_daemons HOST: on one that boots. If it was `reinstalled', it has lost what its exports had noted.
+starts_daemons() {
+    "$LAB" wait "$1" ready
+    ! rm "$tmp/reinstalled.$1" 2>/dev/null || on "$1" 'rm -r /var/lib/aoe-vblade'
+    joins "$1"
+    on "$1" 'modprobe raid1'
+    daemon "$1" vg-keeper vg-keeper
+    daemon "$1" xen-keeper xen-keeper
+}
+is_reinstalled() { touch "$tmp/reinstalled.$1"; }
 
 # two_guests DB-OPTION...: web mirrors its disk over node1 and node2, and db has one volume. Both run on node1.
 two_guests() {
