@@ -2,7 +2,6 @@
 # NVMe/TCP on three hosts with real kernels and without Xen, and volumes of terabytes. vdd is an SSD.
 # In steps: see tests/lib/steps.sh.
 # shellcheck disable=SC2016 # commands for the hosts
-export TRANSPORT=nvme
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/guests.sh"
@@ -17,10 +16,12 @@ reconnected
 other_writer
 strangers
 killed
-lost_cache
 last_copy
 paused_resync
 terabytes
+long_zeros
+long_requests
+md_array
 discards
 large_sectors
 END
@@ -109,19 +110,6 @@ killed() {
     equal 'the connections' "$(connection node1 e0.2 && connection node2 e0.1)" "$before"
 }
 
-# md forgets a write that both legs have answered, although one has it only in its cache.
-lost_cache() {
-    a_volume cached node1 node2
-    on node1 'dd if=/dev/zero of=/dev/vg/cached bs=512 seek=9000 count=1 oflag=direct status=none'
-    "$LAB" kill node2
-    on node1 'sync /dev/vg/cached'
-    has_legs cached node1 old:node2
-    all_hosts_run
-    has_legs cached node1 node2
-    has_pattern cached $((9000 * 512)) node1 node2
-    is_removed cached
-}
-
 last_copy() {
     a_volume single node3
     a_volume other node2
@@ -201,6 +189,53 @@ terabytes() {
     vg lvchange -an more/large
     on node3 'vg-tool lvchange -aey more/large; dmsetup status more-large-real; vg-tool lvchange -an more/large' | grep ' AA .* idle'
     without_second_group /dev/vdd
+}
+
+# strews HOST, strewn HOST: puts old bytes all over the first 8 GiB of its SSD, and counts those that are left.
+strews() { on "$1" 'for at in $(seq 105 400 8100); do echo old | dd of=/dev/vdd bs=4k seek=$((at << 8)) conv=sync oflag=direct status=none; done'; }
+strewn() { on "$1" 'for at in $(seq 105 400 8100); do dd if=/dev/vdd bs=4k skip=$((at << 8)) count=1 iflag=direct status=none; done' | grep -ac old || :; }
+long_zeros() {
+    a_second_group /dev/vdd
+    strews node2
+    on node2 'kill -STOP $(cat /run/vg-keeper.pid)'
+    vg lvcreate --erase -m 1 -L 8G -n crossed more 2>"$tmp/err"
+    on node2 'kill -CONT $(cat /run/vg-keeper.pid)'
+    says 'the zeros cross the network'
+    equal 'old bytes after --erase' "$(strewn node2)" 0
+    on node1 'vg-tool lvremove -qq -y more/crossed; vg-tool lvcreate -qq -y -L 8G -n plain more /dev/etherd/e1.2'
+    strews node2
+    on node1 "blkdiscard -f -z -o $((60 << 20)) -l $((48 << 20)) /dev/more/plain"
+    equal "old bytes after an admin's zeros" "$(strewn node2)" 19
+    on node1 'blkdiscard -f /dev/more/plain'
+    equal 'old bytes after a discard' "$(strewn node2)" 0
+    without_second_group /dev/vdd
+}
+
+# The disk's optimal size is 32 MiB, as that of many USB bridges.
+long_requests() {
+    on node2 'dmsetup create wide --table "0 131072 striped 2 32768 /dev/vdd 1048576 /dev/vdd 2097152"'
+    also_exports node2 2 2 /dev/mapper/wide
+    sees node1 e2.2
+    equal 'what is read' "$(on node1 'zcat /var/pattern.gz | dd of=/dev/etherd/e2.2 bs=12M iflag=fullblock oflag=direct status=none &&
+        dd if=/dev/etherd/e2.2 bs=12M count=1 iflag=direct status=none | cksum')" "$(cksum <"$tmp/pattern")"
+    ends_export node2 2 2
+    await node2 10 'dmsetup remove wide'
+    for host in $hosts; do await "$host" 10 '! aoe-stat e2'; done
+}
+
+# An md array has a cache only if one of its disks has.
+md_array() {
+    on node2 'mdadm --quiet --create /dev/md3 --run --level=1 --raid-devices=2 --bitmap=none --metadata=1.2 /dev/vdb missing'
+    also_exports node2 2 2 /dev/md3
+    sees node1 e2.2
+    for pair in through:false back:true; do
+        on node2 "echo write ${pair%:*} >/sys/block/vdb/cache_type"
+        equal "a cache with write ${pair%:*}" "$(echo '{"request":"exports"}' | on node2 'socat -t 60 - UNIX:/run/aoe-vblade/nvme.sock' |
+            jq '.exports[] | select(.export == "e2.2") | .write_back')" "${pair#*:}"
+    done
+    ends_export node2 2 2
+    await node2 10 'mdadm --quiet --stop /dev/md3 && mdadm --zero-superblock /dev/vdb'
+    for host in $hosts; do await "$host" 10 '! aoe-stat e2'; done
 }
 
 # The volume's data begin at megabyte 5 of each disk.

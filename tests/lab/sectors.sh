@@ -23,7 +23,8 @@ END
 . "$top/tests/lib/flaws.sh"
 first=$((6 << 20 | 1536)) second=$((10 << 20 | 512))
 
-setup() { flawed_hosts; }
+# node2's errors pass the gates, and the others' wait there. MEDIUM names another host for that.
+setup() { flawed_hosts --medium-errors "${MEDIUM:-node2}"; }
 
 # without_dropping COMMAND...: no copy becomes stale meanwhile.
 without_dropping() {
@@ -31,9 +32,6 @@ without_dropping() {
     "$@"
     equal 'copies that were dropped' "$(on node1 'grep -c "goes on without" /run/vg-keeper.log || :')" "$before"
 }
-# reads LV BYTE: the page with that byte, on node1.
-reads() { "$LAB" exec -n --timeout 60 node1 dd if="/dev/vg/$1" of=/dev/null bs=4k skip=$(($2 / 4096)) count=1 iflag=direct status=none; }
-fails_to_read() { if reads "$@"; then fail "byte $2 of $1 can be read"; else equal 'status of the read' $? 1; fi; }
 
 a_read() {
     for other in node1 node3; do

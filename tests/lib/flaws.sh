@@ -83,6 +83,9 @@ has_pattern() {
         equal "the sectors of $volume on $host that differ" "$(bytes_on "$host" "$volume" | other_sectors)" "$zeros"
     done
 }
+# reads LV BYTE: the page with that byte, on node1.
+reads() { "$LAB" exec -n --timeout 60 node1 dd if="/dev/vg/$1" of=/dev/null bs=4k skip=$(($2 / 4096)) count=1 iflag=direct status=none; }
+fails_to_read() { if reads "$@"; then fail "byte $2 of $1 can be read"; else equal 'status of the read' $? 1; fi; }
 # reads_pattern LV: all of it can be read on node1.
 reads_pattern() {
     equal "what $1 reads" "$("$LAB" exec -n --timeout 120 node1 sh -c "dd if=/dev/vg/$1 bs=256k iflag=direct status=none | cksum")" "$(cksum <"$tmp/pattern")"
@@ -96,14 +99,17 @@ follow_advice() {
     findings | jq -r '.command // empty' | sort -u | while IFS= read -r advice; do
         host=$(up_host)
         case $advice in on\ node?:*) host=${advice#on } host=${host%%:*} advice=${advice#*: } ;; esac
-        case $advice in dmesg | man\ * | 'vg-tool pvs'* | 'vg-tool lvs'*) continue ;; esac
+        case $advice in *dmesg | man\ * | 'vg-tool pvs'* | 'vg-tool lvs'*) continue ;; esac
         echo "    typed on $host: $advice"
         echo y | on "$host" "$advice" 2>&1 | sed 's/^/        /'
     done
 }
 is_well() { on "$(up_host)" 'cluster-stat --check'; }
+# is_well_by_advice: follows the advice if it is not well. $tmp/typed gets what that prints.
+is_well_by_advice() { is_well >/dev/null || { follow_advice >>"$tmp/typed" && false; }; }
 # is_removed LV...: and with them nothing is wrong any more.
 is_removed() {
+    legs_in_sync_are_equal
     for volume; do vg lvremove -qq -y "vg/$volume"; done
     wait_for 90 is_well
 }

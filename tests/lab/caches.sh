@@ -1,0 +1,181 @@
+#!/bin/sh
+# A host crashes with writes in its disk's cache. That costs a resync of what was written, and leaves equal legs. No Xen.
+# In steps: see tests/lib/steps.sh.
+# shellcheck disable=SC2016 # commands for the hosts
+. "$(dirname -- "$0")/../lib/base.sh"
+. "$top/tests/lib/steps.sh"
+steps_are "$@" <<'END'
+setup
+two_steps
+reinstalled
+grown
+large
+busy large
+idle large
+own_host large
+beside_released large
+END
+. "$top/tests/lib/lab.sh"
+. "$top/tests/lib/guests.sh"
+. "$top/tests/lib/halves.sh"
+. "$top/tests/lib/three-hosts.sh"
+. "$top/tests/lib/flaws.sh"
+. "$top/tests/lib/released.sh"
+# shellcheck disable=SC2034 # for three_hosts
+disk_size=2500M
+
+setup() {
+    ! is_among beside_released "$planned_steps" || released e8e2b07e nvme-disks vg-keeper vg-tool
+    flawed_hosts
+}
+
+# is_busy HOST LV REGION...: writers keep these regions of 2 MiB dirty. So md has no reason to flush a disk.
+is_busy() {
+    host=$1 volume=$2
+    shift 2
+    on "$host" "rm -f /run/enough /run/lap; for writer in 1 2 3; do setsid sh -c 'until [ -e /run/enough ]; do
+        for region in $*; do dd if=/dev/urandom of=/dev/vg/$volume bs=4k seek=\$((region << 9)) count=8 oflag=direct; done
+        : >/run/lap; done' >/dev/null 2>&1 & done; until [ -e /run/lap ]; do sleep 1; done"
+}
+rests() { on "$1" 'touch /run/enough; while pgrep -f "run/enou[g]h ]" >/dev/null; do sleep 1; done'; }
+# loses_write HOST LV MIB: that host writes there, and node2 crashes before its disk has made that durable.
+loses_write() {
+    word=$this_step-$(date +%s) start=$(segments node2 "$2" | awk 'NR == 1 { print $1 }')
+    on "$1" "echo $word | dd of=/dev/vg/$2 bs=4k seek=$(($3 << 8)) conv=sync oflag=direct status=none"
+    "$LAB" kill node2
+    ! has_word "$3" || fail 'the write was flushed too early for this test'
+}
+has_word() { dd if="$LAB_DIR/node2/vdc.img" bs=4k skip=$((start / 4096 + ($1 << 8))) count=1 status=none | grep -aq "$word"; }
+# heals LV MIB: node2 returns, and gets that write.
+heals() {
+    all_hosts_run
+    has_legs "$1" node1 node2
+    legs_in_sync_are_equal "vg/$1"
+    has_word "$2" || fail 'the write is lost'
+}
+# is_clear REGION: in the bitmap on node1's disk.
+is_clear() {
+    byte=$(od -An -tu1 -N 1 -j $((bitmap + $1 / 8)) "$LAB_DIR/node1/vdc.img")
+    [ $((byte >> $1 % 8 & 1)) = 0 ]
+}
+find_bitmap() { bitmap=$(segments node1 "$1_rmeta_0" | awk '{ print $1 + 4096 + 256 }'); }
+
+# node1 has a battery, and no majority. Its md forgets the write before its power goes too.
+two_steps() {
+    a_volume data node1 node2
+    find_bitmap data
+    is_busy node1 data 0
+    wait_for 30 is_clear 4
+    loses_write node1 data 8
+    "$LAB" kill node3
+    wait_for 30 is_clear 4
+    "$LAB" kill node1
+    all_hosts_run
+    await node1 30 'vg-tool lvchange -aey vg/data'
+    heals data 8
+    is_removed data
+}
+
+# The crash also costs node2 its system disk. The write is flushed afterwards.
+reinstalled() {
+    a_volume data node1 node2
+    find_bitmap data
+    is_busy node1 data 0
+    wait_for 30 is_clear 4
+    loses_write node1 data 8
+    on node1 'sync /dev/vg/data'
+    rests node1
+    is_reinstalled node2
+    heals data 8
+    on node2 'cluster-stat keys xen/mirrors/' | grep -q '"log_is_old":true' || fail 'node2 has not assumed a lost cache'
+    is_removed data
+}
+
+# md counts new regions as dirty without setting their bits, and then sets none for a write there either.
+grown() {
+    a_volume data node1 node2
+    find_bitmap data
+    for how in '--erase -L 24M' '-L 36M' '--erase -L 48M'; do
+        await node1 30 'dmsetup status vg-data-real | grep " AA .* idle"'
+        vg lvextend -qq "$how" vg/data /dev/vdc /dev/etherd/e0.2
+        region=${how##* } && region=$((${region%M} / 2 - 1))
+        is_busy node1 data $region
+        ! is_clear $region || fail "after lvextend $how, a write has no bit"
+        rests node1
+    done
+    resyncs_take 100
+    vg lvextend -qq -L 96M vg/data /dev/vdc /dev/etherd/e0.2
+    touch "$(flaws node2)/dead"
+    on node1 'echo alone | dd of=/dev/vg/data bs=1M seek=90 conv=sync,fsync oflag=direct status=none'
+    has_legs data node1 old:node2
+    resyncs_take 200000
+    revive_disk node2
+    has_legs data node1 node2
+    is_removed data
+}
+
+large() {
+    vg lvcreate -qq --erase -m 1 -n large -L 2G vg /dev/vdc /dev/etherd/e0.2
+    has_legs large node1 node2
+    on node1 'dd if=/dev/urandom of=/dev/vg/large bs=1M count=64 iflag=fullblock oflag=direct status=none'
+}
+# crashes_beside HOST: that host writes in the first 64 MiB.
+crashes_beside() {
+    find_bitmap large
+    # shellcheck disable=SC2046 # a list of numbers
+    is_busy "$1" large $(seq 0 2 30)
+    wait_for 30 is_clear 31
+    loses_write "$1" large 62
+}
+has_copied_little() {
+    copied=$(on node2 'cat /sys/block/vdc/stat' | awk '{ print int($7 / 2048) }')
+    echo "    $copied of 2048 MiB were copied"
+    [ "$copied" -lt 205 ] || fail 'that is more than a tenth'
+}
+other_host_crashes() {
+    crashes_beside node1
+    has_legs large node1 old:node2
+    rests node1
+    on node1 'dd if=/dev/urandom of=/dev/vg/large bs=1M count=60 iflag=fullblock oflag=direct status=none'
+    heals large 62
+}
+
+busy() {
+    other_host_crashes
+    has_copied_little
+}
+
+idle() {
+    "$LAB" kill node2
+    has_legs large node1 old:node2
+    all_hosts_run
+    has_legs large node1 node2
+    has_copied_little
+}
+
+own_host() {
+    vg lvchange -an vg/large
+    on node2 'vg-tool lvchange -aey vg/large'
+    crashes_beside node2
+    await node1 30 'vg-tool lvchange -aey vg/large'
+    heals large 62
+    has_copied_little
+}
+
+# has_programs HOST FOLDER: its storage programs are those of that folder.
+has_programs() {
+    for program in nvme-disks vg-keeper vg-tool; do "$LAB" push "$1" "$2/$program" /opt/fivenines/; done
+    stop "$1" vg-keeper && stop "$1" target USR1
+    daemon "$1" vg-keeper vg-keeper && daemon "$1" target nvme-disks
+}
+# The volume's host has 0.4.0, and then the one that crashes.
+beside_released() {
+    resyncs_take 200000
+    for older in node1 node2; do
+        has_programs $older "$old"
+        other_host_crashes
+        has_programs $older "$lab_bin"
+    done
+}
+
+run_steps

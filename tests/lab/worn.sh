@@ -1,0 +1,156 @@
+#!/bin/sh
+# Worn disks: an old bad sector on the last copy, an SSD that has turned read-only, and a start beside a slow disk. node1's
+# disk reports medium errors. No Xen.
+# In steps: each has its own volumes.
+# shellcheck disable=SC2016 # commands for the hosts
+. "$(dirname -- "$0")/../lib/base.sh"
+. "$top/tests/lib/steps.sh"
+steps_are "$@" <<'END'
+setup
+cold_sector
+written_sector
+read_only
+read_only_start
+read_only_last
+slow_start
+END
+. "$top/tests/lib/lab.sh"
+. "$top/tests/lib/guests.sh"
+. "$top/tests/lib/halves.sh"
+. "$top/tests/lib/three-hosts.sh"
+. "$top/tests/lib/flaws.sh"
+cold=$((6 << 20 | 1536)) hot=$((10 << 20 | 512))
+
+setup() { flawed_hosts --medium-errors node1; }
+
+# One sector is met while the other leg is away, and one afterwards.
+cold_sector() {
+    a_volume data node1 node2
+    on node1 'vg-tool lvchange -an vg/data; vg-tool lvchange -aey vg/data'
+    spoil node1 data "$cold" && spoil node1 data $((2 << 20))
+    "$LAB" kill node2
+    has_legs data node1 old:node2
+    fails_to_read data "$cold"
+    all_hosts_run
+    wait_for 60 is_well_by_advice
+    has_pattern data '' node1 node2
+    [ ! -s "$tmp/typed" ] || ! grep 'bytes at byte' "$tmp/typed" || fail 'a person was needed'
+    reads_pattern data
+    is_flawless
+    is_removed data
+}
+
+# Both sectors lie in a region that is written while the leg is away, and one of them is written itself.
+written_sector() {
+    a_volume data node1 node2
+    touch "$(flaws node2)/dead"
+    has_legs data node1 old:node2
+    on node1 "echo newer | dd of=/dev/vg/data bs=512 seek=$((hot / 512)) conv=sync,fsync oflag=direct status=none"
+    spoil node1 data "$hot" && spoil node1 data $((hot + 65536))
+    fails_to_read data "$hot"
+    finds 'unreadable vg/data: .* bring its disk in node2 back'
+    fails 5 vg lvchange -y --zero-unreadable vg/data
+    says 'may have the data'
+    revive_disk node2
+    finds 'stalled vg/data'
+    finds 'unreadable vg/data: .* at 1 more .* offers that of vg/data_rimage_1 as of 20'
+    fails_to_read data "$hot"
+    follow_advice >"$tmp/err"
+    says 'get the bytes of vg/data_rimage_1 as of 20'
+    has_legs data node1 node2
+    has_pattern data '' node1 node2
+    is_removed data
+}
+
+freezes() { touch "$(flaws "$1")/frozen"; }
+thaws() { rm "$(flaws "$1")/frozen"; }
+rewrites() { on node1 "zcat /var/pattern.gz | timeout 120 dd of=/dev/vg/$1 bs=1M iflag=fullblock oflag=direct conv=fsync status=none"; }
+
+read_only() {
+    a_volume data node1 node2 && a_volume inactive node1 node2
+    vg lvchange -an vg/inactive
+    a_guest db data
+    on node1 'xen-domctl enroll db --rebuild-after 10'
+    freezes node2
+    rewrites data
+    finds 'node2 cannot write 1 of its own disks'
+    has_legs data node1 node3
+    await node1 30 'xen-domctl heal --rebuild vg/inactive'
+    has_legs inactive node1 node3
+    has_pattern data '' node3 && has_pattern inactive '' node3
+    echo 'new volumes avoid the disk, and the group is not written again and again'
+    vg lvcreate -qq -y -m 1 -n new -L 4M vg
+    has_legs new node1 node3
+    await node1 60 '! vg-tool lvs -a | grep lost'
+    before=$(vg vgs -o vg_seqno)
+    on node2 'vg-tool vgchange --poll y vg'
+    equal 'the sequence number' "$(vg vgs -o vg_seqno)" "$before"
+    on node1 'xen-domctl destroy db; xen-domctl unenroll db'
+    thaws node2
+    is_removed data inactive new
+}
+
+# The disk with leg 0 comes back read-only from a crash.
+read_only_start() {
+    a_volume data node1 node2
+    rewrites data
+    "$LAB" kill node1
+    freezes node1
+    all_hosts_run
+    vg lvchange -aey vg/data
+    has_legs data old:node1 node2
+    reads_pattern data
+    thaws node1
+    has_legs data node1 node2
+    is_removed data
+}
+
+# The kernel knows that this disk is read-only, and it has the only copy of the pattern.
+read_only_last() {
+    a_volume data node1 node2
+    on node1 'dd if=/dev/zero of=/dev/vg/data bs=1M count=12 oflag=direct conv=fsync status=none'
+    touch "$(flaws node2)/dead"
+    rewrites data
+    vg lvchange -an vg/data
+    freezes node1 && on node1 'blockdev --setro /dev/vdc'
+    fails 5 vg lvchange -aey vg/data
+    says 'its disk cannot be written'
+    revive_disk node2
+    await node1 60 'vg-tool lvchange -aey vg/data'
+    has_legs data old:node1 node2
+    has_pattern data '' node2
+    thaws node1 && on node1 'blockdev --setrw /dev/vdc'
+    has_legs data node1 node2
+    is_removed data
+}
+
+timed_start() {
+    began=$(date +%s)
+    on node1 'xen-domctl create db' >&2
+    echo $(($(date +%s) - began))
+}
+slow_start() {
+    a_volume data node1 node2 && a_volume more node1 node2
+    a_guest db data more
+    on node1 'xen-domctl shutdown db'
+    usual=$(timed_start)
+    on node1 'xen-domctl shutdown db'
+    echo 1500 >"$(flaws node2)/slow"
+    # A disk is slow only if that lasts.
+    sleep 15
+    took=$(timed_start)
+    echo "    the start took $took s, and $usual s without the slow disk"
+    [ "$took" -le $((usual + 10)) ] || fail 'the slow disk has held it up'
+    finds 'slow node2'
+    echo 'a start that needs a slow disk is a finding'
+    on node1 'xen-domctl enroll db >/dev/null; xen-domctl shutdown db'
+    rm "$(flaws node2)/slow" && echo 4000 >"$(flaws node1)/slow"
+    on node1 'xen-domctl enroll db >/dev/null'
+    finds 'critical down db: .* its start stands still'
+    rm "$(flaws node1)/slow"
+    wait_for 60 is_well
+    on node1 'xen-domctl destroy db; xen-domctl unenroll db'
+    is_removed data more
+}
+
+run_steps
