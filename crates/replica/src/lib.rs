@@ -10,6 +10,7 @@
 //! guest_md     a mirror of the guest's own md: which copies a domain may start from
 //! host_raid    a mirror of the host: the state of its legs, and the plan for its next table
 //! sectors      finds bad sectors, and collects their bytes from other copies
+//! legs         reads and writes single legs of an active raid1
 //! counters     which areas of a device are read and written
 //! changes      where a raid1 volume was written since its last backup
 //! mapped       which disks a device was created on, so that a swapped disk is noticed
@@ -26,6 +27,7 @@ pub mod gate;
 pub mod guest_md;
 pub mod host_raid;
 mod keeper_lock;
+pub mod legs;
 pub mod mapped;
 pub mod sectors;
 pub mod slow;

@@ -239,6 +239,20 @@ impl<'a> Activation<'a> {
             .try_for_each(|suffix| work.remove(&(dm_uuid(vg, store) + suffix)))
     }
 
+    /// Runs `job` while no request of a mirrored volume is under way. Call [`Activation::refresh`] afterwards.
+    ///
+    /// # Errors
+    /// The volume cannot be suspended, or `job` has failed.
+    pub fn without_requests<T>(&self, lv: &Lv, job: impl FnOnce() -> Result<T>) -> Result<T> {
+        let vg = &*self.group.vg;
+        let (mut work, front) = (self.begin(vg, lv)?, self.front(vg, lv)?);
+        work.pause(&front, false)?;
+        self.mapper.status(&front).at(&lv.name)?.filter(|it| it.suspended).ok_or("cannot suspend it").at(&lv.name)?;
+        let result = job();
+        work.release();
+        result
+    }
+
     /// Begins or continues a change of a family's devices, and records that in the family's intent file.
     ///
     /// # Errors

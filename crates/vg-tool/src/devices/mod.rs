@@ -61,6 +61,7 @@ pub use stack::mappable;
 pub use table::targets;
 pub use thin::TPOOL;
 pub use wipe::{Search, clear_on_disk, clear_start, read_start_on_disk, wipe_signatures, write_start_on_disk};
+pub use written::forget_writes;
 
 /// The device-mapper calls that activation needs, each with the errors of its ioctl. Tests use a fake that records the
 /// calls. `is_public` tells udev whether the device has a name in its group's folder.

@@ -19,6 +19,14 @@ pub fn counters<'a>(
     Counters(move |message: &str| mapper.message(&uuid, message))
 }
 
+/// Call this before a write that the counters do not see. Without them the next backup reads the whole volume.
+///
+/// # Errors
+/// The kernel refuses.
+pub fn forget_writes(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<()> {
+    counters(mapper, vg, lv).stop_others(None)
+}
+
 /// The map with this host's writes, which is not stored yet.
 pub struct Written {
     client: Client,

@@ -1,16 +1,18 @@
 //! Mirrored volumes, apart from their devices (see `devices/mirror.rs`).
 //!
 //! ```text
-//! convert    adds, removes and splits off legs
-//! last_leg   converts a degraded mirror of a local group to linear
-//! repair     new extents for a copy whose disk is lost
-//! lost       keeps that copy's former extents until the rebuild has ended
-//! fill       resyncs the new leg of a volume that is not active
-//! resync     a scrub, a full resync of one copy, and the resync rate limit
-//! hosts      which host has each disk
+//! convert      adds, removes and splits off legs
+//! last_leg     converts a degraded mirror of a local group to linear
+//! repair       new extents for a copy whose disk is lost
+//! lost         keeps that copy's former extents until the rebuild has ended
+//! fill         resyncs the new leg of a volume that is not active
+//! resync       a scrub, a full resync of one copy, and the resync rate limit
+//! differences  overwrites what differs from a chosen leg
+//! hosts        which host has each disk
 //! ```
 
 pub mod convert;
+pub mod differences;
 pub mod fill;
 mod hosts;
 mod last_leg;

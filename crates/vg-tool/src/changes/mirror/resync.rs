@@ -4,9 +4,11 @@ use std::io::Write;
 
 use lvm2_edit::{disks, set_max_rate};
 use lvm2_format::mirrored::Mirrored;
+use lvm2_format::{Lv, Vg};
 use replica::host_raid::Health;
 
 use super::clustered;
+use super::differences::repair_from;
 use crate::args::options::{Opt, bad_value, opt};
 use crate::args::size;
 use crate::args::stop::{Context, Result, Stop};
@@ -22,6 +24,7 @@ use crate::disks::missing;
 
 pub const OPTIONS: &[Opt] = &[
     opt("syncaction", None, Some("check|repair"), "scrub a raid1 volume: count the differences, or overwrite them"),
+    opt("repair-from", None, Some("LEG"), "overwrite what differs from this leg of a raid1, and keep the former bytes"),
     opt("rebuild", None, Some("DEVICE"), "overwrite the leg or the half on this disk with the data of the others"),
     opt("zero-unreadable", None, None, "give bad sectors the bytes of a stale leg, or else zeros"),
     opt("maxrecoveryrate", None, Some("SIZE"), "limit resyncs of a raid1 volume to so many KiB a second; 0: no limit"),
@@ -36,6 +39,9 @@ pub fn change(session: &Session, group: &str, volume: &str) -> Result<()> {
     if let Some(text) = session.options.value("erase-from") {
         let next = erase_from(session, group, volume, text.parse().map_err(|_| bad_value("erase-from", text))?)?;
         return writeln!(nines_cli::stdout(), "{next}").at("stdout");
+    }
+    if let Some(leg) = session.options.value("repair-from") {
+        return repair_from(session, group, volume, leg);
     }
     match (session.options.value("syncaction"), session.options.value("maxrecoveryrate")) {
         (Some(action @ ("check" | "repair")), _) => scrub(session, group, volume, action),
@@ -57,7 +63,17 @@ fn scrub(session: &Session, group: &str, volume: &str, action: &str) -> Result<(
     }
     let Some(_opened) = forward::unless_here(session, opened, lv, &[])? else { return Ok(()) };
     let mapper = session.need_mapper()?;
-    let top = top(mapper, &vg, lv)?.filter(|top| top.is_raid);
+    check_idle(session, &vg, lv, action)?;
+    if let Some(mirrored) = Mirrored::of(&vg, lv) {
+        Record::read(&vg, lv, &mirrored)?.check_whole("scrub")?;
+    }
+    if session.is_test { Ok(()) } else { mapper.message(&legs_uuid(&vg, lv), action).map(drop).at(&name) }
+}
+
+/// Checks that the kernel has all legs of a raid1 in sync, and neither scrubs nor resyncs them.
+pub(super) fn check_idle(session: &Session, vg: &Vg, lv: &Lv, action: &str) -> Result<()> {
+    let name = format!("{}/{}", vg.name, lv.name);
+    let top = top(session.need_mapper()?, vg, lv)?.filter(|top| top.is_raid);
     let top = top.ok_or_else(|| Stop::failed(format_args!("{name} must be active to perform this operation.")))?;
     let whole = top.parts.values().filter(|health| **health == Health::Whole).count();
     if top.action != "idle" || whole < top.places {
@@ -66,10 +82,7 @@ fn scrub(session: &Session, group: &str, volume: &str, action: &str) -> Result<(
             "{name} state is currently \"{state}\". Unable to switch to \"{action}\"."
         )));
     }
-    if let Some(mirrored) = Mirrored::of(&vg, lv) {
-        Record::read(&vg, lv, &mirrored)?.check_whole("scrub")?;
-    }
-    if session.is_test { Ok(()) } else { mapper.message(&legs_uuid(&vg, lv), action).map(drop).at(&name) }
+    Ok(())
 }
 
 fn limit(session: &Session, group: &str, volume: &str, text: &str) -> Result<()> {

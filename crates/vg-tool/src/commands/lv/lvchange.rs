@@ -13,7 +13,7 @@ use crate::args::values::{self, LvMode, TAG_OPTIONS};
 use crate::changes::guest_md::Alone;
 use crate::changes::lv::pool_part;
 use crate::changes::lv::switch::{OPTIONS, switch};
-use crate::changes::mirror::resync;
+use crate::changes::mirror::{differences, resync};
 use crate::changes::opened::{Opened, Purpose};
 use crate::changes::properties::PROFILE_OPTIONS;
 use crate::changes::properties::volume::{self, Properties};
@@ -29,7 +29,7 @@ use crate::disks::backup::AUTOBACKUP;
 pub const COMMAND: Command = Command {
     name: "lvchange",
     about: "activate or deactivate logical volumes, change their properties, or scrub and resync mirrors",
-    usage: "-a y|n|ey|sy|--gate|--park|--refresh|PROPERTY... VG|VG/LV..., or --syncaction|--rebuild|--maxrecoveryrate VALUE VG/LV..., or --zero-unreadable VG/LV...",
+    usage: "-a y|n|ey|sy|--gate|--park|--refresh|PROPERTY... VG|VG/LV..., or --syncaction|--repair-from|--rebuild|--maxrecoveryrate VALUE VG/LV..., or --zero-unreadable VG/LV...",
     examples: &[
         ("lvchange -aey pool/web-00", "make /dev/pool/web-00, for this host alone"),
         ("lvchange -asy pool/web-00", "share it with other hosts, while a domain moves"),
@@ -38,7 +38,16 @@ pub const COMMAND: Command = Command {
         ("lvchange --addtag web pool/web-00", "give it a tag"),
         ("lvchange --maxrecoveryrate 20m pool/web-00", "its resyncs leave the disks more time for guests"),
     ],
-    options: &[OPTIONS, DEVICE_OPTIONS, volume::OPTIONS, PROFILE_OPTIONS, TAG_OPTIONS, resync::OPTIONS, AUTOBACKUP],
+    options: &[
+        OPTIONS,
+        DEVICE_OPTIONS,
+        volume::OPTIONS,
+        PROFILE_OPTIONS,
+        TAG_OPTIONS,
+        resync::OPTIONS,
+        &[differences::KEEP],
+        AUTOBACKUP,
+    ],
     run,
 };
 
@@ -62,7 +71,8 @@ fn run(session: &Session) -> Result<u8> {
     let is_switch =
         ["activate", "gate", "park", "refresh", "monitor", "poll"].into_iter().any(|option| options.has(option));
     let resyncs = resync::OPTIONS.iter().filter(|option| options.has(option.long)).count();
-    if options.args.is_empty() || resyncs + usize::from(is_change || is_switch) != 1 {
+    let is_keep_alone = options.has("keep") && !options.has("repair-from");
+    if options.args.is_empty() || is_keep_alone || resyncs + usize::from(is_change || is_switch) != 1 {
         return Err(no_such_syntax("lvchange"));
     }
     if resyncs == 1 {
