@@ -143,7 +143,15 @@ pub(crate) enum Command {
         kept: bool,
     },
     /// Read and compare the copies of a domain, or of this host's domains that were not scrubbed for 30 days
-    Scrub { domain: Option<String> },
+    Scrub {
+        domain: Option<String>,
+        /// Read no disk: print where the last scrub found differences, and the commands that repair them
+        #[arg(long, requires = "domain")]
+        last: bool,
+        /// Print one JSON object a line
+        #[arg(long)]
+        json: bool,
+    },
     /// Ask a domain to shut down, then free its volumes and its lock
     Shutdown {
         domain: String,

@@ -25,7 +25,7 @@ pub mod reach;
 mod registry;
 mod report;
 mod saved;
-mod scrub;
+pub mod scrub;
 pub mod stalls;
 mod told;
 mod twin;

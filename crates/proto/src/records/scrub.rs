@@ -7,6 +7,8 @@ use serde_json::{Map, Value};
 pub const SCRUB_LOCK: &str = "S_";
 /// A domain is due for a scrub this many seconds after its last one.
 pub const SCRUB_EVERY: u64 = 30 * 86_400;
+/// The key space is small, so a record has at most this many volumes, and this many places of each.
+const RECORDED: usize = 3;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scrub {
@@ -22,6 +24,98 @@ pub struct Scrub {
     /// The copies that had unreadable sectors, as VG/LV.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreadable: Vec<String>,
+    /// Read it with [`Scrub::volumes`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub located: Option<Located>,
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
+}
+
+impl Scrub {
+    /// The first raid1 volumes in which this scrub has found differences that count.
+    #[must_use]
+    pub fn volumes(&self) -> &[Differences] {
+        self.located.as_ref().filter(|located| located.time == self.time).map_or(&[], |located| &located.volumes)
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Located {
+    /// The time of the scrub. Version 0.4.0 copies fields that it does not know into the record of its own scrub.
+    time: u64,
+    volumes: Vec<Differences>,
+}
+
+impl Located {
+    /// The part of `volumes` that is recorded. `None`: no difference counts.
+    #[must_use]
+    pub fn new(time: u64, volumes: &[Differences]) -> Option<Self> {
+        let shorten = |found: &Differences| {
+            let places = found.places.iter().filter(|place| !place.may_be_discard).take(RECORDED).cloned().collect();
+            Differences { places, ..found.clone() }
+        };
+        let volumes = Vec::from_iter(volumes.iter().filter(|found| found.different > 0).take(RECORDED).map(shorten));
+        (!volumes.is_empty()).then_some(Self { time, volumes })
+    }
+}
+
+/// Where the legs of a raid1 differ. Sizes and offsets are bytes, and volumes are named VG/LV.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Differences {
+    pub volume: String,
+    /// The differences that no discard explains.
+    pub different: u64,
+    pub maybe_discarded: u64,
+    pub legs: Vec<ScrubbedLeg>,
+    /// The first places, in rising order.
+    pub places: Vec<Place>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ScrubbedLeg {
+    pub volume: String,
+    pub home: String,
+    /// How much of all differences is blank on this leg.
+    pub blank: u64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Place {
+    pub offset: u64,
+    pub length: u64,
+    /// The indexes of the legs whose sectors have only zeros or only ones here.
+    pub blank: Vec<usize>,
+    pub may_be_discard: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GOLDEN: &str = include_str!("../../../../tests/golden/records/scrub.json");
+
+    #[test]
+    fn places_have_their_golden_bytes_and_count_only_for_their_own_scrub() {
+        let (text, scrub) = (GOLDEN.trim_end(), serde_json::from_str::<Scrub>(GOLDEN).unwrap());
+        assert_eq!(serde_json::to_string(&scrub).unwrap(), text);
+        assert!((0..text.len()).all(|end| serde_json::from_str::<Scrub>(&text[..end]).is_err()));
+        assert_eq!(scrub.volumes().len(), 1);
+        assert_eq!(Scrub { time: 10, ..scrub }.volumes(), []);
+    }
+
+    #[test]
+    fn a_record_stays_small_and_reads_back() {
+        let found = serde_json::from_str::<Scrub>(GOLDEN).unwrap().volumes()[0].clone();
+        for count in 0..64 {
+            let places = vec![Place { offset: 1 << count, ..found.places[0].clone() }; count];
+            let located = Located::new(9, &vec![Differences { places, ..found.clone() }; count]);
+            let text = serde_json::to_string(&located).unwrap();
+            assert!(text.len() < 1500 && located == serde_json::from_str(&text).unwrap());
+        }
+        assert_eq!(Located::new(9, &[Differences { different: 0, ..found }]), None);
+    }
 }

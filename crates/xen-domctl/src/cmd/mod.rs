@@ -113,7 +113,8 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         Command::Copies { domain: Some(domain), record: true, .. } => copies::record::record(&context, &domain),
         Command::Copies { domain, json, .. } => copies::show::show(&context, domain.as_deref(), json),
         Command::Heal { domain, rebuild: true, kept, .. } => rebuild::rebuild(&context, &domain, !kept),
-        Command::Scrub { domain } => scrub::scrub(&context, domain.as_deref()),
+        Command::Scrub { domain: Some(domain), last: true, json } => scrub::show_last(&context, &domain, json),
+        Command::Scrub { domain, json, .. } => scrub::scrub(&context, domain.as_deref(), json),
         Command::Heal { domain, overwrite, kept, .. } => heal::heal(&context, &domain, overwrite.as_deref(), kept),
         Command::Shutdown { domain, again, patience } => {
             stop::shutdown(&context, &domain, Duration::from_secs(patience.wait), again)

@@ -2,7 +2,6 @@
 
 pub mod disks;
 pub mod paths;
-pub mod trimmed;
 pub mod write_cache;
 
 use std::collections::BTreeMap;

@@ -1,5 +1,8 @@
 //! `xen-domctl scrub`: reads all copies of a running domain's data, to find bad sectors while a good copy exists.
 
+mod locate;
+mod report;
+
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::thread;
@@ -10,6 +13,7 @@ use nines_cli::{Exit, No, clean, log, now};
 use nines_proto::ctl::Mode;
 use nines_proto::records::copies::{Copy, Last, State};
 use nines_proto::records::mirrors::Stored;
+use nines_proto::records::scrub::{Differences, Located};
 use nines_proto::records::unreadable::PAGE;
 use nines_proto::records::{SCRUB_EVERY, SCRUB_LOCK, Scrub, keys};
 use nines_sys::dm::Control;
@@ -20,15 +24,14 @@ use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::guest_md::scrub::{Bad, INTERRUPTED, compare_halves, mend};
 use crate::progress;
-use crate::volume::trimmed;
 
 /// How often the progress of the kernel's scrub is polled.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// Scrubs `domain`. Without one, scrubs all domains of this host whose scrub is due.
-pub fn scrub(context: &Context, domain: Option<&str>) -> anyhow::Result<Exit> {
+pub fn scrub(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Result<Exit> {
     if let Some(name) = domain {
-        return scrub_one(context, name);
+        return scrub_one(context, name, json);
     }
     let situation = context.cluster()?.situation()?;
     let is_due = |name: &&String| {
@@ -37,7 +40,7 @@ pub fn scrub(context: &Context, domain: Option<&str>) -> anyhow::Result<Exit> {
     };
     let mut exit = Exit::Ok;
     for name in situation.copies.keys().filter(is_due) {
-        match scrub_one(context, name) {
+        match scrub_one(context, name, json) {
             Ok(Exit::Ok) => {}
             Ok(worse) => exit = worse,
             // The domain is scrubbed again at the next run, and cluster-stat warns when its scrub is overdue.
@@ -47,7 +50,15 @@ pub fn scrub(context: &Context, domain: Option<&str>) -> anyhow::Result<Exit> {
     Ok(exit)
 }
 
-fn scrub_one(context: &Context, name: &str) -> anyhow::Result<Exit> {
+/// Prints the record of the domain's last scrub, on any host.
+pub fn show_last(context: &Context, name: &str, json: bool) -> anyhow::Result<Exit> {
+    let situation = context.cluster()?.situation()?;
+    let last = situation.scrubs.get(name).ok_or_else(|| No(format!("{name}: no scrub is recorded")))?;
+    let host = situation.held.get(name).map(|holder| holder.node.as_str());
+    report::print(name, host, last, last.volumes(), json).map(|()| Exit::Ok)
+}
+
+fn scrub_one(context: &Context, name: &str, json: bool) -> anyhow::Result<Exit> {
     let mut cluster = context.cluster()?;
     let generation = cluster.require_ours(name)?.generation;
     let situation = cluster.situation()?;
@@ -60,24 +71,26 @@ fn scrub_one(context: &Context, name: &str) -> anyhow::Result<Exit> {
     for host in copies.iter().map(|copy| &copy.home).collect::<BTreeSet<_>>() {
         cluster.client.lock(&format!("{SCRUB_LOCK}{host}"), Mode::Ex, None, &format!("scrub of {name}"))?;
     }
-    let (in_halves, in_legs, bad) =
+    let (in_halves, volumes, bad) =
         compare(context, &mut cluster, &situation, name).with_context(|| format!("{name}: not scrubbed"))?;
     if cluster.require_ours(name)?.generation != generation {
         return Err(No(format!("{name}: not scrubbed: {INTERRUPTED}")).into());
     }
     let unmended = mend(&mut cluster, &bad)?;
     let former = situation.scrubs.get(name);
+    let (time, in_legs) = (now(), volumes.iter().map(|found| found.different).sum::<u64>());
     let scrub = Scrub {
-        time: now(),
+        time,
         different: in_halves + in_legs,
         unexplained: in_legs + former.map_or(0, |former| in_halves.saturating_sub(former.different)),
         unreadable: unmended.iter().map(|copy| copy.volume.clone()).collect(),
+        located: Located::new(time, &volumes),
         unknown: former.map(|former| former.unknown.clone()).unwrap_or_default(),
     };
     let (_, entry) = cluster.client.get(&keys::scrub(name), false)?;
     cluster.replace(keys::scrub(name), Some(serde_json::to_string(&scrub)?), entry.map_or(0, |it| it.revision))?;
-    let mut out = nines_cli::stdout();
-    writeln!(out, "{name}: scrubbed: {} KiB differ", scrub.different.div_ceil(1024))?;
+    report::print(name, Some(&situation.node), &scrub, &volumes, json)?;
+    let mut out: Box<dyn Write> = if json { Box::new(std::io::stderr()) } else { Box::new(nines_cli::stdout()) };
     for (half, searched) in bad.iter().filter(|(half, _)| !unmended.contains(half)) {
         let (volume, kib) = (clean(&half.volume), searched.pages.len() as u64 * PAGE / 1024);
         writeln!(out, "{name}: {volume} had bad sectors in {kib} KiB, which are written again from another copy")?;
@@ -96,19 +109,19 @@ fn scrub_one(context: &Context, name: &str) -> anyhow::Result<Exit> {
     Ok(if scrub.unexplained == 0 && bad.is_empty() { Exit::Ok } else { Exit::No })
 }
 
-/// How many bytes differ between halves and between legs, and the halves with unreadable sectors.
+/// How many bytes differ between halves, the volumes whose legs differ, and the halves with unreadable sectors.
 fn compare<'a>(
     context: &Context,
     cluster: &mut Cluster,
     situation: &'a Situation,
     name: &str,
-) -> anyhow::Result<(u64, u64, Vec<Bad<'a>>)> {
-    let (copies, mut in_halves, mut in_legs, mut bad) = (&situation.copies[name], 0, 0, Vec::new());
+) -> anyhow::Result<(u64, Vec<Differences>, Vec<Bad<'a>>)> {
+    let (copies, mut in_halves, mut in_legs, mut bad) = (&situation.copies[name], 0, Vec::new(), Vec::new());
     for copy in copies {
         let first = copies.iter().find(|first| first.array == copy.array).unwrap_or(copy);
         let volume = situation.volume_of(name, copy);
         match (volume == copy.volume, first.id == copy.id) {
-            (false, true) => in_legs += compare_legs(context, cluster, volume, &copy.array, copies)?,
+            (false, true) => in_legs.extend(compare_legs(context, cluster, volume, &copy.array, copies)?),
             (true, false) => in_halves += compare_halves([first, copy], &mut bad)?,
             _ => {}
         }
@@ -123,7 +136,7 @@ fn compare_legs(
     volume: &str,
     id: &str,
     copies: &[Copy],
-) -> anyhow::Result<u64> {
+) -> anyhow::Result<Option<Differences>> {
     // A reload of the dm table aborts the scrub. It also changes the record's revision, which is how we detect it.
     let mut revision = || Stored::get(&mut cluster.client, id).map(|it| it.revision).map_err(anyhow::Error::msg);
     let (control, before) = (Control::open()?, revision()?);
@@ -135,20 +148,16 @@ fn compare_legs(
             thread::sleep(LOOK);
             match top()? {
                 top if top.action == "check" => {}
-                top => return anyhow::Ok(top.mismatches * 512),
+                top => return anyhow::Ok(top.mismatches),
             }
         }
     };
-    let mut different = progress::during(volume, sectors >> 11, || Some(top().ok()?.synced.0 * 512), wait)?;
-    if different > 0 && trimmed::takes_discards(volume) {
-        log(format_args!("{volume}: is read once more, because discards may explain its differences"));
-        let legs = Vec::from_iter(copies.iter().filter(|copy| copy.array == id).map(|leg| leg.id.as_str()));
-        let left = trimmed::unexplained(&control, id, &legs, sectors * 512)?;
-        let kib = different.saturating_sub(left) >> 10;
-        log(format_args!(
-            "{volume}: up to {kib} KiB are blank on only one leg; that is damage if the guest never discards"
-        ));
-        different = left;
+    let mismatches = progress::during(volume, sectors >> 11, || Some(top().ok()?.synced.0 * 512), wait)?;
+    let mut found = None;
+    if mismatches > 0 {
+        log(format_args!("{volume}: is read once more, to find where its legs differ"));
+        let legs = Vec::from_iter(copies.iter().filter(|copy| copy.array == id));
+        found = Some(locate::locate(&control, (volume, id), &legs, sectors * 512)?).filter(|it| !it.places.is_empty());
     }
-    if revision()? == before { Ok(different) } else { Err(anyhow!(INTERRUPTED)) }
+    if revision()? == before { Ok(found) } else { Err(anyhow!(INTERRUPTED)) }
 }

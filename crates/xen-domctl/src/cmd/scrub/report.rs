@@ -1,0 +1,71 @@
+//! Prints the result of a scrub, and the commands that repair its differences.
+
+use std::io::Write;
+
+use nines_cli::clean;
+use nines_proto::records::scrub::{Differences, Scrub, ScrubbedLeg};
+use serde_json::json;
+
+/// `host` has the domain, if any does.
+pub fn print(name: &str, host: Option<&str>, scrub: &Scrub, volumes: &[Differences], json: bool) -> anyhow::Result<()> {
+    let mut out = nines_cli::stdout();
+    if json {
+        let Scrub { time, different, unexplained, unreadable, .. } = scrub;
+        let object = json!({"name": name, "time": time, "different": different, "unexplained": unexplained,
+            "unreadable": unreadable, "volumes": volumes});
+        return Ok(writeln!(out, "{object}")?);
+    }
+    writeln!(out, "{name}: scrubbed: {} KiB differ", scrub.different.div_ceil(1024))?;
+    let on = host.map(|host| format!("on {host}: ")).unwrap_or_default();
+    for found in volumes {
+        for line in describe(found).into_iter().chain(advise(found, &on)) {
+            writeln!(out, "{name}: {}", clean(&line))?;
+        }
+    }
+    if volumes.iter().any(|found| found.different > 0) {
+        writeln!(out, "{name}: fivenines-trouble(7) says under \"Scrub\" how to tell which leg is right")?;
+        writeln!(out, "{name}: after the repair, type {}xen-domctl scrub {name}", clean(&on))?;
+    }
+    Ok(())
+}
+
+fn leg_name(leg: &ScrubbedLeg) -> String {
+    if leg.home.is_empty() { leg.volume.clone() } else { format!("{} ({})", leg.volume, leg.home) }
+}
+
+fn describe(found: &Differences) -> Vec<String> {
+    let (volume, mut lines) = (&found.volume, Vec::new());
+    let mut unlisted = found.different.saturating_add(found.maybe_discarded);
+    for place in &found.places {
+        let blank = Vec::from_iter(place.blank.iter().filter_map(|leg| found.legs.get(*leg)).map(leg_name));
+        let what =
+            if blank.is_empty() { "no leg is blank".into() } else { format!("blank on {}", blank.join(" and ")) };
+        let doubt = if place.may_be_discard { ", may be a discard" } else { "" };
+        lines.push(format!("{volume}: offset {}, length {}: {what}{doubt}", place.offset, place.length));
+        unlisted = unlisted.saturating_sub(place.length);
+    }
+    if unlisted > 0 {
+        lines.push(format!("{volume}: {} KiB more are not listed", unlisted.div_ceil(1024)));
+        for leg in found.legs.iter().filter(|leg| leg.blank > 0) {
+            lines.push(format!("{volume}: in all, {} KiB are blank on {}", leg.blank.div_ceil(1024), leg_name(leg)));
+        }
+    }
+    if found.maybe_discarded > 0 {
+        let kib = found.maybe_discarded.div_ceil(1024);
+        lines.push(format!(
+            "{volume}: {kib} KiB may be discards and do not count; they are damage if the guest never discards"
+        ));
+    }
+    lines
+}
+
+fn advise(found: &Differences, on: &str) -> impl Iterator<Item = String> {
+    found.legs.iter().map(move |leg| {
+        format!(
+            "if {} is right, type {on}vg-tool lvchange --repair-from {} {}",
+            leg_name(leg),
+            leg.volume,
+            found.volume
+        )
+    })
+}
