@@ -97,23 +97,23 @@ fn of_scrubs(situation: &Situation, now: u64) -> Vec<Finding> {
     let mut findings = Vec::new();
     let is_mirrored = |domain: &&String| situation.copies.get(*domain).is_some_and(|copies| !copies.is_empty());
     for domain in situation.held.keys().filter(is_mirrored) {
-        let mut warn = |cause: &str, what: String| {
-            let note = Note::new(NoteKind::Disk, what).with(format!("xen-domctl scrub {domain}"));
-            findings.push(Finding::warning(cause, note));
+        let scrub = format!("xen-domctl scrub {domain}");
+        let mut warn = |cause: &str, what: String, command: &str| {
+            findings.push(Finding::warning(cause, Note::new(NoteKind::Disk, what).with(command.to_owned())));
         };
         let last = situation.scrubs.get(domain);
         let since = last.map(|last| last.time).or(situation.ledgers.get(domain).map(|ledger| ledger.value.from));
         if let Some(since) = since.filter(|since| now.saturating_sub(*since) > OVERDUE) {
-            warn("scrub-overdue", format!("{domain} was not scrubbed for {}", age(now, since)));
+            warn("scrub-overdue", format!("{domain} was not scrubbed for {}", age(now, since)), &scrub);
         }
         if let Some(last) = last.filter(|last| last.unexplained > 0) {
-            warn(
-                "scrub-differs",
-                format!("the last scrub of {domain} found {} KiB that differ", last.unexplained >> 10),
-            );
+            let what = format!("the last scrub of {domain} found {} KiB that differ", last.unexplained.div_ceil(1024));
+            // Only a person can choose the right copy, so the advice is never the repair itself.
+            let command = if last.volumes().is_empty() { "man fivenines-trouble" } else { &format!("{scrub} --last") };
+            warn("scrub-differs", what, command);
         }
         for volume in last.iter().flat_map(|last| &last.unreadable) {
-            warn("scrub-unreadable", format!("the last scrub of {domain} could not read all of {volume}"));
+            warn("scrub-unreadable", format!("the last scrub of {domain} could not read all of {volume}"), &scrub);
         }
     }
     findings
