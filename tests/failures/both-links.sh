@@ -1,7 +1,14 @@
 # Both cables of the domain's host are pulled. It is fenced, and the domain starts on the other one.
 # shellcheck shell=sh disable=SC2154,SC2034 # see tests/lib/failures.sh
 cables cut "$here"
-is_off_before_the_start
+if has_switch; then
+    is_off_before_the_start
+else
+    wait_for 30 stands "up: on $other"
+    has_seal "$here" || fail 'the domain runs twice'
+fi
 comes_back "$other"
 cables join "$here"
+# A sealed host resets itself when it learns that it was fenced.
+"$LAB" wait "$here" off --timeout 120
 boots "$here"

@@ -1,5 +1,5 @@
 # The other host's fence device switches node3, a machine that is not in the cluster. fire-drill must notice that.
-# Needs --raid1.
+# Needs the power switch.
 # shellcheck shell=sh disable=SC2154,SC2034 # see tests/lib/failures.sh
 # plug FROM TO
 plug() {

@@ -1,5 +1,5 @@
 # fire-drill passes: its own guest moves to the other host, and comes back with all its records when that is fenced.
-# Needs --raid1.
+# Needs the power switch.
 # shellcheck shell=sh disable=SC2154,SC2034 # see tests/lib/failures.sh
 begins_drill
 wait_for 200 drill_says "waiting for $other"

@@ -6,10 +6,8 @@ hands_over() { leads "$here" || { on "$other" 'kill $(cat /run/cluster-join.pid)
 hands_over
 wait_for 30 all_joined
 enroll debian
-mark
-"$LAB" kill "$here"
+loses_power_and_is_fenced "$here"
 comes_back "$other"
-measured_fencing
 in_guest 'ls /run' | grep -q initramfs || fail "this is not Debian's initramfs"
 if ! is_raid; then
     # Debian's script gives a missing half up after 20 seconds.

@@ -5,10 +5,8 @@ away() { ask cluster-stat availability --json | jq '.away.host + 0'; }
 has_account() { [ -n "$(away)" ]; }
 wait_for 30 has_account
 before=$(away)
-mark
-"$LAB" kill "$here"
+loses_power_and_is_fenced "$here"
 comes_back "$other"
-measured_fencing
 are_current "$(half "$other")" || fail 'the guest runs alone, and that is not recorded'
 on "$other" "dmesg | grep -q '$here was fenced, and is denied'" || fail 'the dead host is not denied'
 boots "$here"

@@ -6,13 +6,12 @@ private_mounts
 . "$top/tests/lib/guests.sh"
 requires ansible-playbook
 modules=$("$top/tests/lab/image/ansible-modules")
-hosts_up 2 --no-xen --disk 64M --disk 128M
+hosts_up 2 --no-xen --disk 64M --disk 128M --disk 64M
 a_group
 give_lvm_names node1
 
-on node2 'truncate -s 64M /run/disk'
-daemon node2 second aoe-vblade --control /run/aoe-vblade/1.sock 1 0 eth1 /dev/vdb
-daemon node2 third aoe-vblade --control /run/aoe-vblade/2.sock 1 1 eth1 /run/disk
+also_exports node2 1 0 /dev/vdb
+also_exports node2 1 1 /dev/vdd
 await node1 30 'aoe-discover && aoe-stat e1.0 && aoe-stat e1.1'
 # The hosts have no Python. So the modules run here, where they only check that the disks have a name, and their commands go to node1.
 mount_point /dev/etherd

@@ -5,6 +5,7 @@
 # shellcheck disable=SC2016 # single quotes keep words for the shells in the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
+transport=aoe
 hosts_up 2 --no-xen
 give_programs node1 node2
 cleanup '"$LAB" exec -n --timeout 20 node2 sh -c "aoe-stat; cat /sys/module/aoe/parameters/aoe_deadsecs /run/keeper.log /run/fenced.log; dmesg | grep aoe: | tail -n 20"'

@@ -5,6 +5,7 @@
 # shellcheck disable=SC2016 # single quotes keep words for the shell in the host
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
+transport=aoe
 hosts_up 1 --no-xen
 give_programs node1
 cleanup '"$LAB" exec -n --timeout 20 node1 sh -c "aoe-stat; tail /run/warm*.log"'

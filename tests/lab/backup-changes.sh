@@ -18,8 +18,8 @@ moved
 restarted
 falsified
 power_cut
-older_host
 latency
+older_host
 END
 
 setup() {
@@ -44,6 +44,7 @@ is_whole_now() { wait_for 100 are_on node2 db 'node1 node2'; }
 writes() { on "$1" "dd if=/dev/urandom of=/dev/vg/db bs=1M seek=$2 count=${3:-10} iflag=fullblock oflag=direct conv=fsync status=none"; }
 # The leg follows 1 MiB of LVM's metadata and one extent with md's.
 is_right() {
+    on node1 'sync /dev/vdc'
     RESTIC_PASSWORD=secret restic --no-cache --no-lock -q -r "$tmp/backups/restic" dump --tag name=db latest /volume0 | tar -xO |
         cmp -n 1G -i 0:5M - "$LAB_DIR/node1/vdc.img"
 }
@@ -83,7 +84,10 @@ comes_back() {
 }
 restarted() {
     writes node1 400
-    on node1 'xen-domctl destroy db && cluster-leave --wait && sync'
+    on node1 'xen-domctl destroy db'
+    # An orderly shutdown flushes the exports. Otherwise the disk's cache would count as lost.
+    stop node1 target
+    on node1 'cluster-leave --wait && sync'
     "$LAB" kill node1
     comes_back
     starts
@@ -96,10 +100,20 @@ power_cut() {
     comes_back
     reads_all
 }
+changes_to_aoe() {
+    transport=aoe
+    for host in $hosts; do on "$host" 'echo aoe >/etc/cluster/transport; kill -HUP $(cat /run/target.pid)'; done
+    for host in $hosts; do await "$host" 30 '! aoe-stat && [ -z "$(ls /sys/kernel/config/nvmet/subsystems)" ]'; done
+    for host in $hosts; do stop "$host" target && daemon "$host" target "$(target_of "$host" "${host#node}")"; done
+    all_hosts_run
+    is_whole_now
+}
+# That version has only AoE, so this step is the last.
 older_host() {
     released a714f47a vg-tool
     "$LAB" push node2 "$old/vg-tool" /run/vg-tool
     on node1 'xen-domctl destroy db'
+    [ "$transport" = aoe ] || changes_to_aoe
     on node2 '/run/vg-tool lvchange -aey vg/db' && writes node2 600 && on node2 '/run/vg-tool lvchange -an vg/db'
     reads_all
 }

@@ -4,6 +4,7 @@
 # shellcheck disable=SC2016,SC2086 # commands for the hosts; lists of names
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
+transport=nvme
 . "$top/tests/lib/guests.sh"
 . "$top/tests/lib/halves.sh"
 . "$top/tests/lib/three-hosts.sh"
@@ -22,7 +23,6 @@ for host in $hosts; do
     on $host 'for file in /boot/vmlinuz* /boot/initrd*; do echo "$file" >"$file"; done'
     # With GNU's head the stand-in for xl can move a domain. busybox's shell would prefer its own.
     tar -C /usr/bin -c dash head | on $host 'mkdir -p /etc/default; cd /opt/fivenines; tar -x; sed -i "1s,/bin/sh,$PWD/dash," xl-without-disks'
-    on $host "echo '0 ${host#node} eth1 /dev/vdc' >/etc/cluster/exports"
     daemon $host receive xen-domctl receive
 done
 on node1 'vg-tool vgcreate vg /dev/etherd/e0.3 /dev/vdc /dev/etherd/e0.2'
@@ -151,8 +151,8 @@ for host in $hosts; do
     on $host 'cd /opt/fivenines; cat >systemctl; chmod +x systemctl' <<'END'
 #!/bin/sh -e
 modprobe aoe aoe_deadsecs=30 aoe_iflist=eth1
-for daemon in cluster-join "aoe-vblade --control /run/aoe-vblade/0.sock $(cat /etc/cluster/exports)"; do
-    FENCE_PATH=/opt/fivenines setsid $daemon >/run/${daemon%% *}.log 2>&1 </dev/null &
+for daemon in cluster-join nvme-disks; do
+    FENCE_PATH=/opt/fivenines setsid $daemon >/run/$daemon.log 2>&1 </dev/null &
 done
 END
     example domu-restore.8 host $host

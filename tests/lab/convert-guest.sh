@@ -4,7 +4,6 @@
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/failures.sh"
-mirror=raid1
 hosts_up 2
 cleanup clues
 start client "$LAB" net "$lab_bin/records" listen 192.168.100.254:9999

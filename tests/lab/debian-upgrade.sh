@@ -4,6 +4,8 @@
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/failures.sh"
+# That released version has neither NVMe/TCP nor the seal, so this is the paper's cluster.
+transport=aoe mirror=md fencing=switch
 . "$top/tests/lib/released.sh"
 released 8502d55 aoe-vblade cluster-join vg-keeper vg-tool xen-domctl xen-keeper
 export LAB_DEBIAN=12

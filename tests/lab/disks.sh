@@ -4,6 +4,8 @@
 # shellcheck disable=SC2016 # commands for the host
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
+# Only AoE's targets can run on this machine, and change their disks at the same address.
+transport=aoe
 requires jq
 hosts_up 1 --no-xen --disk 32M --disk 32M
 cleanup '[ "$status" = 0 ] || on node1 "cat /proc/\$(cat /run/vg-keeper.pid)/task/*/stack; tail -n 30 /run/*.log; dmesg | tail -n 30; dmsetup table; cluster-stat"'

@@ -136,10 +136,3 @@ on node1 'set -e; vg-tool lvcreate -q -y -n virgin -L 300M vg; mkfs.xfs -q /dev/
 on node1 'domu-new paper --from vg/virgin --size 400M --no-enroll && vg-tool lvchange -aey vg/paper_mirror1'
 equal 'the guest' "$(on node1 'mount -t xfs -o ro /dev/vg/paper_mirror1 /mnt; cd /mnt; cut -d " " -f 2,3 etc/fstab
     tail -n 1 etc/network/interfaces; df -Pm . | awk "END { print (\$2 > 310) }"' | xargs)" '/ xfs iface eth0 inet dhcp 1'
-
-echo 'pvs names the host of a disk once that has reported its addresses'
-hosts_of_disks() { on node1 'vg-tool pvs --noheadings --separator = -o pv_name,pv_host' | xargs; }
-mac=$(on node2 'tr -d : </sys/class/net/eth1/address')
-equal 'the hosts of the disks' "$(hosts_of_disks)" "/dev/etherd/e0.1=$mac /dev/vdc="
-put xen/host/node2 "{\"macs\":[\"$mac\"]}"
-equal 'the hosts of the disks' "$(hosts_of_disks)" '/dev/etherd/e0.1=node2 /dev/vdc='

@@ -4,6 +4,8 @@
 # shellcheck disable=SC2016 # commands for the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
+# Most of these examples are the paper's, with AoE and the guest's md.
+transport=aoe
 . "$top/tests/lib/guests.sh"
 . "$top/tests/lib/halves.sh"
 hosts_up 2 --no-xen --disk 512M --disk 512M

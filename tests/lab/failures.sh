@@ -4,7 +4,8 @@
 #
 # Each failure is a file in tests/failures. They share two hosts and a witness. Before and after each one the domain runs on
 # $here with a whole mirror, and $other is the second host.
-# The guest mirrors two volumes. With --raid1 its host mirrors one, whose legs must be equal after each failure.
+# This is the paper's cluster: AoE, a power switch, and a guest that mirrors two volumes. With --raid1 it is the README's:
+# NVMe/TCP, the watchdog, and a volume that the host mirrors, whose legs must be equal after each failure.
 # TOKEN is the cluster's token time in milliseconds. With VOTES=2 there is no witness, and failures that need one are
 # left out.
 # In steps: see tests/lib/steps.sh.
@@ -13,21 +14,23 @@
 . "$top/tests/lib/failures.sh"
 . "$top/tests/lib/steps.sh"
 if [ "${1-}" = --raid1 ]; then
-    mirror=raid1
     shift
+else
+    mirror=md transport=${TRANSPORT:-aoe} fencing=${FENCING:-switch}
 fi
 steps_are "$@" <<END
 setup
-$(cd "$top/tests/failures" && if is_raid; then ls; else grep -L '^# Needs --raid1' -- *; fi | sed 's/\.sh$//')
+$(cd "$top/tests/failures" && if has_switch; then ls; else grep -L '^# Needs the power switch' -- *; fi | sed 's/\.sh$//')
 finish
 END
 
 setup() {
-    cleanup "tail -n 3 $tmp/client $tmp/power.log"
+    cleanup "tail -n 3 $tmp/client $tmp/$(has_switch && echo power || echo witness).log"
     # A third machine is there only to be switched off by mistake.
     if is_among drill-wrong-device "$planned_steps"; then hosts_up 3; else hosts_up 2; fi
     cleanup clues
     a_kept_domain
+    [ "$transport" = aoe ] || on "$here" aoe-stat | grep -w nvme || fail 'the other disk is not connected over NVMe/TCP'
 }
 
 # happens FAILURE: the name of a file in tests/failures, or the path of another one.

@@ -5,6 +5,8 @@
 # shellcheck disable=SC2016 # single quotes keep words for the shells in the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
+# GFS2 belongs to the paper's cluster. The test holds the fencing back by starting the power switch late.
+transport=aoe
 hosts_up 2 --no-xen
 more_programs="cluster-dlm cman_tool fence_tool"
 give_programs node1 node2

@@ -4,6 +4,7 @@
 # shellcheck disable=SC2016 # commands for the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
+transport=nvme
 . "$top/tests/lib/guests.sh"
 . "$top/tests/lib/halves.sh"
 . "$top/tests/lib/three-hosts.sh"
@@ -31,17 +32,14 @@ for host in $hosts; do
     daemon "$host" receive xen-domctl receive
 done
 on node1 'echo "echo kernel >vmlinuz" >>/opt/fivenines/debootstrap; echo ssh-ed25519 AAAAtest >/root/key.pub'
-# node2 runs its target as the unit aoe-vblade.service does. The test has stopped the target before each restart.
+# With NVMe/TCP, systemd skips the unit aoe-vblade. The test has stopped nvme-disks before the restart.
 on node2 'cd /opt/fivenines; cat >systemctl; chmod +x systemctl' <<'END'
 #!/bin/sh -e
-[ "$*" = 'restart aoe-vblade' ]
-setsid aoe-vblade --config /etc/cluster/exports --control /run/aoe-vblade/0.sock --state /var/lib/aoe-vblade \
-    >>/run/target.log 2>&1 </dev/null &
+case "$* " in restart*' nvme-disks '*) ;; *) echo "systemctl $*: does not restart nvme-disks" >&2 && exit 1 ;; esac
+setsid nvme-disks >>/run/target.log 2>&1 </dev/null &
 echo $! >/run/target.pid
 END
-stop node2 target
-on node2 'mkdir -p /var/lib/aoe-vblade; echo "0 2 eth1 /dev/vdc # by cluster-setup" >/etc/cluster/exports; systemctl restart aoe-vblade'
-await node1 30 'dd if=/dev/etherd/e0.2 of=/dev/null bs=4k count=1 iflag=direct'
+edit_exports node2 's/$/ # by cluster-setup/'
 on node1 'vg-tool vgcreate vg /dev/vdc /dev/etherd/e0.2'
 await node2 30 'test -s /var/lib/aoe-vblade/e0.2.pv'
 

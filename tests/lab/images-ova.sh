@@ -29,6 +29,7 @@ imported() {
     # The image does not tell that its kernel can do PVH.
     example domu-new.8 ova 's/$/ --boot pvh --no-enroll/'
     for host in node1 node2; do
+        on $host 'sync /dev/vdc'
         for disk in 1:erp 2:erp_disk2; do
             extent=$(on $host 'vg-tool lvs -a -o lv_name,devices' | sed -n "s,.*${disk#*:}_rimage.* /dev/vdc(\([0-9]*\)).*,\1,p")
             cmp -n "$(wc -c <"$tmp/disk${disk%:*}")" -i "0:$((4 * extent + 1))M" "$tmp/disk${disk%:*}" "$LAB_DIR/$host/vdc.img"

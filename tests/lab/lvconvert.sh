@@ -14,7 +14,7 @@ for node in node1 node2; do
     exports "$node"
     daemon "$node" vg-keeper vg-keeper
 done
-daemon node1 second aoe-vblade --control /run/aoe-vblade/1.sock 1 0 eth1 /dev/vdb
+also_exports node1 1 0 /dev/vdb
 await node1 30 'aoe-discover && aoe-stat e0.1'
 await node2 30 'aoe-discover && aoe-stat e0.0 && aoe-stat e1.0'
 on node1 'set -e; vg-tool vgcreate -s 1M vg /dev/vdc /dev/etherd/e0.1 /dev/vdb; vg-tool lvcreate -n m -L 8M vg /dev/vdc

@@ -4,6 +4,8 @@
 # takes flushes on each.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
+# AoE carries no flushes, and the tables that make up for that are tested here.
+transport=aoe
 hosts_up 2 --no-xen
 give_programs node1 node2
 
@@ -95,6 +97,13 @@ on node2 'modprobe aoe && aoe-interfaces eth1'
 await node2 30 'aoe-discover && aoe-stat e0.0'
 on node1 'vg-tool pvcreate /dev/vdc && vg-tool vgcreate shared /dev/vdc && vg-tool lvcreate -an -n v -L 16M shared'
 on node2 'vg-tool vgs --noheadings -o vg_name,vg_attr shared' | grep -q 'shared wz--nc' || fail "no clustered group on node2"
+# pvs names the host of an AoE disk once that host has reported its addresses.
+host_of_disk() { on node2 'vg-tool pvs --noheadings -o pv_host /dev/etherd/e0.0' | xargs; }
+mac=$(on node1 'tr -d : </sys/class/net/eth1/address')
+equal 'the host of the disk' "$(host_of_disk)" "$mac"
+jq -cn --arg mac "$mac" '{id: 1, op: "put", key: "xen/host/node1", value: {macs: [$mac]} | tojson}' |
+    on node2 'socat -t 3 - UNIX:/run/cluster/cluster-join.sock,shut-none'
+equal 'the host of the disk' "$(host_of_disk)" node1
 on node1 'vg-tool lvchange -aey shared/v'
 fails 5 on node2 'vg-tool lvchange -aey shared/v'
 grep -q node1 "$tmp/err" || fail "the refusal does not name the holder: $(cat "$tmp/err")"

@@ -3,6 +3,8 @@
 # volumes are only where it runs, and it has lost no record.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
+# The paper's migration: both hosts share the halves of the guest's md, without gates. Only AoE's driver then waits for a cable.
+transport=aoe
 hosts_up 2
 give_programs node1 node2
 domain=web

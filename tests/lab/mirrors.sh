@@ -5,6 +5,8 @@
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/failures.sh"
+# The switch saves most of a minute at each power cut, and the mirrors see no difference.
+fencing=switch
 hosts_up 2 --no-xen --disk 128M --disk 128M --disk 128M
 cleanup '[ "$status" = 0 ] || for host in node1 node2; do on $host "dmesg | tail -n 50; dmsetup status"; done'
 a_kept_cluster

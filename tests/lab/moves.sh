@@ -4,6 +4,8 @@
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/failures.sh"
+# The subject is flushes: those of the guest's md, and those that AoE does not carry.
+transport=aoe mirror=md
 . "$top/tests/lib/steps.sh"
 steps_are "$@" <<END
 $(printf '%s\n' setup held_move held_save busy ten_moves ten_more queues declared cache)

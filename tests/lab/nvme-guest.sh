@@ -6,7 +6,6 @@ export TRANSPORT=nvme
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/failures.sh"
-mirror=raid1
 hosts_up 2
 cleanup clues
 a_kept_domain

@@ -1,8 +1,8 @@
 #!/bin/sh
-# One of three hosts loses AoE in both directions, and stays a member. It cannot lock the other two out of the group.
-# shellcheck disable=SC2016 # commands for the hosts
+# One of three hosts loses NVMe/TCP in both directions, and stays a member. It cannot lock the other two out of the group.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
+transport=nvme
 . "$top/tests/lib/guests.sh"
 . "$top/tests/lib/halves.sh"
 . "$top/tests/lib/three-hosts.sh"
@@ -14,7 +14,9 @@ reports() {
 }
 for host in $hosts; do wait_for 30 reports "$host" '1 2'; done
 
-on node3 'kill -STOP $(cat /run/target.pid); aoe-interfaces eth0'
+"$LAB" net nft 'add table bridge disks; add chain bridge disks frames { type filter hook forward priority 0; }
+    add rule bridge disks frames iifname n3eth1 tcp dport { 4420, 8004 } drop
+    add rule bridge disks frames oifname n3eth1 tcp dport { 4420, 8004 } drop'
 wait_for 60 reports node3 '1 0'
 fails 5 on node3 'vg-tool lvcreate -y -n odd -L 4M vg /dev/vdc'
 grep -q 'misses disks that work on node1, node2' "$tmp/err" || fail "$(cat "$tmp/err")"
@@ -23,6 +25,6 @@ on node1 'vg-tool lvcreate -y -n healthy -L 4M vg /dev/vdc && vg-tool lvchange -
 on node2 'vg-tool lvchange -aey vg/healthy'
 
 echo 'the link is back'
-on node3 'kill -CONT $(cat /run/target.pid); aoe-interfaces eth1'
+"$LAB" net nft delete table bridge disks
 for host in $hosts; do wait_for 60 reports "$host" '1 2'; done
 on node3 'vg-tool lvcreate -y -n odd -L 4M vg /dev/vdc'

@@ -6,6 +6,7 @@
 # shellcheck disable=SC2016 # commands for the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
+transport=aoe
 . "$top/tests/lib/guests.sh"
 
 # types NODE COMMAND [PATTERN]: shows the command and what came back, which must have the pattern.

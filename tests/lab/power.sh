@@ -6,6 +6,7 @@
 # shellcheck disable=SC2016 # single quotes keep words for the shells in the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
+transport=aoe
 rounds=${LAB_ROUNDS:-2}
 hosts_up 2 --no-xen
 give_programs node1 node2

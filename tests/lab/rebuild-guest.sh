@@ -29,4 +29,6 @@ on node1 'xen-domctl shutdown web'
 start_of() { on node1 "vg-tool lvs --noheadings -o seg_pe_ranges vg/$1" | sed 's/.*:\([0-9]*\)-.*/\1/' | awk '{ print $1 * 4 + 1 "M" }'; }
 # md's superblock and bitmap are in the last MiB of a half.
 size=$(on node1 'vg-tool lvs --noheadings --nosuffix --units b -o lv_size vg/web_mirror0')
+on node1 'sync /dev/vdc'
+on node2 'sync /dev/vdb'
 cmp -n $((size - (1 << 20))) "$LAB_DIR/node1/vdc.img" "$LAB_DIR/node2/vdb.img" "$(start_of web_mirror0)" "$(start_of web_mirror1)"

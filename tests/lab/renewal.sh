@@ -4,6 +4,7 @@
 # shellcheck disable=SC2016 # commands for the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
+transport=nvme
 . "$top/tests/lib/guests.sh"
 . "$top/tests/lib/halves.sh"
 . "$top/tests/lib/three-hosts.sh"
@@ -52,13 +53,14 @@ are_all_on 'node1 node2'
 equal 'afterwards' "$(on node1 'xen-domctl scrub web && xen-domctl scrub db' | xargs)" 'web: scrubbed: 0 KiB differ db: scrubbed: 0 KiB differ'
 
 echo 'a disk is replaced'
-id=$(on node2 'vg-tool pvs --noheadings -o pv_uuid /dev/vdc' | xargs)
+id=$(on node2 'cat /var/lib/aoe-vblade/e0.2.pv')
 stop node2 target
 on node2 'dd if=/dev/zero of=/dev/vdc bs=1M count=128 oflag=direct status=none'
 are_all_on 'node1 old:node2'
 fails 1 on node1 'xen-domctl heal web --rebuild'
 says 'no other host has a disk'
-daemon node2 target aoe-vblade --control /run/aoe-vblade/0.sock --replaces "$id" 0 2 eth1 /dev/vdb
+on node2 "echo --replaces $id 0 2 eth1 /dev/vdb >/etc/cluster/exports"
+daemon node2 target nvme-disks
 pauses example fivenines-trouble.7 adopt node2
 are_all_on 'node1 node2'
 
@@ -78,10 +80,10 @@ equal 'starts of guests' "$(on node1 'cat /run/xl/last-id')" 2
 
 echo 'a person has a copy rebuilt, and the cluster adds one'
 on node1 'vg-tool vgextend vg /dev/vdb'
-daemon node3 second aoe-vblade --control /run/aoe-vblade/1.sock 1 3 eth1 /dev/vdb
+also_exports node3 1 3 /dev/vdb
 await node1 30 'aoe-discover && aoe-stat e1.3'
 on node1 'vg-tool vgextend vg /dev/etherd/e1.3'
-stop node3 target
+ends_export node3 0 3
 on node3 'dd if=/dev/zero of=/dev/vdc bs=1M count=128 oflag=direct status=none'
 are_all_on 'node1 old:node3'
 example fivenines-trouble.7 rebuild

@@ -6,6 +6,8 @@
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/failures.sh"
+# The switch is quicker, and a watchdog would reset the host whose cluster-join is stopped on purpose.
+fencing=switch
 . "$top/tests/lib/steps.sh"
 steps_are "$@" <<END
 $(printf '%s\n' setup clean reads both source_dies failover killed dropped throttled local_group)
@@ -68,7 +70,6 @@ activates() { await "$1" 60 "vg-tool lvchange -aey vg/$lv"; }
 # heals HOST: both legs become current, and are equal then. The volume is removed.
 heals() {
     wait_for 60 has_legs true true
-    on "$1" 'sync /dev/vdc'
     have_equal_bytes "$lv" || fail 'both legs are current, and differ'
     on "$1" "vg-tool lvremove -qq -y vg/$lv"
 }

@@ -18,22 +18,16 @@ work_is_fenced
 hand_over
 twin
 END
-# An emulated host needs seconds for the hook.
-mirror=raid1 watchdog='<watchdog timeout="30" quorum_grace="15"/>' bound=50 more_programs=xen-standby
+fencing=watchdog bound=50 more_programs=xen-standby
 
 setup() {
     hosts_up 2
     cleanup clues
-    for host in node1 node2; do
-        # The sh of these hosts would run busybox's ip.
-        on $host 'sed "1s|/bin/sh|/bin/bash|" >/etc/cluster/seal; chmod +x /etc/cluster/seal; modprobe xen_wdt
-            echo ::sysinit:/usr/sbin/modprobe xen_wdt >>/etc/inittab' <"$top/scripts/dist/seal"
-    done
     a_kept_domain
     on "$here" 'echo address 10.0.0.$(hostname | tr -d a-z):5405 | /etc/cluster/seal try'
 }
 
-is_sealed() { await "$1" 30 'dmesg | grep "this host is" | tail -n 1 | grep "is sealed"'; }
+is_sealed() { wait_for 30 has_seal "$1"; }
 boots_of_hosts() { for host in node1 node2; do on $host 'cat /proc/sys/kernel/random/boot_id'; done; }
 
 # outage SECONDS [COMMAND]: the switch is off, and the command runs once the guest's host is sealed. No host reboots.

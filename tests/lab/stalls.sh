@@ -58,7 +58,7 @@ idle() {
 # node2 has a second disk, which goes on working.
 one_of_two() {
     on node2 'vg-tool vgextend -qq vg /dev/vdb'
-    daemon node2 second aoe-vblade --control /run/aoe-vblade/1.sock 1 2 eth1 /dev/vdb
+    also_exports node2 1 2 /dev/vdb
     for host in node1 node3; do await $host 30 'aoe-discover && aoe-stat e1.2'; done
     a_volume inactive node1 node2
     vg lvcreate -qq -y -m 1 -n spared -L 4M vg /dev/vdc /dev/etherd/e1.2
@@ -73,8 +73,8 @@ one_of_two() {
     revive_disk node2
     is_removed inactive spared
     on node1 'vg-tool vgreduce -qq vg /dev/etherd/e1.2'
-    stop node2 second
-    for host in node1 node3; do on $host 'aoe-flush e1.2'; done
+    ends_export node2 1 2
+    for host in node1 node3; do await $host 30 'aoe-flush e1.2; ! aoe-stat e1.2'; done
 }
 
 source_dies() {
@@ -202,6 +202,7 @@ slow() {
     has_legs data node1 node2
     on node1 'kill $(cat /run/db.pid)'
     await node1 30 "records check --upto $(acknowledged db) /run/guests/db/records && xen-domctl shutdown db"
+    for host in node1 node2; do on $host 'sync /dev/vdc'; done
     bytes_on node1 data >"$tmp/leg" && bytes_on node2 data | cmp - "$tmp/leg"
     is_removed data
 }

@@ -11,7 +11,8 @@
 . "$top/tests/lib/guests.sh"
 . "$top/tests/lib/released.sh"
 . "$top/tests/lib/steps.sh"
-mirror=raid1 more_programs=xen-standby between_looks=1
+# Some steps hold the switch back, and the others are quicker with it. lab/sealing has a twin with the watchdog.
+fencing=switch more_programs=xen-standby between_looks=1
 # The wait for a new twin doubles with each one that fails. It begins again on another host, and with a new daemon.
 steps_are "$@" <<END
 setup
@@ -180,7 +181,7 @@ restorer_killed() { killed "$other" 'libxl-save-helper'; }
 
 others_killed() {
     has_twin
-    for daemon in 'xen-keeper|vg-keeper|aoe-vblade|xen-domctl (receive|migrate-pipe)' cluster-join; do
+    for daemon in 'xen-keeper|vg-keeper|aoe-vblade|nvme-disks|xen-domctl (receive|migrate-pipe)' cluster-join; do
         for victim in "$here" "$other"; do
             kills "$victim" "$daemon"
             wait_for 30 all_joined

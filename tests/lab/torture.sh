@@ -5,6 +5,7 @@
 # way, and no read is older than a write that was done.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
+transport=aoe
 requires jq
 middlebox=$EXAMPLES/aoe-middlebox
 [ -x "$middlebox" ] || skip "needs cargo build -p nines-testkit --examples"

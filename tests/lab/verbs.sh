@@ -1,5 +1,6 @@
 #!/bin/sh
 # The commands for running domains, with Debian's xl and a guest that mirrors its disk and writes numbered records.
+# They are typed as the paper's xm, so the guest is the paper's too.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
 hosts_up 2

@@ -8,8 +8,12 @@ between_looks=0.3
 votes=${VOTES:-3}
 here=node1 other=node2
 # Who mirrors the domain's data: md in the guest, or its host with a volume of the type raid1.
-mirror=md
+mirror=raid1
 is_raid() { [ "$mirror" = raid1 ]; }
+# What fences a lost host: its watchdog, or a power switch. A pair without a witness needs the switch.
+fencing=${FENCING:-watchdog}
+[ "$votes" = 3 ] || fencing=switch
+has_switch() { [ "$fencing" = switch ]; }
 
 clues() {
     [ "$status" != 0 ] || return 0
@@ -31,7 +35,7 @@ a_kept_domain() {
 # a_kept_cluster [DAEMON...]: init runs the daemons for disks and volumes, and these, so they come back by themselves.
 a_kept_cluster() {
     give_programs node1 node2
-    a_power_switch
+    if has_switch; then a_power_switch; else give_watchdogs; fi
     (umask 077 && head -c 64 /dev/urandom >"$tmp/cluster.key")
     configuration >"$tmp/cluster.conf"
     [ "$votes" = 2 ] || witness_starts
@@ -55,21 +59,32 @@ END
     wait_for 60 all_joined
 }
 
-# With a <watchdog> in $watchdog, the hosts have no fence devices.
+give_watchdogs() {
+    for host in node1 node2; do
+        # The sh of these hosts would run busybox's ip.
+        on $host 'sed "1s|/bin/sh|/bin/bash|" >/etc/cluster/seal; chmod +x /etc/cluster/seal; modprobe xen_wdt
+            echo ::sysinit:/usr/sbin/modprobe xen_wdt >>/etc/inittab' <"$top/scripts/dist/seal"
+    done
+}
+
 configuration() {
+    token=${TOKEN:-3000}
     # Emulated hosts on a busy machine answer late. That must not look like a loss.
-    echo "<cluster name='lab' config_version='1'><totem token='${TOKEN:-3000}'/>"
+    echo "<cluster name='lab' config_version='1'><totem token='$token'/>"
     [ "$votes" = 3 ] || echo '<cman two_node="1" expected_votes="1"/>'
-    echo "${watchdog-}<clusternodes>"
+    # An emulated host needs seconds to seal itself. Four token times are the default timeout.
+    has_switch || echo "<watchdog timeout='$((token > 7500 ? 4 * token / 1000 : 30))' quorum_grace='15'/>"
+    echo '<clusternodes>'
     for id in 1 2; do
         echo "<clusternode name='node$id' nodeid='$id'><altname name='192.168.100.$id'/>"
-        [ -n "${watchdog-}" ] || echo "<fence><method name='power'><device name='switch' plug='node$id' action='off'/></method></fence>"
+        ! has_switch || echo "<fence><method name='power'><device name='switch' plug='node$id' action='off'/></method></fence>"
         echo '</clusternode>'
     done
     [ "$votes" = 2 ] ||
         echo '<clusternode name="10.0.0.254" nodeid="3" witness="1"><altname name="192.168.100.254"/></clusternode>'
-    echo '</clusternodes><fencedevices><fencedevice name="switch" agent="fence_lab" ip="192.168.100.254"/>'
-    echo '</fencedevices></cluster>'
+    echo '</clusternodes>'
+    ! has_switch || echo '<fencedevices><fencedevice name="switch" agent="fence_lab" ip="192.168.100.254"/></fencedevices>'
+    echo '</cluster>'
 }
 
 # The witness gets the hosts' names in a mount namespace of its own.
@@ -126,13 +141,11 @@ ends_drill() {
     comes_back "$here"
 }
 
-# The guest stands still for the comparison, and its host flushes its own disk.
+# The guest stands still for the comparison.
 legs_are_equal() {
     # shellcheck disable=SC2016 # for that shell
     on "$here" 'xl pause web && device=$(stat -Lc %T /dev/vg/root) &&
-        until grep -qx " *0 *0" /sys/block/dm-$((0x$device))/inflight; do :; done && sync /dev/vdc'
-    # Over NVMe/TCP, writes without a flush are in the other disk's cache too.
-    [ "$transport" = aoe ] || on "$other" 'sync /dev/vdc'
+        until grep -qx " *0 *0" /sys/block/dm-$((0x$device))/inflight; do :; done'
     have_equal_bytes root || fail 'both legs are current, and differ'
     on "$here" 'xl unpause web'
     goes_on
@@ -172,7 +185,7 @@ only_current() { wait_for 30 are_current "$(half "$1")"; }
 waits_at_gate() { await "$1" 30 "dmsetup status | sed s/_rmeta_/_rimage_/ | grep -q '^vg-${2#vg/}: .* F '"; }
 # a_spare_disk HOST: its vdb joins the group.
 a_spare_disk() {
-    daemon "$1" spare aoe-vblade --control /run/aoe-vblade/1.sock 1 0 eth1 /dev/vdb
+    also_exports "$1" 1 0 /dev/vdb
     await "node$((3 - ${1#node}))" 30 'aoe-discover && aoe-stat e1.0'
     on "$1" 'vg-tool vgextend vg /dev/vdb'
 }
@@ -188,6 +201,7 @@ is_off_before_the_start() {
     wait_for 30 stands "up: on $other"
     "$LAB" status | grep "^$here	off" >/dev/null || fail 'the domain runs twice'
 }
+has_seal() { on "$1" 'dmesg | grep "this host is" | tail -n 1 | grep "is sealed"'; }
 # cables cut|join HOST
 cables() { "$LAB" "$1" "$2" eth1 && "$LAB" "$1" "$2" eth0; }
 
@@ -214,6 +228,21 @@ mark() { marked=$(now) marked_line=$(reports) marked_boot=$(boot); }
 measured() { echo "    $1: $2 ms"; }
 # The power switch logs each order when it is done.
 measured_fencing() { measured fencing $(($(date -r "$tmp/power.log" +%s%3N) - marked)); }
+# loses_power_and_is_fenced HOST: without a switch, the cluster must have waited for the host's watchdog.
+loses_power_and_is_fenced() {
+    logged=$(fencings_of "$1" | wc -l)
+    mark
+    "$LAB" kill "$1"
+    wait_for 60 has_new_fencing "$1"
+    if has_switch; then
+        measured_fencing
+    else
+        measured fencing $(($(now) - marked))
+        fencings_of "$1" | tail -n 1 | grep watchdog || fail "not fenced by its watchdog: $(fencings_of "$1")"
+    fi
+}
+fencings_of() { if has_switch; then grep "$1" "$tmp/power.log"; else grep "node $1 is fenced" "$tmp/witness.log"; fi; }
+has_new_fencing() { [ "$(fencings_of "$1" | wc -l)" -gt "$logged" ]; }
 is_new_boot() { [ "$(boot)" != "$marked_boot" ]; }
 
 # first_record: when the first record of the new boot came.

@@ -9,7 +9,8 @@ export LAB_DIR
 between_looks=1
 # What runs on the hosts is the optimised build.
 lab_bin=${LAB_PROGRAMS:-$top/target/lab}
-transport=${TRANSPORT:-aoe}
+# A test that needs AoE sets this variable before it starts a host, and says why.
+transport=${TRANSPORT:-nvme}
 guest_arguments=$(cat "$top/tests/lab/image/guest/arguments")
 
 # hosts_up N [OPTION...]: boot hosts; they are taken down with the test.
@@ -130,6 +131,28 @@ target_of() {
 }
 # exports NODE: its disk, for the other hosts.
 exports() { daemon "$1" target "$(target_of "$1" $((${1#node} - 1)))"; }
+# also_exports NODE SHELF SLOT DEVICE: one more disk, on a shelf other than 0.
+also_exports() {
+    if [ "$transport" = aoe ]; then
+        daemon "$1" "e$2.$3" aoe-vblade --control "/run/aoe-vblade/e$2.$3.sock" "$2" "$3" eth1 "$4"
+    else
+        edit_exports "$1" "\$a $2 $3 eth1 $4"
+    fi
+}
+# ends_export NODE SHELF SLOT: the host's other exports stay.
+ends_export() {
+    if [ "$transport" = aoe ]; then
+        stop "$1" "$([ "$2" = 0 ] && echo target || echo "e$2.$3")"
+    else
+        edit_exports "$1" "/^$2 $3 /d"
+        await "$1" 30 "! ls /sys/kernel/config/nvmet/subsystems | grep -F ':e$2.$3+'"
+    fi
+}
+# edit_exports NODE SED-SCRIPT: SIGHUP would end an nvme-disks that is not ready yet.
+edit_exports() {
+    await "$1" 30 'nvme-disks --list'
+    on "$1" "sed -i '$2' /etc/cluster/exports && sync -f /etc/cluster/exports && kill -HUP \$(pidof nvme-disks)"
+}
 
 # a_mirror_group: node1 and node2 export a disk each, and a_mirror is on them.
 a_mirror_group() {

@@ -16,8 +16,9 @@ a_raid() {
 }
 place() { awk -v part="$2" '$1 == part { print $2 }' "$tmp/$1.places"; }
 
-# have_equal_bytes VOLUME: compares what is durable on the two disks. Reading their images costs the hosts nothing.
+# have_equal_bytes VOLUME: compares the two legs, in sync or not. The hosts that are on flush their disks first.
 have_equal_bytes() {
+    for flusher in $("$LAB" status | awk '$2 == "on" { print $1 }'); do on "$flusher" 'sync /dev/vdc'; done
     cmp -n "$(place "$1" size)" "$LAB_DIR/node1/vdc.img" "$LAB_DIR/node2/vdc.img" "$(place "$1" image_0)" "$(place "$1" image_1)"
 }
 
