@@ -139,6 +139,7 @@ echo "the guest's snapshot has outlived its moves, and the host of one leg"
 [ "$(sum_of_db)" != "$sum" ] || fail 'there is nothing to roll back'
 on node1 'vg-tool lvs --noheadings -o lv_attr vg/db_snap_early' | grep 'p.$'
 on node1 'xen-domctl shutdown db && xen-domctl rollback db early && domu-backup --restic db && domu-backup --all'
+legs_in_sync_are_equal
 
 echo 'all hosts are lost'
 cluster=$(on node1 'domu-restore --list --json db' | jq -rs '.[0].cluster_id')

@@ -117,6 +117,7 @@ on node1 'vg-tool lvcreate -q -s -L 4M -n before vg/web_mirror0'
 fails 1 on node2 'xen-domctl remove --force --volumes web'
 says 'has snapshots'
 on node1 'vg-tool lvremove -y vg/before; test -d /run/guests/web'
+legs_in_sync_are_equal
 
 echo 'the playbook'
 secrets() { for host in node1 node2; do on $host 'sync /dev/vdc' && { grep -ac fivenines-secret "$LAB_DIR/$host/vdc.img" || :; }; done | xargs; }

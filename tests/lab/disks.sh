@@ -63,6 +63,7 @@ legs() { on node1 'vg-tool lvs -a --noheadings -o lv_name,copy_state vg 2>/dev/n
 are_current() { legs | grep -x "current\( current\)*"; }
 
 truncate -s 160M "$tmp/a" "$tmp/b" "$tmp/new"
+more_images="$tmp/a $tmp/b $tmp/new"
 a=/dev/etherd/e1.1 b=/dev/etherd/e1.2
 # The second disk is found first now, and last after the outage. So the two exchange their device numbers.
 serves - b

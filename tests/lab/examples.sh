@@ -121,6 +121,7 @@ is_whole web-00
 are_equal web-00
 await node1 90 '[ $(xen-domctl copies db | grep -c " current ") = 2 ]'
 on node1 'xen-domctl shutdown db'
+legs_in_sync_are_equal
 has_noted web-00 degraded
 
 echo 'the host with the only current copy is lost'

@@ -33,6 +33,7 @@ installed() {
     here=node1
     on node1 'xen-domctl destroy desk && xen-domctl create desk'
     has_booted_from 80
+    legs_in_sync_are_equal
     on node1 'xen-domctl remove --force --volumes desk'
 }
 has_booted_from() { await "$here" 120 "dd if=/dev/vg/desk count=1 iflag=direct | od -An -tx1 -j400 -N1 | grep $1"; }
@@ -51,6 +52,7 @@ END
     wait_for 300 first_screen
     first_screen
     between_looks=3
+    legs_in_sync_are_equal
     on node2 'xen-domctl remove --force --volumes debian'
 }
 first_screen() { on node2 "grep -aoE 'Select a language|Entering low memory mode' /run/screen.log"; }
@@ -80,6 +82,7 @@ has_booted() { await node2 300 "grep -a 'booted with $2' /var/log/xen/console/gu
 own_kernel() {
     on node2 "domu-new own --own-kernel $small && xen-domctl create own"
     has_booted own 'BOOT_IMAGE=/vmlinuz .* nowatchdog'
+    legs_in_sync_are_equal
     on node2 'xen-domctl remove --force --volumes own'
 }
 

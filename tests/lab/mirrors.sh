@@ -142,6 +142,7 @@ on node1 'vg-tool vgreduce --removemissing vg'
 is_whole node1
 legs_are_equal node1
 reads node1 broken 2
+legs_in_sync_are_equal
 on node1 'vg-tool vgchange -an vg && vg-tool vgchange -cn vg && lvm vgck vg && lvm vgchange -ay --monitor n vg'
 reads node1 broken 2
 equal 'records that are left' '' "$(ask cluster-stat keys xen/mirrors/ --json)"

@@ -58,6 +58,7 @@ for lv in $all; do
 done
 equal 'the snapshot' "$(on node2 'md5sum </dev/vg/snap')" "$(on node1 'cat /run/snap.sum')"
 equal 'different legs' 1 "$(on node2 'for leg in /dev/mapper/vg-raid_rimage_?; do dd if=$leg bs=4M iflag=direct status=none | md5sum; done' | uniq | wc -l)"
+legs_in_sync_are_equal
 on node2 'vg-tool vgremove -y vg'
 
 echo 'the only disk with the newest metadata is gone'

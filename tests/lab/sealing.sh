@@ -154,6 +154,7 @@ work_ends() {
     has_the_bytes moved "$2"
     has_the_bytes copied_rimage_1 "$2"
     on "$2" "vg-tool vgck vg && vg-tool lvs $(sed -n 's|^new|vg/&|p' "$tmp/made" | xargs)" >/dev/null
+    legs_in_sync_are_equal vg/copied
     on "$1" 'vg-tool lvremove -qq -y -S "lv_name =~ \"^(new|moved|copied$)\"" vg'
 }
 work_goes_on() {

@@ -47,6 +47,7 @@ idle() {
     reads_pattern inactive
     all_hosts_run
     on node1 'set -e; xen-domctl destroy running; xen-domctl unenroll running; xen-domctl unenroll stopped'
+    legs_in_sync_are_equal
     for name in running active inactive; do vg lvremove -qq -y vg/$name; done
     touch "$(flaws node1)/dead"
     equal 'what the new leg reads' "$(on node3 'vg-tool lvchange -aey vg/stopped && dd if=/dev/vg/stopped bs=1M iflag=direct status=none | cksum

@@ -20,6 +20,8 @@ export XL_LOGS="$tmp"
 cleanups=
 started=
 evidence=
+# A command that checks what a passed test has left, while its processes still run. If it fails, the exit status is 78.
+last_check=:
 # cleanup COMMAND: run it when the test ends, however it ends, last registered first.
 cleanup() { cleanups="$1
 $cleanups"; }
@@ -37,6 +39,7 @@ run_cleanups() {
     # A second signal must not interrupt the clean-up.
     trap '' INT TERM
     set +e
+    [ "$status" != 0 ] || ("$last_check") || status=78
     case $status in 0 | 77 | 130) ;; *) keep_evidence ;; esac
     # All processes are told to end before the first one is waited for.
     for command in $started; do was_started "$command" && kill "$command" && kill -CONT "$command"; done 2>/dev/null

@@ -100,6 +100,7 @@ restored() {
 
 removed() {
     at_its_file
+    legs_in_sync_are_equal
     on "$here" "xen-domctl remove --force --volumes $domain"
     equal 'volumes' "$(on node1 'vg-tool lvs --noheadings -o lv_name')" ''
 }

@@ -12,8 +12,9 @@ lab_bin=${LAB_PROGRAMS:-$top/target/lab}
 # A test that needs AoE sets this variable before it starts a host, and says why.
 transport=${TRANSPORT:-nvme}
 guest_arguments=$(cat "$top/tests/lab/image/guest/arguments")
+. "$top/tests/lib/equal-legs.sh"
 
-# hosts_up N [OPTION...]: boot hosts; they are taken down with the test.
+# hosts_up N [OPTION...]: boot hosts; at the end of the test the legs of their mirrors are compared, and they are taken down.
 hosts_up() {
     requires_root
     [ -n "${LAB_PROGRAMS-}" ] || (cd "$top" && cargo build -q --profile lab --workspace --exclude cluster-sim --bins)
@@ -21,6 +22,8 @@ hosts_up() {
     # shellcheck disable=SC2016 # for the end of the test
     cleanup '[ -z "$evidence" ] || "$top/tests/lab/last-words" "$evidence/lab"'
     "$LAB" up "$@"
+    # shellcheck disable=SC2034 # for base.sh
+    last_check=legs_in_sync_are_equal
     # It is built now, and cargo need not check that before each command.
     export LAB_BIN="${LAB_BIN:-$top/target/static/x86_64-unknown-linux-gnu/lab/nines-lab}"
 }

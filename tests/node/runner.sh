@@ -119,6 +119,13 @@ runs 1 'setup three finish' --record lab/s:three
 rm "$tmp/break-finish"
 state lab/s:three | grep -q '^lab/s:three failed ' || fail "$(state lab/s:three)"
 
+echo 'so does the check of what a test has left'
+sed '/^finish/d; s/^run_steps/last_check=false; &/' tests/lab/s.sh >tests/lab/left.sh
+chmod +x tests/lab/left.sh
+runs 1 'setup one two three' lab/left
+equal 'the counts' "$(tail -n 1 "$tmp/out")" '1 passed, 3 failed, 0 skipped'
+rm tests/lab/left.sh
+
 echo "two runs at once keep each other's results"
 recorded lab/a 2 failed
 recorded lab/z 2 failed

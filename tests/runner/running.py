@@ -15,6 +15,8 @@ from units import TOP, Unit, path_of
 LOGS = TOP / os.environ.get("TEST_LOGS", "target/test-logs")
 EVIDENCE = TOP / "target/test-evidence"
 SKIPPED = 77
+# See last_check in tests/lib/base.sh.
+LAST_CHECK_FAILED = 78
 # The test is a process group of timeout's, which passes a signal on to all of it. It gets one if the runner is killed,
 # too, and then has three minutes to clean up.
 GUARD = ["setpriv", "--pdeathsig", "TERM", "timeout", "--kill-after", "180", "0"]
@@ -94,5 +96,5 @@ def run(batch: list[Unit], until: float | None) -> Iterator[Result]:
             reason = f"not done after {patience(test)} s"
         yield Result(unit, "failed", seconds, reason, (*lines, f"The evidence is in {evidence}"))
         # It checks the data that the steps before it have left. Alone it would pass the next time.
-        if unit.endswith(":finish"):
+        if unit.endswith(":finish") or status == LAST_CHECK_FAILED:
             yield from (step._replace(verdict="failed", reason=f"by {unit}") for step in passed[1:])
