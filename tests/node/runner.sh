@@ -10,6 +10,13 @@ cd "$tmp/tree"
 cp -r "$top/tests/run" "$top/tests/runner" tests/
 cp "$top/tests/lib/base.sh" "$top/tests/lib/steps.sh" "$top/tests/lib/keep-evidence" tests/lib/
 export ORDERS="$tmp"
+# The emulator and its package, whatever this machine has.
+mkdir "$tmp/bin"
+stand_in() { printf '#!/bin/sh\n%s\n' "$2" >"$tmp/bin/$1" && chmod +x "$tmp/bin/$1"; }
+stand_in qemu-system-x86_64 'echo QEMU 10'
+stand_in dpkg-query 'if [ "$1" = -L ]; then realpath "$ORDERS/bin/qemu-system-x86_64"; else echo 7.2; fi'
+stand_in dpkg '[ -z "$CHANGED" ] || echo "??5?????? $(realpath "$CHANGED")"'
+PATH=$tmp/bin:$PATH
 # a_test NAME [COMMENT] <TEXT. In it, `does WHAT' fails if there is the file $tmp/break-WHAT, and waits if there is hold-WHAT.
 a_test() {
     printf '#!/bin/sh\n%s\n' "${2-}" >"tests/lab/$1.sh"
@@ -97,7 +104,26 @@ echo 'it is the first to run again, and stays in the record when it has passed'
 rm "$tmp/break-one"
 echo >>tests/lab/a.sh
 runs 0 'setup one finish z' --record lab/s:one lab/z
-state lab/s:one | grep -q "^lab/s:one passed $commit+ .* failed 1 of 3 times, last at $commit " || fail "$(state lab/s:one)"
+state lab/s:one | grep -q "^lab/s:one unproven $commit+ .* failed 1 of 3 times, last at $commit " || fail "$(state lab/s:one)"
+git checkout -q tests/lab/a.sh
+
+echo 'a pass counts only from a commit, and on the emulator of our scripts; the others run first'
+is_unproven() {
+    state lab/z | grep -q "^lab/z unproven .* $1" || fail "$(state lab/z)"
+    recorded lab/a 2 never
+    runs 0 'z a' --record lab/a lab/z
+    state lab/z | grep -q "^lab/z passed $commit " || fail "$(state lab/z)"
+}
+is_unproven 'not from a committed tree'
+equal 'its emulator' "$(grep ^lab/z tests/record.tsv | cut -f 9)" 'qemu-system-x86 7.2'
+recorded lab/z 3 0123abcd
+is_unproven 'no such commit'
+mkdir "$tmp/patched"
+cp "$tmp/bin/qemu-system-x86_64" "$tmp/patched/"
+PATH=$tmp/patched:$PATH tests/run --record lab/z
+is_unproven 'emulator (other: QEMU 10)'
+CHANGED=$tmp/bin/qemu-system-x86_64 tests/run --record lab/z
+is_unproven 'emulator (other: QEMU 10)'
 
 echo 'hosts are not booted for a failed setup alone'
 recorded lab/s:setup 2 failed

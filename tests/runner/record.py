@@ -2,6 +2,7 @@
 
 import fcntl
 import os
+import shutil
 import subprocess
 import time
 from typing import NamedTuple
@@ -10,7 +11,10 @@ from units import TOP, Mistake, Unit
 
 FILE = TOP / "tests/record.tsv"
 # In this order they run again. Within `passed' and `skipped', the oldest is the first.
-URGENCY = {"failed": 0, "never": 1, "passed": 2, "skipped": 2}
+# `unproven' is a pass that does not count: see Record.doubt.
+URGENCY = {"failed": 0, "unproven": 1, "never": 2, "passed": 3, "skipped": 3}
+# The package that tests/lab/install-deps installs.
+EMULATOR = "qemu-system-x86"
 # A longer unit should be split into steps.
 LONGEST = 20 * 60
 
@@ -25,24 +29,44 @@ class Line(NamedTuple):
     runs: int = 0
     failures: int = 0
     last_failure: str = "-"
+    # That package and its version, `none' if no emulator was there, or anything else for another one.
+    emulator: str = "-"
 
 
 HEAD = "# scripts/test --all writes this file, and scripts/test --state shows it.\n# " + "\t".join(Line._fields) + "\n"
 
 
-def this_commit() -> str:
-    def git(*words: str) -> str:
-        return subprocess.run(["git", "-C", TOP, *words], capture_output=True, text=True, check=False).stdout.strip()
+def output(*words: str) -> str:
+    try:
+        return subprocess.run(words, cwd=TOP, capture_output=True, text=True, check=False).stdout.strip()
+    except OSError:
+        return ""
 
-    changes = git("status", "--porcelain", "--", ".", f":!{FILE.relative_to(TOP)}")
-    return (git("rev-parse", "--short=8", "HEAD") or "unknown") + ("+" if changes else "")
+
+def has_changes(commit: str) -> bool:
+    """Whether the checkout differs from the commit in more than the record."""
+    paths = ["--", ".", ":!tests/record.tsv", ":!tests/record.new"]
+    return bool(output("git", "status", "--porcelain", *paths) or output("git", "diff", "--name-only", commit, *paths))
+
+
+def this_emulator() -> str:
+    if not (found := shutil.which("qemu-system-x86_64")):
+        return "none"
+    path, version = os.path.realpath(found), output("dpkg-query", "-W", "-f", "${Version}", EMULATOR)
+    is_packaged = path in output("dpkg-query", "-L", EMULATOR).split()
+    if is_packaged and "~bpo" not in version and path not in output("dpkg", "--verify", EMULATOR).split():
+        return f"{EMULATOR} {version}"
+    return " ".join(["other:", *output(found, "--version").partition("\n")[0].split()])
 
 
 class Record:
     def __init__(self, units: list[Unit]) -> None:
         """`units` are all long tests. Lines of others are dropped."""
         self.lines = {unit.name: Line(unit.name) for unit in units}
-        self.commit = this_commit()
+        self.commit = output("git", "rev-parse", "HEAD")[:8] or "unknown"
+        self.is_changed = has_changes(self.commit)
+        self.commits = {commit[:8] for commit in output("git", "rev-list", "--all").split()}
+        self.emulator = this_emulator()
         self.read()
 
     def read(self) -> None:
@@ -50,8 +74,8 @@ class Record:
             if not text.strip() or text.startswith("#"):
                 continue
             try:
-                unit, verdict, commit, when, seconds, runs, failures, last = text.split("\t")
-                line = Line(unit, verdict, commit, when, int(seconds), int(runs), int(failures), last)
+                unit, verdict, commit, when, seconds, runs, failures, last, emulator = text.split("\t")
+                line = Line(unit, verdict, commit, when, int(seconds), int(runs), int(failures), last, emulator)
                 if verdict not in URGENCY:
                     raise ValueError(verdict)
             except ValueError:
@@ -72,9 +96,12 @@ class Record:
     def write(self, unit: str, verdict: str, seconds: int) -> None:
         """Replaces the file at once, so that a run which is killed keeps all that has ended."""
         old, now = self.lines[unit], time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-        new = Line(unit, verdict, self.commit, now, seconds, old.runs + 1, old.failures, old.last_failure)
+        # The programs were built before the run, but each test is read when it begins.
+        self.is_changed |= has_changes(self.commit)
+        commit = self.commit + ("+" if self.is_changed else "")
+        new = Line(unit, verdict, commit, now, seconds, old.runs + 1, old.failures, old.last_failure, self.emulator)
         if verdict == "failed":
-            new = new._replace(failures=old.failures + 1, last_failure=f"{self.commit} {now[:10]}")
+            new = new._replace(failures=old.failures + 1, last_failure=f"{commit} {now[:10]}")
         self.lines[unit] = new
         with open(FILE.with_suffix(".new"), "w") as file:
             file.write(HEAD + "".join("\t".join(map(str, line)) + "\n" for line in self.lines.values()))
@@ -82,16 +109,31 @@ class Record:
             os.fsync(file.fileno())
         os.replace(file.name, FILE)
 
+    def doubt(self, line: Line) -> str:
+        """Why nobody can repeat this pass. A failure always counts."""
+        if line.verdict != "passed":
+            return ""
+        if line.emulator.partition(" ")[0] not in (EMULATOR, "none"):
+            return f"not on the lab's emulator ({line.emulator})"
+        if line.commit.endswith("+"):
+            return "not from a committed tree"
+        return "" if line.commit in self.commits else "no such commit"
+
+    def state(self, line: Line) -> str:
+        return "unproven" if self.doubt(line) else line.verdict
+
     def by_urgency(self, units: list[Unit]) -> list[Unit]:
-        return sorted(units, key=lambda unit: (URGENCY[self.lines[unit.name].verdict], self.lines[unit.name].when))
+        return sorted(units, key=lambda unit: (URGENCY[self.state(self.lines[unit.name])], self.lines[unit.name].when))
 
     def show(self, units: list[Unit]) -> None:
         lines = [self.lines[unit.name] for unit in self.by_urgency(units)]
         width = max(len(line.unit) for line in lines)
         for line in lines:
-            text = f"{line.unit:{width}}  {line.verdict:7}"
-            if line.runs:
+            text = f"{line.unit:{width}}  {self.state(line):8}"
+            if line.verdict != "never":
                 text += f"  {line.commit:9}  {line.when[:10]}  {line.seconds:4} s"
+            if doubt := self.doubt(line):
+                text += f"  {doubt}"
             if line.failures:
                 text += f"  failed {line.failures} of {line.runs} times, last at {line.last_failure}"
             if line.seconds > LONGEST:
@@ -101,6 +143,6 @@ class Record:
 
     def summary(self, units: list[Unit]) -> str:
         lines = [self.lines[unit.name] for unit in units]
-        counts = ", ".join(f"{sum(line.verdict == verdict for line in lines)} {verdict}" for verdict in URGENCY)
+        counts = ", ".join(f"{sum(self.state(line) == verdict for line in lines)} {verdict}" for verdict in URGENCY)
         earlier = sum(line.verdict != "failed" and line.failures > 0 for line in lines)
         return f"Of {len(lines)} long tests: {counts}; {earlier} failed earlier."
