@@ -16,18 +16,26 @@ for guest in web db; do
     begins_to_write node1 $guest
 done
 are_all_on() { for guest in web db; do wait_for 120 are_on node1 $guest "$1" && goes_on $guest; done; }
-# pauses COMMAND...: runs it. No guest may stand still for three seconds meanwhile. On a slow machine, emulation alone stops
-# a guest whose volume nobody touches for over one.
+# Emulation alone can stop a writer for over a second. Most commands touch both guests, so a third writer shows how long
+# that is. It is on the same host, and on a disk that no command touches.
+on node1 'mkdir /var/untouched && ln -s /var/untouched /run/guests/'
+begins_to_write node1 untouched
+# longest_pause WRITER RECORD: the most milliseconds between two records after that one.
+longest_pause() {
+    awk -v from="$2" '$1 == "record" && NF == 3 { if ($2 > from && $3 - last > most) most = $3 - last; last = $3 }
+        END { print most }' "$tmp/$1.log"
+}
+# pauses COMMAND...: runs it. No guest may stand still for a second longer than the untouched writer.
 too_long=
 pauses() {
-    web=$(acknowledged web) db=$(acknowledged db)
+    web=$(acknowledged web) db=$(acknowledged db) untouched=$(acknowledged untouched)
     "$@"
+    for guest in web db untouched; do goes_on $guest; done
+    usual=$(longest_pause untouched "$untouched")
     for from in "web $web" "db $db"; do
-        goes_on "${from% *}"
-        awk -v guest="${from% *}" -v from="${from#* }" '$1 == "record" && NF == 3 {
-                if ($2 > from && $3 - last > most) most = $3 - last; last = $3 }
-            END { print guest ": at most " most " ms between two records"; exit most >= 3000 }' "$tmp/${from% *}.log" ||
-            too_long="$too_long ${from% *} in $3;"
+        pause=$(longest_pause "${from% *}" "${from#* }")
+        echo "${from% *}: at most $pause ms between two records, against $usual ms untouched"
+        [ "$pause" -lt $((usual + 1000)) ] || too_long="$too_long ${from% *} in $3;"
     done
 }
 
@@ -95,4 +103,4 @@ on node1 'xen-domctl explain db' | grep 'vg/db lacks a copy; no rebuild: no othe
 for guest in web db; do
     on node1 "records check --upto $(acknowledged $guest) /run/guests/$guest/records && xen-domctl scrub $guest | grep ' 0 KiB'"
 done
-equal 'standstills of three seconds or more' "$too_long" ''
+equal 'standstills that a command has made a second longer' "$too_long" ''
