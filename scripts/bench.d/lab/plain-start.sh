@@ -4,9 +4,10 @@
 "$LAB" kill "$other"
 only_current "$here"
 goes_on
+if is_raid; then volume=vg/root; else volume=$(half "$here"); fi
 on "$here" "sed 's|\"phy:/dev/$(half "$other"),[^\"]*\", ||' /run/xen-domctl/web.cfg >/root/plain"
 await "$here" 30 "xen-domctl shutdown web"
-on "$here" "vg-tool lvchange -aey $(half "$here") && blockdev --setrw /dev/$(half "$here")"
+on "$here" "vg-tool lvchange -aey $volume && blockdev --setrw /dev/$volume"
 for initrd in xenU debian; do
     domain_file "$initrd" | grep '^ramdisk\|^memory' | on "$here" 'sed -i "/^ramdisk/d; /^memory/d" /root/plain; cat >>/root/plain'
     mark
@@ -16,6 +17,6 @@ for initrd in xenU debian; do
     on "$here" 'xl shutdown -w -w web'
 done
 mark
-on "$here" "vg-tool lvchange -an $(half "$here") && xen-domctl create web"
+on "$here" "vg-tool lvchange -an $volume && xen-domctl create web"
 boots "$other"
 wait_for 60 is_new_boot
