@@ -74,6 +74,8 @@ configuration() {
     [ "$votes" = 3 ] || echo '<cman two_node="1" expected_votes="1"/>'
     # An emulated host needs seconds to seal itself. Four token times are the default timeout.
     has_switch || echo "<watchdog timeout='$((token > 7500 ? 4 * token / 1000 : 30))' quorum_grace='15'/>"
+    # As cluster-setup sets it: five seconds more than the grace.
+    has_switch || echo '<fence_daemon post_join_delay="20"/>'
     echo '<clusternodes>'
     for id in 1 2; do
         echo "<clusternode name='node$id' nodeid='$id'><altname name='192.168.100.$id'/>"
