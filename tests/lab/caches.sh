@@ -91,22 +91,24 @@ reinstalled() {
     is_removed data
 }
 
-# md counts new regions as dirty without setting their bits, and then sets none for a write there either.
+# md counts the new regions of a grown table as dirty without setting their bits, from the next multiple of 2048 regions on.
+# It then sets none for a write there either.
 grown() {
-    a_volume data node1 node2
+    vg lvcreate -qq --erase -m 1 -R 16k -n data -L 12M vg /dev/vdc /dev/etherd/e0.2
     find_bitmap data
-    for how in '--erase -L 24M' '-L 36M' '--erase -L 48M'; do
+    for size in 36 68; do
+        resyncs_take 200000
         await node1 30 'dmsetup status vg-data-real | grep " AA .* idle"'
-        vg lvextend -qq "$how" vg/data /dev/vdc /dev/etherd/e0.2
-        region=${how##* } && region=$((${region%M} / 2 - 1))
-        is_busy node1 data $region
-        ! is_clear $region || fail "after lvextend $how, a write has no bit"
+        resyncs_take 100
+        [ $size = 36 ] || vg lvchange -an vg/data
+        on node1 "vg-tool lvextend -qq -L ${size}M vg/data /dev/vdc /dev/etherd/e0.2 && vg-tool lvchange -aey vg/data"
+        is_busy node1 data $((size / 2 - 1))
+        ! is_clear $(((size - 2) * 64)) || fail "after the growth to $size MiB, a write has no bit"
         rests node1
     done
-    resyncs_take 100
-    vg lvextend -qq -L 96M vg/data /dev/vdc /dev/etherd/e0.2
+    echo 'a leg leaves before the resync of the new space has ended'
     touch "$(flaws node2)/dead"
-    on node1 'echo alone | dd of=/dev/vg/data bs=1M seek=90 conv=sync,fsync oflag=direct status=none'
+    on node1 'echo alone | dd of=/dev/vg/data bs=1M seek=65 conv=sync,fsync oflag=direct status=none'
     has_legs data node1 old:node2
     resyncs_take 200000
     revive_disk node2

@@ -61,9 +61,8 @@ END
 
 give_watchdogs() {
     for host in node1 node2; do
-        # The sh of these hosts would run busybox's ip.
-        on $host 'sed "1s|/bin/sh|/bin/bash|" >/etc/cluster/seal; chmod +x /etc/cluster/seal; modprobe xen_wdt
-            echo ::sysinit:/usr/sbin/modprobe xen_wdt >>/etc/inittab' <"$top/scripts/dist/seal"
+        give_seal $host
+        on $host 'modprobe xen_wdt; echo ::sysinit:/usr/sbin/modprobe xen_wdt >>/etc/inittab'
     done
 }
 

@@ -112,6 +112,9 @@ a_power_switch() {
     read -r _ <"$tmp/ready"
 }
 
+# give_seal NODE: the sh of these hosts would run busybox's ip.
+give_seal() { on "$1" 'sed "1s|/bin/sh|/bin/bash|" >/etc/cluster/seal; chmod +x /etc/cluster/seal' <"$top/scripts/dist/seal"; }
+
 # switch up|down: the one switch of both networks.
 switch() { for bridge in public storage; do "$LAB" net ip link set $bridge "$1"; done; }
 

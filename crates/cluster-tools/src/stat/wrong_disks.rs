@@ -28,7 +28,7 @@ fn note(node: &str, WrongDisk { address, expected, found, path, volumes }: &Wron
         (Some(path), Some(expected)) => (
             format!(
                 "{node} does not export {address}: expected {wanted}, but {path} has {found}; name the right disk in \
-                 its exports, or begin the line with --replaces {expected} if that is gone for good, and restart aoe-vblade"
+                 its exports, or begin the line with --replaces {expected} if that is gone for good, and restart nvme-disks or aoe-vblade"
             ),
             format!("on {node}: {FIND}"),
         ),
