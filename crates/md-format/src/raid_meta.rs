@@ -54,6 +54,8 @@ pub struct Meta {
     pub region: u32,
     /// The legs may differ: the host has crashed, a leg was missing, or the initial resync has not finished.
     pub is_dirty: bool,
+    /// It is dirty for more than an unfinished resync.
+    pub has_writes: bool,
     /// The event count when a bit was last cleared. If it equals `events`, a degraded start forgets the dirty regions.
     pub events_cleared: u64,
 }
@@ -106,13 +108,15 @@ impl Meta {
     #[must_use]
     pub fn read(bytes: &[u8], sectors: u64) -> Option<Self> {
         let unsynced = unsynced(bytes, sectors)?;
+        let has_writes = (0..unsynced.start).any(|region| is_set(bytes, region));
         Some(Self {
             events: u64_at(bytes, EVENTS)?,
             failed: u64_at(bytes, FAILED)?,
             is_resyncing: u64_at(bytes, RECOVERY)? != DONE,
             sectors: u64_at(bytes, SECTORS)?,
             region: u32_at(bytes, REGION)?,
-            is_dirty: !unsynced.is_empty() || (0..unsynced.end).any(|region| is_set(bytes, region)),
+            is_dirty: !unsynced.is_empty() || has_writes,
+            has_writes,
             events_cleared: u64_at(bytes, CLEARED)?,
         })
     }

@@ -208,7 +208,7 @@ fn the_records_of_disks_that_half_work_are_stable() {
 
 #[test]
 fn a_lost_cache_is_a_full_resync_for_older_hosts_and_once_they_have_written_the_record() {
-    let kinds: [Again; 3] = [again::<Mirror>, again::<Group>, again::<Report>];
+    let kinds: [Again; 4] = [again::<Mirror>, again::<Group>, again::<Report>, again::<Unreadable>];
     let lines = include_str!("../../../tests/golden/records/lost-cache.txt").lines();
     let values: Vec<_> = lines.map(|line| line.split_once(' ').unwrap().1).collect();
     for (again, value) in kinds.into_iter().zip(&values) {

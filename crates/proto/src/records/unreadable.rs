@@ -21,6 +21,9 @@ pub struct Unreadable {
     pub volume: String,
     /// The offset of each page with a bad sector, in bytes from the start of the volume.
     pub pages: BTreeSet<u64>,
+    /// The disk cannot be written, so a person has allowed its bad sectors to be passed over when it is copied.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub given_up: bool,
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
 }
@@ -79,10 +82,20 @@ impl Unreadable {
         }
     }
 
+    /// Sets [`Self::given_up`] for the volume `id`.
+    ///
+    /// # Errors
+    /// The cluster has no majority, or the record has just changed.
+    pub fn give_up(client: &mut Client, id: &str) -> Result<(), ClientError> {
+        let (record, revision) = Self::get(client, id)?;
+        let value = serde_json::to_string(&Self { given_up: true, ..record }).ok();
+        client.replace(&format!("{UNREADABLE}{id}"), value, revision).map(drop)
+    }
+
     fn after(&self, volume: &str, searched: &Searched) -> Self {
         let others = self.pages.iter().filter(|page| !searched.ranges.iter().any(|range| range.contains(page)));
         let pages = others.chain(&searched.pages).copied().take(MOST_PAGES).collect();
-        Self { volume: volume.into(), pages, unknown: self.unknown.clone() }
+        Self { volume: volume.into(), pages, given_up: self.given_up, unknown: self.unknown.clone() }
     }
 }
 

@@ -5,6 +5,11 @@ use std::collections::BTreeMap;
 
 use nines_sys::dm::{By, Control, Target};
 
+/// A harmless setting that marks the table with which a `raid1` grows. That table must be replaced before it gets a write:
+/// md counts new regions as dirty without setting their bits, and so sets none for a write there either (Linux,
+/// `drivers/md/md-bitmap.c`, `__bitmap_resize` and `bitmap_startwrite`).
+pub const GROWS: &str = "min_recovery_rate 1";
+
 /// The state of one part (a leg or the log) of an active mirrored volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Health {
@@ -35,6 +40,8 @@ pub struct Top {
     pub mismatches: u64,
     /// The speed limit of a resync, in KiB a second. 0: md's default.
     pub max_rate: u64,
+    /// The table has the setting [`GROWS`].
+    pub has_grown: bool,
     /// The indexes of the legs from which md reads only if it must, in rising order.
     pub write_mostly: Vec<usize>,
 }
@@ -107,7 +114,19 @@ fn raid(params: &[&str], state: &[&str]) -> Option<Top> {
     let (places, action, mismatches) = (letters.len(), (*action).to_owned(), number(rest.first()));
     let marks = params.windows(2).filter(|pair| pair[0] == "write_mostly");
     let write_mostly = marks.filter_map(|pair| pair[1].parse().ok()).collect();
-    Some(Top { parts, synced, is_parked: false, is_raid: true, places, action, mismatches, max_rate, write_mostly })
+    let has_grown = params.windows(2).any(|pair| pair.join(" ") == GROWS);
+    Some(Top {
+        parts,
+        synced,
+        is_parked: false,
+        is_raid: true,
+        has_grown,
+        places,
+        action,
+        mismatches,
+        max_rate,
+        write_mostly,
+    })
 }
 
 fn mirror(state: &[&str]) -> Option<Top> {

@@ -45,6 +45,8 @@ pub struct Plan {
     pub legs: Vec<usize>,
     /// The legs of the table that get a full resync.
     pub rebuilt: Vec<usize>,
+    /// The kernel makes the volume larger with this table.
+    pub grows: bool,
     /// The record to store once the table is active.
     pub running: Mirror,
 }
@@ -53,7 +55,15 @@ impl Plan {
     /// A table with these legs as they are.
     #[must_use]
     pub fn plain(running: Mirror, legs: Vec<usize>) -> Self {
-        Self { merged: Vec::new(), loading: running.clone(), source: None, legs, rebuilt: Vec::new(), running }
+        Self {
+            merged: Vec::new(),
+            loading: running.clone(),
+            source: None,
+            legs,
+            rebuilt: Vec::new(),
+            grows: false,
+            running,
+        }
     }
 }
 
@@ -81,6 +91,7 @@ pub fn plan(mirror: &Mirror, found: &Found<'_>) -> Plan {
     // The kernel does not let a volume grow with a table that also rebuilds a leg, so that leg waits for the next
     // table. A volume that was never active has no recorded size, and the kernel needs all legs to start it.
     let has_size = source.map_or(metas.iter().all(Option::is_none), |(_, meta)| meta.sectors == found.sectors);
+    let grows = source.is_some_and(|(_, meta)| meta.sectors < found.sectors);
     // A leg that was being resynced may be the source only if the record lists a leg as in sync.
     let source = source.filter(|(_, meta)| !found.is_running && (mirror.has_current() || !meta.is_resyncing));
     let source = source.and_then(|source| follow(&mut running, source, &trusted, found));
@@ -93,7 +104,7 @@ pub fn plan(mirror: &Mirror, found: &Found<'_>) -> Plan {
     // The kernel also zeroes the bitmap, before reading it, when a table rebuilds a leg.
     let running = if rebuilt.is_empty() { running } else { loading.clone() };
     let rebuilt = legs.iter().copied().filter(|index| !rebuilt.is_empty() && running.is_old(*index)).collect();
-    Plan { merged, loading, source, legs, rebuilt, running }
+    Plan { merged, loading, source, legs, rebuilt, grows, running }
 }
 
 /// Plans a table that goes on with the resync of the former one. The caller knows that the former table had all legs, was
@@ -120,7 +131,8 @@ fn follow(
 ) -> Option<(usize, Meta)> {
     let why = format!("it needs a resync from {}", mirror.legs[source].copy.volume);
     let is_dirty = |index: usize| lead.is_dirty || found.metas[index].is_some_and(|meta| meta.is_dirty);
-    let is_unbounded = unbounded(mirror, source, |index| is_dirty(index) && !lead.misses(index));
+    let has_writes = |index: usize| lead.has_writes || found.metas[index].is_some_and(|meta| meta.has_writes);
+    let is_unbounded = unbounded(mirror, source, |index| has_writes(index) && !lead.misses(index));
     mirror.legs.iter_mut().zip(&is_unbounded).for_each(|(leg, is_unbounded)| leg.rebuild |= is_unbounded);
     for index in trusted.iter().copied() {
         let fits = |meta: Meta| !meta.is_resyncing && !meta.misses(source) && meta.has_geometry_of(&lead);

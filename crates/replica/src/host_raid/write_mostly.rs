@@ -34,8 +34,7 @@ mod tests {
 
     /// The marks for three legs, of which the middle one is local.
     fn marks(header: &[u8], sectors: u64, source: Option<(usize, Meta)>) -> Vec<usize> {
-        let (loading, running) = (Mirror::default(), Mirror::default());
-        let plan = Plan { loading, source, legs: vec![2, 1, 0], rebuilt: Vec::new(), running };
+        let plan = Plan { source, ..Plan::plain(Mirror::default(), vec![2, 1, 0]) };
         safe_marks(vec![0, 2], &plan, &[header.to_vec()], sectors)
     }
 

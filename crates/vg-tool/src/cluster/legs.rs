@@ -45,7 +45,7 @@ impl<'a> Record<'a> {
             let volume = format!("{}/{}", vg.name, parts.image.name);
             let copy = Copy { volume, id: image, array: id.clone(), ..known.copy };
             let disks = BTreeSet::from_iter(parts.parts().flat_map(|part| lvm2_edit::disks(vg, part)));
-            let split = parts.meta.is_some() && disks.len() > 1;
+            let split = vg.is_clustered() && parts.meta.is_some() && disks.len() > 1;
             Leg { meta: parts.meta.map(|meta| vg.id_of(meta)), split, copy, ..known }
         };
         mirror.legs = mirrored.legs.iter().map(leg).collect();

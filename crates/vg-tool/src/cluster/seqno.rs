@@ -56,7 +56,8 @@ impl Newest {
     /// Records whether a disk takes writes. If that fails, another host has just done so, or the next command does.
     pub fn note_writable(&mut self, id: Id, works: bool) {
         let (disks, id) = (&mut self.record.unwritable, id.to_string());
-        if if works { disks.remove(&id) } else { disks.insert(id) } {
+        let is_new = if works { disks.remove(&id) } else { disks.insert(id) };
+        if is_new {
             let _ = self.put();
         }
     }

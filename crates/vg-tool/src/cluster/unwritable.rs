@@ -32,9 +32,8 @@ pub fn find(world: &World, group: &Group, newest: &mut Newest, again: bool) -> V
     for found in group.devices.iter().flatten().map(|at| &world.pvs[*at]) {
         let id = found.label.id;
         let is_doubtful = newest.is_behind(&id.to_string()) || blk::is_read_only(&found.device.sysfs);
-        if if newest.is_unwritable(id) { again } else { is_doubtful }
-            && let Some(works) = takes_writes(found)
-        {
+        let is_due = if newest.is_unwritable(id) { again } else { is_doubtful && !found.is_slow };
+        if is_due && let Some(works) = takes_writes(found) {
             newest.note_writable(id, works);
         }
         unwritable.extend(newest.is_unwritable(id).then_some(id));

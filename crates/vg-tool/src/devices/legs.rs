@@ -30,7 +30,8 @@ impl Activation<'_> {
     ) -> Result<(Plan, Kind)> {
         let places = former.map(|top| top.places);
         let (sectors, is_running, count) = (vg.sectors(lv), places.is_some(), usable.len());
-        let is_needed = places != Some(count) || needs_metas(record.mirror(), &usable, is_running);
+        let may_grow = former.is_some_and(|top| top.has_grown || top.synced.1 != sectors);
+        let is_needed = may_grow || places != Some(count) || needs_metas(record.mirror(), &usable, is_running);
         let mut starts = vec![Vec::new(); usable.len()];
         for ((leg, usable), start) in mirrored.legs.iter().zip(&mut usable).zip(&mut starts) {
             let Some(part) = leg.meta.filter(|_| is_needed && *usable) else { continue };

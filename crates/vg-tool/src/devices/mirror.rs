@@ -15,7 +15,7 @@ use lvm2_format::mirrored::{Kind, Leg, Mirrored};
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::{Info, Target};
 use replica::gate::BEHIND;
-use replica::host_raid::{Health, LEGS, Plan, Top};
+use replica::host_raid::{GROWS, Health, LEGS, Plan, Top};
 
 use super::kernel::Undisturbed;
 use super::settle::Work;
@@ -27,6 +27,8 @@ use crate::args::values::LvMode;
 use crate::cluster::legs::Record;
 use crate::cluster::lock::Cluster;
 
+/// How often a table with the setting [`GROWS`] is replaced.
+const GROWTHS: u32 = 5;
 const UNKEPT: &str = "vg-keeper does not run. Until it does, requests wait if a disk fails.";
 
 /// The uuid of the device that has the table with the legs.
@@ -111,6 +113,13 @@ impl Activation<'_> {
         if self.load_legs(work, vg, layer, &mirrored)? && !vg.is_clustered() {
             self.load_legs(work, vg, layer, &mirrored)?;
         }
+        // The next table grows too if the kernel had not yet written the new size.
+        for _ in 0..GROWTHS {
+            if !top(self.mapper, vg, layer.lv)?.is_some_and(|top| top.has_grown) {
+                break;
+            }
+            self.load_legs(work, vg, layer, &mirrored)?;
+        }
         Ok(())
     }
 
@@ -131,14 +140,18 @@ impl Activation<'_> {
         if is_up_to_date(&[])? {
             return Ok(false);
         }
-        // Wait for writes of a failed host that are still queued in an AoE target, because the kernel reads the bitmaps
+        // Wait for writes of a failed host that are still queued in a target, because the kernel reads the bitmaps
         // and the log only once. The volume's I/O continues meanwhile.
         let is_new = |part: &&Lv| self.state_of(vg, part, running.as_ref()).is_ok_and(|state| state == State::InReach);
-        self.wait_for_late_writes(vg, mirrored.parts().filter(is_new))?;
+        let is_slow = |part: &&Lv| running.is_none() && self.is_slow(vg, part);
+        self.wait_for_late_writes(vg, mirrored.parts().filter(|part| is_new(part) && !is_slow(part)))?;
         let usable = self.usable(vg, mirrored, (&known, &[]), running.as_ref())?;
         let enters = |(leg, usable): (&Leg<'_>, bool)| usable && leg.parts().all(|part| is_new(&part));
         let enter = Vec::from_iter(mirrored.legs.iter().zip(usable).map(enters));
         let unfit = self.unfit(vg, mirrored, known.mirror(), &enter, running.is_none());
+        let fit =
+            mirrored.legs.iter().zip(&unfit).filter(|(_, unfit)| unfit.is_none()).flat_map(|(leg, _)| leg.parts());
+        self.wait_for_late_writes(vg, fit.chain(mirrored.log).filter(|part| is_new(part) && is_slow(part)))?;
         if unfit.iter().any(Option::is_some) && is_up_to_date(&unfit)? {
             return Ok(false);
         }
@@ -287,6 +300,7 @@ impl Activation<'_> {
         let (uuid, (record, _)) = (legs_uuid(vg, lv), known);
         let is_suspended = self.mapper.status(&uuid).at(&lv.name)?.is_some_and(|info| info.suspended);
         let mut is_same = !is_suspended && self.length(&uuid)? == vg.sectors(lv) && !record.is_outdated();
+        is_same &= !top.has_grown;
         is_same &= !top.is_raid || (top.places, top.max_rate) == (mirrored.legs.len(), mirrored.max_rate);
         // Faster reads are no reason to interrupt a resync or a scrub.
         let legs: Vec<_> = (0..mirrored.legs.len()).collect();
@@ -372,6 +386,7 @@ fn table(
             let parts = legs.iter().enumerate().flat_map(|(index, leg)| leg.parts().map(move |part| (index, part)));
             let devices: Vec<_> = parts.map(|(index, part)| device(index, part)).collect();
             let mut settings: Vec<_> = rebuilt.iter().map(|index| format!("rebuild {index}")).collect();
+            settings.extend((plan.grows && vg.is_clustered()).then(|| GROWS.into()));
             settings.extend((*max_rate > 0).then(|| format!("max_recovery_rate {max_rate}")));
             settings.extend(write_mostly.iter().map(|index| format!("write_mostly {index}")));
             settings.push(format!("region_size {region_size}"));

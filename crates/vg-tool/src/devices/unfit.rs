@@ -5,8 +5,8 @@ use lvm2_edit::disks;
 use lvm2_format::mirrored::{Leg, Mirrored};
 use lvm2_format::{Lv, Vg};
 use nines_cli::now;
-use nines_proto::records::copies::{SLOW, State};
-use nines_proto::records::mirrors::Mirror;
+use nines_proto::records::copies::{SLOW, State, UNWRITABLE};
+use nines_proto::records::mirrors::{Mirror, whole_name};
 
 use super::Activation;
 use super::wipe::{read_start_on_disk, write_start_on_disk};
@@ -18,10 +18,11 @@ use crate::disks::scan::Found;
 
 /// Seconds until vg-keeper tries a slow leg again.
 const REST: u64 = 60;
-const UNWRITABLE: &str = "its disk cannot be written";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unfit {
+    /// Its superblock cannot be read or written. It counts as missing.
+    Failing,
     Unwritable,
     Slow,
 }
@@ -40,35 +41,47 @@ impl Activation<'_> {
         let entering =
             (0..legs.len()).filter(|index| enter[*index] && vg.is_clustered() && legs[*index].meta.is_some());
         let (slow, quick): (Vec<_>, Vec<_>) =
-            entering.partition(|index| is_start && self.disks_of(vg, &legs[*index]).any(|disk| disk.is_slow));
-        let tried = |index: usize| (!self.takes_writes(vg, &legs[index])).then_some(Unfit::Unwritable);
+            entering.partition(|index| is_start && legs[*index].parts().any(|part| self.is_slow(vg, part)));
         let mut unfit = vec![None; legs.len()];
-        quick.iter().for_each(|index| unfit[*index] = tried(*index));
+        quick.iter().for_each(|index| unfit[*index] = self.try_leg(vg, &legs[*index]));
         let has_source = quick.iter().any(|index| unfit[*index].is_none() && known.legs[*index].copy.is_in_sync());
-        slow.into_iter().for_each(|index| unfit[index] = if has_source { Some(Unfit::Slow) } else { tried(index) });
+        for index in slow {
+            unfit[index] = self.recorded(vg, &legs[index]).or(has_source.then_some(Unfit::Slow));
+        }
         unfit
     }
 
-    fn disks_of(&self, vg: &Vg, leg: &Leg<'_>) -> impl Iterator<Item = &Found> {
-        let (devices, pvs) = (self.world.devices_of(vg), Vec::from_iter(leg.parts().flat_map(|part| disks(vg, part))));
-        pvs.into_iter().filter_map(move |pv| Some(&self.world.pvs[devices[pv]?]))
+    fn disks_of(&self, vg: &Vg, part: &Lv) -> Vec<&Found> {
+        let devices = self.world.devices_of(vg);
+        disks(vg, part).into_iter().filter_map(|pv| Some(&self.world.pvs[devices[pv]?])).collect()
+    }
+
+    pub(super) fn is_slow(&self, vg: &Vg, part: &Lv) -> bool {
+        self.disks_of(vg, part).iter().any(|disk| disk.is_slow)
+    }
+
+    fn recorded(&self, vg: &Vg, leg: &Leg<'_>) -> Option<Unfit> {
+        let mut disks = leg.parts().flat_map(|part| self.disks_of(vg, part));
+        disks.any(|disk| self.group.unwritable.contains(&disk.label.id)).then_some(Unfit::Unwritable)
     }
 
     /// Writes the first block of a leg's metadata back, which no table may be using.
-    fn takes_writes(&self, vg: &Vg, leg: &Leg<'_>) -> bool {
-        if self.disks_of(vg, leg).any(|disk| self.group.unwritable.contains(&disk.label.id)) {
-            return false;
+    fn try_leg(&self, vg: &Vg, leg: &Leg<'_>) -> Option<Unfit> {
+        if let Some(unfit) = self.recorded(vg, leg) {
+            return Some(unfit);
         }
-        let Some(part) = leg.meta else { return true };
+        let part = leg.meta?;
         let read = read_start_on_disk(self.world, vg, part, 4096);
         let written = read.and_then(|bytes| write_start_on_disk(self.world, vg, part, &bytes));
+        // That block says nothing about the leg's other disks.
+        let (own, mut doubtful) = (self.disks_of(vg, part), self.disks_of(vg, leg.image));
+        doubtful.retain(|disk| own.iter().all(|own| own.label.id != disk.label.id));
         if let Err(stop) = &written {
             error(format_args!("WARNING: {}/{}: is left out: {}", vg.name, part.name, stop.message));
+            doubtful.extend(own);
         }
-        // That block says nothing about a leg's other disks.
-        let own = self.disks_of(vg, leg).next().map(|disk| disk.label.id).filter(|_| written.is_ok());
-        let mut doubtful = self.disks_of(vg, leg).filter(|disk| Some(disk.label.id) != own);
-        !doubtful.any(|disk| unwritable::is_it(vg, disk)) && written.is_ok()
+        let is_unwritable = doubtful.into_iter().any(|disk| unwritable::is_it(vg, disk));
+        is_unwritable.then_some(Unfit::Unwritable).or(written.is_err().then_some(Unfit::Failing))
     }
 
     /// A start has failed before the volume got any request. If that is because its source has just failed, a leg that was
@@ -77,7 +90,7 @@ impl Activation<'_> {
         let mut record = Record::read(vg, lv, mirrored)?;
         let former = (0..before.legs.len()).filter(|index| before.legs[*index].copy.is_in_sync());
         let (others, sources): (Vec<_>, Vec<_>) = former.partition(|index| record.mirror().is_old(*index));
-        let works = |index: &usize| self.takes_writes(vg, &mirrored.legs[*index]);
+        let works = |index: &usize| self.try_leg(vg, &mirrored.legs[*index]).is_none();
         let Some(heir) = others.into_iter().find(works).filter(|_| !sources.iter().any(works)) else { return Ok(()) };
         record.trust_only(heir, "its disk failed at a start");
         record.put()
@@ -99,14 +112,14 @@ pub fn note(record: &mut Record<'_>, unfit: &[Option<Unfit>], usable: &[bool], a
                 leg.rests |= leg.copy.state.is_slow();
             }
             Unfit::Unwritable if leg.copy.is_in_sync() && !accepts_stale => {
-                let (volume, whole) = (&leg.copy.volume, nines_proto::records::mirrors::whole_name(&leg.copy.volume));
+                let (volume, whole) = (&leg.copy.volume, whole_name(&leg.copy.volume));
                 return Err(Stop::failed(format_args!(
                     "Refusing activation of {whole}: its newest copy is {volume}, and {UNWRITABLE}."
                 ))
                 .then("vg-keeper copies it to another leg, and then the volume can start.")
                 .then(format_args!("If the other leg's disk is gone for good: vg-tool lvconvert --repair {whole}")));
             }
-            Unfit::Unwritable | Unfit::Slow => {}
+            Unfit::Failing | Unfit::Unwritable | Unfit::Slow => {}
         }
     }
     Ok(())

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use nines_cli::clean;
 use nines_proto::ctl::{KeyEntry, Note, NoteKind, utc};
 use nines_proto::records::copies::Copy;
-use nines_proto::records::groups::Group;
+use nines_proto::records::groups::{Group, group_of};
 use nines_proto::records::keys::STALLS;
 use nines_proto::records::mirrors::{Stored, whole_name};
 use nines_proto::records::reach::Views;
@@ -57,11 +57,11 @@ fn of_reach(Group { name, unwritable, .. }: &Group, views: &Views) -> Vec<Findin
     failing.chain(outvoted).collect()
 }
 
-/// The legs beside the leg `id` that have had all data.
+/// The legs beside the leg `id`.
 fn other_legs(entries: &[KeyEntry], id: &str) -> Vec<Copy> {
     let mut mirrors = entries.iter().filter_map(|entry| Some(Stored::read(entry)?.ok()?.mirror.legs));
     let legs = mirrors.find(|legs| legs.iter().any(|leg| leg.copy.id == id)).unwrap_or_default();
-    legs.into_iter().map(|leg| leg.copy).filter(|leg| leg.id != id && leg.has_had_all()).collect()
+    legs.into_iter().map(|leg| leg.copy).filter(|leg| leg.id != id).collect()
 }
 
 fn of_sectors(
@@ -73,8 +73,12 @@ fn of_sectors(
     let more = if pages.len() > 1 { format!(" and at {} more places", pages.len() - 1) } else { String::new() };
     let what = format!("{volume} has a bad sector at byte {first}{more}, and no other copy has given its data");
     let note = |more: String| Note::new(NoteKind::Disk, clean(&format!("{what}{more}")));
+    let (others, rebuilt): (Vec<&Copy>, Vec<_>) = others.iter().partition(|leg| leg.has_had_all());
+    let is_away = |group: &Group| group.rebuilds > 0 && group.behind.iter().any(|id| !group.unwritable.contains(id));
     let note = if let Some(Copy { volume, home, .. }) = others.iter().find(|leg| situation.is_away(leg)) {
         note(format!("; {volume} may have it, so bring its disk in {home} back")).with("man fivenines-trouble")
+    } else if let Some(leg) = rebuilt.iter().find(|leg| situation.groups.get(group_of(&leg.id)).is_some_and(is_away)) {
+        note(format!("; the disk that {} had before its rebuild may have it", leg.volume)).with("man fivenines-trouble")
     } else {
         let stale = others.iter().filter(|leg| !leg.is_in_sync()).max_by_key(|leg| leg.since);
         note(

@@ -13,7 +13,7 @@ use serde_json::Map;
 use crate::ctl::{Client, ClientError, KeyEntry};
 use crate::records::keys;
 use crate::records::mirrors::Stored;
-pub use state::{DROPPED, REBUILDING, REPLACED, SLOW, State};
+pub use state::{DROPPED, REBUILDING, REPLACED, SLOW, State, UNWRITABLE};
 
 /// The record of a domain's mirror copies and their states. Only the holder of the domain's lock changes it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

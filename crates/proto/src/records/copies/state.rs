@@ -22,6 +22,8 @@ pub const REBUILDING: &str = "it is being rebuilt";
 pub const DROPPED: &str = "the guest has dropped it";
 /// The reason that is recorded for a copy that has slowed its guest down.
 pub const SLOW: &str = "its disk is slow";
+/// The reason that is recorded for a leg whose disk has turned read-only.
+pub const UNWRITABLE: &str = "its disk cannot be written";
 
 /// What a copy has of its mirror's data. A resync does not change the state before it ends, see [`Copy::progress`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -20,7 +20,7 @@ fn meta(events: u64, failed: u64) -> Option<Meta> {
 }
 
 fn dirty(events: u64, failed: u64) -> Option<Meta> {
-    meta(events, failed).map(|meta| Meta { is_dirty: true, ..meta })
+    meta(events, failed).map(|meta| Meta { is_dirty: true, has_writes: true, ..meta })
 }
 
 fn start(was: &[bool], legs: &[usize], metas: &[Option<Meta>]) -> Plan {
@@ -157,5 +157,6 @@ fn after_a_crash_no_bitmap_vouches_for_a_leg_on_two_disks() {
             plan.rebuilt == [1]
         };
         assert!(rebuilt(false, dirty(7, 0)) && rebuilt(true, meta(7, 0)) && !rebuilt(false, meta(7, 0)));
+        assert!(!rebuilt(false, meta(7, 0).map(|meta| Meta { is_dirty: true, ..meta })), "a move after a growth");
     }
 }

@@ -13,7 +13,9 @@ use lvm2_format::{Id, Lv, Vg};
 use md_format::superblock::Patch;
 use md_format::{Medium, Meta};
 use nines_cli::now;
-use nines_proto::records::copies::Resync;
+use nines_proto::records::copies::{Resync, UNWRITABLE};
+use nines_proto::records::mirrors::Mirror;
+use replica::host_raid::{Found, plan};
 
 use super::lost::copies;
 use crate::args::stop::{Context, Result};
@@ -68,8 +70,9 @@ fn piece(session: &Session, group: &str, image: Id, progress: &mut Progress) -> 
     let Some(mirrored) = Mirrored::of(&vg, lv).filter(|it| it.kind == Kind::Raid1) else { return Ok(false) };
     let (mut record, legs) = (Record::read(&vg, lv, &mirrored)?, copies(&mut opened, &vg, lv)?);
     let place = legs.iter().position(|leg| leg.volumes[0].id == image && leg.copy.state.is_stale());
-    let source = legs.iter().find(|leg| leg.copy.is_in_sync() && leg.is_in_reach(&opened));
-    let Some((place, source)) = place.filter(|place| legs[*place].is_writable(&opened)).zip(source) else {
+    let sources = legs.iter().enumerate().filter(|(_, leg)| leg.copy.is_in_sync() && leg.is_in_reach(&opened));
+    let source = sources.min_by_key(|(_, leg)| !leg.is_writable(&opened));
+    let Some((place, (index, source))) = place.filter(|place| legs[*place].is_writable(&opened)).zip(source) else {
         return Ok(false);
     };
     let is_free = opened.cluster.as_mut().is_some_and(|cluster| cluster.check_unlocked(&vg, &[lv], true).is_ok());
@@ -81,15 +84,23 @@ fn piece(session: &Session, group: &str, image: Id, progress: &mut Progress) -> 
     let (from, to) = (extents(source.volumes[0])?, extents(target.volumes[0])?);
     let mut done = progress.map_or(0, |(done, _)| done);
     let others = Others::of(&mut opened, source.volumes[0])?;
-    check_readable(&mut opened, source.volumes[0], &(done..from.size()))?;
     let used = source.volumes.iter().chain(&target.volumes).flat_map(|part| disks(&vg, part));
     let paths = used.filter_map(|pv| Some(opened.world.pvs[opened.group().devices[pv]?].device.path.clone()));
     transport::late_writes::wait_for(paths).at(name)?;
+    let bitmap = merged_bitmap(&opened, &mirrored, record.mirror(), [index, place]);
+    if bitmap.is_none() {
+        check_readable(&mut opened, source.volumes[0], &(done..from.size()))?;
+    }
+    let length = bitmap.as_ref().map_or(BLOCK, |(region, _)| BLOCK.min(*region));
 
     let began = Instant::now();
     while done < from.size() && began.elapsed() < LOCKED {
-        let block = done..from.size().min(done + BLOCK);
-        let bytes = match from.read(done, BLOCK).or_else(|_| others.read(&from, &block)) {
+        let block = done..from.size().min(done + length);
+        if bitmap.as_ref().is_some_and(|(_, bits)| Meta::is_clean_at(bits, from.size() / 512, done)) {
+            done = block.end;
+            continue;
+        }
+        let bytes = match from.read(done, length).or_else(|_| others.read(&from, &block)) {
             Ok(bytes) => bytes,
             Err(searched) => return Err(note_unreadable(&mut opened, source.volumes[0], &searched)),
         };
@@ -108,11 +119,41 @@ fn piece(session: &Session, group: &str, image: Id, progress: &mut Progress) -> 
         }
     }
     let percent = u8::try_from(u128::from(done) * 100 / u128::from(from.size().max(1))).ok();
+    // The bad sectors of a source that cannot be written may have been given up, so the legs need not be equal.
+    let retires = is_whole && !source.is_writable(&opened);
     record.change(|leg| match () {
+        () if leg.copy.id == source.copy.id && retires => {
+            leg.mark(false, now(), UNWRITABLE);
+            leg.rebuild = true;
+        }
         () if leg.copy.id != target.copy.id => {}
         () if is_whole => leg.mark(true, now(), ""),
         () => leg.copy.fill = Some(Resync::after(leg.copy.fill, percent, now())),
     })?;
+    if retires {
+        record.mend_pages(index, |_| true);
+    }
     *progress = Some((done, record.revision()));
     Ok(!is_whole)
+}
+
+/// The bytes of a region, and the merged bitmaps of a source and a stale leg. `None`: that leg needs a full resync.
+fn merged_bitmap(
+    opened: &Opened,
+    mirrored: &Mirrored<'_>,
+    mirror: &Mirror,
+    legs: [usize; 2],
+) -> Option<(u64, Vec<u8>)> {
+    let vg = opened.vg();
+    let sectors = vg.sectors(mirrored.legs[0].image);
+    let read = |index: usize| read_start_on_disk(&opened.world, &vg, mirrored.legs[index].meta?, Meta::LENGTH).ok();
+    let mut starts = Some(legs).filter(|[_, stale]| !mirror.legs[*stale].rebuild)?.map(read);
+    let mut metas = vec![None; mirror.legs.len()];
+    for (index, start) in legs.iter().zip(&starts) {
+        metas[*index] = Meta::read(start.as_ref()?, sectors);
+    }
+    let plan = plan(mirror, &Found { legs: &legs, metas: &metas, is_running: false, sectors, now: now() });
+    let mut bits = starts[0].take().filter(|_| !plan.merged.is_empty() && !plan.grows)?;
+    Meta::merge(&mut bits, starts[1].as_ref()?, sectors);
+    Some((metas[legs[0]]?.region.into(), bits))
 }

@@ -104,7 +104,8 @@ impl Opened {
         let mut mode = if purpose.writes() { Mode::Pw } else { Mode::Pr };
         let mut cluster: Option<Cluster> = None;
         let (lock_name, mut has_waited) = (format!("V_{name}"), false);
-        let mut is_quick = !purpose.writes();
+        // A start neither reads slow disks, nor tries unwritable ones again: a failing write can take long.
+        let mut is_quick = !purpose.writes() && !session.options.has("poll");
         loop {
             let file = session.file_lock(&lock_name, Kind::Exclusive)?;
             let scan = if is_quick { World::scan_quickly } else { World::scan };
@@ -131,18 +132,19 @@ impl Opened {
             let is_recorded = group.vg.is_clustered() && purpose != Purpose::AcceptStale;
             let mut newest = is_recorded.then(|| Newest::read(&group.vg)).transpose()?;
             if let Some(newest) = newest.as_mut().filter(|_| !session.is_test) {
-                // A failing write can take long, so a start does not try a disk again.
-                let again = purpose.writes() || session.options.has("poll");
-                let disks = unwritable::find(&world, group, newest, again);
+                let disks = unwritable::find(&world, group, newest, !is_quick);
                 world.set_unwritable(at, disks);
             }
             let group = &world.groups[at];
-            let must_write = newest.as_ref().is_some_and(|newest| needs_writing(group, newest));
-            let is_newest = newest.as_ref().is_none_or(|newest| newest.standing(&group.vg) == Standing::Newest);
-            if world.has_slow() && (must_write || !is_newest) {
-                is_quick = false;
-                continue;
+            if world.has_slow() {
+                if newest.is_some_and(|newest| newest.standing(&group.vg) != Standing::Newest) {
+                    is_quick = false;
+                    continue;
+                }
+                // vg-keeper's next poll updates the disks that have missed a change.
+                newest = None;
             }
+            let must_write = newest.as_ref().is_some_and(|newest| needs_writing(group, newest));
             if must_write && mode == Mode::Pr {
                 (mode, cluster) = (Mode::Pw, None);
                 continue;

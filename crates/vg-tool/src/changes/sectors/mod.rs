@@ -26,10 +26,15 @@ pub use zero::zero_unreadable;
 /// # Errors
 /// There is one, or the cluster has no majority.
 pub fn check_readable(opened: &mut Opened, lv: &Lv, bytes: &Range<u64>) -> Result<()> {
+    let record = recorded(opened, lv)?;
+    let page = record.pages.range(bytes.clone()).next().filter(|_| !record.given_up);
+    page.map_or(Ok(()), |page| Err(refusal(&opened.vg(), lv, *page)))
+}
+
+fn recorded(opened: &mut Opened, lv: &Lv) -> Result<Unreadable> {
     let vg = opened.vg();
-    let Some(cluster) = &mut opened.cluster else { return Ok(()) };
-    let (record, _) = Unreadable::get(&mut cluster.client, &vg.id_of(lv)).at(&vg.name)?;
-    record.pages.range(bytes.clone()).next().map_or(Ok(()), |page| Err(refusal(&vg, lv, *page)))
+    let Some(cluster) = &mut opened.cluster else { return Ok(Unreadable::default()) };
+    Ok(Unreadable::get(&mut cluster.client, &vg.id_of(lv)).at(&vg.name)?.0)
 }
 
 /// Records the pages of `lv` that no copy has. Returns the error for the command that has met them.

@@ -2,28 +2,41 @@
 //! of reach.
 
 use std::cmp::Reverse;
+use std::fs::File;
+use std::io::Write;
 
 use lvm2_edit::Lost;
-use lvm2_format::Lv;
+use lvm2_format::{Lv, Vg};
 use md_format::Medium;
 use md_format::extents::Extents;
+use nines_cli::now;
 use nines_proto::ctl::utc;
+use nines_proto::records::mirrors::whole_name;
 use replica::sectors::Page;
 
-use crate::args::stop::Result;
+use crate::args::stop::{Result, Stop};
 use crate::changes::mirror::lost::copies;
 use crate::changes::opened::Opened;
 use crate::disks::missing;
 
-#[derive(Default)]
+/// Each sector that is given up gets a line in this file. `$VG_TOOL_ZEROED` names another one.
+const LOG: &str = "/var/log/vg-tool-zeroed.log";
+
+#[derive(Debug, PartialEq, Eq)]
 pub struct Older {
+    /// The volume or the leg with the bad sector, as VG/LV.
+    name: String,
     /// Each with its name and the date of its data, the newest first.
     legs: Vec<(String, Extents)>,
     /// A leg that has had all data, and is out of reach.
-    pub away: Option<String>,
+    away: Option<String>,
 }
 
 impl Older {
+    pub fn none(vg: &Vg, part: &Lv) -> Self {
+        Self { name: format!("{}/{}", vg.name, part.name), legs: Vec::new(), away: None }
+    }
+
     /// The other legs beside the data `part` of a leg. The former extents of one that is being rebuilt count too.
     ///
     /// # Errors
@@ -33,41 +46,62 @@ impl Older {
         let (own, others): (Vec<_>, Vec<_>) =
             copies(opened, &vg, part)?.into_iter().partition(|it| it.volumes[0].id == part.id);
         if own.is_empty() || vg.whole(part).is_none() {
-            return Ok(Self::default());
+            return Ok(Self::none(&vg, part));
         }
-        let away = others.iter().find(|leg| leg.copy.has_had_all() && !leg.is_in_reach(opened));
-        let stale = others.iter().filter(|leg| !leg.copy.is_in_sync()).filter_map(|leg| {
+        let complete = others.iter().filter_map(|leg| {
             if leg.copy.has_had_all() {
-                return Some((leg.copy.since, leg.volumes[0]));
+                return Some((leg.copy.since, leg.volumes[0], leg.copy.is_in_sync()));
             }
             let holder = Lost::of(&vg, leg.volumes[0]).filter(|lost| !lost.has_returned)?.holder;
-            Some((holder.creation.as_ref()?.0, holder))
+            Some((holder.creation.as_ref()?.0, holder, false))
         });
-        let mut stale = Vec::from_iter(stale.filter(|(_, lv)| missing::check_volume(opened.group(), &vg, lv).is_ok()));
+        let (there, away): (Vec<_>, Vec<_>) =
+            complete.partition(|(_, lv, _)| missing::check_volume(opened.group(), &vg, lv).is_ok());
+        let mut stale = Vec::from_iter(
+            there.into_iter().filter_map(|(since, lv, is_in_sync)| (!is_in_sync).then_some((since, lv))),
+        );
         stale.sort_by_key(|(since, _)| Reverse(*since));
         let leg = |(since, lv): (u64, &Lv)| {
             Some((format!("{}/{} as of {}", vg.name, lv.name, utc(since)), opened.world.extents(&vg, lv)?))
         };
-        Ok(Self { legs: stale.into_iter().filter_map(leg).collect(), away: away.map(|leg| leg.copy.volume.clone()) })
+        Ok(Self {
+            legs: stale.into_iter().filter_map(leg).collect(),
+            away: away.first().map(|(_, lv, _)| format!("{}/{}", vg.name, lv.name)),
+            ..Self::none(&vg, part)
+        })
     }
 
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.legs.iter().map(|(name, _)| name.as_str())
     }
 
-    /// Fills the lost sectors of the page at the byte `start`. Returns the offset and the source of each that it has filled.
-    pub fn fill(&self, start: u64, page: &mut Page) -> Vec<(u64, &str)> {
-        let mut filled = Vec::new();
-        for (at, sector) in (start..).step_by(512).zip(page.bytes.chunks_exact_mut(512)) {
+    /// # Errors
+    /// A leg that may have the bytes cannot be read now.
+    pub fn check_in_reach(&self) -> Result<()> {
+        let (Some(away), name) = (&self.away, &self.name) else { return Ok(()) };
+        let force = format!("vg-tool lvchange --zero-unreadable --force {}", whole_name(name));
+        Err(Stop::failed(format_args!("{away} may have the data that {name} has lost, and is not in reach."))
+            .then(format_args!("Bring its disk back. If that is gone for good: {force}")))
+    }
+
+    /// Fills the lost sectors of the page at the byte `start` as far as it can. Returns a line about each, for [`log`].
+    pub fn fill(&self, start: u64, page: &mut Page) -> Vec<String> {
+        let fill = |(at, sector): (u64, &mut [u8])| {
             let read = |leg: &Extents| leg.read(at, 512).ok().filter(|bytes| bytes.len() == 512);
-            if page.lost.contains(&at)
-                && let Some((name, bytes)) = self.legs.iter().find_map(|(name, leg)| Some((name, read(leg)?)))
-            {
-                sector.copy_from_slice(&bytes);
-                page.lost.retain(|lost| *lost != at);
-                filled.push((at, name.as_str()));
-            }
-        }
-        filled
+            let found = self.legs.iter().find_map(|(name, leg)| Some((format!("those of {name}"), read(leg)?)));
+            let (what, bytes) = found.unwrap_or_else(|| ("zeros".into(), vec![0; 512]));
+            sector.copy_from_slice(&bytes);
+            format!("{}: the 512 bytes at byte {at} are {what} now.", self.name)
+        };
+        let sectors = (start..).step_by(512).zip(page.bytes.chunks_exact_mut(512));
+        sectors.filter(|(at, _)| page.lost.contains(at)).map(fill).collect()
+    }
+}
+
+pub fn log(lines: &[String]) {
+    let path = std::env::var("VG_TOOL_ZEROED").unwrap_or_else(|_| LOG.into());
+    let append = |line| writeln!(File::options().append(true).create(true).open(&path)?, "{} {line}", utc(now()));
+    if let Err(error) = lines.iter().try_for_each(append) {
+        crate::args::say::error(format_args!("WARNING: {path}: {error}"));
     }
 }

@@ -11,6 +11,7 @@ use md_format::{Medium, Superblock};
 use nines_proto::records::unreadable::{PAGE, Searched};
 use replica::sectors::{Page, Source, collect, works_beside};
 
+use super::older::{Older, log};
 use crate::args::stop::Result;
 use crate::changes::mirror::lost::copies;
 use crate::changes::opened::Opened;
@@ -23,6 +24,8 @@ const PATIENCE: Duration = Duration::from_secs(20);
 pub struct Others {
     copies: Vec<Extents>,
     are_halves: bool,
+    /// Set if a person has given up the sectors that these copies lack.
+    older: Option<Older>,
 }
 
 impl Others {
@@ -35,7 +38,8 @@ impl Others {
         let others =
             others.iter().filter(|parts| !own.is_empty() && parts.copy.is_in_sync() && parts.is_in_reach(opened));
         let copies = others.filter_map(|parts| opened.world.extents(&vg, parts.volumes[0])).collect();
-        Ok(Self { copies, are_halves: vg.whole(lv).is_none() })
+        let older = super::recorded(opened, lv)?.given_up.then(|| Older::of(opened, lv)).transpose()?;
+        Ok(Self { copies, older, are_halves: vg.whole(lv).is_none() })
     }
 
     #[must_use]
@@ -71,9 +75,11 @@ impl Others {
                 Ok(read) => bytes.extend(read),
                 Err(_) if !works_beside(own, page) => return Err(Searched::default()),
                 Err(_) => {
-                    let collected = self.page(own, page);
+                    let mut collected = self.page(own, page);
                     bad.insert(page);
-                    if !collected.lost.is_empty() || began.elapsed() >= PATIENCE {
+                    if let Some(older) = &self.older {
+                        log(&older.fill(page, &mut collected));
+                    } else if !collected.lost.is_empty() || began.elapsed() >= PATIENCE {
                         searched.ranges.push(first..page + PAGE);
                         searched.pages = if collected.lost.is_empty() { bad } else { [page].into() };
                         return Err(searched);

@@ -1,29 +1,22 @@
 //! `lvchange --zero-unreadable`: writes the recorded bad sectors of a volume again, so that a resync or a move can end. This
 //! is the only command that writes older bytes or zeros in place of data.
 
-use std::fs::File;
-use std::io::Write;
-
+use lvm2_edit::disks;
 use lvm2_format::Lv;
 use md_format::Medium;
 use md_format::superblock::Patch;
-use nines_cli::now;
-use nines_proto::ctl::utc;
-use nines_proto::records::mirrors::whole_name;
 use nines_proto::records::unreadable::{PAGE, Searched, Unreadable};
 use replica::sectors::works_beside;
 
 use super::Others;
-use super::older::Older;
+use super::older::{Older, log};
 use crate::args::say::ask;
 use crate::args::stop::{Context, Result, Stop};
 use crate::changes::opened::{Opened, Purpose};
 use crate::changes::session::Session;
 use crate::changes::{forward, guest_md};
+use crate::cluster::lock::Cluster;
 use crate::disks::missing;
-
-/// Each sector that is given up gets a line in this file. `$VG_TOOL_ZEROED` names another one.
-const LOG: &str = "/var/log/vg-tool-zeroed.log";
 
 /// # Errors
 /// The group is not clustered, the answer was no, or a disk cannot be written.
@@ -31,9 +24,15 @@ pub fn zero_unreadable(session: &Session, group: &str, volume: &str) -> Result<(
     session.refuse_test()?;
     let name = format!("{group}/{volume}");
     let (mut opened, mut pages, mut offers) = (open(session, group)?, 0, Vec::new());
+    let mut unwritable = None;
     for (part, record) in recorded(&mut opened, volume)? {
+        let (vg, older) = (opened.vg(), older(session, &mut opened, &part)?);
+        if disks(&vg, &part).iter().any(|pv| opened.group().unwritable.contains(&vg.pvs[*pv].id)) {
+            older.check_in_reach()?;
+            unwritable = Some(vg.id_of(&part));
+        }
         pages += record.pages.len();
-        offers.extend(older(session, &mut opened, &part)?.names().map(str::to_owned));
+        offers.extend(older.names().map(str::to_owned));
     }
     // Do not hold the group's lock while a person thinks.
     drop(opened);
@@ -50,8 +49,14 @@ pub fn zero_unreadable(session: &Session, group: &str, volume: &str) -> Result<(
             "get the bytes of {offers}, which may lack later writes. What cannot be read there becomes zeros, as all does with --force."
         )
     };
-    if !session.options.has("yes") && !ask(format_args!("Up to {kib} KiB of {name} {fate} Go on?")) {
+    let which = if unwritable.is_some() { "All bad sectors".to_owned() } else { format!("Up to {kib} KiB") };
+    if !session.options.has("yes") && !ask(format_args!("{which} of {name} {fate} Go on?")) {
         return Err(Stop::failed(format_args!("Logical volume {name} not changed.")));
+    }
+    if let Some(id) = unwritable {
+        Unreadable::give_up(&mut Cluster::join()?.client, &id).at(&name)?;
+        session.say.result(format_args!("{name}: its disk cannot be written, so that happens as it is copied."));
+        return Ok(());
     }
     for count in 0..pages {
         // A bad sector can take seconds to read, so other commands get the group's lock after each page.
@@ -78,7 +83,7 @@ fn open(session: &Session, group: &str) -> Result<Opened> {
 }
 
 fn older(session: &Session, opened: &mut Opened, part: &Lv) -> Result<Older> {
-    if session.options.has("force") { Ok(Older::default()) } else { Older::of(opened, part) }
+    if session.options.has("force") { Ok(Older::none(&opened.vg(), part)) } else { Older::of(opened, part) }
 }
 
 /// The volume and its parts, as far as they have recorded bad sectors.
@@ -111,30 +116,19 @@ fn write_again(session: &Session, opened: &mut Opened, part: &Lv, page: u64) -> 
             return Err(Stop::failed(format_args!("{name}: its disk reads nothing now, so no sector is given up.")));
         }
         let mut collected = others.page(&own, page);
-        if let Some(away) = older.away.as_ref().filter(|_| !collected.lost.is_empty()) {
-            return Err(Stop::failed(format_args!(
-                "{away} may have the data of {name} at byte {page}, and is not in reach."
-            ))
-            .then(format_args!(
-                "Bring its disk back. If that is gone for good: vg-tool lvchange --zero-unreadable --force {}",
-                whole_name(&name)
-            )));
+        if !collected.lost.is_empty() {
+            older.check_in_reach()?;
         }
-        let taken = older.fill(page, &mut collected);
+        let lines = older.fill(page, &mut collected);
         own.write(&Patch { place: page, bytes: collected.bytes })
             .at(format_args!("{name}: cannot write byte {page}"))?;
-        for (at, leg) in &taken {
-            log(session, &format!("{name}: the 512 bytes at byte {at} are those of {leg} now."));
-        }
-        if collected.lost.is_empty() && taken.is_empty() {
+        if lines.is_empty() {
             session
                 .say
                 .result(format_args!("{name}: the bad sector at byte {page} is written again from another copy."));
         }
-        collected
-            .lost
-            .iter()
-            .for_each(|at| log(session, &format!("{name}: the 512 bytes at byte {at} are zeros now.")));
+        lines.iter().for_each(|line| session.say.result(line));
+        log(&lines);
         Ok(())
     };
     if !session.has_devices(&vg, part)? {
@@ -144,13 +138,4 @@ fn write_again(session: &Session, opened: &mut Opened, part: &Lv, page: u64) -> 
     let held = activation.extents_device(part)?.map_or(Ok(()), |uuid| activation.hold(part, &uuid));
     let written = held.and_then(|()| write());
     opened.finish_devices(session).and(written)
-}
-
-fn log(session: &Session, line: &str) {
-    session.say.result(line);
-    let path = std::env::var("VG_TOOL_ZEROED").unwrap_or_else(|_| LOG.into());
-    let file = File::options().append(true).create(true).open(&path);
-    if let Err(error) = file.and_then(|mut file| writeln!(file, "{} {line}", utc(now()))) {
-        session.say.warning(format_args!("{path}: {error}"));
-    }
 }
