@@ -22,7 +22,7 @@ END
 . "$top/tests/lib/flaws.sh"
 . "$top/tests/lib/released.sh"
 # shellcheck disable=SC2034 # for three_hosts
-disk_size=2500M
+disk_size=6500M
 
 setup() {
     ! is_among beside_released "$planned_steps" || released e8e2b07e nvme-disks vg-keeper vg-tool
@@ -37,7 +37,7 @@ is_busy() {
         for region in $*; do dd if=/dev/urandom of=/dev/vg/$volume bs=4k seek=\$((region << 9)) count=8 oflag=direct; done
         : >/run/lap; done' >/dev/null 2>&1 & done; until [ -e /run/lap ]; do sleep 1; done"
 }
-rests() { on "$1" 'touch /run/enough; while pgrep -f "run/enou[g]h ]" >/dev/null; do sleep 1; done'; }
+rests() { on "$1" 'touch /run/enough; while pidof dd >/dev/null; do sleep 1; done'; }
 # loses_write HOST LV MIB: that host writes there, and node2 crashes before its disk has made that durable.
 loses_write() {
     word=$this_step-$(date +%s) start=$(segments node2 "$2" | awk 'NR == 1 { print $1 }')
@@ -94,19 +94,20 @@ reinstalled() {
 # md counts the new regions of a grown table as dirty without setting their bits, from the next multiple of 2048 regions on.
 # It then sets none for a write there either.
 grown() {
-    vg lvcreate -qq --erase -m 1 -R 16k -n data -L 12M vg /dev/vdc /dev/etherd/e0.2
-    find_bitmap data
-    for size in 36 68; do
-        resyncs_take 200000
-        await node1 30 'dmsetup status vg-data-real | grep " AA .* idle"'
-        resyncs_take 100
-        [ $size = 36 ] || vg lvchange -an vg/data
-        on node1 "vg-tool lvextend -qq -L ${size}M vg/data /dev/vdc /dev/etherd/e0.2 && vg-tool lvchange -aey vg/data"
-        is_busy node1 data $((size / 2 - 1))
-        ! is_clear $(((size - 2) * 64)) || fail "after the growth to $size MiB, a write has no bit"
+    resyncs_take 100
+    for state in ey n; do
+        on node1 "set -e; disks='/dev/vdc /dev/etherd/e0.2'; vg-tool lvcreate -qq --erase -m 1 -n data -L 12M vg \$disks
+            vg-tool lvchange -a$state vg/data; vg-tool lvextend -qq -L 4200M vg/data \$disks; vg-tool lvchange -aey vg/data"
+        find_bitmap data
+        is_busy node1 data 2060
+        ! is_clear 2060 || fail "after -a$state and a growth, a write has no bit"
         rests node1
+        on node1 'dmsetup status vg-data-real' | grep -E ' [0-9]{5,6}/8601600 (repair|resync)'
+        vg lvremove -qq -y vg/data
     done
     echo 'a leg leaves before the resync of the new space has ended'
+    vg lvcreate -qq --erase -m 1 -n data -L 12M vg /dev/vdc /dev/etherd/e0.2
+    vg lvextend -qq -L 68M vg/data /dev/vdc /dev/etherd/e0.2
     touch "$(flaws node2)/dead"
     on node1 'echo alone | dd of=/dev/vg/data bs=1M seek=65 conv=sync,fsync oflag=direct status=none'
     has_legs data node1 old:node2

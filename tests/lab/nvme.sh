@@ -161,6 +161,7 @@ a_second_group() {
     vg vgcreate -y more "$1" /dev/etherd/e1.2
 }
 without_second_group() {
+    legs_in_sync_are_equal
     vg vgremove -qq -y -f more
     vg pvremove -qq "$1" /dev/etherd/e1.2
     for host in node1 node2; do
@@ -202,11 +203,14 @@ long_zeros() {
     on node2 'kill -CONT $(cat /run/vg-keeper.pid)'
     says 'the zeros cross the network'
     equal 'old bytes after --erase' "$(strewn node2)" 0
+    legs_in_sync_are_equal
     on node1 'vg-tool lvremove -qq -y more/crossed; vg-tool lvcreate -qq -y -L 8G -n plain more /dev/etherd/e1.2'
     strews node2
-    on node1 "blkdiscard -f -z -o $((60 << 20)) -l $((48 << 20)) /dev/more/plain"
+    # busybox's cannot zero.
+    "$LAB" push node1 "$(command -v blkdiscard)" /run/
+    on node1 "/run/blkdiscard -f -z -o $((60 << 20)) -l $((48 << 20)) /dev/more/plain"
     equal "old bytes after an admin's zeros" "$(strewn node2)" 19
-    on node1 'blkdiscard -f /dev/more/plain'
+    on node1 'blkdiscard /dev/more/plain'
     equal 'old bytes after a discard' "$(strewn node2)" 0
     without_second_group /dev/vdd
 }
@@ -253,6 +257,7 @@ discards() {
     keeps 12
     fails 1 on node1 'xen-domctl scrub trim'
     on node1 'xen-domctl destroy trim'
+    only_ranges_count more/trim 0+1M 2M+5M 8M+4M
     without_second_group /dev/vdd
 }
 

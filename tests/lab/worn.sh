@@ -105,17 +105,20 @@ read_only_start() {
     is_removed data
 }
 
-# The kernel knows that this disk is read-only, and it has the only copy of the pattern.
+# The kernel knows that this disk is read-only. It has the only copy of most of the pattern, and a bad sector in the rest.
 read_only_last() {
     a_volume data node1 node2
-    on node1 'dd if=/dev/zero of=/dev/vg/data bs=1M count=12 oflag=direct conv=fsync status=none'
+    on node1 'dd if=/dev/zero of=/dev/vg/data bs=1M count=8 oflag=direct conv=fsync status=none'
     touch "$(flaws node2)/dead"
     rewrites data
     vg lvchange -an vg/data
     freezes node1 && on node1 'blockdev --setro /dev/vdc'
     fails 5 vg lvchange -aey vg/data
     says 'its disk cannot be written'
+    spoil node1 data "$hot"
     revive_disk node2
+    finds 'unreadable vg/data: .* offers'
+    follow_advice
     await node1 60 'vg-tool lvchange -aey vg/data'
     has_legs data old:node1 node2
     has_pattern data '' node2

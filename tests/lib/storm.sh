@@ -46,7 +46,7 @@ after_backup() {
 backs_up() { on "$(holder)" 'domu-backup db -' >"$tmp/backup.new" || { follow_advice >>"$tmp/typed" && false; }; }
 grow() {
     on node1 'xen-domctl grow db xvda +4M && zcat /var/pattern.gz |
-        dd of=/dev/vg/db bs=1M seek=12 count=4 iflag=fullblock oflag=direct conv=fsync,nocreat status=none' && touch "$tmp/grown"
+        dd of=/dev/vg/db bs=1M seek=12 count=4 iflag=fullblock oflag=direct conv=fsync status=none' && touch "$tmp/grown"
 }
 # The stand-in for xl cannot migrate a file system. The keepers start db again, and prefer another host now.
 before_hand_over() { on node1 'xen-domctl enroll db --prefer node3 >/dev/null'; }
