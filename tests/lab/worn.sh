@@ -8,6 +8,7 @@
 steps_are "$@" <<'END'
 setup
 cold_sector
+sector_in_crash
 written_sector
 read_only
 read_only_start
@@ -23,20 +24,35 @@ cold=$((6 << 20 | 1536)) hot=$((10 << 20 | 512))
 
 setup() { flawed_hosts --medium-errors node1; }
 
+runs_alone() { await node1 30 'dmsetup status vg-data-real | grep " A- "'; }
+
 # One sector is met while the other leg is away, and one afterwards.
 cold_sector() {
     a_volume data node1 node2
     on node1 'vg-tool lvchange -an vg/data; vg-tool lvchange -aey vg/data'
     spoil node1 data "$cold" && spoil node1 data $((2 << 20))
     "$LAB" kill node2
-    has_legs data node1 old:node2
+    runs_alone
     fails_to_read data "$cold"
     all_hosts_run
-    wait_for 60 is_well_by_advice
+    wait_for 30 is_well
     has_pattern data '' node1 node2
-    [ ! -s "$tmp/typed" ] || ! grep 'bytes at byte' "$tmp/typed" || fail 'a person was needed'
     reads_pattern data
     is_flawless
+    is_removed data
+}
+
+# md asks the crashed leg for the sector in vain, and then drops the other one.
+sector_in_crash() {
+    a_volume data node1 node2
+    spoil node1 data "$cold"
+    "$LAB" kill node2
+    fails_to_read data "$cold"
+    runs_alone
+    reads data 0
+    all_hosts_run
+    wait_for 45 is_well_by_advice
+    has_pattern data '' node1 node2
     is_removed data
 }
 
@@ -44,7 +60,7 @@ cold_sector() {
 written_sector() {
     a_volume data node1 node2
     touch "$(flaws node2)/dead"
-    has_legs data node1 old:node2
+    runs_alone
     on node1 "echo newer | dd of=/dev/vg/data bs=512 seek=$((hot / 512)) conv=sync,fsync oflag=direct status=none"
     spoil node1 data "$hot" && spoil node1 data $((hot + 65536))
     fails_to_read data "$hot"

@@ -107,7 +107,7 @@ pub fn decide(facts: &LegFacts<'_>, quorate: bool) -> Option<Step> {
         return Some(step);
     }
     if table.is_changing || mirror.parts().any(|id| gates.get(id).is_some_and(|seen| !seen.gate.holds)) {
-        return facts.has_truth().then_some(Step::Reload);
+        return (facts.has_truth() || facts.has_kept_wrong_leg()).then_some(Step::Reload);
     }
     // A leg outside the table may still have gates, if vg-tool was killed after it had created them.
     let is_outside = |leg: &Leg| !table.parts.contains_key(&leg.copy.id);
@@ -152,6 +152,16 @@ impl LegFacts<'_> {
     /// Whether an in-sync leg works.
     fn has_truth(&self) -> bool {
         self.mirror.legs.iter().any(|leg| leg.copy.is_in_sync() && self.works(leg))
+    }
+
+    /// Whether the kernel has only legs left that are stale and failed. md drops a leg with a bad sector if it cannot read
+    /// that from the other one either, which happens just when the other one fails (Linux, `raid1.c`, `fix_read_error`).
+    fn has_kept_wrong_leg(&self) -> bool {
+        let holds = |leg: &Leg| self.gates.get(&leg.copy.id).is_some_and(|seen| seen.gate.holds);
+        let fits = |leg: &Leg| {
+            if leg.copy.is_in_sync() { holds(leg) && self.table.has_dropped(&leg.copy.id) } else { !holds(leg) }
+        };
+        self.mirror.has_current() && self.mirror.legs.iter().all(fits)
     }
 
     fn rests(&self, copy: &Copy) -> bool {

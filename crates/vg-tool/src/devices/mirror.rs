@@ -186,7 +186,11 @@ impl Activation<'_> {
             counters.stop_others(None).at(&lv.name)?;
         }
         let changes = (former.is_none() && self.accept_stale.is_none()).then(|| record.changes()).flatten();
-        let usable = self.usable(vg, mirrored, (&record, unfit), running.as_ref())?;
+        let mut usable = self.usable(vg, mirrored, (&record, unfit), running.as_ref())?;
+        if let Some(index) = self.wrongly_dropped(vg, mirrored, &record, running.as_ref())? {
+            usable = (0..usable.len()).map(|other| other == index).collect();
+            record.trust_only(index, "its disk failed");
+        }
         let before = record.mirror().clone();
         let failed = |stop: Stop| {
             let is_unused = running.is_none() || self.is_parked(lv).unwrap_or(false);
@@ -331,6 +335,25 @@ impl Activation<'_> {
             Ok(is_fit && !maps_former_disk && states.into_iter().all(State::is_usable))
         };
         Ok(record.mirror().usable(&mirrored.legs.iter().enumerate().map(is_usable).collect::<Result<Vec<_>>>()?))
+    }
+
+    /// The only leg in sync, if the kernel has dropped it for a bad sector and has kept a failed leg instead. No write has
+    /// succeeded since, so a new table can go on with it.
+    fn wrongly_dropped(
+        &self,
+        vg: &Vg,
+        mirrored: &Mirrored<'_>,
+        record: &Record<'_>,
+        top: Option<&Top>,
+    ) -> Result<Option<usize>> {
+        let current = Vec::from_iter((0..mirrored.legs.len()).filter(|index| !record.mirror().is_old(*index)));
+        let (&[only], true) = (&current[..], top.is_some_and(|top| top.is_raid)) else { return Ok(None) };
+        for (index, leg) in mirrored.legs.iter().enumerate() {
+            if (self.state_of(vg, leg.image, None)? == State::Running) != (index == only) {
+                return Ok(None);
+            }
+        }
+        Ok((self.state_of(vg, mirrored.legs[only].image, top)? == State::Failed).then_some(only))
     }
 
     fn state_of(&self, vg: &Vg, part: &Lv, top: Option<&Top>) -> Result<State> {
