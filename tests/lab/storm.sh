@@ -19,6 +19,8 @@ if [ $# = 0 ]; then
     # shellcheck disable=SC2046 # a list of numbers
     set -- $(seq "$next" $((next + 3)))
 fi
+# A command that waits for the end of a fault would keep the test from ending it.
+command_seconds=600
 fencing=${FENCING:-watchdog}
 flawed_hosts --medium-errors node2
 for host in $hosts; do
@@ -26,11 +28,22 @@ for host in $hosts; do
 done
 
 # up_host: one that is on, and if possible without a fault.
-up_host() { "$LAB" status | awk '$2 == "on" { print $1 }' >"$tmp/on" && { grep -vx "$(victims)" "$tmp/on"; cat "$tmp/on"; } | sed -n 1p; }
+up_host() {
+    are_up=$("$LAB" status | awk '$2 == "on" { print $1 }')
+    { echo "$are_up" | grep -vx "$(victims)" || :; echo "$are_up"; } | sed -n 1p
+}
 victims() { cut -d ' ' -f 2 "$tmp/faults"; }
 # holder: the host that has db, if that is on.
 holder() { on "$(up_host)" 'cluster-stat locks' | awk '$1 == "D_db" { print $3 }' | grep -x "$("$LAB" status | awk '$2 == "on" { print $1 }')"; }
 has_sound_copy() { homes "$(up_host)" "${1:-db}" | tr ' ' '\n' | grep -v -x -e "$(victims)" -e 'old:.*' | grep -q .; }
+lacks_copy() { [ -n "$(homes "$(up_host)" db)" ] && ! has_sound_copy; }
+# find_legs VOLUME: sets $legs to its hosts.
+find_legs() {
+    legs=$(homes node1 "$1")
+    [ "$(echo "$legs" | wc -w)" -ge 2 ] || fail "$1 has the legs: $legs"
+}
+# shellcheck disable=SC2086 # a list of hosts
+keeps_pattern() { find_legs "$1" && has_pattern "$1" '' $legs; }
 # is_able: a majority is left, and no other fault meets a daemon that would have to answer it.
 is_able() {
     ! grep -q blackout "$tmp/faults" && [ "$(grep -cE 'link|full_var|power_cut|reinstall' "$tmp/faults")" -le 1 ] &&
@@ -43,7 +56,7 @@ keeps_writing() {
     at=$(holder) || return
     if ! running "$writer"; then
         if grep -qE 'Input/output|Read-only|No data' "$tmp/writer.log"; then
-            [ -e "$tmp/had-no-copy" ] || ! has_sound_copy || echo "an error beside a sound copy: $(cat "$tmp/writer.log")" >"$tmp/wrong"
+            [ -e "$tmp/had-no-copy" ] || lacks_copy || echo "an error beside a sound copy: $(cat "$tmp/writer.log")" >"$tmp/wrong"
             touch "$tmp/had-no-copy"
             [ ! -s "$tmp/faults" ] && on "$at" 'xen-domctl destroy --again db' && : >"$tmp/writer.log"
             return 1
@@ -76,7 +89,8 @@ types_advice() { follow_advice >>"$tmp/typed" && false; }
 prepare() {
     for file in db.log writer.log typed faults; do : >"$tmp/$file"; done
     rm -f "$tmp/grown" "$tmp/had-no-copy"
-    a_volume db "$source" "$partner" && a_volume idle "$source" "$partner"
+    a_volume db "$source" "$partner"
+    a_volume idle "$source" "$partner"
     on node1 'mkfs.ext4 -q -F -E nodiscard /dev/vg/db 6M'
     a_guest db db idle
     on node1 'touch /run/guests/db/records; sync -f /run/guests/db; xen-domctl enroll db >/dev/null'
@@ -88,9 +102,9 @@ prepare() {
 
 holds_during_the_faults() {
     [ -n "$(up_host)" ] || return 0
-    has_sound_copy || touch "$tmp/had-no-copy"
+    ! lacks_copy || touch "$tmp/had-no-copy"
     writes_or is_excused
-    has_sound_copy || touch "$tmp/had-no-copy"
+    ! lacks_copy || touch "$tmp/had-no-copy"
     healthy=$(up_host)
     if is_able && ! victims | grep -qx "$healthy"; then
         await "$healthy" 30 "vg-tool lvchange -aey vg/other_$healthy && vg-tool lvchange -an vg/other_$healthy"
@@ -115,7 +129,7 @@ holds_afterwards() {
     all_hosts_run
     resyncs_take 200000
     writes_or types_advice
-    wait_for 75 eval '! running "$operator"'
+    wait_for 75 eval '! running "$operator" || types_advice'
     "after_$operation"
     between_looks=3 wait_for 90 is_well_by_advice
     writes_or false
@@ -125,10 +139,10 @@ holds_afterwards() {
     at=$(holder)
     on "$at" 'kill $(cat /run/db.pid)'
     await "$at" 30 "records check --upto $(acknowledged db) /run/guests/db/records && xen-domctl shutdown db"
-    # shellcheck disable=SC2046 # a list of hosts
-    has_pattern idle '' $(homes node1 idle)
+    keeps_pattern idle
+    find_legs db
     # Only one disk ever had the bad sector, so nothing may be zeros.
-    for host in $(homes node1 db); do
+    for host in $legs; do
         on "$host" 'sync /dev/vdc'
         bytes_on "$host" db >"$tmp/bytes"
         cmp -i 6M -n 6M "$tmp/bytes" "$tmp/pattern"

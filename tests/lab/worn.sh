@@ -83,7 +83,8 @@ thaws() { rm "$(flaws "$1")/frozen"; }
 rewrites() { on node1 "zcat /var/pattern.gz | timeout 120 dd of=/dev/vg/$1 bs=1M iflag=fullblock oflag=direct conv=fsync status=none"; }
 
 read_only() {
-    a_volume data node1 node2 && a_volume inactive node1 node2
+    a_volume data node1 node2
+    a_volume inactive node1 node2
     vg lvchange -an vg/inactive
     a_guest db data
     on node1 'xen-domctl enroll db --rebuild-after 10'
@@ -149,7 +150,8 @@ timed_start() {
     echo $(($(date +%s) - began))
 }
 slow_start() {
-    a_volume data node1 node2 && a_volume more node1 node2
+    a_volume data node1 node2
+    a_volume more node1 node2
     a_guest db data more
     on node1 'xen-domctl shutdown db'
     usual=$(timed_start)
@@ -162,11 +164,10 @@ slow_start() {
     [ "$took" -le $((usual + 10)) ] || fail 'the slow disk has held it up'
     finds 'slow node2'
     echo 'a start that needs a slow disk is a finding'
-    on node1 'xen-domctl enroll db >/dev/null; xen-domctl shutdown db'
-    rm "$(flaws node2)/slow" && echo 4000 >"$(flaws node1)/slow"
-    on node1 'xen-domctl enroll db >/dev/null'
+    on node1 'xen-domctl enroll db >/dev/null; xen-domctl destroy --again db'
+    echo 6000 >"$(flaws node1)/slow"
     finds 'critical down db: .* its start stands still'
-    rm "$(flaws node1)/slow"
+    rm "$(flaws node1)/slow" "$(flaws node2)/slow"
     wait_for 60 is_well
     on node1 'xen-domctl destroy db; xen-domctl unenroll db'
     is_removed data more

@@ -54,7 +54,8 @@ give_volume_tests() {
 on() {
     node=$1
     shift
-    "$LAB" exec ${evidence:+--timeout 20} "$node" sh -c "PATH=/opt/fivenines:\$PATH; export LVM_SUPPRESS_FD_WARNINGS=1; $*"
+    [ -z "$evidence" ] || command_seconds=20
+    "$LAB" exec ${command_seconds:+--timeout "$command_seconds"} "$node" sh -c "PATH=/opt/fivenines:\$PATH; export LVM_SUPPRESS_FD_WARNINGS=1; $*"
 }
 
 # await NODE SECONDS COMMAND: waits until the command succeeds there.

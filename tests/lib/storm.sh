@@ -50,7 +50,7 @@ grow() {
 }
 # The stand-in for xl cannot migrate a file system. The keepers start db again, and prefer another host now.
 before_hand_over() { on node1 'xen-domctl enroll db --prefer node3 >/dev/null'; }
-hand_over() { on node1 'kill $(cat /run/db.pid); for try in $(seq 20); do xen-domctl shutdown --again db && exit; sleep 1; done; false'; }
+hand_over() { on node1 'for try in $(seq 20); do kill $(cat /run/db.pid); xen-domctl shutdown --again db && exit; sleep 1; done; false'; }
 # A volume of no guest changes hosts as in a migration, during its resync.
 before_park() {
     a_volume parked "$source" "$partner"
@@ -62,8 +62,7 @@ after_park() {
     await node1 30 'vg-tool lvchange -an vg/parked'
     await node3 30 'vg-tool lvchange -aey vg/parked'
     wait_for 90 is_well_by_advice
-    # shellcheck disable=SC2046 # a list of hosts
-    has_pattern parked '' $(homes node1 parked)
+    keeps_pattern parked
     on node3 'vg-tool lvremove -qq -y vg/parked'
 }
 
@@ -107,8 +106,10 @@ end_stopped_daemon() { ! is_on "$1" || on "$1" "kill -CONT \$(cat /run/$stopped.
 full_var() { on "$1" 'for size in 256 16 1; do for n in $(seq 16); do fallocate -l ${size}M /var/full.$size.$n || break; done; done 2>/dev/null
     cat /dev/zero >/var/full.rest 2>/dev/null || :' && lasts 10; }
 end_full_var() {
-    is_on "$1" || { "$LAB" start --no-wait "$1" && starts_daemons "$1"; }
+    was_on=true
+    is_on "$1" || { "$LAB" start "$1" && was_on=false; }
     on "$1" 'rm -f /var/full.*; sync -f /var'
+    $was_on || starts_daemons "$1"
 }
 power_cut() { "$LAB" kill "$1"; }
 end_power_cut() { :; }
