@@ -97,8 +97,14 @@ pub fn precommit(
             pv.flags.set(lvm2_format::vg::PV_FLAGS, "MISSING", false);
         }
     }
-    let mut disks = replaced::adopt(session, world, vg, left_out)?;
-    disks.retain(|at| !world.groups.iter().any(|group| group.unwritable.contains(&world.pvs[*at].label.id)));
+    let is_unwritable = |at: &usize| world.groups.iter().any(|it| it.unwritable.contains(&world.pvs[*at].label.id));
+    let (unwritable, disks): (Vec<_>, Vec<_>) =
+        replaced::adopt(session, world, vg, left_out)?.into_iter().partition(is_unwritable);
+    for name in unwritable.into_iter().map(|at| world.pvs[at].device.name()) {
+        session
+            .say
+            .warning(format_args!("Failed to commit VG {}: {name}: takes no writes. Replace that disk.", vg.name));
+    }
     let mut writer = open(world, &disks)?;
     writer.set_used(true);
     // As with LVM2, `--vgmetadatacopies all` is carried out once, and not stored.
