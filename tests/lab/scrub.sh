@@ -154,7 +154,7 @@ discards() {
         '[0,512,1048576,512,[0]]'
     ! has_finding scrub-differs || fail 'a discard is a finding'
     vg lvchange -y --repair-from trim_rimage_0 more/trim
-    equal 'old bytes' "$(on node2 'dd if=/dev/vdd bs=512 skip=12288 count=1 iflag=direct status=none' | tr -d '\0')" ''
+    legs_in_sync_are_equal more/trim
     on node1 'xen-domctl destroy trim'
 }
 
