@@ -102,9 +102,20 @@ grown() {
         is_busy node1 data 2060
         ! is_clear 2060 || fail "after -a$state and a growth, a write has no bit"
         rests node1
-        on node1 'dmsetup status vg-data-real' | grep -E ' [0-9]{5,6}/8601600 (repair|resync)'
+        status=$(on node1 'dmsetup status vg-data-real')
+        echo "$status" | grep -E ' [0-9]{1,6}/8601600 (repair|resync)' || fail "the resync skips new space: $status"
         vg lvremove -qq -y vg/data
     done
+    echo 'the new space has old bytes on one disk'
+    resyncs_take 200000
+    vg lvcreate -qq --erase -m 1 -n data -L 12M vg /dev/vdc /dev/etherd/e0.2
+    start=$(segments node2 data | awk 'NR == 1 { print $1 }')
+    on node2 "echo old | dd of=/dev/vdc bs=1M seek=$(((start >> 20) + 20)) conv=sync,fsync oflag=direct status=none"
+    vg lvextend -qq -L 28M vg/data /dev/vdc /dev/etherd/e0.2
+    await node1 30 'dmsetup status vg-data-real | grep " 57344/57344 idle"'
+    legs_in_sync_are_equal vg/data
+    is_removed data
+    resyncs_take 100
     echo 'a leg leaves before the resync of the new space has ended'
     vg lvcreate -qq --erase -m 1 -n data -L 12M vg /dev/vdc /dev/etherd/e0.2
     vg lvextend -qq -L 68M vg/data /dev/vdc /dev/etherd/e0.2

@@ -107,7 +107,9 @@ impl Meta {
     /// kernel would refuse its bitmap.
     #[must_use]
     pub fn read(bytes: &[u8], sectors: u64) -> Option<Self> {
-        let unsynced = unsynced(bytes, sectors)?;
+        // The bits behind the former end of a volume that has grown mean nothing: md fills a new bitmap's pages with ones.
+        let former = u64_at(bytes, SECTORS).filter(|former| *former > 0).map_or(sectors, |former| former.min(sectors));
+        let unsynced = unsynced(bytes, former)?;
         let has_writes = (0..unsynced.start).any(|region| is_set(bytes, region));
         Some(Self {
             events: u64_at(bytes, EVENTS)?,
@@ -297,6 +299,12 @@ mod tests {
             meta.write(&mut bytes, SIZE);
             assert_eq!((meta.is_dirty, bytes[BITS], bytes[FLAGS]), (true, bits, 0), "byte {at}");
         }
+    }
+
+    #[test]
+    fn a_growth_does_not_make_a_volume_dirty() {
+        assert!(!Meta::read(&with(BITS + 1, &[0xff]), 2 * SIZE).unwrap().is_dirty);
+        assert!(Meta::read(&with(BITS, &[0x80]), 2 * SIZE).unwrap().is_dirty);
     }
 
     #[test]
