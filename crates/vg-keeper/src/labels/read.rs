@@ -70,7 +70,7 @@ impl Readings {
         reads.last.as_ref().filter(|_| since.elapsed() >= LASTING).map(|last| &last.start[..])
     }
 
-    /// Whether a disk answers so much sooner than a slow one that this host's load is not the cause.
+    /// Whether a disk answers much faster than a slow one. If so, this host's load does not explain the slow one.
     pub fn is_quick(&self, path: &str) -> bool {
         let last = self.0.get(path).and_then(|reads| reads.last.as_ref());
         last.is_some_and(|last| last.took < SLOW / 4) && self.of_slow(path).is_none()

@@ -37,7 +37,7 @@ impl Older {
         Self { name: format!("{}/{}", vg.name, part.name), legs: Vec::new(), away: None }
     }
 
-    /// The other legs beside the data `part` of a leg. The former extents of one that is being rebuilt count too.
+    /// The other legs of the volume that has `part`. A leg that is being rebuilt also counts with its former extents.
     ///
     /// # Errors
     /// The cluster has no majority.
