@@ -56,6 +56,7 @@ for mode in flip swap drop double forge; do
     echo pass >"$tmp/mode"
 done
 echo cut >"$tmp/mode"
+wait_for 10 test -e "$tmp/tape"
 wait_for 10 grep -q 'node host1 from .*: failed to fill whole buffer' "$tmp/join2.log"
 echo pass >"$tmp/mode"
 unchanged 'tampering'

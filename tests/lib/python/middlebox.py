@@ -3,7 +3,7 @@
 Relays sessions and does to the initiator's records what the file CONTROL says, to every 20th of
 them: pass, flip (one bit), swap (it goes behind the next one), drop, double, cut (only its first
 half, and then the end), forge (another one of the same length). RECORD gets what the initiator
-sends in the last session that began.
+has sent in the last session that was cut.
 """
 import contextlib
 import os
@@ -45,31 +45,33 @@ def relay(client):
     try:
         server = socket.create_connection((target, int(port)))
         threading.Thread(target=back, args=(server, client), daemon=True).start()
-        number, held = 0, b""
-        with open(record, "wb", buffering=0) as tape:
-            while True:
-                data = frame(client)
-                tape.write(data)
-                number += 1
-                with open(control, encoding="ascii") as file:
-                    mode = file.read().strip()
-                if held:
-                    data, held = data + held, b""
-                elif number % 20 == 0:
-                    if mode == "flip":
-                        data = data[:-1] + bytes([data[-1] ^ 4])
-                    elif mode == "swap":
-                        held, data = data, b""
-                    elif mode == "drop":
-                        data = b""
-                    elif mode == "double":
-                        data += data
-                    elif mode == "forge":
-                        data = data[:2] + os.urandom(len(data) - 2)
-                    elif mode == "cut":
-                        server.sendall(data[: len(data) // 2])
-                        raise ConnectionError
-                server.sendall(data)
+        number, held, tape = 0, b"", bytearray()
+        while True:
+            data = frame(client)
+            tape += data
+            number += 1
+            with open(control, encoding="ascii") as file:
+                mode = file.read().strip()
+            if held:
+                data, held = data + held, b""
+            elif number % 20 == 0:
+                if mode == "flip":
+                    data = data[:-1] + bytes([data[-1] ^ 4])
+                elif mode == "swap":
+                    held, data = data, b""
+                elif mode == "drop":
+                    data = b""
+                elif mode == "double":
+                    data += data
+                elif mode == "forge":
+                    data = data[:2] + os.urandom(len(data) - 2)
+                elif mode == "cut":
+                    with open(record + ".new", "wb") as file:
+                        file.write(tape)
+                    os.replace(record + ".new", record)
+                    server.sendall(data[: len(data) // 2])
+                    raise ConnectionError
+            server.sendall(data)
     except OSError:
         pass
     finally:
