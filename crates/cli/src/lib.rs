@@ -22,7 +22,7 @@ mod words;
 pub use boot::{NotYet, wait_until_there};
 pub use cause::cause;
 pub use clean::clean;
-pub use clock::now;
+pub use clock::{now, rest_after};
 pub use encoding::{decode, is_utf16};
 pub use home::LOG;
 pub use lines::each_line;

@@ -71,8 +71,7 @@ fn compare(source: &Path, copy: &Path, was_whole: bool, place: &Weak<AtomicBool>
         match open(source)
             .and_then(|source| comparison.step(&source, &open(copy)?, was_whole.then(|| started.elapsed())))
         {
-            // Sleep as long as the step took, so that the guest has the disks to itself for half of the time.
-            Ok(Compared::Partly) => thread::sleep(began.elapsed().min(PAUSE)),
+            Ok(Compared::Partly) => nines_cli::rest_after(began),
             Ok(Compared::Different) | Err(_) => thread::sleep(PAUSE),
             Ok(Compared::Equal) => {
                 if let Some(result) = place.upgrade() {

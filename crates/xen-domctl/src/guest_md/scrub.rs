@@ -1,7 +1,6 @@
 //! Compares the halves of a guest's mirror, and has their bad sectors written again.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow};
@@ -17,7 +16,6 @@ use crate::cluster::Cluster;
 use crate::gates::all_gates;
 use crate::progress;
 
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// With more unreadable pieces than this, the whole disk is failing. The scrub ends, and leaves the disk to vg-keeper.
 const MOST_BAD: usize = 64;
 pub const INTERRUPTED: &str = "a copy has failed, or the domain has moved";
@@ -71,8 +69,7 @@ pub fn compare_halves<'a>(halves: [&'a Copy; 2], bad: &mut Vec<Bad<'a>>) -> anyh
                 Err([_, second]) => return Err(anyhow!("{}: cannot be read", halves[usize::from(second)].volume)),
             }
             done.fetch_add(piece.length, Relaxed);
-            // Pause after each piece, so that the guest has the disks to itself for half of the time.
-            thread::sleep(began.elapsed().min(LONGEST_PAUSE));
+            nines_cli::rest_after(began);
         }
         // Retry the unreadable pieces, because the cause may have been the network.
         for piece in &unread {

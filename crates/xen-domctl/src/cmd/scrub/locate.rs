@@ -3,7 +3,6 @@
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::thread;
 use std::time::Instant;
 
 use anyhow::Context;
@@ -38,8 +37,7 @@ pub fn locate(control: &Control, (volume, id): (&str, &str), legs: &[&Copy], siz
             };
             compare(start, takes_discards, read)?.into_iter().for_each(|sector| add(&mut found, sector));
             done.store(piece.end, Relaxed);
-            // The guest has the disks to itself for half of the time.
-            thread::sleep(began.elapsed());
+            nines_cli::rest_after(began);
         }
         Ok(found)
     };

@@ -12,7 +12,6 @@ mod kept;
 mod runs;
 
 use std::ops::Range;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use lvm2_format::mirrored::Mirrored;
@@ -132,8 +131,7 @@ impl Repair<'_> {
                 }
             };
             progress.show(at);
-            // The guest has the disks, and other commands have the group, for half of the time.
-            thread::sleep(began.elapsed());
+            nines_cli::rest_after(began);
         }
         if unreadable > 0 {
             return Err(Stop::failed(format_args!(
