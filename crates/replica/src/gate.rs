@@ -71,8 +71,8 @@ impl Gate {
         Ok(gates)
     }
 
-    /// The old gates of volumes that were converted to mirrors, except those that xen-standby uses. They queue nothing,
-    /// because each leg has its own gate. But one error fails their path like any gate's.
+    /// The old gates of volumes that were converted to mirrors, except those that xen-standby uses. They wait for no
+    /// disk, because each leg has its own gate. But one error fails their path like any gate's.
     ///
     /// # Errors
     /// Device-mapper does not answer.

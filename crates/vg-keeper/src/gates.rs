@@ -142,7 +142,8 @@ impl Watched {
     /// tries again.
     pub fn tend(&mut self, control: &Control, now: Duration, keeper: &Rounds, (gates, devices): (&Gates, &[Device])) {
         self.progress.note(now, devices.iter().map(|device| (device.id.as_str(), &device.table)));
-        let tended = reopen_idle(control, !devices.is_empty()).and_then(|()| self.search(now, keeper, gates));
+        let tended = self.sectors.tend_idle(control, &keeper.view.known, !devices.is_empty());
+        let tended = tended.and_then(|()| self.search(now, keeper, gates));
         let tended = tended.and_then(|()| self.sectors.follow_kernel(control, &keeper.view.known, gates));
         self.trouble.report("bad sectors: ", &tended.err().map(|error| error.to_string()).unwrap_or_default());
 
@@ -178,10 +179,4 @@ impl Watched {
         }
         self.sectors.scans.follow(&sources, known, gates)
     }
-}
-
-/// Opens the idle gates that an error of their mirror has closed. Each would fail all requests from then on.
-fn reopen_idle(control: &Control, has_mirrors: bool) -> io::Result<()> {
-    let idle = if has_mirrors { Gate::idle(control)? } else { Vec::new() };
-    idle.iter().filter(|gate| gate.failed && !gate.holds).try_for_each(|gate| gate.open(control))
 }

@@ -6,10 +6,12 @@
 //! pass     lets that one read fail, if no copy has its bytes
 //! scan     reads what a resync has stopped at, and recorded sectors    (a thread for each gate)
 //! reported finds those that have passed the gate, in the kernel's log
+//! idle     keeps such a one from failing other requests, in a volume that was converted
 //! behind   reads and writes past a gate
 //! ```
 
 mod behind;
+mod idle;
 mod locate;
 mod pass;
 mod reported;
@@ -35,6 +37,7 @@ use crate::Gates;
 use crate::cluster::Cluster;
 use crate::known::Known;
 use crate::refusing::volume;
+use idle::IdleGates;
 pub use pass::finish_earlier;
 use reported::KernelLog;
 pub use reported::Reported;
@@ -53,6 +56,7 @@ pub struct Sectors {
     /// The rescues that are under way, by the id of the gate.
     rescues: BTreeMap<String, Running>,
     pub scans: Scans,
+    idle: IdleGates,
     kernel: KernelLog,
     /// How many pages of each copy were written again, and since when.
     mended: BTreeMap<String, (usize, Instant)>,
@@ -114,6 +118,15 @@ impl Sectors {
         Ok(())
     }
 
+    /// See [`IdleGates::tend`].
+    pub fn tend_idle(&mut self, control: &Control, known: &Known, has_mirrors: bool) -> io::Result<()> {
+        let has_one_copy = |id: &str| {
+            let legs = known.mirrors.iter().filter(|stored| stored.id == id).flat_map(|stored| &stored.mirror.legs);
+            legs.filter(|leg| leg.copy.is_in_sync()).count() == 1
+        };
+        self.idle.tend(control, if has_mirrors { Gate::idle(control)? } else { Vec::new() }, has_one_copy)
+    }
+
     /// Whether a rescue opens and closes this gate now. It counts as closed meanwhile.
     pub fn has_gate(&self, id: &str) -> bool {
         self.rescues.contains_key(id)
@@ -126,7 +139,7 @@ impl Sectors {
     }
 
     pub fn is_busy(&self) -> bool {
-        !self.rescues.is_empty() || !self.unrecorded.is_empty()
+        !self.rescues.is_empty() || !self.unrecorded.is_empty() || self.idle.is_busy()
     }
 
     /// Calls off the rescues that take too long, and those whose gates `must_stay_closed`.
@@ -144,7 +157,7 @@ impl Sectors {
     /// Calls all rescues off, and waits for those that let a read fail. Their gates do not queue meanwhile.
     pub fn end(&self) {
         self.call_off(|_| true);
-        if !self.rescues.is_empty() {
+        if !self.rescues.is_empty() || self.idle.is_busy() {
             thread::sleep(pass::MOMENT);
             rescue::wait_until(PATIENCE, pass::is_finished);
         }

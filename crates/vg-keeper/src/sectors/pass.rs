@@ -34,12 +34,13 @@ pub fn pass(control: &Control, gate: &Gate, idle: Option<&Gate>) -> io::Result<(
     note(gate, HOLDS)?;
     let begun = control.hold(By::Uuid(&behind)).and_then(|_| gate.open(control)).and_then(|()| {
         // An earlier pass still suspends the idle gate if the mirror has tried the same read again.
-        if let Some(idle) = idle.filter(|idle| !Path::new(UNFINISHED).join(&idle.id).exists()) {
+        if let Some(idle) = idle.filter(|idle| !is_passing(idle)) {
             // With queueing, the requests that come meanwhile survive until the idle gate is open again.
-            note(idle, FAIL)?;
+            let then = if idle.holds { HOLDS } else { FAIL };
+            note(idle, then)?;
             control.message(By::Uuid(&format!("LVM-{}", idle.id)), HOLDS)?;
             // Nobody waits for this thread: the requests in the mirror may need `gate` again.
-            drop(suspend(control, idle, FAIL)?);
+            drop(suspend(control, idle, then)?);
         }
         suspend(control, gate, HOLDS)
     });
@@ -75,6 +76,10 @@ fn finish(control: &Control, gate: &Gate, then: &str) -> io::Result<()> {
     gate.open(control)?;
     control.message(By::Uuid(&uuid), then)?;
     fs::remove_file(Path::new(UNFINISHED).join(&gate.id))
+}
+
+pub fn is_passing(gate: &Gate) -> bool {
+    Path::new(UNFINISHED).join(&gate.id).exists()
 }
 
 /// Whether no gate is suspended by a pass.

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A volume that was linear keeps its gate until it is deactivated, because the kernel gives a `multipath` device no
-//! other kind of table. That gate queues nothing, and `VG-web-path` behind it has the role of the volume's own device.
+//! other kind of table. That gate waits for no disk, and `VG-web-path` behind it has the role of the volume's own device.
 
 use std::io;
 
