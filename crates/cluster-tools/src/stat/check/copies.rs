@@ -51,7 +51,9 @@ fn of_stale(survey: &Survey, owner: &str, copy: &Copy, rebuild: Option<&Rebuild>
             if survey.situation.has_failed_to_rebuild(domain) =>
         {
             let next = "its rebuild has not begun, and this command says why".into();
-            Finding::warning("no-rebuild", note(next).with(format!("xen-domctl heal --rebuild {}", clean(domain))))
+            let place = survey.situation.held.get(domain).map(|holder| format!("on {}: ", holder.node));
+            let command = format!("{}xen-domctl heal --rebuild {}", place.unwrap_or_default(), clean(domain));
+            Finding::warning("no-rebuild", note(next).with(command))
         }
         (_, Some(Rebuild { outlook, .. })) => {
             Finding::warning(if outlook.needs_disk() { "no-rebuild" } else { "degraded" }, note(outlook.to_string()))
