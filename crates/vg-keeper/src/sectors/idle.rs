@@ -26,6 +26,7 @@ impl IdleGates {
             if self.0.contains_key(&gate.id) || is_passing(&gate) {
                 continue;
             }
+            // Only vg-tool ends the queueing again: it may be about to make the volume linear, and the gate a real one.
             if !gate.holds && has_one_copy(&gate.id) {
                 control.message(By::Uuid(&format!("LVM-{}", gate.id)), HOLDS)?;
             }
