@@ -113,15 +113,16 @@ waiting_gate() {
     touch "$(flaws node3)/dead"
     has_legs data node2 old:node3
     echo 'the last leg fails while a command waits for it in the kernel'
-    # Each write is to take seconds, so it must reach the slow disk in many requests.
-    longest=$(on node2 'cd /sys/block/vdc/queue; cat max_sectors_kb; echo 16 >max_sectors_kb')
+    # Each write is to take seconds, so it must reach the slow disk in many requests, and few at a time.
+    limits=$(on node2 'cd /sys/block/vdc/queue; cat max_sectors_kb nr_requests | xargs; echo 16 >max_sectors_kb; echo 32 >nr_requests')
     echo 200 >"$(flaws node2)/slow"
     on node1 'zcat /var/pattern.gz >/run/pattern
         setsid sh -c "while dd if=/run/pattern of=/dev/vg/data bs=12M oflag=direct; do :; done" >/dev/null 2>&1 &'
     start snapshot.log on node1 'vg-tool lvcreate -s -L 4M -n data_then vg/data /dev/vdc; echo "ended with $?"'
-    await node1 30 'grep -l dm_wait_for /proc/[0-9]*/task/*/stack'
+    "$LAB" exec -n --timeout 120 node1 sh -c \
+        'until for pid in $(pidof vg-tool); do cat /proc/$pid/task/*/stack; done 2>/dev/null | grep -q dm_wait_for; do :; done'
     touch "$(flaws node2)/dead" && rm "$(flaws node2)/slow"
-    on node2 "echo $longest >/sys/block/vdc/queue/max_sectors_kb"
+    on node2 "cd /sys/block/vdc/queue; echo ${limits% *} >max_sectors_kb; echo ${limits#* } >nr_requests"
     wait_for 90 grep 'ended with 5' "$tmp/snapshot.log"
     finds 'critical waits vg/data: .* on node1 for its disk in node2'
     echo 'a command that comes later is refused, and nothing keeps the lock'
