@@ -37,7 +37,8 @@ pub fn pass(control: &Control, gate: &Gate, idle: Option<&Gate>) -> io::Result<(
         if let Some(idle) = idle.filter(|idle| !is_passing(idle)) {
             // With queueing, the requests that come meanwhile survive until the idle gate is open again.
             let then = if idle.holds { HOLDS } else { FAIL };
-            note(idle, then)?;
+            // With `HOLDS` in the note, the next vg-keeper would also resume the device behind it, which is not ours.
+            note(idle, FAIL)?;
             control.message(By::Uuid(&format!("LVM-{}", idle.id)), HOLDS)?;
             // Nobody waits for this thread: the requests in the mirror may need `gate` again.
             drop(suspend(control, idle, then)?);
