@@ -70,8 +70,13 @@ pub fn main(args: &Args) -> anyhow::Result<Exit> {
     if args.end {
         return end(&driver).map(|()| Exit::Ok);
     }
-    if args.if_going_down && !is_going_down() {
-        return Ok(Exit::Ok);
+    if args.if_going_down {
+        if !is_going_down() {
+            return Ok(Exit::Ok);
+        }
+        // An order between the units would make a restart of cluster-join wait for the backup. If this fails, each move
+        // ends the backup of its own domain.
+        let _ = Program::named("systemctl").command(&["stop", "domu-backup.service"]).output();
     }
     let mut drain = Drain::new(limits);
     let halted = halted_file();
