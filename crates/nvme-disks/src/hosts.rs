@@ -17,6 +17,8 @@ pub struct Hosts {
     pub address: IpAddr,
     /// All other nodes but the witnesses. `None`: the name has no address.
     pub others: BTreeMap<String, Option<IpAddr>>,
+    /// The ids of all nodes.
+    pub ids: BTreeMap<String, u64>,
     pub key: PathBuf,
 }
 
@@ -36,7 +38,12 @@ impl Hosts {
         let (own, address) = own.with_context(|| format!("{}: no node has an address of this host", path.display()))?;
         ensure!(!address.is_loopback(), "{own} is {address} here: give it its real address in /etc/hosts");
         others.remove(&own);
-        Ok(Self { own, address, others, key: conf.key() })
+        let ids = conf.nodes.iter().map(|node| (node.name.clone(), node.id.0)).collect();
+        Ok(Self { own, address, others, ids, key: conf.key() })
+    }
+
+    pub fn own_id(&self) -> Option<u64> {
+        self.ids.get(&self.own).copied()
     }
 
     pub fn address_of(&self, node: &str) -> anyhow::Result<IpAddr> {

@@ -61,15 +61,17 @@ fn connect(daemon: &Daemon, node: &str, export: &str) -> anyhow::Result<()> {
     ensure!(!aoe_driver::paths::device(export).exists(), "the aoe driver still has this address: see aoe-flush(8)");
     let hosts = daemon.hosts();
     // Linux 6.1 lists the option even if it was built without it.
+    let nodeid = daemon.hosts().own_id();
     let takes_secret = Path::new("/sys/module/nvme_auth").exists()
         && fs::read_to_string(FABRICS).is_ok_and(|options| options.contains("dhchap_secret"));
     let mut link = Link::to(&hosts, node)?;
-    let ticket =
-        match link.call(&Call::Connect { export: export.into(), boot: daemon.boot.clone(), takes_secret }, DRAINS)? {
-            Reply::Ticket(ticket) => ticket,
-            Reply::Restart(domains) => return domains.iter().try_for_each(|domain| restart(domain, node)),
-            _ => bail!("unexpected answer"),
-        };
+    let ticket = match link
+        .call(&Call::Connect { export: export.into(), boot: daemon.boot.clone(), takes_secret, nodeid }, DRAINS)?
+    {
+        Reply::Ticket(ticket) => ticket,
+        Reply::Restart(domains) => return domains.iter().try_for_each(|domain| restart(domain, node)),
+        _ => bail!("unexpected answer"),
+    };
     let name =
         Name::parse(&ticket.nqn).filter(|name| name.export == export && name.target == node).context("odd NQN")?;
     // The kernel would wait for minutes at a firewall, and make no other connection meanwhile.

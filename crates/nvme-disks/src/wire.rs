@@ -17,6 +17,8 @@ pub(crate) const PORT: u16 = 8004;
 pub(crate) const PURPOSE: &str = "nvme-disks 1";
 /// How long a host may take to pick up, and to answer what needs no disk.
 pub(crate) const PROMPT: Duration = Duration::from_secs(3);
+/// Some calls may wait long for a disk, but only these seconds for a host that has reset.
+const SILENCE: u32 = 15;
 const LONGEST: usize = 64 << 10;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +27,14 @@ pub enum Call {
     /// Which disks do you export?
     List,
     /// I have no connection to this disk. `boot` is the id of the caller's boot.
-    Connect { export: String, boot: String, takes_secret: bool },
+    Connect {
+        export: String,
+        boot: String,
+        takes_secret: bool,
+        /// The caller's id in its cluster.conf. A machine that was replaced may have the name and address of its successor.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        nodeid: Option<u64>,
+    },
     /// The ticket is used. The caller writes only after the answer.
     Connected,
     /// Is your connection with this NQN still unbroken?
@@ -95,6 +104,7 @@ pub(crate) fn dial(hosts: &Hosts, node: &str, port: u16) -> anyhow::Result<TcpSt
 
 pub(crate) fn prepare(stream: TcpStream) -> anyhow::Result<TcpStream> {
     stream.set_nodelay(true)?;
+    nines_sys::tcp::end_after_silence(&stream, SILENCE)?;
     stream.set_read_timeout(Some(PROMPT))?;
     stream.set_write_timeout(Some(PROMPT))?;
     Ok(stream)

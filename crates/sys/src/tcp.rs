@@ -5,6 +5,21 @@ use std::mem::{size_of, zeroed};
 use std::net::TcpStream;
 use std::os::fd::AsRawFd;
 
+use nix::sys::socket::{setsockopt, sockopt};
+
+/// Has the kernel end the connection when the other host has acknowledged nothing for these seconds, or has booted anew.
+/// Otherwise a read could wait for ever, because a host that resets closes nothing.
+///
+/// # Errors
+/// The stream is not a TCP connection.
+pub fn end_after_silence(stream: &TcpStream, seconds: u32) -> io::Result<()> {
+    const BETWEEN_PROBES: u32 = 5;
+    setsockopt(stream, sockopt::TcpKeepIdle, &BETWEEN_PROBES)?;
+    setsockopt(stream, sockopt::TcpKeepInterval, &BETWEEN_PROBES)?;
+    setsockopt(stream, sockopt::KeepAlive, &true)?;
+    Ok(setsockopt(stream, sockopt::TcpUserTimeout, &(seconds * 1000))?)
+}
+
 /// Whether the other host has not acknowledged data even after a retransmission. A busy host still acknowledges data,
 /// so true means that the path is broken or does not carry packets of this size.
 ///

@@ -29,6 +29,9 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
+/// A connection ends when the other host has taken nothing for these seconds.
+const DEAD_AFTER: u32 = 25;
+
 /// Keep paused twins of guests on other hosts
 ///
 /// A domain that is enrolled with `xen-domctl enroll --standby` then goes on without a boot when its host dies.

@@ -7,7 +7,6 @@ use std::time::Duration;
 use nix::sys::socket::{setsockopt, sockopt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use socket2::{SockRef, TcpKeepalive};
 
 use super::message::{PIECE, WINDOW};
 
@@ -15,8 +14,8 @@ use super::message::{PIECE, WINDOW};
 const HANDSHAKE: Duration = Duration::from_secs(10);
 /// Time limit for the destination to admit or refuse the domain. It asks xl and the lock table first.
 const ADMISSION: Duration = Duration::from_secs(90);
-/// A peer that acknowledges nothing for this long counts as dead. The cluster detects a dead host ten times faster.
-const SILENCE: Duration = Duration::from_secs(15);
+/// A peer that acknowledges nothing for these seconds counts as dead. The cluster detects a dead host ten times faster.
+const SILENCE: u32 = 15;
 /// How long a peer that is alive may take nothing. It is long because the peer may be swapping.
 pub const STALL: Duration = Duration::from_secs(300);
 
@@ -32,10 +31,7 @@ pub fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(HANDSHAKE))?;
     stream.set_write_timeout(Some(HANDSHAKE))?;
-    let socket = SockRef::from(stream);
-    let probes = TcpKeepalive::new().with_time(SILENCE / 3).with_interval(SILENCE / 3).with_retries(2);
-    socket.set_tcp_keepalive(&probes)?;
-    socket.set_tcp_user_timeout(Some(SILENCE))
+    nines_sys::tcp::end_after_silence(stream, SILENCE)
 }
 
 /// Sets the time limit for the destination's answer.

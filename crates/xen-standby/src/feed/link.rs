@@ -63,6 +63,7 @@ impl Link {
         call_off.replace(Some(stream.try_clone()?));
         call_off.check()?;
         stream.set_nodelay(true)?;
+        nines_sys::tcp::end_after_silence(&stream, crate::DEAD_AFTER)?;
         xen_wire::give_way(&stream);
         limit(&stream, BUILDING)?;
         let Session { sender, receiver, hello, .. } = Session::connect(stream, &key, PURPOSE, &[])?;

@@ -79,6 +79,7 @@ struct Twin<'a> {
 /// Keeps the twin that another host asks for, until it runs or is destroyed.
 pub fn keep(run: &RunDir, (stream, seat): (TcpStream, Seat), known: &Known) -> anyhow::Result<()> {
     stream.set_nodelay(true)?;
+    nines_sys::tcp::end_after_silence(&stream, crate::DEAD_AFTER)?;
     stream.set_read_timeout(Some(HANDSHAKE))?;
     if !speaks(&stream)? {
         return Ok(());
