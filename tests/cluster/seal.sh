@@ -23,9 +23,10 @@ in_ns 1 sh -ec "ip link add xenbr0 up type bridge; ip link set eth1 master xenbr
 for number in 2 3; do in_ns $number ip address add $net.$number/24 dev eth1; done
 
 # The hook finds no disks of this machine.
-mkdir "$tmp/bin" "$tmp/sys"
+mkdir -p "$tmp/bin" "$tmp/sys/class/fc_host/host0"
 printf '#!/bin/sh\nchrt -p $$ >>%s\n' "$tmp/priority" >"$tmp/bin/lsblk"
-chmod +x "$tmp/bin/lsblk"
+printf '#!/bin/sh\necho >>"${CLUSTER_SOCKET:-%s}.inquiries"; exec %s "$@"\n' "$tmp/test" "$(command -v jq)" >"$tmp/bin/jq"
+chmod +x "$tmp"/bin/*
 export sysfs_dir="$tmp/sys" PATH="$tmp/bin:$PATH"
 enter() {
     start "join$1.log" env CLUSTER_SOCKET="$tmp/$1.sock" ip netns exec "$(ns "$1")" setsid cluster-join --conf "$tmp/cluster.conf" \
@@ -58,6 +59,7 @@ echo 'the switch is off for longer than the watchdog waits'
 in_ns switch ip link set br0 down
 said 1 'this host is sealed' && said 2 'this host is sealed'
 stat 1 | grep -q 'is sealed' || fail "$(stat 1)"
+[ -s "$tmp/1.sock.prepared" ] || fail 'the seal was not prepared during the grace'
 grep -q SCHED_RR "$tmp/priority" || ! chrt -r 1 true || fail 'a busy host would keep the hook waiting'
 equal 'what leaves a sealed host' "$(leaving)" 'arp ssh6 ssh'
 equal 'what reaches it' "$(arriving)" 'arp ssh6 ssh'
@@ -97,7 +99,48 @@ refuses DHCP seal
 in_ns 3 ip address change $net.3/24 dev eth1 valid_lft forever preferred_lft forever
 mkdir -p "$tmp/sys/block/etherd!e0.1/holders/dm-1/dm"
 echo LVM-abc-path >"$tmp/sys/block/etherd!e0.1/holders/dm-1/dm/uuid"
+
+echo 'each lock of our programs is accepted'
+sources() { grep -rhoE --include '*.rs' --exclude 'tests.rs' "$1" "$top"/crates/vg-*/src "$top"/crates/xen-*/src "$top/crates/proto/src/records"; }
+{
+    sources '"[A-Z]_("|\{|global)' | tr -d '"{'
+    for constant in ORDERS $(sources '(client\.lock(_sticky)?|try_lock)\((&mut cluster, )?[A-Z_]+,' | grep -oE '[A-Z][A-Z_]+'); do
+        sources "const $constant: &str = .*" | cut -d '"' -f 2 | grep -v '^xen/'
+    done
+    printf '%064d\n' 0
+} | sort -u >"$tmp/locks"
+for name in V_ domu-backup xen-domctl-files; do grep -qx $name "$tmp/locks" || fail "the search has missed $name"; done
+hook try "$(sed 's/^/lock /' "$tmp/locks")"
+equal 'who owns keys; the engine must leave out all but those of GFS2' \
+    "$(cd "$top/crates" && grep -rlE 'KeyOwner::(Host|Connection)' vg-*/src xen-*/src nvme-disks/src cluster-tools/src)" xen-standby/src/rest.rs
+
+echo "a remote disk without a gate counts if a guest has it, and not below a snapshot's store"
+volume=$tmp/sys/block/etherd!e0.1/holders/dm-2 disk=$tmp/sys/bus/xen-backend/devices/vbd-1-51712
+mkdir -p "$volume/dm" "$volume/holders/dm-10" "$disk"
+printf '#!/bin/sh\ncat "$0.kinds"\n' | install /dev/stdin "$tmp/bin/xenstore-list"
+echo vbd >"$tmp/bin/xenstore-list.kinds"
+echo LVM-abc >"$volume/dm/uuid" && echo 4000:10 >"$volume/holders/dm-10/dev"
+hook try
+echo fa0:a >"$disk/physical_device"
+refuses 'dm-10 uses a remote disk' try
+hook prepare
+echo LVM-abc-cow >"$volume/dm/uuid"
+hook try
+refuses 'dm-10 uses a remote disk' seal
+
+echo 'a prepared seal repeats no slow inquiry, and still refuses what has changed'
+hook prepare
+is_open 3 || fail 'the preparation has made filters'
+refuses 'the lock late' seal 'lock late'
+echo qusb >"$tmp/bin/xenstore-list.kinds"
+refuses 'USB or SCSI' seal
+echo vbd >"$tmp/bin/xenstore-list.kinds"
+in_ns 3 ip address change $net.3/24 dev eth1 valid_lft 600 preferred_lft 600
+refuses DHCP seal
+in_ns 3 ip address change $net.3/24 dev eth1 valid_lft forever preferred_lft forever
+rm "$tmp/3.sock.inquiries"
 hook seal
+[ ! -e "$tmp/3.sock.inquiries" ] || fail 'it has inquired again'
 hook check
 in_ns 3 ip link add new type veth peer name other
 refuses 'is not sealed' check
@@ -110,6 +153,12 @@ wait_for 30 lock 3 -w 20 D_web -- true
 ! is_open 1 || fail 'it is not sealed'
 ! grep '^reset' "$tmp/fed1" || fail 'it is reset already'
 ports up 1
-said 1 'has been fenced'
+said 1 'has been fenced' && said 1 'resets it at once'
 wait_for 20 grep '^reset' "$tmp/fed1"
 ! is_open 1 || fail 'a fenced host has opened'
+
+echo 'so is a host whose seal breaks'
+ports down 2
+wait_for 20 eval '! is_open 2 && stat 2 | grep "is sealed"'
+in_ns 2 ip link add late type veth
+said 2 'seal of this host is broken' && said 2 'resets it at once'

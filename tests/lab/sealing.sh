@@ -118,7 +118,8 @@ new_card() {
     cables cut "$here"
     is_sealed "$here"
     on "$here" 'ip link add late type dummy'
-    "$LAB" wait "$here" off --timeout 90
+    # The seal is checked every 15 s, and the watchdog would wait 30 s more.
+    "$LAB" wait "$here" off --timeout 25
     comes_back "$other"
     cables join "$here"
     boots "$here"

@@ -81,7 +81,13 @@ impl Daemon {
                     (self.wired, self.rewires) = (nodes, true);
                 }
                 Action::Stop => self.stop = true,
-                Action::Exit(why) => bail!(why),
+                Action::Exit(why) => {
+                    if let Some(guard) = self.watchdog.take_if(|_| self.engine.is_sealed()) {
+                        guard.fire();
+                        log(format_args!("this host is sealed for good, so its watchdog resets it at once"));
+                    }
+                    bail!(why)
+                }
             }
         }
         Ok(told)

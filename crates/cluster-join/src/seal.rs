@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, bail};
 use cluster_engine::engine::{SealCall, Verb};
@@ -21,8 +21,6 @@ use nix::fcntl::{Flock, FlockArg};
 
 use crate::net::Waker;
 
-/// How long one call may take.
-const DEADLINE: Duration = Duration::from_secs(20);
 /// The most bytes of a refusal that are kept.
 const REASON: usize = 300;
 
@@ -49,7 +47,9 @@ impl Hook {
     }
 
     pub fn start(&self, call: SealCall) {
-        let (program, facts) = (self.program.clone(), self.facts.clone());
+        // A preparation leaves no part of a seal.
+        let facts = if call.verb == Verb::Prepare { self.facts.with_extension("facts") } else { self.facts.clone() };
+        let program = self.program.clone();
         let (ends, waker) = (self.ends.clone(), Arc::clone(&self.waker));
         let work = move || {
             // The send fails only if the daemon is exiting.
@@ -77,6 +77,7 @@ fn run(program: &Path, facts: &Path, call: &SealCall) -> anyhow::Result<()> {
     let verb = match call.verb {
         Verb::Unseal if !is_filled(facts) => return Ok(()),
         Verb::Unseal => "unseal",
+        Verb::Prepare => "prepare",
         Verb::Check => "check",
         Verb::Seal if fs::metadata(program).is_ok_and(|file| file.permissions().mode() & 0o111 != 0) => "seal",
         Verb::Seal => bail!("there is no such program"),
@@ -90,11 +91,11 @@ fn run(program: &Path, facts: &Path, call: &SealCall) -> anyhow::Result<()> {
     let mut command = Command::new(program);
     command.arg(verb).stdin(File::try_clone(&file)?).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut running = Running::start(&mut command, Vec::new(), 0)?;
-    match running.wait(Instant::now() + DEADLINE)? {
+    match running.wait(Instant::now() + SealCall::LIMIT)? {
         Some(status) if status.success() => {}
         Some(status) if running.last_line().is_empty() => bail!("{status}"),
         Some(_) => bail!("{}", one_line(&running.last_line(), REASON)),
-        None => bail!("killed after {} s", DEADLINE.as_secs()),
+        None => bail!("killed after {} s", SealCall::LIMIT.as_secs()),
     }
     if call.verb == Verb::Unseal { file.set_len(0).with_context(name) } else { Ok(()) }
 }

@@ -44,6 +44,7 @@ struct Shared {
 struct Orders {
     until_ms: u64,
     close: bool,
+    fire: bool,
 }
 
 impl Shared {
@@ -138,8 +139,10 @@ impl Guard {
                  cluster-join must take less time"
             ));
         }
-        let shared =
-            Arc::new(Shared { orders: Mutex::new(Orders { until_ms, close: false }), changed: Condvar::new() });
+        let shared = Arc::new(Shared {
+            orders: Mutex::new(Orders { until_ms, close: false, fire: false }),
+            changed: Condvar::new(),
+        });
         let orders = Arc::clone(&shared);
         let path = PathBuf::from(path);
         let thread = thread::Builder::new()
@@ -165,6 +168,14 @@ impl Guard {
         }
     }
 
+    /// Has the device reset this host as soon as its driver allows, mostly within a second.
+    pub fn fire(self) {
+        self.shared.orders().fire = true;
+        self.shared.changed.notify_all();
+        // After any failure the device is not fed any more either.
+        let _ = self.thread.join();
+    }
+
     /// Disarms the device, and closes it.
     ///
     /// # Errors
@@ -184,6 +195,11 @@ fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).custom_flags(O_NONBLOCK).open(path)
 }
 
+/// Sets the shortest timeout that the driver takes.
+fn shorten(driver: &impl Driver) {
+    let _ = (1..driver.timeout().unwrap_or(2)).find(|seconds| driver.set(*seconds).is_ok());
+}
+
 fn close(mut file: File) -> io::Result<()> {
     file.write_all(b"V")
 }
@@ -194,6 +210,11 @@ fn feed(file: File, path: &Path, period: Duration, clock: Clock, shared: &Shared
     loop {
         if orders.close {
             return close(file.map_or_else(|| open(path), Ok)?);
+        }
+        if orders.fire {
+            // A device that has been let go stays closed, because opening would feed it.
+            file.iter().for_each(shorten);
+            return Ok(());
         }
         let (now, until) = (clock.ms(), orders.until_ms);
         if now < until {
@@ -211,7 +232,7 @@ fn feed(file: File, path: &Path, period: Duration, clock: Clock, shared: &Shared
             }
             well = fed.is_ok();
             orders = shared.orders();
-            if orders.close {
+            if orders.close || orders.fire {
                 continue;
             }
         } else if now < until.saturating_add(LET_GO) {
@@ -275,6 +296,16 @@ mod tests {
         assert!(agreed(|_| None, 90, false, 0).unwrap_err().contains("neither set nor report the timeout"));
         // Here the kernel panics 15 s before the reset.
         assert_eq!(agreed(Some, 10, true, 15), Ok(45));
+    }
+
+    #[test]
+    fn it_fires_after_the_least_time_that_its_driver_takes() {
+        let shortened = |of| {
+            let fake = Fake { of, now: std::cell::Cell::new(10), tells: true, early: 0 };
+            shorten(&fake);
+            fake.now.get()
+        };
+        assert_eq!([shortened(Some), shortened(|it| (it >= 3).then_some(it)), shortened(|_| None)], [1, 3, 10]);
     }
 
     fn fifo() -> (tempfile::TempDir, PathBuf, File) {

@@ -23,7 +23,7 @@ pub struct Seal {
 impl World {
     pub(crate) fn call_hook(&mut self, id: u64, verb: Verb) {
         let Some(run) = self.host(id).daemon.as_ref().map(|daemon| daemon.run) else { return };
-        if !self.plan.seals {
+        if !self.plan.seals || verb == Verb::Prepare {
             return self.after(MS, Happening::Sealed { host: id, run, is_done: verb == Verb::Unseal });
         }
         let time = self.time;
@@ -59,7 +59,7 @@ impl World {
                 self.check.record(Fencing::f12_fenced_stays_sealed(id, seal.is_counted_as_reset));
                 self.host(id).seal = Seal { is_whole: false, is_noted: !is_done, ..seal };
             }
-            Verb::Seal | Verb::Check | Verb::Unseal => {}
+            Verb::Prepare | Verb::Seal | Verb::Check | Verb::Unseal => {}
         }
         let (is_done, late) = (is_done && (verb != Verb::Check || seal.is_whole), self.hook_time());
         self.after(late, Happening::Sealed { host: id, run, is_done });

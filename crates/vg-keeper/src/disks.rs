@@ -10,8 +10,9 @@ use std::{io, thread};
 
 use nines_cli::log;
 use nines_proto::ctl::{Client, ClientError};
+use nines_proto::records::BACKUP_SNAPSHOT;
 use nines_proto::records::keys;
-use nines_sys::dm::Control;
+use nines_sys::dm::{By, Control};
 use replica::gate::BEHIND;
 use transport::{Disk, Watch, folder};
 
@@ -139,5 +140,11 @@ fn is_exposed(disk: &Disk) -> bool {
     if users.is_empty() {
         return disk.is_in_use();
     }
-    !Control::open().is_ok_and(|control| users.iter().all(|uuid| is_shielded(&control, uuid)))
+    !Control::open()
+        .is_ok_and(|control| users.iter().all(|uuid| is_shielded(&control, uuid) || is_of_backup(&control, uuid)))
+}
+
+/// Errors of this device cost only a backup's snapshot (Linux, `drivers/md/dm-snap.c`, `pending_complete`).
+fn is_of_backup(control: &Control, uuid: &str) -> bool {
+    matches!(control.status(By::Uuid(uuid)), Ok(Some(device)) if device.name.ends_with(&format!("{BACKUP_SNAPSHOT}-cow")))
 }

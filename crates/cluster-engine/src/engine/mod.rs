@@ -253,6 +253,12 @@ impl Engine {
         self.leases.found_sealed();
     }
 
+    /// Whether this host may be running past the time at which the others count it as reset.
+    #[must_use]
+    pub fn is_sealed(&self) -> bool {
+        self.leases.is_sealed()
+    }
+
     /// The watchdog of the configuration in force.
     #[must_use]
     pub fn watchdog(&self) -> Option<&cluster_conf::Watchdog> {

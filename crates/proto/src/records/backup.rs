@@ -8,6 +8,9 @@ use serde_json::{Map, Value};
 use super::keys;
 use crate::ctl::KeyEntry;
 
+/// Ends the name of a backup's snapshot.
+pub const BACKUP_SNAPSHOT: &str = "_backup";
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
     /// When the last complete backup to a file or to restic began.

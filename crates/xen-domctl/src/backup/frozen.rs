@@ -137,7 +137,7 @@ impl Snapshot {
 }
 
 fn snapshot_of(volume: &Volume) -> Volume {
-    Volume { vg: volume.vg.clone(), lv: format!("{}_backup", volume.lv) }
+    Volume { vg: volume.vg.clone(), lv: volume.lv.clone() + nines_proto::records::BACKUP_SNAPSHOT }
 }
 
 /// Pauses the guest only if it has several volumes, because a single snapshot is atomic. The requests that a paused guest

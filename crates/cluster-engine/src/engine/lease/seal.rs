@@ -1,7 +1,7 @@
 //! Sealing: a host whose lease and grace are over cuts itself off from the world, so that it need not be reset.
 //!
 //! After the bound the other nodes rely on one thing: nothing leaves this host, and nothing reaches its disks. A hook
-//! arranges that, and the engine knows only its three verbs. These rules keep the promise:
+//! arranges that, and the engine knows only its verbs. These rules keep the promise:
 //!
 //! * The watchdog is fed past the grace only after a call has found the host sealed. So at the bound the host is sealed
 //!   or reset.
@@ -9,8 +9,10 @@
 //!   locks, and the bound begins anew. Before that, the daemon cuts the feeding back to the lease and the grace.
 //! * Calls come one at a time, so a late `unseal` cannot undo a `seal`.
 
+use std::time::Duration;
+
 use nines_proto::ctl::utc;
-use nines_proto::records::keys::HOSTS_DOWN;
+use nines_proto::records::keys::{HOSTS_DOWN, NO_TWIN};
 
 use super::{Leases, Reset, Watchdog};
 use crate::engine::{Action, Now, View};
@@ -22,9 +24,13 @@ const LONGEST_MS: u64 = 30 * 60_000;
 const UNSEAL_MS: u64 = 60_000;
 /// The pause after an `unseal` that has failed.
 const AGAIN_MS: u64 = 1000;
+/// A call of the hook may take this long. So a `prepare` that begins this early does not delay the seal.
+const CALL_MS: u64 = 20_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verb {
+    /// Do now what takes time, and change nothing. The result does not count.
+    Prepare,
     Seal,
     /// Confirm that the seal is whole.
     Check,
@@ -37,6 +43,11 @@ pub struct SealCall {
     pub verb: Verb,
     /// Lines for the hook: `address HOST:PORT` for all nodes, and `lock NAME` or `key NAME` for what this host's clients hold.
     pub facts: Vec<String>,
+}
+
+impl SealCall {
+    /// The daemon ends a call that takes longer.
+    pub const LIMIT: Duration = Duration::from_millis(CALL_MS);
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -58,6 +69,8 @@ pub struct Seal {
     call: Option<(Verb, u64)>,
     /// The earliest time of the next `check`, or of another try to unseal.
     next: u64,
+    /// The end of the feeding for which the hook has last been prepared.
+    prepared_for: u64,
     /// Why the host has lost its lease.
     pub cause: String,
 }
@@ -70,7 +83,7 @@ impl Seal {
 
     /// Whether nothing keeps this host from the world.
     pub fn is_open(&self) -> bool {
-        self.stage == Stage::Open && self.call.is_none()
+        self.stage == Stage::Open && self.call.is_none_or(|(verb, _)| verb == Verb::Prepare)
     }
 
     /// Whether this member has failed for too long to remove its seal.
@@ -110,10 +123,15 @@ impl Leases {
         let grace = view.conf.watchdog.as_ref().map_or(0, |watchdog| ms(watchdog.quorum_grace));
         let respite = if is_fencing { timeout(view) * 3 / 4 } else { (timeout(view) / 2).saturating_sub(grace) };
         let is_over = self.is_open() && now.ms >= self.fed_until + respite;
+        let is_near = self.is_open() && now.ms + CALL_MS >= self.fed_until + respite && !self.has_lease(now, view);
         let is_due = now.ms >= self.seal.next;
         let mut actions = Vec::new();
         let verb = match self.seal.stage {
             Stage::Open if is_over => Verb::Seal,
+            Stage::Open if is_near && self.seal.prepared_for != self.fed_until => {
+                self.seal.prepared_for = self.fed_until;
+                Verb::Prepare
+            }
             Stage::Open => return actions,
             Stage::Sealed { .. } | Stage::Unknown if self.is_proven_member(now, view) => {
                 let was_sealed = self.is_sealed();
@@ -139,6 +157,12 @@ impl Leases {
         self.seal.next = if verb == Verb::Unseal { now.ms + AGAIN_MS } else { began + timeout(view) / 2 };
         let (mut actions, was_sealed) = (Vec::new(), self.is_sealed());
         match (verb, result, self.seal.stage) {
+            (Verb::Prepare, ..) => return actions,
+            // Its guests may run elsewhere by now.
+            (Verb::Check, Err(why), _) if !self.is_proven_member(now, view) => {
+                let reset = Reset { by: now.unix + 1, why: format!("{}; its seal is broken: {why}", self.seal.cause) };
+                return vec![self.announce(reset), Action::Exit(format!("the seal of this host is broken: {why}"))];
+            }
             (Verb::Unseal, Ok(()), _) => {
                 self.seal.stage = Stage::Open;
                 return vec![Action::Log("this host is a member, and is not sealed".into())];
@@ -183,7 +207,8 @@ fn facts(view: &View) -> Vec<String> {
     let addresses = view.addresses.values().flatten().map(|address| format!("address {address}"));
     let locks = view.state.locks.list().filter(|(_, granted, _)| granted.iter().any(|held| held.owner.node == me));
     let keys = view.state.keys.list("").filter(|(_, entry)| entry.owner.is_some_and(|owner| owner.node == me));
-    let keys = keys.filter(|(key, _)| !key.starts_with(HOSTS_DOWN));
+    // These are only reports, and allow their owner nothing.
+    let keys = keys.filter(|(key, _)| [HOSTS_DOWN, NO_TWIN].iter().all(|report| !key.starts_with(report)));
     let held = locks.map(|(name, ..)| format!("lock {name}")).chain(keys.map(|(key, _)| format!("key {key}")));
     addresses.chain(held).map(|line| line.replace(char::is_control, "?")).collect()
 }
