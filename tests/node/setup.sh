@@ -56,7 +56,7 @@ tells "ok    the key $tmp/key" "ok    the watchdog $tmp/watchdog" 'ok    the fen
     'ok    the clock is kept right' 'ok    the memory of domain 0 is fixed' 'ok    the processors have the same features'
 ls /etc/rc[2-5].d/S*xendomains >/dev/null 2>&1 || tells 'ok    xendomains is off'
 
-echo 'only the ports of Xen hosts are tried, and a refusal is no lasting fault'
+echo 'only Xen hosts need more than the cluster port, and a refusal of migrations is no lasting fault'
 plays cluster-stat "jq -n '{node: \"a\", members: [2, 3] | map({name: \"n\\(.)\", state: \"member\", links: [{address: \"127.0.0.\\(.):5405\", up: true}]})}'"
 plays clustat "printf '<node name=\"%s\" state=\"1\" rgmanager=\"%s\"/>\\n' n2 1 n3 0"
 plays ping :
@@ -64,9 +64,10 @@ plays ss 'echo LISTEN'
 ports() { PATH=$tmp/bin:$PATH "$top/scripts/sbin/node-setup" --trials | jq -r 'select(.cause == "port").what'; }
 # The trial connects with bash.
 plays bash 'exit 124'
-equal 'the faults' "$(ports)" 'TCP port 8002 of 127.0.0.2 cannot be reached: a firewall blocks it'
+closed() { ports | sed -n "s/TCP port \(.*\) of 127.0.0.\(.\) cannot be reached: a firewall $1 it.*/\2:\1/p" | xargs; }
+equal 'the faults' "$(closed blocks)" '2:5405 2:8002 2:8004 2:4420 3:5405'
 plays bash 'echo Connection refused; exit 1'
-equal 'the faults' "$(ports)" ''
+equal 'the faults' "$(closed rejects)" '2:5405 2:8004 2:4420 3:5405'
 tells 'FIX   TCP port 8002 of 127.0.0.2 cannot be reached: a firewall rejects it'
 
 echo 'a bridge on a VLAN of its own does not lead to the disks'
@@ -79,3 +80,15 @@ for pair in bond0.10:trunk bond0:trunk 'bond0.20:tagged trunk' 'tagged:tagged tr
     equal "the bridges beside ${pair%:*}" "$(trial "bridges_beside ${pair%:*}" | xargs)" "${pair#*:}"
 done
 trial 'share_a_card bond0.10 tagged' || fail 'two VLANs on one bond fail together'
+
+echo "a forward policy that drops the guests' packets is a fault, until its command is typed"
+requires nft
+netns host
+mkdir -p "$cards/xenbr0/bridge"
+echo 1 >"$cards/xenbr0/bridge/nf_call_iptables"
+advice() { in_ns host env sysfs_dir="$tmp/sys" "$top/scripts/sbin/node-setup" --trials | jq -r 'select(.cause == "no-forwarding xenbr0").command'; }
+equal 'without a firewall' "$(advice)" ''
+in_ns host nft 'table inet own { chain through { type filter hook forward priority 0; policy drop; iifname docker0 accept; }; }'
+command=$(advice | grep .)
+in_ns host sh -c "$command"
+equal 'afterwards' "$(advice)" ''

@@ -8,15 +8,16 @@ use std::time::Duration;
 use nines_proto::records::Defect;
 use nines_sys::child;
 
-/// The pause after a change. It grows while nothing changes, because hosts before 0.4.0 log each trial of a port.
+/// The pause after a change. It grows while nothing changes, because hosts before 0.5.0 log each trial of a port.
 const SHORTEST: Duration = Duration::from_secs(5);
-const LONGEST: Duration = Duration::from_secs(3600);
+/// With the time of the trials themselves, this stays below ten minutes.
+const LONGEST: Duration = Duration::from_secs(480);
 /// The longest pause while there is a defect, so that its warning ends soon after the repair.
 const UNTIL_MENDED: Duration = Duration::from_secs(300);
 /// Each trial of a host that does not answer takes some seconds.
 const LIMIT: Duration = Duration::from_secs(600);
 /// A report has at most this many of them, because the size of a key is limited.
-const MOST: usize = 4;
+const MOST: usize = 8;
 
 #[derive(Debug, Default)]
 pub struct Trials(Arc<Mutex<Vec<Defect>>>);

@@ -31,6 +31,9 @@ served() { { aoe-stat --target --json || :; nvme-disks --list --json || :; } 2>/
 
 listens() { [ -n "$(ss -Hltn "sport = :$1")" ]; }
 
+# host_ports [nvme]: what two Xen hosts need of each other besides the cluster's port. Most clusters do not run xen-standby.
+host_ports() { if [ "${1-}" = nvme ]; then echo 8002 8003:standby 8004 4420; else echo 8002 8003:standby; fi; }
+
 # try_port ADDRESS PORT [early]: connects. With a third word nothing need listen there, so a refusal shows an open way.
 try_port() {
     # shellcheck disable=SC2016 # for bash
@@ -73,6 +76,23 @@ bridges_beside() {
             ! share_a_card "$bridge" "$storage" vlan || { echo "$bridge" && break; }
         done
     done
+}
+# try_forwarding BRIDGE: with br_netfilter, which Docker loads, the guests' packets meet the firewall's forward policy. A
+# firewall that names the bridge or its ports is taken to be meant.
+try_forwarding() {
+    grep -qsx 1 /proc/sys/net/bridge/bridge-nf-call-iptables "$interfaces/$1/bridge/nf_call_iptables" || return 0
+    rules=$({ iptables -S || :; nft list ruleset ip || :; nft list ruleset inet || :; } 2>/dev/null)
+    ! echo "$rules" | grep -Eq "physdev|[ \"]($1([ \"]|\$)|(vif|xenbr)[0-9v]*[+*])" || return 0
+    what="the firewall's forward policy drops the packets of the guests on $1"
+    chain=$(echo "$rules" | awk '$1 == "table" { table = $2 " " $3 } $1 == "chain" { chain = $2 }
+        /^-P FORWARD DROP/ { print "iptables"; exit } /hook forward .*policy drop/ { print table, chain; exit }')
+    case $chain in
+        '') return 0 ;;
+        iptables) how="iptables -I FORWARD -i $1 -o $1 -j ACCEPT" ;;
+        *) how="nft insert rule $chain iifname $1 oifname $1 accept" ;;
+    esac
+    how="$how    # there, and in the firewall's files"
+    return 1
 }
 # Whether aoe-boot --guard runs.
 is_guarded() { nft list table bridge fivenines_held >/dev/null 2>&1; }

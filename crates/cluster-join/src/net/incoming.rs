@@ -128,10 +128,11 @@ fn leave(handshakes: &Mutex<Handshakes>, class: Option<IpAddr>, id: u64) {
 
 fn serve(stream: TcpStream, from: SocketAddr, (ring, link, class): (usize, u64, Option<IpAddr>), shared: &Arc<Shared>) {
     let began = locked(&shared.sessions).began();
-    let session = greet(stream, shared);
+    let session = greet(stream, class.is_some(), shared);
     leave(&shared.handshakes, class, link);
     let (session, hello) = match session {
-        Ok(session) => session,
+        Ok(Some(session)) => session,
+        Ok(None) => return,
         Err(error) => return shared.notices.say(&from.ip().to_string(), &format!("{error:#}")),
     };
     let at = At { node: hello.node, ring, ours: false };
@@ -183,8 +184,12 @@ fn register(
     })
 }
 
-fn greet(stream: TcpStream, shared: &Shared) -> anyhow::Result<(session::Session, Hello)> {
+fn greet(stream: TcpStream, is_node: bool, shared: &Shared) -> anyhow::Result<Option<(session::Session, Hello)>> {
     shared.tune(&stream)?;
+    // The nodes try each other's ports.
+    if is_node && !session::lobby::speaks(&stream).inspect_err(|_| shared.counters.add(Cause::Silent))? {
+        return Ok(None);
+    }
     let ours = shared.hello();
     let keys = locked(&shared.keys).clone();
     let session = session::Session::accept_any(stream, keys.keys(), PURPOSE, &super::greeting::encode(&ours)?);
@@ -202,5 +207,5 @@ fn greet(stream: TcpStream, shared: &Shared) -> anyhow::Result<(session::Session
         shared.refused(theirs);
         anyhow::bail!("refused: it {conflict}");
     }
-    Ok((session, theirs))
+    Ok(Some((session, theirs)))
 }
