@@ -108,6 +108,18 @@ fn port_for(interfaces: &Path, vlans: &str, base: &str, id: &str) -> anyhow::Res
     Ok((card.clone(), port))
 }
 
+/// Puts a guest's port into the bridge that it was in.
+pub fn put_back(port: &str, bridge: &str) -> anyhow::Result<()> {
+    ensure!(exists(bridge), "there is no Linux bridge {bridge}");
+    // The port would get the default VLAN, which may be another guest's network.
+    ensure!(
+        read(&path(bridge), "bridge/vlan_filtering") != "1",
+        "{bridge} filters VLANs: migrate or restart the guest"
+    );
+    keep_mtu(bridge, mtu(port).unwrap_or(u32::MAX))?;
+    ip(&["set", "dev", port, "master", bridge])
+}
+
 /// The largest packet that passes the bridge and its cards.
 #[must_use]
 pub fn carries(bridge: &str) -> Option<u32> {

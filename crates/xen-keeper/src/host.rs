@@ -16,6 +16,7 @@ use crate::booting::Booting;
 use crate::commands::Domctl;
 use crate::listing::{self, Listed, found};
 use crate::news::News;
+use crate::ports::Ports;
 use crate::probes::{Answers, Probes};
 use crate::processors::Processors;
 use crate::smart::Smart;
@@ -42,6 +43,7 @@ pub struct Host {
     processors: Processors,
     stalls: Stalls,
     probes: Probes,
+    ports: Ports,
     smart: Smart,
     trials: Trials,
     vlans: Vlans,
@@ -50,7 +52,7 @@ pub struct Host {
 
 impl Host {
     /// `last_alive` is the last heartbeat timestamp on this host's disk, see [`Here::last_alive`].
-    pub fn new(stalls: Stalls, probes: Probes, last_alive: Option<u64>) -> Self {
+    pub fn new(stalls: Stalls, probes: Probes, ports: Ports, last_alive: Option<u64>) -> Self {
         let (booting, processors) = Default::default();
         Self {
             domains: Vec::new(),
@@ -63,6 +65,7 @@ impl Host {
             processors,
             stalls,
             probes,
+            ports,
             smart: Smart::start(),
             trials: Trials::start(),
             vlans: Vlans::default(),
@@ -120,6 +123,7 @@ impl Host {
     /// Combines the last listing with fresh data from files. Starts a program only for a new VLAN.
     pub fn look(&mut self, situation: &Situation, now: Duration) -> Here {
         self.vlans.provide(situation, now);
+        let breaks = self.ports.breaks();
         let mut here = Here {
             free: self.free,
             lacks: lacks(situation),
@@ -127,7 +131,7 @@ impl Host {
             checked: situation.needs_mark(),
             time: nines_cli::now(),
             macs: network::addresses(),
-            unplugged: network::unplugged(),
+            unplugged: breaks.bridges,
             cpu: self.processors.host(),
             guest_cpus: self.processors.guests(),
             last_alive: self.last_alive,
@@ -145,6 +149,10 @@ impl Host {
         for listed in &self.domains {
             let mut symptom = listed.symptom();
             if let Some(id) = listed.id {
+                let mut bridges = situation.wanted(&listed.name).into_iter().flat_map(|it| it.bridges());
+                if breaks.domains.contains(&id) || bridges.any(|bridge| here.unplugged.contains(bridge)) {
+                    symptom = symptom.or(listed.runs().then_some(Symptom { hang: Hang::Offline, restartable: None }));
+                }
                 let answers = probes.get(&listed.name);
                 if self.booting.is(now, id, answers.map(|answers| answers.is_up)) {
                     here.booting.insert(listed.name.clone());

@@ -15,6 +15,7 @@ mod old_enrolments;
 mod overdue;
 mod packages;
 mod parts;
+mod ports;
 mod probes;
 mod processors;
 mod restarts;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const INTERFACES: &str = "/sys/class/net";
+pub const INTERFACES: &str = "/sys/class/net";
 /// Files that name the interfaces of this host's AoE target and of its aoe driver.
 const STORAGE: [&str; 2] = ["/etc/cluster/exports", "/sys/module/aoe/parameters/aoe_iflist"];
 /// The most addresses of other interfaces than cards, because the size of a key is limited.
@@ -31,28 +31,47 @@ fn addresses_in(interfaces: &Path, storage: &str) -> BTreeSet<String> {
     cards.into_iter().chain(others).filter_map(|(_, path)| address(&path)).collect()
 }
 
-/// The bridges that have physical ports, but no carrier on any of them.
-pub fn unplugged() -> BTreeSet<String> {
-    unplugged_in(Path::new(INTERFACES))
+/// The bridges that do not lead to the network, although they have a card or have had one. A bridge that has never had
+/// one is private on purpose. The folder `wired` has a file for each of the others.
+pub fn unplugged(interfaces: &Path, wired: &Path) -> BTreeSet<String> {
+    let mut unplugged = BTreeSet::from_iter(entries(wired).map(|(name, _)| name));
+    for (name, bridge) in entries(interfaces).filter(|(_, interface)| interface.join("bridge").exists()) {
+        let Some(has_carrier) = has_carrier(&bridge) else { continue };
+        if !unplugged.remove(&name) {
+            // The next look tries again.
+            let _ = fs::create_dir_all(wired).and_then(|()| fs::write(wired.join(&name), ""));
+        }
+        unplugged.extend((!has_carrier).then_some(name));
+    }
+    // It may have become a bridge of Open vSwitch.
+    unplugged.retain(|name| !interfaces.join(name).exists() || interfaces.join(name).join("bridge").exists());
+    unplugged
 }
 
-fn unplugged_in(interfaces: &Path) -> BTreeSet<String> {
-    let bridges = entries(interfaces).filter(|(_, interface)| interface.join("bridge").exists());
-    bridges.filter(|(_, bridge)| has_carrier(bridge) == Some(false)).map(|(name, _)| name).collect()
+/// Whether this port of a bridge is down, or blocked by spanning tree (Linux, `BR_STATE_FORWARDING`).
+fn is_blocked(port: &Path) -> bool {
+    fs::read_to_string(port.join("brport/state")).is_ok_and(|state| state.trim() != "3")
 }
 
 /// Whether the interface reaches the network through a card. `None`: it has no card. A bridge, a bond and a VLAN have a
 /// link `lower_NAME` to each interface below them.
 fn has_carrier(interface: &Path) -> Option<bool> {
     let lower = entries(interface).filter(|(name, _)| name.starts_with("lower_"));
-    let below = card_address(interface).is_some() || lower.filter_map(|(_, lower)| has_carrier(&lower)).max()?;
+    let is_bridge = interface.join("bridge").exists();
+    let passes = |(_, lower): (_, PathBuf)| Some(has_carrier(&lower)? && !(is_bridge && is_blocked(&lower)));
+    let below = card_address(interface).is_some() || lower.filter_map(passes).max()?;
     // The file cannot be read while the interface is set down.
     Some(below && fs::read_to_string(interface.join("carrier")).is_ok_and(|carrier| carrier.trim() == "1"))
 }
 
 /// The Ethernet address of the interface, if it is a card.
 fn card_address(interface: &Path) -> Option<String> {
-    address(interface).filter(|_| interface.join("device").exists())
+    address(interface).filter(|_| interface.join("device").exists() && !is_guests(interface))
+}
+
+/// Whether this is the host's end of a guest's card.
+fn is_guests(interface: &Path) -> bool {
+    fs::read_to_string(interface.join("device/nodename")).is_ok_and(|name| name.starts_with("backend/"))
 }
 
 fn address(interface: &Path) -> Option<String> {
@@ -61,7 +80,7 @@ fn address(interface: &Path) -> Option<String> {
     (!["feffffffffff", "000000000000", ""].contains(&address.as_str())).then_some(address)
 }
 
-fn entries(folder: &Path) -> impl Iterator<Item = (String, PathBuf)> {
+pub fn entries(folder: &Path) -> impl Iterator<Item = (String, PathBuf)> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()))
 }
@@ -111,10 +130,25 @@ mod tests {
         let path = |name: &str| folder.path().join(name);
         let pull = |name: &str| {
             fs::write(path(name).join("carrier"), "0\n").unwrap();
-            Vec::from_iter(unplugged_in(folder.path())).join(" ")
+            Vec::from_iter(unplugged(folder.path(), &path("wired"))).join(" ")
         };
         assert_eq!(pull("private"), "");
         assert_eq!(pull("eth0"), "plain");
         assert_eq!(pull("eth1"), "bonded plain");
+    }
+
+    #[test]
+    fn so_is_one_that_has_lost_its_card_or_blocks_it_or_is_gone() {
+        let folder = interfaces();
+        let path = |name: &str| folder.path().join(name);
+        let look = || Vec::from_iter(unplugged(folder.path(), &path("wired"))).join(" ");
+        assert_eq!(look(), "");
+        fs::create_dir(path("bond0.7/brport")).unwrap();
+        fs::write(path("bond0.7/brport/state"), "4\n").unwrap();
+        fs::remove_file(path("plain/lower_eth0")).unwrap();
+        assert_eq!(look(), "bonded plain");
+        fs::remove_dir_all(path("bonded")).unwrap();
+        fs::remove_file(path("wired/plain")).unwrap();
+        assert_eq!(look(), "bonded");
     }
 }

@@ -20,7 +20,7 @@ use xen_host::blkfront::frontend::BACK_ENDS;
 use xen_host::notes::{Mark, RunDir};
 use xen_plan::Outcome;
 
-use crate::network;
+use crate::ports::Ports;
 
 /// Time between two tries to reach cluster-join.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -28,8 +28,8 @@ const AGAIN: Duration = Duration::from_secs(1);
 const LATER: Duration = Duration::from_secs(60);
 /// Delay of the second check that follows the end of a domain, see [`watch_domains`].
 const SECOND_LOOK: Duration = Duration::from_secs(1);
-/// How often the link state of the network cards is polled.
-const CABLES: Duration = Duration::from_secs(1);
+/// Time between two looks at the clock.
+const CLOCK: Duration = Duration::from_secs(1);
 /// The prefix of all keys about domains: ours, vg-keeper's, and `xen-domctl/NAME`, which changes when a domain starts.
 const KEYS: &str = "xen";
 
@@ -145,15 +145,18 @@ fn wait_for_events(count: &str) -> bool {
     unblock_signals(die_with_parent(&mut command, Signal::SIGTERM)).status().is_ok_and(|status| status.success())
 }
 
-/// Wakes the main loop when a bridge of this host loses or regains its link, or when the clock jumps.
-pub fn watch_cables_and_clock(news: Sender<News>) {
-    let (mut known, mut time) = (network::unplugged(), nines_cli::now());
+/// Wakes the main loop when a guest loses or regains its way to the network.
+pub fn watch_ports(news: Sender<News>) -> Ports {
+    Ports::watch(move || tell(&news))
+}
+
+/// Wakes the main loop when the clock jumps.
+pub fn watch_clock(news: Sender<News>) {
+    let mut time = nines_cli::now();
     thread::spawn(move || {
         loop {
-            thread::sleep(CABLES);
-            let (now, before) = (network::unplugged(), std::mem::replace(&mut time, nines_cli::now()));
-            if now != known || time.abs_diff(before) > CLOCKS {
-                known = now;
+            thread::sleep(CLOCK);
+            if std::mem::replace(&mut time, nines_cli::now()).abs_diff(time) > CLOCKS {
                 tell(&news);
             }
         }

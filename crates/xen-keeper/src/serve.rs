@@ -49,7 +49,7 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
     let (sender, news) = mpsc::channel();
     news::watch_signals(signals, sender.clone());
     news::watch_cluster(socket.as_deref(), &sender);
-    news::watch_cables_and_clock(sender.clone());
+    news::watch_clock(sender.clone());
     let hears_ends = Arc::new(AtomicBool::new(false));
     news::watch_domains(sender.clone(), hears_ends.clone());
     let stalls = Stalls::default();
@@ -60,7 +60,7 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
         socket,
         keeper: Keeper::new(restarts::read()),
         trouble: String::new(),
-        host: Host::new(stalls, Probes::new(sender.clone()), alive::read()),
+        host: Host::new(stalls, Probes::new(sender.clone()), news::watch_ports(sender.clone()), alive::read()),
         notes_alive: false,
         freshness: Freshness::default(),
         overdue: Overdue::default(),

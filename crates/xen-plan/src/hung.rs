@@ -13,7 +13,14 @@ impl Situation {
             Some(_) => format!("ssh {host} xen-domctl destroy --again {domain}"),
             None => format!("xen-domctl destroy {domain} && xen-domctl create {domain}"),
         };
-        let (how, command) = match self.report(host)?.hung.get(domain)? {
+        let hung = &self.report(host)?.hung;
+        // A report has room for only some of the guests on a bridge without a link.
+        let mut bridges = self.wanted(domain).into_iter().flat_map(|enrolment| enrolment.bridges());
+        let is_unplugged = bridges.any(|bridge| self.report(host).is_some_and(|it| it.unplugged.contains(bridge)));
+        let likewise = || hung.values().find(|hang| is_unplugged && **hang == Hang::Offline);
+        let (how, command) = match hung.get(domain).or_else(likewise)? {
+            Hang::Offline if is_unplugged => ("its bridge has no way to the network", format!("ssh {host} ip link")),
+            Hang::Offline => ("its network port is down, or in no bridge", format!("ssh {host} ip link")),
             Hang::Suspended => ("a failed save or migration has left it suspended", restart),
             Hang::Silent => ("it does not answer its probe", restart),
             Hang::ShutDown => ("it has shut down, and xl neither removes nor restarts it", restart),

@@ -285,11 +285,11 @@ impl Situation {
         copies.iter().filter(|copy| !copy.is_in_sync()).filter(is_left).map(|copy| copy.since).max()
     }
 
-    /// A bridge that the domain needs, and that has no link on `node`.
+    /// A bridge that the domain needs, and that has no link on `node`, or whose packets its firewall drops.
     #[must_use]
     pub fn unplugged<'a>(&self, enrolment: &'a Enrolment, node: &str) -> Option<&'a str> {
         let report = self.report(node)?;
-        enrolment.bridges().find(|bridge| report.unplugged.contains(*bridge))
+        enrolment.bridges().find(|bridge| report.unplugged.contains(*bridge) || report.drops_packets_of(bridge))
     }
 
     /// The enrolment of a domain that is to run. `None`: the domain is not to run, or not enrolled.

@@ -64,6 +64,8 @@ pub enum Hang {
     Unseen,
     /// The keeper's start of the domain, or the release before it, does not end.
     Starting,
+    /// A network card of the guest leads nowhere.
+    Offline,
     /// A later version knows this kind of hang.
     #[serde(other)]
     Other,

@@ -59,7 +59,8 @@ pub struct Report {
     /// The hosts whose clocks differ from this host's, each with how many seconds it is ahead.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub clocks: BTreeMap<String, i64>,
-    /// The disks of this host that are failing according to SMART.
+    /// The disks of this host that are failing according to SMART: the arguments for smartctl, and perhaps a comment
+    /// `# (MODEL, serial NUMBER)`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failing_disks: Vec<String>,
     /// What else this host has found wrong with its disks, its network or its kernel.
@@ -85,6 +86,12 @@ pub struct Report {
 }
 
 impl Report {
+    /// Whether `node-setup --trials` has found that the firewall forwards nothing on this bridge.
+    #[must_use]
+    pub fn drops_packets_of(&self, bridge: &str) -> bool {
+        self.defects.iter().any(|defect| defect.cause.strip_prefix("no-forwarding ") == Some(bridge))
+    }
+
     /// This report as a keeper writes it at `time`.
     #[must_use]
     pub fn at(self, time: u64) -> Self {

@@ -148,7 +148,7 @@ fn hung(view: View<'_>, hangs: &Hangs, domain: &str) -> Option<Seen> {
     let from = view.here.time.saturating_sub(age.as_secs());
     match hang {
         Hang::Suspended => Some(Seen::Down(from, Why::Crash)),
-        Hang::ShutDown | Hang::Unseen | Hang::Other => Some(Seen::Down(from, Why::Unknown)),
+        Hang::ShutDown | Hang::Unseen | Hang::Offline | Hang::Other => Some(Seen::Down(from, Why::Unknown)),
         // A failed probe is counted as a stall, and the others as a domain that has ended.
         Hang::Silent | Hang::Dying | Hang::Starting => None,
     }

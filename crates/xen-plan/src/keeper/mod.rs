@@ -65,7 +65,7 @@ pub struct Here {
     pub checked: u32,
     /// The Ethernet addresses of this host's cards, as in [`Report`].
     pub macs: BTreeSet<String>,
-    /// The bridges that have physical ports, but no carrier on any of them.
+    /// The bridges that should lead to the network, and do not.
     pub unplugged: BTreeSet<String>,
     /// The processor features that this host offers to guests. `None`: Xen does not report them.
     pub cpu: Option<HostCpu>,
