@@ -1,6 +1,6 @@
 #!/bin/sh
 # The commands of fivenines-guide(7), from a first guest to a maintenance, on real volumes and with the stand-in for xl.
-# Those that need systemd, ssh or FUSE run in node/cluster-setup, node/rolling-upgrade and xen/domu-extract.
+# Those that need systemd, ssh or FUSE run in lab/replace, node/cluster-setup, node/rolling-upgrade and xen/domu-extract.
 # shellcheck disable=SC2016 # commands for the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
@@ -15,7 +15,7 @@ transport=nvme
 example() {
     echo "$1: $2"
     example_of "$1" "$2" >"$tmp/example"
-    cut -f 2- "$tmp/example" | sed 's/20G/32M/; s/10G/16M/; s,/dev/disk/by-id/.*,/dev/vdb,; s/^domu-new/& --no-enroll/
+    cut -f 2- "$tmp/example" | sed 's/20G/32M/; s/10G/16M/; s/^domu-new/& --no-enroll/
         s,/dev/xvda1,/dev/vg/web,; s,/dev/xvdb,/dev/vg/web_data,' |
         on "${3:-node1}" 'cat >/run/example; cd /root; timeout 600 sh -ex /run/example </dev/null'
 }
@@ -32,16 +32,7 @@ for host in $hosts; do
     daemon "$host" receive xen-domctl receive
 done
 on node1 'echo "echo kernel >vmlinuz" >>/opt/fivenines/debootstrap; echo ssh-ed25519 AAAAtest >/root/key.pub'
-# With NVMe/TCP, systemd skips the unit aoe-vblade. The test has stopped nvme-disks before the restart.
-on node2 'cd /opt/fivenines; cat >systemctl; chmod +x systemctl' <<'END'
-#!/bin/sh -e
-case "$* " in restart*' nvme-disks '*) ;; *) echo "systemctl $*: does not restart nvme-disks" >&2 && exit 1 ;; esac
-setsid nvme-disks >>/run/target.log 2>&1 </dev/null &
-echo $! >/run/target.pid
-END
-edit_exports node2 's/$/ # by cluster-setup/'
 on node1 'vg-tool vgcreate vg /dev/vdc /dev/etherd/e0.2'
-await node2 30 'test -s /var/lib/aoe-vblade/e0.2.pv'
 
 example fivenines-guide.7 guest
 on node1 'xen-domctl create web && xen-domctl enroll web --prefer node1 && grep AAAAtest /run/guests/web/root/.ssh/authorized_keys'
@@ -64,17 +55,8 @@ example fivenines-guide.7 restore
 equal 'the restored guest' "$(on node1 'cat /run/guests/web/note')" saved
 is_in_sync
 
-echo "node2's disk dies"
-stop node2 target
-on node2 'dd if=/dev/zero of=/dev/vdc bs=1M count=128 oflag=direct status=none'
-notes web degraded
-wait_for 60 are_on node1 web 'node1 node1 old:node2 old:node2'
-example fivenines-guide.7 replace node2
-is_in_sync
-on node1 "xen-domctl scrub web | grep ' 0 KiB'"
-
 example fivenines-guide.7 restart
-equal 'the restarted guest' "$(on node1 'cat /run/guests/web/note')" degraded
+equal 'the restarted guest' "$(on node1 'cat /run/guests/web/note')" saved
 is_in_sync
 # The stand-in for xl does not take a mounted file system along.
 on node1 'umount /run/guests/web; rmdir /run/guests/web; flock /run/xen-domctl/web.lock true'

@@ -69,7 +69,7 @@ fails 1 on node1 'xen-domctl heal web --rebuild'
 says 'no other host has a disk'
 on node2 "echo --replaces $id 0 2 eth1 /dev/vdb >/etc/cluster/exports"
 daemon node2 target nvme-disks
-pauses example fivenines-trouble.7 adopt node2
+pauses example vg-tool.8 adopt node2
 are_all_on 'node1 node2'
 
 echo 'a host is added and filled'

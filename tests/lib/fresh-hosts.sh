@@ -53,3 +53,25 @@ a_fresh_host() {
         systemctl enable --now xendomains fivenines.target aoe-vblade cluster-join xen-receive xen-keeper node-drain' \
         >"$tmp/out" 2>&1 || fail "$(cat "$tmp/out")"
 }
+
+# says STATUS TEXT ARGUMENTS
+says() {
+    fails "$1" on node1 "cluster-setup $3"
+    grep -qF -- "$2" "$tmp/out" "$tmp/err" || fail "$3: $(cat "$tmp/out" "$tmp/err")"
+}
+# interrupted ARGUMENTS PATTERN: kills the command with its children whenever it begins such a step for the first time, and
+# types it again. Each round has a new pipe: a dying child may still hold the former one, and end it before the command opens it.
+interrupted() {
+    on node1 ": >/run/seen
+        until grep -q '^Done\|^There is nothing' /run/seen; do
+            rm -f /run/fifo; mkfifo /run/fifo
+            setsid cluster-setup $1 >/run/fifo 2>/run/said &"'
+            while read -r line; do
+                ! grep -qxF "$line" /run/seen || continue
+                echo "$line" | tee -a /run/seen
+                case $line in '"$2"') kill -KILL -$! 2>/dev/null && break ;; esac
+            done </run/fifo
+            wait $! 2>/dev/null || [ $? = 137 ] || { cat /run/said; exit 1; }
+        done'
+}
+group() { on "$1" 'vg-tool vgs --noheadings -o vg_name,vg_attr,pv_count' | xargs; }

@@ -9,28 +9,7 @@
 for n in 1 2 4 5; do a_disk $n; done
 for n in 1 2 3 4; do a_fresh_host node$n; done
 
-# says STATUS TEXT ARGUMENTS
-says() {
-    fails "$1" on node1 "cluster-setup $3"
-    grep -qF -- "$2" "$tmp/out" "$tmp/err" || fail "$3: $(cat "$tmp/out" "$tmp/err")"
-}
 everything() { find "$tmp"/layers/node?.upper/etc "$tmp"/disk? -type f -exec cksum {} + | sort; }
-# interrupted ARGUMENTS PATTERN: kills the command with its children whenever it begins such a step for the first time, and
-# types it again. Each round has a new pipe: a dying child may still hold the former one, and end it before the command opens it.
-interrupted() {
-    on node1 ": >/run/seen
-        until grep -q '^Done\|^There is nothing' /run/seen; do
-            rm -f /run/fifo; mkfifo /run/fifo
-            setsid cluster-setup $1 >/run/fifo 2>/run/said &"'
-            while read -r line; do
-                ! grep -qxF "$line" /run/seen || continue
-                echo "$line" | tee -a /run/seen
-                case $line in '"$2"') kill -KILL -$! 2>/dev/null && break ;; esac
-            done </run/fifo
-            wait $! 2>/dev/null || [ $? = 137 ] || { cat /run/said; exit 1; }
-        done'
-}
-group() { on "$1" 'vg-tool vgs --noheadings -o vg_name,vg_attr,pv_count' | xargs; }
 create='create --network eth1 node1:/dev/sd1'
 
 echo 'a dry run and a refusal change nothing'
@@ -133,9 +112,9 @@ fails 3 on node2 'systemctl is-active aoe-vblade cluster-join xen-receive xen-ke
 equal 'node2, and its last word to the watchdog' "$(state_of node2 node1) $(on node2 'tail -c 1 /dev/watchdog-xen')" 'left V'
 equal fencings "$(on node1 'cluster-fence history')" ''
 
-echo 'a reinstalled host comes back with its disks'
+echo 'a reinstalled host comes back with its table of exports'
 on node2 'cd /etc; rm -r cluster/cluster.* /var/lib/cluster /var/lib/aoe-vblade; sed -i "/10.99.99/d" hosts'
-says 0 'Done' "$(example fivenines-trouble.7 reinstall | sed 's/sd4/sd2/')"
+says 0 'Done' 'add --write node2:/dev/sd2'
 wait_for 10 on node1 'cluster-stat --json | jq -e ".votes == 4"'
 equal 'the group' "$(group node2)" 'vg wz--nc 4'
 

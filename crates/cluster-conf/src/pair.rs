@@ -58,7 +58,7 @@ impl Conf {
             }
             _ => {
                 "first add another vote (cluster-setup add --witness HOST), or take <watchdog> out of cluster.conf; \
-                 see \"Evacuate a host\" in fivenines-trouble(7)"
+                 for a dead node, cluster-setup replace OLD NEW; see \"Evacuate a host\" in fivenines-trouble(7)"
             }
         }
     }

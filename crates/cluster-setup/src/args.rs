@@ -12,10 +12,19 @@ Examples:
   cluster-setup create --write --network eth1 node1:/dev/sdb node2:/dev/sdb
   cluster-setup add --write node3:/dev/sdb
   cluster-setup add --write --witness tiny
+  cluster-setup replace --write node2 /dev/sdc
   cluster-setup transport --write nvme
   cluster-setup fence --write node2 ipmilan ip=192.0.2.102 lanplus=1 username=admin --password-file secret";
 
-/// make a cluster over ssh, and add hosts and fence devices
+const REPLACEMENTS: &str = "\
+Examples:
+  cluster-setup replace node2 /dev/sdc             the dead disk of node2
+  cluster-setup replace node2:/dev/sdb /dev/sdc    a disk that still works
+  cluster-setup replace node2 node4:/dev/sdb       a dead host
+  cluster-setup replace node2 node2:/dev/sdb       under its old name, or reinstalled with its data disk
+  cluster-setup replace node3 tiny                 a dead witness";
+
+/// make a cluster over ssh, and add or replace hosts, disks and fence devices
 #[derive(Debug, Parser)]
 #[command(name = "cluster-setup", version, after_help = EXAMPLES)]
 pub struct Args {
@@ -48,6 +57,9 @@ pub enum Command {
         #[command(flatten)]
         hosts: Hosts,
     },
+    /// Replace a disk, a host or a witness, while the guests run
+    #[command(after_help = REPLACEMENTS)]
+    Replace(Replacement),
     /// Test a fence device, and give it to a node
     Fence(Device),
     /// Change the transport of the running cluster, one host at a time
@@ -88,6 +100,22 @@ pub struct Hosts {
 }
 
 #[derive(Debug, clap::Args)]
+pub struct Replacement {
+    /// The old node, and perhaps one of its disks: by its path, or by the id that cluster-stat names
+    #[arg(value_name = "NODE[:DISK]", value_parser = old)]
+    pub old: Named,
+    /// The new machine as ssh finds it, and its disks; or only new disks of the same host
+    #[arg(value_name = "HOST[:DISK,...] | DISK,...", value_parser = new)]
+    pub new: Named,
+    /// The new machine's card of the storage network, if its name differs from this host's
+    #[arg(long, value_name = "INTERFACE", value_parser = name)]
+    pub network: Option<String>,
+    /// Only the disks of this volume group
+    #[arg(long, value_name = "GROUP", value_parser = name)]
+    pub vg: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
 pub struct Device {
     /// The node that the device switches off
     pub node: String,
@@ -122,6 +150,23 @@ fn host(text: &str) -> Result<Named, &'static str> {
         return Err("name a host with its disk, such as node1:/dev/sdb");
     }
     Ok(Named { target: name(target)?, disks: disks.split(',').map(str::to_owned).collect() })
+}
+
+fn old(text: &str) -> Result<Named, &'static str> {
+    let (target, disk) = text.split_once(':').map_or((text, None), |(target, disk)| (target, Some(disk.to_owned())));
+    Ok(Named { target: name(target)?, disks: Vec::from_iter(disk) })
+}
+
+/// The target is empty for disks alone.
+fn new(text: &str) -> Result<Named, &'static str> {
+    match text {
+        _ if text.split([':', '/']).any(|word| word == "NEW") => {
+            Err("put the new machine or disk in the place of NEW: see lsblk there")
+        }
+        _ if text.starts_with('/') => Ok(Named { target: String::new(), ..host(&format!("same:{text}"))? }),
+        _ if text.contains(':') => host(text),
+        _ => old(text),
+    }
 }
 
 fn option(text: &str) -> Result<(String, String), &'static str> {

@@ -16,6 +16,8 @@ pub struct Facts {
     pub key: String,
     /// A line with shelf, slot and interfaces for each export.
     exports: String,
+    /// A line `ADDRESS.pv:ID` for each address at which the host has exported a physical volume.
+    labels: String,
     /// Empty if the host does not run Xen.
     xl_info: String,
     pub guests: u32,
@@ -65,6 +67,11 @@ impl Facts {
         fields.find(|(name, _)| name.trim() == field).map(|(_, value)| value.trim())
     }
 
+    /// Each address at which the host has exported a physical volume, with that volume's id.
+    pub fn labels(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.labels.lines().filter_map(|line| line.rsplit('/').next()?.split_once(".pv:"))
+    }
+
     /// The address, such as `e0.1`, and the interfaces of each export.
     pub fn exports(&self) -> impl Iterator<Item = (String, &str)> {
         self.exports.lines().filter_map(|line| {
@@ -87,7 +94,26 @@ impl Group {
     }
 }
 
-/// A disk that is blank, or that an earlier run has exported.
+/// A disk of a clustered group, as one host sees it.
+#[derive(Debug, Clone, Deserialize)]
+pub struct Pv {
+    pub id: String,
+    pub path: String,
+    pub group: String,
+    /// The volumes and the parts of mirrors on it, as VG/LV.
+    pub volumes: Vec<String>,
+    /// The bytes of these, and of one extent.
+    pub used: u64,
+    pub extent: u64,
+}
+
+impl Pv {
+    pub fn is_missing(&self) -> bool {
+        !self.path.starts_with('/')
+    }
+}
+
+/// A disk that is blank, that an earlier run has exported, or that is in one of the cluster's groups.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Disk {
     pub path: String,
@@ -100,4 +126,17 @@ pub struct Disk {
     /// The size of its sectors in bytes, and how to give it 512.
     pub sector: u32,
     pub how_to_format: String,
+    pub bytes: u64,
+    /// Empty unless it is a physical volume.
+    pub id: String,
+    /// Where its host has exported it before a reinstallation.
+    #[serde(skip)]
+    pub former_address: Option<String>,
+}
+
+impl Disk {
+    /// Whether it has the cluster's data, and its host does not export it.
+    pub fn is_kept(&self) -> bool {
+        self.address.is_empty() && !self.group.is_empty()
+    }
 }

@@ -10,6 +10,9 @@ table=/etc/cluster/exports
 card_file=/etc/network/interfaces.d/fivenines
 guard_file=/etc/cluster/aoe-guard
 transport_file=/etc/cluster/transport
+route_file=/etc/network/if-up.d/fivenines
+# Both exporters keep the id of each address's physical volume here.
+labels=/var/lib/aoe-vblade
 # Ends the line of an export whose disk was blank.
 mark='# by cluster-setup'
 
@@ -70,6 +73,7 @@ facts() {
         --arg key "$([ ! -e "$1" ] || sha256sum <"$1")" \
         --arg node "$(cluster-stat --json 2>/dev/null | jq -r .node)" \
         --arg exports "$([ ! -e $table ] || exports $table)" \
+        --arg labels "$(grep -sH . $labels/e*.pv)" \
         --arg xl_info "$(xl info 2>/dev/null)" \
         --argjson guests "$(xl list 2>/dev/null | tail -n +3 | wc -l)" \
         --argjson groups "$(vg-tool vgs --nolocking --reportformat json -o vg_name,vg_attr 2>/dev/null | jq -s '.[0].report[0].vg // []')" \
@@ -90,20 +94,44 @@ facts() {
         --argjson grub_has_dom0_mem "$(is grep dom0_mem= /boot/grub/grub.cfg)" '$ARGS.named'
 }
 
-# disk_facts DISK: refuses the disk unless it is blank, or an earlier run has found it blank and exported it.
+# The extents that a rebuilt copy has left are nobody's data.
+pv_facts() {
+    vg-tool pvs --nolocking --segments --reportformat json --units b --nosuffix \
+        -o vg_name,vg_attr,vg_extent_size,pv_uuid,pv_name,lv_name,pvseg_size | jq -n 'input.report[0].pvseg
+        | map(select(.vg_attr | endswith("c"))) | group_by(.pv_uuid) | map(
+            (.[0].vg_extent_size | tonumber) as $extent | map(select(.lv_name | test("^(\\[lost[0-9]+.*)?$") | not)) as $used
+            | {id: .[0].pv_uuid, path: .[0].pv_name, group: .[0].vg_name, $extent,
+                volumes: $used | map("\(.vg_name)/\(.lv_name | ltrimstr("[") | rtrimstr("]"))") | unique,
+                used: ($used | map(.pvseg_size | tonumber * $extent) | add // 0)})'
+}
+
+# Prints each line of the table behind its address and its path, or behind two dashes.
+table_lines() {
+    [ ! -e $table ] || text $table | awk '{ line = $0; gsub(/"[^"]*"/, "-"); sub(/(^|[ \t])#.*/, ""); $0 = $0
+        print (NF >= 4 ? "e" ($(NF - 3) + 0) "." ($(NF - 2) + 0) " " $NF : "- -"), line }'
+}
+without_export() { table_lines | awk -v address="$1" '$1 != address' | cut -d ' ' -f 3-; }
+
+# disk_facts DISK [KNOWN]: refuses the disk unless it is blank, an earlier run has found it blank and exported it, or it is the
+# cluster's. KNOWN has a line with the id and the group of each of those.
 disk_facts() {
     [ -b "$1" ] || die "$1: not a block device: see lsblk"
-    disk=$(realpath "$1") address='' group=''
-    [ ! -e $table ] || address=$(text $table | while read -r shelf slot _ path rest; do
-        [ "$rest" != "$mark" ] || [ "$(realpath -m "$path")" != "$disk" ] || echo "e$shelf.$slot"
+    needs_own "$1"
+    disk=$(realpath "$1") known_disks=${2-} id=$(id_of "$1")
+    group=$(echo "$known_disks" | awk -v id="$id" '$1 == id { print $2 }')
+    address=$(table_lines | while read -r address path line; do
+        [ "$(realpath -m -- "$path")" = "$disk" ] || continue
+        # The disk may have got the name of a dead one.
+        [ ! -e "$labels/$address.pv" ] || grep -qxF "$id" "$labels/$address.pv" || continue
+        case $group:$line in [!:]* | *"$mark") echo "$address" ;; esac
     done)
     # If vg-tool looked into volumes, it would find the groups that guests keep on their disks.
     [ "$(lsblk -dnro TYPE "$disk")" != lvm ] || vg-tool lvmconfig devices/scan_lvs 2>/dev/null | grep -q '=1$' ||
         refuse "$1: is a logical volume, which vg-tool does not use as a disk: name a partition or a whole disk"
     holds=$(signatures "$disk")
-    case $address:$holds in
-        e*:) ;;
-        e*:LVM2_member) group=$(vg-tool pvs --nolocking --noheadings -o vg_name "$disk" | xargs) ;;
+    case $group:$address:$holds in
+        [!:]* | :e*:) ;;
+        :e*:LVM2_member) group=$(vg-tool pvs --nolocking --noheadings -o vg_name "$disk" | xargs) ;;
         *)
             needs_blank "$1"
             [ "$bytes" -ge 16777216 ] || refuse "$1: is smaller than 16 MiB"
@@ -111,6 +139,7 @@ disk_facts() {
     esac
     { find -L /dev/disk -samefile "$disk" 2>/dev/null || :; } |
         jq -Rn --arg path "$disk" --arg address "$address" --arg group "$group" --arg how_to_format "$(how_to_format)" \
+            --arg id "$id" --argjson bytes "$(blockdev --getsize64 "$disk")" \
             --argjson sector "$(blockdev --getss "$disk")" '$ARGS.named + {links: [inputs]}'
 }
 
@@ -127,10 +156,10 @@ how_to_format() {
 # source_for ADDRESS: prints this host's address on the way there, if there is a way.
 source_for() { ip -j route get "$1" 2>/dev/null | jq -r '.[0].prefsrc // empty'; }
 
-# try_ways 'FROM TO MTU PORT...'...: MTU is - for a link that carries no AoE. PORT:standby may be closed.
+# try_ways 'FROM TO MTU PORT [TRANSPORT]'...: an MTU or a PORT of - is not tried. Two Xen hosts have a TRANSPORT.
 try_ways() {
     for way in "$@"; do
-        read -r from to most ports <<END
+        read -r from to most port transport <<END
 $way
 END
         if ip -j route get "$to" 2>/dev/null | jq -en 'input[0].gateway | not' >/dev/null 2>&1; then
@@ -141,7 +170,7 @@ END
                 refuse "$to does not answer ping from $from: both need a route to the other, without NAT: see cluster-setup(8)"
         fi
         [ "$most" = - ] || try_size "$to" "$most" || refuse "$what. Type: $how"
-        for port in $ports; do
+        for port in ${port#-} ${transport:+$(host_ports "$transport")}; do
             try_port "$to" "${port%:standby}" early || case $port in
                 *:standby) echo "note: $what; only xen-standby needs it." ;;
                 *) refuse "$what. Type: $how" ;;
@@ -183,6 +212,15 @@ ask_device() {
 set_address() {
     put_lines $card_file "$(printf 'auto %s\niface %s inet static\n    address %s' "$1" "$1" "$2")"
     ifup --force "$1"
+}
+
+# add_route TO OVER CARD: ifupdown and NetworkManager run that file whenever a card comes up.
+add_route() {
+    routes=$(grep -s '^ip ' $route_file | grep -vF "replace $1 " || :)
+    put 755 $route_file "$(printf '%s\n' '#!/bin/sh' "$mark" ${routes:+"$routes"} "ip route replace $1 via $2 2>/dev/null || :")" awk 1
+    ip route replace "$1" via "$2"
+    ifquery "$3" >/dev/null 2>&1 || systemctl -q is-active NetworkManager ||
+        echo "note: nothing runs $route_file at its boot: put the route to $1 over $2 into its network's configuration."
 }
 
 # Not every card can do that.
@@ -235,9 +273,15 @@ load_watchdog() {
     await 60 'xen_wdt has made no device: see dmesg, or use --no-watchdog' test -e /dev/watchdog-xen
 }
 
+# add_export ADDRESS LINE
 add_export() {
-    old=$([ ! -e $table ] || text $table)
-    put_lines $table "$(printf '%s\n' ${old:+"$old"} "$1 $mark")"
+    old=$(without_export "$1")
+    put_lines $table "$(printf '%s\n' ${old:+"$old"} "$2 $mark")"
+}
+# change_card OLD NEW
+change_card() {
+    put_lines $table "$(text $table | awk -v old="$1" -v new="$2" '{ for (i = 3; i < NF; i++) if ($i == old) $i = new; print }')"
+    ! systemctl -q is-enabled aoe-boot || systemctl restart aoe-boot
 }
 
 start_units() {

@@ -1,4 +1,4 @@
-//! Plans `create` and `add`. A step is left out if the survey shows its effect.
+//! Plans `create`, `add`, and the first half of `replace`. A step is left out if the survey shows its effect.
 //!
 //! The order makes an interruption harmless: all hosts have their addresses, names and key before any cluster.conf names a
 //! new node, and this host has a cluster.conf before any other.
@@ -11,7 +11,7 @@ use crate::network::{self, Links};
 use crate::plan::Plan;
 use crate::survey::{Host, Survey};
 use crate::xml::{WATCHDOG, Xml};
-use crate::{etc_hosts, fencing, storage, transport, trials};
+use crate::{etc_hosts, fencing, routes, storage, transport, trials};
 
 /// The cluster's port, unless cluster.conf names another.
 const PORT: u16 = 5405;
@@ -37,7 +37,9 @@ pub fn plan(survey: &Survey, args: &Hosts, transport: Option<Transport>) -> Resu
     for host in survey.xen_hosts().filter(|host| (adds_watchdog || has_watchdog) && !host.facts.has_watchdog) {
         plan.step(host, format!("load Xen's watchdog as {WATCHDOG}, now and at each boot"), &["load_watchdog"]);
     }
-    let exports = storage::export(&mut plan, &hosts, args.network.as_deref())?;
+    let mut exports = storage::export(&mut plan, &hosts, args.network.as_deref())?;
+    exports.retain(|address, _| !survey.is_dead(address) && !survey.dropped.contains(address));
+    survey.dropped.iter().for_each(|address| plan.drop_export(survey.named(), address));
     let mut conf = start(&mut plan, survey, &hosts)?;
     // Only when the third vote counts: with two, the watchdog would reset the survivor of a failure too.
     if adds_watchdog {
@@ -66,6 +68,7 @@ fn connect(plan: &mut Plan, hosts: &[(&Host, &Links)], port: u16, transport: Tra
         let what = format!("give {card} the address {address}, in /etc/network/interfaces.d/fivenines");
         plan.step(host, what, &["set_address", card, &address.to_string()]);
     }
+    routes::plan(plan, hosts);
     // Before the names change, because ssh follows them.
     trials::before_joining(plan, hosts, port, transport);
     for (host, _) in hosts {
@@ -132,8 +135,9 @@ fn dom0_mib(total: u64) -> u64 {
 
 /// Makes the hosts members. Returns the configuration that they have then.
 fn start(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) -> Result<Conf> {
-    let add = |xml: &mut Xml, (host, links): (&Host, &Links)| {
-        xml.add_node(&host.name, host.id, host.is_witness, links.second)
+    let add = |xml: &mut Xml, (host, links): (&Host, &Links)| match &survey.replaced {
+        Some(old) => xml.replace_node(&old.name, (&host.name, host.id), links.second, host.keeps_disks()),
+        None => xml.add_node(&host.name, host.id, host.is_witness, links.second),
     };
     let Some(mut conf) = survey.conf.clone() else {
         let mut xml = Xml::new(&survey.cluster);
@@ -148,7 +152,11 @@ fn start(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) -> Result<
     start_together(plan, &conf, &survey.hosts.iter().filter(|host| host.is_named && !host.is_new).collect::<Vec<_>>());
     // One at a time, because a majority of new nodes could form a second cluster.
     for &(host, links) in hosts.iter().filter(|(host, _)| host.is_new) {
-        plan.update(survey.local(), &mut conf, &host.name, |xml| add(xml, (host, links)))?;
+        let what = match &survey.replaced {
+            Some(old) => format!("{}, in place of the former {},", host.name, old.name),
+            None => host.name.clone(),
+        };
+        plan.update(survey.local(), &mut conf, &what, |xml| add(xml, (host, links)))?;
         start_together(plan, &conf, &[host]);
     }
     Ok(conf)
@@ -158,8 +166,9 @@ fn start_together(plan: &mut Plan, conf: &Conf, hosts: &[&Host]) {
     for host in hosts.iter().filter(|host| !host.facts.has_conf) {
         plan.step(host, "write /etc/cluster/cluster.conf", &["put_conf", &conf.text]);
     }
-    for host in
-        hosts.iter().filter(|host| !host.facts.has_joined || host.disks.iter().any(|disk| disk.group.is_empty()))
+    for host in hosts
+        .iter()
+        .filter(|host| !host.facts.has_joined || host.disks.iter().any(|disk| disk.group.is_empty() || disk.is_kept()))
     {
         plan.step(host, "start fivenines.target", &["start_units"]);
     }

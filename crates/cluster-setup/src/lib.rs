@@ -1,4 +1,4 @@
-//! `cluster-setup`: make a cluster over ssh, and add hosts and fence devices.
+//! `cluster-setup`: make a cluster over ssh, and add or replace hosts, disks and fence devices.
 //!
 //! Each command looks at all hosts, plans the steps that are still missing, and prints or runs them. It keeps no state of
 //! its own, so the same command finishes an interrupted run. `host.sh` has all that runs on the hosts.
@@ -11,6 +11,8 @@ mod fencing;
 mod join;
 mod network;
 mod plan;
+mod replace;
+mod routes;
 mod shell;
 mod storage;
 mod survey;
@@ -32,6 +34,7 @@ pub fn main() -> ExitCode {
                 join::plan(&survey::for_create(name, hosts)?, hosts, *transport)?
             }
             Command::Add { hosts } => join::plan(&survey::for_add(hosts)?, hosts, None)?,
+            Command::Replace(replacement) => replace::plan(replacement)?,
             Command::Transport { to } => transport::convert(&survey::members()?, *to)?,
             Command::Fence(device) => fencing::plan_device(&survey::members()?, device)?,
         };

@@ -53,6 +53,11 @@ pub struct Address {
 }
 
 impl Address {
+    /// Whether its subnet has that address.
+    pub fn has(self, ip: Ipv4Addr) -> bool {
+        self.is_beside(Self { ip, bits: 32 })
+    }
+
     fn is_beside(self, other: Self) -> bool {
         (self.ip.to_bits() ^ other.ip.to_bits()).leading_zeros() >= self.bits.min(other.bits)
     }
@@ -101,7 +106,7 @@ pub fn own_address(id: u64) -> Option<Address> {
 /// The links of all hosts, in the survey's order. `network` is the card of the command line.
 pub fn links(survey: &Survey, network: Option<&str>) -> Result<Vec<Links>> {
     let local = survey.local();
-    let known = configured(survey, local)?;
+    let known = configured(survey, local, None)?;
     let (card, subnet) = match &known {
         Some(links) => (network.unwrap_or(&links.card), links.address),
         None => {
@@ -119,16 +124,19 @@ pub fn links(survey: &Survey, network: Option<&str>) -> Result<Vec<Links>> {
     };
     let mut all: Vec<Links> = Vec::new();
     for host in &survey.hosts {
-        let links = match configured(survey, host)? {
+        let links = match configured(survey, host, Some(card))? {
             Some(links) => links,
             None => {
+                let office = second.filter(|_| host.is_witness).and_then(|it| Links::find(host, |ip| it.has(ip), None));
                 let second = second.and_then(|subnet| beside(host, subnet)).map(|(_, address)| address.ip);
-                match (choose(host, card, subnet, second), all.first()) {
-                    // No route can lead to an address that this run gives out. A default route would hide the error.
-                    (Err(_), Some(local)) if host.is_witness && !local.is_unset => {
-                        routed(host, local.address.ip, second)
+                match (choose(host, card, subnet, second), office, all.first()) {
+                    // See `routes`.
+                    (Err(_), Some(office), Some(local)) if local.is_unset => Ok(office),
+                    // No other route can lead to an address that this run gives out. A default route would hide the error.
+                    (Err(_), office, Some(local)) if host.is_witness && !local.is_unset => {
+                        routed(host, local.address.ip, second).or_else(|error| office.ok_or(error))
                     }
-                    (chosen, _) => chosen,
+                    (chosen, ..) => chosen,
                 }
                 .with_context(|| host.name.clone())?
             }
@@ -151,17 +159,22 @@ fn beside(host: &Host, subnet: Address) -> Option<(&Card, Address)> {
 fn find_card<'a>(host: &'a Host, name: &str) -> Result<&'a Card> {
     let names: Vec<&str> = host.facts.cards.iter().map(|card| card.ifname.as_str()).collect();
     let card = host.facts.cards.iter().find(|card| card.ifname == name);
-    card.with_context(|| format!("has no card {name}, but {}", names.join(", ")))
+    card.with_context(|| format!("has no card {name}, but {}: name one with --network", names.join(", ")))
 }
 
-/// The links of a host that is in cluster.conf already.
-fn configured(survey: &Survey, host: &Host) -> Result<Option<Links>> {
+/// The links of a host that is in cluster.conf already. A named one gets an address of ours back on `card`.
+fn configured(survey: &Survey, host: &Host, card: Option<&str>) -> Result<Option<Links>> {
     let Some(conf) = survey.conf.as_ref().filter(|_| !host.is_new) else { return Ok(None) };
     let resolved = conf.find(&host.name)?.resolve(conf.port)?;
     let is_on = |ring: usize, ip: Ipv4Addr| resolved[ring].iter().any(|socket| socket.ip() == IpAddr::V4(ip));
     let second = addresses(host).map(|(_, address)| address.ip).find(|ip| is_on(1, *ip));
     let lacks = || No(format!("{}: does not have {} as a static IPv4 address", host.name, resolved[0][0].ip()));
-    Ok(Some(Links::find(host, |ip| is_on(0, ip), second).ok_or_else(lacks)?))
+    if let Some(links) = Links::find(host, |ip| is_on(0, ip), second) {
+        return Ok(Some(links));
+    }
+    let is_ours = host.is_named && own_address(host.id).is_some_and(|own| is_on(0, own.ip));
+    let links = choose(host, card.filter(|_| is_ours).ok_or_else(lacks)?, OWN_SUBNET, second);
+    Ok(Some(Some(links.with_context(|| host.name.clone())?).filter(|links| links.is_unset).ok_or_else(lacks)?))
 }
 
 /// The links of a witness outside the storage network. It needs no AoE, so a route to `target` is enough.
@@ -216,7 +229,7 @@ mod tests {
             host.facts.cards = cards.trim_start_matches("witness ").split(' ').map(card).collect();
             host
         });
-        let survey = Survey { cluster: "c".into(), conf: None, key: String::new(), hosts: hosts.collect() };
+        let survey = Survey { cluster: "c".into(), hosts: hosts.collect(), ..Survey::default() };
         match links(&survey, Some("eth1")) {
             Ok(all) => format!("{} {} {:?}", all[1].card, all[1].address, all[1].second),
             Err(error) => format!("{error:#}"),
@@ -237,6 +250,7 @@ mod tests {
             (["eth1 b=10.1.1.1/8", "eth1"], "n1: 10.1.1.1/8 on b overlaps"),
             (["eth1", "eno1 eno2"], "n2: has no card eth1, but eno1, eno2"),
             (["eth1", "witness eno1=192.0.2.9/24"], "n2: has no card eth1, but eno1"),
+            (["eth1 b=192.0.2.1/24", "witness eno1=192.0.2.9/24/dhcp"], "eno1 192.0.2.9/24 None"),
         ] {
             assert!(chosen(hosts).contains(wanted), "{hosts:?}: {}", chosen(hosts));
         }

@@ -53,6 +53,10 @@ impl Plan {
         }
     }
 
+    pub fn drop_export(&mut self, host: &Host, address: &str) {
+        self.step(host, format!("take {address} out of /etc/cluster/exports"), &["drop_export", address]);
+    }
+
     /// Checks a new text of cluster.conf, and keeps it for the dry run.
     pub fn accept(&mut self, Xml(text): Xml) -> Result<Conf> {
         for finding in check(&text, None).findings {

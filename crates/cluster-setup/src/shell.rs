@@ -16,6 +16,7 @@ const SCRIPT: &str = concat!(
     include_str!("../../../scripts/sbin/lib/trials.sh"),
     include_str!("host.sh"),
     include_str!("transport.sh"),
+    include_str!("replace/replace.sh"),
 );
 
 /// All calls share one connection to a host, so that ssh asks only once for a password.
@@ -24,7 +25,8 @@ const SSH: [&str; 6] = [
     "-oControlPath=/run/cluster-setup-%C",
     "-oControlPersist=60",
     "-oConnectTimeout=30",
-    "-oServerAliveInterval=15",
+    // ssh ends after four such intervals without an answer.
+    "-oServerAliveInterval=7",
     "-oLogLevel=error",
 ];
 

@@ -36,21 +36,30 @@ pub fn export(plan: &mut Plan, hosts: &[(&Host, &Links)], network: Option<&str>)
     let apart = cards_of(hosts[0].0).filter(|cards| *cards != hosts[0].1.card);
     for (host, links) in hosts {
         let usual = apart.as_deref().map_or(links.card.as_str(), |cards| network.unwrap_or(cards));
-        let cards = cards_of(host).unwrap_or_else(|| usual.to_owned());
+        // With a new mainboard the card may have another name.
+        let exists = |cards: &String| cards.split(',').any(|it| host.facts.cards.iter().any(|card| card.ifname == it));
+        let gone = cards_of(host).filter(|cards| host.is_named && !exists(cards));
+        let cards = cards_of(host).filter(|_| gone.is_none()).unwrap_or_else(|| usual.to_owned());
+        if let Some(gone) = gone {
+            plan.step(host, format!("export on {cards} in place of {gone}"), &["change_card", &gone, &cards]);
+        }
         for disk in host.disks.iter().filter(|disk| disk.address.is_empty()) {
             let nameless =
                 || No(format!("{}: {}: has no lasting name in /dev/disk: use a partition of it", host.name, disk.path));
             let name = stable_name(&disk.links).ok_or_else(nameless)?;
-            let slot = host.id % 255;
             // A retired host, or a stranger, may serve an address that no member has.
-            let is_seen =
-                |address: &str| hosts.iter().any(|(host, _)| host.facts.seen.split(' ').any(|seen| seen == address));
-            let is_free = |address: String| !exports.contains_key(&address) && !is_seen(&address);
-            let shelf = (0..u16::MAX).find(|shelf| is_free(format!("e{shelf}.{slot}")));
-            let shelf = shelf.context("no AoE address is free")?;
-            exports.insert(format!("e{shelf}.{slot}"), host.name.clone());
-            let line = format!("{shelf} {slot} {cards} {name}");
-            plan.step(host, format!("add to /etc/cluster/exports: {line}"), &["add_export", &line]);
+            let is_known = |Host { facts, .. }: &Host, address: &str| {
+                facts.seen.split(' ').chain(facts.labels().map(|(address, _)| address)).any(|it| it == address)
+            };
+            let is_free = |it: &String| !exports.contains_key(it) && !hosts.iter().any(|(host, _)| is_known(host, it));
+            let free = || (0..u16::MAX).map(|shelf| format!("e{shelf}.{}", host.id % 255)).find(is_free);
+            let noted = host.facts.labels().find(|(_, id)| *id == disk.id).map(|(address, _)| address.to_owned());
+            let former = noted.or(disk.former_address.clone());
+            let former = former.filter(|it| exports.get(it).is_none_or(|owner| *owner == host.name));
+            let address = former.or_else(free).context("no AoE address is free")?;
+            let line = format!("{} {cards} {name}", address.trim_start_matches('e').replace('.', " "));
+            exports.insert(address.clone(), host.name.clone());
+            plan.step(host, format!("add to /etc/cluster/exports: {line}"), &["add_export", &address, &line]);
         }
     }
     Ok(exports)
@@ -60,7 +69,7 @@ pub fn export(plan: &mut Plan, hosts: &[(&Host, &Links)], network: Option<&str>)
 pub fn fill_group(plan: &mut Plan, survey: &Survey, exports: &Exports, wanted: Option<&str>) -> Result<()> {
     let disks = survey.hosts.iter().flat_map(|host| host.disks.iter().map(move |disk| (host, disk)));
     let (new, done): (Vec<_>, Vec<_>) = disks.partition(|(_, disk)| disk.group.is_empty());
-    for (host, disk) in done {
+    for (host, disk) in done.into_iter().filter(|(host, _)| host.facts.has_joined) {
         require!(
             wanted.is_none_or(|name| name == disk.group),
             "{}: {}: is in the group {}",

@@ -1,13 +1,13 @@
 //! Looks at the members and at the hosts of the command line, and refuses hosts that cannot join. It changes nothing.
 
-use anyhow::{Context, Result};
-use cluster_conf::Conf;
+use anyhow::{Context, Result, anyhow};
 use cluster_conf::conf::KEY;
+use cluster_conf::{ClusterNode, Conf};
 use nines_cli::{No, log};
 use serde::de::DeserializeOwned;
 
 use crate::args::{self, Hosts, Named};
-use crate::facts::{Disk, Facts};
+use crate::facts::{Disk, Facts, Pv};
 use crate::network::own_address;
 use crate::shell::Shell;
 use crate::xml::Xml;
@@ -29,7 +29,14 @@ pub struct Host {
     pub disks: Vec<Disk>,
 }
 
-#[derive(Debug)]
+impl Host {
+    /// Whether it brings disks that are in a group already.
+    pub fn keeps_disks(&self) -> bool {
+        self.disks.iter().any(|disk| !disk.group.is_empty())
+    }
+}
+
+#[derive(Debug, Default)]
 pub struct Survey {
     pub cluster: String,
     /// `None` for a new cluster.
@@ -38,6 +45,11 @@ pub struct Survey {
     pub key: String,
     /// This host comes first.
     pub hosts: Vec<Host>,
+    /// The cluster's disks, as this host sees them. Only read if disks are named.
+    pub pvs: Vec<Pv>,
+    /// For `replace`: the node that the new one takes the place of, and the named host's exports of dead disks.
+    pub replaced: Option<ClusterNode>,
+    pub dropped: Vec<String>,
 }
 
 pub fn for_create(name: &str, hosts: &Hosts) -> Result<Survey> {
@@ -66,13 +78,24 @@ pub fn members() -> Result<Survey> {
     Ok(survey)
 }
 
-fn ask<T: DeserializeOwned>(shell: &Shell, words: &[&str]) -> Result<T> {
+pub fn ask<T: DeserializeOwned>(shell: &Shell, words: &[&str]) -> Result<T> {
     serde_json::from_str(&shell.call(words)?).context("its answer is not understood: root's .bashrc must print nothing")
 }
 
 impl Survey {
     pub fn local(&self) -> &Host {
         &self.hosts[0]
+    }
+
+    /// The one host on the command line of `replace`.
+    pub fn named(&self) -> &Host {
+        self.hosts.iter().find(|host| host.is_named).unwrap_or(self.local())
+    }
+
+    /// Whether the disk that was exported at this address is missing.
+    pub fn is_dead(&self, address: &str) -> bool {
+        let mut labels = self.hosts.iter().flat_map(|host| host.facts.labels());
+        labels.any(|(own, id)| own == address && self.pvs.iter().any(|pv| pv.id == id && pv.is_missing()))
     }
 
     /// All hosts but the witnesses.
@@ -85,12 +108,12 @@ impl Survey {
         let conf = (!text.is_empty()).then(|| Conf::parse("/etc/cluster/cluster.conf", &text)).transpose()?;
         let key = conf.as_ref().map_or(KEY.into(), |conf| conf.key().display().to_string());
         let cluster = conf.as_ref().map(|conf| conf.name.clone()).unwrap_or_default();
-        let mut survey = Self { cluster, conf, key, hosts: Vec::new() };
+        let mut survey = Self { cluster, conf, key, ..Self::default() };
         survey.visit(Shell::Local)?;
         Ok(survey)
     }
 
-    fn of_this_member() -> Result<Self> {
+    pub fn of_this_member() -> Result<Self> {
         let survey = Self::of_this_host()?;
         require!(survey.conf.is_some(), "this host is in no cluster: run this on a member, or use `create'");
         require!(survey.local().facts.has_joined, "this host is no member of a quorate cluster: see cluster-stat");
@@ -102,6 +125,13 @@ impl Survey {
         let is_new_cluster = self.conf.is_none();
         for (named, place) in hosts.hosts.iter().chain(&witness).zip(1..) {
             let host = self.visit_named(named).with_context(|| named.target.clone())?;
+            let (name, Named { target, disks }) = (&host.name, named);
+            let old = if host.is_new { "OLD" } else { name };
+            require!(
+                !host.disks.iter().any(Disk::is_kept),
+                "{name}: has a disk with this cluster's data. To go on with it: cluster-setup replace --write {old} {target}:{}",
+                disks.join(",")
+            );
             if is_new_cluster {
                 host.id = place;
             }
@@ -113,7 +143,7 @@ impl Survey {
     }
 
     /// Gives the new hosts of a running cluster ids that no host has had.
-    fn skip_retired_ids(&mut self) {
+    pub fn skip_retired_ids(&mut self) {
         let Some(conf) = &self.conf else { return };
         let noted = Xml::last_id(&conf.text).map(|(id, _)| id);
         let last = conf.nodes.iter().map(|node| node.id.0).chain(noted).max().unwrap_or(0);
@@ -127,18 +157,41 @@ impl Survey {
         }
     }
 
-    fn visit_members(&mut self) -> Result<()> {
+    pub fn visit_members(&mut self) -> Result<()> {
         for node in self.conf.iter().flat_map(|conf| conf.nodes.clone()).collect::<Vec<_>>() {
-            if self.hosts.iter().all(|host| host.name != node.name) {
+            let is_replaced = self.replaced.as_ref().is_some_and(|old| old.id == node.id);
+            if !is_replaced && self.hosts.iter().all(|host| host.name != node.name) {
+                let way = self.way_past(&node);
                 let host = self.visit(Shell::Ssh(node.name.clone()));
-                let host = host.with_context(|| format!("all nodes must be up: {}", node.name))?;
+                let host = host.map_err(|error| match error.is::<No>() {
+                    true => error.context(format!("all nodes must be up: {}", node.name)),
+                    false => anyhow!("all nodes must be up: {}: {error:#}. If it is dead for good: {way}", node.name),
+                })?;
                 require!(host.name == node.name, "{}: {} answers there", node.name, host.name);
             }
         }
         Ok(())
     }
 
-    fn visit_named(&mut self, Named { target, disks }: &Named) -> Result<&mut Host> {
+    /// The command that replaces a dead node, with the new machine of this command if that is of its kind.
+    fn way_past(&self, dead: &ClusterNode) -> String {
+        let heir =
+            self.hosts.iter().find(|host| host.is_new && host.is_witness == dead.witness && self.replaced.is_none());
+        let (target, disks) = match heir {
+            Some(Host { shell: Shell::Ssh(target), disks, .. }) => {
+                (target.as_str(), Vec::from_iter(disks.iter().map(|it| &*it.path)))
+            }
+            _ => ("NEW", vec!["/dev/NEW"]),
+        };
+        let disks = if dead.witness { String::new() } else { format!(":{}", disks.join(",")) };
+        format!("cluster-setup replace --write {} {target}{disks}", dead.name)
+    }
+
+    pub fn visit_named(&mut self, Named { target, disks }: &Named) -> Result<&mut Host> {
+        if self.pvs.is_empty() && !disks.is_empty() && self.conf.is_some() {
+            self.pvs = ask(&Shell::Local, &["pv_facts"])?;
+        }
+        let known = Vec::from_iter(self.pvs.iter().map(|pv| format!("{} {}", pv.id, pv.group))).join("\n");
         let Host { name, facts, .. } = self.local();
         let key = facts.key.clone();
         let is_local = [name, &facts.hostname, facts.short_name()].contains(&target.as_str())
@@ -150,7 +203,7 @@ impl Survey {
         (host.is_named, host.is_witness) = (true, disks.is_empty());
         check_fit(host, &key)?;
         for path in disks {
-            let disk: Disk = ask(&host.shell, &["disk_facts", path])?;
+            let disk: Disk = ask(&host.shell, &["disk_facts", path, &known])?;
             require!(host.disks.iter().all(|other| other.path != disk.path), "{path}: is named twice");
             host.disks.push(disk);
         }
@@ -209,7 +262,7 @@ mod tests {
         for (etc_hosts, wanted) in [("", [4, 5]), ("10.99.99.4 a\n10.99.99.5 b", [4, 5]), ("10.99.99.5 old", [4, 6])] {
             let host = |name: &str| Host { name: name.into(), is_new: name != "n1", ..Host::default() };
             let (conf, hosts) = (Conf::parse("", &text).ok(), ["n1", "a", "b"].map(host).into());
-            let mut survey = Survey { cluster: "c".into(), conf, key: String::new(), hosts };
+            let mut survey = Survey { cluster: "c".into(), conf, hosts, ..Survey::default() };
             survey.hosts[0].facts.etc_hosts = etc_hosts.into();
             survey.skip_retired_ids();
             assert_eq!([survey.hosts[1].id, survey.hosts[2].id], wanted, "{etc_hosts}");

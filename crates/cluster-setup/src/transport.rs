@@ -8,9 +8,6 @@ use crate::plan::Plan;
 use crate::require;
 use crate::survey::{Host, Survey};
 
-/// The ports of nvme-disks and of the kernel's target.
-pub const PORTS: &str = "8004 4420";
-
 /// The transport of `create` and `add`. `wanted` is the one of the command line.
 pub fn choose(survey: &Survey, wanted: Option<Transport>) -> Result<Transport> {
     let present = survey.local().facts.transport();
@@ -98,9 +95,9 @@ fn begin_nvme(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) -> Re
             "{name}: NVMe/TCP would use only {card}, which has the node's address: export on that card alone, and bond several"
         );
         let others = hosts.iter().filter(|(other, _)| other.id != host.id);
-        let ways = Vec::from_iter(others.map(|(_, theirs)| format!("{} {} - {PORTS}", address.ip, theirs.address.ip)));
+        let ways = Vec::from_iter(others.map(|(_, theirs)| format!("{} {} - - nvme", address.ip, theirs.address.ip)));
         let call = Vec::from_iter(["try_ways"].into_iter().chain(ways.iter().map(String::as_str)));
-        plan.step(host, format!("try the ports {PORTS}"), &call);
+        plan.step(host, "try the ports of NVMe/TCP", &call);
     }
     hosts.iter().for_each(|(host, _)| plan.step(host, "start nvme-disks", &["start_nvme"]));
     Ok(())

@@ -5,21 +5,17 @@ use anyhow::{Context, Result};
 use crate::args::Transport;
 use crate::network::{Card, Links};
 use crate::plan::Plan;
+use crate::require;
 use crate::survey::Host;
-use crate::{require, transport};
-
-/// The ports of `xen-domctl receive` and of xen-standby, which most clusters do not run.
-const XEN_PORTS: &str = "8002 8003:standby";
 
 /// Tries the ways to and from the new hosts, before any of them has a key or a configuration. `port` is the cluster's.
 pub fn before_joining(plan: &mut Plan, hosts: &[(&Host, &Links)], port: u16, transport: Transport) {
     let tries_jumbo = may_try_jumbo(hosts);
-    let disk_ports = if transport == Transport::Nvme { transport::PORTS } else { "" };
     for (host, own) in hosts {
         let (mut names, mut call) = (Vec::new(), vec!["try_ways".to_owned()]);
         for (other, theirs) in hosts.iter().filter(|(other, _)| other.id != host.id && (host.is_new || other.is_new)) {
             let are_xen = !host.is_witness && !other.is_witness;
-            let ports = if are_xen { format!("{port} {XEN_PORTS} {disk_ports}") } else { port.to_string() };
+            let ports = if are_xen { format!("{port} {transport}") } else { port.to_string() };
             // AoE and TCP both settle for the smaller MTU.
             let mtu = own.mtu.min(theirs.mtu).min(if tries_jumbo { 1500 } else { u32::MAX });
             call.push(format!("{} {} {mtu} {ports}", own.address.ip, theirs.address.ip));

@@ -4,9 +4,32 @@
 # signatures DISK: prints the kinds of file systems, partition tables and the like that are on it.
 signatures() { found=$(wipefs --noheadings --output TYPE "$1") && echo "$found" | sort -u | xargs; }
 
+# id_of DISK: prints its id, if it is a physical volume.
+id_of() { blkid -p -n LVM2_member -o value -s UUID "$1" 2>/dev/null || :; }
+
+# needs_own DISK: refuses another host's disk. Over NVMe/TCP that looks like an SSD, and may have the name of a dead one.
+needs_own() {
+    numbers=$(stat -Lc '%t %T' "$1")
+    for note in "/run/nvme-disks/$((0x${numbers% *})):$((0x${numbers#* }))"=*; do
+        [ ! -e "$note" ] || refuse "$1: is a disk of $(echo "$note" | cut -d + -f 2), over the network: see lsblk -o +MODEL,SERIAL"
+    done
+    [ "${numbers% *}" != 98 ] || refuse "$1: is another host's disk, over AoE"
+}
+
+# is_clusters DISK: it has a cluster's data. cluster-setup has the ids of its cluster's disks in $known_disks.
+is_clusters() {
+    label=$(id_of "$1")
+    [ -n "$label" ] || return 1
+    if [ -n "${known_disks+set}" ]; then echo "$known_disks" | grep -qF -- "$label"; else head -c 1048576 "$1" | grep -aq '"CLUSTERED"'; fi
+}
+
 # needs_blank DISK: refuses the block device unless it is blank and unused. Sets $disk to its real path, and $bytes.
 needs_blank() {
     disk=$(realpath "$1")
+    needs_own "$1"
+    for part in $(lsblk -nrpo NAME "$disk"); do
+        ! is_clusters "$part" || refuse "$1: has the cluster's data in $part. To go on with it, see replace in cluster-setup(8)"
+    done
     listed=$(lsblk -bnro RO,SIZE,MOUNTPOINT "$disk")
     read -r is_read_only bytes mounted <<END
 $listed

@@ -62,6 +62,9 @@ impl Owner {
             Self::Group(group) => format!("PV {name} is used by VG {group} so please use vgreduce first."),
             Self::Unnamed => format!("PV {name} is used by a VG but its metadata is missing."),
             Self::Untold => format!("PV {name} may be used by a VG: its label is too old to tell."),
+            Self::Unreadable if std::path::Path::new(name).starts_with(transport::devices()) => {
+                format!("PV {name} may be used by a VG: its metadata cannot be read. It is another host's disk.")
+            }
             // LVM2 refuses to take such a disk even with `-ff`.
             Self::Unreadable => format!(
                 "PV {name} may be used by a VG: its metadata cannot be read.\n\
