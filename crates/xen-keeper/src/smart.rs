@@ -68,19 +68,25 @@ fn scan() -> Found {
         let words: Vec<_> = line.split_whitespace().take_while(|word| !word.starts_with('#')).collect();
         // Most disks of the type `scsi` are SATA disks, which smartctl finds out only if it is given no type.
         let disk = if words.ends_with(&["-d", "scsi"]) { &words[..words.len() - 2] } else { &words[..] };
-        let options = ["--health", "--attributes", "--json", "--nocheck=standby"];
+        let options = ["--info", "--health", "--attributes", "--json", "--nocheck=standby"];
         let Some((status, answer)) = smartctl(&[&options, disk].concat()) else { continue };
-        let disk = disk.join(" ");
+        let (disk, model) = (disk.join(" "), model(&answer));
+        let named = |between: &str| model.as_ref().map_or_else(|| disk.clone(), |it| format!("{disk}{between}{it}"));
         if status & FAILING != 0 {
-            found.failing.push(disk);
+            found.failing.push(named(" # "));
         } else if let Some(wear) = wear(&answer) {
-            let (what, command) = (format!("SMART says that {disk} {wear}"), format!("smartctl -a {disk}"));
+            let (what, command) = (format!("SMART says that {} {wear}", named(" ")), format!("smartctl -a {disk}"));
             found.worn.push(Defect { cause: "disk-worn".into(), what, command });
         }
     }
     found.failing.truncate(MOST);
     found.worn.truncate(MOST);
     found
+}
+
+fn model(answer: &str) -> Option<String> {
+    let answer: Value = serde_json::from_str(answer).ok()?;
+    Some(format!("({:.40}, serial {:.40})", answer["model_name"].as_str()?, answer["serial_number"].as_str()?))
 }
 
 /// The signs of age in smartctl's JSON. A disk's own verdict comes only when it is nearly dead.

@@ -6,6 +6,9 @@ use cluster_conf::fence::is_a_person;
 use nines_cli::{age, clean};
 use nines_proto::ctl::{Fences, LinkState, Member, MemberState, Note, NoteKind, Role, Status, utc};
 
+/// A node that has been away for more seconds is not just rebooting.
+const REBOOT: u64 = 900;
+
 /// The daemon's notes, and notes about further problems that the status shows.
 pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
     let mut notes = status.notes.clone();
@@ -59,6 +62,16 @@ pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
         for LinkState { address, since, .. } in down {
             let since = since.map_or_else(|| "was never up".into(), |since| format!("is down for {}", age(now, since)));
             notes.push(note(NoteKind::Network, format!("the link to {name} at {address} {since}")));
+        }
+    }
+    for member in status.members.iter().filter(|member| status.quorate && !pending(&member.name)) {
+        let (name, disk) = (&member.name, if member.witness { "" } else { ":/dev/NEW" });
+        let is_away = matches!(member.state, MemberState::Lost | MemberState::Fenced);
+        let is_long = member.since.is_some_and(|since| now.saturating_sub(since) >= REBOOT);
+        let is_its = |note: &&mut Note| note.node.as_ref() == Some(name) && note.command.is_none();
+        if let Some(note) = notes.iter_mut().find(is_its).filter(|_| is_away && is_long) {
+            note.what += "; if it is dead for good, give its place to a new machine";
+            note.command = Some(format!("cluster-setup replace --write {name} NEW{disk}"));
         }
     }
     let with_devices = fences.nodes.iter().filter(|node| !node.is_by_hand(is_a_person));

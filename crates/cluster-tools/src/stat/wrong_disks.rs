@@ -28,7 +28,8 @@ fn note(node: &str, WrongDisk { address, expected, found, path, volumes }: &Wron
         (Some(path), Some(expected)) => (
             format!(
                 "{node} does not export {address}: expected {wanted}, but {path} has {found}; name the right disk in \
-                 its exports, or begin the line with --replaces {expected} if that is gone for good, and restart nvme-disks or aoe-vblade"
+                 its exports, and restart nvme-disks or aoe-vblade. If that is gone for good: \
+                 cluster-setup replace --write {node}:{expected} {path}"
             ),
             format!("on {node}: {FIND}"),
         ),
@@ -55,7 +56,7 @@ mod tests {
         assert_eq!(serde_json::to_string(&disks).unwrap(), key);
         let [target, initiator] = [0, 1].map(|at| note("n1", &disks[at]));
         assert!(target.what.starts_with("n1 does not export e0.1: expected PV A, but /dev/sdb has no PV;"));
-        assert!(target.what.contains("--replaces A "));
+        assert!(target.what.contains("cluster-setup replace --write ") && target.what.contains(":A /"));
         assert_eq!(target.command.unwrap(), "on n1: vg-tool pvs -o pv_name,pv_uuid");
         assert!(initiator.what.starts_with("wrong disk at e0.2 for vg/a and others on n1: expected PV A, found PV B;"));
     }

@@ -40,6 +40,9 @@ pub struct Disks {
     /// is not active.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub lost: BTreeSet<String>,
+    /// The model and serial number of the disks in `own` and `failed`. A dead disk does not tell them any more.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub models: BTreeMap<String, String>,
 }
 
 impl Disks {
@@ -171,6 +174,13 @@ impl Views {
         let short = volume[group_of(volume).len()..].get(..SHORT_ID).unwrap_or_default();
         let (_, disks) = self.failing().find(|(own, _)| *own == node)?;
         disks.since.filter(|_| disks.own.is_empty() || disks.lost.contains(short))
+    }
+
+    /// The id of a physical volume of `node` on the disk with this serial number.
+    #[must_use]
+    pub fn with_serial(&self, node: &str, serial: &str) -> Option<&str> {
+        let mut models = self.reports.get(node)?.models.iter();
+        models.find(|(_, model)| model.ends_with(&format!("serial {serial}"))).map(|(id, _)| id.as_str())
     }
 
     /// Whether `node` has a disk of its own. `None`: it has no report.

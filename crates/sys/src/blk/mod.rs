@@ -3,11 +3,13 @@
 mod disk;
 mod in_use;
 mod killable;
+mod label;
 pub mod nbd;
 
 pub use crate::PAGE;
 pub use disk::Disk;
 pub use in_use::in_use;
+pub use label::model_and_serial;
 
 use std::fs::{self, File};
 use std::io;

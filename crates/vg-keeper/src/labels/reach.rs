@@ -32,11 +32,13 @@ const SILENT: Duration = Duration::from_secs(10);
 const SEARCH: Duration = Duration::from_secs(10);
 /// A report names at most this many lost volumes, so that it fits into its key. The others follow as these are rebuilt.
 const MOST_LOST: usize = 800;
+const MOST_MODELS: usize = 16;
 
 #[derive(Default)]
 struct Disk {
     /// `None`: the disk is missing.
     device: Option<PathBuf>,
+    model: Option<String>,
     /// The short ids of the volumes and legs on it.
     volumes: BTreeSet<String>,
 }
@@ -163,6 +165,11 @@ impl Watch {
             let failed = disks.failed.iter().filter_map(|id| listed.get(id));
             disks.lost = failed.flat_map(|disk| &disk.volumes).take(room).cloned().collect();
             room -= disks.lost.len();
+            for id in disks.failed.iter().chain(&disks.own).take(MOST_MODELS) {
+                // Another disk may have the device of a failed one by now.
+                let present = listed.get(id).filter(|_| disks.own.contains(id)).and_then(|disk| disk.model.as_ref());
+                disks.models.extend(present.or(former.models.get(id)).map(|model| (id.clone(), model.clone())));
+            }
             disks.date(&former, nines_cli::now());
             is_whole &= !listed.is_empty() && disks.own.len() + disks.remote.len() == listed.len();
             reach.groups.insert(group.clone(), disks);
@@ -189,7 +196,8 @@ fn list() -> Result<Devices, String> {
         let [group, id, name, volume] = FIELDS.map(|field| row[field].as_str().unwrap_or_default());
         let device = || fs::canonicalize(name).ok().filter(|_| name.starts_with('/'));
         let disk = disks.entry((group.replace('-', ""), id.to_owned()));
-        let disk = disk.or_insert_with(|| Disk { device: device(), ..Disk::default() });
+        let model = || blk::model_and_serial(&sysfs(&device()?)?);
+        let disk = disk.or_insert_with(|| Disk { device: device(), model: model(), ..Disk::default() });
         disk.volumes.extend(volume.get(..SHORT_ID).map(str::to_owned));
     }
     Ok(disks)

@@ -8,7 +8,7 @@ use nines_proto::records::copies::Copy;
 use nines_proto::records::groups::{Group, group_of};
 use nines_proto::records::keys::STALLS;
 use nines_proto::records::mirrors::{Stored, whole_name};
-use nines_proto::records::reach::Views;
+use nines_proto::records::reach::{SHORT_ID, Views};
 use nines_proto::records::stalls::{Stall, Stalled};
 use nines_proto::records::unreadable::Unreadable;
 use xen_plan::Situation;
@@ -44,10 +44,15 @@ fn of_reach(Group { name, unwritable, .. }: &Group, views: &Views) -> Vec<Findin
         let note = Note::new(NoteKind::Disk, what).about(node).with(format!("on {node}: {command}"));
         Finding::warning(format!("{cause} {node}"), note)
     };
-    let failing = views.failing().map(|(node, disks)| {
-        let verb = if disks.failed.is_disjoint(unwritable) { "read" } else { "write" };
-        let what = format!("{node} cannot {verb} {} of its own disks in {group}", disks.failed.len());
-        finding("disk-failing", node, what, "dmesg")
+    let failed = views.failing().flat_map(|(node, disks)| disks.failed.iter().map(move |id| (node, disks, id)));
+    let failing = failed.map(|(node, disks, id)| {
+        let (verb, count) = (if unwritable.contains(id) { "write" } else { "read" }, disks.failed.len());
+        let which = disks.models.get(id).cloned().unwrap_or_else(|| format!("PV {id}"));
+        let what = format!("{node} cannot {verb} {count} of its own disks in {group}: {}", clean(&which));
+        Finding::warning(
+            format!("disk-failing {node}"),
+            Note::new(NoteKind::Disk, what).about(node).with(replacement(node, id)),
+        )
     });
     let outvoted = views.outvoted().map(|node| {
         let others = views.against(node).collect::<Vec<_>>().join(", ");
@@ -55,6 +60,11 @@ fn of_reach(Group { name, unwritable, .. }: &Group, views: &Views) -> Vec<Findin
         finding("no-storage", node, format!("{what}; look at its storage link"), "vg-tool pvs")
     });
     failing.chain(outvoted).collect()
+}
+
+/// The command that replaces the disk of `node` with the physical volume `id`.
+pub fn replacement(node: &str, id: &str) -> String {
+    format!("cluster-setup replace --write {node}:{} /dev/NEW", clean(id.get(..SHORT_ID).unwrap_or(id)))
 }
 
 /// The legs beside the leg `id`.

@@ -155,13 +155,25 @@ fn of_reports(situation: &Situation) -> Vec<Finding> {
     let members = situation.nodes.iter().filter(|(_, node)| node.state == MemberState::Member);
     let reports = members.filter_map(|(name, node)| Some((name, &node.report.as_ref()?.value)));
     for (host, report) in reports.clone() {
-        for disk in &report.failing_disks {
-            let note = Note::new(NoteKind::Disk, format!("SMART says that {disk} of {host} is failing")).about(host);
-            findings.push(Finding::warning(format!("disk-failing {host}"), note.with(format!("smartctl -a {disk}"))));
+        // A disk of a group is replaced with our command. Others, such as the system's, are not.
+        let replacement = |text: &str| {
+            let serial = text.split_once("serial ")?.1.split(')').next()?;
+            let id = situation.reach.values().find_map(|views| views.with_serial(host, serial))?;
+            Some(super::disks::replacement(host, id))
+        };
+        for failing in &report.failing_disks {
+            let disk = failing.split(" # ").next().unwrap_or_default();
+            let what = format!("SMART says that {} of {host} is failing", failing.replace(" # ", " "));
+            let command = replacement(failing).unwrap_or_else(|| format!("smartctl -a {disk}"));
+            findings.push(Finding::warning(
+                format!("disk-failing {host}"),
+                Note::new(NoteKind::Disk, what).about(host).with(command),
+            ));
         }
         for defect in &report.defects {
             let note = Note::new(NoteKind::Other, format!("on {host}, {}", defect.what)).about(host);
-            findings.push(Finding::warning(format!("{} {host}", defect.cause), note.with(defect.command.clone())));
+            let command = replacement(&defect.what).unwrap_or_else(|| defect.command.clone());
+            findings.push(Finding::warning(format!("{} {host}", defect.cause), note.with(command)));
         }
     }
     // One wrong clock appears in the reports of several hosts, so only the largest difference is reported.
