@@ -161,7 +161,7 @@ target
 await node1 30 'test -s /var/lib/aoe-vblade/e2.1.pv && echo "2 1 eth1 /dev/vdc" >/run/exports'
 stop node1 target KILL
 target
-wait_for 30 notes_say "node1 does not export e2.1: expected PV $own, but /dev/vdc has no PV; .* --replaces $own "
+wait_for 30 notes_say "node1 does not export e2.1: expected PV $own, but /dev/vdc has no PV; .* cluster-setup replace --write node1:$own "
 on node1 "echo '--replaces $own 2 1 eth1 /dev/vdc' >/run/exports"' && kill -HUP $(cat /run/target.pid)'
 
 echo 'a blank disk gets the id of a dead one: legs are resynced, and a gate goes on holding'

@@ -14,7 +14,7 @@ slow=$(cd "$top/scripts/dist" && printf '%s\n' *.service | grep -v -e cluster-jo
 printf '%s\n' '[Unit]' ConditionPathExists= '[Service]' Type=simple RemainAfterExit=yes Restart=no OOMScoreAdjust=0 ExecCondition= ExecStartPre= \
     ExecStartPost= ExecStart= ExecStart=true 'ExecStop=flock -s /mnt/slow true' >"$tmp/shared/slow.conf"
 on node1 "cd /etc/systemd/system; systemctl unmask -q $slow; for unit in $slow; do install -D -m 644 /mnt/slow.conf \$unit.d/slow.conf; done
-    systemctl daemon-reload; systemctl restart $slow; clvm-lock take D_web" >/dev/null
+    systemctl daemon-reload; systemctl restart $slow; clvm-lock take --host D_web" >/dev/null
 
 daemon() { on node1 'systemctl show -P MainPID cluster-join'; }
 is_fed_anew() { [ "$(daemon)" != "$former" ] && on node1 "ls -l /proc/$(daemon)/fd | grep watchdog-xen"; }

@@ -24,7 +24,7 @@ echo 'the port was lost before the keeper began'
 start keeper.log at a env PATH="$top/tests/lib/mocks:$PATH" XEN_KEEPER_RUN="$tmp/a/keeper" sh -c 'echo $$ >"$0"; exec xen-keeper' "$tmp/keeper.pid"
 cleanup "end \"\$(cat '$tmp/keeper.pid')\""
 wait_for 10 answers
-at a xen-domctl enroll "$tmp/web.cfg" >/dev/null
+at a xen-domctl enroll --best-effort "$tmp/web.cfg" >/dev/null
 wait_for 10 stands up
 
 echo 'the bridge is gone for a while'

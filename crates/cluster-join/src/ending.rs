@@ -79,7 +79,7 @@ mod tests {
         fs::write(run.join(ANNOUNCED), "").unwrap();
         assert_eq!(goes_down(run, || false), Some(LEAVE_UNHURRIED));
         let unit = include_str!("../../../scripts/dist/cluster-join.service");
-        assert!(unit.contains(&format!(">/run/{ANNOUNCED}'")));
+        assert!(unit.contains(&format!(">/run/{ANNOUNCED};")));
     }
 
     #[test]

@@ -34,7 +34,7 @@ pub struct Facts {
     pub has_watchdog: bool,
     /// Why the kernel is not fit for AoE. Empty if it is.
     pub kernel_fault: String,
-    /// The AoE addresses that the driver knows, with blanks between them.
+    /// The AoE addresses that the driver knows, and those of replaced disks, with blanks between them.
     pub seen: String,
     /// Guests are kept away from AoE, also after a boot.
     pub has_guard: bool,

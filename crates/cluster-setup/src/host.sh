@@ -24,6 +24,8 @@ call() {
     needs_root
     exec 9>/run/cluster-setup.lock
     flock -w 300 9 || refuse 'another cluster-setup is at work'
+    # A move may take hours, and vg-tool has its own lock for it.
+    [ "$1" != empty_disk ] || exec 9>&-
     "$@" 9>&-
 }
 
@@ -85,7 +87,7 @@ facts() {
         --argjson has_xendomains "$(is systemctl is-enabled xendomains)" \
         --argjson has_watchdog "$(is test -e /dev/watchdog-xen)" \
         --arg kernel_fault "$(try_kernel || echo "$what: $how")" \
-        --arg seen "$(aoe-stat 2>/dev/null | awk '{ print $1 }' | xargs)" \
+        --arg seen "$({ aoe-stat | awk '{ print $1 }'; basename -as .retired $labels/*.retired; } 2>/dev/null | xargs)" \
         --argjson has_guard "$([ -e $guard_file ] && is is_guarded || echo false)" \
         --arg transport "$([ ! -e $transport_file ] || xargs <$transport_file)" \
         --argjson is_converting "$(is test -e $transport_file.changing)" \

@@ -50,6 +50,8 @@ pub struct Survey {
     /// For `replace`: the node that the new one takes the place of, and the named host's exports of dead disks.
     pub replaced: Option<ClusterNode>,
     pub dropped: Vec<String>,
+    /// The nodes that need not be up.
+    pub skipped: Vec<String>,
 }
 
 pub fn for_create(name: &str, hosts: &Hosts) -> Result<Survey> {
@@ -159,8 +161,7 @@ impl Survey {
 
     pub fn visit_members(&mut self) -> Result<()> {
         for node in self.conf.iter().flat_map(|conf| conf.nodes.clone()).collect::<Vec<_>>() {
-            let is_replaced = self.replaced.as_ref().is_some_and(|old| old.id == node.id);
-            if !is_replaced && self.hosts.iter().all(|host| host.name != node.name) {
+            if !self.skipped.contains(&node.name) && self.hosts.iter().all(|host| host.name != node.name) {
                 let way = self.way_past(&node);
                 let host = self.visit(Shell::Ssh(node.name.clone()));
                 let host = host.map_err(|error| match error.is::<No>() {

@@ -150,10 +150,12 @@ impl Host {
             let mut symptom = listed.symptom();
             if let Some(id) = listed.id {
                 let mut bridges = situation.wanted(&listed.name).into_iter().flat_map(|it| it.bridges());
-                if breaks.domains.contains(&id) || bridges.any(|bridge| here.unplugged.contains(bridge)) {
+                let answers = probes.get(&listed.name);
+                // The host's own probe passes no cable, but it does pass a port.
+                let lacks_port = breaks.domains.contains(&id) && !answers.is_some_and(|answers| answers.is_up);
+                if lacks_port || bridges.any(|bridge| here.unplugged.contains(bridge)) {
                     symptom = symptom.or(listed.runs().then_some(Symptom { hang: Hang::Offline, restartable: None }));
                 }
-                let answers = probes.get(&listed.name);
                 if self.booting.is(now, id, answers.map(|answers| answers.is_up)) {
                     here.booting.insert(listed.name.clone());
                 }

@@ -8,7 +8,7 @@ use xen_host::bridges;
 use xen_plan::Situation;
 
 /// Time between two tries for a bridge.
-const AGAIN: Duration = Duration::from_secs(30);
+const AGAIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub struct Vlans {

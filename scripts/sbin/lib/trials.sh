@@ -36,8 +36,9 @@ host_ports() { if [ "${1-}" = nvme ]; then echo 8002 8003:standby 8004 4420; els
 
 # try_port ADDRESS PORT [early]: connects. With a third word nothing need listen there, so a refusal shows an open way.
 try_port() {
+    # The kernel's target gets time to set the connection up before that ends.
     # shellcheck disable=SC2016 # for bash
-    said=$(timeout 4 bash -c ': <"/dev/tcp/$0/$1"' "$1" "$2" 2>&1) && return 0
+    said=$(timeout 5 bash -c '{ [ "$1" != 4420 ] || sleep 1; } <"/dev/tcp/$0/$1"' "$1" "$2" 2>&1) && return 0
     case $said in
         *refused*) [ -z "${3-}" ] || return 0; why='a firewall rejects it, or its daemon does not listen there' ;;
         *) why='a firewall blocks it' ;;
@@ -78,11 +79,12 @@ bridges_beside() {
     done
 }
 # try_forwarding BRIDGE: with br_netfilter, which Docker loads, the guests' packets meet the firewall's forward policy. A
-# firewall that names the bridge or its ports is taken to be meant.
+# policy whose rules name the bridge or its ports is taken to be meant.
 try_forwarding() {
     grep -qsx 1 /proc/sys/net/bridge/bridge-nf-call-iptables "$interfaces/$1/bridge/nf_call_iptables" || return 0
     rules=$({ iptables -S || :; nft list ruleset ip || :; nft list ruleset inet || :; } 2>/dev/null)
-    ! echo "$rules" | grep -Eq "physdev|[ \"]($1([ \"]|\$)|(vif|xenbr)[0-9v]*[+*])" || return 0
+    forwarding=$(echo "$rules" | awk '$1 ~ /^(chain|-[APN])$/ { is_other = tolower($2) ~ /input|output|routing/ } !is_other')
+    ! echo "$forwarding" | grep -Eq "physdev|[ \"]($1([ \"]|\$)|(vif|xenbr)[0-9v]*[+*])" || return 0
     what="the firewall's forward policy drops the packets of the guests on $1"
     chain=$(echo "$rules" | awk '$1 == "table" { table = $2 " " $3 } $1 == "chain" { chain = $2 }
         /^-P FORWARD DROP/ { print "iptables"; exit } /hook forward .*policy drop/ { print table, chain; exit }')

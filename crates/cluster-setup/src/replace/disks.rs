@@ -60,13 +60,9 @@ impl Parting {
         let parts = |id: &str| is_named(id) || pvs.iter().any(|pv| pv.id == id);
         let exports = Vec::from_iter(new.facts.labels().filter(|(_, id)| parts(id)).map(|(it, _)| it.to_owned()));
         let is_first_run = new.disks.iter().all(|disk| disk.group.is_empty());
+        let is_new_machine = !new.facts.has_joined || new.disks.iter().all(|disk| !disk.address.is_empty());
         require!(
-            !pvs.is_empty()
-                || !is_first_run
-                || named.is_none()
-                    && (!new.facts.has_joined
-                        || new.name != old
-                        || new.disks.iter().all(|disk| !disk.address.is_empty())),
+            !pvs.is_empty() || !exports.is_empty() || !is_first_run || named.is_none() && is_new_machine,
             "{old} has no such disk, or no dead one. This lists them: vg-tool pvs -o +pv_host,pv_uuid"
         );
         for pv in &pvs {
@@ -105,8 +101,9 @@ impl Parting {
 
     /// The exports that end before the new ones begin. The new disk may have the name of a dead one.
     pub fn dead_exports(&self, survey: &Survey) -> Vec<String> {
-        let is_dead = |id: &str| self.pvs.iter().any(|pv| pv.id == id && pv.is_missing());
-        survey.named().facts.labels().filter(|(_, id)| is_dead(id)).map(|(address, _)| address.to_owned()).collect()
+        let is_readable = |id: &str| self.pvs.iter().any(|pv| pv.id == id && !pv.is_missing());
+        let dead = survey.named().facts.labels().filter(|(_, id)| !is_readable(id));
+        dead.map(|(address, _)| address.to_owned()).filter(|address| self.exports.contains(address)).collect()
     }
 
     fn check_copies(&self, records: &Records) -> Result<()> {
@@ -160,6 +157,9 @@ impl Parting {
             match records.guest_with_half(volume).and_then(running) {
                 Some((domain, host)) => plan.step(host, what, &["rebuild_half", volume, &ids, domain]),
                 None => plan.step(new, what, &["rebuild", volume, &ids, &targets]),
+            }
+            if let Some((domain, None)) = records.guest_with_half(volume) {
+                plan.notes.push(format!("{domain} has only one copy until it runs again, and fills {volume}."));
             }
         }
         if !failed.is_empty() {

@@ -33,8 +33,16 @@ pub fn plan(args: &Replacement) -> Result<Plan> {
             survey.replaced.clone_from(&old);
         }
         Some(_) => require!(new_name == *name, "{new_name} is a node already: name a new machine, or a disk of {name}"),
-        None => require!(!new.is_new, "{name}: no such node: see cluster-stat nodes"),
+        // An interrupted run exports the new disks before it takes the old node out.
+        None => require!(
+            !new.is_new && new.disks.iter().all(|disk| !disk.address.is_empty()),
+            "{name}: no such node: see cluster-stat nodes"
+        ),
     }
+    // Each of two dead nodes would wait for the other one's replacement.
+    let is_dead = |name: &String| !matches!(records.state_of(name), Some(MemberState::Member | MemberState::Held));
+    let nodes = survey.conf.iter().flat_map(|conf| &conf.nodes).map(|node| node.name.clone());
+    survey.skipped = nodes.filter(|other| *other != new_name && is_dead(other)).collect();
     survey.visit_members()?;
     survey.skip_retired_ids();
 
@@ -46,6 +54,11 @@ pub fn plan(args: &Replacement) -> Result<Plan> {
     let mut plan = join::plan(&survey, &options, None)?;
     parting.plan(&mut plan, &survey, &records);
     if let Some(node) = &survey.replaced {
+        for other in survey.skipped.iter().filter(|other| *other != name) {
+            plan.notes.push(format!(
+                "{other} is away too. If it returns, give it this host's line for {new_name} in /etc/hosts."
+            ));
+        }
         plan.notes.push(format!("Keep the former {name} off the networks: see \"Replacing\" in cluster-setup(8)."));
         plan.notes.extend((!node.methods.is_empty()).then(|| match survey.named().keeps_disks() {
             true => format!("{name} keeps its fence devices. Make sure that they still switch it: fire-drill {name}"),

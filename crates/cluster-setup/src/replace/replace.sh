@@ -19,15 +19,25 @@ moves_off() {
     done
 }
 
+# Prints the legs that are being filled, and the halves of running guests that are.
+unfilled() {
+    keys=$(cluster-stat keys xen/ --json) || [ $? = 1 ]
+    locks=$(cluster-stat locks --json | jq -s 'map(.resource)')
+    printf '%s\n' "$keys" | jq -r --argjson locks "$locks" '(.key | sub(".*/"; "D_") | IN($locks[])) as $runs | .value | fromjson? | objects
+        | (.legs[]? | select(.meta?)), (select($runs).copies[]?) | select(.state.name? == "incomplete").volume'
+}
 # await_legs DISKS: a resync may take hours. cluster-stat shows it.
 await_legs() {
     while :; do
-        parts=$(vg-tool pvs --segments --noheadings --separator / -o copy_state,vg_name,lv_name $1)
-        stale=$(echo "$parts" | sed -n 's|^ *old/\(.*\)/\[\(.*\)_[rm]image_[0-9]*\]|\1/\2|p' | head -n 1)
-        [ -n "$stale" ] || return 0
-        stuck=$(cluster-stat --check --json | jq -r --arg volume "$stale" '
-            first(.findings[] | select(.cause | IN("unreadable \($volume)", "stalled \($volume)"))) | "\(.what): \(.command)"')
+        parts=$(vg-tool pvs --segments --noheadings --separator / -o vg_name,lv_name $1)
+        filling=$(unfilled)
+        part=$(echo "$parts" | tr -d ' []' | grep -xF "$filling" | head -n 1)
+        [ -n "$part" ] || return 0
+        stuck=$(cluster-stat --check --json | jq -r --arg volume "${part%_rimage_*}" --arg group "${part%/*}" 'first(.findings[]
+            | select(.cause | IN("unreadable \($volume)", "waits \($volume)", "stalled \($volume, $group)"))) | "\(.what): \(.command)"')
         [ -z "$stuck" ] || refuse "$stuck"
+        # This fails once cluster-setup has ended, which ends the wait.
+        echo "$part"
         sleep 5
     done
 }
@@ -40,10 +50,7 @@ rebuild() {
 }
 
 # rebuild_half VG/LV IDS DOMAIN
-rebuild_half() {
-    moves_off "$1" "$2" xen-domctl heal --rebuild "$3"
-    while xen-domctl copies "$3" --json | jq -es --arg half "$1" 'any(.volume == $half and .current == false)' >/dev/null; do sleep 5; done
-}
+rebuild_half() { moves_off "$1" "$2" xen-domctl heal --rebuild "$3"; }
 
 # await_unneeded IDS DISKS
 await_unneeded() {
@@ -68,7 +75,11 @@ remove_missing() {
 # empty_disk OLD DISKS: an interrupted move is finished first.
 empty_disk() {
     vg-tool pvs --noheadings -o pv_attr "$1" | grep -qv '^ *a' || vg-tool pvchange -x n "$1"
-    while [ "$(vg-tool pvs --noheadings -o pv_pe_alloc_count "$1")" -gt 0 ]; do vg-tool pvmove "$1" $2; done
+    while used=$(vg-tool pvs --noheadings -o pv_pe_alloc_count "$1"); do
+        [ "$used" -gt 0 ] || return 0
+        vg-tool pvmove "$1" $2
+    done
+    return 2
 }
 
 is_not_served() { ! is_served "$1"; }
@@ -77,5 +88,7 @@ drop_export() {
     put_lines $table "$(without_export "$1")"
     systemctl try-reload-or-restart "$(exporter)"
     await 120 "$1 is still exported: see journalctl -u $(exporter) there" is_not_served "$1"
+    # Other hosts and aoe-vblade still expect the old disk at this address, so it is not given out again.
+    : >"$labels/$1.retired"
     rm -f "$labels/$1.pv"
 }

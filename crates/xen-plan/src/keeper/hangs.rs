@@ -88,7 +88,10 @@ impl Hangs {
         let hung = self.cases.keys().filter_map(|domain| Some((domain.clone(), self.of(domain, now)?.0)));
         let late =
             self.starting.iter().filter(|(domain, since)| now >= **since + START && self.of(domain, now).is_none());
-        hung.chain(late.map(|(domain, _)| (domain.clone(), Hang::Starting))).take(PUBLISHED).collect()
+        let all = hung.chain(late.map(|(domain, _)| (domain.clone(), Hang::Starting)));
+        // One cable cuts many domains off. The first stands for all, so the rest must not crowd other hangs out.
+        let (mut offline, others): (Vec<_>, Vec<_>) = all.partition(|(_, hang)| *hang == Hang::Offline);
+        offline.pop().into_iter().chain(others).chain(offline).take(PUBLISHED).collect()
     }
 
     pub fn xl_fails(&self, now: Duration) -> bool {

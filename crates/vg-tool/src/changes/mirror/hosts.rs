@@ -48,18 +48,30 @@ pub fn warn_of_last_host(session: &Session, opened: &Opened, vg: &Vg, name: &str
     }
 }
 
-/// Records the names and the hosts of the legs of new and renamed volumes. vg-keeper does that only for active volumes, and
+/// Records the names and the hosts of the legs of new, renamed and moved volumes. vg-keeper does that only for active volumes, and
 /// the others must be counted and rebuilt too. A failure is left to the next activation.
 pub fn record_homes(opened: &Opened, old: &Vg) {
     let (vg, hosts) = (opened.vg(), LazyCell::new(|| hosts(opened)));
     let is_new = |lv: &&Lv| old.name != vg.name || old.lvs.with_id(lv.id).is_none_or(|was| was.name != lv.name);
-    for lv in vg.lvs.iter().filter(|lv| vg.is_clustered() && is_new(lv)) {
+    let ids = |vg: &Vg, part: &Lv| Vec::from_iter(disks(vg, part).into_iter().map(|pv| vg.pvs[pv].id));
+    let has_moved = |part: &Lv| {
+        let is_elsewhere =
+            old.lvs.with_id(part.id).is_some_and(|was| ids(old, was).iter().any(|id| !ids(&vg, part).contains(id)));
+        is_elsewhere && disks(&vg, part).into_iter().map(|pv| &hosts[pv]).collect::<BTreeSet<_>>().len() == 1
+    };
+    for lv in vg.lvs.iter().filter(|_| vg.is_clustered()) {
         let Some(mirrored) = Mirrored::of(&vg, lv) else { continue };
+        if !is_new(&lv) && !mirrored.legs.iter().any(|leg| has_moved(leg.image)) {
+            continue;
+        }
         let Ok(mut record) = Record::read(&vg, lv, &mirrored) else { continue };
         for (Leg { copy, .. }, parts) in
             record.legs_mut().iter_mut().zip(&mirrored.legs).filter(|(leg, _)| leg.copy.home.is_empty())
         {
             (copy.home, copy.size) = (home_of(opened, &hosts, &vg, parts.image), vg.sectors(parts.image) * 512);
+            let devices = disks(&vg, parts.image).into_iter().filter_map(|pv| opened.group().devices[pv]);
+            let present = Vec::from_iter(devices.filter_map(|at| opened.world.pvs[at].device.remote_address()));
+            copy.exports.retain(|address| !has_moved(parts.image) || present.contains(address));
         }
         let _ = record.put();
     }

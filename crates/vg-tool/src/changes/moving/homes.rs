@@ -1,5 +1,6 @@
 //! The cluster's records say which host has each copy. Maintenance and failover rely on that, so a move clears the
 //! volume's host in the records. vg-keeper records the new host when the whole volume is on one host, and active.
+//! For a leg, the end of the move does that too.
 
 use std::collections::BTreeSet;
 
