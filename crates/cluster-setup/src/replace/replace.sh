@@ -65,6 +65,7 @@ are_missing() { readable=$(of_disks "$1" '.path | select(startswith("/"))') && [
 # remove_missing VG IDS
 remove_missing() {
     await 120 'the old disk is still exported: see vg-tool pvs' are_missing "$2"
+    all=$(pv_facts)
     if echo "$all" | jq -e --arg group "$1" 'any(.group == $group and .path == "[unknown]" and .used > 0)' >/dev/null; then
         echo "note: another disk of $1 is missing too, so the old one stays listed. Replace that, or bring it back and repeat this."
     else
