@@ -11,6 +11,7 @@ ifup() { net link add xenbr0 up type bridge && net address add 192.0.2.1/24 dev 
 answers() { in_ns a ping -c 1 -W 1 192.0.2.10; }
 is_told() { at b cluster-stat --check | grep "$1"; }
 stands() { at b xen-domctl explain web | grep "^web: $1"; }
+ledger() { ask b '{"id":1,"op":"get","key":"xen/outages/web"}' | tee "$tmp/ledger.log" | jq -e ".ok.key.entry.value | fromjson | $1"; }
 ifup
 guest web "vif = [ 'bridge=xenbr0' ]" phy:vg/spare,xvda,w
 at a xen-domctl create "$tmp/web.cfg"
@@ -25,7 +26,7 @@ start keeper.log at a env PATH="$top/tests/lib/mocks:$PATH" XEN_KEEPER_RUN="$tmp
 cleanup "end \"\$(cat '$tmp/keeper.pid')\""
 wait_for 10 answers
 at a xen-domctl enroll --best-effort "$tmp/web.cfg" >/dev/null
-wait_for 10 stands up
+wait_for 10 ledger .place
 
 echo 'the bridge is gone for a while'
 net link delete xenbr0
@@ -37,6 +38,5 @@ in_ns web ip neighbour flush all
 wait_for 10 answers
 [ $(($(date +%s) - began)) -le 10 ] || fail 'that took more than ten seconds'
 wait_for 10 stands up
-was_down() { ask b '{"id":1,"op":"get","key":"xen/outages/web"}' | jq -e '.ok.key.entry.value | fromjson | [.outages[].seconds] | add >= 10'; }
-wait_for 30 was_down
+wait_for 10 ledger '.open == null and ([.outages[]?.seconds] | add >= 10)'
 equal 'the ports of the bridge' "$(net -j link show master xenbr0 | jq -r '.[].ifname')" vif1.0
