@@ -115,8 +115,13 @@ impl Parting {
                 Some((domain, _)) => format!("xen-domctl create --accept-stale dead {domain}"),
                 None => format!("vg-tool lvchange -aey --accept-stale dead {volume} && vg-tool lvchange -an {volume}"),
             };
+            let is_last = current.all(|copy| lost.contains(&copy.volume));
             require!(
-                !current.all(|copy| lost.contains(&copy.volume)),
+                !is_last || copies.iter().any(|copy| !lost.contains(&copy.volume) && !copy.state.is_incomplete()),
+                "the old disk has the only whole copy of {volume}: bring it back. Or remove that, and restore it from a backup: vg-tool lvremove {volume}"
+            );
+            require!(
+                !is_last,
                 "the old disk has the only copy in sync of {volume}: bring it back. Or lose the newest writes, with its guest stopped: {way}"
             );
         }
