@@ -46,8 +46,25 @@ pub fn is_unanswered(stream: &TcpStream) -> io::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::io::Write;
+    use std::io::{Read, Write};
     use std::net::TcpListener;
+    use std::time::Duration;
+
+    #[test]
+    fn a_read_ends_if_the_other_host_is_gone_and_not_if_it_only_has_nothing_to_say() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let [(mut to_quiet, mut quiet), (mut to_gone, gone)] = [(); 2].map(|()| {
+            let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            end_after_silence(&stream, 1).unwrap();
+            stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+            (stream, listener.accept().unwrap().0)
+        });
+        let drops_all = socket2::SockFilter::new(libc::BPF_RET.try_into().unwrap(), 0, 0, 0);
+        socket2::SockRef::from(&gone).attach_filter(&[drops_all]).unwrap();
+        assert_eq!(to_gone.read(&mut [0]).unwrap_err().kind(), io::ErrorKind::TimedOut);
+        quiet.write_all(b"x").unwrap();
+        assert_eq!(to_quiet.read(&mut [0]).unwrap(), 1);
+    }
 
     #[test]
     fn data_that_no_program_reads_are_still_acknowledged() {
