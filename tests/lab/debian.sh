@@ -1,6 +1,6 @@
 #!/bin/sh
 # The README's walk on stock Debian hosts with systemd and Xen, from the packages to a power cut. Its commands are read from
-# the README. Then the cases of fivenines-trouble(7): each host is rebooted, and all lose their power.
+# the README. Then the cases of fivenines-trouble(7): each host is rebooted, and all lose their power. Then the guide's repairs.
 # debootstrap has run on this machine: see lab/image/build-system.
 # In steps: see tests/lib/steps.sh.
 # shellcheck disable=SC2016 # commands for the hosts
@@ -14,6 +14,9 @@ cluster packages
 dom0_mem cluster
 guest cluster
 switch_reboots guest
+waiting_gates guest
+networking guest
+restarts guest
 guard guest
 power_cut guest
 watchdog guest
@@ -21,6 +24,8 @@ reboots guest
 blackout guest
 switch_off guest
 drill cluster
+new_disk guest
+new_witness guest
 conversion guest
 bond conversion
 END
@@ -50,7 +55,7 @@ all_is_well() {
     wait_for 30 is_well node2
     for host in node1 node2; do
         equal "failed units of $host" "$(on "$host" 'systemctl --failed --no-legend')" ''
-        equal "arrays of $host" "$(on "$host" 'grep -o "^md[0-9]*" /proc/mdstat')" md3
+        equal "further arrays of $host" "$(on "$host" 'sed -n "/^md3 /d; /^md/p" /proc/mdstat')" ''
     done
 }
 # comes_back NODE OTHER: a host of the lab stays off after a reset. The guest answers meanwhile.
@@ -91,7 +96,7 @@ END
 setup() {
     requires_root
     system=$("$top/tests/lab/image/extra" system)
-    hosts_up 3 --system "$system" --mem 1536 --disk 3G
+    hosts_up 3 --system "$system" --mem 1536 --disk 3G --disk 2500M
     cleanup '[ "$status" = 0 ] || for host in node1 node2; do on $host "cluster-stat; journalctl -n 60 || :"; done'
     "$LAB" net ip address add 192.0.2.254/24 dev public
     on_all prepares
@@ -104,6 +109,9 @@ installs() {
 packages() {
     COMPRESSION=1 "$top/scripts/package" --from "file://$top" --built "$lab_bin" --out "$tmp/packages" >/dev/null 2>&1
     on_all installs
+    # A spare PC, for new_witness.
+    on node3 sync
+    cp --sparse=always "$LAB_DIR/node3/vda.img" "$tmp/spare.img"
 }
 
 cluster() {
@@ -170,11 +178,23 @@ has_all_numbers() {
     end "$listener"
     equal "the guest's numbers" "$(in_guest "touch enough; head -n $(counted) numbers | cksum | tr ' ' -")" "$(seq "$(counted)" | cksum | tr ' ' -)"
 }
-all_boots() { for host in node1 node2 node3; do on $host "$this_boot"; done && in_guest "$this_boot"; }
-switch_reboots() {
+counts_on() { wait_for 30 has_counted $(($(counted) + 2)); }
+all_boots() { for host in node1 node2; do on $host "$this_boot"; done && in_guest "$this_boot"; }
+# under_writes FUNCTION: neither a Xen host nor the guest boots for it, and the guest loses no number.
+under_writes() {
     find_web
-    before=$(all_boots && on "$from" 'xen-domctl copies web --json')
+    before=$(all_boots)
     counts
+    "$1"
+    counts_on
+    all_is_well
+    has_all_numbers
+    equal 'the boots' "$(all_boots)" "$before"
+}
+
+switch_reboots() { under_writes outage; }
+outage() {
+    copies=$(on "$from" 'xen-domctl copies web --json')
     switch down
     # The length of the outage is the test.
     sleep 180
@@ -182,12 +202,97 @@ switch_reboots() {
     switch up
     back=$(date +%s)
     # The number that was under way may have been flushed before the outage.
-    (between_looks=0.5 && wait_for 30 has_counted $(($(counted) + 2)))
+    (between_looks=0.5 && counts_on)
     echo "    writes go on after $(($(date +%s) - back)) s"
     [ $(($(date +%s) - back)) -le 30 ] || fail 'that is more than 30 s'
-    all_is_well
-    has_all_numbers
-    equal 'the boots, and since when the copies are in sync' "$(all_boots && on "$from" 'xen-domctl copies web --json')" "$before"
+    wait_for 30 is_well node3
+    equal 'since when the copies are in sync' "$(on "$from" 'xen-domctl copies web --json')" "$copies"
+}
+
+# costs WHEN: prints how busy domain 0 is, and how long a program and the seal's inquiries take there.
+costs() {
+    on "$from" 'vmstat 5 2' | awk -v when="$1" 'END { print "    " when ": " $15 " % idle" }'
+    on "$from" bash <<'END'
+TIMEFORMAT='        cluster-stat: %R s' && time cluster-stat >/dev/null
+TIMEFORMAT='        seal try: %R s' && time /etc/cluster/seal try <<<"address 10.99.99.${HOSTNAME#node}:5405"
+END
+}
+# The kernel spins while a gate holds a request. These have a gate's table, and hold a read each for the whole outage.
+waiting_gates() { under_writes outage_with_gates; }
+outage_with_gates() {
+    costs 'with open gates'
+    on "$from" 'export DM_DISABLE_UDEV=1; dmsetup create nothing --table "0 8 zero"; path=$(dmsetup info -co devno --noheadings nothing)
+        dmsetup create --concise "$(seq -s ";" -f "gate%g,,,,0 8 multipath 3 queue_if_no_path queue_mode bio 0 1 1 round-robin 0 1 1 $path 1" 40)"
+        udevadm settle; for n in $(seq 40); do dmsetup message gate$n 0 fail_path $path; done; udevadm settle
+        for n in $(seq 40); do dd if=/dev/mapper/gate$n of=/dev/null iflag=direct count=1 >/dev/null 2>&1 & done'
+    await "$from" 30 '[ $(pgrep -cx -r D dd) = 40 ]'
+    costs 'with 40 waiting gates'
+    outage
+    on "$from" 'export DM_DISABLE_UDEV=1; for n in $(seq 40); do dmsetup message gate$n 0 fail_if_no_path; done
+        dmsetup remove --retry $(seq -f gate%g 40) nothing'
+}
+
+networking() { under_writes restarts_networking; }
+restarts_networking() {
+    for host in "$from" "$to"; do
+        types "$host" 'systemctl restart networking'
+        "$LAB" net ping -q -c 1 -w 10 192.0.2.10 >/dev/null || fail 'the guest does not answer after ten seconds'
+        counts_on
+        wait_for 150 is_well "$host"
+    done
+}
+
+# As needrestart does it, and then by the target.
+restarts() { under_writes restarts_units; }
+restarts_units() {
+    "$LAB" push "$from" "$(command -v restic)" /usr/local/sbin/
+    on "$from" 'mkdir -p /srv/restic; tar -C /srv/restic -xz
+        printf "%s\n" RESTIC_REPOSITORY=/srv/restic RESTIC_PASSWORD=secret >/etc/default/domu-backup' <"$top/tests/golden/domu/restic-0.3.0.tar.gz"
+    types "$from" 'systemctl start --no-block domu-backup'
+    for units in "$(cd "$top/scripts/dist" && grep -l ^PartOf=fivenines -- *.service | xargs)" fivenines.target; do
+        await "$from" 60 'pgrep -f "^restic .*[g]uest="'
+        former=$(on "$from" 'pidof cluster-join')
+        # The backup begins anew, and its job lasts until it ends.
+        types "$from" "systemctl try-restart --no-block $units"
+        await "$from" 60 "! systemctl list-jobs | grep -e restart -e waiting && ! kill -0 $former && cluster-stat"
+        counts_on
+    done
+    on "$from" 'systemctl stop domu-backup; rm -r /etc/default/domu-backup /srv/restic'
+    equal 'the volumes' "$(on "$from" 'vg-tool lvs --noheadings -o lv_name' | xargs)" web
+}
+
+# by_the_guide NAME: types that example.
+by_the_guide() { types node1 "$(example_of fivenines-guide.7 "$1" | cut -f 2- | sed s/sdc/vdc/)"; }
+new_disk() { under_writes replaces_disk; }
+replaces_disk() {
+    "$LAB" break node2 vdb
+    await node1 60 'cluster-stat | grep "cluster-setup replace --write node2"'
+    on node1 cluster-stat
+    by_the_guide replace
+    equal 'the disks' "$(on node2 'vg-tool pvs --noheadings -o pv_name' | sed 's,.*/etherd/.*,remote,' | sort | xargs)" '/dev/vdc remote'
+    # The lab's disk would work again at the next boot.
+    fallocate --punch-hole --length 3G "$LAB_DIR/node2/vdb.img"
+}
+
+# The spare PC takes the place of node3 in the lab, and calls itself node4.
+new_witness() { under_writes replaces_witness; }
+replaces_witness() {
+    "$LAB" kill node3
+    cp --sparse=always "$tmp/spare.img" "$LAB_DIR/node3/vda.img"
+    "$LAB" start node3
+    has_started node3
+    on node3 'hostnamectl hostname node4; sed -i s/node3/node4/ /etc/hosts
+        ifdown xenbr0; sed -i s/100.3/100.4/ /etc/network/interfaces.d/lab; ifup xenbr0'
+    on node1 'echo 192.168.100.4 node4 >>/etc/hosts'
+    by_the_guide replace-witness
+    equal 'the voters' "$(on node1 'cluster-stat nodes --json' | jq -r 'select(.role == "voter").name' | xargs)" 'node1 node2 node4'
+    is_set_up
+}
+# The README's command, with today's disk and witness, finds nothing to do.
+is_set_up() {
+    disk=$(on node2 "awk '{ print \$NF }' /etc/cluster/exports")
+    again=$(readme_block 'cluster-setup create' | sed "s/ --transport nvme//; s,node2:/dev/md3,node2:$disk,; s/node3/$(on node3 hostname)/; q")
+    on node1 "$again" 2>&1 | tee "$tmp/again.log" | grep 'nothing to do' || fail "$(cat "$tmp/again.log")"
 }
 
 # With one card for everything, a target is on the guests' bridge. The guest asks all targets for their configuration.
@@ -223,24 +328,17 @@ bond() {
     on_all gets_a_bond
     switch_off
     on node1 'ip -d link show eth1 | grep "vlan protocol"; vg-tool pvs -o pv_host | grep node2'
-    again=$(readme_block 'cluster-setup create' | sed 's/ --transport nvme//; q')
-    equal 'what cluster-setup would do' "$(on node1 "$again" 2>&1 | grep -c 'nothing to do')" 1
+    is_set_up
     switch_reboots
 }
 
 # The cluster changes to the other transport, under a guest that writes.
-conversion() {
+conversion() { under_writes converts; }
+converts() {
     wanted=$(on node1 'if [ -e /etc/cluster/transport ]; then echo aoe; else echo nvme; fi')
-    before=$(all_boots)
-    find_web
     types "$from" 'xen-domctl mem-set web 160'
-    counts
     types node1 "cluster-setup transport --write $wanted"
     equal 'disks over NVMe/TCP' "$(for host in node1 node2; do on $host aoe-stat; done | grep -c nvme)" "$([ "$wanted" = aoe ] && echo 0 || echo 2)"
-    wait_for 30 has_counted $(($(counted) + 2))
-    all_is_well
-    has_all_numbers
-    equal 'the boots' "$(all_boots)" "$before"
 }
 
 power_cut() {

@@ -9,10 +9,11 @@ steps_are "$@" <<'END'
 setup
 dead_disk
 working_disk dead_disk
-restarts
 reinstalled working_disk
-dead_host reinstalled
-failover dead_host
+mainboard reinstalled
+dead_host mainboard
+same_name dead_host
+failover same_name
 END
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/three-hosts.sh"
@@ -85,44 +86,80 @@ working_disk() {
     is_whole_with node2
 }
 
-restarts() {
-    on node1 'cd /lib/systemd/system; systemctl try-restart $(grep -l ^PartOf=fivenines *.service)'
-    goes_on db
-    on node1 'systemctl restart fivenines.target'
-    is_whole_with node2
+# is_installed_anew NODE: it crashes, and boots without anything that cluster-setup has made.
+is_installed_anew() {
+    on "$1" 'cd /etc; rm -rf cluster/cluster.* cluster/exports cluster/transport network/interfaces.d/fivenines systemd/network/10-board.link
+        sed -i /10.99.99/d hosts; sync'
+    "$LAB" kill "$1"
+    "$LAB" start "$1"
+    has_started "$1"
+    on "$1" 'rm -r /var/lib/cluster /var/lib/aoe-vblade'
 }
-
 reinstalled() {
-    on node2 'cd /etc; rm -r cluster/cluster.* cluster/exports cluster/transport network/interfaces.d/fivenines; sed -i /10.99.99/d hosts; sync'
-    "$LAB" kill node2
-    "$LAB" start node2
-    has_started node2
-    on node2 'rm -r /var/lib/cluster /var/lib/aoe-vblade'
+    is_installed_anew node2
     goes_on db
     example fivenines-guide.7 reinstall s/sdb/vdd/
     is_whole_with node2
 }
 
-dead_host() {
-    on node2 sync
+# The system survives, and the storage card has another name.
+mainboard() {
+    on node2 'printf "%s\n" [Match] OriginalName=eth1 [Link] Name=eno2 >/etc/systemd/network/10-board.link; sync'
     "$LAB" kill node2
-    wait_for 60 are_on node1 db 'node1 old:node2'
+    "$LAB" start node2
+    has_started node2
+    example fivenines-guide.7 reinstall 's/sdb/vdd --network eno2/'
+    is_whole_with node2
+}
+
+# is_shut_out NODE WORDS: the old machine is refused with these words, and has no majority and no disk.
+is_shut_out() {
+    await "$1" 60 "journalctl -b -u nvme-disks | grep '$2'"
+    on "$1" '! cluster-stat >/dev/null && ! ls /dev/etherd/e[0-9]* 2>/dev/null'
+}
+dead_host() {
+    echo 'it has the only copy in sync of a volume'
+    on node2 'vg-tool lvchange -aey vg/resting; sync'
+    "$LAB" cut node2 eth1
+    on node2 'dd if=/dev/urandom of=/dev/vg/resting count=1 oflag=direct conv=fsync status=none'
+    wait_for 60 are_on node1 resting 'node2 old:node1'
+    "$LAB" kill node2
+    "$LAB" join node2 eth1
+    await node1 60 'cluster-fence history | grep node2 && ! cluster-stat locks | grep node2'
+    fails 1 example fivenines-guide.7 replace-host s/sdb/vdb/
+    grep 'only copy in sync of vg/resting' "$tmp/err"
+    types "$(grep -o 'vg-tool lvchange.*' "$tmp/err")"
     example fivenines-guide.7 replace-host s/sdb/vdb/
     is_whole_with node4
     echo 'the old machine returns'
     "$LAB" start node2
-    await node2 60 'journalctl -b -u nvme-disks | grep "has no host node2"'
-    on node2 '! cluster-stat >/dev/null && ! ls /dev/etherd/e[0-9]*'
+    is_shut_out node2 'has no host node2'
     is_whole_with node4
-    "$LAB" kill node2
+}
+
+# The lab's node2 is the new machine, and gets the name node4.
+same_name() {
+    on node4 sync
+    "$LAB" kill node4
+    on node2 'echo node4 >/etc/hostname'
+    is_installed_anew node2
+    on node2 'wipefs -qa /dev/vdc /dev/vdd'
+    types 'cluster-setup replace --write node4 192.168.100.2:/dev/vdc'
+    is_whole_with node4
+    echo 'the old machine returns'
+    "$LAB" start node4
+    is_shut_out node4 'has no host node4'
+    is_whole_with node4
+    "$LAB" kill node4
 }
 
 # The survivor loses its carrier with its peer.
 failover() {
     "$LAB" kill node1
-    "$LAB" cut node4 eth1
-    await node4 120 'grep /run/guests/db /proc/mounts'
-    on node4 "grep -x 0 /sys/class/net/eth1/carrier; records check --upto $(acknowledged db) /run/guests/db/records; cluster-fence history | grep watchdog"
+    "$LAB" cut node2 eth1
+    await node2 120 'grep /run/guests/db /proc/mounts'
+    on node2 "grep -x 0 /sys/class/net/eth1/carrier; records check --upto $(acknowledged db) /run/guests/db/records
+        cluster-fence history | grep 'node1.*watchdog'"
 }
 
 run_steps
