@@ -1,7 +1,6 @@
 #!/bin/sh
 # cluster-setup replace on containers with systemd, killed at each step and typed again. The storage network is one cable,
 # so the witness needs routes. Each refusal's advice is typed as printed. lab/replace has the mirrors.
-# Slow.
 # shellcheck disable=SC2016 # commands for the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/containers.sh"
