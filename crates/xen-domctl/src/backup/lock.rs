@@ -5,7 +5,8 @@
 
 use std::fs::File;
 use std::os::fd::AsFd;
-use std::thread::sleep;
+use std::sync::mpsc::{self, RecvTimeoutError, TryRecvError};
+use std::thread::{self, sleep};
 use std::time::Duration;
 
 use nines_cli::{No, clean, log};
@@ -55,9 +56,21 @@ impl Lock {
         Ok(())
     }
 
-    /// Closing the connection also frees the lock, but later: the user's next command would call a finished backup off.
-    pub fn release(mut self) {
-        let _ = self.cluster.client.unlock_as(Whose::Connection, &resource(&self.name), None, Some(RELEASE));
+    /// Runs `undo`, and then frees the locks. A connection that breaks meanwhile is closed at once, because a restarted
+    /// cluster-join would let `undo` wait for that, and then kill this process and its guardian.
+    pub fn release_after<T>(self, undo: impl FnOnce() -> T) -> T {
+        let (resource, mut client) = (resource(&self.name), self.cluster.client);
+        thread::scope(|scope| {
+            let (_undoing, undone) = mpsc::channel::<()>();
+            scope.spawn(move || {
+                while undone.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout) && client.locks().is_ok() {}
+                // Closing also frees the lock, but later: the user's next command would call a finished backup off.
+                if undone.try_recv() == Err(TryRecvError::Disconnected) {
+                    let _ = client.unlock_as(Whose::Connection, &resource, None, Some(RELEASE));
+                }
+            });
+            undo()
+        })
     }
 
     /// A message, if the backup has to give way.

@@ -33,10 +33,8 @@ impl<'a> Work<'a> {
         let (looked, is_called_off) = (Instant::now().into(), false.into());
         let work = Self { context, undo: Undo::new(context), lock: None.into(), looked, is_called_off };
         let done = job(&work);
-        let is_undone = work.undo.all();
-        if let Some(lock) = work.lock.take() {
-            lock.release();
-        }
+        let undo = || work.undo.all();
+        let is_undone = work.lock.take().map_or_else(undo, |lock| lock.release_after(undo));
         match (done, is_undone) {
             (Err(_), true) if work.is_called_off.get() || context.is_interrupted() => Err(CalledOff.into()),
             (done, true) => done,

@@ -7,19 +7,24 @@ mod host;
 
 use std::fs::{DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt;
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use backup_store::restic::{Failed, Restic};
 use backup_store::settings::Settings;
 use nines_cli::log;
+use nines_sys::poll::Polling;
 use nix::fcntl::{Flock, FlockArg};
 
+use super::lock::LOOK;
 use super::work::{CalledOff, Work};
 use super::{Order, records, to_restic};
+use crate::cluster::Cluster;
 use crate::context::Context;
 pub use due::due;
 
 const MEMORY: &str = "/var/lib/domu-backup";
+const RESTART: Duration = Duration::from_secs(30);
 
 /// What has become of a run so far.
 #[derive(Debug, Default)]
@@ -40,8 +45,20 @@ impl Outcome {
     }
 }
 
+/// Connects to cluster-join, which may just be restarting: this unit has no order to it.
+fn connect(context: &Context) -> anyhow::Result<Cluster> {
+    let polling = Polling::new(RESTART, LOOK);
+    loop {
+        let mut cluster = context.cluster();
+        if cluster.as_mut().is_ok_and(|it| it.client.status().is_ok_and(|status| status.quorate)) || !polling.again() {
+            return Ok(cluster?);
+        }
+        ensure!(!context.is_interrupted(), CalledOff);
+    }
+}
+
 pub fn run(context: &Context, snapshot_size: Option<u64>) -> anyhow::Result<()> {
-    let (settings, mut cluster) = (Settings::read(""), context.cluster()?);
+    let (settings, mut cluster) = (Settings::read(""), connect(context)?);
     // This comes first, so that cluster-stat warns whatever else is wrong.
     match &settings {
         Ok(settings) if settings.are_meant() => due::expect(&mut cluster, |name| settings.lists("SKIP", name))?,
@@ -62,7 +79,7 @@ pub fn run(context: &Context, snapshot_size: Option<u64>) -> anyhow::Result<()> 
         let restic = Restic::new(&settings, &watch)?;
         // Domains come and go meanwhile.
         while settings.is_in_window()?
-            && let Some(name) = due(&mut cluster, night)?.into_iter().find(|name| !tried.contains(name))
+            && let Some(name) = due(&mut connect(context)?, night)?.into_iter().find(|name| !tried.contains(name))
         {
             if tried.is_empty() {
                 care::unlock(&restic)?;
