@@ -210,9 +210,9 @@ ask_device() {
 
 # Changing.
 
-# set_address CARD ADDRESS/BITS
+# set_address CARD ADDRESS/BITS: a new mainboard's card keeps the MTU of the former one.
 set_address() {
-    put_lines $card_file "$(printf 'auto %s\niface %s inet static\n    address %s' "$1" "$1" "$2")"
+    put_lines $card_file "$(printf 'auto %s\niface %s inet static\n    address %s\n' "$1" "$1" "$2"; grep -s '^ *mtu ' $card_file || :)"
     ifup --force "$1"
 }
 
