@@ -221,6 +221,9 @@ END
 waiting_gates() { under_writes outage_with_gates; }
 outage_with_gates() {
     costs 'with open gates'
+    # udev reads no real gate either.
+    echo 'ENV{DM_NAME}=="gate*", ENV{DM_UDEV_DISABLE_DISK_RULES_FLAG}="1", ENV{DM_UDEV_DISABLE_OTHER_RULES_FLAG}="1"' |
+        on "$from" 'cat >/etc/udev/rules.d/56-gates.rules; udevadm control --reload'
     on "$from" 'export DM_DISABLE_UDEV=1; dmsetup create nothing --table "0 8 zero"; path=$(dmsetup info -co devno --noheadings nothing)
         dmsetup create --concise "$(seq -s ";" -f "gate%g,,,,0 8 multipath 3 queue_if_no_path queue_mode bio 0 1 1 round-robin 0 1 1 $path 1" 40)"
         udevadm settle; for n in $(seq 40); do dmsetup message gate$n 0 fail_path $path; done; udevadm settle
@@ -236,27 +239,28 @@ networking() { under_writes restarts_networking; }
 restarts_networking() {
     for host in "$from" "$to"; do
         types "$host" 'systemctl restart networking'
-        "$LAB" net ping -q -c 1 -w 10 192.0.2.10 >/dev/null || fail 'the guest does not answer after ten seconds'
+        "$LAB" net timeout 10 sh -c 'until ping -c 1 -W 1 192.0.2.10; do :; done' >/dev/null || fail 'the guest does not answer after ten seconds'
         counts_on
         wait_for 150 is_well "$host"
     done
 }
 
-# As needrestart does it, and then by the target.
+# As needrestart does it, then by the target, and then only cluster-join, which calls the backup off.
 restarts() { under_writes restarts_units; }
 restarts_units() {
     "$LAB" push "$from" "$(command -v restic)" /usr/local/sbin/
     on "$from" 'mkdir -p /srv/restic; tar -C /srv/restic -xz
         printf "%s\n" RESTIC_REPOSITORY=/srv/restic RESTIC_PASSWORD=secret >/etc/default/domu-backup' <"$top/tests/golden/domu/restic-0.3.0.tar.gz"
     types "$from" 'systemctl start --no-block domu-backup'
-    for units in "$(cd "$top/scripts/dist" && grep -l ^PartOf=fivenines -- *.service | xargs)" fivenines.target; do
-        await "$from" 60 'pgrep -f "^restic .*[g]uest="'
+    for units in "$(cd "$top/scripts/dist" && grep -l ^PartOf=fivenines -- *.service | xargs)" fivenines.target cluster-join; do
+        await "$from" 150 'snapshot=$(realpath -e /dev/vg/web_backup); ls -l /proc/$(systemctl show -P MainPID domu-backup)/fd | grep -w $snapshot'
         former=$(on "$from" 'pidof cluster-join')
         # The backup begins anew, and its job lasts until it ends.
         types "$from" "systemctl try-restart --no-block $units"
         await "$from" 60 "! systemctl list-jobs | grep -e restart -e waiting && ! kill -0 $former && cluster-stat"
         counts_on
     done
+    await "$from" 30 '! ls /dev/vg/web_backup'
     on "$from" 'systemctl stop domu-backup; rm -r /etc/default/domu-backup /srv/restic'
     equal 'the volumes' "$(on "$from" 'vg-tool lvs --noheadings -o lv_name' | xargs)" web
 }
@@ -290,7 +294,7 @@ replaces_witness() {
 }
 # The README's command, with today's disk and witness, finds nothing to do.
 is_set_up() {
-    disk=$(on node2 "awk '{ print \$NF }' /etc/cluster/exports")
+    disk=$(on node2 "awk '{ print \$4 }' /etc/cluster/exports")
     again=$(readme_block 'cluster-setup create' | sed "s/ --transport nvme//; s,node2:/dev/md3,node2:$disk,; s/node3/$(on node3 hostname)/; q")
     on node1 "$again" 2>&1 | tee "$tmp/again.log" | grep 'nothing to do' || fail "$(cat "$tmp/again.log")"
 }

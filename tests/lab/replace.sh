@@ -7,7 +7,8 @@
 . "$top/tests/lib/steps.sh"
 steps_are "$@" <<'END'
 setup
-dead_disk
+cluster
+dead_disk cluster
 working_disk dead_disk
 reinstalled working_disk
 mainboard reinstalled
@@ -50,6 +51,9 @@ setup() {
     for host in node1 node2 node3 node4; do installs $host & jobs="$jobs $!"; done
     for job in $jobs; do wait "$job"; done
     on node3 'ip link set eth1 name unused'
+}
+
+cluster() {
     types 'cluster-setup create --write --transport nvme --network eth1 node1:/dev/vdb node2:/dev/vdb --witness node3'
     # Emulated hosts on a busy machine answer late.
     on node1 'cluster-conf show' | sed '1 { s/config_version="[0-9]*"/config_version="9"/; s|>.*|><totem token="5000"/>| }' | on node1 'cluster-conf update -'
@@ -107,8 +111,9 @@ mainboard() {
     on node2 'printf "%s\n" [Match] OriginalName=eth1 [Link] Name=eno2 >/etc/systemd/network/10-board.link; sync'
     "$LAB" kill node2
     "$LAB" start node2
-    has_started node2
+    await node2 60 'systemctl is-active ssh && ip link show eno2'
     example fivenines-guide.7 reinstall 's/sdb/vdd --network eno2/'
+    equal 'its MTU' "$(on node2 'ifquery eno2' | grep mtu)" "$(on node1 'ifquery eth1' | grep mtu)"
     is_whole_with node2
 }
 
@@ -143,7 +148,7 @@ same_name() {
     "$LAB" kill node4
     on node2 'echo node4 >/etc/hostname'
     is_installed_anew node2
-    on node2 'wipefs -qa /dev/vdc /dev/vdd'
+    on node2 'blkdiscard -fqz /dev/vdc; blkdiscard -fqz /dev/vdd'
     types 'cluster-setup replace --write node4 192.168.100.2:/dev/vdc'
     is_whole_with node4
     echo 'the old machine returns'

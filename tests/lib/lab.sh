@@ -66,7 +66,7 @@ await() {
 }
 
 # has_started NODE: waits for the end of the boot, on a host with systemd.
-has_started() { await "$1" 60 "systemctl is-system-running --wait | grep -E 'running|degraded'"; }
+has_started() { await "$1" 60 "timeout 120 systemctl is-system-running --wait | grep -E 'running|degraded'"; }
 
 # daemon NODE NAME COMMAND: started there in the background, its log in /run/NAME.log.
 daemon() {
