@@ -248,7 +248,7 @@ mod tests {
             }
             xml.make_pair().unwrap();
             xml.replace_node("n2", ("new", 3), Some(Ipv4Addr::new(192, 0, 2, 9)), is_same_machine).unwrap();
-            let conf = cluster_conf::Conf::parse("", &xml.0).unwrap();
+            let conf = Conf::parse("", &xml.0).unwrap();
             let nodes = Vec::from_iter(conf.nodes.iter().map(|it| (&*it.name, it.id.0, it.methods.len())));
             assert_eq!((conf.two_node, nodes), (true, vec![("n1", 1, 1), ("new", 3, is_same_machine.into())]));
             assert_eq!(
