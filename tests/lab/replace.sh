@@ -7,7 +7,8 @@
 . "$top/tests/lib/steps.sh"
 steps_are "$@" <<'END'
 setup
-cluster
+programs
+cluster programs
 dead_disk cluster
 working_disk dead_disk
 reinstalled working_disk
@@ -40,10 +41,13 @@ setup() {
     requires_root
     hosts_up 4 --no-xen --flaws --system "$("$top/tests/lab/image/extra" system)" --mem 1024 --disk 128M --disk 96M --disk 64M
     cleanup '[ "$status" = 0 ] || for host in node1 node2 node4; do on $host "cluster-stat || :; journalctl -n 40" || :; done'
+}
+
+programs() {
     "$top/scripts/install" DESTDIR="$tmp/root" BUILT="$lab_bin"
     install -D "$top/tests/lib/mocks/xl-md" "$tmp/root/usr/local/sbin/xl"
     install "$top/tests/lib/mocks/xl" "$tmp/root/usr/local/sbin/xl-without-disks"
-    install "$lab_bin/records" "$tmp/root/usr/bin/"
+    install "$lab_bin/records" "$tmp/root/usr/sbin/"
     echo 'install xen_wdt modprobe i6300esb' >"$tmp/root/usr/lib/modprobe.d/lab.conf"
     printf '%s\n' 'KERNEL=="watchdog0", SYMLINK+="watchdog-xen"' >"$tmp/root/usr/lib/udev/rules.d/60-lab.rules"
     tar -C "$tmp/root" --exclude ./usr/share -cf "$tmp/root.tar" .
