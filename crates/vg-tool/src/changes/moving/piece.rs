@@ -227,6 +227,7 @@ impl<'a> Mover<'a> {
             let _ =
                 Unreadable::note(&mut cluster.client, (&old.id_of(lv), &format!("{}/{}", old.name, lv.name)), &moved);
         }
+        crate::changes::mirror::record_homes(&opened, &old);
         backup::backup(&session.conf, &session.host, &opened.vg(), session.say);
         Ok(Step::Moved(opened.vg()))
     }
