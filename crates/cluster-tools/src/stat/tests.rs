@@ -307,7 +307,8 @@ fn changes_are_printed_and_growing_numbers_are_not() {
     changes::write(&mut out, NOW, &facts(&before), &facts(&after)).unwrap();
     let wanted = "\
 2026-11-22 17:20:01 UTC\tnode xen3.san\tmember voter run 46\tlost voter run 46
-2026-11-22 17:20:01 UTC\tnote xen3.san is lost; it is fenced if it held a lock or a key\t-\t-
+2026-11-22 17:20:01 UTC\tnote xen3.san is lost; it is fenced if it held a lock or a key; if it is dead for good, \
+give its place to a new machine\t-\tcluster-setup replace --write xen3.san NEW:/dev/NEW
 ";
     assert_eq!(String::from_utf8(out).unwrap(), wanted);
     let mut grown = before.clone();
