@@ -158,10 +158,10 @@ how_to_format() {
 # source_for ADDRESS: prints this host's address on the way there, if there is a way.
 source_for() { ip -j route get "$1" 2>/dev/null | jq -r '.[0].prefsrc // empty'; }
 
-# try_ways 'FROM TO MTU PORT [TRANSPORT]'...: an MTU or a PORT of - is not tried. Two Xen hosts have a TRANSPORT.
+# try_ways 'FROM TO MTU PORT [TRANSPORT [member]]'...: an MTU or a PORT of - is not tried. Two Xen hosts have a TRANSPORT.
 try_ways() {
     for way in "$@"; do
-        read -r from to most port transport <<END
+        read -r from to most port transport is_member <<END
 $way
 END
         if ip -j route get "$to" 2>/dev/null | jq -en 'input[0].gateway | not' >/dev/null 2>&1; then
@@ -173,6 +173,8 @@ END
         fi
         [ "$most" = - ] || try_size "$to" "$most" || refuse "$what. Type: $how"
         for port in ${port#-} ${transport:+$(host_ports "$transport")}; do
+            # A member's nvme-disks opens this port only to the hosts of cluster.conf. xen-keeper tries it later.
+            [ "$is_member:$port" != member:4420 ] || continue
             try_port "$to" "${port%:standby}" early || case $port in
                 *:standby) echo "note: $what; only xen-standby needs it." ;;
                 *) refuse "$what. Type: $how" ;;

@@ -15,7 +15,8 @@ pub fn before_joining(plan: &mut Plan, hosts: &[(&Host, &Links)], port: u16, tra
         let (mut names, mut call) = (Vec::new(), vec!["try_ways".to_owned()]);
         for (other, theirs) in hosts.iter().filter(|(other, _)| other.id != host.id && (host.is_new || other.is_new)) {
             let are_xen = !host.is_witness && !other.is_witness;
-            let ports = if are_xen { format!("{port} {transport}") } else { port.to_string() };
+            let member = if other.is_new { "" } else { "member" };
+            let ports = if are_xen { format!("{port} {transport} {member}") } else { port.to_string() };
             // AoE and TCP both settle for the smaller MTU.
             let mtu = own.mtu.min(theirs.mtu).min(if tries_jumbo { 1500 } else { u32::MAX });
             call.push(format!("{} {} {mtu} {ports}", own.address.ip, theirs.address.ip));
