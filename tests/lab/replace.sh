@@ -112,12 +112,13 @@ reinstalled() {
 
 # The system survives, and the storage card has another name.
 mainboard() {
-    on node2 'printf "%s\n" [Match] OriginalName=eth1 [Link] Name=eno2 >/etc/systemd/network/10-board.link; sync'
+    on node2 'printf "%s\n" [Match] OriginalName=eth1 [Link] Name=eno2 >/etc/systemd/network/10-board.link
+        echo "    mtu 9000" >>/etc/network/interfaces.d/fivenines; sync'
     "$LAB" kill node2
     "$LAB" start node2
     await node2 60 'systemctl is-active ssh && ip link show eno2'
     example fivenines-guide.7 reinstall 's/sdb/vdd --network eno2/'
-    equal 'its MTU' "$(on node2 'ifquery eno2' | grep mtu)" "$(on node1 'ifquery eth1' | grep mtu)"
+    on node2 'ifquery eno2 | grep "mtu: 9000"'
     is_whole_with node2
 }
 
