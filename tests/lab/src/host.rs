@@ -36,8 +36,10 @@ const XEN_PROCESSORS: &str = "2";
 /// vector registers of guests get into programs of dom0, which then crash at random. Without XSAVE nobody uses them.
 /// PKU, SMAP and SMEP crash or slow down a PV dom0 under emulation. The remaining features include SVM with nested
 /// paging, which PVH guests need. With ERMS, Linux would copy memory by an instruction that QEMU repeats for each byte.
-/// QEMU 7.2 has spoiled the flags right after CMPXCHG16B, which Linux can do without.
-const CPU: &str = "max,-pku,-smap,-smep,-xsave,-avx,-avx2,-erms,-cx16";
+const CPU: &str = "max,-pku,-smap,-smep,-xsave,-avx,-avx2,-erms";
+/// QEMU 7.2 has spoiled the flags right after CMPXCHG16B. Linux can do without it, but not in a PV domain: its substitute
+/// relies on CLI, which Xen ignores there.
+const CPU_WITHOUT_XEN: &str = ",-cx16";
 
 /// Arguments of the hosts' kernel. QEMU translates a program again when it runs at another address, so addresses are not
 /// random. The others leave out protections, accounting and self-tests, which take long under emulation. On a busy
@@ -111,10 +113,11 @@ fn qemu(lab: &Lab, node: Node, settings: &Settings, disks: &[Disk]) -> Command {
     let [xen, vmlinux, initrd] = image::FILES.map(file);
     let number = node.number();
     let root = if settings.system.is_some() { " root=/dev/vda ro net.ifnames=0" } else { "" };
+    let cpu = [CPU, if settings.xen { "" } else { CPU_WITHOUT_XEN }].concat();
 
     let mut command = net::inside(lab);
     command.args(["qemu-system-x86_64", "-name", &node.to_string(), "-no-user-config", "-nodefaults"]);
-    command.args(["-display", "none", "-accel", "tcg,thread=multi", "-cpu", CPU, "-m", &settings.mem.to_string()]);
+    command.args(["-display", "none", "-accel", "tcg,thread=multi", "-cpu", &cpu, "-m", &settings.mem.to_string()]);
     // A host that resets stays off, as if its power had been cut: `lab start` switches it on.
     command.args(["-no-reboot", "-device", "i6300esb", "-action", "watchdog=reset", "-rtc", "base=utc"]);
     // A triple fault leaves nothing on the console. With this, QEMU logs it.
