@@ -294,8 +294,8 @@ replaces_witness() {
 }
 # The README's command, with today's disk and witness, finds nothing to do.
 is_set_up() {
-    disk=$(on node2 "awk '{ print \$4 }' /etc/cluster/exports")
-    again=$(readme_block 'cluster-setup create' | sed "s/ --transport nvme//; s,node2:/dev/md3,node2:$disk,; s/node3/$(on node3 hostname)/; q")
+    disk=$(on node2 "awk '{ print \$4 }' /etc/cluster/exports") witness=$(on node3 hostname)
+    again=$(readme_block 'cluster-setup create' | sed "s/ --transport nvme//; s,node2:/dev/md3,node2:$disk,; s/node3/$witness/; q")
     on node1 "$again" 2>&1 | tee "$tmp/again.log" | grep 'nothing to do' || fail "$(cat "$tmp/again.log")"
 }
 
