@@ -112,6 +112,9 @@ impl Daemon {
             if let Some(deadline) = stop_by
                 && (!self.engine.is_ending() || Instant::now() >= deadline)
             {
+                if let Some(guard) = self.watchdog.take_if(|_| !self.engine.is_sealed()) {
+                    guard.hand_over();
+                }
                 return Ok(Exit::Ok);
             }
             let (mut readable, mut writable) = (Vec::new(), Vec::new());

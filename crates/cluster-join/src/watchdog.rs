@@ -43,8 +43,14 @@ struct Shared {
 #[derive(Debug, Clone, Copy)]
 struct Orders {
     until_ms: u64,
-    close: bool,
-    fire: bool,
+    end: Option<End>,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum End {
+    Disarm,
+    Fire,
+    HandOver,
 }
 
 impl Shared {
@@ -139,10 +145,7 @@ impl Guard {
                  cluster-join must take less time"
             ));
         }
-        let shared = Arc::new(Shared {
-            orders: Mutex::new(Orders { until_ms, close: false, fire: false }),
-            changed: Condvar::new(),
-        });
+        let shared = Arc::new(Shared { orders: Mutex::new(Orders { until_ms, end: None }), changed: Condvar::new() });
         let orders = Arc::clone(&shared);
         let path = PathBuf::from(path);
         let thread = thread::Builder::new()
@@ -170,10 +173,20 @@ impl Guard {
 
     /// Has the device reset this host as soon as its driver allows, mostly within a second.
     pub fn fire(self) {
-        self.shared.orders().fire = true;
-        self.shared.changed.notify_all();
         // After any failure the device is not fed any more either.
-        let _ = self.thread.join();
+        let _ = self.end(End::Fire);
+    }
+
+    /// Leaves the device armed, with all the time for which it might still have been fed. A busy host can need more than
+    /// the usual timeout to start the next daemon, which sets that timeout again.
+    pub fn hand_over(self) {
+        let _ = self.end(End::HandOver);
+    }
+
+    fn end(self, end: End) -> thread::Result<io::Result<()>> {
+        self.shared.orders().end = Some(end);
+        self.shared.changed.notify_all();
+        self.thread.join()
     }
 
     /// Disarms the device, and closes it.
@@ -181,9 +194,7 @@ impl Guard {
     /// # Errors
     /// Writing the `V` fails. The watchdog stays armed, and will reset this host.
     pub fn disarm(self) -> anyhow::Result<()> {
-        self.shared.orders().close = true;
-        self.shared.changed.notify_all();
-        match self.thread.join() {
+        match self.end(End::Disarm) {
             Ok(result) => result.context("disarming it"),
             Err(_) => anyhow::bail!("the thread that feeds it has died"),
         }
@@ -200,6 +211,14 @@ fn shorten(driver: &impl Driver) {
     let _ = (1..driver.timeout().unwrap_or(2)).find(|seconds| driver.set(*seconds).is_ok());
 }
 
+/// Sets a timeout of at most `left_ms`, if that is longer. So the reset comes a whole timeout before the others count on it.
+fn lengthen(driver: &impl Driver, left_ms: u64) {
+    let (Ok(usual), Ok(longer)) = (driver.timeout(), i32::try_from(left_ms / 1000)) else { return };
+    if longer > usual && !agree(driver, longer).is_ok_and(|agreed| agreed >= usual) {
+        let _ = driver.set(usual);
+    }
+}
+
 fn close(mut file: File) -> io::Result<()> {
     file.write_all(b"V")
 }
@@ -208,15 +227,16 @@ fn feed(file: File, path: &Path, period: Duration, clock: Clock, shared: &Shared
     let (mut file, mut well) = (Some(file), true);
     let mut orders = shared.orders();
     loop {
-        if orders.close {
-            return close(file.map_or_else(|| open(path), Ok)?);
-        }
-        if orders.fire {
-            // A device that has been let go stays closed, because opening would feed it.
-            file.iter().for_each(shorten);
+        let (now, until) = (clock.ms(), orders.until_ms);
+        if let Some(end) = orders.end {
+            match end {
+                End::Disarm => close(file.map_or_else(|| open(path), Ok)?)?,
+                // A device that has been let go stays closed, because opening would feed it.
+                End::Fire => file.iter().for_each(shorten),
+                End::HandOver => file.iter().for_each(|file| lengthen(file, until.saturating_sub(now))),
+            }
             return Ok(());
         }
-        let (now, until) = (clock.ms(), orders.until_ms);
         if now < until {
             // The mutex is released before the write. Otherwise a device that hangs would also stop the main loop.
             drop(orders);
@@ -232,7 +252,7 @@ fn feed(file: File, path: &Path, period: Duration, clock: Clock, shared: &Shared
             }
             well = fed.is_ok();
             orders = shared.orders();
-            if orders.close || orders.fire {
+            if orders.end.is_some() {
                 continue;
             }
         } else if now < until.saturating_add(LET_GO) {
@@ -306,6 +326,17 @@ mod tests {
             fake.now.get()
         };
         assert_eq!([shortened(Some), shortened(|it| (it >= 3).then_some(it)), shortened(|_| None)], [1, 3, 10]);
+    }
+
+    #[test]
+    fn a_restart_gets_the_rest_of_the_feeding_time_and_never_more() {
+        let lengthened = |of, left_ms| {
+            let fake = Fake { of, now: std::cell::Cell::new(8), tells: true, early: 0 };
+            lengthen(&fake, left_ms);
+            fake.now.get()
+        };
+        assert_eq!([27_900, 5000, 0].map(|left_ms| lengthened(Some, left_ms)), [27, 8, 8]);
+        assert_eq!([lengthened(|it| Some((it + 7) / 8 * 8), 27_900), lengthened(|_| None, 27_900)], [24, 8]);
     }
 
     fn fifo() -> (tempfile::TempDir, PathBuf, File) {
