@@ -7,7 +7,7 @@ use std::os::fd::AsRawFd;
 
 use nix::sys::socket::{setsockopt, sockopt};
 
-/// Has the kernel end the connection when the other host has acknowledged nothing for these seconds, or has booted anew.
+/// The kernel then closes the connection if the other host acknowledges nothing for `seconds`, or has rebooted.
 /// Otherwise a read could wait for ever, because a host that resets closes nothing.
 ///
 /// # Errors
