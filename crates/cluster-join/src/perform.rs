@@ -22,7 +22,14 @@ impl Daemon {
                 let result = match self.engine.watchdog() {
                     Some(watchdog) => {
                         let path = Path::new(&watchdog.device);
-                        Guard::arm(path, watchdog.timeout, self.clock, until_ms, self.realtime)
+                        Guard::arm(
+                            path,
+                            watchdog.timeout,
+                            self.clock,
+                            until_ms,
+                            self.realtime,
+                            self.engine.counts_as_armed(),
+                        )
                     }
                     None => Err(anyhow::anyhow!("cluster.conf has no <watchdog>")),
                 };

@@ -121,8 +121,16 @@ impl Guard {
     /// Opens the device, and feeds it until `clock` shows `until_ms`.
     ///
     /// # Errors
-    /// The device does not exist, is in use, or lacks a required feature. It is then not left armed.
-    pub fn arm(path: &Path, timeout: Duration, clock: Clock, until_ms: u64, realtime: bool) -> anyhow::Result<Self> {
+    /// The device does not exist, is in use, or lacks a required feature. It is then disarmed again, unless the other
+    /// nodes rely on it since an earlier run.
+    pub fn arm(
+        path: &Path,
+        timeout: Duration,
+        clock: Clock,
+        until_ms: u64,
+        realtime: bool,
+        is_relied_on: bool,
+    ) -> anyhow::Result<Self> {
         let name = path.display().to_string();
         // Check for `nowayout` first, because opening the device arms the watchdog.
         ensure!(
@@ -133,6 +141,7 @@ impl Guard {
         let file = open(path).with_context(|| name.clone())?;
         let hungry = match prepare(&file, timeout) {
             Ok(hungry) => hungry,
+            Err(error) if is_relied_on => return Err(error.context(name)),
             Err(error) => {
                 close(file).with_context(|| name.clone())?;
                 return Err(error.context(name));
@@ -356,7 +365,7 @@ mod tests {
     fn it_is_fed_while_it_may_be_and_closed_with_a_v() {
         let (_directory, path, mut reader) = fifo();
         let clock = Clock::start();
-        let guard = Guard::arm(&path, Duration::from_millis(40), clock, u64::MAX, false).unwrap();
+        let guard = Guard::arm(&path, Duration::from_millis(40), clock, u64::MAX, false, false).unwrap();
         let mut fed = 0;
         while fed < 3 {
             fed += read(&mut reader).iter().filter(|byte| **byte == 0).count();
@@ -371,7 +380,7 @@ mod tests {
         let (_directory, path, mut reader) = fifo();
         let clock = Clock::start();
         // The time to feed the device is over before the thread starts.
-        let guard = Guard::arm(&path, Duration::from_millis(4), clock, 0, false).unwrap();
+        let guard = Guard::arm(&path, Duration::from_millis(4), clock, 0, false, false).unwrap();
         guard.feed_until(0);
         let until = std::time::Instant::now() + Duration::from_millis(50);
         while std::time::Instant::now() < until {
@@ -389,7 +398,7 @@ mod tests {
     fn it_is_let_go_when_the_time_is_over_and_taken_again() {
         let (_directory, path, mut reader) = fifo();
         let clock = Clock::start();
-        let guard = Guard::arm(&path, Duration::from_secs(60), clock, clock.ms() + 30, false).unwrap();
+        let guard = Guard::arm(&path, Duration::from_secs(60), clock, clock.ms() + 30, false, false).unwrap();
         // The reader finds the end of the file when nobody has the FIFO open for writing.
         let mut byte = [0];
         while !matches!(reader.read(&mut byte), Ok(0)) || clock.ms() < 30 {
@@ -407,10 +416,10 @@ mod tests {
     #[test]
     fn what_is_not_there_or_not_read_cannot_be_armed() {
         let (_directory, path, reader) = fifo();
-        let missing = Guard::arm(&path.with_extension("no"), Duration::from_secs(5), Clock::start(), 0, false);
+        let missing = Guard::arm(&path.with_extension("no"), Duration::from_secs(5), Clock::start(), 0, false, false);
         assert!(format!("{:#}", missing.unwrap_err()).contains("No such file"));
         drop(reader);
-        let unread = Guard::arm(&path, Duration::from_secs(5), Clock::start(), 0, false);
+        let unread = Guard::arm(&path, Duration::from_secs(5), Clock::start(), 0, false, false);
         assert!(format!("{:#}", unread.unwrap_err()).contains("No such device or address"));
     }
 }

@@ -265,6 +265,12 @@ impl Engine {
         self.view.conf.watchdog.as_ref()
     }
 
+    /// Whether the log lists this host's watchdog as armed.
+    #[must_use]
+    pub fn counts_as_armed(&self) -> bool {
+        self.view.is_armed(self.view.me())
+    }
+
     /// The replicated state as of the last entry applied here.
     #[must_use]
     pub fn state(&self) -> &State {
