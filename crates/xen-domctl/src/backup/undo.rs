@@ -10,6 +10,7 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
+use std::time::Duration;
 
 use nines_cli::{Exit, No, log};
 use nines_proto::records::{Use, Volume};
@@ -28,6 +29,8 @@ use crate::volume::{Active, CLOSE};
 
 /// The name under which this program is the guardian.
 pub const GUARDIAN: &str = "domu-undo";
+/// How long the removal of volumes is tried. It needs cluster-join, whose restart on a busy host must fit into this.
+const REMOVAL: Duration = Duration::from_secs(50);
 
 /// Each must also work if what it undoes has never happened.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +60,7 @@ impl Step {
             Self::Deactivate(volume) => context.vg_tool.set_all(&[Use::alone(volume.clone())], Active::No, CLOSE)?,
             Self::RemoveTagged(tag) => {
                 // udev looks at a volume that was written, and a killed process closes its files one after the other.
-                let polling = Polling::new(CLOSE, LOOK);
+                let polling = Polling::new(REMOVAL, LOOK);
                 while let Err(error) = remove_tagged(context, tag) {
                     anyhow::ensure!(polling.again(), error);
                 }
