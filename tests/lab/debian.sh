@@ -248,11 +248,12 @@ restarts_networking() {
 # As needrestart does it, then by the target, and then only cluster-join, which calls the backup off.
 restarts() { under_writes restarts_units; }
 restarts_units() {
+    requires restic
     "$LAB" push "$from" "$(command -v restic)" /usr/local/sbin/
     on "$from" 'mkdir -p /srv/restic; tar -C /srv/restic -xz
         printf "%s\n" RESTIC_REPOSITORY=/srv/restic RESTIC_PASSWORD=secret >/etc/default/domu-backup' <"$top/tests/golden/domu/restic-0.3.0.tar.gz"
-    types "$from" 'systemctl start --no-block domu-backup'
     for units in "$(cd "$top/scripts/dist" && grep -l ^PartOf=fivenines -- *.service | xargs)" fivenines.target cluster-join; do
+        types "$from" 'systemctl start --no-block domu-backup'
         await "$from" 150 'snapshot=$(realpath -e /dev/vg/web_backup); ls -l /proc/$(systemctl show -P MainPID domu-backup)/fd | grep -w $snapshot'
         former=$(on "$from" 'pidof cluster-join')
         # The backup begins anew, and its job lasts until it ends.
@@ -269,6 +270,7 @@ restarts_units() {
 by_the_guide() { types node1 "$(example_of fivenines-guide.7 "$1" | cut -f 2- | sed s/sdc/vdc/)"; }
 new_disk() { under_writes replaces_disk; }
 replaces_disk() {
+    all_is_well
     "$LAB" break node2 vdb
     await node1 60 'cluster-stat | grep "cluster-setup replace --write node2"'
     on node1 cluster-stat
