@@ -12,9 +12,9 @@ use nines_cli::{Exit, clean, log};
 use nines_proto::aoe::config::{self, Action, Config};
 use nines_proto::aoe::{Address, Command, MAX_CONFIG, Shelf, Slot};
 use nines_proto::mac::Mac;
+use serde_json::json;
 
 use crate::exchange::{self, Answer, Port, Question, USER_TAG};
-use crate::json;
 
 pub const HELP: &str = "usage: aoe-cfg [-c cmd] [-s cfgstr] [-t timeout] [shelf slot] [net]
        aoe-cfg --json ...
@@ -165,8 +165,8 @@ fn describe(answer: &Answer, wanted: &Wanted) -> Option<Vec<u8>> {
     };
     if wanted.json {
         let text = error.is_none().then(|| String::from_utf8_lossy(string));
-        let text = text.as_deref().map_or_else(|| "null".to_owned(), json::quoted);
-        let why = error.map_or_else(|| "null".to_owned(), |error| json::quoted(exchange::refusal_words(error)));
+        let text = json!(text);
+        let why = json!(error.map(exchange::refusal_words));
         let (shelf, slot, mac) = (address.shelf.0, address.slot.0, answer.header.source);
         let line =
             format!("{{\"shelf\":{shelf},\"slot\":{slot},\"mac\":\"{mac}\",\"string\":{text},\"error\":{why}}}\n");

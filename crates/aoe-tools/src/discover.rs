@@ -8,8 +8,9 @@ use anyhow::Context;
 use aoe_driver::{control, paths};
 use nines_cli::getopt::{self, Grammar};
 use nines_cli::{Exit, clean};
+use serde_json::json;
 
-use crate::{exchange, json, survey};
+use crate::{exchange, survey};
 
 pub const HELP: &str = "usage: aoe-discover
        aoe-discover --interface IF... [--timeout SECS] [--json]
@@ -84,7 +85,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
         let (buffers, payload) = (seen.buffers, seen.payload(ports[path.port].link.mtu));
         let label = String::from_utf8_lossy(&seen.string);
         if raw.json {
-            let (netif, label) = (json::quoted(netif), json::quoted(&label));
+            let (netif, label) = (json!(netif), json!(label));
             writeln!(
                 out,
                 "{{\"device\":\"{device}\",\"netif\":{netif},\"mac\":\"{mac}\",\"payload\":{payload},\"buffers\":{buffers},\"config\":{label}}}"

@@ -11,7 +11,6 @@ pub mod discover;
 pub mod exchange;
 pub mod flush;
 pub mod interfaces;
-pub mod json;
 pub mod mkdevs;
 pub mod ping;
 pub mod revalidate;

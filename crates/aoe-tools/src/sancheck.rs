@@ -17,9 +17,9 @@ use nines_proto::mac::Mac;
 use nines_sys::packet::link::Link;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
+use serde_json::json;
 
 use crate::exchange::{self, Path, Port, USER_TAG};
-use crate::json;
 use crate::survey::{self, Survey};
 
 pub const HELP: &str = "usage: aoe-sancheck [-v] [--interface IF]... [--timeout SECS]
@@ -265,12 +265,12 @@ fn show_paths(out: &mut impl Write, ports: &[Port], carried: &BTreeMap<Path, u8>
 
 fn show_json(out: &mut impl Write, locals: &[Local], devices: &[Device]) -> io::Result<()> {
     for Local { name, up, mtu, pci } in locals {
-        let (name, pci) = (json::quoted(name), json::quoted(pci));
+        let (name, pci) = (json!(name), json!(pci));
         writeln!(out, "{{\"interface\":{name},\"up\":{up},\"mtu\":{mtu},\"pci\":{pci}}}")?;
     }
     for Device { name, macs, payload, netifs, warnings } in devices {
-        let (macs, netifs) = (json::strings(macs), json::strings(netifs));
-        let (name, warnings) = (json::quoted(name), json::strings(warnings));
+        let (macs, netifs) = (json!(Vec::from_iter(macs.iter().map(ToString::to_string))), json!(netifs));
+        let (name, warnings) = (json!(name), json!(warnings));
         writeln!(
             out,
             "{{\"device\":{name},\"macs\":{macs},\"payload\":{payload},\"interfaces\":{netifs},\"warnings\":{warnings}}}"

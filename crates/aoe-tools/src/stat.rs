@@ -11,10 +11,11 @@ use aoe_driver::paths;
 use aoe_driver::sysfs::{self, Device};
 use nines_cli::Exit;
 use nix::sys::stat::minor;
+use serde_json::json;
 use transport::nvme::Note;
 
 use crate::discover::{self, Raw};
-use crate::{exchange, json, survey, target};
+use crate::{exchange, survey, target};
 
 pub const HELP: &str = "usage: aoe-stat [regex]
        aoe-stat --json
@@ -152,13 +153,13 @@ fn line(device: &Device, with_payload: bool) -> String {
 }
 
 fn object(device: &Device) -> String {
-    let text = |field: &Option<String>| field.as_deref().map_or_else(|| "null".to_owned(), json::quoted);
+    let text = |field: &Option<String>| json!(field);
     let number = |number: Option<u128>| number.map_or_else(|| "null".to_owned(), |number| number.to_string());
     let bytes = device.sectors.map(|sectors| u128::from(sectors) * 512);
     let payload = device.payload.as_ref().and_then(|payload| payload.parse().ok());
     format!(
         "{{\"device\":{},\"bytes\":{},\"netif\":{},\"payload\":{},\"state\":{}}}\n",
-        json::quoted(&device.name),
+        json!(device.name),
         number(bytes),
         text(&device.netif),
         number(payload),

@@ -223,37 +223,9 @@ fn six_digits(number: f64) -> String {
 /// always UTC, because no program reads the comments in which it appears.
 #[must_use]
 pub fn timestamp(seconds: u64, iso: bool) -> String {
-    const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
-    const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    // Limit the time to the end of the year 9999. A later time can only come from damaged metadata.
-    let seconds = seconds.min(253_402_300_799);
-    let (days, clock) = (seconds / 86_400, seconds % 86_400);
-    let (hour, minute, second) = (clock / 3600, clock / 60 % 60, clock % 60);
-    // Each year begins in March here, so that a leap day is the last day of its year.
-    let shifted = days + 719_468;
-    let (era, of_era) = (shifted / 146_097, shifted % 146_097);
-    let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
-    let year = year_of_era + era * 400 + u64::from(month <= 2);
-    if iso {
-        // A backup has such a time for each volume.
-        let mut text = String::with_capacity(25);
-        for (number, then) in [(year, '-'), (month, '-'), (day, ' '), (hour, ':'), (minute, ':'), (second, ' ')] {
-            text.extend((number < 10).then_some('0'));
-            number.write(&mut text);
-            text.push(then);
-        }
-        return text + "+0000";
-    }
-    let name = |names: &[&'static str], index: u64| usize::try_from(index).ok().and_then(|at| names.get(at).copied());
-    format!(
-        "{} {} {day:2} {hour:02}:{minute:02}:{second:02} {year}",
-        name(&DAYS, days % 7).unwrap_or_default(),
-        name(&MONTHS, month - 1).unwrap_or_default()
-    )
+    // This ends with the year 9999. A later time can only come from damaged metadata.
+    let time = jiff::civil::date(1970, 1, 1).at(0, 0, 0, 0).saturating_add(std::time::Duration::from_secs(seconds));
+    time.strftime(if iso { "%F %T +0000" } else { "%a %b %e %T %Y" }).to_string()
 }
 
 #[cfg(test)]
