@@ -32,7 +32,7 @@ describe() {
             recommends='busybox, genisoimage, grub-common, grub-xen-host, nftables, python3-yaml, qemu-utils, seabios, smartmontools'
             programs='xen-domctl xen-keeper xen-standby'
             scripts='domu-new fire-drill node-layout rolling-upgrade'
-            libraries='boot-guard boot.sh cards.sh copy debian.sh disks.sh domains.jq domains.sh drill-guest extract guest-setup
+            libraries='boot-guard boot.sh cards.sh copy debian.sh disks.sh domains.sh drill-guest extract guest-setup
                 guest.sh image.sh seed.sh steps.sh undo.sh'
             pages='fivenines-guide.7 fivenines-keys.5 fivenines-migration.7 fivenines-paper.7 fivenines-speed.7 fivenines-trouble.7
                 domu-backup.8 domu-restore.8 node-drain.8 xen-domain.cfg.5 xend.8'

@@ -13,9 +13,11 @@ touch /usr/lib/grub-xen/grub-i386-xen_pvh.bin /usr/share/seabios/bios-256k.bin
 mkdir "$tmp/bin"
 cat >"$tmp/bin/vg-tool" <<'END'
 #!/bin/sh
-case $* in lvcreate*--erase*) blkdiscard -fz "/dev/loops/$7" 2>/dev/null ;; esac
-[ "$1" != pvs ] ||
-    echo '{"report": [{"pv": [{"pv_name": "a", "pv_attr": "a--", "pv_free": "0", "vg_name": "loops", "vg_clustered": "y"}]}]}'
+case $* in
+    lvcreate*--erase*) blkdiscard -fz "/dev/loops/$7" 2>/dev/null ;;
+    pvs*) jq -n '{report: [{pv: [{pv_name: "a", pv_host: "", pv_attr: "a--", pv_free: "0", vg_name: "loops", vg_attr: "wz--nc"}]}]}' ;;
+    lvs*json*) echo '{"report": [{"lv": []}]}' ;;
+esac
 END
 chmod +x "$tmp/bin/vg-tool"
 
@@ -28,4 +30,4 @@ a_loop_volume() {
 }
 
 # The dpkg of a new system needs its own database.
-domu_new() { PATH=$tmp/bin:$PATH at a env -u DPKG_ADMINDIR "$top/scripts/sbin/domu-new" --disks a,b "$@"; }
+domu_new() { PATH=$tmp/bin:$PATH at a env -u DPKG_ADMINDIR -u VG_TOOL "$top/scripts/sbin/domu-new" --disks a,b "$@"; }

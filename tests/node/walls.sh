@@ -1,6 +1,6 @@
 #!/bin/sh
 # The programs are separate: they share libraries, never each other, and only the protocol crate names the cluster's keys.
-# In vg-tool no import leads upwards.
+# In vg-tool and xen-domctl no import leads upwards.
 # shellcheck disable=SC2016 # a line to look for
 . "$(dirname -- "$0")/../lib/base.sh"
 cd "$top"
@@ -44,6 +44,13 @@ done
 for file in crates/vg-tool/src/*; do
     basename "$file" | grep -qxE "lib.rs|main.rs|$floors" || fail "$file is on no floor"
 done
+
+# xen-domctl's floors are named in its lib.rs. imports_of MODULES: the files of other modules that use them.
+imports_of() {
+    (cd crates/xen-domctl/src && grep -rlPz "(?m)^(?! *//).*crate::(\{[^}]*)?\b($1)\b" . | grep -vE "^./($1)[./]")
+}
+[ -n "$(imports_of context)" ] || fail "the imports of xen-domctl are not understood"
+equal 'imports upwards in xen-domctl' "$(imports_of 'args|cmd|help')$(imports_of 'args|cmd|help|backup')" ''
 
 # Tests may spell a key out, and comments may name it.
 find crates -path '*/src/*' -name '*.rs' ! -name tests.rs ! -path crates/proto/src/records/keys.rs -exec awk '

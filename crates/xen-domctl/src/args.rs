@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use clap::{Parser, Subcommand};
 
 use crate::cmd::create::Losses;
-use crate::cmd::enroll::rules::Rules;
 use crate::cmd::maintenance::Order;
 use crate::cmd::remove::Removal;
 use crate::cmd::sizes::mebibytes;
-use crate::cmd::{grow, passthrough, receive, set, snapshot};
+use crate::cmd::{grow, import, passthrough, receive, set, snapshot};
+use crate::enrolled::rules::Rules;
 use crate::migrate;
 
 /// Create, list, move and stop Xen domains in the cluster.
@@ -349,6 +349,14 @@ pub(crate) enum Command {
     /// For domu-new: check a card's bridge, VLAN, address and MTU, and print it for a domain file
     #[command(hide = true)]
     NewCard { name: String, values: Vec<String> },
+    /// For domu-new: make the volumes and the file
+    #[command(hide = true)]
+    NewDomain {
+        #[command(flatten)]
+        making: crate::making::Making,
+        #[command(subcommand)]
+        step: import::Step,
+    },
     /// Print this help, or that of a command
     Help { command: Option<String> },
     /// The command that xl runs to reach `migrate`
@@ -381,4 +389,24 @@ pub(crate) struct Session {
     /// The cluster's key [default: cluster.conf's keyfile or /etc/cluster/cluster.key]
     #[arg(long, value_name = "FILE")]
     pub key: Option<PathBuf>,
+}
+
+impl Command {
+    /// The domain, if this command is to run on the host that has it. Keepers and shutdown scripts always mean their own
+    /// host: a domain that has just moved away must not be stopped at its new place.
+    pub fn domain_for_its_host(&self) -> Option<&str> {
+        match self {
+            Self::Shutdown { domain, again: false, .. }
+            | Self::Destroy { domain, again: false }
+            | Self::Reboot { domain, .. }
+            | Self::Migrate { domain, kept: false, .. }
+            | Self::Console { domain }
+            | Self::Show { domain, file: false, .. }
+            | Self::Snapshot { domain, remove: false, .. }
+            | Self::Backup { domain, .. }
+            | Self::Grow { domain, .. } => Some(domain),
+            Self::Set(changes) => Some(&changes.domain),
+            _ => None,
+        }
+    }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use nines_cli::log;
+use nines_sys::proc::hangup::ignores_hangups;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
@@ -66,5 +67,15 @@ impl Context {
 
     pub fn cluster(&self) -> Result<Cluster, nines_proto::ctl::ClientError> {
         Cluster::connect(self.socket.clone())
+    }
+}
+
+/// The signals that ask a command to end. Under nohup(1) a command has to outlive its terminal. Then SIGHUP is left out,
+/// because a signalfd would report it although it is ignored.
+pub fn ending_signals() -> &'static [Signal] {
+    if ignores_hangups() {
+        &[Signal::SIGTERM, Signal::SIGINT]
+    } else {
+        &[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]
     }
 }

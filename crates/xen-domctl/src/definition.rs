@@ -10,10 +10,10 @@ use xen_host::domain::{Domain, check_name};
 use xen_host::notes::{self, RunDir};
 
 use crate::cluster::Cluster;
-use crate::cmd::create::use_own_names;
 use crate::context::Context;
 use crate::enrolled::differences::{Difference, differences};
 use crate::names::file_of;
+use crate::volume::use_own_names;
 
 /// The file from which a domain starts the next time.
 pub struct Definition {

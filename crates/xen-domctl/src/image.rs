@@ -14,8 +14,8 @@ use xen_host::program::CalledOff;
 use xen_host::xl::utf8;
 
 use crate::cluster::Cluster;
-use crate::cmd::pause;
 use crate::context::Context;
+use crate::pause;
 use crate::progress;
 use crate::running::Running;
 use crate::unfinished::{Work, conclude};

@@ -1,4 +1,6 @@
 //! Starts, lists, stops and moves Xen domains. A cluster lock for each domain says which host runs it.
+//!
+//! There are three floors, and no import leads upwards: `cmd` with `args` and `help`, below them `backup`, and then the rest.
 #![forbid(unsafe_code)]
 
 mod args;
@@ -13,8 +15,10 @@ mod gates;
 mod guest_md;
 mod help;
 mod image;
+mod making;
 mod migrate;
 mod names;
+mod pause;
 mod progress;
 mod remote;
 mod running;

@@ -14,7 +14,9 @@ fn main() -> ExitCode {
         Some("domu-restore") => Ok(nines_cli::run_parsed("domu-restore", |args| backup::restore(&args))),
         Some(backup::GUARDIAN) => Ok(nines_cli::run(backup::GUARDIAN, backup::guardian)),
         name => {
-            let program = if name == Some("xm") { "xm" } else { "xen-domctl" };
+            let is_step = std::env::args_os().nth(1).is_some_and(|verb| verb == "new-domain");
+            let program =
+                if is_step { "domu-new" } else { name.filter(|name| *name == "xm").map_or("xen-domctl", |_| "xm") };
             nines_cli::parse().map(|args| nines_cli::run(program, || xen_domctl::main(args)))
         }
     };

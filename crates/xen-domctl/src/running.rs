@@ -8,6 +8,8 @@ use xen_host::row::Row;
 
 use crate::cluster::Cluster;
 use crate::context::Context;
+use crate::migrate::source::drain::await_bare_disks;
+use crate::volume::CLOSE;
 use crate::whereabouts;
 
 /// A domain that runs here. This host holds its lock, and this process holds its guard.
@@ -96,4 +98,13 @@ impl Running {
     fn refusal(&self) -> anyhow::Error {
         No(format!("{}: {}", self.name, whereabouts::here(&self.name, &self.row))).into()
     }
+}
+
+/// Deactivates the volumes of a domain that is not on this host any more, and removes its note.
+pub fn free_volumes(context: &Context, run: &RunDir, name: &str) -> anyhow::Result<()> {
+    let domain = run.read(name)?;
+    domain.iter().try_for_each(|domain| await_bare_disks(domain, CLOSE))?;
+    let volumes = domain.map(|domain| context.vg_tool.uses(&domain)).transpose()?.unwrap_or_default();
+    context.vg_tool.deactivate(run, name, &volumes, CLOSE)?;
+    run.forget(name)
 }

@@ -3,14 +3,12 @@
 
 # Activates the template exclusively, so that no other host changes it during the copy. Sets $fs and $size.
 open_template() {
-    # shellcheck disable=SC2016 # jq's variable
-    read -r bytes state <<END
-$(ask 'first(volumes[] | select(.lv_full_name == $from)) | "\(.lv_size) \(.lv_attr[4:6])"' --arg from "$from")
-END
-    [ -n "$bytes" ] || die "--from $from: no such volume: see vg-tool lvs"
+    state=$(VG_TOOL_PLAIN=1 vg-tool lvs --noheadings -o lv_full_name,lv_attr | awk -v from="$from" '$1 == from { print substr($2, 5, 2) }')
+    [ -n "$state" ] || die "--from $from: no such volume: see vg-tool lvs"
     [ "$state" != ao ] || refuse "$from: is in use, and a copy would not be consistent: unmount it, or use a snapshot of it"
     [ "$state" = a- ] || at_end vg-tool lvchange -an "$from"
     vg-tool lvchange -q -K -aey "$from"
+    bytes=$(blockdev --getsize64 "/dev/$from")
     fs=$(blkid -p -o value -s TYPE "/dev/$from") || :
     case $fs in ext[234] | xfs) ;; *) die "$from: has ${fs:-no file system}, and not ext4 or xfs" ;; esac
     # An md mirror needs 1 MiB more, for its superblock and bitmap after the file system.
@@ -20,14 +18,12 @@ END
 
 # Creates the guest's disk. Sets $device to its block device, and $domain_disks to its entries for the domain file.
 create_disk() {
-    needs_hosts 2
     if [ -n "$raid1" ]; then
-        create_volume "$name" $((size << 20)) raid1
+        create_mirror $((size << 20)) "$vg/$name"
         device=/dev/$vg/$name domain_disks="'phy:$vg/$name,xvda1,w'"
         return
     fi
-    create_volume "${name}_mirror0" $((size << 20)) 0
-    create_volume "${name}_mirror1" $((size << 20)) 1
+    create_mirror $((size << 20)) "$vg/${name}_mirror0" "$vg/${name}_mirror1"
     array=/dev/md/$program-$$
     at_end stop_array "$array"
     array_step=$step

@@ -47,7 +47,10 @@ open_iso() {
 
 # create_whole_disk LV BYTES VDEV: a disk that the guest partitions.
 create_whole_disk() {
-    create_volume "$1" "$2" raid1
+    create_mirror "$2" "$vg/$1"
+    # Xen's emulated disks, and the partition tables in images, count in sectors of 512 bytes.
+    [ "$(blockdev --getss "/dev/$vg/$1")" != 4096 ] ||
+        refuse "$vg: has sectors of 4096 bytes, from which no image or installer boots: choose another group with --vg"
     domain_disks="${domain_disks:+$domain_disks, }'phy:$vg/$1,$3,w'"
 }
 

@@ -82,9 +82,3 @@ remove_tagged() {
 
 # unenroll DOMAIN: ignores exit status 1 of xen-domctl, which means that the domain is not enrolled.
 unenroll() { xen-domctl unenroll "$1" || [ $? = 1 ]; }
-
-# remove_link LINK FILE: removes LINK only if it is a hard link to FILE, and not a file that somebody else put there.
-remove_link() { [ "$(stat -c %i "$1" 2>/dev/null)" != "$(stat -c %i "$2")" ] || rm "$1"; }
-
-# forget_copies DOMAIN: ignores exit status 1 of xen-domctl, which means that the domain has no record.
-forget_copies() { xen-domctl copies --forget "$1" || [ $? = 1 ]; }

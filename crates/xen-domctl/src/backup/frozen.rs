@@ -19,11 +19,12 @@ use nix::sys::signal::Signal;
 use xen_host::notes::Guard;
 
 use super::plan::{Part, Plan};
-use super::survey::{Pv, hold_stopped, plan};
+use super::survey::{hold_stopped, plan};
 use super::undo::Step;
 use super::work::{self, Work};
 use super::{Order, lock};
-use crate::cmd::pause;
+use crate::making::hosts::Pv;
+use crate::pause;
 
 /// How long the administrator's hook may take.
 const HOOK: Duration = Duration::from_secs(600);

@@ -16,7 +16,6 @@ use nix::fcntl::{Flock, FlockArg};
 use xen_host::notes::RunDir;
 
 use super::work::Work;
-use crate::args::Command;
 use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::names::called;
@@ -158,20 +157,6 @@ pub fn call_off(context: &Context, verb: &str, typed: &str) {
     });
 }
 
-/// Calls off a backup that is in the command's way. Commands that may find nothing to do call it off later, by themselves.
-pub fn make_way(context: &Context, command: &Command) {
-    let (verb, domain) = match command {
-        Command::Shutdown { domain, .. } => ("shutdown", domain),
-        Command::Destroy { domain, .. } => ("destroy", domain),
-        Command::PutAway { domain, .. } => ("put-away", domain),
-        Command::Save { domain, .. } => ("save", domain),
-        Command::Rename { domain, .. } => ("rename", domain),
-        Command::BlockDetach { domain, .. } => ("block-detach", domain),
-        _ => return,
-    };
-    call_off(context, verb, domain);
-}
-
 /// A keeper's start calls any backup off. A person's start calls off only the nightly backup of a stopped domain.
 pub fn call_off_for_start(context: &Context, domain: &str) {
     let is_stopped = || context.cluster().is_ok_and(|mut cluster| matches!(cluster.holder(domain), Ok(None)));
@@ -189,5 +174,5 @@ pub fn clear_away(context: &Context, verb: &str, domain: &str) -> anyhow::Result
 /// A domain fails over with the snapshots of an interrupted backup, but it can neither move nor grow with them.
 /// Returns whether there were any.
 pub fn remove_leftovers(context: &Context, domain: &str) -> anyhow::Result<bool> {
-    super::undo::remove_tagged(context, &tag(domain))
+    crate::making::remove_tagged(context, &tag(domain))
 }

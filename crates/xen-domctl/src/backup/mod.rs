@@ -36,8 +36,8 @@ use nines_cli::{Exit, No, now};
 use nix::sys::signal::{SigSet, Signal};
 use xen_host::domain::check_name;
 
-use crate::cmd::{ending_signals, migrate};
-use crate::context::Context;
+use crate::context::{Context, ending_signals};
+use crate::migrate;
 use crate::remote::client::Host;
 pub(crate) use args::Options;
 pub use restore::restore;

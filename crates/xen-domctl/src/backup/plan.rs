@@ -10,7 +10,8 @@ use xen_host::disk::Disk;
 use xen_host::domain::disks_of;
 use xen_host::file::{self, Value};
 
-use super::survey::{Pv, name_in};
+use super::survey::name_in;
+use crate::making::hosts::Pv;
 use crate::volume::UNFINISHED;
 
 pub const LV_COLUMNS: &str = "lv_full_name,vg_uuid,lv_uuid,lv_attr,lv_size,lv_tags,origin,segtype,devices";

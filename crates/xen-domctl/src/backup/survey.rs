@@ -7,7 +7,6 @@ use anyhow::Context as _;
 use nines_cli::{No, decode};
 use nines_proto::records::copies::Entry;
 use nines_proto::records::{Volume, keys};
-use serde::Deserialize;
 use xen_host::identity::Identity;
 use xen_host::monitor;
 use xen_host::notes::{Guard, RunDir, read_bounded};
@@ -15,30 +14,8 @@ use xen_host::notes::{Guard, RunDir, read_bounded};
 use super::plan::{LV_COLUMNS, Plan, Survey};
 use crate::cluster::Cluster;
 use crate::context::Context;
+use crate::making::hosts::Pv;
 use crate::names::file_of;
-
-/// A row of `vg-tool pvs`.
-#[derive(Debug, Clone, Default, Deserialize)]
-pub struct Pv {
-    pub pv_name: String,
-    /// Empty for this host.
-    pub pv_host: String,
-    pub pv_attr: String,
-    pub pv_free: String,
-    pub vg_name: String,
-    pub vg_attr: String,
-}
-
-impl Pv {
-    pub fn all(context: &Context) -> anyhow::Result<Vec<Self>> {
-        context.vg_tool.report("pvs", "pv_name,pv_host,pv_attr,pv_free,vg_name,vg_attr")
-    }
-
-    /// The bytes that new volumes can get.
-    pub fn free(&self) -> u64 {
-        self.pv_free.parse().ok().filter(|_| self.pv_attr == "a--").unwrap_or(0)
-    }
-}
 
 /// Keeps a stopped domain from starting on this host. Its active volumes do that for the other hosts.
 pub fn hold_stopped(context: &Context, name: &str, given: Option<&Path>) -> anyhow::Result<(Guard, Plan)> {

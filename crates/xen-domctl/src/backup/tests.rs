@@ -4,7 +4,7 @@ use xen_host::disk::Disk;
 
 use super::plan::{Lv, Plan, Survey};
 use super::restore::file::Changes;
-use super::survey::Pv;
+use crate::making::hosts::Pv;
 
 const MIRROR: &str = "disk = [ 'phy:vg/far,xvda,w', '/dev/mapper/vg-near,,xvdb' ]\n";
 

@@ -5,16 +5,13 @@ use std::cell::{OnceCell, RefCell};
 use std::ffi::OsString;
 use std::io::{self, PipeWriter, Write};
 use std::os::fd::{BorrowedFd, OwnedFd};
-use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::time::Duration;
 
-use nines_cli::{Exit, No, log};
+use nines_cli::{Exit, log};
 use nines_proto::records::{Use, Volume};
-use nines_sys::poll::Polling;
 use nines_sys::proc::in_new_session;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -22,15 +19,13 @@ use serde::{Deserialize, Serialize};
 use xen_host::identity::Identity;
 use xen_host::notes::RunDir;
 
-use super::lock::LOOK;
-use crate::cmd::{copies, pause};
 use crate::context::Context;
+use crate::making::{Making, remove_when_closed};
+use crate::pause;
 use crate::volume::{Active, CLOSE};
 
 /// The name under which this program is the guardian.
 pub const GUARDIAN: &str = "domu-undo";
-/// How long the removal of volumes is tried. It needs cluster-join, whose restart on a busy host must fit into this.
-const REMOVAL: Duration = Duration::from_secs(50);
 
 /// Each must also work if what it undoes has never happened.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,10 +34,8 @@ pub enum Step {
     Deactivate(Volume),
     RemoveTagged(String),
     RemoveFile(OsString),
-    /// Only if the file has this inode number, and so is not somebody else's.
-    RemoveLink(PathBuf, u64),
     RemoveFolder(PathBuf),
-    ForgetCopies(String),
+    Unmake(Making),
     Unmount(PathBuf),
     KillGroup(u32),
     /// The administrator's command, and the domain.
@@ -51,42 +44,23 @@ pub enum Step {
 
 impl Step {
     fn run(&self, context: &Context) -> anyhow::Result<()> {
-        let unless_refused = |error: anyhow::Error| if error.is::<No>() { Ok(()) } else { Err(error) };
         match self {
             Self::Unpause(name) => {
                 let run = RunDir::open()?;
                 pause::resume(context, &run, &Identity::of(&run, name)?)?;
             }
             Self::Deactivate(volume) => context.vg_tool.set_all(&[Use::alone(volume.clone())], Active::No, CLOSE)?,
-            Self::RemoveTagged(tag) => {
-                // udev looks at a volume that was written, and a killed process closes its files one after the other.
-                let polling = Polling::new(REMOVAL, LOOK);
-                while let Err(error) = remove_tagged(context, tag) {
-                    anyhow::ensure!(polling.again(), error);
-                }
-            }
+            Self::RemoveTagged(tag) => remove_when_closed(context, tag)?,
             Self::RemoveFile(path) => nines_sys::file::remove(Path::new(path))?,
-            Self::RemoveLink(path, inode) if path.metadata().is_ok_and(|it| it.ino() == *inode) => {
-                std::fs::remove_file(path)?;
-            }
             Self::RemoveFolder(path) if path.exists() => std::fs::remove_dir_all(path)?,
-            Self::RemoveLink(..) | Self::RemoveFolder(_) => {}
-            Self::ForgetCopies(name) => copies::forget::forget(context, name).map(drop).or_else(unless_refused)?,
+            Self::RemoveFolder(_) => {}
+            Self::Unmake(making) => making.undo(context)?,
             Self::Unmount(folder) => backup_store::view::unmount(folder),
             Self::KillGroup(leader) => drop(killpg(Pid::from_raw(leader.cast_signed()), Signal::SIGKILL)),
             Self::HookAfter(hook, name) => super::frozen::run_hook(hook, "after", name, None)?,
         }
         Ok(())
     }
-}
-
-/// Returns whether any volume had the tag.
-pub fn remove_tagged(context: &Context, tag: &str) -> anyhow::Result<bool> {
-    let tagged = context.vg_tool.tagged(tag)?;
-    if !tagged.is_empty() {
-        context.vg_tool.change("lvremove", &["--force"], &tagged)?;
-    }
-    Ok(!tagged.is_empty())
 }
 
 struct Guardian {

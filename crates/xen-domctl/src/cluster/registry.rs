@@ -7,6 +7,7 @@ use std::fs;
 use anyhow::{Context as _, anyhow};
 use nines_cli::No;
 use nines_proto::ctl::{ClientError, KeyEntry, KeyOwner, utc};
+use nines_proto::records::copies::Entry;
 use nines_proto::records::{Keyed, Registration, Use, keys};
 use xen_host::disk::Disk;
 use xen_host::domain::Domain;
@@ -150,6 +151,16 @@ pub fn conflict(own: &Registration, other: &Registration) -> Option<String> {
     }
     let same = !own.uuid.is_empty() && own.uuid.eq_ignore_ascii_case(&other.uuid);
     same.then(|| format!("its `uuid' {} is that of", own.uuid))
+}
+
+/// A domain other than `name` that is enrolled with this volume, or has had it at its last start.
+pub fn other_user(cluster: &mut Cluster, name: &str, volume: &str, id: &str) -> anyhow::Result<Option<String>> {
+    let enrolled = cluster.situation()?.domains.into_iter();
+    let enrolled = enrolled.filter(|(_, it)| it.value.volumes.iter().any(|own| own == volume));
+    let started = cluster.records()?.into_iter().filter(|(_, it)| it.value.volumes.iter().any(|it| it.id == id));
+    let mirrors = Entry::all(&mut cluster.client)?.into_iter().filter(|entry| entry.record.copy(id).is_some());
+    let users = enrolled.map(|(user, _)| user).chain(started.map(|(user, _)| user));
+    Ok(users.chain(mirrors.map(|entry| entry.domain)).find(|user| user != name))
 }
 
 #[cfg(test)]

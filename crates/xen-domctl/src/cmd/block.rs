@@ -9,17 +9,16 @@ use nines_proto::records::copies::{Entry, Single};
 use nines_proto::records::{Access, Use};
 use xen_host::disk::Disk;
 use xen_host::domain::Domain;
-use xen_host::identity::Identity;
-use xen_host::notes::{Mark, RunDir};
-use xen_host::xl::{BlockDevice, utf8};
+use xen_host::notes::Mark;
+use xen_host::xl::utf8;
 
 use crate::cluster::late_writes::wait_for_late_writes;
-use crate::cmd::create::use_own_names;
 use crate::context::Context;
 use crate::guest_md;
 use crate::running::Running;
 use crate::unfinished::{self, Work, conclude};
-use crate::volume::{Active, CLOSE, Surveyed, uses};
+use crate::volume::use_own_names;
+use crate::volume::{Active, Surveyed, uses};
 
 /// Attaches a disk to a running domain. `words` are the parts of its specification, as xl and xm take them.
 pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Result<Exit> {
@@ -105,38 +104,6 @@ pub fn detach(context: &Context, typed: &str, vdev: &str, force: bool) -> anyhow
     }
     running.warn_if_enrolled(context);
     Ok(Exit::Ok)
-}
-
-/// Undoes all that [`give`] has done for this disk, unless the guest has the disk.
-pub fn finish(context: &Context, run: &RunDir, identity: &Identity, specification: &str) -> anyhow::Result<()> {
-    let (name, disk) = (&identity.name, Disk::parse(specification).map_err(anyhow::Error::msg)?);
-    // The path is compared too, because somebody may have attached another disk under this name with plain xl.
-    let is_it = |own: &BlockDevice| own.vdev == disk.vdev && disk.path().is_none_or(|path| own.pdev_path == path);
-    for row in context.xl.find(identity)? {
-        if context.xl.devices(row.id)?.disks.iter().any(is_it) {
-            return Ok(());
-        }
-    }
-    let Some(mut domain) = run.read(name)? else { return Ok(()) };
-    let was_noted = domain.disks.iter().any(|own| own.specification == specification);
-    domain.remove_disk(specification);
-    let mut volumes = context.vg_tool.uses(&alone(&domain, disk))?;
-    if !volumes.is_empty() {
-        let others = context.vg_tool.uses(&domain)?;
-        volumes.retain(|used| others.iter().all(|other| other.id != used.id));
-    }
-    if let [used] = &volumes[..] {
-        // Only a volume from the domain's note is deactivated. Any other volume may belong to another domain.
-        if was_noted {
-            context.vg_tool.deactivate(run, name, &volumes, CLOSE)?;
-        }
-        let mut cluster = context.cluster()?;
-        cluster.change_copies(name, |record| record.singles.retain(|single| single.id != used.id))?;
-        let mut record = cluster.registered(name)?.value;
-        record.volumes.retain(|own| own.id != used.id);
-        cluster.register(name, &record)?;
-    }
-    run.write(name, &domain.to_xl()).map(drop)
 }
 
 /// Puts a file or a device into the CD drive of an HVM guest, or empties the drive.

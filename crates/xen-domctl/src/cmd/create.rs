@@ -24,7 +24,7 @@ use crate::cluster::{Cluster, Held, registry};
 use crate::context::Context;
 use crate::migrate::source::drain::await_bare_disks;
 use crate::names::look_up;
-use crate::volume::{Active, CLOSE, Surveyed, UNFINISHED, uses};
+use crate::volume::{Active, CLOSE, Surveyed, UNFINISHED, use_own_names, uses};
 use crate::{cards, enrolled, guest_md, unfinished, whereabouts, xendomains};
 
 /// Time between two checks whether volumes are open.
@@ -122,17 +122,6 @@ pub fn create_for_keeper(context: &Context, file: &Path) -> anyhow::Result<Exit>
             Ok(Exit::Code(NOT_BUILT))
         }
         Err(error) => Err(error),
-    }
-}
-
-/// Replaces each path of a volume by the volume's canonical path. Another path, such as a link, could lead to a
-/// different device on another host, or to nothing while the volume is inactive.
-pub fn use_own_names(domain: &mut Domain, surveyed: &[Surveyed]) {
-    for Surveyed { disk, on } in surveyed {
-        let path = domain.disks[*disk].path().and_then(Path::to_str);
-        if path.is_some_and(|path| !on.names.iter().any(|name| name == path)) {
-            domain.point_disk(*disk, &on.names[0]);
-        }
     }
 }
 

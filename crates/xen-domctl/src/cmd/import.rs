@@ -1,16 +1,20 @@
-//! What domu-new has to know before it creates anything.
+//! The hidden commands for domu-new.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use disk_image::machine::Machine;
 use disk_image::system::System;
 use nines_cli::{Exit, No, log};
+use nines_proto::records::Volume;
 use serde_json::json;
 
 use super::set::card;
 use crate::cards;
+use crate::context::Context;
+use crate::making::hosts::{Pv, groups, hosts};
+use crate::making::{Making, New, check_name_is_free};
 
 /// Checks the images, and prints the machine that they make. With `look`, also the system on its first disk.
 pub fn print_machine(work: &Path, images: &[PathBuf], look: bool) -> anyhow::Result<Exit> {
@@ -43,5 +47,64 @@ pub fn print_card(name: &str, values: &[String]) -> anyhow::Result<Exit> {
     let mut parts: Vec<_> = vif.split(',').collect();
     parts.sort_by_key(|part| !part.starts_with("mac="));
     writeln!(nines_cli::stdout(), "{}", parts.join(", "))?;
+    Ok(Exit::Ok)
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Step {
+    /// Check the name, and print the group
+    Prepare {
+        group: String,
+    },
+    /// Create one raid1, or the halves of a guest's mirror
+    Mirror {
+        disks: String,
+        bytes: u64,
+        #[arg(required = true)]
+        volumes: Vec<Volume>,
+    },
+    Install {
+        file: PathBuf,
+    },
+    Keep,
+    Undo,
+}
+
+pub fn make(context: &Context, making: &Making, step: &Step) -> anyhow::Result<Exit> {
+    match step {
+        Step::Prepare { group } => {
+            check_name_is_free(context, &making.name)?;
+            match &groups(&Pv::all(context)?, |it| it.is_clustered() && (group.is_empty() || it.vg_name == *group))[..]
+            {
+                [] => bail!("there is no clustered volume {}: see vg-tool vgs", format!("group {group}").trim_end()),
+                [only] => writeln!(nines_cli::stdout(), "{only}")?,
+                all => bail!("say with --vg which group to use: {}", all.join(" ")),
+            }
+        }
+        Step::Mirror { disks, bytes, volumes } => {
+            let (group, named) = (&volumes[0].vg, Vec::from_iter(disks.split_terminator(',').map(String::from)));
+            let (hosts, is_raid1) = (hosts(&Pv::all(context)?, group, &named), volumes.len() == 1);
+            let (count, cure) = (hosts.len(), "see vg-tool pvs, or name them with --disks");
+            ensure!(count > 0, "{group}: has no disk for new volumes: see vg-tool pvs");
+            ensure!(
+                count > 1,
+                No(format!("{group}: a mirror needs the disks of 2 hosts, and there are those of 1: {cure}"))
+            );
+            let disks = hosts.into_iter().map(|host| if is_raid1 { named.clone() } else { host.disks });
+            let all = volumes.iter().cloned().zip(disks).map(|(volume, disks)| New {
+                volume,
+                bytes: *bytes,
+                is_raid1,
+                disks,
+            });
+            making.create(context, &Vec::from_iter(all))?;
+        }
+        Step::Install { file } => {
+            making.deactivate(context)?;
+            making.install(context, &std::fs::read_to_string(file)?)?;
+        }
+        Step::Keep => making.keep(context),
+        Step::Undo => making.undo(context)?,
+    }
     Ok(Exit::Ok)
 }

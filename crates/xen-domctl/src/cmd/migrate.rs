@@ -1,6 +1,5 @@
 //! `xen-domctl migrate`: checks everything before it changes anything, runs the migration, and reports its result.
 
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
@@ -23,29 +22,14 @@ use crate::cluster::conf;
 use crate::context::Context;
 use crate::gates::gates;
 use crate::guest_md::heal::detach_failed;
-use crate::migrate::link;
 use crate::migrate::message::{Hello, MAX_MESSAGE, Outcome, PURPOSE, Start, ToSource, VERSION, Welcome};
 use crate::migrate::source::drain::check_gates;
 use crate::migrate::source::driver::{Moved, SourceDriver};
 use crate::migrate::source::underway::Underway;
 use crate::migrate::source::{End, Source};
+use crate::migrate::{Options, link};
 use crate::volume::{uses, write_cache};
 use crate::whereabouts;
-
-#[derive(Debug, Clone)]
-pub struct Options {
-    pub port: u16,
-    pub conf: Option<PathBuf>,
-    pub key: Option<PathBuf>,
-    /// In milliseconds.
-    pub max_pause: Option<u64>,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self { port: crate::migrate::PORT, conf: None, key: None, max_pause: None }
-    }
-}
 
 /// Migrates the domain to the host `node`. `typed` is the domain's name or id as the user gave it.
 pub fn migrate(context: &Context, typed: &str, node: &str, options: &Options) -> anyhow::Result<Exit> {

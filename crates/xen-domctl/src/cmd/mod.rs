@@ -1,5 +1,6 @@
 //! The commands, each in a file or folder of its name. `block` has those for disks and CDs, `sizes` those for memory
 //! and processors, `stop` has `shutdown`, `destroy` and `release`, and `heal` is in `rebuild` and [`crate::guest_md`].
+//! `pause` is in [`crate::pause`].
 //!
 //! A change of a running domain is also made in the domain's note, because a migration and a save use the note. As with
 //! xl, the change lasts until the domain is started from its file again. `set` changes the enrolled file too.
@@ -20,7 +21,6 @@ pub mod maintenance;
 pub mod migrate;
 pub mod network;
 pub mod passthrough;
-pub mod pause;
 pub mod reboot;
 pub mod rebuild;
 pub mod receive;
@@ -42,7 +42,6 @@ use std::time::Duration;
 use clap::Parser;
 use nines_cli::{Exit, log};
 use nines_proto::records::Wanted;
-use nines_sys::proc::hangup::ignores_hangups;
 use nix::sys::signal::Signal;
 use xen_host::notes::RunDir;
 use xen_host::presence::Daemon;
@@ -50,10 +49,11 @@ use xen_host::transport;
 use xen_host::xl::Xl;
 
 use crate::args::{Args, Command, Session};
-use crate::context::Context;
+use crate::context::{Context, ending_signals};
 use crate::guest_md::heal;
+use crate::migrate::Options;
 use crate::remote::client::{Host, own_words};
-use crate::{backup, enrolled, image, names};
+use crate::{backup, enrolled, guest_md, image, names, pause};
 
 /// Runs the program.
 ///
@@ -90,7 +90,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
     {
         return Ok(exit);
     }
-    backup::lock::make_way(&context, &args.command);
+    make_way(&context, &args.command);
     match args.command {
         Command::Create { file, kept: true, .. } => create::create_for_keeper(&context, &file),
         Command::Create { file, console, losses, .. } => {
@@ -109,9 +109,9 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         Command::Snapshots { domain, json } => snapshot::list(&context, &domain, json),
         Command::Rollback { domain, label, json } => snapshot::rollback(&context, &domain, &label, json),
         Command::Remove(removal) => remove::remove(&context, &removal),
-        Command::Copies { domain: Some(domain), forget: true, .. } => copies::forget::forget(&context, &domain),
-        Command::Copies { domain: Some(domain), record: true, .. } => copies::record::record(&context, &domain),
-        Command::Copies { domain, json, .. } => copies::show::show(&context, domain.as_deref(), json),
+        Command::Copies { domain: Some(domain), forget: true, .. } => guest_md::forget::forget(&context, &domain),
+        Command::Copies { domain: Some(domain), record: true, .. } => guest_md::record::record(&context, &domain),
+        Command::Copies { domain, json, .. } => copies::show(&context, domain.as_deref(), json),
         Command::Heal { domain, rebuild: true, kept, .. } => rebuild::rebuild(&context, &domain, !kept),
         Command::Scrub { domain: Some(domain), last: true, json } => scrub::show_last(&context, &domain, json),
         Command::Scrub { domain, json, .. } => scrub::scrub(&context, domain.as_deref(), json),
@@ -143,7 +143,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         Command::NetworkDetach { domain, card } => network::detach(&context, &domain, &card),
         Command::Rename { domain, name } => rename::rename(&context, &domain, &name),
         Command::Migrate { domain, node, live: _, kept: _, max_pause, port, session: Session { conf, key } } => {
-            move_to(&context, &domain, &node, &migrate::Options { port, conf, key, max_pause })
+            move_to(&context, &domain, &node, &Options { port, conf, key, max_pause })
         }
         Command::Receive(options) => {
             let Some(_presence) = Daemon::Receive.attend(&context.signals)? else { return Ok(Exit::Ok) };
@@ -156,6 +156,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         Command::Cpuid { json } => cpuid::cpuid(&context, json),
         Command::NewMachine { look, work, images } => import::print_machine(&work, &images, look),
         Command::NewCard { name, values } => import::print_card(&name, &values),
+        Command::NewDomain { making, step } => import::make(&context, &making, &step),
         Command::BootFiles => boot_files::show(&context),
         Command::Maintenance(order) => maintenance::maintenance(&context, &order),
         Command::PutAway { domain, state, why } => {
@@ -178,16 +179,6 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
     }
 }
 
-/// The signals that ask a command to end. Under nohup(1) a command has to outlive its terminal. Then SIGHUP is left out,
-/// because a signalfd would report it although it is ignored.
-pub fn ending_signals() -> &'static [Signal] {
-    if ignores_hangups() {
-        &[Signal::SIGTERM, Signal::SIGINT]
-    } else {
-        &[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]
-    }
-}
-
 /// Runs the command on another host if that has its domain. `None`: the command is to run on this host.
 fn on_its_host(context: &Context, command: &Command) -> anyhow::Result<Option<Exit>> {
     let Some(host) = command.domain_for_its_host().and_then(|domain| Host::of(context, domain)) else {
@@ -199,9 +190,9 @@ fn on_its_host(context: &Context, command: &Command) -> anyhow::Result<Option<Ex
             return Ok(None);
         }
         Command::Migrate { port, session: Session { conf, key }, .. } => {
-            migrate::Options { port: *port, conf: conf.clone(), key: key.clone(), max_pause: None }
+            Options { port: *port, conf: conf.clone(), key: key.clone(), max_pause: None }
         }
-        _ => migrate::Options::default(),
+        _ => Options::default(),
     };
     let session = match host.connect(&options) {
         Err(error) if matches!(command, Command::Show { .. }) => {
@@ -218,7 +209,7 @@ fn on_its_host(context: &Context, command: &Command) -> anyhow::Result<Option<Ex
 }
 
 /// Migrates a domain. `typed` is the destination's name as the user gave it.
-fn move_to(context: &Context, domain: &str, typed: &str, options: &migrate::Options) -> anyhow::Result<Exit> {
+fn move_to(context: &Context, domain: &str, typed: &str, options: &Options) -> anyhow::Result<Exit> {
     let status = context.cluster()?.client.status()?;
     let nodes: Vec<_> = status.members.iter().map(|member| member.name.as_str()).collect();
     let node = names::node(&nodes, typed);
@@ -237,4 +228,18 @@ fn help(xl: &Xl, command: Option<&str>) -> anyhow::Result<Exit> {
         Err(help) => write!(nines_cli::stdout(), "{help}").map(|()| Exit::Ok).map_err(Into::into),
         Ok(_) => Err(passthrough::pass(xl, &[command.unwrap_or_default().into()])),
     }
+}
+
+/// Calls off a backup that is in the command's way. Commands that may find nothing to do call it off later, by themselves.
+fn make_way(context: &Context, command: &Command) {
+    let (verb, domain) = match command {
+        Command::Shutdown { domain, .. } => ("shutdown", domain),
+        Command::Destroy { domain, .. } => ("destroy", domain),
+        Command::PutAway { domain, .. } => ("put-away", domain),
+        Command::Save { domain, .. } => ("save", domain),
+        Command::Rename { domain, .. } => ("rename", domain),
+        Command::BlockDetach { domain, .. } => ("block-detach", domain),
+        _ => return,
+    };
+    backup::lock::call_off(context, verb, domain);
 }

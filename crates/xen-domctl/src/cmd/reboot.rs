@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use nines_cli::{Exit, No};
-use xen_host::identity::Identity;
 use xen_host::memory::allowance;
 use xen_host::monitor;
-use xen_host::notes::{Guard, Mark, RunDir};
 use xen_host::row::Row;
 
 use crate::cmd::stop::await_removal;
@@ -63,18 +61,4 @@ pub fn rebuild(context: &Context, running: &mut Running) -> anyhow::Result<()> {
     let Running { run, name, guard, .. } = &*running;
     Work::Reboot.begin(run, name)?;
     conclude(context, run, name, guard, Ok(()))
-}
-
-pub fn finish(context: &Context, run: &RunDir, identity: &Identity, guard: &Guard) -> anyhow::Result<()> {
-    if context.xl.find(identity)?.iter().any(|row| !row.has_ended()) {
-        return Ok(());
-    }
-    context.cluster()?.require_ours(&identity.name)?;
-    let domain = run.require(&identity.name)?;
-    context.xl.destroy(identity)?;
-    run.unmark(&identity.name, Mark::Paused)?;
-    context
-        .xl
-        .create(&domain, &run.config(&identity.name), guard, context.signals.as_fd())
-        .context(identity.name.clone())
 }

@@ -16,17 +16,15 @@ use xen_host::identity::Identity;
 use xen_host::notes::{self, Mark, RunDir};
 use xen_host::{needs, processor};
 
-use super::save::keep_running;
 use crate::cluster::Cluster;
 use crate::cluster::late_writes::{wait_for_denials, wait_for_late_writes};
 use crate::cmd::create::refuse_running;
-use crate::cmd::pause;
-use crate::cmd::stop::free_volumes;
 use crate::context::Context;
 use crate::progress;
 use crate::saved::fingerprint::Written;
 use crate::saved::refuse_merges;
 use crate::saved::trailer::{Trailer, Unfit};
+use crate::unfinished::save::keep_running;
 use crate::unfinished::{self, Work, conclude};
 use crate::volume::{Active, uses, write_cache};
 
@@ -171,25 +169,4 @@ fn prepare_disks(
     cluster.adopt_copies(name)?;
     let gated = volumes.iter().filter(|used| record.has(&used.id)).map(|used: &Use| used.volume.to_string());
     context.vg_tool.gate(&gated.collect::<Vec<_>>())
-}
-
-/// Completes or undoes a restore. Deleting the key `xen/saved/NAME` commits a restore: after that, the guest is resumed.
-/// Before that, the paused domain is destroyed, and its file can be restored again.
-pub fn finish_restore(context: &Context, run: &RunDir, identity: &Identity, resume: bool) -> anyhow::Result<()> {
-    let (name, mut cluster) = (&identity.name, context.cluster()?);
-    // Ask xl only if the UUID is known from a note. By name alone, another domain could be mistaken for this one.
-    let rows = if identity.has_uuid() { context.xl.find(identity)? } else { Vec::new() };
-    // Somebody has unpaused the domain with xl.
-    if rows.iter().any(|row| !row.is_paused()) {
-        keep_running(&mut cluster, name)?;
-        cluster.discard_saved(name)?;
-    }
-    if cluster.saved(name)?.is_none() {
-        return if resume { pause::resume(context, run, identity) } else { Ok(()) };
-    }
-    cluster.keep_saved(name)?;
-    if !rows.is_empty() {
-        context.xl.destroy(identity)?;
-    }
-    free_volumes(context, run, name)
 }

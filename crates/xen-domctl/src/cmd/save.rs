@@ -10,17 +10,14 @@ use anyhow::{Context as _, bail};
 use nines_cli::{Exit, No, log, now};
 use nines_proto::ctl::KeyOwner;
 use nines_proto::records::copies::Entry;
-use nines_proto::records::{Access, Saved, Wanted, keys};
+use nines_proto::records::{Access, Saved, keys};
 use xen_host::blkfront::queues::Queues;
 use xen_host::blkfront::{MID_FLUSH, TRIES, Watch, tell_retry};
-use xen_host::identity::Identity;
-use xen_host::notes::{Mark, RunDir, remove};
+use xen_host::notes::Mark;
 use xen_host::{needs, processor};
 
 use crate::cluster::registry::new_uuid;
 use crate::cluster::{Cluster, about};
-use crate::cmd::pause;
-use crate::cmd::stop::free_volumes;
 use crate::context::Context;
 use crate::gates::gates;
 use crate::guest_md::heal::detach_failed;
@@ -28,8 +25,8 @@ use crate::image::Image;
 use crate::migrate::source::drain::{self, check_gates};
 use crate::running::Running;
 use crate::saved::fingerprint::Written;
+use crate::saved::refuse_merges;
 use crate::saved::trailer::Trailer;
-use crate::saved::{WHY, refuse_merges};
 use crate::unfinished::{Work, conclude};
 use crate::volume::{Surveyed, uses, write_cache};
 
@@ -155,34 +152,6 @@ fn complete_and_destroy(
     {
         saved.disks = disks;
         announce(cluster, &saved)?;
-    }
-    Ok(())
-}
-
-/// Completes the save if the domain is gone. Otherwise undoes the save, because the guest may have run since.
-pub fn finish_save(
-    context: &Context,
-    run: &RunDir,
-    identity: &Identity,
-    (part, file): (&Path, &Path),
-    token: &str,
-) -> anyhow::Result<()> {
-    let (name, mut cluster) = (&identity.name, context.cluster()?);
-    let is_gone = context.xl.find(identity)?.iter().all(|row| row.state.ends_with('d'));
-    if is_gone && cluster.saved(name)?.is_some() {
-        return free_volumes(context, run, name);
-    }
-    cluster.discard_saved(name)?;
-    keep_running(&mut cluster, name)?;
-    pause::resume(context, run, identity)?;
-    remove(part)?;
-    if Trailer::at(file).is_some_and(|trailer| trailer.token == token) { remove(file) } else { Ok(()) }
-}
-
-/// Undoes [`Cluster::keep_saved`].
-pub fn keep_running(cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
-    if cluster.enrolment(name, false)?.is_some_and(|enrolled| enrolled.value.why == WHY) {
-        cluster.want(name, Wanted::Up, "")?;
     }
     Ok(())
 }

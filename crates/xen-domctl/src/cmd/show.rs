@@ -6,10 +6,10 @@ use std::io::Write;
 use nines_cli::{Exit, clean};
 use serde::Serialize;
 
-use super::enroll::rules::typed;
 use crate::context::Context;
 use crate::definition::{Definition, running_here};
 use crate::enrolled::differences::{Difference, plain};
+use crate::enrolled::rules::typed;
 
 #[derive(Debug, Serialize)]
 struct Shown<'a> {

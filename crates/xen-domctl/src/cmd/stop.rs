@@ -15,8 +15,7 @@ use xen_host::row::Row;
 use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::gates::abandon::abandoning;
-use crate::migrate::source::drain::await_bare_disks;
-use crate::volume::CLOSE;
+use crate::running::free_volumes;
 use crate::{enrolled, unfinished, whereabouts};
 
 /// How long xl's monitor process may take to remove a domain that has shut down. libxl gives a device 10 s to close,
@@ -143,13 +142,4 @@ fn stop(
     }
     cluster.release(name)?;
     Ok(Exit::Ok)
-}
-
-/// Deactivates the volumes of a domain that is not on this host any more, and removes its note.
-pub fn free_volumes(context: &Context, run: &RunDir, name: &str) -> anyhow::Result<()> {
-    let domain = run.read(name)?;
-    domain.iter().try_for_each(|domain| await_bare_disks(domain, CLOSE))?;
-    let volumes = domain.map(|domain| context.vg_tool.uses(&domain)).transpose()?.unwrap_or_default();
-    context.vg_tool.deactivate(run, name, &volumes, CLOSE)?;
-    run.forget(name)
 }

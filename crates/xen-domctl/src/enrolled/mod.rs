@@ -4,6 +4,7 @@
 pub mod differences;
 pub mod hangs;
 pub mod room;
+pub mod rules;
 pub mod starts;
 pub mod stops;
 pub mod twin;

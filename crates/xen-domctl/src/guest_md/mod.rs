@@ -1,10 +1,12 @@
 //! The copies of a domain's data, if the guest mirrors its disks over several volumes (see the crate `replica`). The
 //! cluster has a record of them only if vg-keeper runs on the domain's host.
 
+pub mod forget;
 pub mod grow;
 pub mod heal;
 pub mod inactive;
 pub mod members;
+pub mod record;
 mod resync;
 pub mod scrub;
 pub mod shared;

@@ -9,9 +9,27 @@ pub mod driver;
 pub mod link;
 pub mod message;
 pub mod source;
+pub mod sweep;
 pub mod waits;
 #[cfg(test)]
 mod world;
 
+use std::path::PathBuf;
+
 /// TCP port of `xen-domctl receive`. It was xend's relocation port.
 pub const PORT: u16 = 8002;
+
+#[derive(Debug, Clone)]
+pub struct Options {
+    pub port: u16,
+    pub conf: Option<PathBuf>,
+    pub key: Option<PathBuf>,
+    /// In milliseconds.
+    pub max_pause: Option<u64>,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self { port: PORT, conf: None, key: None, max_pause: None }
+    }
+}

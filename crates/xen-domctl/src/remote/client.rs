@@ -18,8 +18,8 @@ use xen_host::notes::RunDir;
 use super::VERSION;
 use super::message::{MAX_MESSAGE, Order, PIECE, ToClient, ToServer};
 use crate::cluster::conf;
-use crate::cmd::migrate::Options;
 use crate::context::Context;
+use crate::migrate::Options;
 use crate::migrate::link;
 use crate::migrate::message::{Hello, PURPOSE, Welcome};
 

@@ -351,6 +351,17 @@ fn parse_lvs(text: &str) -> anyhow::Result<Vec<Listed>> {
     Ok(rows.collect::<anyhow::Result<Vec<_>>>()?.into_iter().flatten().collect())
 }
 
+/// Replaces each path of a volume by the volume's canonical path. Another path, such as a link, could lead to a
+/// different device on another host, or to nothing while the volume is inactive.
+pub fn use_own_names(domain: &mut Domain, surveyed: &[Surveyed]) {
+    for Surveyed { disk, on } in surveyed {
+        let path = domain.disks[*disk].path().and_then(Path::to_str);
+        if path.is_some_and(|path| !on.names.iter().any(|name| name == path)) {
+            domain.point_disk(*disk, &on.names[0]);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

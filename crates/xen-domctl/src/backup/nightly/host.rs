@@ -17,7 +17,7 @@ use super::MEMORY;
 use crate::backup::undo::Step;
 use crate::backup::work::Work;
 use crate::backup::{records, to_restic};
-use crate::cmd::enroll::rules::typed;
+use crate::enrolled::rules::typed;
 
 const FILES: &str = "/etc/cluster /etc/hosts /etc/lvm/lvm.conf /etc/lvm/backup /etc/network /etc/xen";
 

@@ -11,7 +11,7 @@ use crate::backup::lock::clear_away;
 use crate::backup::plan::Part;
 use crate::backup::survey::hold_stopped;
 use crate::backup::work::Work;
-use crate::cmd::remove::erase::other_user;
+use crate::cluster::registry::other_user;
 use crate::volume::UNFINISHED;
 
 /// `chosen` has indexes of the backup's volumes. Returns the message for the user.

@@ -1,6 +1,5 @@
 //! Decides the names, the groups and the disks of restored volumes.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{bail, ensure};
@@ -9,19 +8,11 @@ use lvm2_format::name::check_new_lv;
 use nines_cli::log;
 use nines_proto::records::Volume;
 
-use crate::backup::survey::Pv;
+use crate::making::New;
+use crate::making::hosts::{Host, Pv, groups, hosts};
 
 /// Device-mapper's names have 127 characters, and the hidden parts of a volume add their endings.
 const LONGEST: usize = 110;
-
-/// A volume to create.
-#[derive(Debug)]
-pub struct New {
-    pub volume: Volume,
-    pub is_raid1: bool,
-    /// Empty: lvcreate chooses.
-    pub disks: Vec<String>,
-}
 
 #[derive(Default)]
 pub struct Places<'a> {
@@ -43,7 +34,8 @@ impl Places<'_> {
         let (mut all, mut used) = (Vec::new(), Vec::new());
         for (number, copy) in saved.copies.iter().enumerate() {
             let group = self.group_for(copy)?;
-            let (volume, mut hosts) = (self.rename(copy, &group), self.hosts(&group));
+            let (volume, mut hosts) = (self.rename(copy, &group), hosts(&self.disks, &group, self.named));
+            hosts.retain(|host| host.free > 0);
             ensure!(!hosts.is_empty(), "{group}: has no room for {volume}: see vg-tool pvs");
             let turn = (saved.host as usize + number) % hosts.len();
             hosts.rotate_left(if saved.raid1 { 0 } else { turn });
@@ -74,17 +66,14 @@ impl Places<'_> {
             if disks.is_empty() {
                 disks.extend(BTreeSet::from_iter(self.named).into_iter().cloned());
             }
-            all.push(New { volume, is_raid1, disks });
+            all.push(New { volume, bytes: saved.bytes, is_raid1, disks });
         }
         Ok(all)
     }
 
     fn group_for(&self, copy: &Volume) -> anyhow::Result<String> {
-        let groups = |is_it: &dyn Fn(&Pv) -> bool| {
-            Vec::from_iter(BTreeSet::from_iter(self.disks.iter().filter(|it| is_it(it)).map(|it| it.vg_name.clone())))
-        };
-        let (clustered, named) =
-            (groups(&|it| it.vg_attr.ends_with('c')), groups(&|it| self.named.contains(&it.pv_name)));
+        let clustered = groups(&self.disks, Pv::is_clustered);
+        let named = groups(&self.disks, |it| self.named.contains(&it.pv_name));
         let exists = |group: &str| self.disks.iter().any(|disk| disk.vg_name == group);
         Ok(match (self.group, &named[..], &clustered[..]) {
             (Some(group), ..) if exists(group) => group.into(),
@@ -115,37 +104,4 @@ impl Places<'_> {
         self.volumes.insert(new.clone());
         new
     }
-
-    /// The hosts and their disks, each with the most free space first. Each disk of --disks counts as a host.
-    fn hosts(&self, group: &str) -> Vec<Host> {
-        let mut disks = Vec::from_iter(self.disks.iter().filter(|disk| disk.vg_name == group && disk.free() > 0));
-        let mut hosts = Vec::<Host>::new();
-        for name in self.named {
-            // lvcreate also knows a disk by its other names.
-            let known = self.disks.iter().find(|disk| disk.pv_name == *name);
-            if hosts.iter().all(|host| host.name != *name) && known.is_none_or(|disk| disk.vg_name == group) {
-                hosts.push(Host {
-                    name: name.clone(),
-                    free: known.map_or(u64::MAX, Pv::free),
-                    disks: vec![name.clone()],
-                });
-            }
-        }
-        if self.named.is_empty() {
-            disks.sort_by_key(|disk| (&disk.pv_host, Reverse(disk.free())));
-            hosts.extend(disks.chunk_by(|a, b| a.pv_host == b.pv_host).map(|own| Host {
-                name: own[0].pv_host.clone(),
-                free: own.iter().map(|disk| disk.free()).sum(),
-                disks: own.iter().map(|disk| disk.pv_name.clone()).collect(),
-            }));
-            hosts.sort_by_key(|host| Reverse(host.free));
-        }
-        hosts
-    }
-}
-
-struct Host {
-    name: String,
-    free: u64,
-    disks: Vec<String>,
 }

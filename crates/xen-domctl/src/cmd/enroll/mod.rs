@@ -4,7 +4,6 @@
 pub mod advice;
 mod lost;
 pub mod rivals;
-pub mod rules;
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -23,11 +22,11 @@ use xen_host::needs;
 use xen_host::notes::{self, RunDir};
 use xen_plan::Situation;
 
-use super::enroll::rules::{Rules, typed};
 use crate::cluster::Cluster;
 use crate::cluster::registry::AOE;
 use crate::context::Context;
 use crate::enrolled::room::check_place;
+use crate::enrolled::rules::{Rules, typed};
 use crate::names::look_up;
 use crate::volume::{Removed, Surveyed};
 

@@ -1,7 +1,7 @@
 //! `xen-domctl receive`: the daemon that receives domains and commands from other hosts. Each connection has a thread.
 
 pub mod late;
-pub mod sweep;
+mod server;
 
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd;
@@ -20,14 +20,14 @@ use xen_host::identity::Identity;
 use xen_host::notes::{Guard, RunDir};
 use xen_host::{domain, needs, processor};
 
-use super::receive::sweep::{sweep, sweep_later};
 use crate::cluster::{Cluster, conf};
 use crate::context::Context;
 use crate::migrate::destination::driver::Admitted;
 use crate::migrate::link;
 use crate::migrate::message::{Hello, Lock, Outcome, PURPOSE, ToSource, VERSION, Welcome};
-use crate::remote::server::Server;
+use crate::migrate::sweep::{sweep, sweep_later};
 use crate::{args, migrate, remote, xendomains};
+use server::Server;
 
 /// At most this many migrations run at a time. Each builds a domain, and all share one network.
 const MAX_MIGRATIONS: usize = 4;

@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use anyhow::{Context as _, ensure};
 use nines_cli::{No, log};
-use nines_proto::records::copies::Entry;
 use nines_proto::records::{Access, Use};
 use nines_sys::blk::{Aligned, Disk};
 use serde::Deserialize;
 
 use crate::cluster::Cluster;
+use crate::cluster::registry::other_user;
 use crate::cmd::snapshot;
 use crate::context::Context;
 use crate::definition::{Definition, copies};
@@ -66,16 +66,6 @@ impl Row {
         let other = other_user(cluster, name, volume, &self.id())?;
         Ok(other.inspect(|other| log(format_args!("{name}: {volume} stays, because {other} has it too"))).is_some())
     }
-}
-
-/// A domain other than `name` that is enrolled with this volume, or has had it at its last start.
-pub fn other_user(cluster: &mut Cluster, name: &str, volume: &str, id: &str) -> anyhow::Result<Option<String>> {
-    let enrolled = cluster.situation()?.domains.into_iter();
-    let enrolled = enrolled.filter(|(_, it)| it.value.volumes.iter().any(|own| own == volume));
-    let started = cluster.records()?.into_iter().filter(|(_, it)| it.value.volumes.iter().any(|it| it.id == id));
-    let mirrors = Entry::all(&mut cluster.client)?.into_iter().filter(|entry| entry.record.copy(id).is_some());
-    let users = enrolled.map(|(user, _)| user).chain(started.map(|(user, _)| user));
-    Ok(users.chain(mirrors.map(|entry| entry.domain)).find(|user| user != name))
 }
 
 fn rows(context: &Context) -> anyhow::Result<Vec<Row>> {

@@ -15,11 +15,12 @@ use serde_json::json;
 use xen_host::domain::check_name;
 use xen_host::notes::RunDir;
 
-use super::{migrate, stop};
+use super::stop;
 use crate::backup::lock::clear_away;
 use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::definition::{Definition, copies};
+use crate::migrate;
 use crate::remote::client::Host;
 
 #[derive(Debug, clap::Args)]

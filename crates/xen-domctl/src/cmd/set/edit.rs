@@ -5,9 +5,9 @@ use xen_host::disk::Disk;
 use xen_host::file::{self, Value, assign};
 
 use super::card;
-use crate::cmd::enroll::rules::Rules;
 use crate::cmd::sizes::mebibytes;
 use crate::enrolled::differences::{has_parts, parts, plain};
+use crate::enrolled::rules::Rules;
 
 #[derive(Debug, clap::Args)]
 pub struct Changes {

@@ -8,8 +8,8 @@ use xen_host::notes::{Mark, RunDir};
 use xen_host::pause::throttle;
 
 use crate::cluster::{Cluster, Ownership};
-use crate::cmd::receive::sweep;
 use crate::context::Context;
+use crate::migrate::sweep;
 
 /// Removes this host's copy and volumes if the destination has taken over. A copy that stays suspended under this
 /// host's lock is left to the keeper, which treats it as hung. The caller holds the domain's guard.

@@ -2,16 +2,24 @@
 //! completes or undoes the work, depending on the domain's state. The command calls it after success and after failure.
 //! If the command is killed, xen-keeper or the next command for the domain calls it.
 
+mod rename;
+pub mod save;
+
+use std::os::fd::AsFd;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, anyhow};
 use nines_cli::log;
 use serde::{Deserialize, Serialize};
+use xen_host::disk::Disk;
+use xen_host::domain::Domain;
 use xen_host::identity::Identity;
 use xen_host::notes::{Guard, Mark, RunDir, remove};
+use xen_host::xl::BlockDevice;
 
-use crate::cmd::{block, pause, reboot, rename, restore, save};
 use crate::context::Context;
+use crate::pause;
+use crate::volume::CLOSE;
 
 /// The work that a command has begun.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -82,9 +90,9 @@ pub fn finish(context: &Context, run: &RunDir, name: &str, guard: &Guard) -> any
             resumed.and(remove(part))
         }
         Work::Save { part, file, token } => save::finish_save(context, run, &identity, (part, file), token),
-        Work::Restore { resume } => restore::finish_restore(context, run, &identity, *resume),
-        Work::Disk { specification } => block::finish(context, run, &identity, specification),
-        Work::Reboot => reboot::finish(context, run, &identity, guard),
+        Work::Restore { resume } => save::finish_restore(context, run, &identity, *resume),
+        Work::Disk { specification } => finish_disk(context, run, &identity, specification),
+        Work::Reboot => finish_reboot(context, run, &identity, guard),
         Work::Rename { to, was_up } => rename::finish(context, run, &identity, to, *was_up),
     };
     if finished.is_err() && work.is_binding() {
@@ -140,4 +148,50 @@ pub fn abandon(context: &Context, run: &RunDir, name: &str, guard: &Guard) -> an
         Some(Work::Restore { .. } | Work::Disk { .. } | Work::Reboot) | None => {}
     }
     run.unmark(name, Mark::Work)
+}
+
+/// Undoes all that `block-attach` has done for this disk, unless the guest has the disk.
+fn finish_disk(context: &Context, run: &RunDir, identity: &Identity, specification: &str) -> anyhow::Result<()> {
+    let (name, disk) = (&identity.name, Disk::parse(specification).map_err(anyhow::Error::msg)?);
+    // The path is compared too, because somebody may have attached another disk under this name with plain xl.
+    let is_it = |own: &BlockDevice| own.vdev == disk.vdev && disk.path().is_none_or(|path| own.pdev_path == path);
+    for row in context.xl.find(identity)? {
+        if context.xl.devices(row.id)?.disks.iter().any(is_it) {
+            return Ok(());
+        }
+    }
+    let Some(mut domain) = run.read(name)? else { return Ok(()) };
+    let was_noted = domain.disks.iter().any(|own| own.specification == specification);
+    domain.remove_disk(specification);
+    let mut volumes = context.vg_tool.uses(&Domain { disks: vec![disk], ..domain.clone() })?;
+    if !volumes.is_empty() {
+        let others = context.vg_tool.uses(&domain)?;
+        volumes.retain(|used| others.iter().all(|other| other.id != used.id));
+    }
+    if let [used] = &volumes[..] {
+        // Only a volume from the domain's note is deactivated. Any other volume may belong to another domain.
+        if was_noted {
+            context.vg_tool.deactivate(run, name, &volumes, CLOSE)?;
+        }
+        let mut cluster = context.cluster()?;
+        cluster.change_copies(name, |record| record.singles.retain(|single| single.id != used.id))?;
+        let mut record = cluster.registered(name)?.value;
+        record.volumes.retain(|own| own.id != used.id);
+        cluster.register(name, &record)?;
+    }
+    run.write(name, &domain.to_xl()).map(drop)
+}
+
+fn finish_reboot(context: &Context, run: &RunDir, identity: &Identity, guard: &Guard) -> anyhow::Result<()> {
+    if context.xl.find(identity)?.iter().any(|row| !row.has_ended()) {
+        return Ok(());
+    }
+    context.cluster()?.require_ours(&identity.name)?;
+    let domain = run.require(&identity.name)?;
+    context.xl.destroy(identity)?;
+    run.unmark(&identity.name, Mark::Paused)?;
+    context
+        .xl
+        .create(&domain, &run.config(&identity.name), guard, context.signals.as_fd())
+        .context(identity.name.clone())
 }

@@ -9,10 +9,10 @@ use replica::KeeperLock;
 use replica::guest_md::choose;
 use xen_host::notes;
 
-use crate::cmd::create::use_own_names;
 use crate::context::Context;
 use crate::guest_md::inactive;
 use crate::names::look_up;
+use crate::volume::use_own_names;
 
 pub fn record(context: &Context, typed: &str) -> anyhow::Result<Exit> {
     let path = look_up(Path::new(typed))?;

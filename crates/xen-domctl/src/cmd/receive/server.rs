@@ -20,10 +20,10 @@ use nix::pty::{grantpt, posix_openpt, ptsname_r, unlockpt};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::message::{MAX_MESSAGE, Order, PIECE, ToClient, ToServer};
 use crate::args::{self, Args, Command};
 use crate::migrate::link;
 use crate::migrate::message::Hello;
+use crate::remote::message::{MAX_MESSAGE, Order, PIECE, ToClient, ToServer};
 
 /// What a command inherits from the daemon.
 pub struct Server<'a> {

@@ -1,0 +1,165 @@
+//! Makes a guest's volumes and its file, and undoes that. All that is made has one tag until it is kept, so any process
+//! can undo it, and nothing else of the same name is touched.
+
+pub mod hosts;
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::fd::AsFd;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use nines_cli::{No, log};
+use nines_proto::records::copies::Entry;
+use nines_proto::records::{Use, Volume};
+use nines_sys::poll::Polling;
+use serde::{Deserialize, Serialize};
+use xen_host::notes::remove;
+
+use crate::cluster::registry::new_uuid;
+use crate::context::Context;
+use crate::guest_md::{forget, record};
+use crate::names::file_of;
+use crate::volume::{Active, CLOSE};
+
+/// How long the removal of volumes is tried. It needs cluster-join, whose restart on a busy host must fit into this.
+const REMOVAL: Duration = Duration::from_secs(50);
+
+/// A volume to create.
+#[derive(Debug)]
+pub struct New {
+    pub volume: Volume,
+    pub bytes: u64,
+    pub is_raid1: bool,
+    /// Empty: lvcreate chooses.
+    pub disks: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
+pub struct Making {
+    #[arg(long)]
+    pub name: String,
+    #[arg(long)]
+    tag: String,
+}
+
+impl Making {
+    pub fn of(name: &str) -> anyhow::Result<Self> {
+        Ok(Self { name: name.into(), tag: format!("unfinished.{}", new_uuid()?) })
+    }
+
+    /// The volumes are erased, and active here.
+    pub fn create(&self, context: &Context, all: &[New]) -> anyhow::Result<()> {
+        if let Some(row) = rows(context)?.iter().find(|row| all.iter().any(|new| new.volume == row.lv_full_name)) {
+            bail!(No(format!("{}: there is a volume of that name: see vg-tool lvs -o +lv_tags", row.lv_full_name)));
+        }
+        all.iter().try_for_each(|New { volume, bytes, is_raid1, disks }| {
+            log(format_args!("creating {volume}{}{}", if disks.is_empty() { "" } else { " on " }, disks.join(" ")));
+            let size = format!("{bytes}b");
+            let mut arguments = vec!["lvcreate", "-y", "--erase", "--addtag", &self.tag, "-n", &volume.lv, "-L", &size];
+            arguments.extend(["--type", "raid1", "-m", "1"].into_iter().filter(|_| *is_raid1));
+            arguments.extend(["--", &volume.vg].into_iter().chain(disks.iter().map(String::as_str)));
+            context.vg_tool.run_long(&arguments, context.signals.as_fd())
+        })
+    }
+
+    /// Lets any host use the volumes.
+    pub fn deactivate(&self, context: &Context) -> anyhow::Result<()> {
+        let volumes = context.vg_tool.tagged(&self.tag)?.into_iter().flat_map(|name| name.parse().map(Use::alone));
+        context.vg_tool.set_all(&Vec::from_iter(volumes), Active::No, CLOSE)
+    }
+
+    /// The domain's file, and a second link to it that marks it as ours.
+    fn paths(&self) -> [String; 2] {
+        [format!("/etc/xen/{}.cfg", self.name), format!("/etc/xen/.{}", self.tag)]
+    }
+
+    /// Writes the domain's file, and returns its path.
+    pub fn install(&self, context: &Context, text: &str) -> anyhow::Result<String> {
+        let [path, own] = self.paths();
+        // The record of a deleted domain of this name would mark the new copies as stale.
+        self.forget_copies(context)?;
+        let write = || {
+            fs::create_dir_all("/etc/xen")?;
+            let mut file = File::options().write(true).create_new(true).mode(0o600).open(&own)?;
+            file.write_all(text.as_bytes()).and_then(|()| file.sync_all())?;
+            fs::hard_link(&own, &path)?;
+            File::open("/etc/xen")?.sync_all()
+        };
+        write().with_context(|| path.clone())?;
+        // With the record, vg-tool protects the copies from changes to one half. The domain's first start makes it too.
+        if let Some(error) = record::record(context, &path).err().filter(|error| !error.is::<No>()) {
+            log(format_args!("{error:#}"));
+        }
+        Ok(path)
+    }
+
+    fn forget_copies(&self, context: &Context) -> anyhow::Result<()> {
+        forget::forget(context, &self.name).err().filter(|error| !error.is::<No>()).map_or(Ok(()), Err)
+    }
+
+    pub fn keep(&self, context: &Context) {
+        let tagged = remove(Path::new(&self.paths()[1])).and_then(|()| context.vg_tool.tagged(&self.tag));
+        if tagged.and_then(|all| context.vg_tool.change("lvchange", &["--deltag", &self.tag], &all)).is_err() {
+            log(format_args!("the volumes keep the tag {}, which does no harm", self.tag));
+        }
+    }
+
+    /// Goes on after a failure.
+    pub fn undo(&self, context: &Context) -> anyhow::Result<()> {
+        let (inode, [path, own]) = (|path| fs::metadata(path).map(|it| it.ino()).ok(), self.paths());
+        let is_ours = inode(&own).is_some_and(|own| inode(&path) == Some(own));
+        let undone = if is_ours { self.forget_copies(context).and(remove(Path::new(&path))) } else { Ok(()) };
+        undone.and(remove(Path::new(&own))).and(remove_when_closed(context, &self.tag))
+    }
+}
+
+#[derive(Deserialize)]
+struct Row {
+    lv_full_name: Volume,
+    lv_uuid: String,
+}
+
+fn rows(context: &Context) -> anyhow::Result<Vec<Row>> {
+    context.vg_tool.report("lvs", "lv_full_name,lv_uuid")
+}
+
+pub fn check_name_is_free(context: &Context, name: &str) -> anyhow::Result<()> {
+    if let Some(path) = file_of(name) {
+        bail!(No(format!("{name}: there is a domain of that name: {}", path.display())));
+    }
+    let mut cluster = context.cluster()?;
+    let copies = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)?.map(|entry| entry.record.copies);
+    let is_known =
+        cluster.holder(name)?.is_some() || cluster.enrolment(name, false)?.is_some() || cluster.saved(name)?.is_some();
+    ensure!(!is_known, No(format!("{name}: the cluster has a domain of that name: see xen-domctl list --cluster")));
+    let existing = rows(context)?;
+    let exists = |id: &str| existing.iter().any(|row| id.ends_with(&row.lv_uuid.replace('-', "")));
+    match copies.iter().flatten().find(|copy| exists(&copy.id)) {
+        Some(copy) => bail!(No(format!(
+            "{name}: a stopped domain of that name has {}: see xen-domctl copies {name}",
+            copy.volume
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Returns whether any volume had the tag.
+pub fn remove_tagged(context: &Context, tag: &str) -> anyhow::Result<bool> {
+    let tagged = context.vg_tool.tagged(tag)?;
+    if !tagged.is_empty() {
+        context.vg_tool.change("lvremove", &["--force"], &tagged)?;
+    }
+    Ok(!tagged.is_empty())
+}
+
+/// udev looks at a volume that was written, and a killed process closes its files one after the other.
+pub fn remove_when_closed(context: &Context, tag: &str) -> anyhow::Result<()> {
+    let polling = Polling::new(REMOVAL, Duration::from_millis(500));
+    while let Err(error) = remove_tagged(context, tag) {
+        ensure!(polling.again(), error);
+    }
+    Ok(())
+}
