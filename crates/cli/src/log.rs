@@ -14,9 +14,11 @@ static PROGRAM: OnceLock<&'static str> = OnceLock::new();
 static NEVER_WAITS: AtomicBool = AtomicBool::new(false);
 static LOST: AtomicU64 = AtomicU64::new(0);
 
-/// Sets the program's name, which begins every line of [`log`]. Later calls change nothing.
+/// Sets the program's name, which begins every line of [`log`], and completes its PATH. Later calls change nothing.
 pub fn set_program(name: &'static str) {
-    let _ = PROGRAM.set(name);
+    if PROGRAM.set(name).is_ok() {
+        nines_sys::proc::complete_path();
+    }
     HOME.get_or_init(Home::find);
 }
 

@@ -242,6 +242,18 @@ impl Drop for Realtime {
     }
 }
 
+/// Appends the folders of administrators' programs to a PATH that lacks them, as that of cron does. This does nothing once
+/// the process has a second thread.
+pub fn complete_path() {
+    let mut path = std::env::var_os("PATH").filter(|path| !path.is_empty()).unwrap_or_else(|| "/usr/bin:/bin".into());
+    let is_complete = std::env::split_paths(&path).any(|folder| folder.as_os_str() == "/usr/sbin");
+    if !is_complete && fs::read_dir("/proc/self/task").is_ok_and(|threads| threads.count() == 1) {
+        path.push(":/usr/local/sbin:/usr/sbin:/sbin");
+        // SAFETY: there is no other thread that could read the environment.
+        unsafe { std::env::set_var("PATH", path) };
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,8 @@
 # Sourced by the shell scripts: option parsing and messages.
 # shellcheck shell=sh
 export LC_ALL=C
+# The PATH of cron lacks these.
+case :$PATH: in *:/usr/sbin:*) ;; *) export PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin" ;; esac
 program=${0##*/}
 
 say() { printf '%s: %s\n' "$program" "$*" >&2; }
