@@ -66,8 +66,9 @@ END
     if [ -z "$boot" ]; then
         # Find the root by UUID, because the host's ramdisk does not know the guest's array and gives it an arbitrary name.
         if [ -n "$raid1" ]; then root_device=/dev/xvda1; else root_device=UUID=$uuid; fi
-        printf 'root = "%s ro"\nextra = "%s"\n' "$root_device" "net.ifnames=0${extra:+ $extra}"
+        printf 'root = "%s ro"\nextra = "%s"\n' "$root_device" "net.ifnames=0 fsck.repair=yes${extra:+ $extra}"
     fi
+    [ -z "$address" ] || echo "# domu-new gave it the address $address on $first_bridge."
     # If the hosts' processors differ, limit the guest to the CPU features that all hosts have.
     xen-domctl cpuid
 }

@@ -23,8 +23,20 @@ make_cards() {
     # Their addresses are in the enrolled files, and in the files of this host.
     { cluster-stat keys xen || :; cat /etc/xen/*.cfg || :; } >"$work/others" 2>/dev/null
     for card in $(seq "$cards"); do add_card; done
+    [ -z "$address" ] || check_address_is_free
     mac=${first_mac-} mtu=${mtu%%,*}
     [ -z "$mtu" ] || [ -z "$image$iso" ] || [ -n "$wants_seed" ] || say "set the MTU of $mtu in the guest too"
+}
+
+# A guest's address is known from its probe, or from the comment in its file. Another VLAN may use the same addresses.
+check_address_is_free() {
+    {
+        ip -4 -o address
+        cluster-stat nodes --json | jq -r '.name, .address, .links[]?.address' | sed 's/:[0-9]*$//' | xargs -r getent ahostsv4
+    } >"$work/hosts" 2>/dev/null || :
+    ! grep -qwF "$address" "$work/hosts" || refuse "--ip $address: a host of the cluster has that address"
+    ! tr -d '\134' <"$work/others" | grep -qF -e "the address $address on $first_bridge." -e "\"probe\":\"$address:" ||
+        refuse "--ip $address: another guest has that address: see its probe, or the comment in its file"
 }
 
 add_card() {
@@ -37,7 +49,7 @@ add_card() {
     its_mac=${vif%%,*}
     ! grep -qiF "$its_mac" "$work/others" || refuse "another card has $its_mac: give this one a new address with --mac"
     echo "$its_mac" >>"$work/others"
-    [ "$card" != 1 ] || first_mac=${its_mac#mac=}
+    [ "$card" != 1 ] || first_mac=${its_mac#mac=} first_bridge=$(echo "$vif" | sed 's/.*bridge=\([^,]*\).*/\1/')
     # xl's default card for a guest without Xen's drivers has only 100 Mbit/s.
     case $boot in bios | uefi) vif="$vif, model=e1000" ;; esac
     vifs="${vifs:+$vifs, }'$vif'"

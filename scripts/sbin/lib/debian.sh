@@ -68,6 +68,8 @@ bootstrap() {
     mount_root
     [ -n "$suite" ] || suite=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release 2>/dev/null) || :
     packages=udev,ifupdown${include:+,$include}
+    # A guest's clock drifts, whatever its host does. Time services conflict, and this one needs systemd.
+    case ,$include, in *,chrony,* | *,ntp,* | *,ntpsec,* | *,openntpd,* | *,sysvinit-core,*) ;; *) packages=$packages,systemd-timesyncd ;; esac
     [ -n "$raid1" ] || packages=$packages,mdadm
     [ "$fs" != xfs ] || packages=$packages,xfsprogs
     # Debian 13's smaller variants have no fsck.ext4 and no resize2fs.

@@ -92,7 +92,7 @@ set_menu() {
         printf 'set timeout=1\nset fallback=1\n'
         for age in '' .old; do
             printf 'menuentry vmlinuz%s {\n    linux /vmlinuz%s %s\n    initrd /initrd.img%s\n}\n' \
-                "$age" "$age" "root=UUID=$uuid ro console=hvc0 net.ifnames=0$quoted" "$age"
+                "$age" "$age" "root=UUID=$uuid ro console=hvc0 net.ifnames=0 fsck.repair=yes$quoted" "$age"
         done
     } | put /boot/grub/grub.cfg
 }

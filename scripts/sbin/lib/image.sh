@@ -3,7 +3,6 @@
 
 # Checks the images before anything is created, and fills in what the options leave open. Needs $work.
 open_images() {
-    needs jq jq
     needs qemu-img qemu-utils
     [ -n "$boot" ] || needs grub-fstest grub-common
     eval "set -- $repeated"
