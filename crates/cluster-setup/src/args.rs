@@ -10,6 +10,7 @@ After an interruption, type the same command again.
 
 Examples:
   cluster-setup create --write --network eth1 node1:/dev/sdb node2:/dev/sdb
+  cluster-setup alerts --write admin@example.com
   cluster-setup add --write node3:/dev/sdb
   cluster-setup add --write --witness tiny
   cluster-setup replace --write node2 /dev/sdc
@@ -60,6 +61,12 @@ pub enum Command {
     /// Replace a disk, a host or a witness, while the guests run
     #[command(after_help = REPLACEMENTS)]
     Replace(Replacement),
+    /// Have all hosts tell you of trouble, and send a test from each
+    Alerts {
+        /// A mail address or a webhook's URL; - reads it from standard input
+        #[arg(value_name = "ADDRESS|URL")]
+        to: String,
+    },
     /// Test a fence device, and give it to a node
     Fence(Device),
     /// Change the transport of the running cluster, one host at a time

@@ -32,6 +32,7 @@ pub struct Facts {
     pub has_keeper: bool,
     pub has_xendomains: bool,
     pub has_watchdog: bool,
+    pub has_alerts: bool,
     /// Why the kernel is not fit for AoE. Empty if it is.
     pub kernel_fault: String,
     /// The AoE addresses that the driver knows, and those of replaced disks, with blanks between them.

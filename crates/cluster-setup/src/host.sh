@@ -3,7 +3,6 @@
 # shellcheck shell=sh disable=SC2154 # $disk and $bytes are disks.sh's, $what and $how are trials.sh's
 set -eu
 umask 022
-PATH=$PATH:/usr/sbin:/sbin
 export VG_TOOL_PLAIN=1
 conf=/etc/cluster/cluster.conf
 table=/etc/cluster/exports
@@ -86,6 +85,7 @@ facts() {
         --argjson has_keeper "$(is systemctl is-enabled xen-keeper)" \
         --argjson has_xendomains "$(is systemctl is-enabled xendomains)" \
         --argjson has_watchdog "$(is test -e /dev/watchdog-xen)" \
+        --argjson has_alerts "$(is test -n "$(run-parts --test /etc/cluster/notify.d 2>/dev/null)")" \
         --arg kernel_fault "$(try_kernel || echo "$what: $how")" \
         --arg seen "$({ aoe-stat | awk '{ print $1 }'; basename -as .retired $labels/*.retired; } 2>/dev/null | xargs)" \
         --argjson has_guard "$([ -e $guard_file ] && is is_guarded || echo false)" \
@@ -305,4 +305,15 @@ await_disks() {
     hint='AoE needs one Ethernet segment, see aoe-sancheck'
     [ ! -e $transport_file ] || hint='see journalctl -u nvme-disks there'
     for name in $2; do await 60 "does not see $name: $hint" is_seen "$name"; done
+}
+
+# put_alerts NAME TEXT SENDER PACKAGE CLUSTER NODE: the test comes first, so that a mistake replaces no program that works.
+put_alerts() {
+    needs "$3" "$4"
+    put 700 "/etc/cluster/notify.d/.$1" "$2"
+    jq -nc --arg cluster "$5" --arg node "$6" '{time: (now | floor), scope: "host", before: "ok", $cluster, $node, level: "ok",
+        summary: "a test of the alerts from \($node)", findings: []}' | timeout 30 "/etc/cluster/notify.d/.$1" ||
+        { rm "/etc/cluster/notify.d/.$1" && refuse 'the test could not be sent'; }
+    mv "/etc/cluster/notify.d/.$1" "/etc/cluster/notify.d/$1"
+    sync /etc/cluster/notify.d
 }

@@ -58,6 +58,7 @@ pub fn plan(survey: &Survey, args: &Hosts, transport: Option<Transport>) -> Resu
         ));
     }
     plan.notes.extend(fencing::verdict(&conf));
+    plan.notes.extend(crate::alerts::advice(survey));
     Ok(plan)
 }
 

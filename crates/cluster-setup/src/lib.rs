@@ -4,6 +4,7 @@
 //! its own, so the same command finishes an interrupted run. `host.sh` has all that runs on the hosts.
 #![forbid(unsafe_code)]
 
+mod alerts;
 mod args;
 mod etc_hosts;
 mod facts;
@@ -36,6 +37,7 @@ pub fn main() -> ExitCode {
             Command::Add { hosts } => join::plan(&survey::for_add(hosts)?, hosts, None)?,
             Command::Replace(replacement) => replace::plan(replacement)?,
             Command::Transport { to } => transport::convert(&survey::members()?, *to)?,
+            Command::Alerts { to } => alerts::plan(&survey::members()?, to)?,
             Command::Fence(device) => fencing::plan_device(&survey::members()?, device)?,
         };
         plan.carry_out(args.write, args.json)?;

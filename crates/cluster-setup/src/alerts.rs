@@ -1,0 +1,42 @@
+//! `cluster-setup alerts`: gives each Xen host a program for `notify.d`. A witness runs no keeper, and so sends nothing.
+
+use anyhow::Result;
+
+use crate::plan::Plan;
+use crate::require;
+use crate::survey::Survey;
+
+const MAIL: &str = include_str!("../../../scripts/dist/examples/mail");
+const WEBHOOK: &str = include_str!("../../../scripts/dist/examples/webhook");
+
+pub fn plan(survey: &Survey, to: &str) -> Result<Plan> {
+    let to = if to == "-" { std::io::stdin().lines().next().transpose()?.unwrap_or_default() } else { to.into() };
+    let to = to.trim();
+    let is_url = to.starts_with("https://") || to.starts_with("http://");
+    // mail(1) takes some other addresses for files or commands.
+    let is_allowed =
+        |it: char| it.is_ascii_alphanumeric() || "@._+-=".contains(it) || is_url && ":/?&%~#,;!$*()[]".contains(it);
+    require!(
+        to.starts_with(char::is_alphanumeric) && to.chars().all(is_allowed),
+        "name a mail address, or a URL that begins with https://"
+    );
+    let (name, text, sender, package) =
+        if is_url { ("webhook", WEBHOOK, "curl", "curl") } else { ("mail", MAIL, "mail", "bsd-mailx") };
+    let lines =
+        text.lines().map(|line| if line.starts_with("to=") { format!("to='{to}'\n") } else { format!("{line}\n") });
+    let (text, mut plan) = (String::from_iter(lines), Plan::default());
+    for host in survey.xen_hosts() {
+        let call = ["put_alerts", name, &text, sender, package, &survey.cluster, &host.name];
+        plan.step(host, format!("send a test, and write /etc/cluster/notify.d/{name}"), &call);
+    }
+    plan.notes.push(format!("See that {} tests arrive, one from each host.", survey.xen_hosts().count()));
+    Ok(plan)
+}
+
+/// A last line for the commands that bring hosts.
+pub fn advice(survey: &Survey) -> Option<String> {
+    let mute =
+        Vec::from_iter(survey.xen_hosts().filter(|host| !host.facts.has_alerts).map(|host| &*host.name)).join(", ");
+    (!mute.is_empty())
+        .then(|| format!("No alerts come from {mute} yet: cluster-setup alerts --write ADDRESS, or a webhook's URL."))
+}
