@@ -17,6 +17,7 @@ use xen_host::notes::{RunDir, remove};
 use super::guest::Stop;
 use super::host::Limits;
 use super::steps::{Action, Event, Kind, Owned, Running};
+use super::turns::Turns;
 use crate::cmd::list;
 use crate::cmd::maintenance::emptiness::Emptiness;
 use crate::cmd::maintenance::{Order, Switch, maintenance};
@@ -27,6 +28,8 @@ use crate::xend::{self, Verb};
 pub struct Driver {
     pub context: Context,
     pub limits: Limits,
+    /// All hosts stop their guests now.
+    pub halts: bool,
     /// This host's name, once cluster-join has answered.
     pub node: OnceLock<String>,
 }
@@ -82,13 +85,15 @@ impl Driver {
             }
             Action::ListRunning => return Ok(Event::Running(self.running().inspect_err(report).ok())),
             Action::ListOwned => return Ok(Event::Owned(self.owned().inspect_err(report).ok())),
-            Action::Stop(guests) => {
+            Action::Stop(mut guests) => {
+                let turns = Turns::new(self.halts.then(|| context.cluster().ok()?.situation().ok()).flatten(), stop);
+                guests.sort_by_key(|(name, _)| turns.of(name));
                 // Ctrl-C waits until this is done. A guest that powers off later would keep its lock and its volumes.
                 let interrupt = SigSet::from(Signal::SIGINT);
                 interrupt.thread_block()?;
                 thread::scope(|scope| {
                     for (name, kind) in guests {
-                        let mut machine = Stop::new(name, kind, stop);
+                        let mut machine = Stop::new(name.clone(), kind, turns.wait_for(context, &name));
                         scope.spawn(move || self.run(|now, event| machine.step(now, event)));
                     }
                 });
@@ -104,7 +109,9 @@ impl Driver {
             }
             Action::Release(name) => return domctl(&["release", &name]),
             Action::Unpause(name) => return domctl(&["unpause", &name]),
-            Action::Shutdown(name) => return domctl(&["shutdown", "--again", "--wait", &stop.to_string(), &name]),
+            Action::Shutdown(name, limit) => {
+                return domctl(&["shutdown", "--again", "--wait", &limit.to_string(), &name]);
+            }
             Action::Destroy(name) => return domctl(&["destroy", "--again", &name]),
             Action::XlShutdown(id, seconds) => {
                 let id = id.map(|id| id.to_string());

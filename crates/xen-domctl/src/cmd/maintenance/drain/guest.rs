@@ -52,7 +52,7 @@ impl Stop {
             }
             (Phase::Preparing, ..) => {
                 self.asked = now;
-                (Phase::ShuttingDown, vec![say("shutting it down"), Action::Shutdown(name)])
+                (Phase::ShuttingDown, vec![say("shutting it down"), Action::Shutdown(name, self.limit)])
             }
             (Phase::ShuttingDown, _, Event::Done, _) | (Phase::FindingToDestroy, _, _, None) | (Phase::Ended, ..) => {
                 (Phase::Ended, Vec::new())

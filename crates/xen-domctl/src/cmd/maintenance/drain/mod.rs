@@ -7,6 +7,7 @@ mod site;
 mod steps;
 #[cfg(test)]
 mod tests;
+mod turns;
 
 use std::path::PathBuf;
 use std::sync::OnceLock;
@@ -66,7 +67,7 @@ pub fn main(args: &Args) -> anyhow::Result<Exit> {
         return site::power_off(stop);
     }
     let limits = Limits { moves, stall, stop, is_going_down: args.if_going_down || args.halt };
-    let driver = Driver { context: Context::new(None, &[])?, limits, node: OnceLock::new() };
+    let driver = Driver { context: Context::new(None, &[])?, limits, halts: args.halt, node: OnceLock::new() };
     if args.end {
         return end(&driver).map(|()| Exit::Ok);
     }

@@ -23,14 +23,14 @@ pub enum Action {
     CallOff(Option<String>),
     ListRunning,
     ListOwned,
-    /// Run a [`super::guest::Stop`] for each guest, all at once.
+    /// Run a [`super::guest::Stop`] for each guest, side by side.
     Stop(Vec<(String, Kind)>),
     /// Wait until no xen-domctl command works on this domain, or on any.
     AwaitCommands(Option<String>),
     /// These four run the command of xen-domctl that has their name.
     Release(String),
     Unpause(String),
-    Shutdown(String),
+    Shutdown(String, u64),
     Destroy(String),
     /// Ask the guest with this id to shut down, or all guests, and wait that long.
     XlShutdown(Option<u32>, u64),
