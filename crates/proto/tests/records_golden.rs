@@ -222,3 +222,14 @@ fn a_lost_cache_is_a_full_resync_for_older_hosts_and_once_they_have_written_the_
     mirror.legs[1].rebuild = true;
     assert!(read(&serde_json::to_string(&mirror).unwrap()).legs[1].rebuild, "another reason outweighs the mark");
 }
+
+#[test]
+fn an_event_and_a_request_to_shut_down_keep_their_format() {
+    use nines_proto::records::history::Event;
+    let event = include_str!("../../../tests/golden/records/history.json").trim_end();
+    assert_eq!(again::<Event>(event).as_deref(), Some(event));
+    assert!((0..event.len()).all(|end| again::<Event>(&event[..end]).is_none()));
+    let asked = include_str!("../../../tests/golden/records/asked.json").trim_end();
+    assert!(serde_json::from_str::<Enrolment>(asked).unwrap().unknown.is_empty());
+    assert_eq!(again::<Enrolment>(asked).as_deref(), Some(asked));
+}

@@ -9,7 +9,7 @@ use crate::cmd::create::Losses;
 use crate::cmd::maintenance::Order;
 use crate::cmd::remove::Removal;
 use crate::cmd::sizes::mebibytes;
-use crate::cmd::{grow, import, passthrough, receive, set, snapshot};
+use crate::cmd::{grow, import, passthrough, receive, set, snapshot, wanted};
 use crate::enrolled::rules::Rules;
 use crate::migrate;
 
@@ -30,6 +30,19 @@ pub struct Args {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Have the cluster start an enrolled domain on the best host
+    Start(wanted::Order),
+    /// Have an enrolled domain shut down, and stay off
+    Stop(wanted::Order),
+    /// Have an enrolled domain shut down, and start with its present settings
+    Restart(wanted::Order),
+    /// Show what has happened to a domain or to all, and who did it
+    History {
+        domain: Option<String>,
+        /// Print one JSON object a line
+        #[arg(long)]
+        json: bool,
+    },
     /// Start a domain on this host
     Create {
         /// A domain file, or a NAME: /etc/xen/auto/NAME or /etc/xen/NAME, with or without .cfg
@@ -392,6 +405,36 @@ pub(crate) struct Session {
 }
 
 impl Command {
+    /// The domain whose history gets this command. Those that may change nothing, or that read the name from a file, note
+    /// themselves.
+    pub fn domain_to_note(&self) -> Option<&str> {
+        match self {
+            Self::Shutdown { domain, .. }
+            | Self::Destroy { domain, .. }
+            | Self::Reboot { domain, .. }
+            | Self::Pause { domain, .. }
+            | Self::Unpause { domain, .. }
+            | Self::Save { domain, .. }
+            | Self::Release { domain, .. }
+            | Self::MemSet { domain, .. }
+            | Self::MemMax { domain, .. }
+            | Self::VcpuSet { domain, .. }
+            | Self::BlockAttach { domain, .. }
+            | Self::BlockDetach { domain, .. }
+            | Self::CdInsert { domain, .. }
+            | Self::CdEject { domain, .. }
+            | Self::NetworkAttach { domain, .. }
+            | Self::NetworkDetach { domain, .. }
+            | Self::Rename { domain, .. }
+            | Self::Rollback { domain, .. }
+            | Self::Unenroll { domain, .. }
+            | Self::Migrate { domain, kept: false, .. }
+            | Self::Heal { domain, kept: false, .. }
+            | Self::Copies { domain: Some(domain), forget: true, .. } => Some(domain),
+            _ => None,
+        }
+    }
+
     /// The domain, if this command is to run on the host that has it. Keepers and shutdown scripts always mean their own
     /// host: a domain that has just moved away must not be stopped at its new place.
     pub fn domain_for_its_host(&self) -> Option<&str> {

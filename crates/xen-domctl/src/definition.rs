@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use nines_cli::{No, decode};
+use nines_cli::{No, clean, decode, log};
 use nines_proto::records::copies::{Copy, Entry};
 use nines_proto::records::{Enrolment, keys};
 use xen_host::domain::{Domain, check_name};
@@ -74,4 +74,18 @@ pub fn copies(cluster: &mut Cluster, name: &str) -> anyhow::Result<Vec<Copy>> {
     let (_, entry) = cluster.client.get(&keys::copies(name), true)?;
     let entry = entry.map(|entry| Entry::read(&entry)).transpose().map_err(anyhow::Error::msg)?;
     Ok(entry.map(|entry| entry.record.copies).unwrap_or_default())
+}
+
+/// Says which settings of an enrolled domain wait for a restart, and returns them. `None`: no such domain runs here.
+pub fn tell_pending(context: &Context, name: &str) -> anyhow::Result<Option<Vec<Difference>>> {
+    let mut cluster = context.cluster()?;
+    let Some(enrolled) = Definition::find(&mut cluster, name)?.filter(|it| it.enrolment.is_some()) else {
+        return Ok(None);
+    };
+    let pending = enrolled.differences(context, &mut cluster)?;
+    if let Some(pending) = pending.as_ref().filter(|all| !all.is_empty()) {
+        pending.iter().for_each(|difference| log(format_args!("{name}: {}", clean(&difference.to_string()))));
+        log(format_args!("{name}: its next start applies that: xen-domctl restart {name}"));
+    }
+    Ok(pending)
 }

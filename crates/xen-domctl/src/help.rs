@@ -8,6 +8,7 @@ const EXAMPLES: &str = "Examples:
   xen-domctl list --cluster         where each domain runs
   xen-domctl console web            its login; Ctrl-] leaves it
   xen-domctl enroll web.cfg         have the cluster start it, and again when its host dies
+  xen-domctl restart web            with its new settings; also start and stop
   xen-domctl explain web            why it does not start
   xen-domctl migrate web node2      move it while it runs
   xen-domctl grow web +10g          make its disk larger
@@ -16,8 +17,8 @@ See also: man fivenines-guide";
 
 /// As in xen-domctl(8).
 const GROUPS: [(&str, &str); 7] = [
-    ("Look", "list show explain console consoles dump-core help"),
-    ("Start and stop", "create shutdown reboot destroy pause unpause save restore release remove"),
+    ("Look", "list show history explain console consoles dump-core help"),
+    ("Start and stop", "start stop restart create shutdown reboot destroy pause unpause save restore release remove"),
     ("Protect", "enroll unenroll"),
     ("Move", "migrate balance"),
     (

@@ -14,6 +14,7 @@ mod enrolled;
 mod gates;
 mod guest_md;
 mod help;
+mod history;
 mod image;
 mod making;
 mod migrate;

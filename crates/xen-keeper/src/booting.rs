@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// A guest that has not written to any disk counts as booted after this time.
-const LONG: Duration = Duration::from_secs(120);
+pub const LONG: Duration = Duration::from_secs(120);
 /// xl lists a new domain before it adds the disks. After this time, we assume that the domain has no xen-blkback disk.
 const BUILT: Duration = Duration::from_secs(10);
 /// Linux's xen-blkback has a folder for each disk of each domain here, `vbd-ID-DISK`.

@@ -1,24 +1,27 @@
 //! What this host knows of its domains and of itself.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::Sender;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use nines_proto::records::Need;
+use nines_proto::records::history::{Event, KEEPER};
 use nines_proto::records::outages::Hang;
 use xen_host::memory::Memory;
 use xen_host::notes::RunDir;
 use xen_host::{arrivals, monitor, needs};
 use xen_plan::{Found, Here, Situation, Symptom};
 
-use crate::booting::Booting;
+use crate::booting::{self, Booting};
 use crate::commands::Domctl;
 use crate::listing::{self, Listed, found};
+use crate::lives::{Life, Sight};
 use crate::news::News;
 use crate::ports::Ports;
 use crate::probes::{Answers, Probes};
 use crate::processors::Processors;
+use crate::shutdowns::Shutdowns;
 use crate::smart::Smart;
 use crate::stalls::Stalls;
 use crate::trials::Trials;
@@ -40,6 +43,10 @@ pub struct Host {
     /// Whether a guest has stopped answering its probe.
     has_silent: bool,
     booting: Booting,
+    lives: BTreeMap<String, Life>,
+    /// What the guests' history lacks so far.
+    pub events: Vec<Event>,
+    shutdowns: Shutdowns,
     processors: Processors,
     stalls: Stalls,
     probes: Probes,
@@ -62,6 +69,9 @@ impl Host {
             answered: BTreeSet::new(),
             has_silent: false,
             booting,
+            lives: BTreeMap::new(),
+            events: Vec::new(),
+            shutdowns: Shutdowns::default(),
             processors,
             stalls,
             probes,
@@ -142,43 +152,71 @@ impl Host {
         if self.awaits_xl.is_some() {
             return self.look_without_xl(situation, here);
         }
-        let running = self.domains.iter().filter(|listed| listed.id.is_some() && !listed.ended);
-        let probe = |listed: &Listed| Some((listed.name.clone(), situation.wanted(&listed.name)?.probe?));
-        let probes = self.probes.look(running.filter_map(probe).collect());
+        self.look_at_guests(situation, now, &breaks.domains, &mut here);
+        here
+    }
+
+    /// `portless` has the ids of the domains with a port that leads nowhere.
+    fn look_at_guests(&mut self, situation: &Situation, now: Duration, portless: &BTreeSet<u32>, here: &mut Here) {
+        here.domains.extend(self.domains.iter().filter_map(|it| Some((it.name.clone(), found(it, cause::of)?))));
+        // A probe goes on through a reboot.
+        let running = here
+            .domains
+            .iter()
+            .filter(|(name, it)| matches!(it, Found::Running { .. }) && !situation.is_asked_to_end(name));
+        let probes = self
+            .probes
+            .look(running.filter_map(|(name, _)| Some((name.clone(), situation.wanted(name)?.probe?))).collect());
+        self.lives.retain(|name, _| situation.is_on(name, &situation.node));
         self.has_silent = false;
         for listed in &self.domains {
-            let mut symptom = listed.symptom();
+            let (name, time, mut symptom) = (&listed.name, here.time, listed.symptom());
+            let (answers, mut is_cut_off) = (probes.get(name), self.stalls.is_sealed());
+            let is_up = answers.is_some_and(|answers| answers.is_up);
+            let mut stalls = answers.map(|answers| answers.stalls.clone()).unwrap_or_default();
             if let Some(id) = listed.id {
-                let mut bridges = situation.wanted(&listed.name).into_iter().flat_map(|it| it.bridges());
-                let answers = probes.get(&listed.name);
+                let mut bridges = situation.wanted(name).into_iter().flat_map(|it| it.bridges());
                 // The host's own probe passes no cable, but it does pass a port.
-                let lacks_port = breaks.domains.contains(&id) && !answers.is_some_and(|answers| answers.is_up);
-                if lacks_port || bridges.any(|bridge| here.unplugged.contains(bridge)) {
-                    symptom = symptom.or(listed.runs().then_some(Symptom { hang: Hang::Offline, restartable: None }));
+                if listed.runs() && (portless.contains(&id) && !is_up || bridges.any(|it| here.unplugged.contains(it)))
+                {
+                    (symptom, is_cut_off) =
+                        (symptom.or(Some(Symptom { hang: Hang::Offline, restartable: None })), true);
                 }
-                if self.booting.is(now, id, answers.map(|answers| answers.is_up)) {
-                    here.booting.insert(listed.name.clone());
+                // Further boots do not excuse a long silence.
+                let silence =
+                    stalls.last().filter(|it| it.until.is_none()).map_or(0, |it| time.saturating_sub(it.from));
+                if self.booting.is(now, id, answers.map(|_| is_up)) && silence < booting::LONG.as_secs() {
+                    here.booting.insert(name.clone());
                 }
-                self.answered.extend(answers.is_some_and(|answers| answers.is_up).then_some(id));
+                self.answered.extend(is_up.then_some(id));
                 if answers.is_some_and(Answers::is_down) {
                     // If the guest has never answered, the probe's address may be wrong, or fsck may be running.
                     let restartable = self.answered.get(&id).copied();
                     self.has_silent |= restartable.is_some();
                     symptom = symptom.or(listed.is_built().then_some(Symptom { hang: Hang::Silent, restartable }));
                 }
-                let mut stalls = self.stalls.of(id);
-                stalls.extend(answers.into_iter().flat_map(|answers| &answers.stalls));
-                stalls.sort_by_key(|stall| stall.from);
-                here.stalls.insert(listed.name.clone(), stalls);
+                stalls.extend(self.stalls.of(id));
+                if situation.is_asked_to_end(name) && listed.runs() && !RunDir::from_env().is_guarded(name) {
+                    self.shutdowns.ask(name, id);
+                }
             }
-            if let Some(symptom) = symptom.filter(|symptom| !is_worked_on(listed, *symptom)) {
-                here.symptoms.insert(listed.name.clone(), symptom);
+            let (life, found) = (self.lives.entry(name.clone()).or_default(), here.domains.get(name).copied());
+            if let Some(what) = life.look(Sight { uptime: now, time, id: listed.id, found, answers: is_up, is_cut_off })
+            {
+                nines_cli::log(format_args!("{name}: {what}"));
+                let (domain, host) = (name.clone(), situation.node.clone());
+                self.events.push(Event { time, domain, host, user: KEEPER.into(), what: what.into() });
             }
-            if let Some(found) = found(listed, cause::of) {
-                here.domains.insert(listed.name.clone(), found);
+            if life.loops() {
+                symptom = Some(Symptom { hang: Hang::Loops, restartable: None });
+                here.booting.remove(name);
             }
+            stalls.extend(life.stalls());
+            stalls.sort_by_key(|stall| (stall.from, stall.why));
+            here.stalls.insert(name.clone(), stalls);
+            here.symptoms
+                .extend(symptom.filter(|symptom| !is_worked_on(listed, *symptom)).map(|it| (name.clone(), it)));
         }
-        here
     }
 
     /// Guests run on without xenstored, but then only their probes show it.

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
 use nines_cli::{Exit, Ready, log};
 use nines_proto::ctl::{Client, ClientError};
 use nines_proto::records;
@@ -53,7 +54,7 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
     let hears_ends = Arc::new(AtomicBool::new(false));
     news::watch_domains(sender.clone(), hears_ends.clone());
     let stalls = Stalls::default();
-    stalls.watch(sender.clone());
+    stalls.watch(Client::path(socket.as_deref()).with_extension("sealed"), sender.clone());
     let notifier = Notifier::start(socket.clone());
     let mut serving = Serving {
         domctl: Domctl::from_env(socket.clone()),
@@ -152,6 +153,10 @@ impl Serving {
         )?;
         old_enrolments::writes(&now).try_for_each(|decision| write(&mut client, &now, &decision))?;
         self.packages.look(&now);
+        if now.quorate {
+            let mut events = self.host.events.drain(..);
+            events.try_for_each(|event| event.append(&mut client)).context("the history lacks an event")?;
+        }
         Ok(self.host.trouble().map(str::to_owned).or_else(|| hang(&now)).or(now.unreadable.into_iter().next()))
     }
 

@@ -23,18 +23,27 @@ const LOOKS: u32 = 2;
 pub struct Stalls(Arc<Mutex<Guests>>);
 
 impl Stalls {
-    /// Watches the disks from now on, and reports when a stall begins or ends.
-    pub fn watch(&self, news: Sender<News>) {
+    /// Watches the disks from now on, and reports when a stall or a seal begins or ends. cluster-join fills the file `seal`
+    /// while this host is sealed.
+    pub fn watch(&self, seal: PathBuf, news: Sender<News>) {
         let guests = self.0.clone();
         thread::spawn(move || {
             loop {
                 let disks = disks(Path::new("/sys"));
-                if guests.lock().unwrap_or_else(PoisonError::into_inner).look(nines_cli::now(), &disks) {
+                let is_sealed = fs::metadata(&seal).is_ok_and(|file| file.len() > 0);
+                let mut guests = guests.lock().unwrap_or_else(PoisonError::into_inner);
+                let was_sealed = std::mem::replace(&mut guests.is_sealed, is_sealed);
+                if guests.look(nines_cli::now(), &disks) || is_sealed != was_sealed {
                     tell(&news);
                 }
+                drop(guests);
                 thread::sleep(PAUSE);
             }
         });
+    }
+
+    pub fn is_sealed(&self) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_sealed
     }
 
     /// The last stalls of the domain with this id.
@@ -73,6 +82,7 @@ impl Busy {
 
 #[derive(Debug, Default)]
 struct Guests {
+    is_sealed: bool,
     busy: BTreeMap<PathBuf, Busy>,
     stalls: BTreeMap<u32, Vec<Stall>>,
 }

@@ -14,6 +14,8 @@ pub struct Proposal {
     pub from: String,
     pub to: String,
     pub why: String,
+    /// The move restores `--apart` or `--prefer`.
+    pub restores_rule: bool,
 }
 
 impl Situation {
@@ -27,8 +29,12 @@ impl Situation {
             |name: &str| self.held.get(name).is_some_and(|holder| !holder.moving && self.is_member(&holder.node));
         let running = self.domains.iter().filter(|(name, of)| of.value.state == Wanted::Up && settled(name));
         let mut running: Vec<_> = running.map(|(name, keyed)| (name.as_str(), &keyed.value)).collect();
-        // Large domains first, because small domains fit more easily into the memory that is left.
-        running.sort_by_key(|(name, enrolment)| (Reverse(enrolment.takes()), *name));
+        // Of two that are to run apart, the one moves that prefers another host. Then large domains come first, because
+        // small ones fit more easily into the memory that is left.
+        running.sort_by_key(|(name, enrolment)| {
+            let is_content = enrolment.prefer.first().is_none_or(|best| self.is_on(name, best));
+            (is_content, !enrolment.prefer.is_empty(), Reverse(enrolment.takes()), *name)
+        });
         let mut proposals = Vec::new();
         for (domain, enrolment) in running {
             let Some(from) = board.take(domain, enrolment) else { continue };
@@ -55,7 +61,8 @@ impl Situation {
             };
             board.put(domain, enrolment, to);
             let (domain, from, to) = (domain.to_owned(), from.to_owned(), to.to_owned());
-            proposals.push(Proposal { domain, from, to, why });
+            let restores_rule = (then.near, then.liked) < (now.near, now.liked);
+            proposals.push(Proposal { domain, from, to, why, restores_rule });
         }
         proposals
     }

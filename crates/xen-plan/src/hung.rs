@@ -23,6 +23,7 @@ impl Situation {
             Hang::Offline => ("its network port is down, or in no bridge", format!("ssh {host} ip link")),
             Hang::Suspended => ("a failed save or migration has left it suspended", restart),
             Hang::Silent => ("it does not answer its probe", restart),
+            Hang::Loops => ("it reboots again and again", format!("xen-domctl console {domain}")),
             Hang::ShutDown => ("it has shut down, and xl neither removes nor restarts it", restart),
             Hang::Dying => {
                 ("it has ended, but Xen cannot remove it, and its disks stay open", format!("ssh {host} reboot"))

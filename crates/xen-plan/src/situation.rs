@@ -321,13 +321,16 @@ impl Situation {
                 Some((how, _)) => ("hangs", how),
                 None => ("up", format!("on {}", holder.node)),
             },
+            (Some(holder), _) if self.is_asked_to_end(name) => {
+                ("stopped", format!("{why}; it still shuts down on {}", holder.node))
+            }
             (Some(holder), state) => {
                 let word = if state == Wanted::Stopped { "stopped" } else { "given-up" };
                 let has = format!("{} still has it, but it is not kept running", holder.node);
                 (word, format!("{has}; enroll it again to change that"))
             }
-            (None, Wanted::Stopped) => ("stopped", format!("{why}; xen-domctl create {name} starts it")),
-            (None, Wanted::GivenUp) => ("given-up", format!("{why}; xen-domctl create {name} tries again")),
+            (None, Wanted::Stopped) => ("stopped", format!("{why}; xen-domctl start {name} starts it")),
+            (None, Wanted::GivenUp) => ("given-up", format!("{why}; xen-domctl start {name} tries again")),
             (None, Wanted::Up) => match self.plan.value.starts.get(name) {
                 Some(node) => ("starts", format!("on {node}")),
                 None => match self.awaited(name) {
@@ -338,6 +341,12 @@ impl Situation {
                 },
             },
         }
+    }
+
+    /// Whether `stop` or `restart` waits for the end of the domain's present run.
+    #[must_use]
+    pub fn is_asked_to_end(&self, name: &str) -> bool {
+        self.held.get(name).zip(self.domains.get(name)).is_some_and(|(holder, it)| it.value.asked == Some(holder.since))
     }
 
     /// The domains that should run, but whose lock no host holds.

@@ -151,6 +151,12 @@ pub struct Member {
 impl Member {
     /// Stands for the releases that do not tell their number.
     pub const OLD: &str = "<0.4.0";
+
+    /// Whether the node is known to run a release before 0.5.0.
+    #[must_use]
+    pub fn is_before_0_5(&self) -> bool {
+        self.version.as_ref().is_some_and(|version| version == Self::OLD || version.starts_with("0.4."))
+    }
 }
 
 /// A node's role in the consensus.

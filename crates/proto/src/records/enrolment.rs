@@ -32,6 +32,12 @@ pub struct Enrolment {
     /// Why the domain is stopped or given up. Reports print this text.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub why: String,
+    /// `stop` or `restart` asks the guest to shut down. This is when its host got the lock, so no later run is meant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub asked: Option<u64>,
+    /// `xen-domctl remove` refuses the domain.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub protect: bool,
     /// Domains of a lower class start first.
     #[serde(default)]
     pub class: u32,

@@ -22,6 +22,7 @@ pub const TOLD: &str = "xen/told";
 pub const TWINS: &str = "xen/twins/";
 pub const UNREADABLE: &str = "xen/unreadable/";
 pub const WRONG_DISKS: &str = "xen/wrong-disks/";
+pub const HISTORY: &str = "history/";
 pub const REGISTRY: &str = "xen-domctl/";
 /// Hosts that were shut down in an orderly way. cluster-join writes these keys itself.
 pub const HOSTS_DOWN: &str = "cluster/hosts-down/";

@@ -13,6 +13,7 @@ pub mod dlm;
 pub mod domain_lock;
 mod enrolment;
 pub mod groups;
+pub mod history;
 pub mod keys;
 mod loss;
 mod maintenance;

@@ -27,6 +27,8 @@ pub enum Why {
     NoRoom,
     /// The guest stood still for a migration.
     Migration,
+    /// The guest had no way to the network, or its host was sealed.
+    Network,
     /// Nobody knows the reason, or only a later version of this program knows it.
     #[serde(other)]
     Unknown,
@@ -43,6 +45,7 @@ impl Why {
             Self::Crash => "crash",
             Self::NoRoom => "no-room",
             Self::Migration => "migration",
+            Self::Network => "network",
             Self::Unknown => "unknown",
         }
     }
@@ -66,6 +69,8 @@ pub enum Hang {
     Starting,
     /// A network card of the guest leads nowhere.
     Offline,
+    /// The guest reboots again and again.
+    Loops,
     /// A later version knows this kind of hang.
     #[serde(other)]
     Other,
@@ -93,7 +98,7 @@ pub struct Open {
     pub why: Why,
 }
 
-/// A time in which a running guest did not work: it waited for a disk, or did not answer its probe.
+/// A time in which a running guest did not work: it waited for a disk, was cut off, or did not answer its probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stall {
     pub from: u64,

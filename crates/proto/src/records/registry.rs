@@ -17,6 +17,9 @@ pub struct Registration {
     /// The Ethernet addresses in the domain file, each with its bridge if the file names one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub cards: BTreeMap<String, String>,
+    /// In MiB, as of the domain's start or its last `mem-set`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory: Option<u64>,
 }
 
 /// A volume that a domain uses.

@@ -31,6 +31,7 @@ pub fn entry_of(domain: &Domain, volumes: Vec<Use>) -> Registration {
         volumes,
         disks: domain.disks.iter().filter_map(disk).collect(),
         cards: domain.vifs().iter().filter_map(card).collect(),
+        memory: domain.number("memory"),
     }
 }
 

@@ -10,7 +10,8 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use nines_cli::{Exit, No, log};
 use nines_proto::records::copies::Record;
-use nines_proto::records::{Access, Use};
+use nines_proto::records::outages::{Ledger, Why};
+use nines_proto::records::{Access, Use, keys};
 use nines_sys::poll::Polling;
 use xen_host::domain::Domain;
 use xen_host::identity::Identity;
@@ -115,7 +116,14 @@ fn is_emulated() -> bool {
 /// Starts a domain for a keeper. If the start fails, the exit status tells the keeper whether the domain is to blame.
 pub fn create_for_keeper(context: &Context, file: &Path) -> anyhow::Result<Exit> {
     match create(context, file, &Losses::default()) {
-        Ok(_) => Ok(Exit::Ok),
+        Ok(name) => {
+            crate::history::happened(
+                context,
+                &name,
+                if was_lost(context, &name) { "has started after the loss of its host" } else { "has started" },
+            );
+            Ok(Exit::Ok)
+        }
         Err(error) if error.downcast_ref::<NotBuilt>().is_some() => {
             log(format_args!("{error:#}"));
             enrolled::check_memory(context, file)?;
@@ -123,6 +131,13 @@ pub fn create_for_keeper(context: &Context, file: &Path) -> anyhow::Result<Exit>
         }
         Err(error) => Err(error),
     }
+}
+
+fn was_lost(context: &Context, name: &str) -> bool {
+    let entry = context.cluster().ok().and_then(|mut cluster| cluster.client.get(&keys::outages(name), true).ok()?.1);
+    entry
+        .and_then(|entry| serde_json::from_str::<Ledger>(&entry.value).ok()?.open)
+        .is_some_and(|open| open.why == Why::Host)
 }
 
 /// Refuses a domain that is on this host already, under any name.

@@ -85,6 +85,9 @@ pub fn grow(context: &Context, name: &str, vdev: Option<&str>, size: Size, json:
         })?;
     }
     let (changed, size) = (present < wanted, self::sizes(context, &volumes)?.into_iter().min().unwrap_or(0));
+    if changed {
+        crate::history::typed(context, name);
+    }
     let in_guest = left_to_type(&vdev, is_mirror);
     let mut out = nines_cli::stdout();
     if json {

@@ -4,6 +4,7 @@ use std::io::Write;
 
 use nines_cli::{Exit, No, clean, log};
 use nines_proto::ctl::utc;
+use nines_proto::records::{Registration, keys};
 use serde::Serialize;
 use xen_host::identity::Identity;
 use xen_host::monitor;
@@ -37,7 +38,7 @@ pub fn local(context: &Context, wanted: &[String], json: bool) -> anyhow::Result
     Ok(Exit::Ok)
 }
 
-/// A domain of the cluster. `running`, `id`, `memory` and `state` are there only for domains of this host.
+/// A domain of the cluster. `running`, `id` and `state` are there only for domains of this host.
 #[derive(Debug, Default, Serialize, PartialEq)]
 pub struct Entry {
     pub name: String,
@@ -132,6 +133,13 @@ pub fn entries(context: &Context) -> anyhow::Result<Vec<Entry>> {
     }
     add_enrolled(&mut entries, &situation);
     add_saved(&mut entries, &situation);
+    let (_, registry) = cluster.client.keys(keys::REGISTRY, true)?;
+    for entry in entries.iter_mut().filter(|entry| entry.running.is_none()) {
+        let key = keys::registry(&entry.name);
+        let record = registry.binary_search_by(|it| it.key.cmp(&key)).ok().filter(|_| !entry.host.is_empty());
+        let started = record.and_then(|at| serde_json::from_str::<Registration>(&registry[at].value).ok()?.memory);
+        entry.memory = started.or(situation.domains.get(&entry.name).map(|enrolled| enrolled.value.memory));
+    }
     entries.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(entries)
 }
@@ -157,7 +165,7 @@ pub fn cluster(context: &Context, json: bool) -> anyhow::Result<Exit> {
             (Some(state), _) => state.as_str(),
             (None, Some(false)) => "ended",
             (None, Some(true)) => "reboots",
-            (None, None) => "-",
+            (None, None) => entry.kept.unwrap_or("started"),
         };
         writeln!(
             out,

@@ -1,6 +1,6 @@
 //! The commands, each in a file or folder of its name. `block` has those for disks and CDs, `sizes` those for memory
 //! and processors, `stop` has `shutdown`, `destroy` and `release`, and `heal` is in `rebuild` and [`crate::guest_md`].
-//! `pause` is in [`crate::pause`].
+//! `pause` is in [`crate::pause`], `history` in [`crate::history`], and `wanted` has `start`, `stop` and `restart`.
 //!
 //! A change of a running domain is also made in the domain's note, because a migration and a save use the note. As with
 //! xl, the change lasts until the domain is started from its file again. `set` changes the enrolled file too.
@@ -35,12 +35,14 @@ pub mod sizes;
 pub mod snapshot;
 pub mod stop;
 pub mod tend;
+pub mod wanted;
 
 use std::io::Write;
 use std::time::Duration;
 
 use clap::Parser;
-use nines_cli::{Exit, log};
+use nines_cli::{Exit, No, log};
+use nines_proto::ctl::ClientError;
 use nines_proto::records::Wanted;
 use nix::sys::signal::Signal;
 use xen_host::notes::RunDir;
@@ -53,7 +55,7 @@ use crate::context::{Context, ending_signals};
 use crate::guest_md::heal;
 use crate::migrate::Options;
 use crate::remote::client::{Host, own_words};
-use crate::{backup, enrolled, guest_md, image, names, pause};
+use crate::{backup, enrolled, guest_md, history, image, names, pause};
 
 /// Runs the program.
 ///
@@ -64,6 +66,10 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         // Any signal may kill these commands: they change at most one key, or order work that others finish.
         Command::List { .. }
         | Command::Show { .. }
+        | Command::History { .. }
+        | Command::Start(_)
+        | Command::Stop(_)
+        | Command::Restart(_)
         | Command::Snapshots { .. }
         | Command::Copies { .. }
         | Command::Console { .. }
@@ -84,6 +90,9 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         Command::Set(_) | Command::Grow { .. } | Command::Backup { .. } | Command::Snapshot { .. }
     );
     let context = Context { kept, is_lasting, ..Context::new(args.socket, stoppable)? };
+    if let Command::Set(changes) = &args.command {
+        set::refuse_slip(&context, changes)?;
+    }
     if !args.here
         && !matches!(args.command, Command::Backup { .. })
         && let Some(exit) = on_its_host(&context, &args.command)?
@@ -91,85 +100,102 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         return Ok(exit);
     }
     make_way(&context, &args.command);
-    match args.command {
-        Command::Create { file, kept: true, .. } => create::create_for_keeper(&context, &file),
+    // Afterwards an id may name no domain.
+    let noted = args.command.domain_to_note().and_then(|typed| match typed.parse::<u32>() {
+        Ok(_) => names::called(&RunDir::from_env(), &context.xl, typed).ok(),
+        Err(_) => xen_host::domain::check_name(typed).ok().map(|()| typed.into()),
+    });
+    let done = run(&context, args.command, args.here);
+    // A refusal has changed nothing, but a guest may still obey a command that has failed.
+    if let Some(domain) = noted.filter(|_| !done.as_ref().is_err_and(|it| it.is::<No>() || it.is::<ClientError>())) {
+        history::typed_with(&context, &domain, if done.is_ok() { "" } else { " (has failed)" });
+    }
+    done
+}
+
+fn run(context: &Context, command: Command, is_here: bool) -> anyhow::Result<Exit> {
+    match command {
+        Command::Start(order) => wanted::want(context, &order, wanted::Wish::Start),
+        Command::Stop(order) => wanted::want(context, &order, wanted::Wish::Stop),
+        Command::Restart(order) => wanted::want(context, &order, wanted::Wish::Restart),
+        Command::History { domain, json } => history::show(context, domain.as_deref(), json),
+        Command::Create { file, kept: true, .. } => create::create_for_keeper(context, &file),
         Command::Create { file, console, losses, .. } => {
-            let name = create::create(&context, &file, &losses)?;
-            enrolled::started(&context, &name, &file);
-            if console { console::attach(&context, &RunDir::open()?, &name) } else { Ok(Exit::Ok) }
+            let name = create::create(context, &file, &losses)?;
+            enrolled::started(context, &name, &file);
+            history::typed(context, &name);
+            if console { console::attach(context, &RunDir::open()?, &name) } else { Ok(Exit::Ok) }
         }
-        Command::List { cluster: false, domains, json } => list::local(&context, &domains, json),
-        Command::List { cluster: true, json, .. } => list::cluster(&context, json),
-        Command::Show { domain, file, json } => show::show(&context, &domain, file, json),
-        Command::Set(changes) => set::set(&context, &changes),
-        Command::Grow { domain, vdev, size, json } => grow::grow(&context, &domain, vdev.as_deref(), size, json),
-        Command::Snapshot { domain, label, remove, json } => {
-            snapshot::snapshot(&context, &domain, &label, remove, json)
-        }
-        Command::Snapshots { domain, json } => snapshot::list(&context, &domain, json),
-        Command::Rollback { domain, label, json } => snapshot::rollback(&context, &domain, &label, json),
-        Command::Remove(removal) => remove::remove(&context, &removal),
-        Command::Copies { domain: Some(domain), forget: true, .. } => guest_md::forget::forget(&context, &domain),
-        Command::Copies { domain: Some(domain), record: true, .. } => guest_md::record::record(&context, &domain),
-        Command::Copies { domain, json, .. } => copies::show(&context, domain.as_deref(), json),
-        Command::Heal { domain, rebuild: true, kept, .. } => rebuild::rebuild(&context, &domain, !kept),
-        Command::Scrub { domain: Some(domain), last: true, json } => scrub::show_last(&context, &domain, json),
-        Command::Scrub { domain, json, .. } => scrub::scrub(&context, domain.as_deref(), json),
-        Command::Heal { domain, overwrite, kept, .. } => heal::heal(&context, &domain, overwrite.as_deref(), kept),
+        Command::List { cluster: false, domains, json } => list::local(context, &domains, json),
+        Command::List { cluster: true, json, .. } => list::cluster(context, json),
+        Command::Show { domain, file, json } => show::show(context, &domain, file, json),
+        Command::Set(changes) => set::set(context, &changes),
+        Command::Grow { domain, vdev, size, json } => grow::grow(context, &domain, vdev.as_deref(), size, json),
+        Command::Snapshot { domain, label, remove, json } => snapshot::snapshot(context, &domain, &label, remove, json),
+        Command::Snapshots { domain, json } => snapshot::list(context, &domain, json),
+        Command::Rollback { domain, label, json } => snapshot::rollback(context, &domain, &label, json),
+        Command::Remove(removal) => remove::remove(context, &removal),
+        Command::Copies { domain: Some(domain), forget: true, .. } => guest_md::forget::forget(context, &domain),
+        Command::Copies { domain: Some(domain), record: true, .. } => guest_md::record::record(context, &domain),
+        Command::Copies { domain, json, .. } => copies::show(context, domain.as_deref(), json),
+        Command::Heal { domain, rebuild: true, kept, .. } => rebuild::rebuild(context, &domain, !kept),
+        Command::Scrub { domain: Some(domain), last: true, json } => scrub::show_last(context, &domain, json),
+        Command::Scrub { domain, json, .. } => scrub::scrub(context, domain.as_deref(), json),
+        Command::Heal { domain, overwrite, kept, .. } => heal::heal(context, &domain, overwrite.as_deref(), kept),
         Command::Shutdown { domain, again, patience } => {
-            stop::shutdown(&context, &domain, Duration::from_secs(patience.wait), again)
+            stop::shutdown(context, &domain, Duration::from_secs(patience.wait), again)
         }
-        Command::Reboot { domain, patience } => reboot::reboot(&context, &domain, Duration::from_secs(patience.wait)),
-        Command::Destroy { domain, again } => stop::destroy(&context, &domain, again),
+        Command::Reboot { domain, patience } => reboot::reboot(context, &domain, Duration::from_secs(patience.wait)),
+        Command::Destroy { domain, again } => stop::destroy(context, &domain, again),
         Command::Console { domain } => {
             let run = RunDir::open()?;
-            console::attach(&context, &run, &names::called(&run, &context.xl, &domain)?)
+            console::attach(context, &run, &names::called(&run, &context.xl, &domain)?)
         }
-        Command::Consoles { json } => console::list(&context, json),
-        Command::Pause { domain } => pause::pause(&context, &domain),
-        Command::Unpause { domain } => pause::unpause(&context, &domain),
-        Command::Save { domain, file } => save::save(&context, &domain, &file),
-        Command::Restore { domain, file, paused } => restore::restore(&context, domain.as_deref(), &file, paused),
-        Command::Release { domain } => stop::release(&context, &domain),
-        Command::DumpCore { domain, file } => image::dump_core(&context, &domain, &file),
-        Command::MemSet { domain, size } => sizes::mem_set(&context, &domain, size),
-        Command::MemMax { domain, size } => sizes::mem_max(&context, &domain, size),
-        Command::VcpuSet { domain, count, ignore_host } => sizes::vcpu_set(&context, &domain, count, ignore_host),
-        Command::BlockAttach { domain, disk } => block::attach(&context, &domain, &disk),
-        Command::BlockDetach { domain, vdev, force } => block::detach(&context, &domain, &vdev, force),
-        Command::CdInsert { domain, vdev, file } => block::change_cd(&context, &domain, &vdev, Some(&file)),
-        Command::CdEject { domain, vdev } => block::change_cd(&context, &domain, &vdev, None),
-        Command::NetworkAttach { domain, vif } => network::attach(&context, &domain, &vif),
-        Command::NetworkDetach { domain, card } => network::detach(&context, &domain, &card),
-        Command::Rename { domain, name } => rename::rename(&context, &domain, &name),
+        Command::Consoles { json } => console::list(context, json),
+        Command::Pause { domain } => pause::pause(context, &domain),
+        Command::Unpause { domain } => pause::unpause(context, &domain),
+        Command::Save { domain, file } => save::save(context, &domain, &file),
+        Command::Restore { domain, file, paused } => restore::restore(context, domain.as_deref(), &file, paused),
+        Command::Release { domain } => stop::release(context, &domain),
+        Command::DumpCore { domain, file } => image::dump_core(context, &domain, &file),
+        Command::MemSet { domain, size } => sizes::mem_set(context, &domain, size),
+        Command::MemMax { domain, size } => sizes::mem_max(context, &domain, size),
+        Command::VcpuSet { domain, count, ignore_host } => sizes::vcpu_set(context, &domain, count, ignore_host),
+        Command::BlockAttach { domain, disk } => block::attach(context, &domain, &disk),
+        Command::BlockDetach { domain, vdev, force } => block::detach(context, &domain, &vdev, force),
+        Command::CdInsert { domain, vdev, file } => block::change_cd(context, &domain, &vdev, Some(&file)),
+        Command::CdEject { domain, vdev } => block::change_cd(context, &domain, &vdev, None),
+        Command::NetworkAttach { domain, vif } => network::attach(context, &domain, &vif),
+        Command::NetworkDetach { domain, card } => network::detach(context, &domain, &card),
+        Command::Rename { domain, name } => rename::rename(context, &domain, &name),
         Command::Migrate { domain, node, live: _, kept: _, max_pause, port, session: Session { conf, key } } => {
-            move_to(&context, &domain, &node, &Options { port, conf, key, max_pause })
+            move_to(context, &domain, &node, &Options { port, conf, key, max_pause })
         }
         Command::Receive(options) => {
             let Some(_presence) = Daemon::Receive.attend(&context.signals)? else { return Ok(Exit::Ok) };
-            receive::receive(&context, &options)
+            receive::receive(context, &options)
         }
-        Command::Enroll { file, rules } => enroll::enroll(&context, &file, &rules),
-        Command::Unenroll { domain } => enroll::unenroll(&context, &domain),
-        Command::Explain { domain } => explain::explain(&context, &domain),
-        Command::Balance { data, dry_run, json } => balance::balance(&context, data, dry_run, json),
-        Command::Cpuid { json } => cpuid::cpuid(&context, json),
+        Command::Enroll { file, rules } => enroll::enroll(context, &file, &rules),
+        Command::Unenroll { domain } => enroll::unenroll(context, &domain),
+        Command::Explain { domain } => explain::explain(context, &domain),
+        Command::Balance { data, dry_run, json } => balance::balance(context, data, dry_run, json),
+        Command::Cpuid { json } => cpuid::cpuid(context, json),
         Command::NewMachine { look, work, images } => import::print_machine(&work, &images, look),
         Command::NewCard { name, values } => import::print_card(&name, &values),
-        Command::NewDomain { making, step } => import::make(&context, &making, &step),
-        Command::BootFiles => boot_files::show(&context),
-        Command::Maintenance(order) => maintenance::maintenance(&context, &order),
+        Command::NewDomain { making, step } => import::make(context, &making, &step),
+        Command::BootFiles => boot_files::show(context),
+        Command::Maintenance(order) => maintenance::maintenance(context, &order),
         Command::PutAway { domain, state, why } => {
             let state = match state.as_deref() {
                 None => Wanted::Up,
                 Some("stopped") => Wanted::Stopped,
                 Some(_) => Wanted::GivenUp,
             };
-            stop::release_ended(&context, &domain, state, &why)
+            stop::release_ended(context, &domain, state, &why)
         }
-        Command::Tend { domain } => tend::tend(&context, &domain),
-        Command::EndHung { domain, id, silent } => enrolled::hangs::end_hung(&context, &domain, id, silent),
-        Command::Backup { domain, options } => backup::as_verb(&context, &domain, &options, args.here),
+        Command::Tend { domain } => tend::tend(context, &domain),
+        Command::EndHung { domain, id, silent } => enrolled::hangs::end_hung(context, &domain, id, silent),
+        Command::Backup { domain, options } => backup::as_verb(context, &domain, &options, is_here),
         Command::Help { command } => help(&context.xl, command.as_deref()),
         Command::Passed(words) => Err(passthrough::pass(&context.xl, &words)),
         Command::MigratePipe { socket } => {
@@ -216,7 +242,11 @@ fn move_to(context: &Context, domain: &str, typed: &str, options: &Options) -> a
     if migrate::destination(&status.members, &status.node, node).is_ok() {
         backup::lock::call_off(context, "migrate", domain);
     }
-    migrate::migrate(context, domain, node, options)
+    let exit = migrate::migrate(context, domain, node, options)?;
+    if context.kept {
+        history::happened(context, domain, &format!("has moved to {node}"));
+    }
+    Ok(exit)
 }
 
 fn help(xl: &Xl, command: Option<&str>) -> anyhow::Result<Exit> {

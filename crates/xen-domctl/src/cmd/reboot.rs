@@ -12,6 +12,7 @@ use xen_host::row::Row;
 use crate::cmd::stop::await_removal;
 use crate::cmd::tend;
 use crate::context::Context;
+use crate::definition::tell_pending;
 use crate::running::Running;
 use crate::unfinished::{Work, conclude};
 
@@ -41,6 +42,8 @@ pub fn reboot(context: &Context, typed: &str, limit: Duration) -> anyhow::Result
         Ok(!is_coming || context.is_interrupted())
     })?;
     ensure!(rows.iter().any(|row| is_new(row) && !row.is_paused()), No(failed("has not come back")));
+    // The reboot is done, whatever this finds.
+    let _ = tell_pending(context, &name);
     Ok(Exit::Ok)
 }
 

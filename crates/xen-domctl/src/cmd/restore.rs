@@ -60,6 +60,7 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
         }
     })?;
 
+    crate::history::typed(context, name);
     Work::Restore { resume: !paused }.begin(&run, name)?;
     let mut steps = || {
         // Check again: before this host took the lock, a maintenance could have reported the host as empty.

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use nines_cli::{Exit, log};
+use nines_proto::records::Registration;
 use xen_host::domain::Domain;
 
 use crate::context::Context;
@@ -103,7 +104,11 @@ fn set(
     changed.with_context(|| format!("{}: not changed", running.name))?;
     note(&mut running.domain);
     running.write_note()?;
-    if let Err(error) = note_growth(&mut running.cluster, more) {
+    let registered = memory.map_or(Ok(()), |size| {
+        let record = running.cluster.registered(&running.name)?.value;
+        running.cluster.register(&running.name, &Registration { memory: Some(size.into()), ..record })
+    });
+    if let Err(error) = registered.and(note_growth(&mut running.cluster, more)) {
         log(format_args!("{}: the other hosts learn of its memory later: {error:#}", running.name));
     }
     running.warn_if_enrolled(context);

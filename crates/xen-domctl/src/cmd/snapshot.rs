@@ -109,6 +109,9 @@ pub fn snapshot(context: &Context, name: &str, label: &str, remove: bool, json: 
     } else if !changed && !json {
         log(format_args!("{name}: has {} snapshot {label}; nothing is changed", if remove { "no" } else { "a" }));
     }
+    if changed {
+        crate::history::typed(context, name);
+    }
     report(name, changed, json)
 }
 

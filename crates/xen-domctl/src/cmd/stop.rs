@@ -101,6 +101,7 @@ pub fn release_ended(context: &Context, name: &str, state: Wanted, why: &str) ->
     stop(context, (&run, &name), None, is_saved, |cluster, identity| {
         enrolled::release_ended(context, cluster, identity, state, why)
     })
+    .inspect(|_| crate::history::happened(context, &name, &format!("is off: {why}")))
 }
 
 /// `xen-domctl release`: releases the lock of a saved domain. The domain stays saved.

@@ -43,5 +43,6 @@ pub fn end_hung(context: &Context, typed: &str, id: u32, is_silent: bool) -> any
     log(format_args!("{name}: {why}; destroying it, so that it starts again"));
     run.mark(&name, Mark::Hung, "")?;
     context.xl.destroy(&identity)?;
+    crate::history::happened(context, &name, &format!("{why}, and is destroyed"));
     Ok(Exit::Ok)
 }

@@ -49,7 +49,7 @@ impl Cluster {
             if enrolment.state == state && enrolment.why != records::BEING_ENROLLED {
                 return Ok(false);
             }
-            (enrolment.state, enrolment.why) = (state, why.to_owned());
+            (enrolment.state, enrolment.why, enrolment.asked) = (state, why.to_owned(), None);
             if self.replace(keys::domain(domain), Some(serde_json::to_string(&enrolment)?), revision)? {
                 return Ok(true);
             }

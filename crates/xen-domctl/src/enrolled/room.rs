@@ -13,16 +13,17 @@ const NAMED: usize = 5;
 
 /// Refuses to enroll a domain if it or other domains would fit on no host after the loss of a host.
 pub fn check_place(situation: &Situation, name: &str, enrolment: &Enrolment) -> Result<(), No> {
+    let verb = if situation.domains.contains_key(name) { "changed" } else { "enrolled" };
     let silent = |(_, node): &(&String, &Node)| node.state == MemberState::Member && node.report.is_none();
     let silent: Vec<_> = situation.nodes.iter().filter(silent).map(|(name, _)| name.as_str()).collect();
     let hint = if silent.is_empty() { String::new() } else { format!(" (no xen-keeper on {})", silent.join(", ")) };
     if situation.nodes.values().all(|node| node.report.is_none()) {
-        return Err(No(format!("{name}: not enrolled: no host would start it{hint}")));
+        return Err(No(format!("{name}: not {verb}: no host would start it{hint}")));
     }
     match crowd(situation, name, enrolment) {
         None => Ok(()),
         Some(victims) => {
-            Err(No(format!("{name}: not enrolled: {victims}{hint}; --best-effort keeps nothing free for {name}")))
+            Err(No(format!("{name}: not {verb}: {victims}{hint}; --best-effort keeps nothing free for {name}")))
         }
     }
 }

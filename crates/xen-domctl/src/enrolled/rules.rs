@@ -39,6 +39,9 @@ pub struct Rules {
     /// Reserve no memory for a failover of this domain
     #[arg(long)]
     best_effort: bool,
+    /// Have `remove` refuse this domain
+    #[arg(long)]
+    protect: bool,
     /// Keep a paused twin on another host, so that a failover needs no boot; see xen-standby(8)
     #[arg(long)]
     standby: bool,
@@ -63,6 +66,7 @@ enum Rule {
     ProbeRestart,
     MaxPause,
     BestEffort,
+    Protect,
     Standby,
     Copies,
     RebuildAfter,
@@ -88,6 +92,7 @@ impl Rules {
             probe_restart: self.probe_restart.or(base(Rule::ProbeRestart).probe_restart),
             max_pause_ms: self.max_pause.or(base(Rule::MaxPause).max_pause_ms),
             best_effort: self.best_effort || base(Rule::BestEffort).best_effort,
+            protect: self.protect || base(Rule::Protect).protect,
             standby: self.standby || base(Rule::Standby).standby,
             copies: self.copies.or(base(Rule::Copies).copies),
             rebuild_after: self.rebuild_after.or(base(Rule::RebuildAfter).rebuild_after),
@@ -128,6 +133,7 @@ pub fn typed(enrolment: &Enrolment) -> Option<String> {
         probe_restart.map(|seconds| format!("--probe-restart {seconds}")),
         enrolment.max_pause_ms.map(|limit| format!("--max-pause {}", limit as f64 / 1000.0)),
         best_effort.then(|| "--best-effort".to_owned()),
+        enrolment.protect.then(|| "--protect".to_owned()),
         enrolment.standby.then(|| "--standby".to_owned()),
         copies.map(|copies| format!("--copies {copies}")),
         rebuild_after.map(|seconds| format!("--rebuild-after {}", after(seconds))),

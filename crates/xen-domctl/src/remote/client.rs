@@ -99,7 +99,7 @@ impl Host {
     ) -> anyhow::Result<Exit> {
         let raw =
             (is_console && io::stdin().is_terminal() && io::stdout().is_terminal()).then(Raw::begin).transpose()?;
-        let order = ToServer::Order(Order { words, terminal: raw.is_some() });
+        let order = ToServer::Order(Order { words, terminal: raw.is_some(), user: Some(crate::history::login_user()) });
         let relayed = session.sender.send(&order.encode()).map_err(Into::into);
         relayed.and_then(|()| relay(&mut session, raw.is_some(), signals, output)).map_err(|error| {
             if nines_cli::is_stdout_closed(&error) {

@@ -16,6 +16,9 @@ pub struct Order {
     pub words: Vec<String>,
     /// The command gets a pseudo terminal as its standard input and output.
     pub terminal: bool,
+    /// Who has typed it. Releases before 0.5.0 do not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
 }
 
 /// From the host where the command was typed.
@@ -91,7 +94,7 @@ mod tests {
 
     #[test]
     fn each_message_has_its_golden_bytes() {
-        let order = ToServer::Order(Order { words: vec!["console".into(), "web".into()], terminal: true });
+        let order = ToServer::Order(Order { words: vec!["console".into(), "web".into()], terminal: true, user: None });
         for (message, bytes) in [(order, ORDER), (ToServer::Input(vec![0x1d]), b"I\x1d"), (ToServer::Interrupt, b"K")] {
             assert_eq!((message.encode(), ToServer::decode(bytes)), (bytes.to_vec(), Ok(message)));
         }
@@ -110,7 +113,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_message_reads_back(words: Vec<String>, terminal: bool, bytes: Vec<u8>) {
-            for message in [ToServer::Order(Order { words, terminal }), ToServer::Input(bytes.clone())] {
+            for message in [ToServer::Order(Order { user: words.first().cloned(), words, terminal }), ToServer::Input(bytes.clone())] {
                 prop_assert_eq!(ToServer::decode(&message.encode()), Ok(message));
             }
             let message = ToClient::Stdout(bytes);

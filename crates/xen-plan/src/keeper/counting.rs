@@ -149,8 +149,8 @@ fn hung(view: View<'_>, hangs: &Hangs, domain: &str) -> Option<Seen> {
     match hang {
         Hang::Suspended => Some(Seen::Down(from, Why::Crash)),
         Hang::ShutDown | Hang::Unseen | Hang::Offline | Hang::Other => Some(Seen::Down(from, Why::Unknown)),
-        // A failed probe is counted as a stall, and the others as a domain that has ended.
-        Hang::Silent | Hang::Dying | Hang::Starting => None,
+        // A failed probe and a loop are counted as stalls, and the others as a domain that has ended.
+        Hang::Silent | Hang::Loops | Hang::Dying | Hang::Starting => None,
     }
 }
 
@@ -174,8 +174,8 @@ fn next(view: View<'_>, domain: &str, ledger: Option<&Ledger>, seen: Seen) -> Op
             Some(Ledger { place, ..now }).filter(|now| Some(now) != ledger)
         }
         Seen::Down(from, why) => {
-            // There may be no ledger yet: the host can be lost before the guest has finished its first boot.
-            let first = (why == Why::Host).then(|| Ledger::begin(from));
+            // There may be no ledger yet: the guest or its host can fail during the first boot.
+            let first = matches!(why, Why::Host | Why::Crash).then(|| Ledger::begin(from));
             let ledger = ledger.or(first.as_ref())?;
             match ledger.open {
                 Some(open) if why == open.why || why == Why::Unknown => None,

@@ -90,6 +90,10 @@ impl Ended {
                 continue;
             }
             let decision = match enrolled.value.state {
+                // After a restart's shutdown the domain is placed anew, because it may need more memory now.
+                _ if situation.is_asked_to_end(domain) && (cause != Cause::Unknown || age >= SETTLED) => {
+                    Some(release(domain, Wanted::Up, "it was asked to shut down"))
+                }
                 Wanted::Up => {
                     let may_start = !is_refused(domain) && !view.is_in_maintenance();
                     self.decide(domain, cause, age, may_start)

@@ -111,7 +111,13 @@ fn counts(view: View<'_>, ended: &Ended, domain: &str, hang: Hang) -> bool {
         }
         // A zombie does no harm unless it keeps the domain's disks open.
         Hang::Dying => !ended.is_stuck(domain),
-        Hang::Suspended | Hang::ShutDown | Hang::Unseen | Hang::Starting | Hang::Offline | Hang::Other => false,
+        Hang::Suspended
+        | Hang::ShutDown
+        | Hang::Unseen
+        | Hang::Starting
+        | Hang::Offline
+        | Hang::Loops
+        | Hang::Other => false,
     };
     !is_explained && view.is_here(domain) && view.situation.stays_saved(domain).is_none()
 }
@@ -122,6 +128,8 @@ fn restart_after(view: View<'_>, domain: &str, hang: Hang) -> Option<Duration> {
     match hang {
         Hang::Suspended => Some(LASTING),
         Hang::Silent => enrolment.probe_restart.map(|seconds| Duration::from_secs(seconds.into())),
-        Hang::ShutDown | Hang::Dying | Hang::Unseen | Hang::Starting | Hang::Offline | Hang::Other => None,
+        Hang::ShutDown | Hang::Dying | Hang::Unseen | Hang::Starting | Hang::Offline | Hang::Loops | Hang::Other => {
+            None
+        }
     }
 }

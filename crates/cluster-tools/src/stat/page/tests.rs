@@ -80,7 +80,7 @@ fn the_page_shows_domains_with_their_hosts_copies_and_outages() {
         ": away for 42s (host)\"",
         "<b>db</b> <span>lost: with xen3.san; it starts elsewhere once that host is fenced</span>",
         "<b>scratch</b> <span>on xen2.san, not enrolled</span>",
-        "<b>old</b> <span>stopped: a person has stopped it; xen-domctl create old starts it</span>",
+        "<b>old</b> <span>stopped: a person has stopped it; xen-domctl start old starts it</span>",
         "<b>&lt;b&gt;</b> <span>given-up: it has ended by itself",
         "<p class=link>link to 10.0.0.2:5405 is up</p>",
         "3579 of 4096 MiB are free for domains",

@@ -106,6 +106,7 @@ fn act<'a>(work: &'a Work<'a>, args: &Restore, mut source: Source<'a>) -> anyhow
             format!("{}: is whole: {}", source.label, source.contents().summary())
         }
     };
+    args.name.iter().for_each(|name| crate::history::typed(work.context, name));
     writeln!(nines_cli::stdout(), "{message}")?;
     Ok(Exit::Ok)
 }

@@ -62,7 +62,7 @@ pub fn restore(
             Changes { old_name: contents.name.clone(), name: name.into(), mac, volumes: old.zip(volumes).collect() };
         let path = making.install(context, &changes.apply(&contents.file, &new_uuid()?))?;
         message =
-            format!("{name}: is restored from {}. Read {path}, and then: xen-domctl create {name}", contents.summary());
+            format!("{name}: is restored from {}. Read {path}, and then: xen-domctl enroll {name}", contents.summary());
     }
     work.undo.keep(|step| !matches!(step, Step::RemoveFile(_)));
     making.keep(context);

@@ -4,6 +4,7 @@
 pub mod advice;
 mod lost;
 pub mod rivals;
+mod trial;
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -56,7 +57,9 @@ pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<E
         Err(error) => (crate::enrolled::file(context, file)?.ok_or(error)?, Source::Named),
     };
     let domain = notes::parse(&bytes, &path, Path::exists)?;
-    enroll_text(context, &path, &nines_cli::decode(&bytes), rules, source)?;
+    if enroll_text(context, &path, &nines_cli::decode(&bytes), rules, source)? {
+        crate::history::typed(context, &domain.name);
+    }
     // The domain is enrolled now. The checks below only print advice, so their errors are not fatal.
     let (name, mut cluster) = (&domain.name, context.cluster()?);
     warn_if_unprotected(&mut cluster, name);
@@ -102,6 +105,9 @@ pub fn enroll_text(
     rivals::refuse(context, &mut cluster, &situation, &domain, &surveyed)?;
     check_lock(context, &situation, &domain)?;
     let former = situation.domains.get(name);
+    if former.is_none_or(|former| former.value.file != text) {
+        trial::check(context, &domain)?;
+    }
     let is_set = matches!(source, Source::Set { .. });
     // `set` may be typed on a host that could not run the domain. What no host has any more must not block the mending.
     let mut kept = former.filter(|_| is_set).map(|former| former.value.needs.clone()).unwrap_or_default();

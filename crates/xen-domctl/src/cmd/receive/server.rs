@@ -85,6 +85,7 @@ impl Server<'_> {
         let outputs = [output, errors.into()];
         outputs.iter().try_for_each(|fd| fcntl(fd, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map(drop))?;
         command.args(arguments).stderr(stderr).env_remove(nines_cli::LOG);
+        command.env(crate::history::TYPED_BY, format!("{} {}", hello.from, order.user.as_deref().unwrap_or("-")));
         let child = in_new_session(unblock_signals(&mut command)).spawn().context(own)?;
         Ok(Job { child, outputs: outputs.map(|fd| Some(fd.into())), is_terminal: order.terminal })
     }

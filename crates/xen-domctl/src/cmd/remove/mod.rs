@@ -42,6 +42,9 @@ pub fn remove(context: &Context, removal: &Removal) -> anyhow::Result<Exit> {
     check_name(name).map_err(anyhow::Error::msg)?;
     let mut cluster = context.cluster()?;
     cluster.catch_up()?;
+    if cluster.enrolment(name, true)?.is_some_and(|enrolled| enrolled.value.protect) {
+        bail!(No(format!("{name}: is protected from removal: first xen-domctl set {name} --reset protect")));
+    }
     if removal.force || cluster.holder(name)?.is_none() {
         clear_away(context, "remove", name)?;
     }
@@ -68,6 +71,9 @@ pub fn remove(context: &Context, removal: &Removal) -> anyhow::Result<Exit> {
         while let (_, Some(entry)) = cluster.client.get(&key, false)? {
             changed |= cluster.replace(key.clone(), None, entry.revision)?;
         }
+    }
+    if changed {
+        crate::history::typed(context, name);
     }
     let mut erased = Vec::new();
     if removal.volumes {

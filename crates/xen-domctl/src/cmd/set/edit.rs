@@ -4,17 +4,20 @@ use anyhow::{anyhow, bail};
 use xen_host::disk::Disk;
 use xen_host::file::{self, Value, assign};
 
-use super::card;
+use super::{card, new_disk};
 use crate::cmd::sizes::mebibytes;
 use crate::enrolled::differences::{has_parts, parts, plain};
 use crate::enrolled::rules::Rules;
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 pub struct Changes {
     pub domain: String,
     /// A key of the domain file, such as memory=2g or vcpus=4, or of its card: bridge, vlan, mac, mtu; KEY= takes the key out
     #[arg(value_name = "KEY=VALUE", value_parser = setting)]
     pub settings: Vec<(String, Option<Value>)>,
+    /// Add a new, erased and mirrored disk: xvdb=20g
+    #[arg(long, value_name = "VDEV=SIZE", value_parser = new_disk::parse)]
+    pub new_disk: Option<new_disk::NewDisk>,
     /// Add a disk, as in a domain file: phy:vg/data,xvdb,w
     #[arg(long, value_name = "DISK", value_parser = disk)]
     pub add_disk: Vec<(String, Disk)>,
@@ -47,6 +50,9 @@ fn setting(text: &str) -> Result<(String, Option<Value>), String> {
         "memory" if value.is_empty() => return Err("memory needs a size, such as memory=2g".into()),
         _ if value.is_empty() => return Ok((key.into(), None)),
         _ if card::KEYS.contains(&key) => Value::Text(card::checked(key, value)?),
+        "memory" if mebibytes(value)? < 32 => {
+            return Err("a guest needs at least 32 MiB; GiB are written as in memory=4g".into());
+        }
         "memory" | "maxmem" => Value::Number(mebibytes(value)?.into()),
         "vcpus" | "maxvcpus" => {
             Value::Number(value.parse::<u16>().ok().filter(|count| *count > 0).ok_or("a number from 1 on")?.into())

@@ -5,13 +5,14 @@
 
 pub mod card;
 pub mod edit;
+mod new_disk;
 
-use std::io::Write;
+use std::io::{IsTerminal, Write, stderr, stdin};
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use nines_cli::{Exit, No, clean, log};
+use nines_cli::{Exit, No, log};
 use nines_proto::records::Access;
 use serde_json::json;
 use xen_host::domain::{Domain, SYSTEM};
@@ -24,12 +25,30 @@ use crate::backup::lock::{call_off, call_off_if};
 use crate::cluster::Cluster;
 use crate::cluster::registry::new_uuid;
 use crate::context::Context;
-use crate::definition::{Definition, running_here};
+use crate::definition::{Definition, running_here, tell_pending};
 use crate::enrolled::differences::{has_parts, parts};
+use crate::remote::client::own_words;
 use crate::volume::uses;
 use edit::{Changes, without_disks};
 
 pub fn set(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
+    changes.new_disk.as_ref().map_or_else(|| change(context, changes), |disk| new_disk::add(context, changes, disk))
+}
+
+/// A person who types `memory=64` for a guest of 32 GiB has left out the unit.
+pub fn refuse_slip(context: &Context, changes: &Changes) -> anyhow::Result<()> {
+    let bare = own_words().iter().rev().find_map(|word| word.strip_prefix("memory=")?.parse::<u64>().ok());
+    let Some(new) = bare.filter(|_| stdin().is_terminal() && stderr().is_terminal()) else { return Ok(()) };
+    let name = &changes.domain;
+    let old = context.cluster()?.enrolment(name, true)?.map_or(0, |enrolled| enrolled.value.memory);
+    anyhow::ensure!(
+        new >= old / 2,
+        No(format!("{name}: not changed: it has {old} MiB; add a unit: memory={new}m or memory={new}g"))
+    );
+    Ok(())
+}
+
+fn change(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
     let (name, mut cluster) = (&changes.domain, context.cluster()?);
     cluster.catch_up()?;
     let before = enrolled(&mut cluster, name)?;
@@ -73,6 +92,7 @@ pub fn set(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
         let wanted = enrolled(&mut cluster, name)?.as_started(context)?;
         let applied = apply(context, changes, &wanted, &running);
         if applied.is_err() {
+            crate::history::typed_with(context, name, " (has failed)");
             // A new disk that could not be attached might keep the domain from starting after a failover.
             let now = running_here(&mut cluster, name)?.unwrap_or(running);
             let is_new = |vdev: &String| now.disks.iter().chain(&before.domain.disks).all(|disk| disk.vdev != *vdev);
@@ -85,16 +105,12 @@ pub fn set(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
         changed |= enroll(&added, &whole)?;
     }
     warn_if_unprotected(&mut cluster, name);
-    let pending = enrolled(&mut cluster, name)?.differences(context, &mut cluster)?;
-    match (&pending, cluster.holder(name)?) {
-        (Some(pending), _) if !pending.is_empty() => {
-            pending.iter().for_each(|difference| log(format_args!("{name}: {}", clean(&difference.to_string()))));
-            log(format_args!(
-                "{name}: its next start applies that: xen-domctl shutdown {name} && xen-domctl create {name}"
-            ));
-        }
-        (None, Some(holder)) => log(format_args!("{name}: only its next start is changed; it is on {}", holder.node)),
-        _ => {}
+    if changed {
+        crate::history::typed(context, name);
+    }
+    let pending = tell_pending(context, name)?;
+    if let (None, Some(holder)) = (&pending, cluster.holder(name)?) {
+        log(format_args!("{name}: only its next start is changed; it is on {}", holder.node));
     }
     if changes.json {
         writeln!(nines_cli::stdout(), "{}", json!({ "name": name, "changed": changed, "differences": pending }))?;

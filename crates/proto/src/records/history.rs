@@ -1,0 +1,76 @@
+//! The keys `history/NUMBER`: what has happened to the guests. Each key is a page with one JSON object a line.
+//!
+//! The audit log cannot take these events, because nodes of 0.4.0 would reject such an entry. The keys are outside `xen/`,
+//! so that no keeper reads them or wakes up for them.
+
+use serde::{Deserialize, Serialize};
+
+use super::keys::HISTORY;
+use crate::ctl::{Client, ClientError, ErrorKind, KeyEntry};
+
+/// The bound for the whole cluster: this many pages of this many bytes.
+const PAGES: usize = 48;
+const PAGE: usize = 4 << 10;
+/// The longest text of an event, in characters.
+const LONGEST: usize = 200;
+/// In each round one of the competing writers succeeds.
+const TRIES: usize = 100;
+/// Stands in the place of a user for what nobody has typed.
+pub const KEEPER: &str = "xen-keeper";
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event {
+    /// In seconds since 1970.
+    pub time: u64,
+    pub domain: String,
+    /// Where it was typed, or has happened.
+    pub host: String,
+    pub user: String,
+    pub what: String,
+}
+
+impl Event {
+    /// All events that this host knows, the oldest first. This needs no majority.
+    ///
+    /// # Errors
+    /// cluster-join does not answer.
+    pub fn all(client: &mut Client) -> Result<Vec<Self>, ClientError> {
+        let (_, pages) = client.keys(HISTORY, true)?;
+        Ok(pages.iter().flat_map(|page| page.value.lines()).flat_map(serde_json::from_str).collect())
+    }
+
+    /// # Errors
+    /// The cluster has no majority, or its keys are full.
+    pub fn append(mut self, client: &mut Client) -> Result<(), ClientError> {
+        for text in [&mut self.what, &mut self.user, &mut self.host] {
+            *text = text.chars().take(LONGEST).collect();
+        }
+        let (line, mut tries) = (serde_json::to_string(&self).unwrap_or_default(), 0);
+        loop {
+            let (_, pages) = client.keys(HISTORY, true)?;
+            let (key, value, revision) = next_write(pages.last(), &line);
+            let surplus = (pages.len() + usize::from(revision == 0)).saturating_sub(PAGES);
+            let dropped =
+                pages[..surplus].iter().try_for_each(|old| client.replace(&old.key, None, old.revision).map(drop));
+            tries += 1;
+            match dropped.and_then(|()| client.replace(&key, Some(value), revision)) {
+                Err(ClientError::Refused(why))
+                    if matches!(why.kind, ErrorKind::Changed | ErrorKind::Unknown) && tries < TRIES => {}
+                written => return written.map(drop),
+            }
+        }
+    }
+}
+
+/// The key that gets the line, its new value, and its present revision.
+fn next_write(last: Option<&KeyEntry>, line: &str) -> (String, String, u64) {
+    match last {
+        Some(page) if page.value.len() + line.len() < PAGE => {
+            (page.key.clone(), format!("{}\n{line}", page.value), page.revision)
+        }
+        _ => {
+            let number = last.and_then(|page| page.key.strip_prefix(HISTORY)?.parse::<u32>().ok()).unwrap_or(0);
+            (format!("{HISTORY}{:010}", number.saturating_add(1)), line.into(), 0)
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Lets xl parse a domain's file before it is enrolled. Otherwise a mistake would show at the next failover.
+
+use std::fs::File;
+use std::io::Write;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail, ensure};
+use nines_cli::{No, clean, log};
+use nines_sys::child::Running;
+use nix::sys::memfd::{MFdFlags, memfd_create};
+use xen_host::domain::Domain;
+
+use crate::context::Context;
+
+const LIMIT: Duration = Duration::from_secs(60);
+/// Xen's `HVM_MAX_VCPUS`, which xl does not check.
+const MOST_PROCESSORS: u64 = 128;
+/// If xl refuses this too, the fault is the host's.
+const SOUND: &str = "name = \"trial\"\nkernel = \"/dev/null\"\n";
+
+pub fn check(context: &Context, domain: &Domain) -> anyhow::Result<()> {
+    let name = &domain.name;
+    ensure!(
+        domain.is_pv() || domain.number("vcpus").max(domain.number("maxvcpus")) <= Some(MOST_PROCESSORS),
+        No(format!("{name}: Xen gives a guest at most {MOST_PROCESSORS} processors"))
+    );
+    match objection(context, &domain.to_xl()) {
+        Ok(None) => {}
+        Ok(Some(why)) if matches!(objection(context, SOUND), Ok(None)) => {
+            bail!(No(format!("{name}: could not start with that, so nothing is changed: xl says: {}", clean(&why))));
+        }
+        _ => log(format_args!("{name}: its settings are not checked, because xl does not work on this host")),
+    }
+    Ok(())
+}
+
+fn objection(context: &Context, text: &str) -> anyhow::Result<Option<String>> {
+    // xl reads only regular files.
+    let mut file = File::from(memfd_create("domain", MFdFlags::MFD_CLOEXEC)?);
+    file.write_all(text.as_bytes())?;
+    let mut command = context.xl.program.command(&["-N", "create", "/proc/self/fd/0"]);
+    let mut xl = Running::start(command.stdin(file).stdout(Stdio::null()).stderr(Stdio::piped()), Vec::new(), 0)?;
+    let status = xl.wait(Instant::now() + LIMIT)?.context("xl does not answer")?;
+    Ok((!status.success()).then(|| xl.last_line()))
+}

@@ -1,0 +1,57 @@
+//! `xen-domctl set --new-disk`: makes an erased raid1, and adds it as `--add-disk` does.
+
+use anyhow::bail;
+use nines_cli::{Exit, No, report};
+use nines_proto::records::Volume;
+use xen_host::disk::Disk;
+
+use super::edit::Changes;
+use super::{change, enrolled};
+use crate::cmd::sizes::mebibytes;
+use crate::context::Context;
+use crate::making::hosts::{Pv, groups};
+use crate::making::{Making, New};
+
+#[derive(Debug, Clone)]
+pub struct NewDisk {
+    vdev: String,
+    bytes: u64,
+}
+
+pub fn parse(text: &str) -> Result<NewDisk, String> {
+    let is_name = |vdev: &str| vdev.starts_with("xvd") && vdev.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let parts = text.split_once('=').filter(|(vdev, size)| is_name(vdev) && size.ends_with(char::is_alphabetic));
+    let (vdev, size) = parts.ok_or("name the disk, and its size with a unit: xvdb=20g")?;
+    Ok(NewDisk { vdev: vdev.into(), bytes: u64::from(mebibytes(size)?) << 20 })
+}
+
+pub fn add(context: &Context, changes: &Changes, NewDisk { vdev, bytes }: &NewDisk) -> anyhow::Result<Exit> {
+    let (name, mut cluster) = (&changes.domain, context.cluster()?);
+    cluster.catch_up()?;
+    let before = enrolled(&mut cluster, name)?;
+    drop(cluster);
+    let own = before.enrolment.iter().flat_map(|it| &it.volumes).find_map(|volume| Some(volume.split_once('/')?.0));
+    let vg = match (own, &groups(&Pv::all(context)?, Pv::is_clustered)[..]) {
+        (Some(own), _) => own.into(),
+        (None, [only]) => only.clone(),
+        _ => bail!(No(format!("{name}: is in no volume group yet: use vg-tool lvcreate --erase, and --add-disk"))),
+    };
+    let (volume, mut changes) = (Volume { vg, lv: format!("{name}_{vdev}") }, changes.clone());
+    let typed = format!("phy:{volume},{vdev},w");
+    changes.add_disk.push((typed.clone(), Disk::parse(&typed).map_err(anyhow::Error::msg)?));
+    // Either the command is repeated, or it is refused because that is another disk.
+    if before.domain.disks.iter().any(|disk| disk.vdev == *vdev) {
+        return change(context, &changes);
+    }
+    let (making, full_name) = (Making::of(name)?, volume.to_string());
+    let made = making.create(context, &[New { volume, bytes: *bytes, is_raid1: true, disks: Vec::new() }]);
+    let done = made.and_then(|()| making.deactivate(context)).and_then(|()| change(context, &changes));
+    // In doubt the volume stays.
+    let enrolment = context.cluster().ok().and_then(|mut cluster| cluster.enrolment(name, false).ok()?);
+    if done.is_err() && enrolment.is_some_and(|it| !it.value.volumes.contains(&full_name)) {
+        making.undo(context).unwrap_or_else(|error| report(&error));
+    } else {
+        making.keep(context);
+    }
+    done
+}

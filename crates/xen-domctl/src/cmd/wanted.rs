@@ -1,0 +1,169 @@
+//! `xen-domctl start`, `stop` and `restart`. They write what is wanted of an enrolled domain, and then only watch. The
+//! keepers do the work, so it goes on without this process, however slow the guest is.
+
+use std::io::Write;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{bail, ensure};
+use nines_cli::{Exit, No, clean, log};
+use nines_proto::records::{BEING_ENROLLED, Enrolment, Keyed, Part, Wanted, keys};
+use serde_json::json;
+use xen_plan::{Board, Situation};
+
+use crate::cluster::Cluster;
+use crate::context::Context;
+use crate::enrolled::room::warn_if_crowded;
+use crate::history;
+
+const LOOK: Duration = Duration::from_millis(250);
+/// How long all hosts may refuse the domain before the command gives up. One may be just freeing memory.
+const REFUSED: Duration = Duration::from_secs(15);
+
+#[derive(Debug, clap::Args)]
+pub struct Order {
+    domain: String,
+    /// How many seconds to wait for the result; the cluster goes on afterwards
+    #[arg(long, value_name = "SECS", default_value_t = 900)]
+    wait: u64,
+    /// Print one JSON object that says whether anything has changed
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Wish {
+    Start,
+    Stop,
+    Restart,
+}
+
+pub fn want(context: &Context, order: &Order, wish: Wish) -> anyhow::Result<Exit> {
+    let (name, began) = (&order.domain, Instant::now());
+    xen_host::domain::check_name(name).map_err(anyhow::Error::msg)?;
+    let (changed, asked) = write(&mut context.cluster()?, order, wish, began)?;
+    if changed {
+        history::typed(context, name);
+    }
+    let host = watch(context, order, wish, asked, began)?;
+    if changed && wish == Wish::Start {
+        warn_if_crowded(context, name)?;
+    }
+    let text = host.as_ref().map_or(format!("{name}: is stopped"), |host| format!("{name}: runs on {host}"));
+    let object = json!({ "name": name, "changed": changed, "host": host }).to_string();
+    writeln!(nines_cli::stdout(), "{}", if order.json { object } else { text })?;
+    Ok(Exit::Ok)
+}
+
+fn enrolled<'a>(situation: &'a Situation, name: &str) -> Result<&'a Keyed<Enrolment>, No> {
+    let found = situation.domains.get(name).filter(|it| it.value.why != BEING_ENROLLED);
+    found.ok_or_else(|| {
+        No(format!("{name}: is not enrolled: see xen-domctl enroll, or use create, shutdown and reboot"))
+    })
+}
+
+/// Returns whether the enrolment has changed, and the run that is to end.
+fn write(cluster: &mut Cluster, order: &Order, wish: Wish, began: Instant) -> anyhow::Result<(bool, Option<u64>)> {
+    let name = &order.domain;
+    cluster.catch_up()?;
+    loop {
+        let situation = cluster.situation()?;
+        let (Keyed { revision, value: former }, holder) = (enrolled(&situation, name)?, situation.held.get(name));
+        if let Some(saved) = situation.saved.get(name) {
+            bail!(No(format!("{name}: is {}", saved.told())));
+        }
+        // A guest that is shutting down cannot be called back, so a start then becomes a restart.
+        let ending = holder.filter(|_| wish != Wish::Start || situation.is_asked_to_end(name));
+        if let Some(holder) = ending.filter(|holder| situation.is_member(&holder.node)) {
+            check_keeper(cluster, &situation, name, &holder.node)?;
+            if holder.moving {
+                ensure!(began.elapsed().as_secs() < order.wait, No(format!("{name}: is moving: try again")));
+                sleep(LOOK);
+                continue;
+            }
+        }
+        let (state, why) = if wish == Wish::Stop { (Wanted::Stopped, "xen-domctl stop") } else { (Wanted::Up, "") };
+        let asked = ending.map(|holder| holder.since);
+        if former.state == state && (asked.is_none() || asked == former.asked) {
+            return Ok((false, asked));
+        }
+        let value = serde_json::to_string(&Enrolment { state, why: why.into(), asked, ..former.clone() })?;
+        if cluster.replace(keys::domain(name), Some(value), *revision)? {
+            return Ok((true, asked));
+        }
+    }
+}
+
+fn check_keeper(cluster: &mut Cluster, situation: &Situation, name: &str, host: &str) -> anyhow::Result<()> {
+    let is_old = cluster.client.status()?.members.iter().any(|it| it.name == host && it.is_before_0_5());
+    let report = situation.nodes.get(host).and_then(|node| node.report.as_ref());
+    let is_kept = report.is_some_and(|report| !report.value.missing.contains(&Part::XenKeeper));
+    let why = if is_old { "is of an earlier version" } else { "does not run" };
+    ensure!(
+        is_kept && !is_old,
+        No(format!("{name}: is on {host}, whose xen-keeper {why}: use xen-domctl shutdown {name}"))
+    );
+    Ok(())
+}
+
+/// Waits for the result, and returns the domain's host.
+fn watch(
+    context: &Context,
+    order: &Order,
+    wish: Wish,
+    mut asked: Option<u64>,
+    began: Instant,
+) -> anyhow::Result<Option<String>> {
+    let (name, mut told, mut hoped, mut has_moved) = (&order.domain, String::new(), Instant::now(), false);
+    loop {
+        let (look, mut cluster) = (Instant::now(), context.cluster()?);
+        let situation = cluster.situation()?;
+        let (enrolment, holder) = (&enrolled(&situation, name)?.value, situation.held.get(name));
+        let ((word, why), is_planned) = (situation.standing(name), situation.plan.value.starts.contains_key(name));
+        ensure!(
+            (enrolment.state == Wanted::Up) != (wish == Wish::Stop),
+            No(format!("{name}: {word}: {}", clean(&why)))
+        );
+        has_moved &= holder.is_some();
+        let mut is_refused = false;
+        let state = match holder {
+            None if wish == Wish::Stop => return Ok(None),
+            Some(holder) if asked == Some(holder.since) => {
+                has_moved = holder.moving;
+                format!("shuts down on {}", holder.node)
+            }
+            // A start or a move was under way.
+            Some(_) if wish == Wish::Stop || has_moved => {
+                (asked, has_moved) = (write(&mut cluster, order, wish, began)?.1, false);
+                continue;
+            }
+            Some(holder) if word == "up" && is_planned => format!("starts on {}", holder.node),
+            Some(holder) if word == "up" => return Ok(Some(holder.node.clone())),
+            Some(_) => {
+                is_refused = word == "hangs" && !is_planned;
+                format!("{word} {why}")
+            }
+            None if is_planned => format!("{word} {why}"),
+            None => {
+                let hindrances = Board::new(&situation).hindrances(name, enrolment);
+                is_refused = hindrances.len() == situation.nodes.len();
+                if is_refused {
+                    format!("no host can take it: {}", hindrances.join("; "))
+                } else {
+                    "waits for its turn".into()
+                }
+            }
+        };
+        drop(cluster);
+        hoped = if is_refused { hoped } else { look };
+        if hoped.elapsed() >= REFUSED && is_refused || began.elapsed().as_secs() >= order.wait {
+            bail!(No(format!("{name}: {}; the cluster goes on trying: see xen-domctl explain {name}", clean(&state))));
+        }
+        if told != state && began.elapsed() >= 4 * LOOK {
+            log(format_args!("{name}: {}", clean(&state)));
+            told = state;
+        }
+        // Looking must not take a busy host's processor from the start.
+        sleep(LOOK.max(3 * look.elapsed()));
+    }
+}

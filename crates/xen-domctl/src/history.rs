@@ -1,0 +1,83 @@
+//! Writes the guests' history, and shows it. A failed write is told, and fails no command.
+
+use std::io::Write;
+use std::path::Path;
+use std::{env, fs};
+
+use nines_cli::{Exit, No, aligned, clean, log, now};
+use nines_proto::ctl::utc;
+use nines_proto::records::history::{Event, KEEPER};
+use nix::unistd::{Uid, User};
+
+use crate::context::Context;
+use crate::remote::client::own_words;
+
+/// For a command that was typed on another host: that host, a blank, and the user.
+pub const TYPED_BY: &str = "XEN_DOMCTL_TYPED_BY";
+
+/// Who has logged in, also after su and sudo.
+pub fn login_user() -> String {
+    let name = |uid| Some(User::from_uid(uid).ok()??.name);
+    let login = fs::read_to_string("/proc/self/loginuid").ok().and_then(|text| text.parse().ok());
+    let login = login.filter(|uid| ![0, u32::MAX].contains(uid)).and_then(|uid| name(Uid::from_raw(uid)));
+    login
+        .or_else(|| env::var("SUDO_USER").ok())
+        .or_else(|| name(Uid::current()))
+        .unwrap_or_else(|| Uid::current().to_string())
+}
+
+/// Notes that this program's command line has changed the domain.
+pub fn typed(context: &Context, domain: &str) {
+    typed_with(context, domain, "");
+}
+
+pub fn typed_with(context: &Context, domain: &str, remark: &str) {
+    let program = env::args_os().next().unwrap_or_default();
+    let mut what = Path::new(&program).file_name().unwrap_or_default().to_string_lossy().into_owned();
+    for word in own_words().iter().filter(|word| *word != "--here") {
+        what += &word
+            .split_once("passw")
+            .filter(|(_, rest)| rest.contains('='))
+            .map_or(format!(" {word}"), |(start, _)| format!(" {start}passw..."));
+    }
+    let by = env::var(TYPED_BY).unwrap_or_default();
+    let (host, user) =
+        by.split_once(' ').map_or_else(|| (None, login_user()), |(host, user)| (Some(host), user.into()));
+    note(context, domain, host, user, what + remark);
+}
+
+/// Notes what was done for xen-keeper.
+pub fn happened(context: &Context, domain: &str, what: &str) {
+    note(context, domain, None, KEEPER.into(), what.into());
+}
+
+fn note(context: &Context, domain: &str, host: Option<&str>, user: String, what: String) {
+    let append = || {
+        let mut client = context.cluster()?.client;
+        let status = client.status()?;
+        anyhow::ensure!(status.quorate, "the cluster has no majority");
+        let host = host.map_or(status.node, Into::into);
+        Ok(Event { time: now(), domain: domain.into(), host, user, what }.append(&mut client)?)
+    };
+    if let Err(error) = append() {
+        log(format_args!("{domain}: its history lacks this: {error:#}"));
+    }
+}
+
+/// `xen-domctl history`.
+pub fn show(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Result<Exit> {
+    let (mut events, mut out) = (Event::all(&mut context.cluster()?.client)?, nines_cli::stdout());
+    if let Some(domain) = domain {
+        events.retain(|event| event.domain == domain);
+        anyhow::ensure!(!events.is_empty(), No(format!("{}: has no history; see xen-domctl history", clean(domain))));
+    }
+    if json {
+        events.iter().try_for_each(|event| writeln!(out, "{}", serde_json::to_string(event)?))?;
+    } else {
+        let rows = events.into_iter().map(|it| [utc(it.time), it.domain, it.host, it.user, it.what]);
+        let rows = std::iter::once(["Time", "Domain", "Host", "User", "Event"].map(String::from)).chain(rows);
+        let rows = Vec::from_iter(rows.map(|row| row.map(|cell| clean(&cell).into_owned()).to_vec()));
+        write!(out, "{}", aligned(&rows, &[0, 1, 2, 3, 4]))?;
+    }
+    Ok(Exit::Ok)
+}

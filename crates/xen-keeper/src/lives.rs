@@ -1,0 +1,124 @@
+//! Follows each guest by its name, because xl gives it a new id at each reboot: its crashes, its reboot loops, and its times
+//! without a network. The times are kept in memory, because a host that is cut off cannot record them.
+
+use std::time::Duration;
+
+use nines_proto::records::outages::{Stall, Why};
+use xen_plan::{Cause, Found};
+
+use crate::stalls::update;
+
+/// This many short runs in a row are a loop. An HVM Linux reboots after a panic, so Xen reports no crash.
+const LOOP: u32 = 4;
+const SHORT: Duration = Duration::from_secs(180);
+/// A loop is over when a run has lasted twice as long as its longest, and at least this long.
+const CALM: Duration = Duration::from_secs(30);
+
+/// What one look has shown of a guest.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Sight {
+    pub uptime: Duration,
+    /// In seconds since 1970.
+    pub time: u64,
+    pub id: Option<u32>,
+    pub found: Option<Found>,
+    /// It answers its probe.
+    pub answers: bool,
+    pub is_cut_off: bool,
+}
+
+#[derive(Debug, Default)]
+pub struct Life {
+    /// The first sight of the present run.
+    run: Option<Sight>,
+    /// The short runs right before it.
+    series: Option<Series>,
+    has_crashed: bool,
+    loops: Vec<Stall>,
+    cuts: Vec<Stall>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Series {
+    count: u32,
+    since: u64,
+    longest: Duration,
+}
+
+impl Life {
+    /// Returns an event for the guest's history.
+    pub fn look(&mut self, sight: Sight) -> Option<&'static str> {
+        update(&mut self.cuts, sight.time, sight.is_cut_off.then_some(sight.time), Why::Network);
+        let had_crashed = std::mem::replace(&mut self.has_crashed, sight.found == Some(Found::Ended(Cause::Crashed)));
+        if let Some(Found::Ended(_)) = sight.found {
+            self.run = None;
+            self.end_series(sight.time);
+            return (self.has_crashed && !had_crashed).then_some("has crashed");
+        }
+        let run = *self.run.get_or_insert(sight.id.map(|_| sight)?);
+        let (age, was_looping) = (sight.uptime.saturating_sub(run.uptime), self.loops());
+        let calm = self.series.filter(|_| was_looping).map_or(SHORT, |it| (2 * it.longest).clamp(CALM, SHORT));
+        if sight.answers || age >= calm {
+            self.end_series(run.time);
+        }
+        if sight.id == run.id {
+            self.run = Some(Sight { answers: run.answers || sight.answers, ..run });
+            return None;
+        }
+        self.run = Some(Sight { answers: false, ..sight });
+        if age < calm && !run.answers {
+            let series = self.series.get_or_insert(Series { count: 0, since: run.time, longest: age });
+            (series.count, series.longest) = (series.count.saturating_add(1), series.longest.max(age));
+            update(&mut self.loops, sight.time, (series.count >= LOOP).then_some(series.since), Why::Unknown);
+        }
+        (!was_looping).then(|| if self.loops() { "reboots again and again" } else { "has rebooted" })
+    }
+
+    fn end_series(&mut self, time: u64) {
+        if self.series.take().is_some() {
+            update(&mut self.loops, time, None, Why::Unknown);
+        }
+    }
+
+    pub fn loops(&self) -> bool {
+        self.series.is_some_and(|series| series.count >= LOOP)
+    }
+
+    pub fn stalls(&self) -> impl Iterator<Item = &Stall> {
+        self.loops.iter().chain(&self.cuts).filter(|stall| stall.until != Some(stall.from))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(time: u64, id: u32) -> Sight {
+        Sight { uptime: Duration::from_secs(time), time, id: Some(id), ..Sight::default() }
+    }
+
+    #[test]
+    fn a_loop_counts_from_its_first_short_run_to_the_boot_that_lasts() {
+        let mut life = Life::default();
+        let told = Vec::from_iter(
+            [0, 1000, 1010, 1020, 1030, 1040, 1050].into_iter().zip(1..).map(|(time, id)| life.look(at(time, id))),
+        );
+        assert_eq!(told[4..], [Some("has rebooted"), Some("reboots again and again"), None]);
+        life.look(at(1079, 7));
+        assert!(life.loops());
+        life.look(at(1080, 7));
+        assert_eq!(Vec::from_iter(life.stalls().map(|it| (it.from, it.until))), [(1000, Some(1050))]);
+    }
+
+    #[test]
+    fn runs_that_answer_their_probe_or_end_in_a_crash_are_no_loop() {
+        for (answers, found) in [(true, None), (false, Some(Found::Ended(Cause::Crashed)))] {
+            let mut life = Life::default();
+            for id in 1..10 {
+                life.look(at(id.into(), id));
+                let told = [(); 2].map(|()| life.look(Sight { answers, found, ..at(id.into(), id) }));
+                assert_eq!((told, life.stalls().count()), ([found.map(|_| "has crashed"), None], 0));
+            }
+        }
+    }
+}

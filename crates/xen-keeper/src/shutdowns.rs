@@ -1,0 +1,32 @@
+//! Asks the guests to shut down for which `xen-domctl stop` or `restart` was typed.
+
+use std::collections::BTreeMap;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use nines_cli::log;
+use xen_host::xl::Xl;
+
+/// A guest that boots misses a request, so it is repeated.
+const AGAIN: Duration = Duration::from_secs(10);
+/// xl waits a minute for the guest to acknowledge.
+const LIMIT: Duration = Duration::from_secs(90);
+
+/// The last request, by xl's id of the domain.
+#[derive(Debug, Default)]
+pub struct Shutdowns(BTreeMap<u32, JoinHandle<()>>);
+
+impl Shutdowns {
+    pub fn ask(&mut self, name: &str, id: u32) {
+        self.0.retain(|_, request| !request.is_finished());
+        self.0.entry(id).or_insert_with(|| {
+            let name = name.to_owned();
+            thread::spawn(move || {
+                if let Err(error) = Xl::from_env().program.ask(&["shutdown", "-F", &id.to_string()], LIMIT) {
+                    log(format_args!("{name}: {error:#}; it is asked again"));
+                }
+                thread::sleep(AGAIN);
+            })
+        });
+    }
+}
