@@ -16,6 +16,23 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations: {summary: 'Run xen-domctl explain {{ $labels.domain }}'}
+      - alert: ClusterCritical
+        expr: max without (instance) (fivenines_check) == 2
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: 'Run cluster-stat --check'}
+      # No host reports, one has stopped, or its file is no longer written.
+      - alert: ClusterMetricsMissing
+        expr: >
+          absent_over_time(fivenines_up[3m])
+          or (count_over_time(fivenines_up[1d]) unless count_over_time(fivenines_up[3m]))
+          or time() - fivenines_time_seconds > 180
+        labels: {severity: critical}
+        annotations: {summary: 'cluster-stat --metrics has stopped {{ $labels.instance }}'}
+      - alert: DomainCrashed
+        expr: max without (instance, why) (delta(fivenines_domain_away_seconds{why="crash"}[10m])) > 0
+        labels: {severity: warning}
+        annotations: {summary: 'Run xen-domctl history {{ $labels.domain }}'}
       - alert: HostAway
         expr: max without (instance) (fivenines_node_member) == 0
         for: 15m

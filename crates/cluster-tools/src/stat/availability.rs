@@ -9,8 +9,8 @@ use xen_plan::Situation;
 use super::picture::Picture;
 
 const YEAR: f64 = 365.25 * 86_400.0;
-pub const REASONS: [Why; 7] =
-    [Why::Host, Why::Storage, Why::Crash, Why::NoRoom, Why::Unknown, Why::Planned, Why::Migration];
+pub const REASONS: [Why; 8] =
+    [Why::Host, Why::Storage, Why::Crash, Why::NoRoom, Why::Unknown, Why::Planned, Why::Migration, Why::Network];
 
 /// A row for each domain, with its availability from `since` to `now`. If `failures` gives the failures per host and
 /// year, the expected availability is shown too.
@@ -32,6 +32,8 @@ pub fn picture(situation: &Situation, since: u64, failures: Option<f64>, now: u6
         let open = ledger.value.open.map_or("", |open| open.why.word());
         picture.facts.insert(domain.clone(), format!("{} outages {open}", ledger.value.outages.len()));
     }
+    // Scripts count the columns, so `network` comes after `one-copy`.
+    rows.iter_mut().for_each(|row| row.swap(REASONS.len() + 2, REASONS.len() + 3));
     picture.text = aligned(&rows, &[0, 1]);
     if let Some(failures) = failures {
         picture.text += &match outage {

@@ -1,6 +1,7 @@
-//! The enrolled domains below the overview of the cluster.
+//! The domains below the overview of the cluster.
 
 use nines_cli::{age, aligned, clean};
+use nines_proto::records::outages::Share;
 
 use super::availability::percent;
 use super::changes::Facts;
@@ -8,25 +9,29 @@ use super::survey::Survey;
 
 const MONTH: u64 = 30 * 86_400;
 
-/// A table of the enrolled domains. It is empty if there are none.
-pub fn text(survey: &Survey) -> String {
+/// A table of the domains. It is empty if there are none. A terminal gets the time that each was down, because a percentage
+/// says little about a young guest.
+pub fn text(survey: &Survey, is_terminal: bool) -> String {
     let situation = &survey.situation;
-    if situation.domains.is_empty() {
+    if survey.domains().is_empty() {
         return String::new();
     }
-    let heads = ["  domain", "host", "copies", "30 days", "state"];
+    let heads = ["  domain", "host", "copies", if is_terminal { "down in 30 days" } else { "30 days" }, "state"];
     let mut rows = vec![heads.map(str::to_owned).to_vec()];
-    for domain in situation.domains.keys() {
+    let account =
+        |share: Share| if is_terminal { Some(age(share.lost(), 0)) } else { share.availability().map(percent) };
+    for domain in survey.domains() {
         let share = situation
             .ledgers
             .get(domain)
             .map(|ledger| ledger.value.share(survey.now.saturating_sub(MONTH), survey.now));
         rows.push(vec![
-            format!("  {domain}"),
+            format!("  {}", clean(domain)),
             situation.held.get(domain).map_or_else(|| "-".into(), |holder| holder.node.clone()),
             survey.current(domain).map_or_else(|| "-".into(), |(current, all)| format!("{current}/{all}")),
-            share.and_then(|share| share.availability()).map_or_else(|| "-".into(), percent),
+            share.and_then(account).unwrap_or_else(|| "-".into()),
             match situation.standing(domain) {
+                _ if !situation.domains.contains_key(domain) => "not enrolled".into(),
                 ("up", _) => match situation.twins.get(domain) {
                     Some(twin) if twin.id.is_empty() => format!("up, renews its twin on {}", clean(&twin.host)),
                     Some(twin) => format!("up, twin on {}, lag {} ms", clean(&twin.host), twin.lag_ms),

@@ -22,6 +22,7 @@ pub fn text(survey: Option<&Survey>) -> String {
         of_cluster(&mut out, survey);
         of_domains(&mut out, survey);
         of_groups(&mut out, survey);
+        super::load::add(&mut out, &survey.situation);
     }
     out.0
 }
@@ -31,6 +32,7 @@ fn of_cluster(out: &mut Metrics, survey: &Survey) {
     let level = check::all(survey).first().map_or(0, |worst| worst.level as u64);
     for (name, help, value) in [
         ("check", "The exit status of cluster-stat --check.", level),
+        ("time_seconds", "When these metrics were taken, in seconds since 1970.", survey.now),
         ("quorate", "Whether this host is part of a majority.", u64::from(status.quorate)),
         ("votes", "Votes of the members.", status.votes.into()),
         ("votes_needed", "Votes that make a majority.", status.votes_needed.into()),
@@ -136,15 +138,16 @@ fn of_groups(out: &mut Metrics, survey: &Survey) {
 
 /// The text of the metrics. All their names begin with `fivenines_`.
 #[derive(Default)]
-struct Metrics(String);
+pub struct Metrics(String);
 
 impl Metrics {
-    fn family(&mut self, name: &str, help: &str) {
+    pub fn family(&mut self, name: &str, help: &str) {
+        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
         // Writing to a string does not fail.
-        let _ = writeln!(self.0, "# HELP fivenines_{name} {help}\n# TYPE fivenines_{name} gauge");
+        let _ = writeln!(self.0, "# HELP fivenines_{name} {help}\n# TYPE fivenines_{name} {kind}");
     }
 
-    fn add(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
+    pub fn add(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         let labels: Vec<_> = labels.iter().map(|(label, text)| format!("{label}=\"{}\"", escaped(text))).collect();
         let labels = if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
         let _ = writeln!(self.0, "fivenines_{name}{labels} {value}");

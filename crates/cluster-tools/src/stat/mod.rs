@@ -6,6 +6,7 @@ mod check;
 pub(crate) mod cman;
 mod domains;
 mod files;
+mod load;
 mod log;
 mod metrics;
 mod narrow;

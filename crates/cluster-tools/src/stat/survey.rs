@@ -159,6 +159,7 @@ impl Survey {
             }
         }
         notes.extend(check::of_protection(self));
+        notes.extend(check::of_guests(self));
         notes
     }
 }

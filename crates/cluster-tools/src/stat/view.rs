@@ -57,7 +57,8 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
             };
             let mut facts = changes::of_status(&status, &notes);
             if let Some(survey) = &survey {
-                let tables = domains::text(survey) + &domains::old_copies(survey) + &domains::backups(survey);
+                let tables =
+                    domains::text(survey, *is_narrow) + &domains::old_copies(survey) + &domains::backups(survey);
                 text += &if *is_narrow { narrow::wrapped(&tables) } else { tables };
                 facts.extend(domains::facts(survey));
             }

@@ -3,6 +3,7 @@
 mod copies;
 mod disks;
 mod findings;
+mod guests;
 mod notify;
 mod protection;
 
@@ -19,6 +20,7 @@ use super::survey::Survey;
 pub use copies::of_copies;
 pub use disks::of_disks;
 pub use findings::{Finding, all, of_hangs};
+pub use guests::of_guests;
 pub use notify::notify;
 pub use protection::{of_protection, of_readiness};
 
@@ -95,7 +97,7 @@ pub fn check(socket: Option<&Path>, is_json: bool) -> anyhow::Result<Exit> {
         Ok(verdict) if is_json => (serde_json::to_string(&verdict)?, verdict.level as u8),
         Ok(verdict) => (verdict.line(), verdict.level as u8),
         Err(error) => {
-            let summary = format!("{error:#}; this needs root");
+            let summary = format!("{error:#}; this needs root, or the group of cluster-join --group");
             let json = serde_json::json!({ "level": "unknown", "summary": summary, "findings": [] });
             (if is_json { json.to_string() } else { format!("CLUSTER UNKNOWN - {}", clean(&summary)) }, UNKNOWN)
         }

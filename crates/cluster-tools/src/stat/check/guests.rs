@@ -1,0 +1,39 @@
+//! Findings about guests that run: a recent crash, and a rule of placement that does not hold.
+
+use nines_cli::age;
+use nines_proto::ctl::{Member, Note, NoteKind};
+use nines_proto::records::outages::Why;
+
+use super::Finding;
+use crate::stat::survey::Survey;
+
+/// For how many seconds a crash is a finding. Nagios looks every five minutes, and repeats that before it tells anybody.
+const RECENT: u64 = 600;
+
+pub fn of_guests(survey: &Survey) -> Vec<Finding> {
+    let (situation, mut findings) = (&survey.situation, Vec::new());
+    // Older hosts do not see these findings, and would send an all-clear after each alert of the cluster.
+    let is_local = survey.status.members.iter().any(Member::is_before_0_5);
+    let mut warn = |cause: String, what: String, command: String| {
+        findings.push(Finding { is_local, ..Finding::warning(cause, Note::new(NoteKind::Domain, what).with(command)) });
+    };
+    for (domain, ledger) in situation.ledgers.iter().filter(|(domain, _)| situation.wanted(domain).is_some()) {
+        let mut all = ledger
+            .value
+            .outages
+            .iter()
+            .map(|it| (it.why, it.from))
+            .chain(ledger.value.open.map(|it| (it.why, it.from)));
+        if let Some((_, time)) = all.rfind(|(why, time)| *why == Why::Crash && survey.now.abs_diff(*time) < RECENT) {
+            let what = format!("{domain} crashed {} ago", age(survey.now, time));
+            warn(format!("crashed {domain}"), what, format!("xen-domctl history {domain}"));
+        }
+    }
+    // After a maintenance the guests return by themselves.
+    let returns = situation.nodes.values().flat_map(|node| &node.maintenance).any(|it| !it.value.moves.is_empty());
+    for it in situation.balance().into_iter().filter(|it| it.restores_rule && situation.quorate && !returns) {
+        let what = format!("{} is misplaced on {}: {}", it.domain, it.from, it.why);
+        warn(format!("misplaced {}", it.domain), what, "xen-domctl balance".into());
+    }
+    findings
+}
