@@ -1,9 +1,6 @@
 # The domain's host loses its power. The domain starts on the other one, and the mirror heals when the host returns.
 # shellcheck shell=sh disable=SC2154,SC2034 # see tests/lib/failures.sh
 away() { ask cluster-stat availability --json | jq '.away.host + 0'; }
-# The account begins some seconds after the first boot.
-has_account() { [ -n "$(away)" ]; }
-wait_for 30 has_account
 before=$(away)
 loses_power_and_is_fenced "$here"
 comes_back "$other"

@@ -37,9 +37,11 @@ setup() {
 happens() {
     case $1 in */*) file=$1 ;; *) file=$top/tests/failures/$1.sh ;; esac
     [ "$votes" = 3 ] || ! grep -q '^# Needs the witness' "$file" || return 0
+    opens_account
     mark
     run_step "$file"
     all_is_whole
+    account_agrees
     ! is_raid || legs_are_equal
 }
 

@@ -16,7 +16,7 @@ example() {
     echo "$1: $2"
     example_of "$1" "$2" >"$tmp/example"
     cut -f 2- "$tmp/example" | sed 's/20G/32M/; s/10G/16M/; s/^domu-new/& --no-enroll/
-        s,/dev/xvda1,/dev/vg/web,; s,/dev/xvdb,/dev/vg/web_data,' |
+        s,/dev/xvda1,/dev/vg/web,; s,/dev/xvdb,/dev/vg/web_xvdb,' |
         on "${3:-node1}" 'cat >/run/example; cd /root; timeout 600 sh -ex /run/example </dev/null'
 }
 runs_on() { on node1 'xen-domctl list --cluster --json' | jq -es --arg host "$1" 'any(.name == "web" and .host == $host)'; }

@@ -272,6 +272,30 @@ comes_back() {
     goes_on
     stands "up: on ${1-}" || fail "$(ask xen-domctl explain web)"
 }
+# opens_account, account_agrees: in between, the cluster has counted as much downtime as the client has had silence, within a
+# fifth or four seconds, which are two periods of a probe. Without a probe, the guest's own boot may be missing.
+opens_account() {
+    wait_for 60 is_up_by_account
+    account_since=$(date +%s) account_line=$(reports) account_boot=$(boot)
+}
+is_up_by_account() { ask cluster-stat keys --json xen/outages/web | jq '.value | fromjson | .open' | grep -x null; }
+account_agrees() {
+    wait_for 60 is_up_by_account
+    own_boot=0
+    if [ "$(boot)" != "$account_boot" ] && ! ask cluster-stat keys xen/domain/web | grep -q probe; then
+        own_boot=$(($(grep -m 1 " $(boot)\$" "$tmp/client" | cut -d ' ' -f 2) / 1000 + $(in_guest cat /proc/uptime | cut -d . -f 1) - $(date +%s)))
+    fi
+    ask cluster-stat availability --json --since "$(($(date +%s) - account_since + 1))s" | jq -c 'select(.domain == "web").away' >"$tmp/away"
+    # A pause of a second or two may be the emulator's, or the disk's.
+    awk -v from="$account_line" -v ours="$(jq 'add + 0' "$tmp/away")" -v causes="$(cat "$tmp/away")" -v boot="$own_boot" '
+        NR > from { gap = ($2 - at) / 1000; if (gap > 3) silence += gap; else if (gap > 1) doubt += gap }
+        { at = $2 }
+        END {
+            printf "    silence %.0f s, account %d s: %s\n", silence, ours, causes
+            slack = silence > 20 ? silence / 5 : 4
+            exit ours < silence - boot - slack || ours > silence + doubt + slack
+        }' "$tmp/client" || fail "the account differs from the client's silence"
+}
 # stays_off: the keepers have refused to start the domain from an old copy.
 stays_off() {
     wait_for 30 stands 'newest copy'

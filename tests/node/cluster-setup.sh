@@ -39,6 +39,20 @@ equal 'the rest' "$(on node2 'cat /boot/grub/grub.cfg; cd /etc/cluster; stat -c 
     systemctl show -P ActiveState -P UnitFileState xendomains; cat /run/weight; grep -c watchdog cluster.conf' | xargs)" \
     'earlier dom0_mem=4096M,max:4096M 600 600 1 inactive disabled 2048 0'
 
+echo 'alerts'
+grep -q 'No alerts come from node1, node2 yet: cluster-setup alerts' "$tmp/out"
+for n in 1 2; do on node$n 'printf "#!/bin/sh\n[ \$3 != wrong ] && echo \$* >/run/mail\n" >/usr/local/bin/mail; chmod +x /usr/local/bin/mail'; done
+example() { on node1 "$(example_of "$1" "$2" | cut -f 2-)"; }
+example fivenines-guide.7 alerts
+says 1 'could not be sent' 'alerts --write wrong'
+says 1 'name a mail address' "alerts --write \"a'b\""
+for n in 1 2; do
+    equal 'the test' "$(on node$n 'cat /run/mail')" "-s xen ok: a test of the alerts from node$n admin@example.com"
+    on node$n 'grep admin@ /etc/cluster/notify.d/mail'
+done
+says 0 'There is nothing to do' "$create node2:/dev/sd2"
+! grep 'No alerts' "$tmp/out" || fail 'the alerts are not seen'
+
 echo 'a witness brings the watchdog to a host that has a lock already'
 on node2 'systemd-run -q -u holder clvm-lock held -- sleep infinity'
 wait_for 10 on node1 'cluster-stat locks | grep held'

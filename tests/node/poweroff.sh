@@ -68,11 +68,19 @@ guest web 64 vg/spare
 guest deaf 64 xen/guest
 on 1 xen-domctl create "$tmp/web.cfg"
 on 2 xen-domctl create "$tmp/deaf.cfg"
-for domain in web deaf; do on 1 xen-domctl enroll "$tmp/$domain.cfg" >/dev/null; done
+on 1 xen-domctl enroll --class 1 "$tmp/web.cfg" >/dev/null
+on 1 xen-domctl enroll "$tmp/deaf.cfg" >/dev/null
 
 echo 'all guests end before any host does, also one that does not answer, and the host with the command is the last'
 : >"$tmp/h2/xl/hold-shutdown"
-on 1 sh -c "$(example fivenines-guide.7 poweroff) --stop 2"
+on 1 sh -c "$(example fivenines-guide.7 poweroff) --stop 12" &
+command=$!
+wait_for 10 test -e "$tmp/h2/xl/at-shutdown"
+asked=$(date +%s)
+wait_for 10 test ! -e "$tmp/h1/xl/domains/web"
+[ $(($(date +%s) - asked)) -ge 3 ] || fail 'web has not waited for the higher class on the other host'
+equal 'the host of the guest that does not answer' "$(place deaf)" 2
+wait $command
 rm "$tmp/h2/xl/hold-shutdown"
 equal 'the hosts that were switched off' "$(sort "$tmp/off" | xargs), last $(tail -n 1 "$tmp/off")" "$(echo "$hosts" | xargs), last 1"
 equal 'how the guests have ended' "$(cat "$tmp"/h*/xl/log | grep -o '^create\|^migrate\|^destroy' | xargs)" 'create create destroy'

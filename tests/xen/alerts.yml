@@ -30,3 +30,52 @@ tests:
           - {labels: '{alertname="ClusterNeedsAttention"}', value: 1}
           - {labels: '{alertname="HostAway"}', value: 1}
           - {labels: '{alertname="MirrorDegraded"}', value: 1}
+  # The following begin after five minutes, and fire within five more. A critical check:
+  - interval: 1m
+    input_series:
+      - {series: 'fivenines_up{instance="a"}', values: 1x20}
+      - {series: 'fivenines_check{instance="a"}', values: 0x5 2x15}
+    promql_expr_test:
+      - {expr: 'count(ALERTS)', eval_time: 5m, exp_samples: []}
+      - expr: group by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="ClusterCritical",severity="critical"}', value: 1}]
+  # No metrics:
+  - interval: 1m
+    input_series:
+      - {series: 'fivenines_up{instance="a"}', values: 1x5}
+    promql_expr_test:
+      - {expr: 'count(ALERTS)', eval_time: 5m, exp_samples: []}
+      - expr: group by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="ClusterMetricsMissing",severity="critical"}', value: 1}]
+  # None from one host:
+  - interval: 1m
+    input_series:
+      - {series: 'fivenines_up{instance="a"}', values: 1x20}
+      - {series: 'fivenines_up{instance="b"}', values: 1x5}
+    promql_expr_test:
+      - {expr: 'count(ALERTS)', eval_time: 5m, exp_samples: []}
+      - expr: group by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="ClusterMetricsMissing",severity="critical"}', value: 1}]
+  # A file that is no longer written:
+  - interval: 1m
+    input_series:
+      - {series: 'fivenines_up{instance="a"}', values: 1x20}
+      - {series: 'fivenines_time_seconds{instance="a"}', values: 0+60x5 300x15}
+    promql_expr_test:
+      - {expr: 'count(ALERTS)', eval_time: 5m, exp_samples: []}
+      - expr: group by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="ClusterMetricsMissing",severity="critical"}', value: 1}]
+  # A crash:
+  - interval: 1m
+    input_series:
+      - {series: 'fivenines_up{instance="a"}', values: 1x20}
+      - {series: 'fivenines_domain_away_seconds{instance="a",domain="web",why="crash"}', values: 0x5 20x15}
+    promql_expr_test:
+      - {expr: 'count(ALERTS)', eval_time: 5m, exp_samples: []}
+      - expr: group by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="DomainCrashed",severity="warning"}', value: 1}]

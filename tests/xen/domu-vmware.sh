@@ -27,6 +27,10 @@ for image in shop.ova pax.ova wide.ovf comment.ovf; do
     has_both
     for line in 'memory = 192' 'vcpus = 2' "vif = [ 'mac=00:50:56:9a:0b:0c, bridge=xenbr0, model=e1000' ]"; do has_line "$line"; done
 done
+# shellcheck disable=SC2046 # its options
+example() { imports $(example_of "$1" "$2" | sed 's/.*domu-new shop//'); }
+example fivenines-guide.7 ova
+refused 'at least 32M' --image shop.ova --memory 4
 cp shop.cfg /etc/xen/first.cfg
 fails 1 new --image shop.ova
 says 'another card has mac=00:50:56:9a:0b:0c'

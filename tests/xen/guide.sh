@@ -1,0 +1,52 @@
+#!/bin/sh
+# The guide's short tasks on volumes that are files, and each cron line of the manual in the environment of cron.
+# Slow.
+. "$(dirname -- "$0")/../lib/base.sh"
+private_mounts
+. "$top/tests/lib/backup-host.sh"
+requires qemu-img
+example() { example_of "$1" "$2" | cut -f 2- | sed 's/10G/4M/; /^mkfs/d; s/192.0.2.10/127.0.0.1/' | sh -ex; }
+export XL_LOGS="$tmp" XEN_KEEPER_RUN="$tmp/keeper" DPKG_ADMINDIR="$tmp/no-packages"
+a_guest web vg/web
+start keeper.log unshare --net env PATH="$PATH:$top/tests/lib/mocks" xen-keeper
+has_reported() { key xen/host/ | grep room; }
+wait_for 20 has_reported
+xen-domctl enroll --best-effort web
+
+echo 'a new disk is undone if the guest cannot have it, and is made once'
+: >xl/fail-block-attach
+fails 2 xen-domctl set web --new-disk xvdb=4m
+rm xl/fail-block-attach
+fails 1 xen-domctl set web --new-disk xvda1=4m
+fails 2 xen-domctl set web --new-disk xvdb=4
+equal volumes "$(volumes)" vg/web
+for _ in 1 2; do example fivenines-guide.7 add-disk; done
+equal 'the volume' "$(jq -c '[.segtype, .lv_size, .lv_tags]' vg/vg/web_xvdb.json)" '["raid1",4194304,""]'
+grep 'disk xvdb .*web_xvdb' xl/devices-*
+example fivenines-guide.7 memory
+equal memory "$(cat xl/size-web)" 1024
+example fivenines-guide.7 clone
+cmp vg/vg/web vg/vg/web2
+equal files "$(find /etc/xen -type f | sort | xargs)" '/etc/xen/web.cfg /etc/xen/web2.cfg'
+
+echo cron
+a_repository
+mkdir installed
+ln -s "$tmp"/sbin/* "$XL" installed/
+for program in cluster-stat clvm-lock xen-domctl; do ln -sf "$BIN/$program" installed/; done
+as_cron() {
+    # shellcheck disable=SC2016 # for that shell
+    unshare -m sh -c 'mount --bind installed /usr/sbin && exec env -i "$@"' sh PATH=/usr/bin:/bin HOME="$tmp" LOGNAME=root TZ="$TZ" \
+        CLUSTER_SOCKET="$CLUSTER_SOCKET" XEN_DOMCTL_RUN="$XEN_DOMCTL_RUN" XL_STATE="$XL_STATE" VG_STATE="$VG_STATE" sh -c "$1" </dev/null
+}
+sed -En 's/^(\.Dl )?([0-9*/,-]+ ){5}root //p' "$top"/man/* | sed 's,/var/[^ ]*/,,g; s,/usr/local/sbin/nightly,xl list,' >lines
+[ "$(wc -l <lines)" -ge 5 ] || fail "the manual's cron lines are not found"
+while read -r line; do fails 0 as_cron "$line"; done <lines
+grep 'cpu_seconds_total{domain="web"}' fivenines.prom
+domu-restore --list web | grep nightly
+as_cron '/usr/sbin/xen-domctl reboot web'
+
+example fivenines-guide.7 probe
+xen-domctl show web | grep -e '--probe 127.0.0.1:22'
+example fivenines-guide.7 export
+qemu-img compare vg/vg/web web.qcow2
