@@ -80,7 +80,7 @@ value='{\"file\":\"\",\"memory\":64,\"state\":\"given-up\",\"why\":\"<i>\"}'
 ctl 1 "{\"id\":1,\"op\":\"put\",\"key\":\"xen/domain/web\",\"value\":\"$value\"}" >"$tmp/out"
 ctl 1 '{"id":1,"op":"put","key":"xen/outages/web","value":"{\"from\":1700000000}"}' >"$tmp/out"
 at 1 cluster-stat --html "$tmp/page" --metrics "$tmp/metrics"
-grep -q 'web does not run: &lt;i&gt;; xen-domctl create web tries again' "$tmp/page" || fail "$(cat "$tmp/page")"
+grep -q 'web does not run: &lt;i&gt;; xen-domctl start web tries again' "$tmp/page" || fail "$(cat "$tmp/page")"
 grep -qx 'fivenines_domain_wanted{domain="web"} 0' "$tmp/metrics" || fail "$(cat "$tmp/metrics")"
 at 1 cluster-stat | grep -q '^  web .* 100 % *given-up: <i>' || fail "$(at 1 cluster-stat)"
 at 1 cluster-stat availability --failures 2 | grep -q '^web .* 100 %' || fail "$(at 1 cluster-stat availability)"

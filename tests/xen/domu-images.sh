@@ -115,5 +115,12 @@ refused 'has switched it off' --image disk.raw --ip 192.0.2.20
 rm files/etc/cloud/cloud-init.disabled
 a_disk
 imports --image disk.raw --ip 192.0.2.20
+cp shop.cfg /etc/xen/first.cfg
+fails 1 new --image disk.raw --ip 192.0.2.20
+says 'another guest has that address'
+fails 1 new --image disk.raw --ip "$(address b)"
+says 'a host of the cluster has that address'
+imports --image disk.raw --ip 192.0.2.2
+rm /etc/xen/first.cfg
 echo '#ps1' >script
 refused Cloudbase-Init --image disk.raw --cloud-init script

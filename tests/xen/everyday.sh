@@ -37,6 +37,8 @@ echo 'and outlives its command, the keeper, and a guest that misses the request'
 before=$(started) asked=$(requests)
 fails 1 on 1 xen-domctl restart --wait 0 web
 wait_for 10 is_asked "$asked"
+fails 1 on 1 xen-domctl migrate web "$net.3"
+says 'is asked to shut down'
 end "$(cat "$tmp/h2/keeper.pid")"
 rm "$tmp/h2/xl/deaf"
 keeper 2
@@ -60,12 +62,18 @@ equal 'the guest' "$(on 1 xen-domctl show --file web) $(cat "$tmp/h2/xl/size-web
 on 1 script -qec 'xen-domctl set web memory=64m' /dev/null
 on 3 xen-domctl list --cluster | grep '^web .* 64  up$'
 
+on 1 xen-domctl set web --best-effort memory=8g
+is_measured() { on 2 cluster-stat keys xen/host/ | { ! grep strangers; }; }
+wait_for 30 is_measured
+fails 1 on 1 xen-domctl restart web
+says 'is left running, because no host can start it'
+
 echo 'the history outlives the guest, and has neither refusals nor repetitions'
 for _ in 1 2; do on 3 env SUDO_USER=ada xen-domctl set web --reset protect vncpasswd=secret; done
 on 1 xen-domctl remove --force web
 on 1 xen-domctl history --json web >"$tmp/history.log"
 equal commands "$(jq -r 'select(.user != "xen-keeper") | .what | split(" ")[1]' "$tmp/history.log" | xargs)" \
-    'create enroll stop start set reboot restart restart set set destroy remove'
+    'create enroll stop start set reboot restart restart set set set destroy remove'
 equal starts "$(grep -c "$net.2.*has started" "$tmp/history.log")" 3
 case $(cat /proc/self/loginuid || :) in '' | 0 | 4294967295) user=ada ;; *) user=$(id -nu "$(cat /proc/self/loginuid)") ;; esac
 on 1 xen-domctl history | grep "$net.3  *$user  *xen-domctl set web --reset protect vncpassw...\$"

@@ -110,7 +110,7 @@ on 1 xen-domctl enroll "$tmp/bad.cfg"
 given_up() { on 1 xen-domctl list --cluster --json | jq -r 'select(.name == "bad").kept' | grep -qx given-up; }
 wait_for 60 given_up
 # The last try of another keeper may not have ended yet, and has the lock until then.
-says_why() { on 1 xen-domctl explain bad | grep 'given-up: 3 starts in ten minutes have failed: .*; xen-domctl create bad tries again'; }
+says_why() { on 1 xen-domctl explain bad | grep 'given-up: 3 starts in ten minutes have failed: .*; xen-domctl start bad tries again'; }
 wait_for 20 says_why
 for number in 1 2 3; do rm "$tmp/h$number/xl/fail-create"; done
 wait_for 20 on 2 xen-domctl create bad

@@ -28,6 +28,9 @@ use crate::trials::Trials;
 use crate::vlans::Vlans;
 use crate::{cause, network, parts};
 
+/// After this many seconds, a guest that was asked to shut down hangs.
+const SHUTDOWN: u64 = 300;
+
 /// This host. Its domains and its free memory are cached between looks, because listing them runs other programs.
 #[derive(Debug)]
 pub struct Host {
@@ -160,10 +163,7 @@ impl Host {
     fn look_at_guests(&mut self, situation: &Situation, now: Duration, portless: &BTreeSet<u32>, here: &mut Here) {
         here.domains.extend(self.domains.iter().filter_map(|it| Some((it.name.clone(), found(it, cause::of)?))));
         // A probe goes on through a reboot.
-        let running = here
-            .domains
-            .iter()
-            .filter(|(name, it)| matches!(it, Found::Running { .. }) && !situation.is_asked_to_end(name));
+        let running = here.domains.iter().filter(|(_, it)| matches!(it, Found::Running { .. }));
         let probes = self
             .probes
             .look(running.filter_map(|(name, _)| Some((name.clone(), situation.wanted(name)?.probe?))).collect());
@@ -171,7 +171,14 @@ impl Host {
         self.has_silent = false;
         for listed in &self.domains {
             let (name, time, mut symptom) = (&listed.name, here.time, listed.symptom());
-            let (answers, mut is_cut_off) = (probes.get(name), self.stalls.is_sealed());
+            let (life, mut is_cut_off) = (self.lives.entry(name.clone()).or_default(), self.stalls.is_sealed());
+            life.asked = situation.is_asked_to_end(name).then(|| life.asked.unwrap_or(time));
+            let is_deaf = life.asked.is_some_and(|asked| time >= asked + SHUTDOWN);
+            symptom = symptom.or((is_deaf && listed.runs()).then_some(Symptom { hang: Hang::Deaf, restartable: None }));
+            // A silence that begins with the shutdown is planned.
+            let is_planned =
+                |it: &Answers| it.stalls.last().zip(life.asked).is_some_and(|(stall, asked)| stall.from >= asked);
+            let answers = probes.get(name).filter(|answers| is_deaf || !is_planned(answers));
             let is_up = answers.is_some_and(|answers| answers.is_up);
             let mut stalls = answers.map(|answers| answers.stalls.clone()).unwrap_or_default();
             if let Some(id) = listed.id {
@@ -196,13 +203,13 @@ impl Host {
                     symptom = symptom.or(listed.is_built().then_some(Symptom { hang: Hang::Silent, restartable }));
                 }
                 stalls.extend(self.stalls.of(id));
-                if situation.is_asked_to_end(name) && listed.runs() && !RunDir::from_env().is_guarded(name) {
+                if life.asked.is_some() && listed.runs() && !RunDir::from_env().is_guarded(name) {
                     self.shutdowns.ask(name, id);
                 }
             }
-            let (life, found) = (self.lives.entry(name.clone()).or_default(), here.domains.get(name).copied());
-            if let Some(what) = life.look(Sight { uptime: now, time, id: listed.id, found, answers: is_up, is_cut_off })
-            {
+            let found = here.domains.get(name).copied();
+            let answers = is_up || !listed.is_built() && !life.loops() && RunDir::from_env().is_guarded(name);
+            if let Some(what) = life.look(Sight { uptime: now, time, id: listed.id, found, answers, is_cut_off }) {
                 nines_cli::log(format_args!("{name}: {what}"));
                 let (domain, host) = (name.clone(), situation.node.clone());
                 self.events.push(Event { time, domain, host, user: KEEPER.into(), what: what.into() });

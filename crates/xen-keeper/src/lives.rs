@@ -13,6 +13,8 @@ const LOOP: u32 = 4;
 const SHORT: Duration = Duration::from_secs(180);
 /// A loop is over when a run has lasted twice as long as its longest, and at least this long.
 const CALM: Duration = Duration::from_secs(30);
+/// The history gets this many reboots of a guest in an hour, because all guests share its room.
+const TOLD: usize = 6;
 
 /// What one look has shown of a guest.
 #[derive(Debug, Clone, Copy, Default)]
@@ -22,7 +24,7 @@ pub struct Sight {
     pub time: u64,
     pub id: Option<u32>,
     pub found: Option<Found>,
-    /// It answers its probe.
+    /// It answers its probe, or obeys `xen-domctl reboot`.
     pub answers: bool,
     pub is_cut_off: bool,
 }
@@ -34,6 +36,10 @@ pub struct Life {
     /// The short runs right before it.
     series: Option<Series>,
     has_crashed: bool,
+    /// When the last reboots were told.
+    told: Vec<Duration>,
+    /// Since when the guest is asked to shut down, in seconds since 1970.
+    pub asked: Option<u64>,
     loops: Vec<Stall>,
     cuts: Vec<Stall>,
 }
@@ -71,7 +77,10 @@ impl Life {
             (series.count, series.longest) = (series.count.saturating_add(1), series.longest.max(age));
             update(&mut self.loops, sight.time, (series.count >= LOOP).then_some(series.since), Why::Unknown);
         }
-        (!was_looping).then(|| if self.loops() { "reboots again and again" } else { "has rebooted" })
+        self.told.retain(|then| sight.uptime.saturating_sub(*then).as_secs() < 3600);
+        let is_told = !was_looping && self.told.len() < TOLD;
+        self.told.extend(is_told.then_some(sight.uptime));
+        is_told.then(|| if self.loops() { "reboots again and again" } else { "has rebooted" })
     }
 
     fn end_series(&mut self, time: u64) {

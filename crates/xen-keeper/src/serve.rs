@@ -153,9 +153,8 @@ impl Serving {
         )?;
         old_enrolments::writes(&now).try_for_each(|decision| write(&mut client, &now, &decision))?;
         self.packages.look(&now);
-        if now.quorate {
-            let mut events = self.host.events.drain(..);
-            events.try_for_each(|event| event.append(&mut client)).context("the history lacks an event")?;
+        while now.quorate && !self.host.events.is_empty() {
+            self.host.events.remove(0).append(&mut client).context("the history lacks an event")?;
         }
         Ok(self.host.trouble().map(str::to_owned).or_else(|| hang(&now)).or(now.unreadable.into_iter().next()))
     }

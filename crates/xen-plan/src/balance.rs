@@ -27,7 +27,10 @@ impl Situation {
         // No domain can move away from a host that is lost.
         let settled =
             |name: &str| self.held.get(name).is_some_and(|holder| !holder.moving && self.is_member(&holder.node));
-        let running = self.domains.iter().filter(|(name, of)| of.value.state == Wanted::Up && settled(name));
+        let running = self
+            .domains
+            .iter()
+            .filter(|(name, of)| of.value.state == Wanted::Up && settled(name) && !self.is_asked_to_end(name));
         let mut running: Vec<_> = running.map(|(name, keyed)| (name.as_str(), &keyed.value)).collect();
         // Of two that are to run apart, the one moves that prefers another host. Then large domains come first, because
         // small ones fit more easily into the memory that is left.

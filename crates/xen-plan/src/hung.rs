@@ -4,6 +4,8 @@ use nines_proto::records::outages::Hang;
 
 use crate::situation::Situation;
 
+const DEAF: &str = "it was asked to shut down over five minutes ago";
+
 impl Situation {
     /// If the domain hangs: where and how, and the command that helps.
     #[must_use]
@@ -24,6 +26,8 @@ impl Situation {
             Hang::Suspended => ("a failed save or migration has left it suspended", restart),
             Hang::Silent => ("it does not answer its probe", restart),
             Hang::Loops => ("it reboots again and again", format!("xen-domctl console {domain}")),
+            Hang::Deaf if self.wanted(domain).is_none() => (DEAF, format!("xen-domctl destroy {domain}")),
+            Hang::Deaf => (DEAF, restart),
             Hang::ShutDown => ("it has shut down, and xl neither removes nor restarts it", restart),
             Hang::Dying => {
                 ("it has ended, but Xen cannot remove it, and its disks stay open", format!("ssh {host} reboot"))

@@ -28,7 +28,7 @@ make_cards() {
     [ -z "$mtu" ] || [ -z "$image$iso" ] || [ -n "$wants_seed" ] || say "set the MTU of $mtu in the guest too"
 }
 
-# A guest's address is known from its probe, or from the comment in its file. Another VLAN may use the same addresses.
+# A guest's address is known from the comment in its file, which counts only in its VLAN, or from its probe, which all hosts reach.
 check_address_is_free() {
     {
         ip -4 -o address

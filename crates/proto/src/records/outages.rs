@@ -71,6 +71,8 @@ pub enum Hang {
     Offline,
     /// The guest reboots again and again.
     Loops,
+    /// The guest does not obey `stop` or `restart`.
+    Deaf,
     /// A later version knows this kind of hang.
     #[serde(other)]
     Other,

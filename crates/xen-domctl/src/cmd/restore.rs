@@ -60,7 +60,6 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
         }
     })?;
 
-    crate::history::typed(context, name);
     Work::Restore { resume: !paused }.begin(&run, name)?;
     let mut steps = || {
         // Check again: before this host took the lock, a maintenance could have reported the host as empty.
@@ -86,6 +85,7 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
     }
     let state = if paused { "is paused" } else { "runs" };
     log(format_args!("{name}: {state} on {node} now; {} cannot be restored again", file.display()));
+    crate::history::typed(context, name);
     Ok(Exit::Ok)
 }
 

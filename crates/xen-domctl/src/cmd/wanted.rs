@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use nines_cli::{Exit, No, clean, log};
+use nines_proto::records::outages::Why;
 use nines_proto::records::{BEING_ENROLLED, Enrolment, Keyed, Part, Wanted, keys};
 use serde_json::json;
 use xen_plan::{Board, Situation};
@@ -76,6 +77,9 @@ fn write(cluster: &mut Cluster, order: &Order, wish: Wish, began: Instant) -> an
         let ending = holder.filter(|_| wish != Wish::Start || situation.is_asked_to_end(name));
         if let Some(holder) = ending.filter(|holder| situation.is_member(&holder.node)) {
             check_keeper(cluster, &situation, name, &holder.node)?;
+            if wish == Wish::Restart {
+                check_place(&situation, name, former)?;
+            }
             if holder.moving {
                 ensure!(began.elapsed().as_secs() < order.wait, No(format!("{name}: is moving: try again")));
                 sleep(LOOK);
@@ -106,6 +110,25 @@ fn check_keeper(cluster: &mut Cluster, situation: &Situation, name: &str, host: 
     Ok(())
 }
 
+/// Refuses to shut a guest down that no host could start again.
+fn check_place(situation: &Situation, name: &str, enrolment: &Enrolment) -> Result<(), No> {
+    let mut after = situation.clone();
+    after.held.remove(name);
+    // The room of its host does not have the memory of a guest that was just enrolled.
+    for report in
+        after.nodes.values_mut().flat_map(|node| &mut node.report).filter(|it| it.value.strangers.contains(name))
+    {
+        report.value.room = report.value.room.saturating_add(enrolment.takes());
+    }
+    refusal(&after, name, enrolment)
+        .map_or(Ok(()), |why| Err(No(format!("{name}: is left running, because {}", clean(&why)))))
+}
+
+fn refusal(situation: &Situation, name: &str, enrolment: &Enrolment) -> Option<String> {
+    let hindrances = Board::new(situation).hindrances(name, enrolment);
+    (hindrances.len() == situation.nodes.len()).then(|| format!("no host can start it: {}", hindrances.join("; ")))
+}
+
 /// Waits for the result, and returns the domain's host.
 fn watch(
     context: &Context,
@@ -125,7 +148,7 @@ fn watch(
             No(format!("{name}: {word}: {}", clean(&why)))
         );
         has_moved &= holder.is_some();
-        let mut is_refused = false;
+        let (outage, mut is_refused) = (situation.ledgers.get(name).and_then(|ledger| ledger.value.open), false);
         let state = match holder {
             None if wish == Wish::Stop => return Ok(None),
             Some(holder) if asked == Some(holder.since) => {
@@ -137,22 +160,18 @@ fn watch(
                 (asked, has_moved) = (write(&mut cluster, order, wish, began)?.1, false);
                 continue;
             }
-            Some(holder) if word == "up" && is_planned => format!("starts on {}", holder.node),
+            Some(holder) if word == "up" && (is_planned || outage.is_some_and(|it| it.why == Why::Crash)) => {
+                format!("starts on {}", holder.node)
+            }
             Some(holder) if word == "up" => return Ok(Some(holder.node.clone())),
             Some(_) => {
                 is_refused = word == "hangs" && !is_planned;
                 format!("{word} {why}")
             }
             None if is_planned => format!("{word} {why}"),
-            None => {
-                let hindrances = Board::new(&situation).hindrances(name, enrolment);
-                is_refused = hindrances.len() == situation.nodes.len();
-                if is_refused {
-                    format!("no host can take it: {}", hindrances.join("; "))
-                } else {
-                    "waits for its turn".into()
-                }
-            }
+            None => refusal(&situation, name, enrolment)
+                .inspect(|_| is_refused = true)
+                .unwrap_or_else(|| "waits for its turn".into()),
         };
         drop(cluster);
         hoped = if is_refused { hoped } else { look };

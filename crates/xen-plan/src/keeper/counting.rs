@@ -26,6 +26,8 @@ enum Seen {
     Up(u64),
     /// The domain has not run since this time, in seconds since 1970, and for this reason.
     Down(u64, Why),
+    /// The domain should run, and nobody is going to start it. That is not planned, even if its end was.
+    Stuck,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -65,8 +67,10 @@ impl Counting {
         self.tried.retain(|domain, _| situation.domains.contains_key(domain));
         let is_first = situation.planners().first() == Some(&situation.node.as_str());
         let board = LazyCell::new(|| Board::new(situation));
-        let lacks_room = |domain: &str, enrolment: &Enrolment| {
-            !situation.plan.value.starts.contains_key(domain) && board.lacks_room(domain, enrolment)
+        let hindered = |domain: &str, enrolment: &Enrolment| match situation.plan.value.starts.get(domain) {
+            None if board.lacks_room(domain, enrolment) => Some(Seen::Down(view.here.time, Why::NoRoom)),
+            None if is_planned(situation, domain) && board.choose(domain, enrolment).is_none() => Some(Seen::Stuck),
+            _ => None,
         };
         let mut decisions = Vec::new();
         self.waits = false;
@@ -75,7 +79,7 @@ impl Counting {
             let revision = ledger.map_or(0, |ledger| ledger.revision);
             let ledger = ledger.map(|ledger| &ledger.value);
             self.waits |= ledger.is_some_and(|ledger| ledger.open.is_some()) && view.is_here(domain);
-            let seen = hung(view, hangs, domain).or_else(|| self.see(view, domain, is_first, lacks_room));
+            let seen = hung(view, hangs, domain).or_else(|| self.see(view, domain, is_first, hindered));
             if let Some(now) = seen.and_then(|seen| next(view, domain, ledger, seen)) {
                 let tried = self.tried.get(domain);
                 if decisions.len() == MOST
@@ -102,7 +106,7 @@ impl Counting {
         view: View<'_>,
         domain: &str,
         is_first: bool,
-        lacks_room: impl Fn(&str, &Enrolment) -> bool,
+        hindered: impl Fn(&str, &Enrolment) -> Option<Seen>,
     ) -> Option<Seen> {
         let (situation, time) = (view.situation, view.here.time);
         let lost = |node: &String, in_boot: Option<&String>| {
@@ -130,16 +134,22 @@ impl Counting {
                 // Record the original cause before `NoRoom`, because only that cause has the start time of the outage.
                 enrolment @ Enrolment { state: Wanted::Up, .. } => {
                     let is_noted = situation.ledgers.get(domain).is_some_and(|ledger| ledger.value.open.is_some());
-                    if is_noted && lacks_room(domain, enrolment) { Seen::Down(time, Why::NoRoom) } else { left() }
+                    is_noted.then(|| hindered(domain, enrolment)).flatten().unwrap_or_else(left)
                 }
                 // `xen-domctl enroll` has set this state only temporarily. The outage keeps its recorded reason.
                 Enrolment { why, .. } if why == records::BEING_ENROLLED => return None,
                 Enrolment { state: Wanted::Stopped, .. } => Seen::Down(time, Why::Planned),
+                Enrolment { state: Wanted::GivenUp, .. } if is_planned(situation, domain) => Seen::Stuck,
                 // `Unknown` does not replace a reason that was recorded when the domain ended.
                 Enrolment { state: Wanted::GivenUp, .. } => Seen::Down(time, Why::Unknown),
             }),
         }
     }
+}
+
+/// Whether the domain's present outage counts as planned.
+fn is_planned(situation: &Situation, domain: &str) -> bool {
+    situation.ledgers.get(domain).and_then(|ledger| ledger.value.open).is_some_and(|open| open.why == Why::Planned)
 }
 
 /// The outage of a domain that hangs on this host.
@@ -150,7 +160,7 @@ fn hung(view: View<'_>, hangs: &Hangs, domain: &str) -> Option<Seen> {
         Hang::Suspended => Some(Seen::Down(from, Why::Crash)),
         Hang::ShutDown | Hang::Unseen | Hang::Offline | Hang::Other => Some(Seen::Down(from, Why::Unknown)),
         // A failed probe and a loop are counted as stalls, and the others as a domain that has ended.
-        Hang::Silent | Hang::Loops | Hang::Dying | Hang::Starting => None,
+        Hang::Silent | Hang::Loops | Hang::Deaf | Hang::Dying | Hang::Starting => None,
     }
 }
 
@@ -173,6 +183,7 @@ fn next(view: View<'_>, domain: &str, ledger: Option<&Ledger>, seen: Seen) -> Op
             let now = now.with_one_copy(view.situation.on_one_copy_since(domain), view.here.time);
             Some(Ledger { place, ..now }).filter(|now| Some(now) != ledger)
         }
+        Seen::Stuck => Some(ledger?.up(view.here.time).down(view.here.time, Why::Unknown)),
         Seen::Down(from, why) => {
             // There may be no ledger yet: the guest or its host can fail during the first boot.
             let first = matches!(why, Why::Host | Why::Crash).then(|| Ledger::begin(from));

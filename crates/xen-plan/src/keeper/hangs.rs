@@ -117,6 +117,7 @@ fn counts(view: View<'_>, ended: &Ended, domain: &str, hang: Hang) -> bool {
         | Hang::Starting
         | Hang::Offline
         | Hang::Loops
+        | Hang::Deaf
         | Hang::Other => false,
     };
     !is_explained && view.is_here(domain) && view.situation.stays_saved(domain).is_none()
@@ -128,8 +129,13 @@ fn restart_after(view: View<'_>, domain: &str, hang: Hang) -> Option<Duration> {
     match hang {
         Hang::Suspended => Some(LASTING),
         Hang::Silent => enrolment.probe_restart.map(|seconds| Duration::from_secs(seconds.into())),
-        Hang::ShutDown | Hang::Dying | Hang::Unseen | Hang::Starting | Hang::Offline | Hang::Loops | Hang::Other => {
-            None
-        }
+        Hang::ShutDown
+        | Hang::Dying
+        | Hang::Unseen
+        | Hang::Starting
+        | Hang::Offline
+        | Hang::Loops
+        | Hang::Deaf
+        | Hang::Other => None,
     }
 }

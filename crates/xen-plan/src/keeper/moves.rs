@@ -183,5 +183,9 @@ pub fn movable(view: View<'_>, domain: &str) -> bool {
     let is_offered = view.work.offered.get(domain).is_some_and(|since| view.now < *since + OFFER);
     let is_free = !is_offered && view.work.is_free(domain, view.now);
     // The choice of the destination uses this host's report, so the report must list the guests' processors first.
-    view.runs_here(domain) && view.is_here(domain) && is_free && view.situation.has_reported(&view.here.guest_cpus)
+    view.runs_here(domain)
+        && view.is_here(domain)
+        && is_free
+        && view.situation.has_reported(&view.here.guest_cpus)
+        && !view.situation.is_asked_to_end(domain)
 }

@@ -30,8 +30,11 @@ pub fn of_guests(survey: &Survey) -> Vec<Finding> {
         }
     }
     // After a maintenance the guests return by themselves.
-    let returns = situation.nodes.values().flat_map(|node| &node.maintenance).any(|it| !it.value.moves.is_empty());
-    for it in situation.balance().into_iter().filter(|it| it.restores_rule && situation.quorate && !returns) {
+    let returns = |domain: &str| {
+        situation.nodes.values().flat_map(|node| &node.maintenance).any(|it| it.value.moves.contains_key(domain))
+    };
+    for it in situation.balance().into_iter().filter(|it| it.restores_rule && situation.quorate && !returns(&it.domain))
+    {
         let what = format!("{} is misplaced on {}: {}", it.domain, it.from, it.why);
         warn(format!("misplaced {}", it.domain), what, "xen-domctl balance".into());
     }

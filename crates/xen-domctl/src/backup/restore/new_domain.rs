@@ -1,8 +1,5 @@
 //! Restores a backup into new volumes, and writes the new domain's file.
 
-use std::io::Write;
-
-use anyhow::Context as _;
 use nines_cli::log;
 use nines_proto::records::Volume;
 

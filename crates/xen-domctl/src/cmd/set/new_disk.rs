@@ -1,7 +1,7 @@
 //! `xen-domctl set --new-disk`: makes an erased raid1, and adds it as `--add-disk` does.
 
 use anyhow::bail;
-use nines_cli::{Exit, No, report};
+use nines_cli::{Exit, No, log, report};
 use nines_proto::records::Volume;
 use xen_host::disk::Disk;
 
@@ -41,7 +41,8 @@ pub fn add(context: &Context, changes: &Changes, NewDisk { vdev, bytes }: &NewDi
     changes.add_disk.push((typed.clone(), Disk::parse(&typed).map_err(anyhow::Error::msg)?));
     // Either the command is repeated, or it is refused because that is another disk.
     if before.domain.disks.iter().any(|disk| disk.vdev == *vdev) {
-        return change(context, &changes);
+        return change(context, &changes)
+            .inspect(|_| log(format_args!("{name}: has {vdev} already; xen-domctl grow changes its size")));
     }
     let (making, full_name) = (Making::of(name)?, volume.to_string());
     let made = making.create(context, &[New { volume, bytes: *bytes, is_raid1: true, disks: Vec::new() }]);
