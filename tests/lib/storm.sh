@@ -51,6 +51,7 @@ grow() {
 # The stand-in for xl cannot migrate a file system. The keepers start db again, and prefer another host now.
 before_hand_over() { on node1 'xen-domctl enroll db --prefer node3 >/dev/null'; }
 hand_over() { on node1 'for try in $(seq 20); do kill $(cat /run/db.pid); xen-domctl shutdown --again db && exit; sleep 1; done; false'; }
+after_hand_over() { await node1 30 'xen-domctl set db --reset prefer'; }
 # A volume of no guest changes hosts as in a migration, during its resync.
 before_park() {
     a_volume parked "$source" "$partner"
