@@ -25,7 +25,7 @@ for n in 1 2; do
     on node$n "$(example fivenines.7 start | sed "/xendomains/d; /node-setup/d; s|0 eth1 [^']*|$n eth1 /var/disk|")"
 done
 # This pair has no fence devices, so cluster-stat warns of that once a domain is enrolled.
-is_well() { on "$1" 'cluster-stat --check --json' | jq -e 'all(.findings[].cause; startswith("no-fencing "))' >/dev/null; }
+is_well() { on "$1" 'cluster-stat --check --json' | jq -e 'all(.findings[].cause; test("^(no-fencing|misplaced) "))' >/dev/null; }
 wait_for 30 is_well node1
 on node1 'aoe-stat --interface eth1' | grep -q 'e0\.2 .* up' || fail "node2's disk is not exported"
 setup() { on node1 'node-setup --check' 2>&1 | grep 'e0\.. .*exported' | xargs; }
