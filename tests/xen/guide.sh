@@ -20,9 +20,14 @@ rm xl/fail-block-attach
 fails 1 xen-domctl set web --new-disk xvda1=4m
 fails 2 xen-domctl set web --new-disk xvdb=4
 equal volumes "$(volumes)" vg/web
-for _ in 1 2; do example fivenines-guide.7 add-disk; done
+# While such a volume is active, its path leads to a file, which no domain may be enrolled with.
+for _ in 1 2; do
+    example fivenines-guide.7 add-disk
+    vg-tool lvchange -an vg/web_xvdb
+done
 equal 'the volume' "$(jq -c '[.segtype, .lv_size, .lv_tags]' vg/vg/web_xvdb.json)" '["raid1",4194304,""]'
 grep 'disk xvdb .*web_xvdb' xl/devices-*
+xen-domctl set web --remove-disk xvdb
 example fivenines-guide.7 memory
 equal memory "$(cat xl/size-web)" 1024
 example fivenines-guide.7 clone
