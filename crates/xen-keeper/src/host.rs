@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nines_proto::records::Need;
 use nines_proto::records::history::{Event, KEEPER};
-use nines_proto::records::outages::Hang;
+use nines_proto::records::outages::{Hang, Why};
 use xen_host::memory::Memory;
 use xen_host::notes::RunDir;
 use xen_host::{arrivals, monitor, needs};
@@ -175,12 +175,12 @@ impl Host {
             life.asked = situation.is_asked_to_end(name).then(|| life.asked.unwrap_or(time));
             let is_deaf = life.asked.is_some_and(|asked| time >= asked + SHUTDOWN);
             symptom = symptom.or((is_deaf && listed.runs()).then_some(Symptom { hang: Hang::Deaf, restartable: None }));
-            // A silence that begins with the shutdown is planned.
-            let is_planned =
-                |it: &Answers| it.stalls.last().zip(life.asked).is_some_and(|(stall, asked)| stall.from >= asked);
-            let answers = probes.get(name).filter(|answers| is_deaf || !is_planned(answers));
+            let mut stalls = probes.get(name).map(|answers| answers.stalls.clone()).unwrap_or_default();
+            // A silence that begins with the shutdown is planned, and no symptom.
+            let planned = stalls.last_mut().filter(|it| !is_deaf && life.asked.is_some_and(|asked| it.from >= asked));
+            let answers = probes.get(name).filter(|_| planned.is_none());
+            planned.into_iter().for_each(|stall| stall.why = Why::Planned);
             let is_up = answers.is_some_and(|answers| answers.is_up);
-            let mut stalls = answers.map(|answers| answers.stalls.clone()).unwrap_or_default();
             if let Some(id) = listed.id {
                 let mut bridges = situation.wanted(name).into_iter().flat_map(|it| it.bridges());
                 // The host's own probe passes no cable, but it does pass a port.
