@@ -63,7 +63,7 @@ on 1 script -qec 'xen-domctl set web memory=64m' /dev/null
 on 3 xen-domctl list --cluster | grep '^web .* 64  up$'
 
 on 1 xen-domctl set web --best-effort memory=8g
-is_measured() { on 2 cluster-stat keys xen/host/ | { ! grep strangers; }; }
+is_measured() { on 2 cluster-stat keys --json xen/host/ | jq -es 'all(.value | contains("strangers") | not)'; }
 wait_for 30 is_measured
 fails 1 on 1 xen-domctl restart web
 says 'is left running, because no host can start it'
