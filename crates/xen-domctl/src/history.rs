@@ -15,7 +15,7 @@ use crate::remote::client::own_words;
 /// For a command that was typed on another host: that host, a blank, and the user.
 pub const TYPED_BY: &str = "XEN_DOMCTL_TYPED_BY";
 
-/// Who has logged in, also after su and sudo.
+/// The name under which the user has logged in, before any su or sudo.
 pub fn login_user() -> String {
     let name = |uid| Some(User::from_uid(uid).ok()??.name);
     let login = fs::read_to_string("/proc/self/loginuid").ok().and_then(|text| text.parse().ok());

@@ -1,4 +1,4 @@
-//! Metrics of the load: each host's free memory, and the counters of this host's guests. Those begin anew at a boot or a move.
+//! Metrics of the load: each host's free memory, and the counters of this host's guests. A boot or a move resets them.
 
 use std::fs;
 use std::path::PathBuf;

@@ -16,7 +16,7 @@ pub struct Order {
     pub words: Vec<String>,
     /// The command gets a pseudo terminal as its standard input and output.
     pub terminal: bool,
-    /// Who has typed it. Releases before 0.5.0 do not say.
+    /// The login user who has typed the command. Releases before 0.5.0 leave this out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
 }

@@ -90,7 +90,7 @@ impl Ended {
                 continue;
             }
             let decision = match enrolled.value.state {
-                // After a restart's shutdown the domain is placed anew, because it may need more memory now.
+                // For a restart the keepers choose a host again, because the domain may need more memory now.
                 _ if situation.is_asked_to_end(domain) && (cause != Cause::Unknown || age >= SETTLED) => {
                     Some(release(domain, Wanted::Up, "it was asked to shut down"))
                 }
