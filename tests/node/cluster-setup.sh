@@ -41,7 +41,7 @@ equal 'the rest' "$(on node2 'cat /boot/grub/grub.cfg; cd /etc/cluster; stat -c 
 
 echo 'alerts'
 grep -q 'No alerts come from node1, node2 yet: cluster-setup alerts' "$tmp/out"
-for n in 1 2; do on node$n 'printf "#!/bin/sh\n[ \$3 != wrong ] && echo \$* >/run/mail\n" >/usr/local/bin/mail; chmod +x /usr/local/bin/mail'; done
+for n in 1 2; do on node$n 'printf "#!/bin/sh\n[ \$3 != wrong ] && echo \$* >/run/mail\n" >/usr/local/sbin/mail; chmod +x /usr/local/sbin/mail'; done
 (example() { on node1 "$(example_of "$1" "$2" | cut -f 2-)"; } && example fivenines-guide.7 alerts)
 says 1 'could not be sent' 'alerts --write wrong'
 says 1 'name a mail address' "alerts --write \"a'b\""
