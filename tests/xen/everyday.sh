@@ -63,10 +63,13 @@ on 1 script -qec 'xen-domctl set web memory=64m' /dev/null
 on 3 xen-domctl list --cluster | grep '^web .* 64  up$'
 
 on 1 xen-domctl set web --best-effort memory=8g
-is_measured() { on 2 cluster-stat keys --json xen/host/ | jq -es 'all(.value | contains("strangers") | not)'; }
-wait_for 30 is_measured
-fails 1 on 1 xen-domctl restart web
-says 'is left running, because no host can start it'
+# Its host's report changes with the enrolled size, but the answer must not.
+has_report() { on 2 cluster-stat keys --json xen/host/ | jq -es "map(.value | fromjson) | $1"; }
+for report in 'all(.strangers == null)' 'any(.short.web == 8128)'; do
+    wait_for 60 has_report "$report"
+    fails 1 on 1 xen-domctl restart web
+    says 'is left running, because no host can start it'
+done
 
 echo 'the history outlives the guest, and has neither refusals nor repetitions'
 for _ in 1 2; do on 3 env SUDO_USER=ada xen-domctl set web --reset protect vncpasswd=secret; done

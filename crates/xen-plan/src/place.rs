@@ -8,7 +8,7 @@ use nines_proto::ctl::MemberState;
 use nines_proto::records::Enrolment;
 use nines_proto::records::processor::Mismatch;
 
-use crate::situation::{Node, Situation};
+use crate::situation::Situation;
 
 /// Why a host cannot take a domain.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,10 +96,14 @@ impl<'a> Board<'a> {
 
     /// As [`Self::new`], with these silent hosts instead of those in the present plan.
     pub(crate) fn without(situation: &'a Situation, silent: &'a BTreeMap<String, u64>) -> Self {
-        let room = |node: &Node| node.report.as_ref().map_or(0, |report| report.value.room);
+        let room = |name: &str| {
+            let Some(report) = situation.report(name) else { return 0 };
+            let gone = report.short.iter().filter(|(domain, _)| !situation.is_on(domain, name));
+            gone.fold(report.room, |room, (_, lacked)| room.saturating_sub(*lacked))
+        };
         let mut board = Self {
             situation,
-            room: situation.nodes.iter().map(|(name, node)| (name.as_str(), room(node))).collect(),
+            room: situation.nodes.keys().map(|name| (name.as_str(), room(name))).collect(),
             places: BTreeMap::new(),
             apart: BTreeMap::new(),
             silent,

@@ -19,6 +19,9 @@ pub struct Report {
     /// Domains that ran here without being enrolled when `room` was measured. `room` does not include their memory.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub strangers: BTreeSet<String>,
+    /// The MiB by which domains ran smaller than they are enrolled. `room` includes them, but their ends do not free them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub short: BTreeMap<String, u64>,
     /// The MAC addresses of this host's network cards. Other hosts use them to find out which host serves an AoE disk.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub macs: BTreeSet<String>,

@@ -1,13 +1,13 @@
 //! Publishes this host's report for the other hosts. Each report is an entry in the cluster's log, so small changes of
 //! the free memory are not published.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use nines_proto::records::{Need, Report};
 
 use super::clocks::Clocks;
-use super::{Change, Decision, View};
+use super::{Change, Decision, Found, View};
 
 /// A change of a host's room (its memory for enrolled domains) is published only if it is at least this many MiB.
 const SMALL: u64 = 64;
@@ -18,8 +18,9 @@ const PART: u64 = 50;
 const LASTING: Duration = Duration::from_secs(20);
 /// Size limit of the report's list of needs that this host lacks, in bytes, because the size of a key is limited.
 const LACKS: usize = 6 << 10;
-/// A report lists at most this many domains that are not enrolled, because the size of a key is limited.
-const STRANGERS: usize = 32;
+/// A report lists at most this many domains that are not enrolled, and as many that run smaller than they are enrolled,
+/// because the size of a key is limited.
+const LISTED: usize = 32;
 
 #[derive(Debug, Clone, Default)]
 pub struct Reporting {
@@ -53,9 +54,9 @@ impl Reporting {
         };
         let revision = former.map_or(0, |former| former.revision);
         let former = former.map(|former| &former.value);
-        let (room, strangers) = match (changed, former) {
-            (None, Some(former)) => (former.room, former.strangers.clone()),
-            _ => (changed?, strangers(view)),
+        let (room, strangers, short) = match (changed, former) {
+            (None, Some(former)) => (former.room, former.strangers.clone(), former.short.clone()),
+            _ => (changed?, strangers(view), short(view)),
         };
         let boot = situation.next_boot(view.now.as_secs(), view.here.last_alive.map(|from| (from, view.here.time)));
         self.waits = boot.as_ref().is_some_and(|boot| boot.waits_until.is_some());
@@ -64,6 +65,7 @@ impl Reporting {
         let report = Report {
             room,
             strangers,
+            short,
             macs: view.here.macs.clone(),
             missing: view.here.missing.clone(),
             lacks: lacks(&view.here.lacks),
@@ -111,7 +113,18 @@ fn lacks(lacks: &[Need]) -> Vec<Need> {
 /// The domains that run here and are not enrolled.
 fn strangers(view: View<'_>) -> BTreeSet<String> {
     let running = view.here.domains.keys().filter(|domain| view.runs_here(domain));
-    running.filter(|domain| !view.situation.domains.contains_key(*domain)).take(STRANGERS).cloned().collect()
+    running.filter(|domain| !view.situation.domains.contains_key(*domain)).take(LISTED).cloned().collect()
+}
+
+/// See [`Report::short`]. xl lists no memory for a domain that it is still building.
+fn short(view: View<'_>) -> BTreeMap<String, u64> {
+    let lacks = |(domain, found): (&String, &Found)| match *found {
+        Found::Running { memory } if memory > 0 => {
+            Some((domain.clone(), view.situation.domains.get(domain)?.value.memory.checked_sub(memory)?))
+        }
+        _ => None,
+    };
+    view.here.domains.iter().filter_map(lacks).filter(|(_, lacks)| *lacks >= SMALL).take(LISTED).collect()
 }
 
 /// This host's room: the free memory plus that of the enrolled domains here. `None`: xl does not report free memory.
