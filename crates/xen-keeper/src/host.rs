@@ -10,7 +10,7 @@ use nines_proto::records::history::{Event, KEEPER};
 use nines_proto::records::outages::{Hang, Why};
 use xen_host::memory::Memory;
 use xen_host::notes::RunDir;
-use xen_host::{arrivals, monitor, needs};
+use xen_host::{arrivals, monitor, needs, standby};
 use xen_plan::{Found, Here, Situation, Symptom};
 
 use crate::booting::{self, Booting};
@@ -203,7 +203,9 @@ impl Host {
                     symptom = symptom.or(listed.is_built().then_some(Symptom { hang: Hang::Silent, restartable }));
                 }
                 stalls.extend(self.stalls.of(id));
-                if life.asked.is_some() && listed.runs() && !RunDir::from_env().is_guarded(name) {
+                // Checkpoints use the same entry of xenstore as this request, so the twin goes first.
+                let is_free = || !RunDir::from_env().is_guarded(name) && !standby::holds_output(name);
+                if life.asked.is_some() && listed.runs() && is_free() {
                     self.shutdowns.ask(name, id);
                 }
             }

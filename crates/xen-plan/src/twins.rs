@@ -6,7 +6,7 @@ use crate::situation::Situation;
 impl Situation {
     #[must_use]
     pub fn wants_twin(&self, domain: &str) -> bool {
-        self.wanted(domain).is_some_and(|enrolment| enrolment.standby)
+        self.wanted(domain).is_some_and(|enrolment| enrolment.standby) && !self.is_asked_to_end(domain)
     }
 
     /// The host for a new twin: the one on which the domain would start after a failover.
