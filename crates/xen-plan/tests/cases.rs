@@ -109,6 +109,11 @@ fn command(world: &mut World, line: &str) {
         ["power-off", name] => world.end(name, Cause::PoweredOff),
         ["crash", name] => world.end(name, Cause::Crashed),
         ["stop", name] => world.stop(name),
+        // As `xen-domctl restart`. The guest obeys at `power-off`.
+        ["ask", name] => {
+            let asked = Some(world.situation("n1").held[name].since);
+            world.enrol(name, &Enrolment { asked, ..world.enrolment(name).unwrap() });
+        }
         ["save", name] => {
             world.put(&keys::saved(name), Some(serde_json::to_string(&Saved::default()).unwrap()), None);
             world.set_state(name, Wanted::Stopped);

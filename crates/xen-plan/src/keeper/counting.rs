@@ -72,14 +72,16 @@ impl Counting {
             None if is_planned(situation, domain) && board.choose(domain, enrolment).is_none() => Some(Seen::Stuck),
             _ => None,
         };
-        let mut decisions = Vec::new();
+        let (mut decisions, published) = (Vec::new(), hangs.published(view.now));
         self.waits = false;
         for domain in situation.domains.keys().filter(|domain| !situation.is_unreadable(&keys::outages(domain))) {
             let ledger = situation.ledgers.get(domain);
             let revision = ledger.map_or(0, |ledger| ledger.revision);
             let ledger = ledger.map(|ledger| &ledger.value);
             self.waits |= ledger.is_some_and(|ledger| ledger.open.is_some()) && view.is_here(domain);
-            let seen = hung(view, hangs, domain).or_else(|| self.see(view, domain, is_first, hindered));
+            let seen = hung(view, hangs, domain)
+                .or_else(|| held_up(view, *published.get(domain)?, domain))
+                .or_else(|| self.see(view, domain, is_first, hindered));
             if let Some(now) = seen.and_then(|seen| next(view, domain, ledger, seen)) {
                 let tried = self.tried.get(domain);
                 if decisions.len() == MOST
@@ -162,6 +164,15 @@ fn hung(view: View<'_>, hangs: &Hangs, domain: &str) -> Option<Seen> {
         // A failed probe and a loop are counted as stalls, and the others as a domain that has ended.
         Hang::Silent | Hang::Loops | Hang::Deaf | Hang::Dying | Hang::Starting => None,
     }
+}
+
+/// The outage of a domain whose `start` or `restart` stands still. That is not planned, even if its end was.
+fn held_up(view: View<'_>, hang: Hang, domain: &str) -> Option<Seen> {
+    let situation = view.situation;
+    let is_due =
+        view.work.is_starting(domain) || situation.wanted(domain).is_some() && situation.is_asked_to_end(domain);
+    let seen = if is_planned(situation, domain) { Seen::Stuck } else { Seen::Down(view.here.time, Why::Unknown) };
+    (is_due && matches!(hang, Hang::Starting | Hang::Dying)).then_some(seen)
 }
 
 fn why(cause: Cause) -> Why {
