@@ -30,6 +30,9 @@ grep "^fivenines_node_free_memory_bytes{node=\"$net.3\"} 4294967296" "$tmp/metri
 echo 'a seal'
 echo facts >"$tmp/2.sealed"
 wait_for 10 away '.network >= 2'
+alive=$(cat "$tmp/h2/lib/alive")
+wait_for 20 away '.network >= 13'
+equal 'from when a power cut would count' "$(cat "$tmp/h2/lib/alive")" "$alive"
 : >"$tmp/2.sealed"
 on 3 script -qec cluster-stat /dev/null | grep -E 'ns2 .* [1-9][0-9]*s  up'
 

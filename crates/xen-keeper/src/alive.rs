@@ -10,6 +10,8 @@ use nines_cli::log;
 use nines_sys::file::replace;
 use xen_host::boot_files::folder;
 
+use crate::stalls::Stalls;
+
 /// Time between two timestamps. The recorded outage of a power cut can be too long by up to this time.
 const PAUSE: Duration = Duration::from_secs(10);
 
@@ -18,12 +20,13 @@ pub fn read() -> Option<u64> {
     fs::read_to_string(folder().join("alive")).ok()?.trim().parse().ok()
 }
 
-/// Starts a thread that writes the timestamps, so that a slow disk does not block the keeper.
-pub fn keep_writing() {
-    thread::spawn(|| {
+/// Starts a thread that writes the timestamps, so that a slow disk does not block the keeper. It writes none behind a seal,
+/// because the outage has then begun, and no host may ever get to record that.
+pub fn keep_writing(stalls: Stalls) {
+    thread::spawn(move || {
         let (folder, mut has_failed) = (folder(), false);
         loop {
-            let written = write(&folder);
+            let written = if stalls.is_sealed() { Ok(()) } else { write(&folder) };
             if let (Err(error), false) = (&written, has_failed) {
                 log(format_args!("{}: {error}", folder.display()));
             }

@@ -61,8 +61,8 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
         socket,
         keeper: Keeper::new(restarts::read()),
         trouble: String::new(),
-        host: Host::new(stalls, Probes::new(sender.clone()), news::watch_ports(sender.clone()), alive::read()),
-        notes_alive: false,
+        host: Host::new(stalls.clone(), Probes::new(sender.clone()), news::watch_ports(sender.clone()), alive::read()),
+        until_alive: Some(stalls),
         freshness: Freshness::default(),
         overdue: Overdue::default(),
         tending: Tending::default(),
@@ -98,8 +98,8 @@ struct Serving {
     /// The last logged problem, so that the same problem is not logged again.
     trouble: String,
     host: Host,
-    /// Whether [`alive::keep_writing`] was called.
-    notes_alive: bool,
+    /// Set until [`alive::keep_writing`] gets it.
+    until_alive: Option<Stalls>,
     freshness: Freshness,
     overdue: Overdue,
     tending: Tending,
@@ -130,9 +130,8 @@ impl Serving {
             now = situation(&mut client)?;
         }
         // The last timestamp from before the boot must not be overwritten until this host's report contains it.
-        if !self.notes_alive && now.quorate && now.has_reported_boot() {
-            self.notes_alive = true;
-            alive::keep_writing();
+        if let Some(stalls) = self.until_alive.take_if(|_| now.quorate && now.has_reported_boot()) {
+            alive::keep_writing(stalls);
         }
         for domain in self.overdue.look(begun, &now) {
             overdue::ask_for(socket.clone(), &domain);
