@@ -1,7 +1,7 @@
 //! The domains below the overview of the cluster.
 
 use nines_cli::{age, aligned, clean};
-use nines_proto::records::outages::Share;
+use nines_proto::records::outages::Ledger;
 
 use super::availability::percent;
 use super::changes::Facts;
@@ -18,18 +18,20 @@ pub fn text(survey: &Survey, is_terminal: bool) -> String {
     }
     let heads = ["  domain", "host", "copies", if is_terminal { "down in 30 days" } else { "30 days" }, "state"];
     let mut rows = vec![heads.map(str::to_owned).to_vec()];
-    let account =
-        |share: Share| if is_terminal { Some(age(share.lost(), 0)) } else { share.availability().map(percent) };
+    let since = survey.now.saturating_sub(MONTH);
+    let account = |ledger: &Ledger| {
+        if is_terminal {
+            Some(downtime(ledger, since, survey.now))
+        } else {
+            ledger.share(since, survey.now).availability().map(percent)
+        }
+    };
     for domain in survey.domains() {
-        let share = situation
-            .ledgers
-            .get(domain)
-            .map(|ledger| ledger.value.share(survey.now.saturating_sub(MONTH), survey.now));
         rows.push(vec![
             format!("  {}", clean(domain)),
             situation.held.get(domain).map_or_else(|| "-".into(), |holder| holder.node.clone()),
             survey.current(domain).map_or_else(|| "-".into(), |(current, all)| format!("{current}/{all}")),
-            share.and_then(account).unwrap_or_else(|| "-".into()),
+            situation.ledgers.get(domain).and_then(|ledger| account(&ledger.value)).unwrap_or_else(|| "-".into()),
             match situation.standing(domain) {
                 _ if !situation.domains.contains_key(domain) => "not enrolled".into(),
                 ("up", _) => match situation.twins.get(domain) {
@@ -43,6 +45,13 @@ pub fn text(survey: &Survey, is_terminal: bool) -> String {
         ]);
     }
     format!("\n{}", aligned(&rows, &[0, 1, 4]))
+}
+
+/// Names the period if it is shorter, because the ledger has only sums of the earlier outages.
+fn downtime(ledger: &Ledger, since: u64, now: u64) -> String {
+    let share = ledger.share(since, now);
+    let lost = age(share.lost(), 0);
+    if share.from > since.max(ledger.from) { format!("{lost} in {}", age(now, share.from)) } else { lost }
 }
 
 /// A table of the stale mirror copies. It is empty if there are none.
@@ -72,4 +81,22 @@ pub fn facts(survey: &Survey) -> Facts {
     };
     let resyncing = survey.old_copies().filter_map(|copy| Some((format!("copy {}", copy.volume), copy.progress()?)));
     survey.situation.domains.keys().map(of).chain(resyncing).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use nines_proto::records::outages::{LISTED, Why};
+
+    use super::*;
+
+    #[test]
+    fn many_short_outages_do_not_hide_a_long_one() {
+        let (since, now) = (MONTH, 2 * MONTH);
+        let mut ledger = Ledger::begin(0).down(since, Why::Host).up(since + 7200);
+        assert_eq!(downtime(&ledger, since, now), age(7200, 0));
+        for time in (now - 100..).step_by(2).take(LISTED) {
+            ledger = ledger.down(time, Why::Storage).up(time + 1);
+        }
+        assert_eq!(downtime(&ledger, since, now), format!("40s in {}", age(MONTH - 7200, 0)));
+    }
 }
