@@ -44,6 +44,20 @@ rm "$tmp/h2/xl/deaf"
 keeper 2
 equal 'a start meanwhile' "$(wants start) $(started)" "false $net.2 $((before + 1))"
 
+echo 'a start takes back a stop that the guest has ignored for five minutes'
+: >"$tmp/h2/xl/deaf"
+asked=$(requests)
+fails 1 on 1 xen-domctl stop --wait 0 web
+wait_for 10 is_asked "$asked"
+on 1 xen-domctl list --cluster | grep "xen-domctl stop, by .* on $net.1"
+kill -STOP "$(cat "$tmp/h2/keeper.pid")"
+on 1 cluster-stat keys --json "xen/host/$net.2" | jq -c '{id: 1, op: "put", key, value: (.value | fromjson | .hung.web = "deaf" | tojson)}' >"$tmp/put"
+ctl 1 "$(cat "$tmp/put")" | jq -e .ok
+fails 1 on 1 xen-domctl start --wait 0 web
+kill -CONT "$(cat "$tmp/h2/keeper.pid")"
+equal 'a start of the guest that never ended' "$(wants start) $(started)" "false $net.2 $((before + 1))"
+rm "$tmp/h2/xl/deaf"
+
 echo 'slips'
 file=$(on 1 xen-domctl show --file web)
 fails 2 on 1 xen-domctl set web memory=4
@@ -76,7 +90,7 @@ for _ in 1 2; do on 3 env SUDO_USER=ada xen-domctl set web --reset protect vncpa
 on 1 xen-domctl remove --force web
 on 1 xen-domctl history --json web >"$tmp/history.log"
 equal commands "$(jq -r 'select(.user != "xen-keeper") | .what | split(" ")[1]' "$tmp/history.log" | xargs)" \
-    'create enroll stop start set reboot restart restart set set set destroy remove'
+    'create enroll stop start set reboot restart restart stop start set set set destroy remove'
 equal starts "$(grep -c "$net.2.*has started" "$tmp/history.log")" 3
 case $(cat /proc/self/loginuid || :) in '' | 0 | 4294967295) user=ada ;; *) user=$(id -nu "$(cat /proc/self/loginuid)") ;; esac
 on 1 xen-domctl history | grep "$net.3  *$user  *xen-domctl set web --reset protect vncpassw...\$"

@@ -4,9 +4,16 @@ use nines_proto::records::outages::Hang;
 
 use crate::situation::Situation;
 
-const DEAF: &str = "it was asked to shut down over five minutes ago";
+const DEAF: &str = "it was asked to shut down over five minutes ago; xen-domctl start takes that back";
 
 impl Situation {
+    /// Whether the guest ignores `stop` or `restart`.
+    #[must_use]
+    pub fn is_deaf(&self, domain: &str) -> bool {
+        let hang = || self.report(&self.held.get(domain)?.node)?.hung.get(domain);
+        self.is_asked_to_end(domain) && hang() == Some(&Hang::Deaf)
+    }
+
     /// If the domain hangs: where and how, and the command that helps.
     #[must_use]
     pub fn hang(&self, domain: &str) -> Option<(String, String)> {

@@ -73,8 +73,9 @@ fn write(cluster: &mut Cluster, order: &Order, wish: Wish, began: Instant) -> an
         if let Some(saved) = situation.saved.get(name) {
             bail!(No(format!("{name}: is {}", saved.told())));
         }
-        // A guest that is shutting down cannot be called back, so a start then becomes a restart.
-        let ending = holder.filter(|_| wish != Wish::Start || situation.is_asked_to_end(name));
+        // A guest that is shutting down cannot be called back, so a start then becomes a restart, unless the guest is deaf.
+        let takes_back = wish == Wish::Start && situation.is_deaf(name);
+        let ending = holder.filter(|_| wish != Wish::Start || situation.is_asked_to_end(name) && !takes_back);
         if let Some(holder) = ending.filter(|holder| situation.is_member(&holder.node)) {
             check_keeper(cluster, &situation, name, &holder.node)?;
             if wish == Wish::Restart {
@@ -86,12 +87,17 @@ fn write(cluster: &mut Cluster, order: &Order, wish: Wish, began: Instant) -> an
                 continue;
             }
         }
-        let (state, why) = if wish == Wish::Stop { (Wanted::Stopped, "xen-domctl stop") } else { (Wanted::Up, "") };
+        let (state, why) = match wish {
+            Wish::Stop => {
+                (Wanted::Stopped, format!("xen-domctl stop, by {} on {}", history::login_user(), situation.node))
+            }
+            Wish::Start | Wish::Restart => (Wanted::Up, String::new()),
+        };
         let asked = ending.map(|holder| holder.since);
-        if former.state == state && (asked.is_none() || asked == former.asked) {
+        if former.state == state && (asked.is_none() && !takes_back || asked == former.asked) {
             return Ok((false, asked));
         }
-        let value = serde_json::to_string(&Enrolment { state, why: why.into(), asked, ..former.clone() })?;
+        let value = serde_json::to_string(&Enrolment { state, why, asked, ..former.clone() })?;
         if cluster.replace(keys::domain(name), Some(value), *revision)? {
             return Ok((true, asked));
         }
