@@ -37,8 +37,10 @@ echo 'and outlives its command, the keeper, and a guest that misses the request'
 before=$(started) asked=$(requests)
 fails 1 on 1 xen-domctl restart --wait 0 web
 wait_for 10 is_asked "$asked"
-fails 1 on 1 xen-domctl migrate web "$net.3"
-says 'is asked to shut down'
+for typed in web "$(cut -d ' ' -f 1 "$tmp/h2/xl/domains/web")"; do
+    fails 1 on 2 xen-domctl migrate "$typed" "$net.3"
+    says 'is asked to shut down'
+done
 end "$(cat "$tmp/h2/keeper.pid")"
 rm "$tmp/h2/xl/deaf"
 keeper 2

@@ -66,6 +66,10 @@ fn try_once(
         return Err(No(format!("{name}: cannot be moved while the cluster is not quorate: {reason}")).into());
     }
     cluster.refuse_maintenance(name, node)?;
+    // On another host its end would look like the guest's own wish to stay off.
+    if cluster.situation()?.is_asked_to_end(name) {
+        return Err(No(format!("{name}: is asked to shut down: wait for that, or use xen-domctl destroy")).into());
+    }
     let identity = Identity::of(run, name)?;
     let row = match context.xl.find(&identity)?.as_slice() {
         [row] if row.state.contains(['s', 'p']) => {

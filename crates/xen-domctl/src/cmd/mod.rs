@@ -239,12 +239,6 @@ fn move_to(context: &Context, domain: &str, typed: &str, options: &Options) -> a
     let status = context.cluster()?.client.status()?;
     let nodes: Vec<_> = status.members.iter().map(|member| member.name.as_str()).collect();
     let node = names::node(&nodes, typed);
-    // On another host its end would look like the guest's own wish to stay off.
-    let is_ending = context.cluster()?.situation()?.is_asked_to_end(domain);
-    anyhow::ensure!(
-        !is_ending,
-        No(format!("{domain}: is asked to shut down: wait for that, or use xen-domctl destroy"))
-    );
     if migrate::destination(&status.members, &status.node, node).is_ok() {
         backup::lock::call_off(context, "migrate", domain);
     }
