@@ -210,8 +210,9 @@ impl Host {
                 }
             }
             let found = here.domains.get(name).copied();
-            let answers = is_up || !listed.is_built() && !life.loops() && RunDir::from_env().is_guarded(name);
-            if let Some(what) = life.look(Sight { uptime: now, time, id: listed.id, found, answers, is_cut_off }) {
+            let obeys = !listed.is_built() && !life.loops() && RunDir::from_env().is_guarded(name);
+            let sight = Sight { uptime: now, time, id: listed.id, found, answers: is_up, obeys, is_cut_off };
+            if let Some(what) = life.look(sight) {
                 nines_cli::log(format_args!("{name}: {what}"));
                 let (domain, host) = (name.clone(), situation.node.clone());
                 self.events.push(Event { time, domain, host, user: KEEPER.into(), what: what.into() });

@@ -24,8 +24,10 @@ pub struct Sight {
     pub time: u64,
     pub id: Option<u32>,
     pub found: Option<Found>,
-    /// It answers its probe, or obeys `xen-domctl reboot`.
+    /// It answers its probe.
     pub answers: bool,
+    /// It obeys `xen-domctl reboot`.
+    pub obeys: bool,
     pub is_cut_off: bool,
 }
 
@@ -47,7 +49,8 @@ pub struct Life {
 #[derive(Debug, Clone, Copy)]
 struct Series {
     count: u32,
-    since: u64,
+    /// How many of the last ones have answered no probe, and when the first of those began. Only they count as downtime.
+    silent: Option<(u32, u64)>,
     longest: Duration,
 }
 
@@ -64,18 +67,23 @@ impl Life {
         let run = *self.run.get_or_insert(sight.id.map(|_| sight)?);
         let (age, was_looping) = (sight.uptime.saturating_sub(run.uptime), self.loops());
         let calm = self.series.filter(|_| was_looping).map_or(SHORT, |it| (2 * it.longest).clamp(CALM, SHORT));
-        if sight.answers || age >= calm {
+        if sight.obeys || age >= calm {
             self.end_series(run.time);
+        } else if sight.answers && self.series.as_mut().is_some_and(|series| series.silent.take().is_some()) {
+            update(&mut self.loops, run.time, None, Why::Unknown);
         }
         if sight.id == run.id {
-            self.run = Some(Sight { answers: run.answers || sight.answers, ..run });
+            self.run = Some(Sight { answers: run.answers || sight.answers, obeys: run.obeys || sight.obeys, ..run });
             return None;
         }
-        self.run = Some(Sight { answers: false, ..sight });
-        if age < calm && !run.answers {
-            let series = self.series.get_or_insert(Series { count: 0, since: run.time, longest: age });
+        self.run = Some(Sight { answers: false, obeys: false, ..sight });
+        if age < calm && !run.obeys {
+            let series = self.series.get_or_insert(Series { count: 0, silent: None, longest: age });
             (series.count, series.longest) = (series.count.saturating_add(1), series.longest.max(age));
-            update(&mut self.loops, sight.time, (series.count >= LOOP).then_some(series.since), Why::Unknown);
+            let (silent, since) = series.silent.unwrap_or((0, run.time));
+            series.silent = (!run.answers).then_some((silent.saturating_add(1), since));
+            let since = series.silent.filter(|(silent, _)| *silent >= LOOP).map(|(_, since)| since);
+            update(&mut self.loops, sight.time, since, Why::Unknown);
         }
         self.told.retain(|then| sight.uptime.saturating_sub(*then).as_secs() < 3600);
         let is_told = !was_looping && self.told.len() < TOLD;
@@ -84,7 +92,7 @@ impl Life {
     }
 
     fn end_series(&mut self, time: u64) {
-        if self.series.take().is_some() {
+        if self.series.take().is_some_and(|series| series.silent.is_some()) {
             update(&mut self.loops, time, None, Why::Unknown);
         }
     }
@@ -120,13 +128,26 @@ mod tests {
     }
 
     #[test]
-    fn runs_that_answer_their_probe_or_end_in_a_crash_are_no_loop() {
-        for (answers, found) in [(true, None), (false, Some(Found::Ended(Cause::Crashed)))] {
+    fn a_loop_of_runs_that_answer_is_told_and_its_downtime_is_left_to_the_probe() {
+        let mut life = Life::default();
+        for id in 1..6 {
+            life.look(at(u64::from(id) * 20, id));
+            life.look(Sight { answers: true, ..at(u64::from(id) * 20 + 10, id) });
+        }
+        assert_eq!((life.loops(), life.stalls().count()), (true, 0));
+        life.look(Sight { answers: true, ..at(140, 5) });
+        assert!(!life.loops());
+    }
+
+    #[test]
+    fn runs_that_are_told_to_reboot_or_end_in_a_crash_are_no_loop() {
+        for (obeys, found) in [(true, None), (false, Some(Found::Ended(Cause::Crashed)))] {
             let mut life = Life::default();
             for id in 1..10 {
                 life.look(at(id.into(), id));
-                let told = [(); 2].map(|()| life.look(Sight { answers, found, ..at(id.into(), id) }));
+                let told = [(); 2].map(|()| life.look(Sight { obeys, found, ..at(id.into(), id) }));
                 assert_eq!((told, life.stalls().count()), ([found.map(|_| "has crashed"), None], 0));
+                assert!(!life.loops());
             }
         }
     }
