@@ -36,7 +36,10 @@ pub fn of_guests(survey: &Survey) -> Vec<Finding> {
     for it in situation.balance().into_iter().filter(|it| it.restores_rule && situation.quorate && !returns(&it.domain))
     {
         let what = format!("{} is misplaced on {}: {}", it.domain, it.from, it.why);
-        warn(format!("misplaced {}", it.domain), what, "xen-domctl balance".into());
+        // A guest with devices of its host cannot migrate.
+        let is_bound = situation.wanted(&it.domain).is_some_and(|enrolment| enrolment.devices);
+        let command = if is_bound { format!("xen-domctl restart {}", it.domain) } else { "xen-domctl balance".into() };
+        warn(format!("misplaced {}", it.domain), what, command);
     }
     findings
 }
