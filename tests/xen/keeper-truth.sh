@@ -22,7 +22,7 @@ on 3 sh -c "$(finding 'misplaced ns2')"
 wait_for 20 counted ns2 2
 equal places "$(place ns1) $(place ns2)" '1 2'
 wait_for 10 on 3 cluster-stat --check
-on 3 xen-domctl history ns2 | grep "has moved to $net.2"
+on 3 xen-domctl history ns2 | grep -A 1 "$net.3 .*xen-domctl balance" | grep "has moved to $net.2"
 on 2 cluster-stat --metrics - >"$tmp/metrics"
 equal 'processor times' "$(grep ^fivenines_domain_cpu "$tmp/metrics")" 'fivenines_domain_cpu_seconds_total{domain="ns2"} 9.5'
 grep "^fivenines_node_free_memory_bytes{node=\"$net.3\"} 4294967296" "$tmp/metrics"

@@ -11,6 +11,7 @@ use xen_plan::{Proposal, Transfer};
 
 use crate::cluster::Cluster;
 use crate::context::Context;
+use crate::history;
 use crate::volume::disks::Disks;
 
 /// How long to wait for a migration to begin. The domain's keeper tries several times within this time.
@@ -33,7 +34,10 @@ pub fn balance(context: &Context, data: bool, dry_run: bool, json: bool) -> anyh
     }
     if !dry_run {
         transfers.iter().try_for_each(|transfer| move_copy(context, &situation, transfer))?;
-        proposals.iter().try_for_each(|proposal| move_domain(&mut cluster, proposal))?;
+        for proposal in &proposals {
+            history::typed(context, &proposal.domain);
+            move_domain(&mut cluster, proposal)?;
+        }
     }
     Ok(Exit::Ok)
 }

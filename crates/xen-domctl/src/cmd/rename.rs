@@ -8,9 +8,9 @@ use xen_host::monitor;
 
 use crate::cmd::snapshot;
 use crate::context::Context;
-use crate::pause;
 use crate::running::Running;
 use crate::unfinished::{self, Work};
+use crate::{history, pause};
 
 pub fn rename(context: &Context, typed: &str, to: &str) -> anyhow::Result<Exit> {
     check_name(to).map_err(anyhow::Error::msg)?;
@@ -32,6 +32,7 @@ pub fn rename(context: &Context, typed: &str, to: &str) -> anyhow::Result<Exit> 
     if running.run.config(&name).exists() {
         return Err(No(format!("{name}: not renamed")).into());
     }
+    history::typed(context, to);
     log(format_args!("{name}: is called {to} now; change the name in its domain file too"));
     Ok(Exit::Ok)
 }
