@@ -12,7 +12,8 @@ examples=$top/scripts/dist/examples
 # mail and curl only write down what they get.
 mkdir "$tmp/bin" "$tmp/notify.d"
 program() { printf '#!/bin/sh\n%s\n' "$2" >"$tmp/$1" && chmod +x "$tmp/$1"; }
-program bin/mail "{ echo \"subject \$2 to \$3\"; cat; } >>'$tmp/mails'"
+# As with Exim, a child delivers the mail when its sender has ended.
+program bin/mail "text=\$(cat); { tail -s 0.05 --pid \$PPID -f /dev/null; printf 'subject %s to %s\\n%s\\n' \"\$2\" \"\$3\" \"\$text\"; } >>'$tmp/mails' &"
 # A secret on curl's command line makes it fail.
 program bin/curl "! echo \"\$*\" | grep SECRET && [ ! -e '$tmp/offline' ] && cat >>'$tmp/events'"
 program notify.d/old.dpkg-old "touch '$tmp/leftover'"
@@ -77,7 +78,7 @@ equal 'events from the host that went down' "$(events | grep no-daemon || :)" ''
 wait_for 20 has_event "cluster .*>warning away $net.3.*"
 checks 1 "WARNING - .*$net.3"
 on 1 cluster-stat >/dev/null
-grep -q "^subject .* warning: .*$net.3.* to root\$" "$tmp/mails" || fail "$(cat "$tmp/mails")"
+wait_for 5 grep "^subject .* warning: .*$net.3.* to root\$" "$tmp/mails"
 on 1 cluster-stat --notify
 on 2 cluster-stat --notify
 equal 'events about it' "$(events | grep -c ">warning away $net.3")" 1

@@ -54,6 +54,8 @@ pub struct Running {
     mark: String,
     input: Option<Input>,
     streams: [Stream; 2],
+    /// What the program leaves in the background goes on if the program ends in time.
+    pub may_leave_children: bool,
 }
 
 impl Running {
@@ -71,7 +73,8 @@ impl Running {
         let (stdin, stdout, stderr) =
             (group.leader.stdin.take(), group.leader.stdout.take(), group.leader.stderr.take());
         let streams = [Stream::new(stdout.map(OwnedFd::from), most), Stream::new(stderr.map(OwnedFd::from), 0)];
-        let running = Self { group: Some(group), mark, input: stdin.map(|stdin| (stdin, input)), streams };
+        let input = stdin.map(|stdin| (stdin, input));
+        let running = Self { group: Some(group), mark, input, streams, may_leave_children: false };
         // If this fails, `running` is dropped, which kills the program.
         running.never_wait_for_pipes()?;
         Ok(running)
@@ -140,7 +143,9 @@ impl Running {
     /// matters: once the status is fetched, the kernel may reuse the group's id.
     fn reap(&mut self) -> io::Result<ExitStatus> {
         let mut group = self.group.take().ok_or_else(reaped)?;
-        group.signal(Signal::SIGKILL);
+        if !self.may_leave_children {
+            group.signal(Signal::SIGKILL);
+        }
         group.leader.wait()
     }
 

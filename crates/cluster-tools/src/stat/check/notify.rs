@@ -161,6 +161,8 @@ fn run(program: &Path, event: &str) -> anyhow::Result<()> {
     let mut command = Command::new(program);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut running = Running::start(&mut command, event.into(), 0)?;
+    // Exim delivers a mail from a child, after mail(1) has ended.
+    running.may_leave_children = true;
     let status = running.wait(Instant::now() + LIMIT)?.context("took too long")?;
     anyhow::ensure!(status.success(), "{status}: {}", running.last_line());
     Ok(())
