@@ -1,4 +1,4 @@
-//! `cluster-setup alerts`: gives each Xen host a program for `notify.d`. A witness runs no keeper, and so sends nothing.
+//! `cluster-setup alerts`: gives each node a program for `notify.d`. When all Xen hosts are dead, only a witness can tell.
 
 use anyhow::Result;
 
@@ -25,18 +25,21 @@ pub fn plan(survey: &Survey, to: &str) -> Result<Plan> {
     let lines =
         text.lines().map(|line| if line.starts_with("to=") { format!("to='{to}'\n") } else { format!("{line}\n") });
     let (text, mut plan) = (String::from_iter(lines), Plan::default());
-    for host in survey.xen_hosts() {
+    for host in &survey.hosts {
+        if host.is_witness {
+            plan.step(host, "have cron look for alerts, in /etc/cron.d/fivenines-alerts", &["put_alerts_job"]);
+        }
         let call = ["put_alerts", name, &text, sender, package, &survey.cluster, &host.name];
         plan.step(host, format!("send a test, and write /etc/cluster/notify.d/{name}"), &call);
     }
-    plan.notes.push(format!("See that {} tests arrive, one from each host.", survey.xen_hosts().count()));
+    plan.notes.push(format!("See that {} tests arrive, one from each host.", survey.hosts.len()));
     Ok(plan)
 }
 
 /// A last line for the commands that bring hosts.
 pub fn advice(survey: &Survey) -> Option<String> {
     let mute =
-        Vec::from_iter(survey.xen_hosts().filter(|host| !host.facts.has_alerts).map(|host| &*host.name)).join(", ");
+        Vec::from_iter(survey.hosts.iter().filter(|host| !host.facts.has_alerts).map(|host| &*host.name)).join(", ");
     (!mute.is_empty())
         .then(|| format!("No alerts come from {mute} yet: cluster-setup alerts --write ADDRESS, or a webhook's URL."))
 }

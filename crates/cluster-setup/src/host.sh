@@ -317,3 +317,11 @@ put_alerts() {
     mv "/etc/cluster/notify.d/.$1" "/etc/cluster/notify.d/$1"
     sync /etc/cluster/notify.d
 }
+
+# A witness has no xen-keeper, which does this on the other hosts.
+put_alerts_job() {
+    needs cron cron
+    mkdir -p /etc/cluster/notify.d
+    put 644 /etc/cron.d/fivenines-alerts '* * * * * root /usr/sbin/cluster-stat --notify 2>&1 | logger -t cluster-stat
+'
+}
