@@ -49,16 +49,21 @@ tests:
       - expr: group by (alertname, severity) (ALERTS{alertstate="firing"})
         eval_time: 10m
         exp_samples: [{labels: '{alertname="ClusterMetricsMissing",severity="critical"}', value: 1}]
-  # None from one host:
+  # None from the member b, while c reboots and d has been removed:
   - interval: 1m
     input_series:
       - {series: 'fivenines_up{instance="a"}', values: 1x20}
-      - {series: 'fivenines_up{instance="b"}', values: 1x5}
+      - {series: 'fivenines_node_self{instance="b",node="b"}', values: 1x5}
+      - {series: 'fivenines_node_self{instance="c",node="c"}', values: 1x5}
+      - {series: 'fivenines_node_self{instance="d",node="d"}', values: 1x5}
+      - {series: 'fivenines_node_member{instance="a",node="b"}', values: 1x20}
+      - {series: 'fivenines_node_member{instance="a",node="c"}', values: 1x5 0x15}
+      - {series: 'fivenines_node_member{instance="a",node="d"}', values: 1x5}
     promql_expr_test:
       - {expr: 'count(ALERTS)', eval_time: 5m, exp_samples: []}
-      - expr: group by (alertname, severity) (ALERTS{alertstate="firing"})
+      - expr: group by (alertname, severity, node) (ALERTS{alertstate="firing"})
         eval_time: 10m
-        exp_samples: [{labels: '{alertname="ClusterMetricsMissing",severity="critical"}', value: 1}]
+        exp_samples: [{labels: '{alertname="ClusterMetricsMissing",severity="critical",node="b"}', value: 1}]
   # A file that is no longer written:
   - interval: 1m
     input_series:

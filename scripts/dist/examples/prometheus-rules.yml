@@ -21,11 +21,12 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations: {summary: 'Run cluster-stat --check'}
-      # No host reports, one has stopped, or its file is no longer written.
+      # No host reports, a member has stopped doing so, or its file is no longer written.
       - alert: ClusterMetricsMissing
         expr: >
           absent_over_time(fivenines_up[3m])
-          or (count_over_time(fivenines_up[1d]) unless count_over_time(fivenines_up[3m]))
+          or (count_over_time(fivenines_node_self[30d]) unless on (node) count_over_time(fivenines_node_self[3m]))
+          and on (node) min_over_time(fivenines_node_member[3m]) == 1
           or time() - fivenines_time_seconds > 180
         labels: {severity: critical}
         annotations: {summary: 'cluster-stat --metrics has stopped {{ $labels.instance }}'}

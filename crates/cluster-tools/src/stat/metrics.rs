@@ -42,6 +42,8 @@ fn of_cluster(out: &mut Metrics, survey: &Survey) {
         out.family(name, help);
         out.add(name, &[], value);
     }
+    out.family("node_self", "1 for the node that reports these metrics.");
+    out.add("node_self", &[("node", &status.node)], 1);
     out.family("node_member", "Whether the node is a member.");
     for member in &status.members {
         out.add("node_member", &[("node", &member.name)], u8::from(member.state == MemberState::Member));
