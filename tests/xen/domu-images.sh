@@ -117,7 +117,21 @@ a_disk
 imports --image disk.raw --ip 192.0.2.20
 cp shop.cfg /etc/xen/first.cfg
 fails 1 new --image disk.raw --ip 192.0.2.20
-says 'another guest has that address'
+says 'another guest has that address: see the probe of /etc/xen/first.cfg'
+sed 's/bridge=xenbr0/&v30/' shop.cfg >/etc/xen/first.cfg
+imports --image disk.raw --ip 192.0.2.20
+fails 1 new --image disk.raw --ip 192.0.2.20 --vlan 30
+says first.cfg
+python3 - "$tmp/a/join.sock" <<'END'
+import json, socket, sys
+client = socket.socket(socket.AF_UNIX)
+client.connect(sys.argv[1])
+enrolment = {"file": "", "memory": 64, "state": "stopped", "probe": "192.0.2.21:22"}
+client.sendall(json.dumps({"id": 1, "op": "put", "key": "xen/domain/far", "value": json.dumps(enrolment)}).encode() + b"\n")
+assert "ok" in json.loads(client.makefile().readline())
+END
+fails 1 new --image disk.raw --ip 192.0.2.21
+says 'the probe of far'
 fails 1 new --image disk.raw --ip "$(address b)"
 says 'a host of the cluster has that address'
 imports --image disk.raw --ip 192.0.2.2

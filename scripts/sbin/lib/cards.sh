@@ -28,15 +28,21 @@ make_cards() {
     [ -z "$mtu" ] || [ -z "$image$iso" ] || [ -n "$wants_seed" ] || say "set the MTU of $mtu in the guest too"
 }
 
-# A guest's address is known from the comment in its file, which counts only in its VLAN, or from its probe, which all hosts reach.
+# A guest's address is known from the comment in its file, which counts only on the bridge of its first card, or from its probe,
+# which all hosts reach. An enrolled file comes before this host's file of that name.
 check_address_is_free() {
     {
         ip -4 -o address
         cluster-stat nodes --json | jq -r '.name, .address, .links[]?.address' | sed 's/:[0-9]*$//' | xargs -r getent ahostsv4
     } >"$work/hosts" 2>/dev/null || :
     ! grep -qwF "$address" "$work/hosts" || refuse "--ip $address: a host of the cluster has that address"
-    ! tr -d '\134' <"$work/others" | grep -qF -e "the address $address on $first_bridge." -e "\"probe\":\"$address:" ||
-        refuse "--ip $address: another guest has that address: see its probe, or the comment in its file"
+    other=$({
+        cluster-stat keys --json xen/domain/ | jq '(.value | fromjson) + {name: .key[11:]}'
+        for file in /etc/xen/*.cfg; do jq -Rs --arg path "$file" '{file: ., name: $path[9:-4], $path}' "$file"; done
+    } 2>/dev/null | jq -rs --arg address "$address" --arg bridge "$first_bridge" 'unique_by(.name)[] |
+        select((.file | contains("gave it the address \($address).") and first(scan("bridge=([[:alnum:]_.-]+)"), []) == [$bridge])
+            or (.probe // "" | startswith("\($address):"))) | .path // .name' | head -n 1)
+    [ -z "$other" ] || refuse "--ip $address: another guest has that address: see the probe of $other, or the comment in its file"
 }
 
 add_card() {
