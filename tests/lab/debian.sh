@@ -146,6 +146,8 @@ guest() {
     types node1 "$(readme_block 'cluster-setup create' | tail -n +2)" | tee "$tmp/walk.log"
     sed -n 's/^web: the password of root is //p' "$tmp/walk.log" | grep . >"$LAB_DIR/password" || fail 'domu-new has failed'
     all_is_well
+    equal 'its clock and its repairs' "$(in_guest 'echo $(systemctl is-enabled systemd-timesyncd)+$(grep -o fsck.repair=yes /proc/cmdline)')" \
+        enabled+fsck.repair=yes
     in_guest 'echo remembered >note; sync'
 }
 
@@ -264,6 +266,10 @@ restarts_units() {
     await "$from" 30 '! ls /dev/vg/web_backup'
     on "$from" 'systemctl stop domu-backup; rm -r /etc/default/domu-backup /srv/restic'
     equal 'the volumes' "$(on "$from" 'vg-tool lvs --noheadings -o lv_name' | xargs)" web
+    # A restart that takes longer than the watchdog's timeout.
+    on "$from" 'mkdir /run/systemd/system/cluster-join.service.d; cd /run/systemd/system/cluster-join.service.d
+        printf "[Service]\nExecStartPre=sleep 12\n" >slow.conf; systemctl daemon-reload'
+    types "$from" 'systemctl restart cluster-join; rm -r /run/systemd/system/cluster-join.service.d; systemctl daemon-reload'
 }
 
 # by_the_guide NAME: types that example.
