@@ -263,6 +263,21 @@ fn a_daemon_that_was_told_to_end_has_the_time_to_be_started_again() {
 }
 
 #[test]
+fn a_fence_device_gives_an_announced_restart_the_grace_of_the_watchdog() {
+    let (mut world, _, _, node) = with_holder(|conf| {
+        watchdog_and_method(conf);
+        conf.watchdog.as_mut().unwrap().quorum_grace = Duration::from_secs(25);
+    });
+    world.run(1000);
+    world.step(node, Event::Stop);
+    world.run(200);
+    world.isolate(node);
+    world.run(24_000);
+    assert!(world.jobs.is_empty());
+    world.within(5000, |world| !world.jobs.is_empty());
+}
+
+#[test]
 fn a_host_that_went_down_is_not_shot_while_it_boots_unless_somebody_waits_for_its_lock() {
     let any_job = |world: &World| !world.jobs.is_empty();
     for waits in [true, false] {

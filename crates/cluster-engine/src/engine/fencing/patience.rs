@@ -140,10 +140,12 @@ impl View {
             (false, false) => return fail,
         };
         // The wait for an armed node is limited to the watchdog's timeout. So is the wait for the other node of a pair,
-        // because this host's own watchdog may be running too.
-        let short = member.armed || self.peer_of_pair() == Some(node);
-        let watchdog = self.conf.watchdog.as_ref().filter(|_| short).map(|watchdog| ms(watchdog.timeout));
-        fail.max(watchdog.map_or(usual, |watchdog| watchdog.min(usual)))
+        // because this host's own watchdog may be running too. A node that announces its restart raises its timeout.
+        let is_peer = self.peer_of_pair() == Some(node);
+        let limit = self.conf.watchdog.as_ref().filter(|_| member.armed || is_peer).map(|watchdog| {
+            if member.restarts && !is_peer { watchdog.timeout.max(watchdog.quorum_grace) } else { watchdog.timeout }
+        });
+        fail.max(limit.map_or(usual, |limit| ms(limit).min(usual)))
     }
 
     pub(crate) fn post_fail_delay(&self) -> u64 {
