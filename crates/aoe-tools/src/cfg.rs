@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use nines_cli::getopt::{self, Grammar};
-use nines_cli::{Exit, clean, log};
+use nines_cli::{Exit, clean, clean_json, log};
 use nines_proto::aoe::config::{self, Action, Config};
 use nines_proto::aoe::{Address, Command, MAX_CONFIG, Shelf, Slot};
 use nines_proto::mac::Mac;
@@ -165,7 +165,7 @@ fn describe(answer: &Answer, wanted: &Wanted) -> Option<Vec<u8>> {
     };
     if wanted.json {
         let text = error.is_none().then(|| String::from_utf8_lossy(string));
-        let text = json!(text);
+        let text = clean_json(&json!(text));
         let why = json!(error.map(exchange::refusal_words));
         let (shelf, slot, mac) = (address.shelf.0, address.slot.0, answer.header.source);
         let line =

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 use aoe_driver::{control, paths};
 use nines_cli::getopt::{self, Grammar};
-use nines_cli::{Exit, clean};
+use nines_cli::{Exit, clean, clean_json};
 use serde_json::json;
 
 use crate::{exchange, survey};
@@ -85,7 +85,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
         let (buffers, payload) = (seen.buffers, seen.payload(ports[path.port].link.mtu));
         let label = String::from_utf8_lossy(&seen.string);
         if raw.json {
-            let (netif, label) = (json!(netif), json!(label));
+            let (netif, label) = (json!(netif), clean_json(&json!(label)));
             writeln!(
                 out,
                 "{{\"device\":\"{device}\",\"netif\":{netif},\"mac\":\"{mac}\",\"payload\":{payload},\"buffers\":{buffers},\"config\":{label}}}"

@@ -20,6 +20,13 @@ pub fn clean(text: &str) -> Cow<'_, str> {
     out.into()
 }
 
+/// A line of JSON with the same value, in which DEL and the C1 controls are escaped too. Terminals obey them.
+#[must_use]
+pub fn clean_json(json: &impl ToString) -> String {
+    let escape = |c: char| if c.is_control() { format!("\\u{:04x}", u32::from(c)) } else { c.into() };
+    json.to_string().chars().map(escape).collect()
+}
+
 fn is_harmful(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}')
@@ -28,7 +35,12 @@ fn is_harmful(c: char) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::clean;
+    use super::*;
+
+    #[test]
+    fn json_keeps_no_control_character() {
+        assert_eq!(clean_json(&"\"\u{9b}2J\u{7f}é\""), r#""\u009b2J\u007fé""#);
+    }
 
     #[test]
     fn nothing_a_terminal_acts_on_comes_through() {

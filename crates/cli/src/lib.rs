@@ -21,7 +21,7 @@ mod words;
 
 pub use boot::{NotYet, wait_until_there};
 pub use cause::cause;
-pub use clean::clean;
+pub use clean::{clean, clean_json};
 pub use clock::{now, rest_after};
 pub use encoding::{decode, is_utf16};
 pub use home::LOG;
