@@ -73,13 +73,13 @@ on node1 'timeout 120 rolling-upgrade true node3'
 
 echo 'a webhook, also from the witness'
 for n in 1 2 3; do
-    on node$n 'cd /usr/local/sbin; printf "#!/bin/sh\ncat - /dev/fd/3 >>/run/posted\n" >curl; chmod +x curl; ln -s /bin/true cron'
+    on node$n 'cd /usr/bin; rm -f curl; printf "#!/bin/sh\ncat - /dev/fd/3 >>/run/posted\n" >curl; chmod +x curl; ln -sf true cron'
 done
 on node1 'echo "https://chat.example.com/a?b=[1]" | cluster-setup alerts --write -'
 for n in 1 2 3; do on node$n "grep 'a test of the alerts from node$n' /run/posted && grep -Fx 'url = \"https://chat.example.com/a?b=[1]\"' /run/posted"; done
 # The witness's job finds no cluster.
 job=$(on node3 'cut -d " " -f 7- /etc/cron.d/fivenines-alerts')
-on node3 "env -i PATH=/usr/bin:/bin:/usr/local/sbin CLUSTER_SOCKET=/run/none.sock sh -c '$job'; grep 'xen critical\|critical: ' /run/posted"
+on node3 "env -i PATH=/usr/bin:/bin CLUSTER_SOCKET=/run/none.sock sh -c '$job'; grep 'critical: ' /run/posted"
 
 echo 'a new host does not get the address of a retired one'
 on node1 'cp /etc/hosts /run/hosts; echo 10.99.99.4 retired >>/etc/hosts'

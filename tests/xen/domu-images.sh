@@ -118,6 +118,7 @@ imports --image disk.raw --ip 192.0.2.20
 cp shop.cfg /etc/xen/first.cfg
 fails 1 new --image disk.raw --ip 192.0.2.20
 says 'another guest has that address: see the probe of /etc/xen/first.cfg'
+ip -n "$(ns a)" link add xenbr0v30 type bridge
 sed 's/bridge=xenbr0/&v30/' shop.cfg >/etc/xen/first.cfg
 imports --image disk.raw --ip 192.0.2.20
 fails 1 new --image disk.raw --ip 192.0.2.20 --vlan 30

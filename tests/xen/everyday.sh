@@ -51,7 +51,7 @@ echo 'a start takes back a stop that the guest has ignored for five minutes'
 asked=$(requests)
 fails 1 on 1 xen-domctl stop --wait 0 web
 wait_for 10 is_asked "$asked"
-on 1 xen-domctl list --cluster | grep "xen-domctl stop, by .* on $net.1"
+on 1 cluster-stat | grep "xen-domctl stop, by .* on $net.1"
 kill -STOP "$(cat "$tmp/h2/keeper.pid")"
 on 1 cluster-stat keys --json "xen/host/$net.2" | jq -c '{id: 1, op: "put", key, value: (.value | fromjson | .hung.web = "deaf" | tojson)}' >"$tmp/put"
 ctl 1 "$(cat "$tmp/put")" | jq -e .ok

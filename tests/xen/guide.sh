@@ -36,6 +36,11 @@ equal files "$(find /etc/xen -type f | sort | xargs)" '/etc/xen/web.cfg /etc/xen
 
 echo cron
 a_repository
+mount_point /run/aoe-vblade
+mount -t tmpfs none /run/aoe-vblade
+truncate -s 1M exported
+start target.log unshare --net sh -c 'ip link add eth1 up type veth && exec aoe-vblade --control /run/aoe-vblade/0.sock 0 0 eth1 exported'
+wait_for 10 aoe-stat --target
 mkdir installed
 ln -s "$tmp"/sbin/* "$XL" installed/
 for program in aoe-stat cluster-stat clvm-lock xen-domctl; do ln -sf "$BIN/$program" installed/; done
