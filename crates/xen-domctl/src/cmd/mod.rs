@@ -239,7 +239,11 @@ fn move_to(context: &Context, domain: &str, typed: &str, options: &Options) -> a
     let status = context.cluster()?.client.status()?;
     let nodes: Vec<_> = status.members.iter().map(|member| member.name.as_str()).collect();
     let node = names::node(&nodes, typed);
-    if migrate::destination(&status.members, &status.node, node).is_ok() {
+    // A migration that will be refused calls no backup off.
+    let name = names::called(&RunDir::from_env(), &context.xl, domain).unwrap_or_default();
+    if migrate::destination(&status.members, &status.node, node).is_ok()
+        && !context.cluster()?.situation()?.is_asked_to_end(&name)
+    {
         backup::lock::call_off(context, "migrate", domain);
     }
     let exit = migrate::migrate(context, domain, node, options)?;
