@@ -56,6 +56,7 @@ kill -STOP "$(cat "$tmp/h2/keeper.pid")"
 on 1 cluster-stat keys --json "xen/host/$net.2" | jq -c '{id: 1, op: "put", key, value: (.value | fromjson | .hung.web = "deaf" | tojson)}' >"$tmp/put"
 ctl 1 "$(cat "$tmp/put")" | jq -e .ok
 fails 1 on 1 xen-domctl start --wait 0 web
+says 'it will stay off'
 kill -CONT "$(cat "$tmp/h2/keeper.pid")"
 equal 'a start of the guest that never ended' "$(wants start) $(started)" "false $net.2 $((before + 1))"
 rm "$tmp/h2/xl/deaf"
