@@ -322,6 +322,6 @@ put_alerts() {
 put_alerts_job() {
     needs cron cron
     mkdir -p /etc/cluster/notify.d
-    put 644 /etc/cron.d/fivenines-alerts '* * * * * root /usr/sbin/cluster-stat --notify 2>&1 | logger -t cluster-stat
-'
+    put 644 /etc/cron.d/fivenines-alerts "* * * * * root $(command -v cluster-stat) --notify 2>&1 | logger -t cluster-stat
+"
 }
