@@ -1,4 +1,7 @@
 #!/bin/sh
-# tests/lab/caches.sh with Linux 6.1.
+# The resyncs of 2 GiB in tests/lab/caches.sh, with Linux 6.1.
 # In steps: see tests/lib/steps.sh.
-LAB_DEBIAN=12 exec "$(dirname -- "$0")/caches.sh" "$@"
+caches=$(dirname -- "$0")/caches.sh
+[ $# != 0 ] || set -- busy beside_released
+[ "$*" = --list ] || LAB_DEBIAN=12 exec "$caches" "$@"
+"$caches" --list | grep -E '^(setup|large|busy|beside_released) '
