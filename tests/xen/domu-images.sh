@@ -128,8 +128,10 @@ import json, socket, sys
 client = socket.socket(socket.AF_UNIX)
 client.connect(sys.argv[1])
 enrolment = {"file": "", "memory": 64, "state": "stopped", "probe": "192.0.2.21:22"}
-client.sendall(json.dumps({"id": 1, "op": "put", "key": "xen/domain/far", "value": json.dumps(enrolment)}).encode() + b"\n")
-assert "ok" in json.loads(client.makefile().readline())
+answers = client.makefile()
+for name, value in {"cut": '{"file', "empty": "{}", "far": json.dumps(enrolment)}.items():
+    client.sendall(json.dumps({"id": 1, "op": "put", "key": f"xen/domain/{name}", "value": value}).encode() + b"\n")
+    assert "ok" in json.loads(answers.readline())
 END
 fails 1 new --image disk.raw --ip 192.0.2.21
 says 'the probe of far'

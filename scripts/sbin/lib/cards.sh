@@ -37,7 +37,7 @@ check_address_is_free() {
     } >"$work/hosts" 2>/dev/null || :
     ! grep -qwF "$address" "$work/hosts" || refuse "--ip $address: a host of the cluster has that address"
     other=$({
-        cluster-stat keys --json xen | jq '(.key | split("/")) as [$_, $kind, $name] | select($kind == "domain") | (.value | fromjson) + {$name}'
+        cluster-stat keys --json xen | jq '(.key | split("/")) as [$_, $kind, $name] | select($kind == "domain") | (.value | fromjson? | objects | select(.file | strings)) + {$name}'
         for file in /etc/xen/*.cfg; do jq -Rs --arg path "$file" '{file: ., name: $path[9:-4], $path}' "$file"; done
     } 2>/dev/null | jq -rs --arg address "$address" --arg bridge "$first_bridge" 'unique_by(.name)[] |
         select((.file | contains("gave it the address \($address).") and first(scan("bridge=([[:alnum:]_.-]+)"), []) == [$bridge])
