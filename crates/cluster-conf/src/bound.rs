@@ -17,12 +17,21 @@ pub const HEAD_START: Duration = Duration::from_secs(5);
 const STALL: Duration = Duration::from_secs(10);
 /// The time that a slow fence agent needs.
 const AGENT: Duration = Duration::from_secs(10);
+/// The time that a busy host needs to start cluster-join again.
+const RESTART: Duration = Duration::from_secs(25);
 
 /// The `quorum_grace` that a node of a pair needs, so that it can fence the other node before its own watchdog resets
 /// it. `patience` is how long the node waits for the return of the other node before it fences.
 #[must_use]
 pub fn grace_of_pair(patience: Duration) -> Duration {
     HEAD_START + AGENT + patience
+}
+
+/// The grace of a host whose daemon has announced its restart. A grace that suffices for a seal does not suffice for a
+/// busy host to start the daemon again.
+#[must_use]
+pub fn grace_of_restart(grace: Duration) -> Duration {
+    (grace * 5).min(RESTART).max(grace)
 }
 
 /// The bound: the longest time until the watchdog of a lost host has reset it. Clock drift is added to these parts.

@@ -1,12 +1,13 @@
 //! Edits the text of cluster.conf in place. All other parts, such as comments, stay as their author wrote them.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use blake2::{Blake2s256, Digest};
 use roxmltree::{Document, Node};
 
-use crate::{ConfError, NodeId};
+use crate::{ConfError, NodeId, grace_of_pair};
 
 const PAIR: &str = "two_node=\"1\" expected_votes=\"1\"";
 
@@ -17,11 +18,16 @@ pub fn hash(text: &str) -> String {
 }
 
 /// Removes the node `id` from `text` and increments the version. Also removes `two_node` and `expected_votes`, because
-/// their values were right only with that node. Two nodes that are left become a pair, if they can be one.
+/// their values were right only with that node. Two nodes that are left become a pair, if they can be one, and get the
+/// grace that a pair needs.
 ///
 /// # Errors
 /// `text` is not a cluster.conf, has no such node, or has only that one.
 pub fn without(text: &str, id: NodeId) -> anyhow::Result<String> {
+    let conf = crate::Conf::parse("cluster.conf", text)?;
+    let raised = with_grace_of_at_least(text, grace_of_pair(conf.fence_daemon.post_fail_delay))?;
+    let is_pair = crate::Conf::parse("cluster.conf", &raised)?.leaves_a_pair(id);
+    let text = if is_pair { &raised } else { text };
     let document = Document::parse(text)?;
     let root = document.root_element();
     let list = root.children().find(|node| node.has_tag_name("clusternodes")).context("<clusternodes> is missing")?;
@@ -39,7 +45,7 @@ pub fn without(text: &str, id: NodeId) -> anyhow::Result<String> {
             edits.push((with_indent(text, attribute.range()), String::new()));
         }
     }
-    if crate::Conf::parse("cluster.conf", text)?.leaves_a_pair(id) {
+    if is_pair {
         edits.push(match root.children().find(|node| node.has_tag_name("cman")) {
             Some(cman) => {
                 let tag = &text[cman.range()];
@@ -58,6 +64,24 @@ pub fn without(text: &str, id: NodeId) -> anyhow::Result<String> {
         text.replace_range(range, &new);
     }
     Ok(text)
+}
+
+/// Raises `quorum_grace`, if there is a watchdog and its grace is shorter.
+///
+/// # Errors
+/// `text` is not a cluster.conf.
+pub fn with_grace_of_at_least(text: &str, grace: Duration) -> anyhow::Result<String> {
+    let is_short = crate::Conf::parse("cluster.conf", text)?.watchdog.is_some_and(|it| it.quorum_grace < grace);
+    let (document, mut raised) = (Document::parse(text)?, text.to_owned());
+    let watchdog = document.root_element().children().find(|node| node.has_tag_name("watchdog"));
+    if let Some(watchdog) = watchdog.filter(|_| is_short) {
+        let after_tag = watchdog.range().start + "<watchdog".len();
+        match watchdog.attribute_node("quorum_grace") {
+            Some(former) => raised.replace_range(former.range_value(), &grace.as_secs().to_string()),
+            None => raised.insert_str(after_tag, &format!(" quorum_grace=\"{}\"", grace.as_secs())),
+        }
+    }
+    Ok(raised)
 }
 
 /// Extends `range`, which is about to be removed, by the indent and line end before it, so that no empty line is left.
@@ -129,6 +153,9 @@ mod tests {
              <fencedevices><fencedevice name='d' agent='fence_x'/></fencedevices></cluster>"
         );
         let less = Conf::parse("x", &without(&text, NodeId(3)).unwrap()).unwrap();
+        let grace = |conf: &Conf| conf.watchdog.as_ref().map(|watchdog| watchdog.quorum_grace.as_secs());
+        let before = grace(&Conf::parse("x", &text).unwrap());
+        assert_eq!(grace(&less), before.map(|grace| if less.two_node { grace.max(15) } else { grace }));
         (less.two_node, Conf::parse("x", &text).unwrap().refuse_two_voters(&less))
     }
 
@@ -139,9 +166,12 @@ mod tests {
         for head in ["", "<cman/>", "<cman expected_votes='3'/>", "<cman\nport='5500' expected_votes='3'></cman>"] {
             assert_eq!(three_less_one(head, "", ""), (true, None), "{head}");
         }
-        assert_eq!(three_less_one(&dog(15), "", device), (true, None));
+        // A pair has the grace that it needs, or it would not be one.
+        for head in [dog(15), dog(5), dog(40), "<watchdog\n/>".into()] {
+            assert_eq!(three_less_one(&head, "", device), (true, None), "{head}");
+        }
         assert_eq!(three_less_one("", "witness='1'", ""), (false, None));
-        for (grace, first, each) in [(15, "", ""), (14, "", device), (15, "witness='1'", device)] {
+        for (grace, first, each) in [(15, "", ""), (5, "", ""), (15, "witness='1'", device)] {
             let (is_pair, refusal) = three_less_one(&dog(grace), first, each);
             assert!(!is_pair && refusal.unwrap().contains("first add another vote"), "{grace} {first} {each}");
         }

@@ -16,7 +16,7 @@ pub mod schema;
 pub mod secret;
 mod syntax;
 
-pub use bound::Bound;
+pub use bound::{Bound, grace_of_pair, grace_of_restart};
 pub use conf::{ClusterNode, Conf, ConfError, MAX_FILE, MAX_NODES, MAX_VOTERS};
 pub use edit::{hash, without};
 pub use fence::{Device, FenceDaemon, Method, Watchdog};

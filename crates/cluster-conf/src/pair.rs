@@ -18,6 +18,14 @@ impl Conf {
             && nodes.into_iter().all(|node| self.node(node).is_some_and(has_device))
     }
 
+    /// Whether two of the nodes could fence each other, if the grace left them the time.
+    #[must_use]
+    pub fn may_become_pair(&self) -> bool {
+        let unhurried = Self { watchdog: None, ..self.clone() };
+        let mut twos = self.nodes.iter().flat_map(|one| self.nodes.iter().map(|other| [one.id, other.id]));
+        twos.any(|[one, other]| one < other && unhurried.can_fence_each_other([one, other]))
+    }
+
     /// Whether it is safe to make a pair of these nodes. Neither may have an unfence device, or be a witness, which must
     /// never be the only survivor. Their fence delays must keep them from fencing each other at the same moment.
     fn may_pair(&self, nodes: [NodeId; 2]) -> bool {
@@ -55,6 +63,10 @@ impl Conf {
         match &self.nodes[..] {
             [one, other] if self.can_fence_each_other([one.id, other.id]) => {
                 "make them a pair with <cman two_node=\"1\" expected_votes=\"1\"/>"
+            }
+            [_, _] if self.may_become_pair() => {
+                "make them a pair with <cman two_node=\"1\" expected_votes=\"1\"/>, and a quorum_grace that is 15 s \
+                 longer than post_fail_delay"
             }
             _ => {
                 "first add another vote (cluster-setup add --witness HOST), or take <watchdog> out of cluster.conf; \

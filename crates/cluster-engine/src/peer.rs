@@ -46,6 +46,9 @@ pub struct Hello {
     /// Whether the sender answers [`Peer::LogQuery`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tells_log: bool,
+    /// Whether the sender lets `quorum_grace` change while watchdogs are armed, and waits for a long restart.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub changes_grace: bool,
     /// The sender's release of fivenines. `cluster-stat nodes` prints it; the engine does not compare it.
     #[serde(default = "before_numbers")]
     pub version: String,
@@ -440,6 +443,7 @@ mod tests {
             both_ways: true,
             shrinks: false,
             tells_log: false,
+            changes_grace: false,
             version: "1.2.3".into(),
             boot: "b".into(),
             store: "s".into(),

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cluster_conf::check::Severity;
+use cluster_conf::edit::with_grace_of_at_least;
 use cluster_conf::fence::is_a_person;
-use cluster_conf::{Bound, ClusterNode, Conf, Device};
+use cluster_conf::{Bound, ClusterNode, Conf, Device, grace_of_pair};
 use fence::Agents;
 use nines_cli::log;
 use nines_proto::ctl::FenceNode;
@@ -42,6 +43,43 @@ pub fn lacks_watchdog(survey: &Survey) -> bool {
         && survey.conf.iter().all(|conf| conf.watchdog.is_none())
         && (nodes().any(lacks_device)
             || survey.hosts.iter().any(|host| host.is_new || host.is_named && host.is_witness))
+}
+
+/// The shortest grace that is safe for these hosts. `seals` has the time that each needs to try its seal.
+///
+/// A seal can be undone, so the grace need only outlast a flap and an election, and the seal's preparation on a busy
+/// host. The last two hosts need longer to fence each other. So does a host that cannot seal, because it is reset.
+fn grace(conf: &Conf, seals: impl IntoIterator<Item = Option<Duration>>) -> Duration {
+    let longest = grace_of_pair(conf.fence_daemon.post_fail_delay);
+    let needed = seals.into_iter().map(|seal| seal.map_or(longest, |took| Duration::from_secs((took * 5).as_secs())));
+    let needed = needed.chain(conf.may_become_pair().then_some(longest));
+    needed.chain([SHORT_FLAP, conf.token * 3]).max().unwrap_or(longest).min(longest)
+}
+
+/// Gives the cluster its watchdog. Or raises the grace of a cluster that has one, if a new host cannot seal itself.
+pub fn plan_watchdog(plan: &mut Plan, survey: &Survey, conf: &mut Conf, is_new: bool) -> Result<()> {
+    let delay = conf.fence_daemon.post_fail_delay;
+    let asked = survey.xen_hosts().filter(|host| is_new || host.is_new && conf.watchdog.is_some());
+    let mut seals = Vec::new();
+    for host in asked {
+        let answer = host.shell.call(&["try_seal"]).with_context(|| host.name.clone())?;
+        seals.push(answer.trim().parse().ok().map(Duration::from_millis));
+        if seals.last() == Some(&None) {
+            plan.notes.push(format!("Without a majority {} is reset, not sealed: {}.", host.name, answer.trim()));
+        }
+    }
+    if is_new {
+        let (timeout, grace) = ((conf.token * 4).as_secs().max(10), grace(conf, seals));
+        return plan.update(survey.local(), conf, "the watchdog", |xml| xml.add_watchdog(timeout, grace, delay));
+    }
+    if seals.contains(&None) { raise_grace(plan, survey, conf) } else { Ok(()) }
+}
+
+fn raise_grace(plan: &mut Plan, survey: &Survey, conf: &mut Conf) -> Result<()> {
+    let grace = grace_of_pair(conf.fence_daemon.post_fail_delay);
+    plan.update(survey.local(), conf, &format!("a quorum_grace of {} s", grace.as_secs()), |xml| {
+        with_grace_of_at_least(&xml.0, grace).map(|raised| xml.0 = raised)
+    })
 }
 
 /// The notes about fencing with which each command ends.
@@ -98,6 +136,9 @@ pub fn plan_device(survey: &Survey, args: &args::Device) -> Result<Plan> {
     let options = device.attributes.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let attributes: Vec<_> = [("agent", device.agent.as_str())].into_iter().chain(options).collect();
     plan.update(survey.local(), &mut conf, &device.name, |xml| xml.set_device(&node, &device.name, &attributes))?;
+    if conf.may_become_pair() {
+        raise_grace(&mut plan, survey, &mut conf)?;
+    }
 
     let question = status_question(&device, &node)?;
     // A host often cannot reach its own IPMI, and never needs to.
@@ -165,9 +206,18 @@ mod tests {
         if agents.split(' ').count() == 2 {
             xml.make_pair().unwrap();
         } else {
-            xml.add_watchdog(10, Duration::from_secs(10)).unwrap();
+            xml.add_watchdog(10, SHORT_FLAP, Duration::from_secs(10)).unwrap();
         }
         failover(&Conf::parse("", &xml.0).unwrap())
+    }
+
+    #[test]
+    fn the_slowest_seal_decides_the_grace() {
+        let mut xml = Xml::new("c");
+        xml.add_node("n1", 1, false, None).unwrap();
+        let conf = Conf::parse("", &xml.0).unwrap();
+        let with = |other: Option<u64>| grace(&conf, [Some(200), other].map(|it| it.map(Duration::from_millis)));
+        assert_eq!([Some(300), Some(2100), Some(9000), None].map(|it| with(it).as_secs()), [5, 10, 25, 25]);
     }
 
     #[test]

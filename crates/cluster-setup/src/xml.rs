@@ -113,17 +113,16 @@ impl Xml {
         self.set(&[("cman", None)], &[("two_node", "1"), ("expected_votes", "1")])
     }
 
-    /// These times cannot change while guests run. The grace is the least with which three hosts may shrink to a pair,
-    /// once they have fence devices. A starting cluster must wait longer than that for its hosts.
-    pub fn add_watchdog(&mut self, timeout: u64, post_fail_delay: Duration) -> Result<()> {
-        let grace = grace_of_pair(post_fail_delay).as_secs();
-        let times = [timeout, grace].map(|seconds| seconds.to_string());
+    /// A starting cluster must wait for its hosts longer than the grace, also when that is raised for a pair.
+    pub fn add_watchdog(&mut self, timeout: u64, grace: Duration, post_fail_delay: Duration) -> Result<()> {
+        let longest = grace_of_pair(post_fail_delay).as_secs();
+        let times = [timeout, grace.as_secs()].map(|seconds| seconds.to_string());
         self.set(&[("watchdog", None)], &[("device", WATCHDOG), ("timeout", &times[0]), ("quorum_grace", &times[1])])?;
         let daemon = [("fence_daemon", None)];
         self.ensure(&daemon, &[])?;
         let place = |node: Node<'_, '_>| (!node.has_attribute("post_join_delay")).then(|| node.range().start);
         if let Some(start) = self.look(&daemon, place)?.flatten() {
-            self.0.insert_str(start + "<fence_daemon".len(), &format!(" post_join_delay=\"{}\"", grace + 5));
+            self.0.insert_str(start + "<fence_daemon".len(), &format!(" post_join_delay=\"{}\"", longest + 5));
         }
         Ok(())
     }
@@ -202,7 +201,7 @@ mod tests {
         for id in 1..=3 {
             xml.add_node(&format!("n{id}"), id.into(), id == 3, Some(Ipv4Addr::new(192, 0, 2, id))).unwrap();
         }
-        xml.add_watchdog(10, FAIL_DELAY).unwrap();
+        xml.add_watchdog(10, Duration::from_secs(25), FAIL_DELAY).unwrap();
         assert_eq!(check(&xml.0, None).findings, []);
         let conf = Conf::parse("", &xml.0).unwrap();
         assert_eq!(

@@ -33,6 +33,7 @@ impl World {
             self.operator_acts(id);
         }
         self.steer(id);
+        self.steer_grace(id);
         for id in self.ids() {
             if self.random.one_in(2) {
                 self.client_acts(id);

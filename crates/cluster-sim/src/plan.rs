@@ -222,6 +222,12 @@ impl Plan {
         Self { seals: true, length_ms: self.length_ms.max(12_000), ..self }
     }
 
+    /// Whether administrators change the grace while watchdogs are armed.
+    #[must_use]
+    pub fn changes_grace(&self) -> bool {
+        self.seals && !self.shrinks && !self.old_copies && Random::new(self.seed ^ 0x0009_7ace).one_in(3)
+    }
+
     /// Changes the plan so that a majority dies at once. No other host fails and no path breaks, because the cluster
     /// promises nothing about a log that the administrator's host cannot hear.
     #[must_use]

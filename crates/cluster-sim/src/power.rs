@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use cluster_conf::NodeId;
 use cluster_conf::job::{Action, End, Job};
+use cluster_conf::{NodeId, grace_of_restart};
 use cluster_engine::engine::{Event, Watchdog as Order};
 use cluster_engine::log::Forced;
 use cluster_engine::state::fence::Operation;
@@ -38,6 +38,9 @@ impl World {
             && !is_sealed
         {
             let grace = self.conf.watchdog.as_ref().map_or(Duration::ZERO, |watchdog| watchdog.quorum_grace);
+            let restarts = daemon.engine.state().members.get(&NodeId(id)).is_some_and(|member| member.restarts_long);
+            let grace = grace.max(self.longest_grace);
+            let grace = if restarts { grace_of_restart(grace) } else { grace };
             let lease = self.conf.token + grace + Duration::from_millis(2);
             let lease = u64::try_from(lease.as_micros()).unwrap_or(u64::MAX);
             let until = clock.when(started, until_ms);
@@ -90,6 +93,17 @@ impl World {
         let Some(watchdog) = self.host(id).watchdog.as_mut().filter(|dog| dog.until > time) else { return };
         watchdog.fires = time.saturating_sub(early) + timeout + reset;
         self.schedule_reset(id);
+    }
+
+    /// A daemon that ends in an orderly way leaves the watchdog all the time for which it might still have fed it.
+    pub(crate) fn hand_watchdog_over(&mut self, id: u64, end_daemon: fn(&mut Self, u64)) {
+        let host = self.host(id);
+        let unsealed = host.daemon.as_ref().filter(|daemon| !daemon.engine.is_sealed()).map(|daemon| daemon.run);
+        end_daemon(self, id);
+        if let Some(watchdog) = self.host(id).watchdog.as_mut().filter(|dog| Some(dog.run) == unsealed) {
+            watchdog.fires = watchdog.fires.max(watchdog.until);
+            self.schedule_reset(id);
+        }
     }
 
     /// How long this reset takes, chosen at random.

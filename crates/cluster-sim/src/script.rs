@@ -1,6 +1,7 @@
 //! Histories that follow a script, for situations that random histories reach too rarely.
 
 use cluster_conf::NodeId;
+use cluster_engine::engine::Event;
 use nines_proto::ctl::{Mode, Request};
 
 use crate::clock::MS;
@@ -24,6 +25,15 @@ impl World {
     pub fn switch_on(&mut self, id: u64) {
         self.kept_off.remove(&id);
         self.after(MS, Happening::Boot { host: id });
+    }
+
+    /// Ends the host's daemon in an orderly way, and starts it again after `ms` milliseconds.
+    pub fn restart_daemon(&mut self, id: u64, ms: u64) {
+        self.step(id, Event::Stop);
+        self.run_for(300);
+        self.hand_watchdog_over(id, Self::lose_daemon);
+        let boot = self.host(id).boot;
+        self.after(ms * MS, Happening::Start { host: id, boot });
     }
 
     /// Breaks one of the networks. No message gets through until it is mended.

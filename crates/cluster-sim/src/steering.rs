@@ -2,6 +2,8 @@
 //! votes, and make nodes leave. They use a separate random number generator, so the rest of a history is the same with
 //! and without them.
 
+use std::time::Duration;
+
 use cluster_conf::{ClusterNode, Conf, NodeId};
 use cluster_engine::Incarnation;
 use cluster_engine::engine::Event;
@@ -34,6 +36,23 @@ impl World {
             _ if conf.nodes.len() > 2 && self.voters_follow(id, &conf) => self.leave(id, true, true),
             _ => {}
         }
+    }
+
+    /// Perhaps an administrator on host `id` changes the grace.
+    pub(crate) fn steer_grace(&mut self, id: u64) {
+        if self.plan.changes_grace() && self.admin_random.one_in(20) {
+            let seconds = self.admin_random.pick(&[0, 1, 8, 8]);
+            self.set_grace(id, seconds);
+        }
+    }
+
+    /// An administrator on host `id` changes the grace.
+    pub fn set_grace(&mut self, id: u64, seconds: u64) {
+        let Some(mut conf) = self.configuration_at(id) else { return };
+        let grace = Duration::from_secs(seconds);
+        conf.watchdog.iter_mut().for_each(|watchdog| watchdog.quorum_grace = grace);
+        self.longest_grace = self.longest_grace.max(grace);
+        self.update(id, conf);
     }
 
     /// The configuration in force, according to the daemon of host `id`.
@@ -144,7 +163,7 @@ impl World {
             return;
         }
         self.trace.note(self.time, || format!("n{id}'s daemon has ended"));
-        self.lose_daemon(id);
+        self.hand_watchdog_over(id, Self::lose_daemon);
         let boot = self.host(id).boot;
         let after = self.admin_random.between(SECOND, 5 * SECOND);
         self.after(after, Happening::Start { host: id, boot });

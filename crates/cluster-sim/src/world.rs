@@ -211,6 +211,8 @@ pub struct World {
     /// Random numbers for changes of the configuration. They have their own generator, so that the rest of a history is
     /// the same with and without such changes.
     pub(crate) admin_random: Random,
+    /// The longest grace that an administrator has asked for.
+    pub(crate) longest_grace: std::time::Duration,
     /// Random numbers for programs and some of the faults. They have their own generator, so that the rest of a history
     /// is the same with and without them.
     pub(crate) extra_random: Random,
@@ -322,6 +324,7 @@ impl World {
             faults,
             random,
             admin_random: Random::new(!plan_seed),
+            longest_grace: std::time::Duration::ZERO,
             extra_random: Random::new(plan_seed ^ 0x6b65_7973),
             time: MS,
             numbers: 0,

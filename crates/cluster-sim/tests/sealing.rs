@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster_conf::Watchdog;
 use cluster_sim::{Faults, Plan, World};
 
-/// The times of cluster-setup. The bound is 28 s.
+/// The bound is 28 s.
 fn with_watchdogs(mut plan: Plan) -> Plan {
     let (timeout, quorum_grace) = (Duration::from_secs(10), Duration::from_secs(15));
     plan.conf.watchdog = Some(Watchdog { device: "/dev/watchdog".into(), timeout, quorum_grace });
@@ -121,4 +121,58 @@ fn a_device_that_fails_at_once_does_not_delay_the_failover_by_the_watchdog() {
     world.ask_for_lock(other, &format!("r{lost}"));
     world.run_for(29_000);
     expect(&world, world.leads(leader) && world.holds_lock(other, &format!("r{lost}")));
+}
+
+/// Three hosts with locks, and the times of cluster-setup.
+fn with_short_grace(seed: u64) -> World {
+    let mut world = running(Plan::with(seed, 3, Faults::none()), &[1, 2, 3]);
+    world.set_grace(1, 5);
+    world.run_for(18_000);
+    world
+}
+
+#[test]
+fn a_shorter_grace_counts_when_all_hosts_have_confirmed_it() {
+    for id in 1..=3 {
+        let (mut world, other) = (with_short_grace(6), id % 3 + 1);
+        world.cut_power(id);
+        world.run_for(4000);
+        world.ask_for_lock(other, &format!("r{id}"));
+        world.run_for(17_500);
+        expect(&world, world.holds_lock(other, &format!("r{id}")));
+    }
+}
+
+#[test]
+fn a_host_that_has_missed_the_change_keeps_its_longer_bound_through_an_election() {
+    let mut world = running(Plan::with(7, 5, Faults::none()), &[1, 2, 3, 4, 5]);
+    let leader = (1..=5).find(|id| world.leads(*id)).unwrap();
+    let (missing, other) = (leader % 5 + 1, (leader + 1) % 5 + 1);
+    world.unplug(missing);
+    world.set_grace(other, 0);
+    world.run_for(200);
+    world.cut_power(leader);
+    world.run_for(4000);
+    world.ask_for_lock(other, &format!("r{missing}"));
+    world.run_for(20_000);
+    expect(&world, !world.holds_lock(other, &format!("r{missing}")));
+    world.run_for(8000);
+    expect(&world, world.holds_lock(other, &format!("r{missing}")));
+}
+
+#[test]
+fn with_a_short_grace_a_flap_an_election_and_a_slow_restart_reset_nobody() {
+    let mut world = with_short_grace(8);
+    for (id, ms) in (1..=3).flat_map(|id| [3000, 8000, 14_000].map(|ms| (id, ms))) {
+        world.unplug(id);
+        world.run_for(ms);
+        world.plug_in(id);
+        world.run_for(6000);
+        expect(&world, nobody_was_reset(&world) && (1..=3).all(|id| holds(&world, id) && !world.is_sealed(id)));
+    }
+    for id in 1..=3 {
+        world.restart_daemon(id, 22_000);
+        world.run_for(40_000);
+        expect(&world, nobody_was_reset(&world));
+    }
 }

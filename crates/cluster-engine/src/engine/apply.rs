@@ -39,6 +39,10 @@ impl Engine {
             }
         }
         self.old_copies.applied(self.view.state_at);
+        // The daemon ends before the next tick, and its restart may just have got more time.
+        if self.view.stopping {
+            self.out.extend(self.leases.due(now, &self.view, None));
+        }
         self.out.extend(self.fencer.end_if_fenced(&self.view));
     }
 
@@ -146,7 +150,7 @@ impl Engine {
     /// Acts on a change of the fencing records in the replicated state.
     fn fence_news(&mut self, now: Now, news: &News) {
         let me = self.view.me();
-        if matches!(news, News::Armed { node, .. } if *node != me) {
+        if matches!(news, News::Armed { node, .. } if *node != me || self.view.speaks_for_former()) {
             return;
         }
         let worth = !matches!(news, News::Failed { attempts, .. } if !attempts.is_power_of_two());

@@ -33,8 +33,7 @@ impl Engine {
         if self.view.admitted() && !self.view.is_leaving() && needed {
             // Announces the restart. Otherwise the host would be fenced, with all its domains, as soon as it is silent.
             // A node of a pair announces it even without locks or keys, because the other node needs its vote.
-            let name = self.view.name();
-            self.calls.submit(now, Op::Restarts { name });
+            self.calls.submit(now, Op::Restarts { name: self.view.name(), is_long: self.view.restarts_long() });
         }
         if self.view.leads()
             && !self.writes.is_under_way()

@@ -52,6 +52,9 @@ impl Engine {
         self.out.extend(self.leases.due(now, &self.view, blocked));
         self.out.extend(self.leases.watch_seal(now, &self.view, self.pair.wants_to_fence(&self.view)));
         self.stay_behind_seal();
+        if let Some(op) = self.leases.confirm_grace(now, &self.view, self.membership.file_version()) {
+            self.calls.submit(now, op);
+        }
         if self.leases.may_disarm(now, &self.view, !self.calls.is_empty()) {
             // The watchdog is disarmed only after the log has recorded this host as not armed.
             let seq = self.calls.submit(now, Op::Armed { name: self.view.name(), armed: false });

@@ -297,6 +297,7 @@ impl Engine {
             both_ways: true,
             shrinks: true,
             tells_log: true,
+            changes_grace: true,
             version: env!("CARGO_PKG_VERSION").into(),
             boot: view.boot.clone(),
             store: view.identity.store.clone(),

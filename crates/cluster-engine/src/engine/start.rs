@@ -86,6 +86,7 @@ impl Engine {
         let token_ms = u64::try_from(conf.token.as_millis())?;
         let view = View {
             peers: Peers::new(&conf, identity.node, now),
+            grace_at_start: conf.watchdog.as_ref().map(|watchdog| watchdog.quorum_grace),
             conf,
             token_ms,
             was_pair: false,

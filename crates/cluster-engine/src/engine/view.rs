@@ -3,6 +3,7 @@
 //! This file has the queries that many parts use. Other queries are in the file of their subject.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use cluster_conf::{Conf, NodeId};
 use raft::{RawNode, StateRole};
@@ -19,6 +20,8 @@ use crate::state::{MemberRecord, State};
 pub(super) struct View {
     /// The configuration in force.
     pub conf: Conf,
+    /// The grace in the cluster.conf with which this daemon has started.
+    pub grace_at_start: Option<Duration>,
     /// The token time of `conf`, in milliseconds.
     pub token_ms: u64,
     /// Whether the last configuration with two nodes was that of a pair. It is kept here, because finding out means

@@ -154,6 +154,9 @@ pub enum Op {
     /// The daemon was told to end. Its host keeps running, and keeps its locks and keys.
     Restarts {
         name: String,
+        /// The others are to wait longer for its watchdog, until it is armed again.
+        #[serde(default, skip_serializing_if = "is_false")]
+        is_long: bool,
     },
     /// The calling node has armed its watchdog, or is about to disarm it.
     Armed {
@@ -166,6 +169,10 @@ pub enum Op {
     },
     /// Whether the configuration of this version is on the node's disk, and if not, why.
     Stored(Stored),
+    /// The node goes by the grace of this configuration, and by no earlier one.
+    ConfirmsGrace {
+        version: u32,
+    },
     /// The node leaves the cluster.
     Leave(Leave),
 }

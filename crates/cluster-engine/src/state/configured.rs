@@ -28,6 +28,10 @@ pub struct Proposed {
     pub nodes: Vec<(NodeId, NodeFacts)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watchdog: Option<WatchdogFacts>,
+    /// The grace changes, and all nodes can follow that while watchdogs are armed. Without this flag, older versions and
+    /// this one refuse alike.
+    #[serde(default, skip_serializing_if = "super::is_false")]
+    pub is_gradual: bool,
     pub who: String,
 }
 
@@ -65,7 +69,7 @@ impl Proposed {
             .iter()
             .map(|node| (node.id, NodeFacts { name: node.name.clone(), votes: node.votes, witness: node.witness }));
         let (text, watchdog) = (conf.text.clone(), WatchdogFacts::of(conf));
-        Self { version: conf.version, text, nodes: facts.collect(), watchdog, who: who.into() }
+        Self { version: conf.version, text, nodes: facts.collect(), watchdog, is_gradual: false, who: who.into() }
     }
 }
 
@@ -140,6 +144,11 @@ impl Configured {
         self.stored.get(&id)
     }
 
+    #[must_use]
+    pub fn grace_ms(&self) -> Option<u64> {
+        Some(self.watchdog.as_ref()?.grace_ms)
+    }
+
     /// The removed node that the log `store` belonged to.
     #[must_use]
     pub fn removed(&self, store: &str) -> Option<&Removed> {
@@ -188,7 +197,7 @@ impl State {
         decided: &mut Vec<Decided>,
         effects: &mut Vec<Effect>,
     ) -> Result<Value, Refusal> {
-        let Proposed { version, text, nodes, watchdog, who } = conf;
+        let Proposed { version, text, nodes, watchdog, is_gradual, who } = conf;
         let nodes: BTreeMap<NodeId, NodeFacts> = nodes.into_iter().collect();
         if let Some(current) = self.configured.current().filter(|current| current.version >= version) {
             let message = format!(
@@ -212,7 +221,10 @@ impl State {
                 return Err(Refusal::new(ErrorKind::Busy, message));
             }
         }
-        if self.configured.watchdog.as_ref().is_some_and(|known| !known.allows(watchdog.as_ref())) {
+        let graces = self.configured.grace_ms().zip(watchdog.as_ref().map(|next| next.grace_ms)).filter(|_| is_gradual);
+        let known = self.configured.watchdog.clone();
+        let known = known.map(|known| WatchdogFacts { grace_ms: graces.map_or(known.grace_ms, |(_, to)| to), ..known });
+        if known.is_some_and(|known| !known.allows(watchdog.as_ref())) {
             let armed = self.members.iter().filter(|(_, member)| member.armed);
             let armed: Vec<String> = armed.map(|(id, _)| self.name_of(*id)).collect();
             if !armed.is_empty() {
@@ -235,6 +247,9 @@ impl State {
                 );
                 return Err(Refusal::new(ErrorKind::Busy, message));
             }
+            self.grace = None;
+        } else if let Some(graces) = graces {
+            self.change_grace(version, graces.into());
         }
         let hash = hash(&text);
         self.audit.record(time, "configured", &format!("version {version}"), &who, &format!("hash {hash}"));

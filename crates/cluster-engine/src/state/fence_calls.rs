@@ -47,9 +47,9 @@ impl State {
                 Ok(self.unfenced(node, &name, &who, time, results))
             }
             Op::Armed { name, armed } => self.armed(id.node, &name, armed, time, results),
-            Op::Restarts { name } => {
+            Op::Restarts { name, is_long } => {
                 if let Some(member) = self.members.get_mut(&id.node) {
-                    member.restarts = true;
+                    (member.restarts, member.restarts_long) = (true, member.restarts_long || is_long);
                 }
                 self.audit.record(time, "stopping", &name, &name, "its daemon ends, and is expected back");
                 Ok(Value::Done {})
@@ -191,9 +191,9 @@ impl State {
         if !armed && self.holds_anything(node) {
             return Err(Refusal::new(ErrorKind::Busy, format!("{name}: it holds something and stays armed")));
         }
-        if let Some(member) = self.members.get_mut(&node)
-            && member.armed != armed
-        {
+        let Some(member) = self.members.get_mut(&node) else { return Ok(Value::Done {}) };
+        member.restarts_long = false;
+        if member.armed != armed {
             member.armed = armed;
             let why = if armed { "its watchdog runs before it is granted anything" } else { "it holds nothing" };
             self.audit.record(time, "armed", name, if armed { "armed" } else { "disarmed" }, why);

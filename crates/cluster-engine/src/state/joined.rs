@@ -44,6 +44,7 @@ impl State {
         let rebooted = known.is_none_or(|member| member.boot != boot);
         // When a daemon ends, its watchdog stays armed until another run in the same boot disarms it.
         let armed = !rebooted && known.is_some_and(|member| member.armed);
+        let restarts_long = armed && known.is_some_and(|member| member.restarts_long);
         // An unfencing counts only for its own boot, because a late fence agent may have closed the port since.
         let unfenced = known.and_then(|member| member.unfenced.clone()).filter(|of| *of == boot);
         let next_seq = known.filter(|_| !restarted).map_or(1, |member| member.next_seq);
@@ -70,6 +71,7 @@ impl State {
             waived: false,
             unfenced,
             restarts: false,
+            restarts_long,
         };
         self.members.insert(node, record);
         effects.push(Effect::Joined { node, incarnation, restarted });

@@ -43,6 +43,8 @@ pub struct MemberRecord {
     pub unfenced: Option<String>,
     /// Whether the node's daemon was told to end, and is expected back.
     pub restarts: bool,
+    /// A daemon that has ended may have left the watchdog with a longer timeout, and no later one has armed it yet.
+    pub restarts_long: bool,
 }
 
 impl MemberRecord {
@@ -60,6 +62,7 @@ impl MemberRecord {
             waived: false,
             unfenced: None,
             restarts: false,
+            restarts_long: false,
         }
     }
 
@@ -102,6 +105,8 @@ struct Record {
     unfenced: Option<String>,
     #[serde(default, skip_serializing_if = "is_false")]
     restarts: bool,
+    #[serde(default, skip_serializing_if = "is_false")]
+    restarts_long: bool,
 }
 
 impl From<Record> for MemberRecord {
@@ -113,15 +118,15 @@ impl From<Record> for MemberRecord {
             Record { incarnation: Incarnation::NONE, .. } => Standing::Absent,
             _ => Standing::Lost,
         };
-        let Record { since, incarnation, boot, store, next_seq, armed, held, waived, unfenced, restarts, .. } = record;
-        Self { standing, since, incarnation, boot, store, next_seq, armed, held, waived, unfenced, restarts }
+        let Record { since, incarnation, boot, store, next_seq, armed, held, waived, unfenced, restarts, restarts_long, .. } = record;
+        Self { standing, since, incarnation, boot, store, next_seq, armed, held, waived, unfenced, restarts, restarts_long }
     }
 }
 
 impl From<MemberRecord> for Record {
     fn from(member: MemberRecord) -> Self {
         let (present, fenced, left) = (member.is_present(), member.is_fenced(), member.has_left());
-        let MemberRecord { since, incarnation, boot, store, next_seq, armed, held, waived, unfenced, restarts, .. } =
+        let MemberRecord { since, incarnation, boot, store, next_seq, armed, held, waived, unfenced, restarts, restarts_long, .. } =
             member;
         Self {
             present,
@@ -137,6 +142,7 @@ impl From<MemberRecord> for Record {
             waived,
             unfenced,
             restarts,
+            restarts_long,
         }
     }
 }

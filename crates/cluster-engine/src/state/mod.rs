@@ -10,6 +10,7 @@ mod fence_calls;
 mod fence_course;
 #[cfg(test)]
 mod fence_tests;
+mod grace;
 mod joined;
 pub mod keys;
 mod member;
@@ -28,6 +29,7 @@ pub use command::{Command, Op};
 use configured::Configured;
 use fence::{Fencing, News, Results};
 use fence_course::Wanted;
+pub use grace::GraceChange;
 use keys::Keys;
 pub use member::{MemberRecord, Standing};
 
@@ -52,6 +54,8 @@ pub struct State {
     /// How often a node of a pair has gone on alone, and which node did so last.
     #[serde(default)]
     pub forced: (u64, NodeId),
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace: Option<GraceChange>,
 }
 
 /// What the local engine must do after a command is applied.
@@ -172,6 +176,7 @@ impl State {
                 self.hold(node, &name, &why, false, time, &mut Results { decided: &mut decided, effects });
             }
         }
+        self.settle_grace();
         effects.extend(decided.into_iter().map(Effect::Decided));
     }
 
@@ -224,6 +229,10 @@ impl State {
             Op::Configure { conf } => self.configure(*conf, time, None, decided, effects),
             Op::Stored(stored) => {
                 self.stored(id.node, stored);
+                Ok(Value::Done {})
+            }
+            Op::ConfirmsGrace { version } => {
+                self.confirm_grace(node, version);
                 Ok(Value::Done {})
             }
             Op::Leave(leave) => self.leave(id.node, time, leave, decided, effects),

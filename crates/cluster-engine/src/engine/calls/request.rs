@@ -45,9 +45,9 @@ pub(crate) fn about(op: &Op) -> &str {
         | Op::FenceAck { name, .. }
         | Op::FenceTest { name, .. }
         | Op::Unfence { name, .. }
-        | Op::Restarts { name }
+        | Op::Restarts { name, .. }
         | Op::Armed { name, .. } => name,
-        Op::Configure { .. } | Op::Stored(_) | Op::Leave(_) => "cluster.conf",
+        Op::Configure { .. } | Op::Stored(_) | Op::ConfirmsGrace { .. } | Op::Leave(_) => "cluster.conf",
         Op::Close { .. } | Op::FenceTested { .. } => "this call",
     }
 }

@@ -10,7 +10,7 @@ mod unfence;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_conf::job::{self, Job};
-use cluster_conf::{Bound, NodeId};
+use cluster_conf::NodeId;
 use nines_proto::ctl::ErrorKind;
 
 use super::calls::Refused;
@@ -184,7 +184,7 @@ impl Fencer {
 fn reset_by_watchdog(now: Now, view: &View, leases: &Leases, pending: &Operation) -> Option<Command> {
     let member = view.member(pending.node)?;
     let moment = leases.dead_by(view, pending.node).filter(|_| member.armed && !member.is_present())?;
-    let bound = Bound::of(&view.conf)?;
+    let bound = view.bound_of(pending.node)?;
     (now.ms >= moment).then(|| Command::FenceDone {
         operation: pending.number,
         incarnation: pending.incarnation,

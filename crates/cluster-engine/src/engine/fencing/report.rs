@@ -1,6 +1,6 @@
 //! The lists, notes and log messages about fencing that administrators see.
 
-use cluster_conf::{Bound, NodeId};
+use cluster_conf::NodeId;
 use nines_proto::ctl::{FenceNode, FenceOperation, Fences, MemberState, Note, NoteKind, utc};
 
 use super::Fencer;
@@ -52,10 +52,6 @@ impl Fencer {
 
     /// The fencing status for clients. `outside` is an operation that a pair runs outside the log.
     pub fn fences(&self, now: Now, view: &View, leases: &Leases, outside: Option<FenceOperation>) -> Fences {
-        let bound = Bound::of(&view.conf).map(|bound| {
-            let bound = bound.after_lease();
-            bound.as_secs() + u64::from(bound.subsec_nanos() > 0)
-        });
         let nodes = view.conf.nodes.iter().map(|node| {
             let methods = node.methods.iter().map(|method| {
                 let devices = method.devices.iter().map(|device| format!("{} ({})", device.name, device.agent));
@@ -65,7 +61,7 @@ impl Fencer {
             FenceNode {
                 node: node.name.clone(),
                 methods: methods.collect(),
-                bound,
+                bound: view.bound_of(node.id).map(|bound| crate::ms(bound.after_lease()).div_ceil(1000)),
                 armed: member.is_some_and(|member| member.armed),
                 held: member.is_some_and(|member| member.held.is_some()),
                 tested: view.state.fencing.tested(node.id).cloned(),

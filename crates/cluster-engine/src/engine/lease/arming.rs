@@ -86,7 +86,7 @@ impl Leases {
 
     /// Arms the watchdog, if this host may do that now.
     pub fn arm(&mut self, now: Now, view: &View) -> Option<Action> {
-        let grace = ms(view.conf.watchdog.as_ref()?.quorum_grace);
+        let grace = view.conf.watchdog.as_ref().map(|_| ms(view.own_grace()))?;
         // Before it has joined, this node may use a configuration file that is not in force.
         if self.guard != Guard::Idle || view.stopping || view.is_leaving() || !view.admitted() {
             return None;

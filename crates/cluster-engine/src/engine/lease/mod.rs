@@ -1,5 +1,5 @@
 //! Leases: how long this node may act as a member, and when a lost node has certainly stopped acting as one. The clocks
-//! of two hosts are never compared. Only their speeds are assumed to be equal, except for the drift in [`Bound`].
+//! of two hosts are never compared. Only their speeds are assumed to be equal, except for the drift in `Bound`.
 //!
 //! Every node sends pings to all others. Each ping has a stamp: the time on the sender's own clock. There are two
 //! answers:
@@ -22,17 +22,18 @@
 //! 3. After the end of its lease, a node feeds the watchdog for the grace, and for as long as its process takes to
 //!    notice the end. Then the watchdog's timeout passes, and the reset itself takes a moment.
 //!
-//! So the host has been reset by R + [`Bound::after_lease`] or E + [`Bound::after_election`], whichever is later. The
+//! So the host has been reset by R + `Bound::after_lease` or E + `Bound::after_election`, whichever is later. The
 //! later time counts, because an earlier leader that has not yet heard of the new leader may grant a lease after R.
 //!
 //! A host may seal itself instead, which the others cannot tell from a reset: see `seal.rs`.
 
 mod arming;
+mod grace;
 mod seal;
 
 use std::collections::BTreeMap;
 
-use cluster_conf::{Bound, NodeId};
+use cluster_conf::NodeId;
 use nines_proto::ctl::{Note, NoteKind, utc};
 
 use super::{Action, Now, View};
@@ -68,6 +69,8 @@ pub struct Leases {
     guard: Guard,
     /// The time until which the leases so far allow to feed the watchdog.
     fed_until: u64,
+    /// The version that has last changed the grace, and `fed_until` at that time. `None`: this run has confirmed it.
+    former_feeding: (u32, Option<u64>),
     seal: Seal,
     /// Since when this host holds nothing. When that has lasted for `linger_ms`, the watchdog is disarmed.
     idle_since: Option<u64>,
@@ -92,6 +95,7 @@ impl Default for Leases {
             last_grant: BTreeMap::new(),
             guard: Guard::Idle,
             fed_until: 0,
+            former_feeding: (0, None),
             seal: Seal::default(),
             idle_since: None,
             linger_ms: LINGER_MS,
@@ -199,7 +203,7 @@ impl Leases {
 
     /// The time by which the watchdog of `node`, if armed, has certainly reset its host. Only the leader knows this.
     pub fn dead_by(&self, view: &View, node: NodeId) -> Option<u64> {
-        let bound = Bound::of(&view.conf)?;
+        let bound = view.bound_of(node)?;
         let (_, elected) = self.leading?;
         let after_election = elected + ms(bound.after_election());
         let granted = self.last_grant.get(&node);
@@ -210,7 +214,7 @@ impl Leases {
     /// `blocked` is the reason why nothing can be granted now.
     pub fn due(&mut self, now: Now, view: &View, blocked: Option<String>) -> Vec<Action> {
         let Some(watchdog) = &view.conf.watchdog else { return Vec::new() };
-        let grace = ms(watchdog.quorum_grace);
+        let grace = ms(view.own_grace());
         let expects = blocked.is_none() && view.admitted() && !self.has_lease(now, view);
         self.expected_since = expects.then(|| self.expected_since.unwrap_or(now.ms));
         if !self.is_open() {

@@ -120,7 +120,7 @@ impl Leases {
         }
         // A seal would cut the agents off, so it comes as late as it can. And without a grace, each election would
         // interrupt the guests.
-        let grace = view.conf.watchdog.as_ref().map_or(0, |watchdog| ms(watchdog.quorum_grace));
+        let grace = ms(view.own_grace());
         let respite = if is_fencing { timeout(view) * 3 / 4 } else { (timeout(view) / 2).saturating_sub(grace) };
         let is_over = self.is_open() && now.ms >= self.fed_until + respite;
         let is_near = self.is_open() && now.ms + CALL_MS >= self.fed_until + respite && !self.has_lease(now, view);

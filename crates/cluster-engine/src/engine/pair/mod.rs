@@ -12,7 +12,7 @@ mod way_out;
 use std::collections::BTreeMap;
 
 use cluster_conf::job::End;
-use cluster_conf::{Bound, NodeId};
+use cluster_conf::NodeId;
 use nines_proto::ctl::{ErrorKind, FenceEnd, Value};
 
 use super::calls::{Refused, Reply};
@@ -96,7 +96,7 @@ impl Pair {
             fencer.forget(operation);
             Work { peer, asked: now.unix, begin, attempts: 0, last: String::new() }
         });
-        if let Some(bound) = Bound::of(&view.conf).filter(|_| view.is_armed(peer)) {
+        if let Some(bound) = view.bound_of(peer).filter(|_| view.is_armed(peer)) {
             // The other node gets its lease only from this node's answers to its pings. So the time until its watchdog
             // resets it counts from its last message.
             let bound = ms(bound.after_election());

@@ -1,0 +1,49 @@
+//! A change of `quorum_grace` while watchdogs are armed.
+//!
+//! A host feeds its watchdog for the grace, and the others wait for it. Neither learns of a change at the same moment.
+//! So until every node has confirmed it, hosts feed for the shorter grace, and the others wait for the longer one.
+
+use std::collections::BTreeSet;
+
+use cluster_conf::NodeId;
+use serde::{Deserialize, Serialize};
+
+use super::{Standing, State};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GraceChange {
+    /// The configuration that has the new grace.
+    pub version: u32,
+    pub shortest_ms: u64,
+    pub longest_ms: u64,
+    /// The nodes that have not confirmed it.
+    pub waiting: BTreeSet<NodeId>,
+}
+
+impl State {
+    /// Begins a change between these two graces. It takes over from a change that is under way.
+    pub(super) fn change_grace(&mut self, version: u32, [from, to]: [u64; 2]) {
+        let (shortest, longest) = self.grace.as_ref().map_or((from, from), |it| (it.shortest_ms, it.longest_ms));
+        let waiting = self.members.keys().copied().collect();
+        self.grace = Some(GraceChange { version, shortest_ms: shortest.min(to), longest_ms: longest.max(to), waiting });
+    }
+
+    pub(super) fn confirm_grace(&mut self, node: NodeId, version: u32) {
+        if let Some(change) = self.grace.as_mut().filter(|change| change.version == version) {
+            change.waiting.remove(&node);
+        }
+    }
+
+    /// Ends the change when nobody is left to wait for. A node that has left or is fenced must join before it arms its
+    /// watchdog, and knows the new grace by then. A lost node may come back with the former one.
+    pub(super) fn settle_grace(&mut self) {
+        let Some(change) = &mut self.grace else { return };
+        let may_feed = |node: &NodeId| {
+            self.members.get(node).is_some_and(|member| matches!(member.standing, Standing::Member | Standing::Lost))
+        };
+        change.waiting.retain(may_feed);
+        if change.waiting.is_empty() {
+            self.grace = None;
+        }
+    }
+}
