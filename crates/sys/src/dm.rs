@@ -11,6 +11,7 @@ mod usage;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 pub use udev::{Cookie, Event};
 pub use usage::{Fill, Usage};
@@ -59,6 +60,8 @@ enum Command {
 #[derive(Debug)]
 pub struct Control {
     file: File,
+    /// The size of a buffer that the last list has fitted into.
+    list_size: AtomicUsize,
 }
 
 /// Identifies the device of a command.
@@ -114,7 +117,7 @@ impl Buffer {
     }
 
     fn bytes(&self) -> Vec<u8> {
-        self.0.iter().flat_map(|word| word.to_ne_bytes()).collect()
+        self.0.iter().map(|word| word.to_ne_bytes()).collect::<Vec<_>>().into_flattened()
     }
 
     fn fill(&mut self, bytes: &[u8]) {
@@ -187,7 +190,7 @@ impl Control {
     /// # Errors
     /// The node does not exist, or the kernel has no device-mapper (`ENODEV`).
     pub fn open() -> io::Result<Self> {
-        Ok(Self { file: File::options().read(true).write(true).open(CONTROL)? })
+        Ok(Self { file: File::options().read(true).write(true).open(CONTROL)?, list_size: AtomicUsize::new(16 << 10) })
     }
 
     /// Makes one ioctl. It first writes the buffer's size into the buffer's header.
@@ -221,9 +224,13 @@ impl Control {
         put(&mut header[NAME], name)?;
         put(&mut header[UUID], uuid)?;
         header.extend_from_slice(setup.payload);
-        // The kernel clears the whole buffer at each call, and most replies are only a header.
-        let has_data = matches!(command, Command::List | Command::Table | Command::Deps | Command::Message);
-        let mut size = header.len().max(if has_data { 16 << 10 } else { 0 });
+        // The kernel clears the whole buffer at each call, and most replies are short.
+        let mut size = header.len().max(match command {
+            Command::List => self.list_size.load(Relaxed),
+            Command::Message => 16 << 10,
+            Command::Table | Command::Deps => 1 << 10,
+            _ => 0,
+        });
         loop {
             let mut buffer = Buffer::new(size);
             buffer.fill(&header);
@@ -235,7 +242,10 @@ impl Control {
             if reply.flags()? & BUFFER_FULL == 0 {
                 return Ok(reply);
             }
-            size *= 2;
+            size *= 4;
+            if matches!(command, Command::List) {
+                self.list_size.store(size, Relaxed);
+            }
             if size > MAX_BUFFER {
                 return Err(io::Error::other("device-mapper's answer does not fit 64 MiB"));
             }
