@@ -9,7 +9,7 @@ use nines_proto::records::groups::{Group, group_of};
 use nines_proto::records::keys;
 use nines_proto::records::mirrors::Stored;
 use nines_proto::records::unreadable::Unreadable;
-use nines_proto::records::{SCRUB_LOCK, hosts_by_owner, vacated};
+use nines_proto::records::{hosts_by_owner, vacated};
 
 use crate::decide::Domain;
 
@@ -36,7 +36,7 @@ pub struct Known {
     pub owners: BTreeMap<String, String>,
     /// The recorded bad sectors, by the id of the volume.
     pub unreadable: BTreeMap<String, Unreadable>,
-    /// The hosts whose disks a resync or a scrub reads or writes.
+    /// The hosts whose disks a resync reads or writes.
     pub copying: BTreeSet<String>,
     /// The ids of the groups in which vg-tool copies data.
     pub moving: BTreeSet<String>,
@@ -71,7 +71,6 @@ impl Known {
         let granted: BTreeSet<_> = locks.iter().filter(|it| !it.granted.is_empty()).map(|it| &*it.resource).collect();
         let active = mirrors.iter().filter(|stored| granted.contains(&*stored.id));
         copying.extend(active.flat_map(|stored| resyncing_hosts(stored.mirror.legs.iter().map(|leg| &leg.copy))));
-        copying.extend(granted.iter().filter_map(|resource| resource.strip_prefix(SCRUB_LOCK)).map(str::to_owned));
         let is_moving = |entry: &&KeyEntry| serde_json::from_str::<Group>(&entry.value).is_ok_and(|it| it.is_copying());
         let groups = entries.iter().filter(|entry| entry.key.starts_with(keys::GROUPS)).filter(is_moving);
         let moving = groups.map(|entry| entry.key[keys::GROUPS.len()..].to_owned()).collect();
@@ -129,7 +128,7 @@ impl Known {
         self.domains.iter().flat_map(|domain| &domain.entry.record.copies).chain(legs)
     }
 
-    /// Whether a resync, a scrub or a move may keep the disks of this copy busy.
+    /// Whether a resync or a move may keep the disks of this copy busy. A scrub gives way to guests, and can last for days.
     #[must_use]
     pub fn is_copying(&self, copy: &Copy) -> bool {
         self.copying.contains(&copy.home) || self.moving.contains(group_of(&copy.id))

@@ -37,7 +37,7 @@ struct Pace {
 
 impl Paces {
     /// Notes the counters of a gate. `None`: the gate is closed, and the time that requests wait in it says nothing about
-    /// its disk's speed. Nor does the time while the disk `is_copying`: in a resync, a scrub or a move.
+    /// its disk's speed. Nor does the time while the disk `is_copying`: in a resync or a move.
     pub fn note(&mut self, now: Duration, id: &str, load: Option<Load>, is_copying: bool) {
         let Some(load) = load else { return drop(self.gates.remove(id)) };
         let new = || Pace { samples: VecDeque::new(), moved: (now, load.ended), noted: now };
