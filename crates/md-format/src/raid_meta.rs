@@ -151,6 +151,16 @@ impl Meta {
         set(bytes, 0..end, |region| theirs.contains(&region) || is_set(other, region));
     }
 
+    /// How many bytes of the volume may differ according to this metadata part.
+    #[must_use]
+    pub fn dirty_bytes(bytes: &[u8], sectors: u64) -> u64 {
+        let Some((rest, size)) = unsynced(bytes, sectors).zip(u32_at(bytes, REGION)) else { return sectors * SECTOR };
+        // The bits behind the end of the bytes count as set.
+        let known = rest.start.min((bytes.len().saturating_sub(BITS) as u64) * 8);
+        let dirty = (0..known).filter(|region| is_set(bytes, *region)).count() as u64;
+        (dirty + rest.end - known).saturating_mul(size.into())
+    }
+
     /// Whether this metadata part vouches that the legs are equal in the region with the volume's byte `offset`.
     #[must_use]
     pub fn is_clean_at(bytes: &[u8], sectors: u64, offset: u64) -> bool {
@@ -253,6 +263,12 @@ mod tests {
         }
         assert!((0..64).all(|bit| Meta::ran_alone(&Meta::running_alone(1 << bit)) == Some(1 << bit)));
         assert_eq!((Meta::events(&golden), Meta::ran_alone(&md_disk("dm-raid-clean"))), (None, None));
+    }
+
+    #[test]
+    fn each_bit_stands_for_a_region_of_dirty_bytes() {
+        let dirty = [with(BITS, &[0]), with(BITS, &[0b101]), Vec::new()].map(|bytes| Meta::dirty_bytes(&bytes, SIZE));
+        assert_eq!(dirty, [0, 4 << 20, 16 << 20]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use nines_cli::log;
-use nines_proto::ctl::{Client, ClientError};
+use nines_proto::ctl::{Client, ClientError, MemberState};
 use nines_proto::records::copies::Record;
 use nines_proto::records::keys;
 use nines_proto::records::mirrors::{Mirror, Stored};
@@ -17,22 +17,38 @@ pub struct Cluster {
     socket: Option<PathBuf>,
     client: Option<Client>,
     trouble: Trouble,
+    /// What the cluster was like at the last read.
+    mark: Option<Mark>,
+}
+
+/// Whether there is quorum, the state of each member, and the revision of the keys.
+type Mark = (bool, Vec<MemberState>, u64);
+
+fn mark(client: &mut Client) -> Result<Mark, ClientError> {
+    let status = client.status()?;
+    Ok((status.quorate, status.members.iter().map(|it| it.state).collect(), client.get(keys::PLAN, true)?.0))
 }
 
 impl Cluster {
     #[must_use]
     pub fn new(socket: Option<PathBuf>) -> Self {
-        Self { socket, client: None, trouble: Trouble::default() }
+        Self { socket, client: None, trouble: Trouble::default(), mark: None }
     }
 
     /// Reads the cluster's present state, and whether it has quorum. `None`: cluster-join does not answer.
     pub fn read(&mut self) -> Option<(Known, bool)> {
+        self.mark = self.with(mark).ok();
         let (news, trouble) = match self.with(read) {
             Ok((known, quorate, broken)) => (Some((known, quorate)), broken.join("; ")),
             Err(error) => (None, error.to_string()),
         };
         self.trouble.report("", &trouble);
         news
+    }
+
+    /// Whether a key or a member has changed since the last read. The cost does not depend on the number of guests.
+    pub fn has_changed(&mut self) -> bool {
+        self.with(mark).ok() != self.mark
     }
 
     /// Writes a domain's record. Returns whether the cluster has accepted it.

@@ -1,10 +1,11 @@
-//! The main loop: checks the gates after each device-mapper event and once a second, and does what [`Rounds`] decides.
+//! The main loop: checks the gates after each device-mapper event and at intervals, and does what [`Rounds`] decides.
 
-use std::io;
+use std::collections::BTreeSet;
 use std::os::fd::AsFd;
 use std::process::{Command, Output, Stdio};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
+use std::{fs, io};
 
 use anyhow::Context;
 use nines_cli::{NotYet, Ready, log, now, wait_until_there};
@@ -23,7 +24,7 @@ use crate::guest_md::pause::Pauses;
 use crate::keeper::{Gates, Rounds};
 use crate::labels::Labels;
 use crate::labels::report::Report;
-use crate::mirrors::{Device, Mirrors, Refreshes, hold, parked};
+use crate::mirrors::{Mirrors, Refreshes, Volumes, hold};
 use crate::refusing::restore;
 use crate::revive::{close_exchanged, close_idle, revive};
 use crate::stalls::Stalls;
@@ -34,6 +35,11 @@ use crate::{Args, deny, disks, elsewhere, groups, orders, sectors};
 const ROUND: Duration = Duration::from_secs(1);
 /// Time between two rounds while a gate queues the failed I/O of a guest.
 const HURRY: Duration = Duration::from_millis(250);
+/// Time between two rounds while all volumes are raid1 over NVMe/TCP, and nothing happens to them. Each of their failures
+/// is an event, so these rounds only compare the speeds of the disks.
+const CALM: Duration = Duration::from_secs(5);
+/// Each new or removed device changes this folder.
+const NAMES: &str = "/dev/mapper";
 /// How long the driver may take to find a disk again, before a guest continues without that disk.
 const FOUND: Duration = Duration::from_secs(3);
 
@@ -44,7 +50,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         // The kernel's module for device-mapper is loaded when the first volume is activated.
         Err(error) => Err(NotYet(format!("{CONTROL}: {error}")).into()),
     };
-    let pause = || is_over(&signals, None, Instant::now() + ROUND).map(|over| !over);
+    let pause = || sleep(&signals, None, Instant::now() + ROUND).map(|woken| woken != Woken::Signal);
     Ready::new(args.ready_fd).announce().context("ready-fd")?;
     let targets = disks::watch(args.socket.clone()).context("remote disks")?;
     deny::watch(args.socket.clone()).context("targets")?;
@@ -69,23 +75,27 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         report,
         mirrors: Mirrors::default(),
         refreshes: Refreshes::default(),
+        disks: Vec::new(),
     };
     let mut throttle = Throttle::new();
     loop {
         // Arm the poll before the round, so that a device-mapper event during the round also ends the wait below.
         daemon.control.await_event().context(CONTROL)?;
-        let pause = daemon.round()?;
+        let names = names();
+        let mut rest = daemon.round()?;
         // Closing a disk takes time for each of its volumes, so do it only when no step is due for a guest. It fails
         // while a volume is being deactivated; the next round retries.
-        if !pause.is_zero()
-            && let Err(error) = close_idle(&daemon.control, &mut daemon.labels)
-                .and_then(|()| close_exchanged(&daemon.control, &mut daemon.labels))
-        {
-            log(format_args!("volumes on a disk that is down or exchanged: {error}"));
+        if !rest.pause.is_zero() {
+            let closed = close_idle(&daemon.control, &mut daemon.labels)
+                .and_then(|is_unfinished| close_exchanged(&daemon.control, &mut daemon.labels).map(|()| is_unfinished));
+            match closed {
+                Ok(true) => rest.pause = Duration::ZERO,
+                Ok(false) => {}
+                Err(error) => log(format_args!("volumes on a disk that is down or exchanged: {error}")),
+            }
         }
-        throttle.adjust(&daemon.control);
-        let until = Instant::now() + pause;
-        if is_over(&signals, Some(&daemon.control), until)? {
+        throttle.adjust(&daemon.control, rest.pause == CALM);
+        if daemon.rest(&signals, &rest, names)? == Woken::Signal {
             daemon.watched.sectors.end();
             return Ok(());
         }
@@ -104,12 +114,40 @@ fn load_modules() {
     let _ = unblock_signals(&mut command).status();
 }
 
-/// Waits for a device-mapper event or a signal, at most until `until`. Returns whether a signal ends the daemon.
-fn is_over(signals: &SignalFd, control: Option<&Control>, until: Instant) -> anyhow::Result<bool> {
+fn names() -> Option<SystemTime> {
+    fs::metadata(NAMES).and_then(|folder| folder.modified()).ok()
+}
+
+fn working_disks() -> Vec<Disk> {
+    Disk::all().into_iter().filter(|disk| !disk.is_down()).collect()
+}
+
+#[derive(PartialEq, Eq)]
+enum Woken {
+    Signal,
+    Event,
+    Time,
+}
+
+/// The wait until the next round.
+struct Rest {
+    pause: Duration,
+    /// A guest waits for a disk.
+    is_urgent: bool,
+    /// A copy is stale.
+    is_degraded: bool,
+}
+
+/// Waits for a device-mapper event or a signal, at most until `until`.
+fn sleep(signals: &SignalFd, control: Option<&Control>, until: Instant) -> anyhow::Result<Woken> {
     let mut fds = vec![PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
     fds.extend(control.map(|control| PollFd::new(control.as_fd(), PollFlags::POLLIN)));
     poll_until(&mut fds, Some(until))?;
-    Ok(fds[0].any() == Some(true))
+    Ok(match fds.iter().position(|fd| fd.any() == Some(true)) {
+        Some(0) => Woken::Signal,
+        Some(_) => Woken::Event,
+        None => Woken::Time,
+    })
 }
 
 struct Daemon {
@@ -126,11 +164,54 @@ struct Daemon {
     report: Report,
     mirrors: Mirrors,
     refreshes: Refreshes,
+    /// The remote disks that worked at the last round.
+    disks: Vec<Disk>,
 }
 
 impl Daemon {
-    /// Looks at the gates and does what is due. Returns the time until the next round.
-    fn round(&mut self) -> anyhow::Result<Duration> {
+    /// Waits until the next round is due, or something has changed. What it looks at does not grow with the guests.
+    fn rest(&mut self, signals: &SignalFd, rest: &Rest, former_names: Option<SystemTime>) -> anyhow::Result<Woken> {
+        let until = Instant::now() + rest.pause;
+        loop {
+            let look = if rest.is_urgent || self.refreshes.is_running() { HURRY } else { ROUND };
+            let woken = sleep(signals, Some(&self.control), until.min(Instant::now() + look))?;
+            if woken != Woken::Time || Instant::now() >= until || self.refreshes.has_ended() {
+                return Ok(woken);
+            }
+            // What a refresh changes can wait for its end.
+            let follows = rest.is_urgent || rest.is_degraded && !self.refreshes.is_running();
+            if !self.refreshes.is_running() && names() != former_names
+                || working_disks() != self.disks
+                || follows && self.cluster.has_changed()
+            {
+                return Ok(Woken::Event);
+            }
+        }
+    }
+
+    /// How long to wait after a round that has left nothing to do.
+    fn pause(&self, gates: &Gates, volumes: &Volumes, is_settled: bool) -> Rest {
+        let is_urgent = gates.values().any(|seen| seen.gate.is_waiting());
+        // Nothing but a look tells what a guest's md has done, or that an AoE address has got another disk.
+        let parts = BTreeSet::from_iter(self.keeper.view.known.mirrors.iter().flat_map(|stored| stored.mirror.parts()));
+        let has_events = gates.keys().all(|id| parts.contains(id))
+            && self.disks.iter().all(Disk::needs_flushes)
+            && !self.watched.sectors.is_busy();
+        let pause = match (is_urgent, has_events) {
+            (true, false) => HURRY,
+            (false, true) if is_settled && !gates.is_empty() && volumes.are_still() => CALM,
+            _ => ROUND,
+        };
+        Rest { pause, is_urgent, is_degraded: self.keeper.is_degraded(gates) }
+    }
+
+    /// Looks at the gates and does what is due.
+    fn round(&mut self) -> anyhow::Result<Rest> {
+        let former = std::mem::replace(&mut self.disks, working_disks());
+        if self.disks.iter().any(|disk| !former.contains(disk)) {
+            self.keeper.note_new_disk();
+            self.refreshes.forget_pauses();
+        }
         if let Some(thread) = self.healing.take_if(|thread| thread.is_finished()) {
             self.healed(thread);
         }
@@ -138,37 +219,41 @@ impl Daemon {
         if self.refreshes.collect() {
             self.keeper.forget_news();
         }
-        let (gates, parked) = (self.look()?, parked(&self.control)?);
+        let (gates, volumes) = (self.look()?, Volumes::read(&self.control));
         // Block volumes that have lost a leg before asking the cluster, because its answer may take seconds.
-        let devices = self.hold(&gates);
-        self.watched.tend(&self.control, self.started.elapsed(), &self.keeper, (&gates, &devices));
+        self.hold(&gates, &volumes);
+        self.mirrors.note_turns(&volumes, &mut self.refreshes);
+        self.watched.tend(&self.control, self.started.elapsed(), &self.keeper, (&gates, &volumes.mirrored));
         if self.keeper.view.quorate && self.watched.sectors.record(&self.control, &mut self.cluster) {
             self.keeper.forget_news();
         }
-        if parked.is_empty() && (gates.is_empty() || self.can_rest(&gates)) {
-            return Ok(ROUND);
+        if self.keeper.is_degraded(&gates) && !self.cluster.has_changed() {
+            self.keeper.note_unchanged(self.started.elapsed());
+        }
+        if volumes.parked.is_empty() && (gates.is_empty() || self.can_rest(&gates, &volumes)) {
+            return Ok(self.pause(&gates, &volumes, !self.mirrors.has_healing_left()));
         }
         let news = self.cluster.read();
         self.keeper.learn(self.started.elapsed(), news);
         // Activate the parked volumes (placeholders that queue I/O) of this host's domains. xen-domctl normally does
         // that after a migration, but it may have been killed.
         for (_, path) in
-            parked.iter().filter(|(id, _)| self.keeper.view.quorate && self.keeper.view.known.is_needed(id))
+            volumes.parked.iter().filter(|(id, _)| self.keeper.view.quorate && self.keeper.view.known.is_needed(id))
         {
             self.refreshes.hurry(path);
         }
-        self.watched.locate(&self.control);
+        self.watched.locate(&self.control, self.started.elapsed(), &self.keeper.view.known);
         // The cluster may have taken seconds to answer, so the gates are read again.
-        let mut gates = self.look()?;
+        let (mut gates, mut volumes) = (self.look()?, Volumes::read(&self.control));
         // This loop ends, because each step changes the record or the gates of a mirrored volume.
         while self.mirrors.keep(
             (&self.control, &mut self.cluster, &mut self.refreshes, &self.watched.sectors),
             &mut self.keeper.view,
-            &gates,
+            (&gates, &volumes),
         ) {
-            gates = self.look()?;
+            (gates, volumes) = (self.look()?, Volumes::read(&self.control));
         }
-        self.hold(&gates);
+        self.hold(&gates, &volumes);
         let steps = self.steps(&gates);
         let done = self.perform_all(&steps, &gates);
         // Once a copy is recorded as stale it may be failed. Its guest waits for that, so do not wait for a new round.
@@ -178,21 +263,15 @@ impl Daemon {
         if !done {
             self.watched.reread(&self.control, &self.keeper, &gates);
         }
-        let is_waiting = gates.values().any(|seen| seen.gate.is_waiting());
+        let rest = self.pause(&gates, &volumes, false);
         // If a step was done, further steps may be due now.
-        Ok(if done {
-            Duration::ZERO
-        } else if is_waiting {
-            HURRY
-        } else {
-            ROUND
-        })
+        Ok(Rest { pause: if done { Duration::ZERO } else { rest.pause }, ..rest })
     }
 
-    fn can_rest(&self, gates: &Gates) -> bool {
+    fn can_rest(&self, gates: &Gates, volumes: &Volumes) -> bool {
         !self.watched.sectors.is_busy()
             && self.keeper.can_rest(self.started.elapsed(), now(), gates, self.pauses.domains())
-            && Mirrors::can_rest(&self.control, &self.keeper.view, gates, &self.refreshes)
+            && Mirrors::can_rest(volumes, &self.keeper.view, gates, &self.refreshes)
     }
 
     fn steps(&self, gates: &Gates) -> Vec<Step> {
@@ -235,10 +314,9 @@ impl Daemon {
     }
 
     /// Blocks the volumes from which the kernel has dropped a leg, until the loss is recorded.
-    fn hold(&mut self, gates: &Gates) -> Vec<Device> {
-        let devices = hold(&self.control, &mut self.keeper, gates);
+    fn hold(&mut self, gates: &Gates, volumes: &Volumes) {
+        hold(&self.control, &mut self.keeper, gates, &volumes.mirrored);
         self.watched.sectors.call_off(|id| self.keeper.is_held(id));
-        devices
     }
 
     fn perform(&mut self, step: &Step, gates: &Gates) -> anyhow::Result<bool> {

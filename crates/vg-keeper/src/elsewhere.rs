@@ -57,7 +57,7 @@ fn follow(socket: Option<&Path>, trouble: &mut Trouble) -> Result<(), ClientErro
             let mut holders = client.locks()?.into_iter().filter(is_lock).flat_map(|lock| lock.granted);
             // Only a volume that is active here needs a reload. Any other gets the new size when it is activated.
             if holders.any(|holder| holder.node == node)
-                && let Err(why) = refresh(&format!("/dev/{}", entry.value))
+                && let Err(why) = refresh(&[format!("/dev/{}", entry.value)])
             {
                 failures.push(format!("{}: has grown, and does not get its new table: {why}", clean(&entry.value)));
                 continue;
@@ -76,8 +76,8 @@ fn follow(socket: Option<&Path>, trouble: &mut Trouble) -> Result<(), ClientErro
 ///
 /// # Errors
 /// vg-tool has failed. The error is its message.
-pub fn refresh(path: &str) -> Result<(), String> {
-    vg_tool(&["lvchange", "--refresh", path])
+pub fn refresh(paths: &[String]) -> Result<(), String> {
+    vg_tool(&Vec::from_iter(["lvchange", "--refresh"].into_iter().chain(paths.iter().map(String::as_str))))
 }
 
 /// Runs vg-tool.

@@ -15,6 +15,7 @@ use crate::decide::Seen;
 use crate::disks::Targets;
 use crate::guest_md::compare::Comparisons;
 use crate::keeper::{Gates, Rounds};
+use crate::known::Known;
 use crate::load::Load;
 use crate::look::Reader;
 use crate::mirrors::{Device, Progress};
@@ -27,6 +28,10 @@ use crate::trouble::Trouble;
 
 /// A disk is reported when its guest has waited this long. Most guests that can run degraded do so sooner.
 const STALLED: Duration = Duration::from_secs(30);
+/// The disks of all volumes are looked up again after this time, because a disk may have got another owner.
+const LOCATE: Duration = Duration::from_secs(30);
+/// vg-tool changes a volume's table within this time after its group.
+const TABLES_FOLLOW: Duration = Duration::from_secs(5);
 
 struct Volume {
     path: (u32, u32),
@@ -40,6 +45,10 @@ struct Volume {
 pub struct Watched {
     /// The volumes behind this host's gates, by their ids.
     volumes: BTreeMap<String, Volume>,
+    /// When the disks of all volumes were last looked up.
+    located: Duration,
+    /// The last revision of the groups, and when it was first seen.
+    groups_changed: (u64, Duration),
     comparisons: Comparisons,
     pub sectors: Sectors,
     progress: Progress,
@@ -49,8 +58,8 @@ pub struct Watched {
 
 impl Watched {
     pub fn new(stalls: Stalls) -> Self {
-        let (volumes, comparisons, sectors, progress, trouble) = Default::default();
-        Self { volumes, comparisons, sectors, progress, stalls, trouble }
+        let (volumes, located, groups_changed, comparisons, sectors, progress, trouble) = Default::default();
+        Self { volumes, located, groups_changed, comparisons, sectors, progress, stalls, trouble }
     }
 
     /// Reads this host's gates and the last known superblocks of the copies behind them, by the id of the volume.
@@ -66,9 +75,9 @@ impl Watched {
         let mut gates = Gate::all(control)?;
         self.volumes.retain(|id, volume| gates.iter().any(|gate| gate.id == *id && gate.path == volume.path));
         if gates.iter().any(|gate| !self.volumes.contains_key(&gate.id)) {
-            // A new copy was attached. The cached superblocks of the other copies may be older than that, and could
+            // A new copy was attached. The cached superblocks of the other halves may be older than that, and could
             // contradict the new copy's superblock. So drop the cache and read all of them again.
-            self.volumes.clear();
+            self.volumes.retain(|_, volume| volume.reader.as_ref().is_none_or(|reader| reader.is_leg));
             keeper.forget_news();
         }
         for gate in &mut gates {
@@ -128,9 +137,14 @@ impl Watched {
         gate.open(control)
     }
 
-    /// Looks up the disks of each volume, because pvmove may have moved it.
-    pub fn locate(&mut self, control: &Control) {
-        for (id, volume) in &mut self.volumes {
+    /// Looks up the disks of new volumes. And those of all, if one may have moved, or that was long ago.
+    pub fn locate(&mut self, control: &Control, now: Duration, known: &Known) {
+        if self.groups_changed.0 != known.groups_changed || !known.moving.is_empty() {
+            self.groups_changed = (known.groups_changed, now);
+        }
+        let is_due = self.located < self.groups_changed.1 + TABLES_FOLLOW || now >= self.located + LOCATE;
+        self.located = if is_due { now } else { self.located };
+        for (id, volume) in self.volumes.iter_mut().filter(|(_, volume)| is_due || volume.disks.is_empty()) {
             // While its disk is away, a volume's table names no disk.
             if let Some(disks) = targets(control, id).ok().filter(|disks| !disks.is_empty()) {
                 (volume.disks, volume.exports) = (disks, exports(control, id).unwrap_or_default());

@@ -52,6 +52,10 @@ pub struct Rounds {
     unreached: BTreeSet<String>,
     /// When the cluster was last asked. `None`: it has to be asked in the next round.
     read: Option<Duration>,
+    /// When the cluster was last found unchanged since then.
+    unchanged: Duration,
+    /// A disk has appeared since the last attempt to reconnect one.
+    has_new_disk: bool,
     /// When vg-keeper last tried to reconnect a disk (by the id of its volume) or to heal a domain (by its name).
     tried: BTreeMap<String, Duration>,
     /// When each failing disk was first and last seen to have failed, by the id of its volume.
@@ -190,11 +194,29 @@ impl Rounds {
         };
         let is_waiting = |seen: &Seen| seen.gate.is_waiting();
         let is_calm = paused.is_empty() && gates.keys().all(has_owner) && !gates.values().any(is_waiting);
-        let legs = gates.keys().flat_map(|id| known.mirrors_with(id)).flat_map(|stored| &stored.mirror.legs);
+        let is_fresh =
+            |read: Duration| now < read + READ && (now < read.max(self.unchanged) + READ_SOON || !self.is_degraded(gates));
+        is_calm && self.read.is_some_and(is_fresh) && self.steps(now, unix, gates, paused).is_empty()
+    }
+
+    /// Whether a copy of this host's volumes is stale.
+    #[must_use]
+    pub fn is_degraded(&self, gates: &Gates) -> bool {
+        let known = &self.view.known;
+        let here = known.mirrors.iter().filter(|stored| stored.mirror.parts().any(|id| gates.contains_key(id)));
+        let legs = here.flat_map(|stored| &stored.mirror.legs).map(|leg| &leg.copy);
         let copies = known.domains.iter().flat_map(|domain| &domain.entry.record.copies);
-        let mut copies = copies.chain(legs.map(|leg| &leg.copy));
-        let pause = if copies.all(|copy| copy.is_in_sync()) { READ } else { READ_SOON };
-        is_calm && self.read.is_some_and(|read| now < read + pause) && self.steps(now, unix, gates, paused).is_empty()
+        copies.chain(legs).any(|copy| !copy.is_in_sync())
+    }
+
+    /// Notes that no key and no member has changed since the cluster was last asked.
+    pub fn note_unchanged(&mut self, now: Duration) {
+        self.unchanged = now;
+    }
+
+    /// Notes that a disk has appeared, so that guests need not wait for the next regular attempt to reconnect it.
+    pub fn note_new_disk(&mut self) {
+        self.has_new_disk = true;
     }
 
     /// Makes the next round ask the cluster again, because the cached state may be out of date.
@@ -237,7 +259,7 @@ impl Rounds {
             }
             Step::Revive { ids } => {
                 ids.retain(|id| !self.held.contains(id));
-                ids.iter().any(|id| is_due(id, AGAIN))
+                ids.iter().any(|id| self.has_new_disk || is_due(id, AGAIN))
             }
             Step::Record { .. } | Step::Fail { .. } | Step::Pause { .. } | Step::Resume { .. } => true,
         });
@@ -256,6 +278,7 @@ impl Rounds {
 
     /// Notes that vg-keeper has just tried to reconnect the disks of these volumes.
     pub fn revived(&mut self, now: Duration, ids: &[String]) {
+        self.has_new_disk = false;
         self.tried.extend(ids.iter().map(|id| (id.clone(), now)));
     }
 

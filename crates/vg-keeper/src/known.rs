@@ -9,7 +9,7 @@ use nines_proto::records::groups::{Group, group_of};
 use nines_proto::records::keys;
 use nines_proto::records::mirrors::Stored;
 use nines_proto::records::unreadable::Unreadable;
-use nines_proto::records::{hosts_by_owner, vacated};
+use nines_proto::records::{Enrolment, Plan, Wanted, hosts_by_owner, vacated};
 
 use crate::decide::Domain;
 
@@ -40,6 +40,10 @@ pub struct Known {
     pub copying: BTreeSet<String>,
     /// The ids of the groups in which vg-tool copies data.
     pub moving: BTreeSet<String>,
+    /// The revision of the last change of any group.
+    pub groups_changed: u64,
+    /// A failover is under way, or will be when a lost host is fenced.
+    pub awaits_starts: bool,
 }
 
 impl Known {
@@ -81,7 +85,10 @@ impl Known {
         let [fenced, lost, members] = [MemberState::Fenced, MemberState::Lost, MemberState::Member].map(hosts);
         let (vacated, owners) = (vacated(status, entries, locks), hosts_by_owner(status, entries));
         let (node, unreadable) = (status.node.clone(), Unreadable::all(entries));
+        let groups = entries.iter().filter(|entry| entry.key.starts_with(keys::GROUPS));
         let known = Self {
+            groups_changed: groups.map(|entry| entry.revision).max().unwrap_or(0),
+            awaits_starts: awaits_starts(&node, entries, locks, &lost),
             domains,
             leaving,
             mirrors,
@@ -164,6 +171,17 @@ impl Known {
         let name = if disks.iter().all(|disk| home(disk) == first) { first.as_str() } else { "" };
         disks.iter().all(|disk| !home(disk).is_empty()).then_some(name)
     }
+}
+
+fn awaits_starts(node: &str, entries: &[KeyEntry], locks: &[LockState], lost: &BTreeSet<String>) -> bool {
+    let held = locks.iter().filter_map(domain_lock::held).filter(|(_, holder)| !lost.contains(&holder.node));
+    let running = BTreeSet::from_iter(held.map(|(domain, _)| domain));
+    entries.iter().any(|KeyEntry { key, value, .. }| match key.strip_prefix(keys::DOMAIN) {
+        Some(name) => {
+            !running.contains(name) && serde_json::from_str::<Enrolment>(value).is_ok_and(|it| it.state == Wanted::Up)
+        }
+        None => key == keys::PLAN && serde_json::from_str::<Plan>(value).is_ok_and(|it| it.starts.values().any(|it| it == node)),
+    })
 }
 
 /// The hosts of these copies, if one of them is being resynced.

@@ -25,6 +25,10 @@ impl Load {
         Self::read(&gate.behind_in_sysfs())
     }
 
+    pub(crate) fn of_numbers((major, minor): (u32, u32)) -> Option<Self> {
+        Self::read(Path::new(&format!("/sys/dev/block/{major}:{minor}")))
+    }
+
     fn read(device: &Path) -> Option<Self> {
         let text = fs::read_to_string(device.join("stat")).ok()?;
         let numbers: Vec<u64> = text.split_whitespace().map_while(|word| word.parse().ok()).collect();

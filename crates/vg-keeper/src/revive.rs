@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use nines_sys::dm::{By, Control, Target};
@@ -20,6 +20,8 @@ use crate::labels::{Labels, Verdict};
 use crate::refusing::{Mapping, refuse, refuses, restore};
 
 const LOOK: Duration = Duration::from_millis(50);
+/// For how long [`close_idle`] may keep the main loop from the gates.
+const SLICE: Duration = Duration::from_millis(500);
 
 /// Tries to reconnect the disks behind these gates, and returns the gates whose disks are there. `patience` is how long
 /// the driver may take to find the disks.
@@ -33,12 +35,12 @@ pub fn revive<'a>(
     patience: Duration,
 ) -> io::Result<Vec<&'a Gate>> {
     let path = |gate: &Gate| format!("LVM-{}{BEHIND}", gate.id);
+    let mut disks = BTreeSet::new();
     for gate in gates {
-        for disk in data_disks(control, &path(gate))? {
-            if is_down(&disk) {
-                close(control, labels, whole(&disk))?;
-            }
-        }
+        disks.extend(data_disks(control, &path(gate))?);
+    }
+    for disk in disks.iter().filter(|disk| is_down(disk)) {
+        close(control, labels, whole(disk), None)?;
     }
     let is_away = |gate: &&&Gate| layers(control, &path(gate)).iter().any(|uuid| refuses(control, uuid));
     if gates.iter().any(|gate| is_away(&gate)) {
@@ -123,20 +125,24 @@ pub fn holders(disk: &Path) -> io::Result<Vec<String>> {
 }
 
 /// Closes the disks that the driver has given up, even if no request waits at a gate. Otherwise an idle volume would
-/// keep the disk open, and neither the disk nor its failed copies could come back.
+/// keep the disk open, and neither the disk nor its failed copies could come back. That takes time for each volume, and
+/// guests come first. So it returns true if the main loop has to call it again after a round.
 ///
 /// # Errors
 /// Device-mapper refuses a step.
-pub fn close_idle(control: &Control, labels: &mut Labels) -> io::Result<()> {
+pub fn close_idle(control: &Control, labels: &mut Labels) -> io::Result<bool> {
+    let until = Instant::now() + SLICE;
     for disk in Disk::all().into_iter().filter(Disk::is_down) {
         // An error means that the disk was removed meanwhile.
         let Ok(users) = holders(&disk.folder) else { continue };
         let shielded = users.iter().filter(|uuid| is_shielded(control, uuid)).count();
-        if shielded == users.len() || shielded > 0 && disk.needs_flushes() {
-            close(control, labels, &disk.folder)?;
+        if (shielded == users.len() || shielded > 0 && disk.needs_flushes())
+            && !close(control, labels, &disk.folder, Some(until))?
+        {
+            return Ok(true);
         }
     }
-    Ok(())
+    Ok(false)
 }
 
 /// Closes the disks that were swapped while they were open. aoe-vblade with `--state` prevents such a swap by itself.
@@ -167,23 +173,33 @@ pub fn is_shielded(control: &Control, uuid: &str) -> bool {
     uuid.starts_with("LVM-") && (uuid.ends_with(BEHIND) || is_closed())
 }
 
-/// Gives all volumes on a disk a table that refuses all requests, so that nobody has the disk open.
-fn close(control: &Control, labels: &mut Labels, disk: &Path) -> io::Result<()> {
+/// Gives all volumes on a disk a table that refuses all requests, so that nobody has the disk open. Returns false if it
+/// has stopped early: at the time `until`, or, if there is such a time, because it has closed gates.
+fn close(control: &Control, labels: &mut Labels, disk: &Path, until: Option<Instant>) -> io::Result<bool> {
     labels.forget(disk);
-    let devices = holders(disk)?;
+    let mut devices = holders(disk)?;
     if Disk::of(disk).is_some_and(|disk| disk.needs_flushes()) {
         // The disk may have lost writes. A table that refuses requests lets each flush succeed, so gates are closed first.
         // A user without a gate keeps the failed disk, and its errors.
-        let gates = if devices.is_empty() { Vec::new() } else { Gate::all(control)? };
-        let is_on_disk = |gate: &&Gate| devices.contains(&format!("LVM-{}{BEHIND}", gate.id));
-        gates.iter().filter(is_on_disk).try_for_each(|gate| gate.close(control))?;
-        return devices.iter().filter(|uuid| is_shielded(control, uuid)).try_for_each(|uuid| refuse(control, uuid));
+        let mut gates = if devices.is_empty() { Vec::new() } else { Gate::all(control)? };
+        gates.retain(|gate| devices.contains(&format!("LVM-{}{BEHIND}", gate.id)));
+        gates.iter().try_for_each(|gate| gate.close(control))?;
+        if until.is_some() && gates.iter().any(|gate| !gate.failed) {
+            return Ok(false);
+        }
+        devices.retain(|uuid| is_shielded(control, uuid));
+    } else if !devices.iter().all(|uuid| uuid.starts_with("LVM-")) {
+        // Something other than a volume has the disk open, so it would stay open anyway.
+        return Ok(true);
     }
-    // If anything other than a volume has the disk open, the disk would stay open anyway. Then change no table.
-    if devices.iter().all(|uuid| uuid.starts_with("LVM-")) {
-        devices.iter().try_for_each(|uuid| refuse(control, uuid))?;
+    for uuid in &devices {
+        refuse(control, uuid)?;
+        // A device that vg-tool holds keeps its table, and must not keep the main loop busy.
+        if until.is_some_and(|until| Instant::now() >= until) && refuses(control, uuid) {
+            return Ok(false);
+        }
     }
-    Ok(())
+    Ok(true)
 }
 
 #[cfg(test)]

@@ -59,13 +59,13 @@ impl Throttle {
         Self { sysctl, last: (Instant::now(), Sample::new()), full: None }
     }
 
-    /// Sets or restores md's limit, if it is time to measure again.
-    pub fn adjust(&mut self, control: &Control) {
+    /// Sets or restores md's limit, if it is time to measure again. `is_calm`: no resync or scrub runs.
+    pub fn adjust(&mut self, control: &Control, is_calm: bool) {
         let (since, before) = &self.last;
         if since.elapsed() < INTERVAL {
             return;
         }
-        let now = sample(control);
+        let now = if is_calm { Sample::new() } else { sample(control) };
         let pace = pace(before, &now, since.elapsed()).filter(|(_, share)| *share < 100);
         // A scrub is in no hurry, and keeps the kernel's limit.
         let is_resyncing = now.values().any(|volume| volume.position.is_some() && !volume.is_scrub);

@@ -117,6 +117,23 @@ pub fn decide(facts: &LegFacts<'_>, quorate: bool) -> Option<Step> {
 }
 
 impl LegFacts<'_> {
+    /// Whether the volume serves its requests although its table has failed parts.
+    #[must_use]
+    pub fn goes_on_degraded(&self) -> bool {
+        self.table.is_raid && !self.table.is_changing && self.has_truth()
+    }
+
+    /// Whether the hosts of all stale legs are away.
+    #[must_use]
+    pub fn lacks_host(&self) -> bool {
+        self.mirror.legs.iter().all(|leg| leg.copy.is_in_sync() || self.known.is_away(&leg.copy.home))
+    }
+
+    #[must_use]
+    pub fn needs_full_resync(&self) -> bool {
+        !self.table.is_raid && self.mirror.log_is_old || self.mirror.legs.iter().any(|leg| leg.rebuild)
+    }
+
     fn health(&self, id: &str) -> Option<Health> {
         self.table.parts.get(id).copied().filter(|_| !self.table.is_changing)
     }

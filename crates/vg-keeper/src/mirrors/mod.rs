@@ -4,24 +4,25 @@ mod alone;
 pub mod decide;
 mod progress;
 mod refresh;
+mod volumes;
 
 use std::collections::BTreeMap;
-use std::io;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use nines_cli::{log, now};
-use nines_sys::dm::{By, Control};
-use replica::gate::BEHIND;
-use replica::host_raid::{LEGS, Top};
+use nines_sys::dm::Control;
+use replica::host_raid::RESYNCS;
 
 use crate::cluster::Cluster;
-use crate::known::{Known, View};
+use crate::known::View;
+use crate::load::Load;
 use crate::sectors::Sectors;
 use crate::{Gates, Rounds};
 use decide::{LegFacts, Step, Table, decide};
 pub use progress::Progress;
 pub use refresh::Refreshes;
+pub use volumes::{Device, Volumes};
 
 /// How long a leg must look in sync before that is recorded.
 const STEADY: Duration = Duration::from_millis(900);
@@ -29,8 +30,6 @@ const STEADY: Duration = Duration::from_millis(900);
 const SUSPENDED: Duration = Duration::from_secs(3);
 /// How long writes may wait for vg-tool after a leg or log was failed. Then vg-keeper reloads the table itself.
 const HELD: Duration = Duration::from_secs(10);
-/// At most this many volumes of one host get a full resync at a time, and as many a short one.
-const AT_ONCE: usize = 2;
 
 #[derive(Debug, Default)]
 pub struct Mirrors {
@@ -38,40 +37,12 @@ pub struct Mirrors {
     due: BTreeMap<String, (u64, Step, Instant)>,
     /// The threads of [`alone::go_on`], by the id of the volume.
     swaps: BTreeMap<String, JoinHandle<()>>,
+    /// No turn for a long resync was free at the last look.
+    is_full: bool,
 }
 
-pub struct Device {
-    pub id: String,
-    /// The device's path below /dev/mapper.
-    path: String,
-    pub table: Table,
-}
-
-/// This host's volumes that have a table with legs. A volume that is just being removed may be missing.
-fn devices(control: &Control) -> Vec<Device> {
-    let listed = control.list().unwrap_or_default();
-    let ids = listed.iter().filter_map(|it| Some((it.uuid.as_deref()?.strip_prefix("LVM-")?, it)));
-    let ids: BTreeMap<_, _> = ids.map(|(id, device)| (format!("{}:{}", device.major, device.minor), id)).collect();
-    let status = |id: &str| control.status(By::Uuid(&format!("LVM-{id}"))).ok().flatten();
-    let device = |legs: &str| {
-        let id = legs.strip_suffix(LEGS)?;
-        // While a linear volume is converted to a mirror, the suspended device is the one behind its old gate.
-        let is_behind_suspended = status(&format!("{id}{BEHIND}")).is_some_and(|info| info.suspended);
-        let (info, is_suspended) = (status(id)?, status(legs)?.suspended || is_behind_suspended);
-        let top = Top::of(control, id)?;
-        let parts = top.parts.iter().filter_map(|(numbers, health)| Some((ids.get(numbers)?.to_string(), *health)));
-        let parts = parts.collect();
-        let (is_changing, is_idle) = (info.suspended || is_suspended, top.action == "idle");
-        let table = Table { parts, is_raid: top.is_raid, is_changing, is_idle, position: top.synced.0 };
-        Some(Device { id: id.to_owned(), path: format!("/dev/mapper/{}", info.name), table })
-    };
-    ids.values().copied().filter_map(device).collect()
-}
-
-/// Blocks the I/O of each volume from which the kernel has dropped a leg, until the loss is recorded. Returns the
-/// volumes that it has looked at.
-pub fn hold(control: &Control, keeper: &mut Rounds, gates: &Gates) -> Vec<Device> {
-    let devices = if gates.is_empty() { Vec::new() } else { devices(control) };
+/// Blocks the I/O of each volume from which the kernel has dropped a leg, until the loss is recorded.
+pub fn hold(control: &Control, keeper: &mut Rounds, gates: &Gates, devices: &[Device]) {
     for id in keeper.hold(devices.iter().map(|device| (device.id.as_str(), &device.table)), gates) {
         let path = devices.iter().find(|device| device.table.parts.contains_key(&id)).map_or(&id, |it| &it.path);
         match gates[&id].gate.close(control) {
@@ -79,64 +50,67 @@ pub fn hold(control: &Control, keeper: &mut Rounds, gates: &Gates) -> Vec<Device
             Err(error) => log(format_args!("gate of {id}: {error}")),
         }
     }
-    devices
 }
 
-/// The parked volumes of this host: their ids and their paths.
-///
-/// # Errors
-/// Device-mapper does not answer.
-pub fn parked(control: &Control) -> io::Result<Vec<(String, String)>> {
-    let mut parked = Vec::new();
-    for device in control.list()? {
-        if let Some(id) = device.uuid.as_deref().and_then(|uuid| uuid.strip_prefix("LVM-")?.strip_suffix(LEGS))
-            && Top::of(control, id).is_some_and(|top| top.is_parked)
-        {
-            parked.push((id.to_owned(), format!("/dev/mapper/{}", device.name.strip_suffix(LEGS).unwrap_or_default())));
-        }
-    }
-    Ok(parked)
+/// How many more long resyncs this host may begin. vg-tool keeps to that too, and only it knows whether a resync by the
+/// bitmap is long.
+fn free_turns(devices: &[Device]) -> usize {
+    let is_running = |table: &Table| table.is_resyncing() && !table.has_stopped();
+    RESYNCS.saturating_sub(devices.iter().filter(|device| is_running(&device.table)).count())
 }
 
-/// The paths of the active volumes that are recorded as mirrors, but have no mirror table yet. vg-tool is converting
-/// them, or was killed during the conversion, so they may be suspended.
-fn unconverted(control: &Control, view: &View) -> Vec<String> {
-    let mirrors = &view.known.mirrors;
-    let listed = if view.quorate && !mirrors.is_empty() { control.list().unwrap_or_default() } else { Vec::new() };
-    let lacks_legs = |id: &str| mirrors.iter().any(|stored| stored.id == id) && Top::of(control, id).is_none();
-    let found =
-        listed.iter().filter(|it| it.uuid.as_deref().and_then(|it| it.strip_prefix("LVM-")).is_some_and(lacks_legs));
-    found.map(|device| format!("/dev/mapper/{}", device.name)).collect()
+/// The step for each volume that has a part on this host, with the volume's index in `known.mirrors`.
+fn steps<'a>(devices: &'a [Device], view: &View, gates: &Gates) -> Vec<(usize, &'a Device, Step)> {
+    let known = &view.known;
+    let indexes: BTreeMap<_, _> = known.mirrors.iter().enumerate().map(|(index, stored)| (&stored.id, index)).collect();
+    let turns = free_turns(devices);
+    let step = |device: &'a Device| {
+        let index = *indexes.get(&device.id)?;
+        let mirror = Some(&known.mirrors[index].mirror).filter(|it| it.parts().any(|id| gates.contains_key(id)))?;
+        let facts = LegFacts { mirror, gates, table: &device.table, known, now: now() };
+        let step = match decide(&facts, view.quorate)? {
+            // The guest runs, and the new table only frees devices. That waits for a failover, which needs the same lock.
+            Step::Reload if facts.goes_on_degraded() => (!known.awaits_starts || !facts.lacks_host()).then_some(Step::Heal)?,
+            Step::Heal if turns == 0 && facts.needs_full_resync() => return None,
+            step => step,
+        };
+        Some((index, device, step))
+    };
+    devices.iter().filter_map(step).collect()
 }
 
-/// The step for each volume that has a part on this host, with the volume's index in `known.mirrors` and its path.
-fn steps(control: &Control, known: &Known, quorate: bool, gates: &Gates) -> Vec<(usize, String, Step)> {
-    let record = |device: Device| {
-        let index = known.mirrors.iter().position(|stored| stored.id == device.id)?;
-        known.mirrors[index].mirror.parts().any(|id| gates.contains_key(id)).then_some((index, device))
+/// Whether a request of the volume waits in the gate of a leg.
+fn has_waiting_request(device: &Device, gates: &Gates) -> bool {
+    let is_closed = |id: &String| gates.get(id).is_some_and(|seen| seen.gate.is_waiting());
+    device.table.parts.keys().any(is_closed) && Load::of_numbers(device.numbers).is_some_and(|load| load.under_way > 0)
+}
+
+/// Fails the gates of these parts. Returns whether that has succeeded for any.
+fn fail(control: &Control, sectors: &Sectors, gates: &Gates, ids: &[String]) -> bool {
+    let fail = |id: &&String| {
+        sectors.fail(control, &gates[*id].gate).inspect_err(|error| log(format_args!("gate of {id}: {error}"))).is_ok()
     };
-    let here: Vec<_> = devices(control).into_iter().filter_map(record).collect();
-    // A resync by the bitmap takes seconds, and does not wait for a full resync.
-    let is_long = |index: usize| {
-        let legs = &known.mirrors[index].mirror.legs;
-        legs.iter().any(|leg| leg.rebuild) || legs.iter().all(|leg| leg.copy.is_in_sync())
-    };
-    let is_running = |table: &Table| !table.is_changing && table.is_resyncing() && !table.has_stopped();
-    let running = Vec::from_iter(here.iter().filter(|(_, it)| is_running(&it.table)).map(|(index, _)| is_long(*index)));
-    let has_turn = |index| running.iter().filter(|other| **other == is_long(index)).count() < AT_ONCE;
-    let step = |(index, Device { path, table, .. }): (usize, Device)| {
-        let mirror = &known.mirrors[index].mirror;
-        let step = decide(&LegFacts { mirror, gates, table: &table, known, now: now() }, quorate)?;
-        (step != Step::Heal || has_turn(index)).then_some((index, path, step))
-    };
-    here.into_iter().filter_map(step).collect()
+    ids.iter().filter(fail).count() > 0
 }
 
 impl Mirrors {
     /// Whether no step is due for any mirrored volume, according to the cached cluster state.
-    pub fn can_rest(control: &Control, view: &View, gates: &Gates, refreshes: &Refreshes) -> bool {
-        let is_due = |(_, path, step): &(usize, String, Step)| *step != Step::Heal || refreshes.is_due(path);
-        !steps(control, &view.known, view.quorate, gates).iter().any(is_due) && unconverted(control, view).is_empty()
+    pub fn can_rest(volumes: &Volumes, view: &View, gates: &Gates, refreshes: &Refreshes) -> bool {
+        let is_due = |(_, device, step): &(usize, &Device, Step)| *step != Step::Heal || refreshes.is_due(&device.path);
+        !steps(&volumes.mirrored, view, gates).iter().any(is_due) && volumes.unconverted(view).next().is_none()
+    }
+
+    /// Whether a volume has waited for its refresh at the last look.
+    pub fn has_healing_left(&self) -> bool {
+        self.due.values().any(|(_, step, _)| *step == Step::Heal)
+    }
+
+    /// Has the volumes that wait for a turn tried at once, if one has come free.
+    pub fn note_turns(&mut self, volumes: &Volumes, refreshes: &mut Refreshes) {
+        let is_full = free_turns(&volumes.mirrored) == 0;
+        if std::mem::replace(&mut self.is_full, is_full) && !is_full {
+            refreshes.forget_pauses();
+        }
     }
 
     /// Performs the steps that are due for the mirrored volumes. Returns whether more steps may be due at once.
@@ -144,11 +118,15 @@ impl Mirrors {
         &mut self,
         (control, cluster, refreshes, sectors): (&Control, &mut Cluster, &mut Refreshes, &Sectors),
         view: &mut View,
-        gates: &Gates,
+        (gates, volumes): (&Gates, &Volumes),
     ) -> bool {
         let (former, mut done) = (std::mem::take(&mut self.due), false);
-        unconverted(control, view).iter().for_each(|path| refreshes.hurry(path));
-        for (index, path, step) in steps(control, &view.known, view.quorate, gates) {
+        volumes.unconverted(view).for_each(|path| refreshes.hurry(path));
+        let (mut steps, mut healing) = (steps(&volumes.mirrored, view, gates), Vec::new());
+        // Each record waits for the disks of a majority. A guest that begins to write meanwhile is the next one.
+        while !steps.is_empty() {
+            let next = steps.iter().position(|(_, device, _)| has_waiting_request(device, gates)).unwrap_or(0);
+            let (index, Device { path, table, .. }, step) = steps.remove(next);
             let stored = &mut view.known.mirrors[index];
             let is_same = |(revision, due, _): &&(u64, Step, Instant)| {
                 *revision == stored.revision && std::mem::discriminant(due) == std::mem::discriminant(&step)
@@ -162,6 +140,10 @@ impl Mirrors {
                     Ok(()) => {
                         log(format_args!("{path}: {why}"));
                         done = true;
+                        let (known, mirror) = (&view.known, &view.known.mirrors[index].mirror);
+                        if let Some(Step::Fail(ids)) = decide(&LegFacts { mirror, gates, table, known, now: now() }, true) {
+                            fail(control, sectors, gates, &ids);
+                        }
                     }
                     Err(error) => {
                         log(format_args!("{path}: its record is not changed: {error}"));
@@ -170,14 +152,7 @@ impl Mirrors {
                         stored.mirror.legs.clear();
                     }
                 },
-                Step::Fail(ids) => {
-                    for id in ids {
-                        match sectors.fail(control, &gates[&id].gate) {
-                            Ok(()) => done = true,
-                            Err(error) => log(format_args!("gate of {id}: {error}")),
-                        }
-                    }
-                }
+                Step::Fail(ids) => done |= fail(control, sectors, gates, &ids),
                 Step::Reload if self.swaps.get(&stored.id).is_some_and(|swap| !swap.is_finished()) => {}
                 Step::Reload if stored.mirror.parts().any(passes_errors) && since.elapsed() >= HELD => {
                     match alone::go_on(control, cluster, stored, gates) {
@@ -188,15 +163,16 @@ impl Mirrors {
                         Ok(None) => {}
                         Err(error) => log(format_args!("{path}: its writes still wait: {error:#}")),
                     }
-                    refreshes.hurry(&path);
+                    refreshes.hurry(path);
                 }
                 Step::Reload if stored.mirror.parts().any(passes_errors) || since.elapsed() >= SUSPENDED => {
-                    refreshes.hurry(&path);
+                    refreshes.hurry(path);
                 }
                 Step::Reload => {}
-                Step::Heal => refreshes.in_turn(&path),
+                Step::Heal => healing.push(path.clone()),
             }
         }
+        refreshes.in_turn(healing);
         done
     }
 }

@@ -12,14 +12,20 @@ const HURRY: Duration = Duration::from_secs(1);
 /// Retry delay while a disk is missing. It grows with each run, up to a minute, and is reset after two idle minutes.
 const PAUSE: Duration = Duration::from_secs(2);
 const LONGEST: Duration = Duration::from_secs(60);
+/// One run of vg-tool gets at most this many volumes. It reads the disks only once, but a start waits for all of them.
+const BATCH: usize = 8;
 
 #[derive(Debug, Default)]
-pub struct Refreshes(BTreeMap<String, Runs>);
+pub struct Refreshes {
+    /// The runs for each volume, by its path.
+    runs: BTreeMap<String, Runs>,
+    /// The threads that run vg-tool, with the paths that each has got. They return the error message, if any.
+    threads: Vec<(Vec<String>, JoinHandle<String>)>,
+}
 
 #[derive(Debug)]
 struct Runs {
-    /// The thread that runs vg-tool. It returns the error message, if any.
-    thread: Option<JoinHandle<String>>,
+    is_running: bool,
     /// When the last run began, or was seen to have ended.
     ended: Instant,
     count: u32,
@@ -29,44 +35,65 @@ struct Runs {
 impl Refreshes {
     /// Joins the threads whose vg-tool has ended, and logs new errors. Returns whether any has ended.
     pub fn collect(&mut self) -> bool {
-        let mut any = false;
-        for (path, runs) in &mut self.0 {
-            let Some(thread) = runs.thread.take_if(|thread| thread.is_finished()) else { continue };
-            runs.trouble.report(&format!("{path}: "), &thread.join().unwrap_or_default());
-            (runs.ended, any) = (Instant::now(), true);
+        let ended = Vec::from_iter(self.threads.extract_if(.., |(_, thread)| thread.is_finished()));
+        let any = !ended.is_empty();
+        for (paths, thread) in ended {
+            let mut error = thread.join().ok();
+            for (_, runs) in self.runs.iter_mut().filter(|(path, _)| paths.contains(path)) {
+                runs.trouble.report(&format!("{}: ", paths.join(" ")), &error.take().unwrap_or_default());
+                (runs.ended, runs.is_running) = (Instant::now(), false);
+            }
         }
-        self.0.retain(|_, runs| runs.thread.is_some() || runs.ended.elapsed() < LONGEST * 2);
+        self.runs.retain(|_, runs| runs.is_running || runs.ended.elapsed() < LONGEST * 2);
         any
+    }
+
+    pub fn is_running(&self) -> bool {
+        !self.threads.is_empty()
+    }
+
+    /// Whether [`collect`](Self::collect) would find a run that has ended.
+    pub fn has_ended(&self) -> bool {
+        self.threads.iter().any(|(_, thread)| thread.is_finished())
+    }
+
+    /// Ends the pauses between the runs, because these can do more now.
+    pub fn forget_pauses(&mut self) {
+        self.runs.values_mut().for_each(|runs| runs.count = 0);
     }
 
     /// Whether [`in_turn`](Self::in_turn) would start a run.
     pub fn is_due(&self, path: &str) -> bool {
+        let is_rested = |runs: &Runs| !runs.is_running && runs.ended.elapsed() >= (PAUSE * runs.count).min(LONGEST);
         // A run that hangs in the kernel must not keep the other volumes from healing.
-        let is_rested =
-            |runs: &Runs| runs.thread.is_none() && runs.ended.elapsed() >= (PAUSE * runs.count).min(LONGEST);
-        self.0.values().all(|runs| runs.thread.is_none() || runs.ended.elapsed() >= LONGEST * 2)
-            && self.0.get(path).is_none_or(is_rested)
+        let hangs = |path: &String| self.runs.get(path).is_none_or(|runs| runs.ended.elapsed() >= LONGEST * 2);
+        self.threads.iter().flat_map(|(paths, _)| paths).all(hangs) && self.runs.get(path).is_none_or(is_rested)
     }
 
-    /// Starts vg-tool, unless it is running for any volume, or has recently finished for this volume.
-    pub fn in_turn(&mut self, path: &str) {
-        if self.is_due(path) {
-            self.start(path);
+    /// Starts one vg-tool for the first of these volumes, unless it is running for any volume. It leaves out those for
+    /// which it has recently finished. Those that were tried least come first.
+    pub fn in_turn(&mut self, mut paths: Vec<String>) {
+        paths.retain(|path| self.is_due(path));
+        paths.sort_by_key(|path| self.runs.get(path).map(|runs| runs.count));
+        paths.truncate(BATCH);
+        if !paths.is_empty() {
+            self.start(paths);
         }
     }
 
     /// Starts vg-tool for a volume with blocked I/O, without waiting for other volumes.
     pub fn hurry(&mut self, path: &str) {
-        if self.0.get(path).is_none_or(|runs| runs.thread.is_none() && runs.ended.elapsed() >= HURRY) {
-            self.start(path);
+        if self.runs.get(path).is_none_or(|runs| !runs.is_running && runs.ended.elapsed() >= HURRY) {
+            self.start(vec![path.to_owned()]);
         }
     }
 
-    fn start(&mut self, path: &str) {
-        let own = path.to_owned();
-        let thread = thread::spawn(move || refresh(&own).err().unwrap_or_default());
-        let new = || Runs { thread: None, ended: Instant::now(), count: 0, trouble: Trouble::default() };
-        let runs = self.0.entry(path.to_owned()).or_insert_with(new);
-        (runs.thread, runs.ended, runs.count) = (Some(thread), Instant::now(), runs.count.saturating_add(1));
+    fn start(&mut self, paths: Vec<String>) {
+        for path in &paths {
+            let new = || Runs { is_running: false, ended: Instant::now(), count: 0, trouble: Trouble::default() };
+            let runs = self.runs.entry(path.clone()).or_insert_with(new);
+            (runs.is_running, runs.ended, runs.count) = (true, Instant::now(), runs.count.saturating_add(1));
+        }
+        self.threads.push((paths.clone(), thread::spawn(move || refresh(&paths).err().unwrap_or_default())));
     }
 }

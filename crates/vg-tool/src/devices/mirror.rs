@@ -147,8 +147,9 @@ impl Activation<'_> {
         self.wait_for_late_writes(vg, mirrored.parts().filter(|part| is_new(part) && !is_slow(part)))?;
         let usable = self.usable(vg, mirrored, (&known, &[]), running.as_ref())?;
         let enters = |(leg, usable): (&Leg<'_>, bool)| usable && leg.parts().all(|part| is_new(&part));
-        let enter = Vec::from_iter(mirrored.legs.iter().zip(usable).map(enters));
-        let unfit = self.unfit(vg, mirrored, known.mirror(), &enter, running.is_none());
+        let enter = Vec::from_iter(mirrored.legs.iter().zip(usable.iter().copied()).map(enters));
+        let mut unfit = self.unfit(vg, mirrored, known.mirror(), &enter, running.is_none());
+        self.note_waiting((vg, mirrored), known.mirror(), (&usable, &enter), &mut unfit);
         let fit =
             mirrored.legs.iter().zip(&unfit).filter(|(_, unfit)| unfit.is_none()).flat_map(|(leg, _)| leg.parts());
         self.wait_for_late_writes(vg, fit.chain(mirrored.log).filter(|part| is_new(part) && is_slow(part)))?;

@@ -1,12 +1,14 @@
 //! Legs whose disks are there, and that a table of a clustered `raid1` volume must do without all the same: the disk cannot
-//! be written, or is so slow that it would hold a start up.
+//! be written, or is so slow that it would hold a start up, or the leg's long resync has to wait for its turn.
 
 use lvm2_edit::disks;
-use lvm2_format::mirrored::{Leg, Mirrored};
+use lvm2_format::mirrored::{Kind, Leg, Mirrored};
 use lvm2_format::{Lv, Vg};
+use md_format::Meta;
 use nines_cli::now;
-use nines_proto::records::copies::{SLOW, State, UNWRITABLE};
+use nines_proto::records::copies::{Copy, SLOW, State, UNWRITABLE};
 use nines_proto::records::mirrors::{Mirror, whole_name};
+use replica::host_raid::{Health, LEGS, RESYNCS, Top};
 
 use super::Activation;
 use super::wipe::{read_start_on_disk, write_start_on_disk};
@@ -18,6 +20,8 @@ use crate::disks::scan::Found;
 
 /// Seconds until vg-keeper tries a slow leg again.
 const REST: u64 = 60;
+/// A resync by the bitmap is long from this many bytes on: ten seconds at 1 Gbit/s.
+const LONG: u64 = 1 << 30;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unfit {
@@ -25,6 +29,8 @@ pub enum Unfit {
     Failing,
     Unwritable,
     Slow,
+    /// See [`RESYNCS`]. vg-keeper takes it in when its turn has come.
+    Waiting,
 }
 
 impl Activation<'_> {
@@ -49,6 +55,45 @@ impl Activation<'_> {
             unfit[index] = self.recorded(vg, &legs[index]).or(has_source.then_some(Unfit::Slow));
         }
         unfit
+    }
+
+    /// Marks the stale legs among those that `enter` the table which need a long resync, if this host has no turn free.
+    /// A new leg has its turn from the command that has made it, and a resync that has begun on another host keeps its own.
+    pub(super) fn note_waiting(
+        &self,
+        (vg, mirrored): (&Vg, &Mirrored<'_>),
+        known: &Mirror,
+        (usable, enter): (&[bool], &[bool]),
+        unfit: &mut [Option<Unfit>],
+    ) {
+        let fit = Vec::from_iter((0..unfit.len()).filter(|index| usable[*index] && unfit[*index].is_none()));
+        let Some(source) = fit.iter().find(|index| known.legs[**index].copy.is_in_sync()) else { return };
+        let returns = |copy: &Copy| !copy.is_in_sync() && !copy.state.is_incomplete() && copy.fill.is_none();
+        let returning = Vec::from_iter(fit.iter().filter(|index| enter[**index] && returns(&known.legs[**index].copy)));
+        if returning.is_empty() || !vg.is_clustered() || mirrored.kind != Kind::Raid1 || self.resyncs() < RESYNCS {
+            return;
+        }
+        let sectors = vg.sectors(mirrored.legs[0].image);
+        let meta = |index: usize| read_start_on_disk(self.world, vg, mirrored.legs[index].meta?, Meta::LENGTH).ok();
+        // A volume that has never run as a mirror needs all its legs for that.
+        let Some(of_source) = meta(*source).filter(|bytes| Meta::events(bytes).is_some()) else { return };
+        for index in returning {
+            let mut merged = of_source.clone();
+            Meta::merge(&mut merged, &meta(*index).unwrap_or_default(), sectors);
+            if known.legs[*index].rebuild || Meta::dirty_bytes(&merged, sectors) >= LONG {
+                let name = &mirrored.legs[*index].image.name;
+                error(format_args!("WARNING: {}/{name}: its resync begins when another one has ended.", vg.name));
+                unfit[*index] = Some(Unfit::Waiting);
+            }
+        }
+    }
+
+    /// How many resyncs run on this host.
+    fn resyncs(&self) -> usize {
+        let uuids = self.mapper.list().unwrap_or_default().into_iter().filter_map(|device| device.uuid);
+        let top = |uuid: String| Top::read(&self.mapper.table(&uuid).ok()?, &self.mapper.state(&uuid).ok()?);
+        let runs = |top: &Top| top.action != "idle" && top.parts.values().any(|it| matches!(it, Health::Resyncing(_)));
+        uuids.filter(|uuid| uuid.ends_with(LEGS)).filter_map(top).filter(runs).count()
     }
 
     fn disks_of(&self, vg: &Vg, part: &Lv) -> Vec<&Found> {
@@ -119,7 +164,7 @@ pub fn note(record: &mut Record<'_>, unfit: &[Option<Unfit>], usable: &[bool], a
                 .then("vg-keeper copies it to another leg, and then the volume can start.")
                 .then(format_args!("If the other leg's disk is gone for good: vg-tool lvconvert --repair {whole}")));
             }
-            Unfit::Failing | Unfit::Unwritable | Unfit::Slow => {}
+            Unfit::Failing | Unfit::Unwritable | Unfit::Slow | Unfit::Waiting => {}
         }
     }
     Ok(())
