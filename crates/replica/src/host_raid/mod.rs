@@ -14,6 +14,7 @@ pub use write_mostly::safe_marks;
 
 /// The device that combines the legs has the volume's uuid, with this suffix added.
 pub const LEGS: &str = "-real";
+
 /// A host begins a long resync only while fewer than this many resyncs run there. More would not end sooner, and each
 /// queues its requests in front of the guests'.
 pub const RESYNCS: usize = 2;

@@ -169,7 +169,9 @@ impl Mirrors {
                     refreshes.hurry(path);
                 }
                 Step::Reload => {}
-                Step::Heal => healing.push(path.clone()),
+                Step::Heal if table.is_raid => healing.push(path.clone()),
+                // vg-tool counts only the resyncs of raid1, so another volume has a run of its own.
+                Step::Heal => refreshes.in_turn(vec![path.clone()]),
             }
         }
         refreshes.in_turn(healing);
