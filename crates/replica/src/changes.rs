@@ -9,6 +9,7 @@ use std::io;
 
 use nines_proto::ctl::Client;
 use nines_proto::records::keys::CHANGES;
+use nines_proto::records::room::takes_map;
 use serde::{Deserialize, Serialize};
 
 use crate::counters::{areas, regions};
@@ -57,12 +58,16 @@ impl Map {
     /// Stores or deletes the map. The caller has the volume's lock, or that of its group.
     ///
     /// # Errors
-    /// The cluster has no majority.
+    /// The cluster has no majority, or no room for one more map.
     pub fn put(client: &mut Client, id: &str, map: Option<&Self>) -> io::Result<()> {
         let (key, value) = (format!("{CHANGES}{id}"), map.map(serde_json::to_string).transpose()?);
         let revision = client.get(&key, false).map_err(io::Error::other)?.1.map_or(0, |entry| entry.revision);
         if revision == 0 && value.is_none() {
             return Ok(());
+        }
+        let length = key.len() + value.as_ref().map_or(0, String::len);
+        if revision == 0 && !takes_map(client.status().map_err(io::Error::other)?.fill, length) {
+            return Err(io::Error::other("the cluster's keys have no room for another map of changes"));
         }
         client.replace(&key, value, revision).map(drop).map_err(io::Error::other)
     }

@@ -20,6 +20,7 @@ mod ports;
 mod probes;
 mod processors;
 mod restarts;
+mod room;
 mod serve;
 mod shutdowns;
 mod smart;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use nines_cli::{Exit, Ready, log};
-use nines_proto::ctl::{Client, ClientError};
+use nines_proto::ctl::{Client, ClientError, ErrorKind};
 use nines_proto::records;
 use nix::sys::signal::Signal;
 use xen_host::notes::interrupted;
@@ -55,6 +55,7 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
     news::watch_domains(sender.clone(), hears_ends.clone());
     let stalls = Stalls::default();
     stalls.watch(Client::path(socket.as_deref()).with_extension("sealed"), sender.clone());
+    crate::room::keep(socket.clone());
     let notifier = Notifier::start(socket.clone());
     let mut serving = Serving {
         domctl: Domctl::from_env(socket.clone()),
@@ -145,17 +146,19 @@ impl Serving {
         let decisions = self.keeper.look(uptime()?, &now, &here);
         let has_twin = |it: &Decision| matches!(it, Decision::Start { domain } if now.twins.contains_key(domain));
         self.starts_twin = decisions.iter().any(has_twin);
+        let mut refused = None;
         carry_out(
             &decisions,
-            |decision| write(&mut client, &now, decision),
+            |decision| write(&mut client, &now, decision, &mut refused),
             |command| self.domctl.begin(command, self.sender.clone()),
         )?;
-        old_enrolments::writes(&now).try_for_each(|decision| write(&mut client, &now, &decision))?;
+        old_enrolments::writes(&now).try_for_each(|decision| write(&mut client, &now, &decision, &mut refused))?;
         self.packages.look(&now);
         while now.quorate && !self.host.events.is_empty() {
             self.host.events.remove(0).append(&mut client).context("the history lacks an event")?;
         }
-        Ok(self.host.trouble().map(str::to_owned).or_else(|| hang(&now)).or(now.unreadable.into_iter().next()))
+        let trouble = refused.or_else(|| self.host.trouble().map(str::to_owned));
+        Ok(trouble.or_else(|| hang(&now)).or(now.unreadable.into_iter().next()))
     }
 
     /// Whether the last listing of this host cannot be used again.
@@ -247,14 +250,22 @@ fn carry_out<E>(
     written
 }
 
-/// Writes a key. If another keeper was faster, the next look shows its value.
-fn write(client: &mut Client, situation: &Situation, decision: &Decision) -> Result<(), ClientError> {
+/// Writes a key. If another keeper was faster, the next look shows its value. Any other refusal is kept in `refused`.
+fn write(
+    client: &mut Client,
+    situation: &Situation,
+    decision: &Decision,
+    refused: &mut Option<String>,
+) -> Result<(), ClientError> {
     let Decision::Write { change, revision } = decision else { return Ok(()) };
     let (key, value) = change.entry(&situation.node);
     match client.replace(&key, value, *revision) {
-        Ok(_) | Err(ClientError::Refused(_)) => Ok(()),
-        Err(error) => Err(error),
+        Ok(_) => {}
+        Err(ClientError::Refused(why)) if matches!(why.kind, ErrorKind::Changed | ErrorKind::Unknown) => {}
+        Err(ClientError::Refused(why)) => drop(refused.get_or_insert(format!("a write is refused: {}", why.message))),
+        Err(error) => return Err(error),
     }
+    Ok(())
 }
 
 /// Reads what this host knows of the cluster's domains. This needs no majority.

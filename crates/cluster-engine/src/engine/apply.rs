@@ -133,7 +133,14 @@ impl Engine {
             Ok(value) => value,
             // The cluster dropped this request while this node was lost. The client still waits, so ask again.
             Err(Refusal { kind: ErrorKind::Inquorate, .. }) => return self.calls.submit_again(now, call),
-            Err(refusal) => return self.out.push(Action::answer(connection, id, Err(self.view.failure(refusal)))),
+            Err(refusal) => {
+                // Many writers take a refusal for a lost race.
+                if matches!(call.op, Op::Put { .. }) && refusal.kind == ErrorKind::Busy {
+                    self.overflows += 1;
+                    self.out.extend(self.overflows.is_power_of_two().then(|| Action::Log(refusal.message.clone())));
+                }
+                return self.out.push(Action::answer(connection, id, Err(self.view.failure(refusal))));
+            }
         };
         let reply = match (&call.op, value) {
             (Op::Get { key }, _) => Ok(Reply::Now(self.view.key(key))),

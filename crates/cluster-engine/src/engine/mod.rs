@@ -174,6 +174,8 @@ pub struct Engine {
     greeting: u64,
     /// The number of messages from other nodes that could not be read.
     malformed: u64,
+    /// How many writes of this host were refused because the keys were full. The log gets fewer and fewer of them.
+    overflows: u64,
     out: Vec<Action>,
 }
 

@@ -119,6 +119,7 @@ impl Engine {
             blank,
             greeting: 0,
             malformed: 0,
+            overflows: 0,
             out: Vec::new(),
         };
         engine.spread_elections();

@@ -101,6 +101,7 @@ impl Engine {
             members: view.conf.nodes.iter().map(|node| view.member_status(now, node.id, reason.is_none())).collect(),
             reason,
             counters: BTreeMap::from([("messages-malformed".to_owned(), self.malformed)]),
+            fill: Some(view.state.keys.fill()),
             danger: view.danger_notes(now),
             notes: [
                 self.leases.notes(),

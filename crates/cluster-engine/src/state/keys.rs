@@ -4,14 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use cluster_conf::NodeId;
-use nines_proto::ctl::{ErrorKind, KeyEvent};
+use nines_proto::ctl::{ErrorKind, Fill, KeyEvent, MAX_KEYS, MAX_TOTAL};
 use serde::{Deserialize, Serialize};
 
 use crate::lock::Refusal;
 
-/// The largest number of keys, and of bytes in keys and values together.
-pub const MAX_KEYS: usize = 16_384;
-pub const MAX_TOTAL: usize = 4 << 20;
 /// The largest number of changes that are kept for watching clients, and of bytes in these changes.
 pub const MAX_EVENTS: usize = 4096;
 pub const MAX_EVENT_BYTES: usize = 1 << 20;
@@ -113,10 +110,9 @@ impl Keys {
         from.map(|(key, entry)| (key.as_str(), entry)).take_while(move |(key, _)| key.starts_with(prefix))
     }
 
-    /// How many keys there are, and how many bytes they and their values have.
     #[must_use]
-    pub fn fill(&self) -> (usize, usize) {
-        (self.entries.len(), self.bytes)
+    pub fn fill(&self) -> Fill {
+        Fill { keys: self.entries.len(), bytes: self.bytes }
     }
 
     /// The changes after revision `after`, or `None` when some of them are no longer kept.

@@ -7,7 +7,7 @@ use nines_proto::ctl::{AuditRecord, Client, Fences, Note, NoteKind, Status};
 use nines_proto::records::copies;
 use nines_proto::records::copies::Copy;
 use nines_proto::records::copies::State;
-use nines_proto::records::{self, Backup, Keyed, Repository, Told, Wanted, keys};
+use nines_proto::records::{self, Backup, Keyed, Repository, Told, Wanted, keys, room};
 use xen_host::presence::Daemon;
 use xen_plan::Situation;
 
@@ -36,6 +36,8 @@ pub struct Survey {
     pub disks: Vec<Finding>,
     /// A keeper that was killed could not report its end, so only its own host knows.
     pub keeper_has_ended: bool,
+    /// See [`room::needed`].
+    pub needed_keys: Option<usize>,
     pub backups: BTreeMap<String, Backup>,
     pub repository: Repository,
     pub told: Keyed<Told>,
@@ -87,7 +89,8 @@ impl Survey {
         });
         let repository = entries.iter().find(|entry| entry.key == keys::REPOSITORY);
         let repository = repository.and_then(|entry| serde_json::from_str(&entry.value).ok()).unwrap_or_default();
-        let survey = Self { repository, keeper_has_ended: Daemon::Keeper.has_ended(), ..Self::default() };
+        let needed_keys = room::needed(client, status.fill)?;
+        let survey = Self { repository, needed_keys, keeper_has_ended: Daemon::Keeper.has_ended(), ..Self::default() };
         Ok(Self { now, status, situation, copies, absent, wrong_disks, disks, backups, told, ..survey })
     }
 
@@ -160,6 +163,7 @@ impl Survey {
         }
         notes.extend(check::of_protection(self));
         notes.extend(check::of_guests(self));
+        notes.extend(check::of_keys(self));
         notes
     }
 }

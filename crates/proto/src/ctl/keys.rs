@@ -6,6 +6,24 @@ use serde::{Deserialize, Serialize};
 pub const MAX_KEY: usize = 255;
 /// The longest value of a key, in bytes.
 pub const MAX_VALUE: usize = 16 << 10;
+/// The largest number of keys, and of bytes in keys and values together.
+pub const MAX_KEYS: usize = 16_384;
+pub const MAX_TOTAL: usize = 4 << 20;
+
+/// How many keys there are, and how many bytes they and their values have.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fill {
+    pub keys: usize,
+    pub bytes: usize,
+}
+
+impl Fill {
+    /// How much of the nearer limit is used.
+    #[must_use]
+    pub fn percent(self) -> usize {
+        (self.keys.saturating_mul(100) / MAX_KEYS).max(self.bytes.saturating_mul(100) / MAX_TOTAL)
+    }
+}
 
 /// The owner of a key, which decides when the key is deleted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -20,7 +20,7 @@ pub use age::age;
 pub use call::{Answer, Call, ErrorKind, Failure, Outcome, Request, Value};
 pub use client::{Client, ClientError, Granted, Whose};
 pub use fences::{FenceEnd, FenceNode, FenceOperation, FenceTested, Fences};
-pub use keys::{AuditRecord, ConfEntry, ConfStored, KeyEntry, KeyEvent, KeyOwner, MAX_KEY, MAX_VALUE};
+pub use keys::{AuditRecord, ConfEntry, ConfStored, KeyEntry, KeyEvent, KeyOwner, MAX_KEY, MAX_KEYS, MAX_TOTAL, MAX_VALUE, Fill};
 pub use mode::Mode;
 pub use status::{LinkState, LockHolder, LockState, Member, MemberState, Note, NoteKind, Role, Status};
 pub use utc::{ctime, utc};
@@ -36,7 +36,7 @@ pub const SOCKET: &str = "/run/cluster/cluster-join.sock";
 pub const CONNECTION_VARIABLE: &str = "CLUSTER_LOCK_CONNECTION";
 
 /// The longest line that either side accepts, in bytes. A list of ten thousand locks fits.
-pub const MAX_LINE: usize = 4 << 20;
+pub const MAX_LINE: usize = 8 << 20;
 
 /// The longest name of a resource, in bytes. LVM's longest name of a volume group fits, with a prefix.
 pub const MAX_RESOURCE: usize = 255;

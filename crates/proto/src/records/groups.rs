@@ -10,6 +10,11 @@ use serde_json::Map;
 const MOVED: usize = 128;
 const LETTERS: usize = 8;
 
+/// A metadata area counts as nearly full at this percentage. At the next one no new guest is enrolled, because the
+/// snapshots of backups and the rebuilds of lost copies need room there too.
+pub const METADATA_WARNING: u8 = 80;
+pub const METADATA_FULL: u8 = 90;
+
 /// The record of a volume group. `committed` and `begun` are sequence numbers of its LVM metadata.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {

@@ -25,6 +25,7 @@ pub mod processor;
 pub mod reach;
 mod registry;
 mod report;
+pub mod room;
 mod saved;
 pub mod scrub;
 pub mod stalls;

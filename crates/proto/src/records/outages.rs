@@ -196,15 +196,20 @@ impl Ledger {
         if let Some(Open { from, why }) = ledger.open.take() {
             ledger.outages.push(Outage { from, seconds: now.saturating_sub(from), why });
         }
-        while ledger.outages.len() > LISTED {
-            let oldest = ledger.outages.remove(0);
+        ledger.listing(LISTED)
+    }
+
+    /// Returns the ledger with all but the last `count` outages in the sums. So for the times on one copy.
+    #[must_use]
+    pub fn listing(mut self, count: usize) -> Self {
+        for oldest in self.outages.drain(..self.outages.len().saturating_sub(count)) {
             let end = oldest.end();
-            match ledger.earlier.iter_mut().find(|sum| sum.why == oldest.why) {
+            match self.earlier.iter_mut().find(|sum| sum.why == oldest.why) {
                 Some(sum) => (sum.from, sum.seconds) = (end, sum.seconds.saturating_add(oldest.seconds)),
-                None => ledger.earlier.push(Outage { from: end, ..oldest }),
+                None => self.earlier.push(Outage { from: end, ..oldest }),
             }
         }
-        ledger
+        Self { one_copy: self.one_copy.map(|times| Box::new(times.listing(count))), ..self }
     }
 
     /// Updates `one_copy` at the time `now`. `since` is when a mirror dropped to one in-sync copy, or else `None`.

@@ -28,6 +28,7 @@ pub struct Unexplained(pub Volume, pub usize);
 pub struct Tracker {
     control: Control,
     id: String,
+    name: Volume,
     /// The map of the last backup that is complete.
     valid: Option<Map>,
     next: Map,
@@ -39,7 +40,7 @@ impl Tracker {
         let control = part.saved.raid1.then(Control::open)?.ok()?;
         control.status(By::Uuid(&format!("LVM-{}{LEGS}", part.id))).ok()??;
         let (valid, next) = (Map::get(client, &part.id, false), Map::new(mark, part.saved.bytes / 512));
-        let tracker = Self { control, id: part.id.clone(), valid, next };
+        let tracker = Self { control, id: part.id.clone(), name: part.saved.copies[0].clone(), valid, next };
         let started = tracker.counters().start(&tracker.next);
         started
             .inspect_err(|error| log(format_args!("{}: its writes cannot be counted: {error}", part.saved.copies[0])))
@@ -54,7 +55,9 @@ impl Tracker {
 
     /// The backup is complete. If this fails, the next one reads everything.
     pub fn commit(mut self, client: &mut Client) {
-        self.valid = Map::put(client, &self.id, Some(&self.next)).ok().map(|()| self.next.clone());
+        let stored = Map::put(client, &self.id, Some(&self.next));
+        let stored = stored.inspect_err(|error| log(format_args!("{}: its next backup reads all of it: {error}", self.name)));
+        self.valid = stored.ok().map(|()| self.next.clone());
     }
 
     fn counters(&self) -> Counters<impl Fn(&str) -> io::Result<String>> {

@@ -1,15 +1,14 @@
 //! Collects the findings: all problems that an administrator should know about, each with its severity.
 
-use nines_proto::ctl::{MemberState, Note, NoteKind};
-use nines_proto::records::Level;
+use nines_proto::ctl::{Fill, MemberState, Note, NoteKind};
+use nines_proto::records::groups::METADATA_WARNING;
+use nines_proto::records::{Level, room};
 use serde::Serialize;
 
 use crate::stat::survey::Survey;
 
 /// Warn if a volume group has fewer percent free than this. A backup's snapshot needs a tenth of its volume's size.
 const LEAST_FREE: u64 = 10;
-/// A metadata area counts as nearly full at this percentage.
-const METADATA_FULL: u8 = 80;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
@@ -114,6 +113,21 @@ pub fn of_hangs(survey: &Survey) -> Vec<Finding> {
     findings
 }
 
+pub fn of_keys(survey: &Survey) -> Option<Finding> {
+    let note = |what: String| Note::new(NoteKind::Domain, what).with("man fivenines-trouble");
+    match (survey.status.fill.map_or(0, Fill::percent), survey.needed_keys) {
+        (stored @ room::DANGER.., _) => Some(Finding::critical(
+            "keys-full",
+            note(format!("the cluster's keys are {stored} % full, so a failover may not be recorded")),
+        )),
+        (_, needed) => {
+            let (needed, most) = (needed?, room::NO_NEW_GUESTS);
+            let what = format!("{needed} % of the cluster's keys are needed, and from {most} % on no guest is enrolled");
+            Some(Finding::warning("keys-full", note(what)))
+        }
+    }
+}
+
 fn of_groups(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
     for group in survey.situation.groups.values() {
@@ -127,7 +141,7 @@ fn of_groups(survey: &Survey) -> Vec<Finding> {
         if let Some(free) = group.free.saturating_mul(100).checked_div(group.size).filter(|free| *free < LEAST_FREE) {
             warn("group-full", format!("{name} has {free} % free"), "vg-tool pvs".into());
         }
-        if group.metadata >= METADATA_FULL {
+        if group.metadata >= METADATA_WARNING {
             let what = format!("the metadata of {name} takes {} % of its smallest area", group.metadata);
             warn("metadata-full", what, "vg-tool pvs -o +pv_mda_size".into());
         }

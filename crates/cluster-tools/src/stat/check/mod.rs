@@ -19,7 +19,7 @@ use serde::Serialize;
 use super::survey::Survey;
 pub use copies::of_copies;
 pub use disks::of_disks;
-pub use findings::{Finding, all, of_hangs};
+pub use findings::{Finding, all, of_hangs, of_keys};
 pub use guests::of_guests;
 pub use notify::notify;
 pub use protection::{of_protection, of_readiness};

@@ -2,6 +2,7 @@
 //! and a domain that would break N+1: the memory of the other hosts must suffice when any one host is lost.
 
 pub mod advice;
+mod limits;
 mod lost;
 pub mod rivals;
 mod trial;
@@ -105,6 +106,9 @@ pub fn enroll_text(
     rivals::refuse(context, &mut cluster, &situation, &domain, &surveyed)?;
     check_lock(context, &situation, &domain)?;
     let former = situation.domains.get(name);
+    if former.is_none() {
+        limits::check(&mut cluster.client, &situation, name, &surveyed)?;
+    }
     if former.is_none_or(|former| former.value.file != text) {
         trial::check(context, &domain)?;
     }

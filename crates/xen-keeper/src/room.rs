@@ -1,0 +1,44 @@
+//! Has history and the maps of changes give way when the keys fill up, see [`nines_proto::records::room`]. This has a thread
+//! of its own, because it may write a key for each guest.
+
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::Duration;
+
+use nines_cli::log;
+use nines_proto::ctl::{Client, ClientError};
+use nines_proto::records::room;
+
+const LOOK: Duration = Duration::from_secs(5);
+/// After all that could give way has done so, the keys are read again when they have grown by this many bytes.
+const GROWTH: usize = 16 << 10;
+
+pub fn keep(socket: Option<PathBuf>) {
+    thread::spawn(move || {
+        let mut least = 0;
+        loop {
+            // The main loop logs it if cluster-join does not answer. A lost race is tried again.
+            least = look(socket.as_deref(), least).unwrap_or(0);
+            thread::sleep(LOOK);
+        }
+    });
+}
+
+/// Takes and returns the bytes that the keys had when room was last made.
+fn look(socket: Option<&Path>, least: usize) -> Result<usize, ClientError> {
+    let mut client = Client::connect(socket)?;
+    let status = client.status()?;
+    let Some(fill) = status.fill.filter(|fill| status.quorate && fill.bytes >= least + GROWTH) else {
+        return Ok(status.fill.map_or(0, |fill| least.min(fill.bytes)));
+    };
+    let (history, maps) = room::make(&mut client, fill.bytes)?;
+    if history + maps == 0 {
+        return Ok(fill.bytes);
+    }
+    log(format_args!(
+        "the keys were {} % full, so {} KiB of old history and {maps} maps of changes have given way",
+        fill.percent(),
+        history.div_ceil(1 << 10)
+    ));
+    Ok(0)
+}
