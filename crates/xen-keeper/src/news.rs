@@ -11,6 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 use nines_proto::ctl::{Client, ClientError};
+use nines_proto::records::keys::{BACKUPS, COPIES, MIRRORS, OUTAGES, REGISTRY, SCRUBS};
 use nines_proto::records::outages::CLOCKS;
 use nines_sys::proc::{die_with_parent, unblock_signals};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -32,11 +33,15 @@ const SECOND_LOOK: Duration = Duration::from_secs(1);
 const CLOCK: Duration = Duration::from_secs(1);
 /// The prefix of all keys about domains: ours, vg-keeper's, and `xen-domctl/NAME`, which changes when a domain starts.
 const KEYS: &str = "xen";
+/// The keys that change once or more for each guest when a host dies or returns.
+const RECORDS: [&str; 6] = [MIRRORS, COPIES, OUTAGES, REGISTRY, BACKUPS, SCRUBS];
 
 #[derive(Debug)]
 pub enum News {
     /// Something has changed: a key, the members, this host's network links, or whether a guest is stalled.
     Changed,
+    /// Only keys have changed that no failover waits for.
+    Noted,
     /// A domain of this host has ended.
     Released,
     /// A command for a domain has ended.
@@ -75,10 +80,14 @@ fn repeat(
 }
 
 fn keys(client: &mut Client, news: &Sender<News>) -> Result<(), ClientError> {
-    let (mut revision, _) = client.keys(KEYS, true)?;
+    let (mut revision, _) = client.get(KEYS, true)?;
+    tell(news);
     loop {
-        tell(news);
-        (revision, _) = client.watch(KEYS, revision, None)?;
+        let (next, events) = client.watch(KEYS, revision, None)?;
+        let is_urgent = events.iter().any(|event| RECORDS.iter().all(|prefix| !event.key.starts_with(prefix)));
+        // The send fails only while the program ends.
+        let _ = news.send(if is_urgent { News::Changed } else { News::Noted });
+        revision = next;
     }
 }
 

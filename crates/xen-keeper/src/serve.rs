@@ -42,6 +42,10 @@ const MEASURING: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(30);
 /// The main loop runs at the latest this long after the first event of a burst.
 const SWARM: Duration = Duration::from_millis(300);
+/// A look reads all guests' keys. So news that can wait does so for this many times the length of the last look, and is
+/// taken together with what follows.
+const GATHER: u32 = 10;
+const LONGEST_GATHER: Duration = Duration::from_secs(10);
 
 /// Runs until a signal asks it to end.
 pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<Exit> {
@@ -70,6 +74,7 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
         packages: Packages::start(),
         hears_ends,
         starts_twin: false,
+        cost: Duration::ZERO,
         sender,
     };
     let mut ready = Some(Ready::new(ready_fd));
@@ -109,6 +114,8 @@ struct Serving {
     hears_ends: Arc<AtomicBool>,
     /// Whether the last look has begun to start a domain that has a twin.
     starts_twin: bool,
+    /// How long the last look has taken to read the cluster's keys and to decide.
+    cost: Duration,
     sender: Sender<News>,
 }
 
@@ -119,8 +126,9 @@ impl Serving {
         let socket = self.socket.clone();
         let connect = || Client::connect(socket.as_deref());
         let mut client = connect()?;
+        let asked = Instant::now();
         let mut now = situation(&mut client)?;
-        let begun = uptime()?;
+        let (begun, reading) = (uptime()?, asked.elapsed());
         if self.must_list(begun, &now) {
             drop(client);
             self.host.list(&self.domctl, &now, &self.sender)?;
@@ -143,7 +151,9 @@ impl Serving {
             self.domctl.spawn(&["tend", &name], self.sender.clone(), |outcome| News::Tended(Ended { domain, outcome }));
         }
         let here = self.host.look(&now, uptime()?);
+        let deciding = Instant::now();
         let decisions = self.keeper.look(uptime()?, &now, &here);
+        self.cost = reading + deciding.elapsed();
         let has_twin = |it: &Decision| matches!(it, Decision::Start { domain } if now.twins.contains_key(domain));
         self.starts_twin = decisions.iter().any(has_twin);
         let mut refused = None;
@@ -204,7 +214,11 @@ impl Serving {
             match news.recv_timeout(limit.min(latest.saturating_duration_since(Instant::now()))) {
                 Ok(News::Stop) => return Ok(false),
                 // That start writes many keys while clients wait, and a look at each would take the processor from it.
-                Ok(News::Changed) if starts_twin => continue,
+                Ok(News::Changed | News::Noted) if starts_twin => continue,
+                Ok(News::Noted) => {
+                    latest = latest.min(Instant::now() + (self.cost * GATHER).clamp(PAUSE, LONGEST_GATHER));
+                    continue;
+                }
                 Ok(News::Changed) => {}
                 Ok(News::Released) => self.freshness.expire(),
                 Ok(News::Tended(ended)) => {
