@@ -6,16 +6,23 @@ use std::time::{Duration, SystemTime};
 
 use lvm2_format::Vg;
 use lvm2_format::vg::to_file;
+use nix::sys::statvfs::statvfs;
 
 use crate::args::conf::Conf;
 use crate::args::host::Host;
+use crate::args::say::error;
 use crate::args::stop::Result;
 use crate::disks::backup::write_file;
+
+/// The most bytes that a clustered group has in the archive. Each file has the whole group, and the more guests there are,
+/// the more often it changes.
+const MOST_BYTES: u64 = 64 << 20;
 
 /// Saves the metadata of a group in the archive, before the group is changed.
 ///
 /// # Errors
-/// The archive file cannot be written, so the group must not be changed.
+/// The archive file cannot be written, so the group must not be changed. A full disk does not stop a clustered group,
+/// whose lost copies must be rebuilt all the same.
 pub fn archive(conf: &Conf, host: &Host, vg: &Vg) -> Result<()> {
     if !conf.flag("backup", "archive", true) {
         return Ok(());
@@ -26,9 +33,17 @@ pub fn archive(conf: &Conf, host: &Host, vg: &Vg) -> Result<()> {
     let unique = u32::from_le_bytes(Host::new_id()?.as_bytes()[..4].try_into().unwrap_or_default()) & 0x7fff_ffff;
     let description = format!("Created *before* executing '{}'", host.command);
     let text = to_file(vg, &host.origin(&description));
-    write_file(&dir, &format!("{}_{index:05}-{unique}.vg", vg.name), &text)?;
-    expire(conf, &mut kept);
-    Ok(())
+    // Old files go first, because they may have filled the disk.
+    expire(conf, &mut kept, if vg.is_clustered() { MOST_BYTES.saturating_sub(text.len() as u64) } else { u64::MAX });
+    let written = write_file(&dir, &format!("{}_{index:05}-{unique}.vg", vg.name), &text);
+    let is_full = || statvfs(&dir).is_ok_and(|disk| disk.blocks_available() * disk.fragment_size() <= text.len() as u64);
+    match written {
+        Err(stop) if vg.is_clustered() && is_full() => {
+            error(format_args!("WARNING: The former metadata is NOT archived: {}", stop.message));
+            Ok(())
+        }
+        written => written,
+    }
 }
 
 /// The group's archive files, oldest first, with their numbers.
@@ -48,17 +63,18 @@ pub fn files(dir: &Path, vg: &str) -> Vec<(u64, PathBuf)> {
     found
 }
 
-/// Removes files that are older than `backup/retain_days`, but keeps the newest `backup/retain_min`.
-fn expire(conf: &Conf, kept: &mut Vec<(u64, PathBuf)>) {
+/// Removes files that are older than `backup/retain_days`, and the oldest ones beyond `room` bytes. But keeps the newest
+/// `backup/retain_min`.
+fn expire(conf: &Conf, kept: &mut Vec<(u64, PathBuf)>, room: u64) {
     let min = conf.number("backup", "retain_min").and_then(|min| usize::try_from(min).ok()).unwrap_or(10);
     let days = conf.number("backup", "retain_days").and_then(|days| u64::try_from(days).ok()).unwrap_or(30);
-    let age = Duration::from_secs(days.saturating_mul(86_400));
-    let Some(limit) = SystemTime::now().checked_sub(age) else { return };
-    // Add one for the archive file that was just written, which is not in `kept`.
-    let beyond = (kept.len() + 1).saturating_sub(min.max(1));
-    for (_, path) in kept.drain(..beyond.min(kept.len())) {
-        let modified = fs::metadata(&path).and_then(|metadata| metadata.modified());
-        if modified.is_ok_and(|modified| modified < limit) {
+    let limit = SystemTime::now().checked_sub(Duration::from_secs(days.saturating_mul(86_400)));
+    let mut bytes = 0;
+    // The file that is about to be written is the newest.
+    for (newer, (_, path)) in (1..).zip(kept.drain(..).rev()) {
+        let Ok(file) = fs::metadata(&path) else { continue };
+        bytes += file.len();
+        if newer >= min && (bytes > room || file.modified().ok().zip(limit).is_some_and(|(made, limit)| made < limit)) {
             let _ = fs::remove_file(&path);
         }
     }
@@ -82,14 +98,16 @@ mod tests {
     fn only_old_files_beyond_the_minimum_expire() {
         let dir = tempfile::tempdir().unwrap();
         for index in 0..5 {
-            fs::write(dir.path().join(format!("v_{index:05}-1.vg")), "").unwrap();
+            fs::write(dir.path().join(format!("v_{index:05}-1.vg")), "x").unwrap();
         }
         let young = Conf::from_text("backup { retain_min = 2 retain_days = 1 }");
-        expire(&young, &mut files(dir.path(), "v"));
+        expire(&young, &mut files(dir.path(), "v"), u64::MAX);
         assert_eq!(files(dir.path(), "v").len(), 5);
+        expire(&young, &mut files(dir.path(), "v"), 3);
+        assert_eq!(files(dir.path(), "v").len(), 3);
         let old = Conf::from_text("backup { retain_min = 2 retain_days = 0 }");
-        expire(&old, &mut files(dir.path(), "v"));
+        expire(&old, &mut files(dir.path(), "v"), u64::MAX);
         let left: Vec<u64> = files(dir.path(), "v").into_iter().map(|(index, _)| index).collect();
-        assert_eq!(left, [4], "with the one just written that makes two");
+        assert_eq!(left, [4], "with the next one that makes two");
     }
 }

@@ -37,7 +37,7 @@ use crate::changes::{guest_md, sectors};
 use crate::cluster::legs;
 use crate::cluster::lock::{Cluster, Kind};
 use crate::cluster::seqno::Newest;
-use crate::devices::FirstActivation;
+use crate::devices::{TRANSIENT, FirstActivation};
 use crate::disks::groups::World;
 use crate::disks::{backup, missing};
 
@@ -134,7 +134,9 @@ pub fn check_change(session: &Session, opened: &Opened, new: &Vg) -> Result<()> 
 fn commit(session: &Session, opened: &mut Opened, mut vg: Vg) -> Result<()> {
     check_change(session, opened, &vg)?;
     let old = opened.vg();
-    opened.archive(session)?;
+    if !differ_in_transients_alone(&old, &vg) {
+        opened.archive(session)?;
+    }
     guest_md::prepare(session, opened.cluster.as_mut(), &opened.world, &old, &vg)?;
     let written = restack::hold_mirrors(session, opened, &vg).and_then(|()| {
         legs::prepare(&old, &vg)?;
@@ -168,6 +170,17 @@ fn commit(session: &Session, opened: &mut Opened, mut vg: Vg) -> Result<()> {
         backup::forget(&session.conf, &old);
     }
     recorded.and(finished)
+}
+
+/// Whether only transient snapshots have come, gone or changed. Each night's backups would fill the archive with that.
+fn differ_in_transients_alone(old: &Vg, new: &Vg) -> bool {
+    let changed = |of: &Vg, other: &Vg| -> Vec<bool> {
+        let is_tagged = |lv: &Lv| lv.tags.iter().any(|tag| tag == TRANSIENT);
+        let is_transient = |lv: &Lv| is_tagged(lv) || of.snapshot(lv).is_some_and(|snapshot| is_tagged(snapshot.store));
+        of.lvs.iter().filter(|lv| other.lvs.with_id(lv.id) != Some(lv)).map(is_transient).collect()
+    };
+    let changed = [changed(old, new), changed(new, old)].concat();
+    !changed.is_empty() && !changed.contains(&false)
 }
 
 /// Writes a group with a new volume, and activates the volume. If that fails, the volume is removed again.
