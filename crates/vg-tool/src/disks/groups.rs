@@ -105,6 +105,7 @@ impl World {
                 }
             }
         }
+        texts.end();
         let mut world = assemble(found);
         if conf.flag("metadata", "check_pv_device_sizes", true) {
             world.groups.iter_mut().for_each(|group| claims::warn_of_sizes(group, &world.pvs));

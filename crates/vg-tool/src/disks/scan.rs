@@ -2,6 +2,7 @@
 //! here.
 
 use std::borrow::Cow;
+use std::cell::RefCell;
 use std::collections::HashMap;
 use std::io;
 use std::ops::Range;
@@ -78,11 +79,20 @@ impl<E: std::error::Error> From<E> for Problem {
     }
 }
 
+/// Parsed texts, by their checksums and sizes.
+type Parsed = HashMap<(u32, u64), Rc<Vg>>;
+
+thread_local! {
+    /// The texts of the last scan. Most commands scan again once they have the cluster's lock.
+    static FORMER: RefCell<Parsed> = RefCell::default();
+}
+
 /// A cache of parsed metadata texts. All areas of a group have the same text, so it is parsed only once.
 #[derive(Debug)]
 pub struct Texts {
     checks: Checks,
-    read: HashMap<(u32, u64), Rc<Vg>>,
+    read: Parsed,
+    former: Parsed,
     /// Every text is read into this memory. Fresh memory would cost as much as parsing the text.
     buffer: Aligned,
 }
@@ -99,7 +109,12 @@ pub enum Content {
 impl Texts {
     #[must_use]
     pub fn new(checks: Checks) -> Self {
-        Self { checks, read: HashMap::new(), buffer: Aligned::new(0, 0) }
+        Self { checks, read: Parsed::new(), former: FORMER.take(), buffer: Aligned::new(0, 0) }
+    }
+
+    /// Leaves the texts to the next scan.
+    pub fn end(self) {
+        FORMER.set(self.read);
     }
 
     /// Reads the label and the metadata areas of a device.
@@ -157,6 +172,7 @@ impl Texts {
         let ranges = header.ranges(slot.offset, size)?;
         let bytes = read_text(disk, ranges, &mut self.buffer)?;
         let body = slot.check(&bytes).map_err(|error| Problem { is_checksum: true, ..error.into() })?;
+        self.read.extend(self.former.remove_entry(&(crc, size)));
         if let Some(vg) = self.read.get(&(crc, size)) {
             return Ok(Some(Rc::clone(vg)));
         }
