@@ -17,6 +17,14 @@ pub type Exports = BTreeMap<String, String>;
 const STABLE: [&str; 7] =
     ["by-id/md-uuid-", "by-id/dm-uuid-", "by-id/wwn-", "by-id/nvme-eui.", "by-id/", "by-partuuid/", "by-path/"];
 
+/// A disk of this size gets a metadata area for 2,700 raid1 volumes. LVM's default holds 339, and no area can grow.
+const LARGE: u64 = 16 << 30;
+
+/// What LVM keeps in front of the extents of a new disk with this many bytes.
+pub fn head(bytes: u64) -> u64 {
+    if bytes >= LARGE { 8 << 20 } else { 1 << 20 }
+}
+
 fn stable_name(links: &[String]) -> Option<&String> {
     let plain = || links.iter().filter(|link| !link.contains([' ', '"', '\\']));
     STABLE.iter().find_map(|kind| plain().filter(|link| link.starts_with(&format!("/dev/disk/{kind}"))).min())
@@ -97,7 +105,9 @@ pub fn fill_group(plan: &mut Plan, survey: &Survey, exports: &Exports, wanted: O
     }
     for (index, (host, disk)) in new.into_iter().enumerate() {
         let verb = if index == 0 && !clustered.contains(&name) { "vgcreate" } else { "vgextend" };
-        let call = ["vg-tool", verb, name, &disk.path];
+        let area = format!("{}k", (head(disk.bytes) >> 10) - 4);
+        let size = if disk.bytes >= LARGE && disk.id.is_empty() { &["--metadatasize", &area][..] } else { &[] };
+        let call = [&["vg-tool", verb][..], size, &[name, &disk.path]].concat();
         plan.step(host, call.join(" "), &call);
     }
     Ok(())

@@ -11,10 +11,8 @@ use crate::args::Replacement;
 use crate::facts::Pv;
 use crate::plan::Plan;
 use crate::require;
+use crate::storage::head;
 use crate::survey::{Host, Survey, ask};
-
-/// What LVM keeps in front of a new disk's extents.
-const HEAD: u64 = 1 << 20;
 
 /// Accepts the named disks that the node `old` has had. Each keeps its address, by which the records know its copies.
 pub fn keep(survey: &mut Survey, old: &str, records: &Records) -> Result<()> {
@@ -131,7 +129,7 @@ impl Parting {
     fn check_room(&self, new: &Host) -> Result<()> {
         let Some(Pv { extent, .. }) = self.pvs.first() else { return Ok(()) };
         let needed: u64 = self.pvs.iter().map(|pv| pv.used).sum();
-        let room: u64 = new.disks.iter().map(|disk| disk.bytes.saturating_sub(HEAD) / extent.max(&1) * extent).sum();
+        let room: u64 = new.disks.iter().map(|disk| disk.bytes.saturating_sub(head(disk.bytes)) / extent.max(&1) * extent).sum();
         require!(
             room >= needed,
             "the data needs {} MiB, and the new disk holds {}: take a larger one, or name a second one after a comma",
