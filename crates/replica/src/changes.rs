@@ -5,7 +5,7 @@
 //! counters of that name only if the record of the legs still has the same revision: every version changes it at each
 //! activation. So wherever the counters exist, they and the map have every write since the mark.
 
-use std::io;
+use std::{fs, io};
 
 use nines_proto::ctl::Client;
 use nines_proto::records::keys::CHANGES;
@@ -15,6 +15,8 @@ use serde::{Deserialize, Serialize};
 use crate::counters::{areas, regions};
 
 const PROGRAM: &str = "domu-backup";
+const COUNTERS_MEMORY: &str = "/sys/module/dm_mod/parameters/stats_current_allocated_bytes";
+const PROCESSORS: &str = "/sys/devices/system/cpu/possible";
 /// The most areas in a volume. Each costs the kernel 120 bytes, and 104 for each processor.
 const AREAS: u64 = 16_384;
 /// The smallest area, in sectors.
@@ -81,8 +83,16 @@ impl Map {
     }
 
     fn with(self, counters: &str) -> Option<Self> {
-        let areas = areas(counters).filter(|all| all.len() as u64 == self.sectors.div_ceil(self.area))?;
-        let written = Vec::from_iter(areas.iter().map(|it| it.written != (0, 0) || self.has(it.sectors.start * 512)));
+        // A counter may stand for several areas of the map.
+        let counted = areas(counters)?;
+        let is_written = |start: u64| {
+            let end = self.sectors.min(start + self.area);
+            let counter = counted.get(counted.partition_point(|it| it.sectors.end <= start))?;
+            let covers = counter.sectors.start <= start && end <= counter.sectors.end;
+            covers.then(|| counter.written != (0, 0) || self.has(start * 512))
+        };
+        let starts = (0..self.sectors.div_ceil(self.area)).map(|index| index * self.area);
+        let written = starts.map(is_written).collect::<Option<Vec<_>>>()?;
         let digit = |four: &[bool]| char::from_digit(four.iter().rfold(0, |bits, bit| bits << 1 | u32::from(*bit)), 16);
         Some(Self { written: written.chunks(4).map(digit).collect::<Option<_>>()?, ..self })
     }
@@ -94,9 +104,17 @@ pub struct Counters<F>(pub F);
 
 impl<F: Fn(&str) -> io::Result<String>> Counters<F> {
     /// # Errors
-    /// The kernel has no memory for them.
+    /// They would take too much of the host's memory.
     pub fn start(&self, map: &Map) -> io::Result<()> {
-        self.0(&format!("@stats_create 0+{} {} {PROGRAM} {}", map.sectors, map.area, map.mark)).map(drop)
+        let number = |file: &str, word| fs::read_to_string(file).ok()?.split_whitespace().nth(word)?.parse::<u64>().ok();
+        // The kernel's own limit is a quarter. The rest of that is for pvmove, and for the search for bad sectors.
+        if number(COUNTERS_MEMORY, 0).zip(number("/proc/meminfo", 1)).is_some_and(|(used, kib)| used >= (kib << 10) / 8) {
+            return Err(io::Error::other("the counters have an eighth of this host's memory already: raise dom0_mem"));
+        }
+        let last = fs::read_to_string(PROCESSORS).ok().and_then(|it| it.trim().rsplit('-').next()?.parse::<u64>().ok());
+        // So a host with many processors needs no more memory than one with four.
+        let area = map.area * (last.unwrap_or(0) + 1).div_ceil(4).next_power_of_two();
+        self.0(&format!("@stats_create 0+{} {area} {PROGRAM} {}", map.sectors, map.mark)).map(drop)
     }
 
     #[must_use]
@@ -142,6 +160,14 @@ mod tests {
             let text = serde_json::to_string(&map).unwrap();
             assert!(text.len() < 4200 && Map::parse(&text) == Some(map));
         }
+    }
+
+    #[test]
+    fn a_counter_marks_all_areas_that_it_stands_for_and_a_gap_marks_none() {
+        let counters = "0+131072 0 0 0 0 1 0 8 0 0 0 0 0 0\n131072+32768 0 0 0 0 0 0 0 0 0 0 0 0 0\n";
+        let map = Map::new("aa", 163_840).with(counters).unwrap();
+        assert_eq!([0, 1, 2, 3, 4].map(|area| map.has(area << 24)), [true, true, true, true, false]);
+        assert!(counters.lines().all(|line| Map::new("aa", 163_840).with(line).is_none()));
     }
 
     #[test]
