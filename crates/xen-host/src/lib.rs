@@ -40,6 +40,7 @@ pub mod processor;
 pub mod program;
 pub mod row;
 pub mod scope;
+pub mod sharing;
 pub mod standby;
 pub mod stream;
 pub mod transport;

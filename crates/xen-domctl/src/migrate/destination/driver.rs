@@ -12,6 +12,7 @@ use anyhow::{Context as _, anyhow, bail};
 use nines_cli::log;
 use nines_proto::session::Session;
 use nix::poll::{PollFd, PollFlags};
+use xen_host::sharing;
 use xen_host::arrivals::Reservation;
 use xen_host::handshake;
 use xen_host::notes::{Guard, RunDir, parse_note};
@@ -259,7 +260,10 @@ impl DestinationDriver {
     }
 
     fn start_xl(&mut self) -> anyhow::Result<()> {
-        let mut command = self.driver.domain.xl.program.command(&["migrate-receive"]);
+        let Moving { xl, run, name, .. } = &self.driver.domain;
+        let noted = run.read(name).ok().flatten();
+        let xl = noted.map_or_else(|| xl.program.clone(), |domain| sharing::without_search(&xl.program, &domain));
+        let mut command = xl.command(&["migrate-receive"]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut running = Process::start(command, "xl")?;
         let input = running.group.leader.stdin.take().map(OwnedFd::from);
