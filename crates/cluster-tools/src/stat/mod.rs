@@ -1,6 +1,7 @@
 //! `cluster-stat`: shows whether the cluster is healthy, what it waits for, and which command helps.
 
 mod availability;
+mod brief;
 mod changes;
 mod check;
 pub(crate) mod cman;

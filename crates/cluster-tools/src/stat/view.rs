@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::picture::Picture;
 use super::survey::Survey;
-use super::{availability, changes, cman, domains, narrow, screen, tables};
+use super::{availability, brief, changes, cman, domains, narrow, screen, tables};
 
 /// What the command line asks to see.
 #[derive(Debug, Clone, PartialEq)]
@@ -48,17 +48,21 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
             let mut notes = screen::notes(&status, &fences, now);
             let mut survey = Survey::of_domains(client, now).ok();
             survey.iter_mut().for_each(|survey| survey.situation.learn_fencing(&fences, is_a_person));
+            let of_hosts = notes.clone();
             notes.extend(survey.iter().flat_map(Survey::notes_on_domains));
+            let crowd = survey.as_ref().filter(|survey| *is_narrow && brief::is_due(survey, &notes));
             let mut text = if *is_narrow {
-                let (status, notes) = narrow::without_repeats(&status, &notes);
+                let shown = crowd.map_or_else(|| notes.clone(), |survey| [of_hosts, brief::notes(survey)].concat());
+                let (status, notes) = narrow::without_repeats(&status, &shown);
                 narrow::wrapped(&screen::text(&status, &fences, &notes, (now, true)))
             } else {
                 screen::text(&status, &fences, &notes, (now, false))
             };
             let mut facts = changes::of_status(&status, &notes);
             if let Some(survey) = &survey {
-                let tables =
-                    domains::text(survey, *is_narrow) + &domains::old_copies(survey) + &domains::backups(survey);
+                let whole =
+                    || domains::text(survey, *is_narrow) + &domains::old_copies(survey) + &domains::backups(survey);
+                let tables = crowd.map_or_else(whole, brief::tables);
                 text += &if *is_narrow { narrow::wrapped(&tables) } else { tables };
                 facts.extend(domains::facts(survey));
             }

@@ -75,7 +75,7 @@ fn the_key_space_has_an_end_in_number_and_in_bytes() {
     let value = "x".repeat(16 << 10);
     let full = (0..).take_while(|number| keys.put(&format!("{number:04}"), value.clone(), None, None).is_ok()).count();
     assert_eq!(full, MAX_TOTAL / (value.len() + 4));
-    assert!(keys.fill().1 <= MAX_TOTAL);
+    assert!(keys.fill().bytes <= MAX_TOTAL);
     let refused = keys.put("one more", value.clone(), None, None).unwrap_err();
     assert!(refused.message.contains("at most 4194304"), "{}", refused.message);
     keys.delete("0000", None).unwrap();
@@ -193,7 +193,7 @@ proptest! {
             };
         }
         prop_assert_eq!(told, model.into_iter().map(|(key, entry)| (key, entry.0)).collect::<BTreeMap<_, _>>());
-        prop_assert_eq!(keys.fill().1, keys.list("").map(|(key, entry)| key.len() + entry.value.len()).sum::<usize>());
+        prop_assert_eq!(keys.fill().bytes, keys.list("").map(|(key, entry)| key.len() + entry.value.len()).sum::<usize>());
         let saved = serde_json::to_vec(&keys).unwrap();
         prop_assert_eq!(serde_json::from_slice::<Keys>(&saved).unwrap(), keys);
     }

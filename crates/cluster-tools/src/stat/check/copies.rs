@@ -18,7 +18,9 @@ pub fn of_copies(survey: &Survey) -> Vec<Finding> {
     for (owner, copies) in survey.mirrors() {
         for copy in copies.iter().filter(|copy| copy.state.is_stale()) {
             let rebuild = rebuilds.iter().find(|rebuild| rebuild.lost.as_ref() == Some(&copy.id));
-            findings.push(of_stale(survey, owner, copy, rebuild));
+            let is_away = survey.situation.nodes.contains_key(&copy.home) && !survey.situation.is_member(&copy.home);
+            let absent_host = is_away.then(|| copy.home.clone());
+            findings.push(Finding { absent_host, ..of_stale(survey, owner, copy, rebuild) });
         }
         for copy in copies.iter().filter(|copy| copy.state == State::Blank) {
             let what = format!("{owner} could not start again: {} has no md superblock any more", copy.volume);

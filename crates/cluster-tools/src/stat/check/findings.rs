@@ -18,13 +18,16 @@ pub struct Finding {
     /// Only this host knows about the problem.
     #[serde(skip)]
     pub is_local: bool,
+    /// The host whose absence is the reason.
+    #[serde(skip)]
+    pub absent_host: Option<String>,
     #[serde(flatten)]
     pub note: Note,
 }
 
 impl Finding {
     pub fn warning(cause: impl Into<String>, note: Note) -> Self {
-        Self { level: Level::Warning, cause: cause.into(), is_local: false, note }
+        Self { level: Level::Warning, cause: cause.into(), is_local: false, absent_host: None, note }
     }
 
     pub fn critical(cause: impl Into<String>, note: Note) -> Self {
@@ -122,7 +125,8 @@ pub fn of_keys(survey: &Survey) -> Option<Finding> {
         )),
         (_, needed) => {
             let (needed, most) = (needed?, room::NO_NEW_GUESTS);
-            let what = format!("{needed} % of the cluster's keys are needed, and from {most} % on no guest is enrolled");
+            let what =
+                format!("{needed} % of the cluster's keys are needed, and from {most} % on no guest is enrolled");
             Some(Finding::warning("keys-full", note(what)))
         }
     }
