@@ -33,12 +33,12 @@ impl World {
         let host = self.host(id);
         let (clock, Some(daemon)) = (host.clock, &host.daemon) else { return };
         let (run, started, is_sealed) = (daemon.run, daemon.started, host.seal.is_whole);
+        let restarts = daemon.engine.state().members.get(&NodeId(id)).is_some_and(|member| member.restarts_long);
         if let Order::Arm { until_ms } | Order::Feed { until_ms } = order
             && daemon.engine.conf_state().voters != [id]
             && !is_sealed
         {
             let grace = self.conf.watchdog.as_ref().map_or(Duration::ZERO, |watchdog| watchdog.quorum_grace);
-            let restarts = daemon.engine.state().members.get(&NodeId(id)).is_some_and(|member| member.restarts_long);
             let grace = grace.max(self.longest_grace);
             let grace = if restarts { grace_of_restart(grace) } else { grace };
             let lease = self.conf.token + grace + Duration::from_millis(2);

@@ -106,9 +106,11 @@ impl<F: Fn(&str) -> io::Result<String>> Counters<F> {
     /// # Errors
     /// They would take too much of the host's memory.
     pub fn start(&self, map: &Map) -> io::Result<()> {
-        let number = |file: &str, word| fs::read_to_string(file).ok()?.split_whitespace().nth(word)?.parse::<u64>().ok();
+        let number =
+            |file: &str, word| fs::read_to_string(file).ok()?.split_whitespace().nth(word)?.parse::<u64>().ok();
         // The kernel's own limit is a quarter. The rest of that is for pvmove, and for the search for bad sectors.
-        if number(COUNTERS_MEMORY, 0).zip(number("/proc/meminfo", 1)).is_some_and(|(used, kib)| used >= (kib << 10) / 8) {
+        if number(COUNTERS_MEMORY, 0).zip(number("/proc/meminfo", 1)).is_some_and(|(used, kib)| used >= (kib << 10) / 8)
+        {
             return Err(io::Error::other("the counters have an eighth of this host's memory already: raise dom0_mem"));
         }
         let last = fs::read_to_string(PROCESSORS).ok().and_then(|it| it.trim().rsplit('-').next()?.parse::<u64>().ok());

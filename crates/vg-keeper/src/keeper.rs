@@ -194,8 +194,9 @@ impl Rounds {
         };
         let is_waiting = |seen: &Seen| seen.gate.is_waiting();
         let is_calm = paused.is_empty() && gates.keys().all(has_owner) && !gates.values().any(is_waiting);
-        let is_fresh =
-            |read: Duration| now < read + READ && (now < read.max(self.unchanged) + READ_SOON || !self.is_degraded(gates));
+        let is_fresh = |read: Duration| {
+            now < read + READ && (now < read.max(self.unchanged) + READ_SOON || !self.is_degraded(gates))
+        };
         is_calm && self.read.is_some_and(is_fresh) && self.steps(now, unix, gates, paused).is_empty()
     }
 

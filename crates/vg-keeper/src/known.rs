@@ -180,7 +180,10 @@ fn awaits_starts(node: &str, entries: &[KeyEntry], locks: &[LockState], lost: &B
         Some(name) => {
             !running.contains(name) && serde_json::from_str::<Enrolment>(value).is_ok_and(|it| it.state == Wanted::Up)
         }
-        None => key == keys::PLAN && serde_json::from_str::<Plan>(value).is_ok_and(|it| it.starts.values().any(|it| it == node)),
+        None => {
+            key == keys::PLAN
+                && serde_json::from_str::<Plan>(value).is_ok_and(|it| it.starts.values().any(|it| it == node))
+        }
     })
 }
 

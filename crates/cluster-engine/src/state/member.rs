@@ -118,16 +118,54 @@ impl From<Record> for MemberRecord {
             Record { incarnation: Incarnation::NONE, .. } => Standing::Absent,
             _ => Standing::Lost,
         };
-        let Record { since, incarnation, boot, store, next_seq, armed, held, waived, unfenced, restarts, restarts_long, .. } = record;
-        Self { standing, since, incarnation, boot, store, next_seq, armed, held, waived, unfenced, restarts, restarts_long }
+        let Record {
+            since,
+            incarnation,
+            boot,
+            store,
+            next_seq,
+            armed,
+            held,
+            waived,
+            unfenced,
+            restarts,
+            restarts_long,
+            ..
+        } = record;
+        Self {
+            standing,
+            since,
+            incarnation,
+            boot,
+            store,
+            next_seq,
+            armed,
+            held,
+            waived,
+            unfenced,
+            restarts,
+            restarts_long,
+        }
     }
 }
 
 impl From<MemberRecord> for Record {
     fn from(member: MemberRecord) -> Self {
         let (present, fenced, left) = (member.is_present(), member.is_fenced(), member.has_left());
-        let MemberRecord { since, incarnation, boot, store, next_seq, armed, held, waived, unfenced, restarts, restarts_long, .. } =
-            member;
+        let MemberRecord {
+            since,
+            incarnation,
+            boot,
+            store,
+            next_seq,
+            armed,
+            held,
+            waived,
+            unfenced,
+            restarts,
+            restarts_long,
+            ..
+        } = member;
         Self {
             present,
             since,

@@ -129,7 +129,8 @@ impl Parting {
     fn check_room(&self, new: &Host) -> Result<()> {
         let Some(Pv { extent, .. }) = self.pvs.first() else { return Ok(()) };
         let needed: u64 = self.pvs.iter().map(|pv| pv.used).sum();
-        let room: u64 = new.disks.iter().map(|disk| disk.bytes.saturating_sub(head(disk.bytes)) / extent.max(&1) * extent).sum();
+        let room: u64 =
+            new.disks.iter().map(|disk| disk.bytes.saturating_sub(head(disk.bytes)) / extent.max(&1) * extent).sum();
         require!(
             room >= needed,
             "the data needs {} MiB, and the new disk holds {}: take a larger one, or name a second one after a comma",

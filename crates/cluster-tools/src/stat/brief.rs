@@ -55,7 +55,8 @@ pub fn tables(survey: &Survey) -> String {
     }
     let mut rows = vec![["  domains", "host", "copies", "state"].map(str::to_owned).to_vec()];
     for ((host, copies, state), names) in alike {
-        let who = if names.len() > FEW { format!("{} and {} more", names[0], names.len() - 1) } else { names.join(", ") };
+        let who =
+            if names.len() > FEW { format!("{} and {} more", names[0], names.len() - 1) } else { names.join(", ") };
         rows.push(vec![format!("  {who}"), host.into(), copies, state.into()]);
     }
     let resyncs = survey.old_copies().filter_map(|it| Some(format!("  {}: {}\n", clean(&it.volume), it.progress()?)));

@@ -20,7 +20,9 @@ pub use age::age;
 pub use call::{Answer, Call, ErrorKind, Failure, Outcome, Request, Value};
 pub use client::{Client, ClientError, Granted, Whose};
 pub use fences::{FenceEnd, FenceNode, FenceOperation, FenceTested, Fences};
-pub use keys::{AuditRecord, ConfEntry, ConfStored, KeyEntry, KeyEvent, KeyOwner, MAX_KEY, MAX_KEYS, MAX_TOTAL, MAX_VALUE, Fill};
+pub use keys::{
+    AuditRecord, ConfEntry, ConfStored, Fill, KeyEntry, KeyEvent, KeyOwner, MAX_KEY, MAX_KEYS, MAX_TOTAL, MAX_VALUE,
+};
 pub use mode::Mode;
 pub use status::{LinkState, LockHolder, LockState, Member, MemberState, Note, NoteKind, Role, Status};
 pub use utc::{ctime, utc};

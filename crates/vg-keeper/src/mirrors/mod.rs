@@ -70,7 +70,9 @@ fn steps<'a>(devices: &'a [Device], view: &View, gates: &Gates) -> Vec<(usize, &
         let facts = LegFacts { mirror, gates, table: &device.table, known, now: now() };
         let step = match decide(&facts, view.quorate)? {
             // The guest runs, and the new table only frees devices. That waits for a failover, which needs the same lock.
-            Step::Reload if facts.goes_on_degraded() => (!known.awaits_starts || !facts.lacks_host()).then_some(Step::Heal)?,
+            Step::Reload if facts.goes_on_degraded() => {
+                (!known.awaits_starts || !facts.lacks_host()).then_some(Step::Heal)?
+            }
             Step::Heal if turns == 0 && facts.needs_full_resync() => return None,
             step => step,
         };
@@ -141,7 +143,9 @@ impl Mirrors {
                         log(format_args!("{path}: {why}"));
                         done = true;
                         let (known, mirror) = (&view.known, &view.known.mirrors[index].mirror);
-                        if let Some(Step::Fail(ids)) = decide(&LegFacts { mirror, gates, table, known, now: now() }, true) {
+                        if let Some(Step::Fail(ids)) =
+                            decide(&LegFacts { mirror, gates, table, known, now: now() }, true)
+                        {
                             fail(control, sectors, gates, &ids);
                         }
                     }

@@ -36,7 +36,8 @@ impl Volumes {
         let by_id: BTreeMap<_, _> = by_id.collect();
         let ids: BTreeMap<_, _> = by_id.iter().map(|(id, it)| (format!("{}:{}", it.major, it.minor), *id)).collect();
         let is_suspended = |id: &str| {
-            by_id.contains_key(id) && matches!(control.status(By::Uuid(&format!("LVM-{id}"))), Ok(Some(it)) if it.suspended)
+            by_id.contains_key(id)
+                && matches!(control.status(By::Uuid(&format!("LVM-{id}"))), Ok(Some(it)) if it.suspended)
         };
         let others = by_id.iter().map(|(id, it)| ((*id).to_owned(), format!("/dev/mapper/{}", it.name))).collect();
         let mut volumes = Self { others, ..Self::default() };

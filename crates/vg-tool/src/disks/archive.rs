@@ -36,7 +36,8 @@ pub fn archive(conf: &Conf, host: &Host, vg: &Vg) -> Result<()> {
     // Old files go first, because they may have filled the disk.
     expire(conf, &mut kept, if vg.is_clustered() { MOST_BYTES.saturating_sub(text.len() as u64) } else { u64::MAX });
     let written = write_file(&dir, &format!("{}_{index:05}-{unique}.vg", vg.name), &text);
-    let is_full = || statvfs(&dir).is_ok_and(|disk| disk.blocks_available() * disk.fragment_size() <= text.len() as u64);
+    let is_full =
+        || statvfs(&dir).is_ok_and(|disk| disk.blocks_available() * disk.fragment_size() <= text.len() as u64);
     match written {
         Err(stop) if vg.is_clustered() && is_full() => {
             error(format_args!("WARNING: The former metadata is NOT archived: {}", stop.message));

@@ -56,7 +56,8 @@ impl Tracker {
     /// The backup is complete. If this fails, the next one reads everything.
     pub fn commit(mut self, client: &mut Client) {
         let stored = Map::put(client, &self.id, Some(&self.next));
-        let stored = stored.inspect_err(|error| log(format_args!("{}: its next backup reads all of it: {error}", self.name)));
+        let stored =
+            stored.inspect_err(|error| log(format_args!("{}: its next backup reads all of it: {error}", self.name)));
         self.valid = stored.ok().map(|()| self.next.clone());
     }
 

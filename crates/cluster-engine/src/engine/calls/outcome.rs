@@ -36,7 +36,9 @@ impl View {
             },
             Op::Fence { .. } | Op::FenceAck { .. } => self.fence_outcome(seq),
             Op::FenceTested { tested, .. } => Outcome::Is(Value::Tested(tested.clone())),
-            Op::Unfence { .. } | Op::Armed { .. } | Op::Restarts { .. } | Op::ConfirmsGrace { .. } => Outcome::Is(Value::Done {}),
+            Op::Unfence { .. } | Op::Armed { .. } | Op::Restarts { .. } | Op::ConfirmsGrace { .. } => {
+                Outcome::Is(Value::Done {})
+            }
             Op::Configure { conf } => {
                 let mut history = self.state.configured.history();
                 match history.find(|kept| kept.version == conf.version && kept.text == conf.text) {

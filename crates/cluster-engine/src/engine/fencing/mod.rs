@@ -9,8 +9,8 @@ mod unfence;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_conf::job::{self, Job};
 use cluster_conf::NodeId;
+use cluster_conf::job::{self, Job};
 use nines_proto::ctl::ErrorKind;
 
 use super::calls::Refused;

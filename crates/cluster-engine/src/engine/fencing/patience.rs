@@ -142,9 +142,10 @@ impl View {
         // The wait for an armed node is limited to the watchdog's timeout. So is the wait for the other node of a pair,
         // because this host's own watchdog may be running too. A node that announces its restart raises its timeout.
         let is_peer = self.peer_of_pair() == Some(node);
-        let limit = self.bound_of(node).filter(|_| member.armed || is_peer).map(|bound| {
-            if member.restarts && !is_peer { bound.watchdog.max(bound.grace) } else { bound.watchdog }
-        });
+        let limit = self
+            .bound_of(node)
+            .filter(|_| member.armed || is_peer)
+            .map(|bound| if member.restarts && !is_peer { bound.watchdog.max(bound.grace) } else { bound.watchdog });
         fail.max(limit.map_or(usual, |limit| ms(limit).min(usual)))
     }
 

@@ -11,8 +11,8 @@ mod way_out;
 
 use std::collections::BTreeMap;
 
-use cluster_conf::job::End;
 use cluster_conf::NodeId;
+use cluster_conf::job::End;
 use nines_proto::ctl::{ErrorKind, FenceEnd, Value};
 
 use super::calls::{Refused, Reply};

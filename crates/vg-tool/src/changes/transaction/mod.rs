@@ -37,7 +37,7 @@ use crate::changes::{guest_md, sectors};
 use crate::cluster::legs;
 use crate::cluster::lock::{Cluster, Kind};
 use crate::cluster::seqno::Newest;
-use crate::devices::{TRANSIENT, FirstActivation};
+use crate::devices::{FirstActivation, TRANSIENT};
 use crate::disks::groups::World;
 use crate::disks::{backup, missing};
 

@@ -17,8 +17,11 @@ pub fn check(client: &mut Client, situation: &Situation, name: &str, disks: &[Su
     let mut groups = situation.groups.values().filter(|group| disks.iter().any(|it| it.on.volume.vg == group.name));
     if let Some(group) = groups.find(|group| group.metadata >= METADATA_FULL) {
         let (group, percent) = (clean(&group.name), group.metadata);
-        let why = format!("the metadata of {group} takes {percent} % of its smallest area, and rebuilds need room there");
-        return Err(No(format!("{name}: is not enrolled: {why}; see \"A full cluster\" in fivenines-trouble(7)")).into());
+        let why =
+            format!("the metadata of {group} takes {percent} % of its smallest area, and rebuilds need room there");
+        return Err(
+            No(format!("{name}: is not enrolled: {why}; see \"A full cluster\" in fivenines-trouble(7)")).into()
+        );
     }
     Ok(())
 }

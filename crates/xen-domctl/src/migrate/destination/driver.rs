@@ -12,11 +12,11 @@ use anyhow::{Context as _, anyhow, bail};
 use nines_cli::log;
 use nines_proto::session::Session;
 use nix::poll::{PollFd, PollFlags};
-use xen_host::sharing;
 use xen_host::arrivals::Reservation;
 use xen_host::handshake;
 use xen_host::notes::{Guard, RunDir, parse_note};
 use xen_host::program::Process;
+use xen_host::sharing;
 use xen_wire::{Inlet, Outlet};
 
 use super::arrival::{finish, inspect, prepare, refuse_maintenance, undo};
@@ -260,7 +260,7 @@ impl DestinationDriver {
     }
 
     fn start_xl(&mut self) -> anyhow::Result<()> {
-        let Moving { xl, run, name, .. } = &self.driver.domain;
+        let Moving { xl, run, name, .. } = &*self.driver.domain;
         let noted = run.read(name).ok().flatten();
         let xl = noted.map_or_else(|| xl.program.clone(), |domain| sharing::without_search(&xl.program, &domain));
         let mut command = xl.command(&["migrate-receive"]);
