@@ -1,13 +1,15 @@
 //! A stand-in for xl that costs almost nothing, for `scripts/bench crowd`. One in shell would be most of the load.
 //!
 //! A guest is a process that writes to its disk. It adds a line to `/run/guests/NAME` for each write: when that has ended,
-//! and how long it has taken, in milliseconds since the host's boot. A domain is the file `/run/xl/NAME`.
+//! and how long it has taken, in milliseconds since the host's boot. Without such a disk there is no process.
+//! A domain is a file in `$XL_STATE/domains`, by default in `/run/xl`.
 #![forbid(unsafe_code)]
 
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -16,7 +18,6 @@ use nix::sys::signal::{Signal, kill};
 use nix::time::{ClockId, clock_gettime};
 use nix::unistd::Pid;
 
-const DOMAINS: &str = "/run/xl";
 const GUESTS: &str = "/run/guests";
 /// The guests up to this number write every second, and the others seldom.
 const BUSY: u64 = 4;
@@ -24,11 +25,11 @@ const SELDOM: u64 = 30;
 
 fn main() -> Result<()> {
     let arguments = Vec::from_iter(std::env::args().skip(1));
-    [DOMAINS, GUESTS].into_iter().try_for_each(fs::create_dir_all)?;
+    fs::create_dir_all(folder())?;
     match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
         ["list", ..] => list(),
         ["info"] => {
-            println!("free_memory : {}\nxen_commandline : dom0_mem=512M", 16_384 - 66 * domains()?.len());
+            println!("free_memory : {}\nxen_commandline : dom0_mem=512M", 65_536 - 66 * domains()?.len());
             Ok(())
         }
         ["-N", "create", _] | ["mem-set", ..] => Ok(()),
@@ -36,11 +37,15 @@ fn main() -> Result<()> {
         ["destroy", id] => {
             let (name, ..) = domains()?.into_iter().find(|(_, own, _)| own == id).context("no such domain")?;
             kill(Pid::from_raw(id.parse()?), Signal::SIGKILL)?;
-            Ok(fs::remove_file(format!("{DOMAINS}/{name}"))?)
+            Ok(fs::remove_file(folder().join(name))?)
         }
         ["guest", name, disk] => guest(name, disk),
         _ => bail!("{arguments:?}: is not stood in for"),
     }
+}
+
+fn folder() -> PathBuf {
+    std::env::var_os("XL_STATE").map_or_else(|| "/run/xl".into(), |state| Path::new(&state).join("domains"))
 }
 
 /// The name, the id and the UUID of each domain. Its id is that of its process.
@@ -50,7 +55,7 @@ fn domains() -> Result<Vec<(String, String, String)>> {
         let (id, uuid) = text.split_once(' ')?;
         Some((entry.file_name().into_string().ok()?, id.to_owned(), uuid.to_owned()))
     };
-    Ok(fs::read_dir(DOMAINS)?.flatten().filter_map(domain).collect())
+    Ok(fs::read_dir(folder())?.flatten().filter_map(domain).collect())
 }
 
 fn list() -> Result<()> {
@@ -65,13 +70,20 @@ fn list() -> Result<()> {
 fn create(file: &str) -> Result<()> {
     let value = |key: &str| file.lines().find(|line| line.starts_with(key))?.split('"').nth(1);
     let name = value("name ").context("no name")?;
-    let mut command = Command::new(std::env::current_exe()?);
-    command.args(["guest", name, &format!("/dev/vg/{name}")]).process_group(0);
-    let guest = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-    Ok(fs::write(format!("{DOMAINS}/{name}"), format!("{} {}", guest.id(), value("uuid ").context("no UUID")?))?)
+    let (disk, mut command) = (format!("/dev/vg/{name}"), Command::new(std::env::current_exe()?));
+    command
+        .args(["guest", name, &disk])
+        .process_group(0)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    // No process has such a large id.
+    let id = if Path::new(&disk).exists() { command.spawn()?.id() } else { 10_000_000 + std::process::id() };
+    Ok(fs::write(folder().join(name), format!("{id} {}", value("uuid ").context("no UUID")?))?)
 }
 
 fn guest(name: &str, disk: &str) -> Result<()> {
+    fs::create_dir_all(GUESTS)?;
     let number: u64 = name.trim_start_matches(char::is_alphabetic).parse()?;
     let (disk, mut log) = (File::options().write(true).open(disk)?, File::create(format!("{GUESTS}/{name}"))?);
     let now = || clock_gettime(ClockId::CLOCK_BOOTTIME).map(|time| Duration::from(time).as_millis());
