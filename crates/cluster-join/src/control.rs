@@ -29,7 +29,7 @@ const MAX_LOOKING: usize = 128;
 /// cause an answer of a hundred kilobytes.
 const LOOK: usize = 512;
 /// The limit for answers that a client has not read yet, in bytes. Above it, the client is disconnected.
-const MAX_UNREAD: usize = 2 * MAX_LINE;
+const MAX_UNREAD: usize = MAX_LINE;
 
 /// How long a starting daemon waits for the clients of the previous run, if that run kept no list of them. They need
 /// time to notice that the daemon has ended: clvm-lock kills its command after two seconds.

@@ -2,15 +2,13 @@
 //! of each guest of the host, under one lock. A volume that nothing has open cannot be another guest's.
 //!
 //! A script of our own would stay in the domain's configuration, so bash's `BASH_ENV` does it: that names a file which runs
-//! before each script. The script's check for mounts stays.
+//! before each script, and is ignored once it is gone. The script's check for mounts stays.
 
 use std::fs;
-use std::io::Write;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use nines_sys::dm::{By, Control};
-use nines_sys::file::replace;
 use nix::sys::stat::{major, minor};
 
 use crate::domain::Domain;
@@ -20,20 +18,37 @@ use crate::program::Program;
 const NO_GUESTS: &str = r#"xenstore-list() { [ "${FUNCNAME[1]-}" = check_sharing ] || command xenstore-list "$@"; }
 "#;
 
-/// `xl`, without the search if each disk of the domain is an unused volume.
-#[must_use]
-pub fn without_search(xl: &Program, domain: &Domain) -> Program {
-    let disks = Vec::from_iter(domain.disks.iter().filter_map(|disk| disk.path()));
-    let file = RunDir::from_env().hidden("no-search.sh");
-    let provide = || file.exists() || replace(&file, 0o644, |new| new.write_all(NO_GUESTS.as_bytes())).is_ok();
-    if disks.is_empty() || !disks.iter().all(|disk| is_unused(disk) == Some(true)) || !provide() {
-        return xl.clone();
+/// The search is left out until this is dropped. So a reboot of the guest has it again.
+#[derive(Debug, Default)]
+pub struct NoSearch(Option<PathBuf>);
+
+impl NoSearch {
+    /// It has an effect only if each disk of the domain is an unused volume.
+    #[must_use]
+    pub fn of(domain: &Domain) -> Self {
+        let disks = Vec::from_iter(domain.disks.iter().filter_map(|disk| disk.path()));
+        let file = RunDir::from_env().hidden(&format!("{}.sh", domain.name));
+        let are_unused = !disks.is_empty() && disks.iter().all(|disk| is_unused(disk) == Some(true));
+        Self(Some(file).filter(|file| are_unused && fs::write(file, NO_GUESTS).is_ok()))
     }
-    xl.run_by(&Program::named("env"), &[&format!("BASH_ENV={}", file.display())])
+
+    #[must_use]
+    pub fn applied_to(&self, xl: &Program) -> Program {
+        let with = |file: &PathBuf| xl.run_by(&Program::named("env"), &[&format!("BASH_ENV={}", file.display())]);
+        self.0.as_ref().map_or_else(|| xl.clone(), with)
+    }
 }
 
+impl Drop for NoSearch {
+    fn drop(&mut self) {
+        // If the file stays, reboots leave the search out too.
+        let _ = self.0.as_ref().map(fs::remove_file);
+    }
+}
+
+/// Only a volume is claimed in the cluster, which keeps two simultaneous starts apart.
 fn is_unused(disk: &Path) -> Option<bool> {
     let device = fs::metadata(disk).ok()?.rdev();
     let uuid = fs::read_to_string(format!("/sys/dev/block/{}:{}/dm/uuid", major(device), minor(device))).ok()?;
-    Some(Control::open().ok()?.status(By::Uuid(uuid.trim_end())).ok()??.open_count == 0)
+    Some(uuid.starts_with("LVM-") && Control::open().ok()?.status(By::Uuid(uuid.trim_end())).ok()??.open_count == 0)
 }

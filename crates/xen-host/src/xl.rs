@@ -149,7 +149,8 @@ impl Xl {
     /// another command could take the domain for ended before xl lists it, and release its lock. xl's monitor process
     /// does not keep the guard, because it closes its stdin (`do_daemonize`).
     pub fn create(&self, domain: &Domain, config: &Path, guard: &Guard, stop: BorrowedFd<'_>) -> anyhow::Result<()> {
-        let xl = Self { program: crate::sharing::without_search(&self.program, domain) };
+        let no_search = crate::sharing::NoSearch::of(domain);
+        let xl = Self { program: no_search.applied_to(&self.program) };
         let (xl, limit) = (xl.for_start_of(&domain.name), BUILD + allowance(domain.memory()));
         xl.program.run_with(guard.as_input()?, &["create", utf8(config)?], limit, Some(stop)).map(drop)
     }

@@ -167,7 +167,7 @@ impl Serving {
         while now.quorate && !self.host.events.is_empty() {
             self.host.events.remove(0).append(&mut client).context("the history lacks an event")?;
         }
-        let trouble = refused.or_else(|| self.host.trouble().map(str::to_owned));
+        let trouble = self.host.trouble().map(str::to_owned).or(refused);
         Ok(trouble.or_else(|| hang(&now)).or(now.unreadable.into_iter().next()))
     }
 
@@ -276,7 +276,11 @@ fn write(
     match client.replace(&key, value, *revision) {
         Ok(_) => {}
         Err(ClientError::Refused(why)) if matches!(why.kind, ErrorKind::Changed | ErrorKind::Unknown) => {}
-        Err(ClientError::Refused(why)) => drop(refused.get_or_insert(format!("a write is refused: {}", why.message))),
+        Err(ClientError::Refused(why)) => {
+            // The message of full keys has their size, which changes from look to look.
+            let why = if why.kind == ErrorKind::Busy { "the cluster's keys are full".into() } else { why.message };
+            refused.get_or_insert(format!("{key} cannot be written: {why}"));
+        }
         Err(error) => return Err(error),
     }
     Ok(())

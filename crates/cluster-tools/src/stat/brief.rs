@@ -21,7 +21,10 @@ pub fn is_due(survey: &Survey, notes: &[Note]) -> bool {
 /// The notes on domains, with one for many findings of a kind.
 pub fn notes(survey: &Survey) -> Vec<Note> {
     let mut kinds: Vec<Vec<Finding>> = Vec::new();
-    let kind = |it: &Finding| (it.cause.split(' ').next().map(str::to_owned), it.absent_host.clone());
+    let kind = |it: &Finding| {
+        let (word, subject) = it.cause.split_once(' ').unwrap_or((&it.cause, ""));
+        (word.to_owned(), (word == "down").then(|| survey.situation.standing(subject).0), it.absent_host.clone())
+    };
     for finding in survey.findings_on_domains() {
         match kinds.iter_mut().find(|alike| kind(&alike[0]) == kind(&finding)) {
             Some(alike) => alike.push(finding),
@@ -50,7 +53,11 @@ pub fn tables(survey: &Survey) -> String {
     for domain in survey.domains() {
         let host = situation.held.get(domain).map_or("-", |holder| &holder.node);
         let copies = survey.current(domain).map_or_else(|| "-".into(), |(current, all)| format!("{current}/{all}"));
-        let state = if situation.domains.contains_key(domain) { situation.standing(domain).0 } else { "not enrolled" };
+        let state = match situation.standing(domain).0 {
+            _ if !situation.domains.contains_key(domain) => "not enrolled",
+            "up" if situation.wants_twin(domain) && !situation.twins.contains_key(domain) => "up, no twin",
+            state => state,
+        };
         alike.entry((host, copies, state)).or_default().push(clean(domain).to_string());
     }
     let mut rows = vec![["  domains", "host", "copies", "state"].map(str::to_owned).to_vec()];

@@ -1,6 +1,6 @@
 //! Collects the findings: all problems that an administrator should know about, each with its severity.
 
-use nines_proto::ctl::{Fill, MemberState, Note, NoteKind};
+use nines_proto::ctl::{Fill, Member, MemberState, Note, NoteKind};
 use nines_proto::records::groups::METADATA_WARNING;
 use nines_proto::records::{Level, room};
 use serde::Serialize;
@@ -118,7 +118,7 @@ pub fn of_hangs(survey: &Survey) -> Vec<Finding> {
 
 pub fn of_keys(survey: &Survey) -> Option<Finding> {
     let note = |what: String| Note::new(NoteKind::Domain, what).with("man fivenines-trouble");
-    match (survey.status.fill.map_or(0, Fill::percent), survey.needed_keys) {
+    let finding = match (survey.status.fill.map_or(0, Fill::percent), survey.needed_keys) {
         (stored @ room::DANGER.., _) => Some(Finding::critical(
             "keys-full",
             note(format!("the cluster's keys are {stored} % full, so a failover may not be recorded")),
@@ -129,7 +129,9 @@ pub fn of_keys(survey: &Survey) -> Option<Finding> {
                 format!("{needed} % of the cluster's keys are needed, and from {most} % on no guest is enrolled");
             Some(Finding::warning("keys-full", note(what)))
         }
-    }
+    };
+    // An older host would answer each alert with an all-clear.
+    Some(Finding { is_local: survey.status.members.iter().any(Member::is_before_0_5), ..finding? })
 }
 
 fn of_groups(survey: &Survey) -> Vec<Finding> {

@@ -16,7 +16,7 @@ use xen_host::arrivals::Reservation;
 use xen_host::handshake;
 use xen_host::notes::{Guard, RunDir, parse_note};
 use xen_host::program::Process;
-use xen_host::sharing;
+use xen_host::sharing::NoSearch;
 use xen_wire::{Inlet, Outlet};
 
 use super::arrival::{finish, inspect, prepare, refuse_maintenance, undo};
@@ -98,6 +98,7 @@ impl Admitted<'_> {
             hurry: None,
             _ending: ending,
             reservation: None,
+            no_search: NoSearch::default(),
             guard: self.guard,
         }
         .drive(machine)
@@ -118,6 +119,7 @@ struct DestinationDriver {
     /// Dropping this pipe ends the thread that waits for the daemon to stop.
     _ending: PipeWriter,
     reservation: Option<Reservation>,
+    no_search: NoSearch,
     guard: Guard,
 }
 
@@ -261,9 +263,8 @@ impl DestinationDriver {
 
     fn start_xl(&mut self) -> anyhow::Result<()> {
         let Moving { xl, run, name, .. } = &*self.driver.domain;
-        let noted = run.read(name).ok().flatten();
-        let xl = noted.map_or_else(|| xl.program.clone(), |domain| sharing::without_search(&xl.program, &domain));
-        let mut command = xl.command(&["migrate-receive"]);
+        self.no_search = run.read(name).ok().flatten().as_ref().map(NoSearch::of).unwrap_or_default();
+        let mut command = self.no_search.applied_to(&xl.program).command(&["migrate-receive"]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut running = Process::start(command, "xl")?;
         let input = running.group.leader.stdin.take().map(OwnedFd::from);
