@@ -87,7 +87,8 @@ impl Conf {
                  expected_votes"
             ));
         }
-        if self.voters().len() <= 2 || next.two_node || next.watchdog.is_none() {
+        let is_hasty = next.may_become_pair() && !next.can_fence_each_other(two);
+        if self.voters().len() <= 2 || next.two_node && !is_hasty || next.watchdog.is_none() {
             return None;
         }
         Some(format!(

@@ -49,6 +49,9 @@ pub struct Hello {
     /// Whether the sender lets `quorum_grace` change while watchdogs are armed, and waits for a long restart.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub changes_grace: bool,
+    /// Whether the sender's log has such a change, so that only nodes which can follow it may read that log.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_changed_grace: bool,
     /// The sender's release of fivenines. `cluster-stat nodes` prints it; the engine does not compare it.
     #[serde(default = "before_numbers")]
     pub version: String,
@@ -123,6 +126,9 @@ impl Hello {
         }
         if theirs.node == self.node {
             return Some(format!("calls itself node {}, which is this one", theirs.node));
+        }
+        if self.has_changed_grace && !theirs.changes_grace {
+            return Some(format!("runs fivenines {}, and quorum_grace has been changed: upgrade it", theirs.version));
         }
         if self.config_version >= theirs.config_version && !self.nodes.contains(&theirs.node) {
             return Some(format!(
@@ -444,6 +450,7 @@ mod tests {
             shrinks: false,
             tells_log: false,
             changes_grace: false,
+            has_changed_grace: false,
             version: "1.2.3".into(),
             boot: "b".into(),
             store: "s".into(),
@@ -474,6 +481,9 @@ mod tests {
         // Node 9 is accepted: it is in a newer configuration, which this node does not know yet.
         let later = Hello { node: NodeId(9), config_version: 2, nodes: NodeId::all(&[1, 2, 9]), ..theirs.clone() };
         assert_eq!(ours.conflict(&later), None);
+        let changed = Hello { has_changed_grace: true, ..ours.clone() };
+        assert!(changed.conflict(&theirs).unwrap().ends_with("upgrade it"));
+        assert_eq!(changed.conflict(&Hello { changes_grace: true, ..theirs.clone() }), None);
         assert!(refused(Hello { nodes: NodeId::all(&[2, 9]), ..later.clone() }).contains("it was removed"));
         let grown = Hello { voters: NodeId::all(&[1, 2, 3]), ..theirs.clone() };
         assert!(refused(grown.clone()).contains("other nodes"));

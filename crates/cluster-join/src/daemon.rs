@@ -34,6 +34,8 @@ use crate::watchdog::Guard;
 
 /// How long a stopping daemon keeps running to hand the leadership over to another node.
 const HANDOVER: Duration = Duration::from_millis(500);
+/// How long it keeps running to announce its restart, if that gains time. An election or a slow disk may lie in between.
+const ANNOUNCING: Duration = Duration::from_secs(3);
 /// How often the greeting for new sessions is renewed, because the facts in it change.
 const HELLO_MS: u64 = 50;
 /// The retry interval for a write that failed because the disk is full.
@@ -127,7 +129,7 @@ impl Daemon {
                 log(format_args!("stopping"));
                 let now = self.now();
                 self.engine.step(now, Event::Stop);
-                stop_by = Some(Instant::now() + HANDOVER);
+                stop_by = Some(Instant::now() + if self.engine.restarts_long() { ANNOUNCING } else { HANDOVER });
             }
             if found.file {
                 self.file_done()?;

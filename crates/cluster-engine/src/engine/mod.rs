@@ -238,6 +238,12 @@ impl Engine {
         self.view.leads() || self.leases.is_disarming(&self.view) || !self.calls.is_idle()
     }
 
+    /// Whether this host's watchdog gets more time once the end of the daemon is in the log.
+    #[must_use]
+    pub fn restarts_long(&self) -> bool {
+        self.view.restarts_long()
+    }
+
     /// Whether the client of this connection holds a lock or a key, or has an undecided call that may give it one.
     #[must_use]
     pub fn may_hold(&self, connection: u64) -> bool {
@@ -300,6 +306,7 @@ impl Engine {
             shrinks: true,
             tells_log: true,
             changes_grace: true,
+            has_changed_grace: view.state.has_changed_grace,
             version: env!("CARGO_PKG_VERSION").into(),
             boot: view.boot.clone(),
             store: view.identity.store.clone(),

@@ -144,6 +144,10 @@ impl Configured {
         self.stored.get(&id)
     }
 
+    pub(super) fn is_witness(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|facts| facts.witness)
+    }
+
     #[must_use]
     pub fn grace_ms(&self) -> Option<u64> {
         Some(self.watchdog.as_ref()?.grace_ms)

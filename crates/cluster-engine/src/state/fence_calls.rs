@@ -192,7 +192,8 @@ impl State {
             return Err(Refusal::new(ErrorKind::Busy, format!("{name}: it holds something and stays armed")));
         }
         let Some(member) = self.members.get_mut(&node) else { return Ok(Value::Done {}) };
-        member.restarts_long = false;
+        // A daemon that has announced its end may be using the longer grace already.
+        member.restarts_long &= armed && member.restarts;
         if member.armed != armed {
             member.armed = armed;
             let why = if armed { "its watchdog runs before it is granted anything" } else { "it holds nothing" };

@@ -25,6 +25,7 @@ impl State {
     pub(super) fn change_grace(&mut self, version: u32, [from, to]: [u64; 2]) {
         let (shortest, longest) = self.grace.as_ref().map_or((from, from), |it| (it.shortest_ms, it.longest_ms));
         let waiting = self.members.keys().copied().collect();
+        self.has_changed_grace = true;
         self.grace = Some(GraceChange { version, shortest_ms: shortest.min(to), longest_ms: longest.max(to), waiting });
     }
 
@@ -35,11 +36,17 @@ impl State {
     }
 
     /// Ends the change when nobody is left to wait for. A node that has left or is fenced must join before it arms its
-    /// watchdog, and knows the new grace by then. A lost node may come back with the former one.
+    /// watchdog, and knows the new grace by then. A lost host may come back with the former one, which harms only if
+    /// that was longer, or if it is armed and must be outlasted.
     pub(super) fn settle_grace(&mut self) {
         let Some(change) = &mut self.grace else { return };
+        let has_grown = self.configured.grace_ms() == Some(change.longest_ms);
         let may_feed = |node: &NodeId| {
-            self.members.get(node).is_some_and(|member| matches!(member.standing, Standing::Member | Standing::Lost))
+            self.members.get(node).is_some_and(|member| match member.standing {
+                Standing::Member => true,
+                Standing::Lost => member.armed || !has_grown && !self.configured.is_witness(*node),
+                _ => false,
+            })
         };
         change.waiting.retain(may_feed);
         if change.waiting.is_empty() {

@@ -56,6 +56,9 @@ pub struct State {
     pub forced: (u64, NodeId),
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace: Option<GraceChange>,
+    /// The log has entries about such a change, which older releases would skip.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub has_changed_grace: bool,
 }
 
 /// What the local engine must do after a command is applied.

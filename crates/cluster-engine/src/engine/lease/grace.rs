@@ -34,7 +34,9 @@ impl View {
         // A daemon that speaks for a former run may have a lease before it has read the change that this run has confirmed.
         let confirmed = self.grace_at_start.filter(|_| self.speaks_for_former());
         let grace = self.graces().chain(confirmed).min().unwrap_or_default();
-        if self.stopping { self.for_restart(self.me(), grace) } else { grace }
+        // Only this run's own announcement counts. The others may have seen the end of an earlier one.
+        let has_announced = self.stopping && self.listens() && self.member(self.me()).is_some_and(|it| it.restarts);
+        if has_announced { self.for_restart(self.me(), grace) } else { grace }
     }
 
     /// The other nodes that are not known to understand a change of the grace, and a long restart.
@@ -42,7 +44,7 @@ impl View {
         // A node that is being added has nothing to forget, but one that is being removed may still lead.
         let is_fixed = |node: &NodeId| match self.peers.hello(*node) {
             Some(hello) => !hello.changes_grace,
-            None => next.node(*node).is_some(),
+            None => next.node(*node).is_some() && !self.state.has_changed_grace,
         };
         self.conf.nodes.iter().map(|node| node.id).filter(|node| *node != self.me()).filter(is_fixed).collect()
     }

@@ -154,7 +154,7 @@ fn is_off(now: Now, view: &View, node: NodeId) -> bool {
 fn gains(view: &View, voters: &[NodeId]) -> bool {
     let knows = |node: NodeId| node == view.me() || view.peers.hello(node).is_some_and(|hello| hello.shrinks);
     match *voters {
-        [one, other] => view.could_be_pair([one, other]) && knows(one) && knows(other),
+        [one, other] => view.could_be_pair([one, other]) && view.state.grace.is_none() && knows(one) && knows(other),
         _ => voters.len() > 2,
     }
 }
