@@ -14,6 +14,7 @@ use fence::Agents;
 use nines_cli::log;
 use nines_proto::ctl::FenceNode;
 
+use crate::network::Links;
 use crate::plan::Plan;
 use crate::survey::Survey;
 use crate::{args, require};
@@ -56,27 +57,31 @@ fn grace(conf: &Conf, seals: impl IntoIterator<Item = Option<Duration>>) -> Dura
     needed.chain([SHORT_FLAP, conf.token * 3]).max().unwrap_or(longest).min(longest)
 }
 
-/// Gives the cluster its watchdog. Or raises the grace of a cluster that has one, if a new host cannot seal itself.
-pub fn plan_watchdog(plan: &mut Plan, survey: &Survey, conf: &mut Conf, is_new: bool) -> Result<()> {
+/// Gives the cluster its watchdog. Or raises the grace of a cluster that has one, if a host that is set up now needs that.
+pub fn plan_watchdog(plan: &mut Plan, survey: &Survey, links: &[Links], conf: &mut Conf, is_new: bool) -> Result<()> {
     let delay = conf.fence_daemon.post_fail_delay;
-    let asked = survey.xen_hosts().filter(|host| is_new || host.is_new && conf.watchdog.is_some());
+    // The way to the other nodes can be tried only once all have their addresses.
+    let known = links.iter().filter(|_| links.iter().all(|it| !it.is_unset));
+    let addresses = String::from_iter(known.map(|it| format!("address {}:{}\n", it.address.ip, conf.port)));
+    let asked = survey.xen_hosts().filter(|host| is_new || (host.is_new || host.is_named) && conf.watchdog.is_some());
     let mut seals = Vec::new();
     for host in asked {
-        let answer = host.shell.call(&["try_seal"]).with_context(|| host.name.clone())?;
+        let answer = host.shell.call(&["try_seal", &addresses]).with_context(|| host.name.clone())?;
         seals.push(answer.trim().parse().ok().map(Duration::from_millis));
         if seals.last() == Some(&None) {
             plan.notes.push(format!("Without a majority {} is reset, not sealed: {}.", host.name, answer.trim()));
         }
     }
+    let grace = grace(conf, seals);
     if is_new {
-        let (timeout, grace) = ((conf.token * 4).as_secs().max(10), grace(conf, seals));
+        let timeout = (conf.token * 4).as_secs().max(10);
         return plan.update(survey.local(), conf, "the watchdog", |xml| xml.add_watchdog(timeout, grace, delay));
     }
-    if seals.contains(&None) { raise_grace(plan, survey, conf) } else { Ok(()) }
+    // An administrator may have chosen less than this program ever does.
+    if grace > self::grace(conf, []) { raise_grace(plan, survey, conf, grace) } else { Ok(()) }
 }
 
-fn raise_grace(plan: &mut Plan, survey: &Survey, conf: &mut Conf) -> Result<()> {
-    let grace = grace_of_pair(conf.fence_daemon.post_fail_delay);
+fn raise_grace(plan: &mut Plan, survey: &Survey, conf: &mut Conf, grace: Duration) -> Result<()> {
     plan.update(survey.local(), conf, &format!("a quorum_grace of {} s", grace.as_secs()), |xml| {
         with_grace_of_at_least(&xml.0, grace).map(|raised| xml.0 = raised)
     })
@@ -136,9 +141,6 @@ pub fn plan_device(survey: &Survey, args: &args::Device) -> Result<Plan> {
     let options = device.attributes.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let attributes: Vec<_> = [("agent", device.agent.as_str())].into_iter().chain(options).collect();
     plan.update(survey.local(), &mut conf, &device.name, |xml| xml.set_device(&node, &device.name, &attributes))?;
-    if conf.may_become_pair() {
-        raise_grace(&mut plan, survey, &mut conf)?;
-    }
 
     let question = status_question(&device, &node)?;
     // A host often cannot reach its own IPMI, and never needs to.
@@ -149,6 +151,10 @@ pub fn plan_device(survey: &Survey, args: &args::Device) -> Result<Plan> {
     }
     if let Some(host) = others.first() {
         plan.step(host, format!("cluster-fence test {node}"), &["record_test", &node]);
+    }
+    if conf.may_become_pair() {
+        let grace = grace_of_pair(conf.fence_daemon.post_fail_delay);
+        raise_grace(&mut plan, survey, &mut conf, grace)?;
     }
     plan.notes.extend(verdict(&conf));
     Ok(plan)

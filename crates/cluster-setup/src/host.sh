@@ -96,11 +96,11 @@ facts() {
         --argjson grub_has_dom0_mem "$(is grep dom0_mem= /boot/grub/grub.cfg)" '$ARGS.named'
 }
 
-# Prints how many milliseconds the seal's inquiries take, or why this host cannot be sealed.
+# try_seal ADDRESSES: prints how many milliseconds the seal's inquiries take, or why this host cannot be sealed.
 try_seal() {
     [ -x /etc/cluster/seal ] || { echo '/etc/cluster/seal is not executable' && return; }
     began=$(date +%s%3N)
-    if told=$(/etc/cluster/seal try 2>&1 </dev/null); then echo $(($(date +%s%3N) - began)); else echo "$told" | tail -n 1; fi
+    if told=$(printf %s "$1" | /etc/cluster/seal try 2>&1); then echo $(($(date +%s%3N) - began)); else echo "$told" | tail -n 1; fi
 }
 
 # The extents that a rebuilt copy has left are nobody's data.

@@ -42,7 +42,7 @@ pub fn plan(survey: &Survey, args: &Hosts, transport: Option<Transport>) -> Resu
     survey.dropped.iter().for_each(|address| plan.drop_export(survey.named(), address));
     let mut conf = start(&mut plan, survey, &hosts)?;
     // Only when the third vote counts: with two, the watchdog would reset the survivor of a failure too.
-    fencing::plan_watchdog(&mut plan, survey, &mut conf, adds_watchdog)?;
+    fencing::plan_watchdog(&mut plan, survey, &links, &mut conf, adds_watchdog)?;
     trials::after_joining(&mut plan, &hosts);
     storage::fill_group(&mut plan, survey, &exports, args.vg.as_deref())?;
 
