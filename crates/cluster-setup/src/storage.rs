@@ -20,10 +20,9 @@ const STABLE: [&str; 7] =
 /// A disk of this size gets a metadata area for 2,700 raid1 volumes. LVM's default holds 339, and no area can grow.
 const LARGE: u64 = 16 << 30;
 
-/// What LVM keeps in front of the extents of a new disk with this many bytes.
-pub fn head(bytes: u64) -> u64 {
-    if bytes >= LARGE { 8 << 20 } else { 1 << 20 }
-}
+/// What LVM keeps in front of the extents: by default, and with that larger area.
+pub const HEAD: u64 = 1 << 20;
+pub const LARGE_HEAD: u64 = 8 << 20;
 
 fn stable_name(links: &[String]) -> Option<&String> {
     let plain = || links.iter().filter(|link| !link.contains([' ', '"', '\\']));
@@ -105,8 +104,9 @@ pub fn fill_group(plan: &mut Plan, survey: &Survey, exports: &Exports, wanted: O
     }
     for (index, (host, disk)) in new.into_iter().enumerate() {
         let verb = if index == 0 && !clustered.contains(&name) { "vgcreate" } else { "vgextend" };
-        let area = format!("{}k", (head(disk.bytes) >> 10) - 4);
-        let size = if disk.bytes >= LARGE && disk.id.is_empty() { &["--metadatasize", &area][..] } else { &[] };
+        let area = format!("{}k", (LARGE_HEAD >> 10) - 4);
+        let is_roomy = disk.bytes >= LARGE && disk.id.is_empty() && !survey.needs_all_room;
+        let size = if is_roomy { &["--metadatasize", &area][..] } else { &[] };
         let call = [&["vg-tool", verb][..], size, &[name, &disk.path]].concat();
         plan.step(host, call.join(" "), &call);
     }

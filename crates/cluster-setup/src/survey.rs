@@ -50,6 +50,8 @@ pub struct Survey {
     /// For `replace`: the node that the new one takes the place of, and the named host's exports of dead disks.
     pub replaced: Option<ClusterNode>,
     pub dropped: Vec<String>,
+    /// For `replace`: the data fits on the new disks only beside a small metadata area.
+    pub needs_all_room: bool,
     /// The nodes that need not be up.
     pub skipped: Vec<String>,
 }

@@ -11,7 +11,7 @@ use crate::args::Replacement;
 use crate::facts::Pv;
 use crate::plan::Plan;
 use crate::require;
-use crate::storage::head;
+use crate::storage::{HEAD, LARGE_HEAD};
 use crate::survey::{Host, Survey, ask};
 
 /// Accepts the named disks that the node `old` has had. Each keeps its address, by which the records know its copies.
@@ -126,11 +126,20 @@ impl Parting {
         Ok(())
     }
 
+    /// The bytes that the data needs, and those that the new disks hold behind a `head` of this size.
+    fn room(&self, new: &Host, head: u64) -> (u64, u64) {
+        let extent = self.pvs.first().map_or(1, |pv| pv.extent.max(1));
+        let room = new.disks.iter().map(|disk| disk.bytes.saturating_sub(head) / extent * extent).sum();
+        (self.pvs.iter().map(|pv| pv.used).sum(), room)
+    }
+
+    pub fn needs_all_room(&self, new: &Host) -> bool {
+        let (needed, room) = self.room(new, LARGE_HEAD);
+        room < needed
+    }
+
     fn check_room(&self, new: &Host) -> Result<()> {
-        let Some(Pv { extent, .. }) = self.pvs.first() else { return Ok(()) };
-        let needed: u64 = self.pvs.iter().map(|pv| pv.used).sum();
-        let room: u64 =
-            new.disks.iter().map(|disk| disk.bytes.saturating_sub(head(disk.bytes)) / extent.max(&1) * extent).sum();
+        let (needed, room) = self.room(new, HEAD);
         require!(
             room >= needed,
             "the data needs {} MiB, and the new disk holds {}: take a larger one, or name a second one after a comma",

@@ -51,6 +51,7 @@ pub fn plan(args: &Replacement) -> Result<Plan> {
     let vg = parting.group().or(args.vg.as_deref()).map(str::to_owned);
     let options = Hosts { hosts: Vec::new(), witness: None, network: args.network.clone(), vg, no_watchdog: true };
     survey.dropped = parting.dead_exports(&survey);
+    survey.needs_all_room = parting.needs_all_room(survey.named());
     let mut plan = join::plan(&survey, &options, None)?;
     parting.plan(&mut plan, &survey, &records);
     if let Some(node) = &survey.replaced {
