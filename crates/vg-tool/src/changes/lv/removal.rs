@@ -12,6 +12,7 @@ use crate::args::stop::{Context, Result, Stop};
 use crate::changes::forecast;
 use crate::changes::opened::Opened;
 use crate::changes::session::Session;
+use crate::devices::TRANSIENT;
 use crate::devices::{is_merging, mappable, usage};
 
 /// Deactivates the volumes `names` and their dependents, all of which the command then removes from the group. Asks
@@ -41,7 +42,9 @@ pub fn deactivate(session: &Session, opened: &mut Opened, names: &[String]) -> R
         all.retain(|other| other.id == lv.id || roles.is_visible(other));
         let has_pool = || vg.lvs.iter().any(|pool| pool.is_pool() && !names.contains(&pool.name));
         confirm(session, &vg, lv, &all, roles.role(lv) == Role::Spare && has_pool())?;
-        opened.archive(session)?;
+        if lv.tags.iter().all(|tag| tag != TRANSIENT) {
+            opened.archive(session)?;
+        }
         for other in all.iter().skip(1).chain([&lv]).filter(|other| seen.insert(other.id)) {
             // A snapshot's devices are removed when the metadata is written, or earlier together with its origin.
             if vg.snapshot(other).is_some() {
