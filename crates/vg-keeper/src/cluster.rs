@@ -37,11 +37,11 @@ impl Cluster {
 
     /// Reads the cluster's present state, and whether it has quorum. `None`: cluster-join does not answer.
     pub fn read(&mut self) -> Option<(Known, bool)> {
-        self.mark = self.with(mark).ok();
-        let (news, trouble) = match self.with(read) {
-            Ok((known, quorate, broken)) => (Some((known, quorate)), broken.join("; ")),
-            Err(error) => (None, error.to_string()),
+        let (mark, news, trouble) = match self.with(|client| Ok((mark(client)?, read(client)?))) {
+            Ok((mark, (known, quorate, broken))) => (Some(mark), Some((known, quorate)), broken.join("; ")),
+            Err(error) => (None, None, error.to_string()),
         };
+        self.mark = mark;
         self.trouble.report("", &trouble);
         news
     }

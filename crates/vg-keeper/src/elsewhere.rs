@@ -57,7 +57,7 @@ fn follow(socket: Option<&Path>, trouble: &mut Trouble) -> Result<(), ClientErro
             let mut holders = client.locks()?.into_iter().filter(is_lock).flat_map(|lock| lock.granted);
             // Only a volume that is active here needs a reload. Any other gets the new size when it is activated.
             if holders.any(|holder| holder.node == node)
-                && let Err(why) = refresh(&[format!("/dev/{}", entry.value)])
+                && let Err(why) = refresh(&[format!("/dev/{}", entry.value)]).1
             {
                 failures.push(format!("{}: has grown, and does not get its new table: {why}", clean(&entry.value)));
                 continue;
@@ -73,25 +73,28 @@ fn follow(socket: Option<&Path>, trouble: &mut Trouble) -> Result<(), ClientErro
 }
 
 /// Runs `vg-tool lvchange --refresh`.
-///
-/// # Errors
-/// vg-tool has failed. The error is its message.
-pub fn refresh(paths: &[String]) -> Result<(), String> {
-    vg_tool(&Vec::from_iter(["lvchange", "--refresh"].into_iter().chain(paths.iter().map(String::as_str))))
+/// Returns all that vg-tool has said, and its error.
+pub fn refresh(paths: &[String]) -> (String, Result<(), String>) {
+    run(&Vec::from_iter(["lvchange", "--refresh"].into_iter().chain(paths.iter().map(String::as_str))))
 }
 
 /// Runs vg-tool.
 ///
 /// # Errors
-/// As [`refresh`].
+/// It has failed. The error is its message.
 pub fn vg_tool(args: &[&str]) -> Result<(), String> {
+    run(args).1
+}
+
+fn run(args: &[&str]) -> (String, Result<(), String>) {
     let mut command = Command::new("vg-tool");
     command.args(args).stdin(Stdio::null());
-    let output = unblock_signals(&mut command).output().map_err(|error| format!("vg-tool: {error}"))?;
-    if output.status.success() {
-        return Ok(());
-    }
+    let output = match unblock_signals(&mut command).output() {
+        Ok(output) => output,
+        Err(error) => return (String::new(), Err(format!("vg-tool: {error}"))),
+    };
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
     // Drop vg-tool's warnings about a missing disk, because it repeats them at each call.
-    let text = String::from_utf8_lossy(&output.stderr);
-    Err(text.lines().filter(|line| !line.contains("WARNING: ")).map(str::trim).collect::<Vec<_>>().join(" "))
+    let error = text.lines().filter(|line| !line.contains("WARNING: ")).map(str::trim).collect::<Vec<_>>().join(" ");
+    (text, if output.status.success() { Ok(()) } else { Err(error) })
 }

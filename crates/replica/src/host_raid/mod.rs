@@ -18,3 +18,5 @@ pub const LEGS: &str = "-real";
 /// A host begins a long resync only while fewer than this many resyncs run there. More would not end sooner, and each
 /// queues its requests in front of the guests'.
 pub const RESYNCS: usize = 2;
+/// What vg-tool says of a leg that it leaves out for that reason. vg-keeper looks for it.
+pub const WAITS: &str = "its resync begins when another one has ended";

@@ -123,10 +123,11 @@ impl LegFacts<'_> {
         self.table.is_raid && !self.table.is_changing && self.has_truth()
     }
 
-    /// Whether the hosts of all stale legs are away.
+    /// Whether all stale legs have gone away with their hosts in the last three minutes, in which a failover ends.
     #[must_use]
-    pub fn lacks_host(&self) -> bool {
-        self.mirror.legs.iter().all(|leg| leg.copy.is_in_sync() || self.known.is_away(&leg.copy.home))
+    pub fn has_just_lost_host(&self) -> bool {
+        let mut stale = self.mirror.legs.iter().map(|leg| &leg.copy).filter(|copy| !copy.is_in_sync());
+        stale.all(|copy| self.known.is_away(&copy.home) && self.now.abs_diff(copy.since) < 180)
     }
 
     #[must_use]

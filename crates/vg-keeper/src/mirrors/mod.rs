@@ -30,6 +30,8 @@ const STEADY: Duration = Duration::from_millis(900);
 const SUSPENDED: Duration = Duration::from_secs(3);
 /// How long writes may wait for vg-tool after a leg or log was failed. Then vg-keeper reloads the table itself.
 const HELD: Duration = Duration::from_secs(10);
+/// No batch of short resyncs begins while this many run, because each queues its requests in front of the guests'.
+const ALL_RESYNCS: usize = 2 * RESYNCS;
 
 #[derive(Debug, Default)]
 pub struct Mirrors {
@@ -52,31 +54,40 @@ pub fn hold(control: &Control, keeper: &mut Rounds, gates: &Gates, devices: &[De
     }
 }
 
+fn running_resyncs(devices: &[Device]) -> usize {
+    devices.iter().filter(|device| device.table.is_resyncing() && !device.table.has_stopped()).count()
+}
+
 /// How many more long resyncs this host may begin. vg-tool keeps to that too, and only it knows whether a resync by the
 /// bitmap is long.
 fn free_turns(devices: &[Device]) -> usize {
-    let is_running = |table: &Table| table.is_resyncing() && !table.has_stopped();
-    RESYNCS.saturating_sub(devices.iter().filter(|device| is_running(&device.table)).count())
+    RESYNCS.saturating_sub(running_resyncs(devices))
 }
 
-/// The step for each volume that has a part on this host, with the volume's index in `known.mirrors`.
-fn steps<'a>(devices: &'a [Device], view: &View, gates: &Gates) -> Vec<(usize, &'a Device, Step)> {
+/// The step for each volume that has a part on this host, with the volume's index in `known.mirrors`, and whether it is
+/// known to begin a long resync.
+fn steps<'a>(
+    devices: &'a [Device],
+    view: &View,
+    gates: &Gates,
+    refreshes: &Refreshes,
+) -> Vec<(usize, &'a Device, Step, bool)> {
     let known = &view.known;
     let indexes: BTreeMap<_, _> = known.mirrors.iter().enumerate().map(|(index, stored)| (&stored.id, index)).collect();
-    let turns = free_turns(devices);
+    let running = running_resyncs(devices);
     let step = |device: &'a Device| {
         let index = *indexes.get(&device.id)?;
         let mirror = Some(&known.mirrors[index].mirror).filter(|it| it.parts().any(|id| gates.contains_key(id)))?;
         let facts = LegFacts { mirror, gates, table: &device.table, known, now: now() };
-        let step = match decide(&facts, view.quorate)? {
+        let is_long = facts.needs_full_resync() || refreshes.waits_for_turn(&device.path);
+        match decide(&facts, view.quorate)? {
             // The guest runs, and the new table only frees devices. That waits for a failover, which needs the same lock.
             Step::Reload if facts.goes_on_degraded() => {
-                (!known.awaits_starts || !facts.lacks_host()).then_some(Step::Heal)?
+                (!known.awaits_starts || !facts.has_just_lost_host()).then_some((index, device, Step::Heal, false))
             }
-            Step::Heal if turns == 0 && facts.needs_full_resync() => return None,
-            step => step,
-        };
-        Some((index, device, step))
+            Step::Heal if running >= if is_long { RESYNCS } else { ALL_RESYNCS } => None,
+            step => Some((index, device, step, is_long)),
+        }
     };
     devices.iter().filter_map(step).collect()
 }
@@ -98,8 +109,8 @@ fn fail(control: &Control, sectors: &Sectors, gates: &Gates, ids: &[String]) -> 
 impl Mirrors {
     /// Whether no step is due for any mirrored volume, according to the cached cluster state.
     pub fn can_rest(volumes: &Volumes, view: &View, gates: &Gates, refreshes: &Refreshes) -> bool {
-        let is_due = |(_, device, step): &(usize, &Device, Step)| *step != Step::Heal || refreshes.is_due(&device.path);
-        !steps(&volumes.mirrored, view, gates).iter().any(is_due) && volumes.unconverted(view).next().is_none()
+        let is_due = |(_, device, step, _): &(usize, &Device, Step, bool)| *step != Step::Heal || refreshes.is_due(&device.path);
+        !steps(&volumes.mirrored, view, gates, refreshes).iter().any(is_due) && volumes.unconverted(view).next().is_none()
     }
 
     /// Whether a volume has waited for its refresh at the last look.
@@ -124,11 +135,12 @@ impl Mirrors {
     ) -> bool {
         let (former, mut done) = (std::mem::take(&mut self.due), false);
         volumes.unconverted(view).for_each(|path| refreshes.hurry(path));
-        let (mut steps, mut healing) = (steps(&volumes.mirrored, view, gates), Vec::new());
+        let (mut steps, mut healing) = (steps(&volumes.mirrored, view, gates, refreshes), Vec::new());
+        let turns = free_turns(&volumes.mirrored);
         // Each record waits for the disks of a majority. A guest that begins to write meanwhile is the next one.
         while !steps.is_empty() {
-            let next = steps.iter().position(|(_, device, _)| has_waiting_request(device, gates)).unwrap_or(0);
-            let (index, Device { path, table, .. }, step) = steps.remove(next);
+            let next = steps.iter().position(|(_, device, ..)| has_waiting_request(device, gates)).unwrap_or(0);
+            let (index, Device { path, table, .. }, step, is_long) = steps.remove(next);
             let stored = &mut view.known.mirrors[index];
             let is_same = |(revision, due, _): &&(u64, Step, Instant)| {
                 *revision == stored.revision && std::mem::discriminant(due) == std::mem::discriminant(&step)
@@ -173,12 +185,12 @@ impl Mirrors {
                     refreshes.hurry(path);
                 }
                 Step::Reload => {}
-                Step::Heal if table.is_raid => healing.push(path.clone()),
+                Step::Heal if table.is_raid => healing.push((path.clone(), is_long)),
                 // vg-tool counts only the resyncs of raid1, so another volume has a run of its own.
-                Step::Heal => refreshes.in_turn(vec![path.clone()]),
+                Step::Heal => refreshes.in_turn(vec![(path.clone(), is_long)], turns),
             }
         }
-        refreshes.in_turn(healing);
+        refreshes.in_turn(healing, turns);
         done
     }
 }

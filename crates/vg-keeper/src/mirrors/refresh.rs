@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use replica::host_raid::WAITS;
+
 use crate::elsewhere::refresh;
 use crate::trouble::Trouble;
 
@@ -19,9 +21,12 @@ const BATCH: usize = 8;
 pub struct Refreshes {
     /// The runs for each volume, by its path.
     runs: BTreeMap<String, Runs>,
-    /// The threads that run vg-tool, with the paths that each has got. They return the error message, if any.
-    threads: Vec<(Vec<String>, JoinHandle<String>)>,
+    /// The threads that run vg-tool, with the paths that each has got.
+    threads: Vec<(Vec<String>, JoinHandle<Answer>)>,
 }
+
+/// What [`refresh`] returns.
+type Answer = (String, Result<(), String>);
 
 #[derive(Debug)]
 struct Runs {
@@ -29,6 +34,8 @@ struct Runs {
     /// When the last run began, or was seen to have ended.
     ended: Instant,
     count: u32,
+    /// The last run has left a leg out, because its resync is long.
+    waits: bool,
     trouble: Trouble,
 }
 
@@ -38,8 +45,10 @@ impl Refreshes {
         let ended = Vec::from_iter(self.threads.extract_if(.., |(_, thread)| thread.is_finished()));
         let any = !ended.is_empty();
         for (paths, thread) in ended {
-            let mut error = thread.join().ok();
-            for (_, runs) in self.runs.iter_mut().filter(|(path, _)| paths.contains(path)) {
+            let (said, mut error) = thread.join().map(|(said, result)| (said, result.err())).unwrap_or_default();
+            for (path, runs) in self.runs.iter_mut().filter(|(path, _)| paths.contains(path)) {
+                let leg = format!(" {}_rimage_", path.trim_start_matches("/dev/"));
+                runs.waits = said.lines().any(|line| line.contains(&leg) && line.contains(WAITS));
                 runs.trouble.report(&format!("{}: ", paths.join(" ")), &error.take().unwrap_or_default());
                 (runs.ended, runs.is_running) = (Instant::now(), false);
             }
@@ -62,6 +71,10 @@ impl Refreshes {
         self.runs.values_mut().for_each(|runs| runs.count = 0);
     }
 
+    pub fn waits_for_turn(&self, path: &str) -> bool {
+        self.runs.get(path).is_some_and(|runs| runs.waits)
+    }
+
     /// Whether [`in_turn`](Self::in_turn) would start a run.
     pub fn is_due(&self, path: &str) -> bool {
         let is_rested = |runs: &Runs| !runs.is_running && runs.ended.elapsed() >= (PAUSE * runs.count).min(LONGEST);
@@ -71,11 +84,13 @@ impl Refreshes {
     }
 
     /// Starts one vg-tool for the first of these volumes, unless it is running for any volume. It leaves out those for
-    /// which it has recently finished. Those that were tried least come first.
-    pub fn in_turn(&mut self, mut paths: Vec<String>) {
-        paths.retain(|path| self.is_due(path));
-        paths.sort_by_key(|path| self.runs.get(path).map(|runs| runs.count));
-        paths.truncate(BATCH);
+    /// which it has recently finished. Those that were tried least come first. Each has a flag for a long resync, of
+    /// which `turns` may begin.
+    pub fn in_turn(&mut self, mut due: Vec<(String, bool)>, mut turns: usize) {
+        due.retain(|(path, _)| self.is_due(path));
+        due.sort_by_key(|(path, _)| self.runs.get(path).map(|runs| runs.count));
+        due.retain(|(_, is_long)| turns.checked_sub(usize::from(*is_long)).inspect(|left| turns = *left).is_some());
+        let paths = Vec::from_iter(due.into_iter().take(BATCH).map(|(path, _)| path));
         if !paths.is_empty() {
             self.start(paths);
         }
@@ -90,10 +105,10 @@ impl Refreshes {
 
     fn start(&mut self, paths: Vec<String>) {
         for path in &paths {
-            let new = || Runs { is_running: false, ended: Instant::now(), count: 0, trouble: Trouble::default() };
+            let new = || Runs { is_running: false, ended: Instant::now(), count: 0, waits: false, trouble: Trouble::default() };
             let runs = self.runs.entry(path.clone()).or_insert_with(new);
             (runs.is_running, runs.ended, runs.count) = (true, Instant::now(), runs.count.saturating_add(1));
         }
-        self.threads.push((paths.clone(), thread::spawn(move || refresh(&paths).err().unwrap_or_default())));
+        self.threads.push((paths.clone(), thread::spawn(move || refresh(&paths))));
     }
 }

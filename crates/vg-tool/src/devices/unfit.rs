@@ -8,7 +8,7 @@ use md_format::Meta;
 use nines_cli::now;
 use nines_proto::records::copies::{Copy, SLOW, State, UNWRITABLE};
 use nines_proto::records::mirrors::{Mirror, whole_name};
-use replica::host_raid::{Health, LEGS, RESYNCS, Top};
+use replica::host_raid::{Found as Parts, Health, LEGS, RESYNCS, Top, WAITS, plan};
 
 use super::Activation;
 use super::wipe::{read_start_on_disk, write_start_on_disk};
@@ -78,11 +78,15 @@ impl Activation<'_> {
         // A volume that has never run as a mirror needs all its legs for that.
         let Some(of_source) = meta(*source).filter(|bytes| Meta::events(bytes).is_some()) else { return };
         for index in returning {
-            let mut merged = of_source.clone();
-            Meta::merge(&mut merged, &meta(*index).unwrap_or_default(), sectors);
-            if known.legs[*index].rebuild || Meta::dirty_bytes(&merged, sectors) >= LONG {
+            let (mut merged, own) = (of_source.clone(), meta(*index).unwrap_or_default());
+            Meta::merge(&mut merged, &own, sectors);
+            let mut metas = vec![None; unfit.len()];
+            (metas[*source], metas[*index]) = (Meta::read(&of_source, sectors), Meta::read(&own, sectors));
+            let found = Parts { legs: &[*source, *index], metas: &metas, is_running: false, sectors, now: now() };
+            let is_full = known.legs[*index].rebuild || !plan(known, &found).rebuilt.is_empty();
+            if is_full || Meta::dirty_bytes(&merged, sectors) >= LONG {
                 let name = &mirrored.legs[*index].image.name;
-                error(format_args!("WARNING: {}/{name}: its resync begins when another one has ended.", vg.name));
+                error(format_args!("WARNING: {}/{name}: {WAITS}.", vg.name));
                 unfit[*index] = Some(Unfit::Waiting);
             }
         }
