@@ -110,7 +110,10 @@ impl<F: Fn(&str) -> io::Result<String>> Counters<F> {
             |file: &str, word| fs::read_to_string(file).ok()?.split_whitespace().nth(word)?.parse::<u64>().ok();
         // The kernel's own limit is a quarter. The rest of that is for pvmove, and for the search for bad sectors.
         // A volume's former counters go when its backup is complete, so their successors take no more.
-        if !self.exist() && number(COUNTERS_MEMORY, 0).zip(number("/proc/meminfo", 1)).is_some_and(|(used, kib)| used >= (kib << 10) / 8)
+        if !self.exist()
+            && number(COUNTERS_MEMORY, 0)
+                .zip(number("/proc/meminfo", 1))
+                .is_some_and(|(used, kib)| used >= (kib << 10) / 8)
         {
             return Err(io::Error::other("the counters have an eighth of this host's memory already: raise dom0_mem"));
         }

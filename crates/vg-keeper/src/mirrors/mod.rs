@@ -109,8 +109,10 @@ fn fail(control: &Control, sectors: &Sectors, gates: &Gates, ids: &[String]) -> 
 impl Mirrors {
     /// Whether no step is due for any mirrored volume, according to the cached cluster state.
     pub fn can_rest(volumes: &Volumes, view: &View, gates: &Gates, refreshes: &Refreshes) -> bool {
-        let is_due = |(_, device, step, _): &(usize, &Device, Step, bool)| *step != Step::Heal || refreshes.is_due(&device.path);
-        !steps(&volumes.mirrored, view, gates, refreshes).iter().any(is_due) && volumes.unconverted(view).next().is_none()
+        let is_due =
+            |(_, device, step, _): &(usize, &Device, Step, bool)| *step != Step::Heal || refreshes.is_due(&device.path);
+        !steps(&volumes.mirrored, view, gates, refreshes).iter().any(is_due)
+            && volumes.unconverted(view).next().is_none()
     }
 
     /// Whether a volume has waited for its refresh at the last look.

@@ -105,7 +105,13 @@ impl Refreshes {
 
     fn start(&mut self, paths: Vec<String>) {
         for path in &paths {
-            let new = || Runs { is_running: false, ended: Instant::now(), count: 0, waits: false, trouble: Trouble::default() };
+            let new = || Runs {
+                is_running: false,
+                ended: Instant::now(),
+                count: 0,
+                waits: false,
+                trouble: Trouble::default(),
+            };
             let runs = self.runs.entry(path.clone()).or_insert_with(new);
             (runs.is_running, runs.ended, runs.count) = (true, Instant::now(), runs.count.saturating_add(1));
         }
