@@ -19,7 +19,7 @@ use crate::known::View;
 use crate::load::Load;
 use crate::sectors::Sectors;
 use crate::{Gates, Rounds};
-use decide::{LegFacts, Step, Table, decide};
+use decide::{LegFacts, Step, decide};
 pub use progress::Progress;
 pub use refresh::Refreshes;
 pub use volumes::{Device, Volumes};
