@@ -15,7 +15,7 @@ for number in 1 2 3; do
     echo "$pid" >"$tmp/$number.pid"
 done
 quorate 1 2 3
-for number in 1 2 3; do lock "$number" take --host "disk$number"; done
+for number in 1 2 3; do clvm-lock take --socket "$tmp/$number.sock" --host "disk$number"; done
 bound() { ctl 1 '{"id":1,"op":"fences"}' | jq '.ok.fences.nodes[2].bound'; }
 bound_is() { [ "$(bound)" = "$1" ]; }
 export CLUSTER_SOCKET="$tmp/1.sock"
