@@ -42,6 +42,8 @@ pub struct Failed {
 
 pub struct Restic<'a> {
     pub environment: BTreeMap<OsString, OsString>,
+    /// Reads only what a new machine would have. restic's cache hides damage in the repository's folders and indexes.
+    pub skips_cache: bool,
     stall: Duration,
     watch: Watch<'a>,
 }
@@ -63,7 +65,7 @@ impl<'a> Restic<'a> {
         ensure!(has_password, "set RESTIC_PASSWORD_FILE beside RESTIC_REPOSITORY: see domu-backup(8)");
         let mut environment = settings.for_restic()?;
         environment.entry("GOMEMLIMIT".into()).or_insert(MEMORY.into());
-        Ok(Self { environment, stall: settings.stall()?, watch })
+        Ok(Self { environment, skips_cache: false, stall: settings.stall()?, watch })
     }
 
     /// The free bytes of a repository that is a folder of this host.
@@ -75,7 +77,8 @@ impl<'a> Restic<'a> {
 
     pub fn command(&self, arguments: &[impl AsRef<OsStr>]) -> Command {
         let mut command = Command::new("restic");
-        command.args(arguments).envs(&self.environment).stdin(Stdio::null()).stdout(Stdio::piped());
+        command.args(arguments).args(self.skips_cache.then_some("--no-cache"));
+        command.envs(&self.environment).stdin(Stdio::null()).stdout(Stdio::piped());
         command
     }
 

@@ -13,8 +13,8 @@ use nines_cli::{log, now};
 use nines_proto::ctl::Mode;
 use nines_proto::records::{Backup, Repository, keys};
 
-use super::Outcome;
 use super::due::is_since;
+use super::{MEMORY, Outcome};
 use crate::backup::work::Work;
 use crate::backup::{lock, records};
 use crate::cluster::Cluster;
@@ -69,9 +69,9 @@ impl Care<'_> {
         checked.resize(PARTS, 0);
         checked.iter_mut().filter(|time| **time > began).for_each(|time| *time = 0);
         let part = (0..PARTS).min_by_key(|part| checked[*part]).unwrap_or(0);
-        if let Err(error) =
-            self.restic.run(&["check", "--quiet", "--with-cache", &format!("--read-data-subset={}/{PARTS}", part + 1)])
-        {
+        // restic makes itself an empty cache for this, by default in /tmp, which may be domain 0's memory.
+        let subset = format!("--read-data-subset={}/{PARTS}", part + 1);
+        if let Err(error) = self.restic.run(&["check", "--quiet", "--cache-dir", MEMORY, &subset]) {
             if !error.downcast_ref().is_some_and(|failed: &Failed| failed.is_damaged) {
                 return Err(error);
             }

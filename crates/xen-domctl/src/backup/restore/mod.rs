@@ -63,7 +63,8 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
     let (context, watch) = (work.context, || work.check());
     let settings =
         Some(Settings::of_environment()).filter(Settings::has_repository).map_or_else(|| Settings::read(""), Ok)?;
-    let restic = Restic::new(&settings, &watch)?;
+    let mut restic = Restic::new(&settings, &watch)?;
+    restic.skips_cache = args.check;
     let mut catalog = Catalog::read(&restic)?;
     if let Some(cluster) = &args.cluster {
         catalog.narrow(cluster);
