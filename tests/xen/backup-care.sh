@@ -9,3 +9,38 @@ a_repository
 mebibytes=16 a_guest web vg/web
 night web
 is_unchecked() { edit xen/repository 'del(.checked) | .pruned = 0'; }
+
+echo 'a restore calls a verification off, which is no failure'
+is_unchecked
+BEFORE_RESTIC='[ "$1" != check ] || { : >checks; exec sleep 60; }' timeout 30 domu-backup --all 2>care.log &
+care=$!
+wait_for 20 test -e checks
+domu-restore --restic web copy
+wait $care || fail "$(cat care.log)"
+grep 'is put off' care.log
+cmp vg/vg/web vg/vg/copy
+equal 'what counts as verified' "$(key xen/repository | jq '.checked // [] | length')" 0
+[ "$(du -k vg/vg/copy | cut -f 1)" -lt 4096 ] || fail 'blank pieces were written onto an erased volume'
+
+echo 'nothing is pruned under a restore'
+mkfifo morning
+BEFORE_RESTIC='case $* in dump*/volume0) : >begun; cat morning ;; esac' domu-restore --restic web second &
+restore=$!
+wait_for 20 test -e begun
+domu-backup --all
+equal 'the time of the last prune' "$(key xen/repository | jq '.pruned // 0')" 0
+: >morning
+wait $restore
+domu-backup --all
+key xen/repository | jq -e '.pruned > 0'
+
+echo "damage that this host's cache hides is found"
+for pack in $(cd cache/*/ && ls data/*/*); do
+    chmod u+w "repository/$pack"
+    printf rotten | dd of="repository/$pack" bs=1 seek=20 conv=notrunc status=none
+done
+domu-restore --restic web cached
+! domu-restore --check --restic web || fail 'the backup counts as whole'
+is_unchecked
+fails 2 domu-backup --all
+says 'the repository is damaged'

@@ -27,6 +27,8 @@ pub const NIGHTLY: &str = "nightly backup";
 pub const LOOK: Duration = Duration::from_millis(500);
 /// How long a command waits for a backup to clean up, in milliseconds.
 const CLEAN_UP_MS: u64 = 60_000;
+/// A request that waits for so many milliseconds is seen by the lock's holder.
+const SEEN_MS: u64 = 1500;
 /// How long a finished backup waits until its lock is free.
 const RELEASE: Duration = Duration::from_secs(5);
 
@@ -85,10 +87,39 @@ impl Lock {
     }
 }
 
-/// Takes the repository's lock for the returned connection. `None`: it was not free within `limit`.
+/// The repository's lock: shared for a restore, and exclusive for the care of the repository.
+pub struct RepositoryLock {
+    cluster: Option<Cluster>,
+    mode: Mode,
+}
+
+impl RepositoryLock {
+    pub fn new(cluster: Cluster, mode: Mode) -> Self {
+        Self { cluster: Some(cluster), mode }
+    }
+
+    /// A message, if the care has to give way. A restore goes on without a lock that it has lost. But it closes the
+    /// connection, because a restarted cluster-join kills whoever keeps one.
+    pub fn reason_to_end(&mut self) -> Option<String> {
+        let why = match self.cluster.as_mut()?.client.locks() {
+            Err(error) => {
+                self.cluster = None;
+                error.with_causes()
+            }
+            Ok(locks) => {
+                let waiter = locks.iter().find(|lock| lock.resource == REPOSITORY)?.waiting.first()?;
+                format!("a backup or a restore waits on {}", waiter.node)
+            }
+        };
+        (self.mode == Mode::Ex).then(|| format!("the care of the repository is put off: {}", clean(&why)))
+    }
+}
+
+/// Takes the repository's lock for the returned connection. `None`: it was not free within `limit`. Only a request for the
+/// shared lock waits where the holder can see it.
 pub fn repository(work: &Work<'_>, mode: Mode, limit: Duration) -> anyhow::Result<Option<Cluster>> {
     let (mut cluster, polling) = (work.context.cluster()?, Polling::new(limit, LOOK));
-    while !try_lock(&mut cluster, REPOSITORY, mode, "domu-backup")? {
+    while !try_lock(&mut cluster, REPOSITORY, mode, if mode == Mode::Ex { 0 } else { SEEN_MS }, "domu-backup")? {
         work.check()?;
         if !polling.again() {
             return Ok(None);
@@ -97,9 +128,11 @@ pub fn repository(work: &Work<'_>, mode: Mode, limit: Duration) -> anyhow::Resul
     Ok(Some(cluster))
 }
 
-fn try_lock(cluster: &mut Cluster, resource: &str, mode: Mode, note: &str) -> anyhow::Result<bool> {
-    match cluster.client.lock(resource, mode, Some(0), note) {
-        Err(error) if error.refusal().is_some_and(|refusal| refusal.kind == ErrorKind::Busy) => Ok(false),
+fn try_lock(cluster: &mut Cluster, resource: &str, mode: Mode, wait_ms: u64, note: &str) -> anyhow::Result<bool> {
+    match cluster.client.lock(resource, mode, Some(wait_ms), note) {
+        Err(error) if error.refusal().is_some_and(|it| matches!(it.kind, ErrorKind::Busy | ErrorKind::Timeout)) => {
+            Ok(false)
+        }
         taken => Ok(taken.map(|_| true)?),
     }
 }
@@ -111,7 +144,7 @@ fn take(cluster: &mut Cluster, name: &str, is_nightly: bool) -> anyhow::Result<(
     }
     // A killed backup's lock outlives it for a moment. A request that waits would call a backup off.
     for _ in 0..4 {
-        if try_lock(cluster, &resource(name), Mode::Ex, if is_nightly { NIGHTLY } else { "backup" })? {
+        if try_lock(cluster, &resource(name), Mode::Ex, 0, if is_nightly { NIGHTLY } else { "backup" })? {
             return Ok(());
         }
         sleep(LOOK);

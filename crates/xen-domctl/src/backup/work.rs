@@ -10,7 +10,7 @@ use nines_cli::{Exit, No, log};
 use nines_proto::records::{Use, Volume};
 use nines_sys::blk::Disk;
 
-use super::lock::{LOOK, Lock};
+use super::lock::{LOOK, Lock, RepositoryLock};
 use super::undo::{Step, Undo};
 use crate::context::Context;
 use crate::volume::Active;
@@ -24,6 +24,7 @@ pub struct Work<'a> {
     pub context: &'a Context,
     pub undo: Undo<'a>,
     pub lock: RefCell<Option<Lock>>,
+    pub repository: RefCell<Option<RepositoryLock>>,
     looked: Cell<Instant>,
     is_called_off: Cell<bool>,
 }
@@ -31,8 +32,16 @@ pub struct Work<'a> {
 impl<'a> Work<'a> {
     pub fn run<T>(context: &'a Context, job: impl FnOnce(&Self) -> anyhow::Result<T>) -> anyhow::Result<T> {
         let (looked, is_called_off) = (Instant::now().into(), false.into());
-        let work = Self { context, undo: Undo::new(context), lock: None.into(), looked, is_called_off };
+        let work = Self {
+            context,
+            undo: Undo::new(context),
+            lock: None.into(),
+            repository: None.into(),
+            looked,
+            is_called_off,
+        };
         let done = job(&work);
+        work.repository.take();
         let undo = || work.undo.all();
         let is_undone = work.lock.take().map_or_else(undo, |lock| lock.release_after(undo));
         match (done, is_undone) {
@@ -48,7 +57,8 @@ impl<'a> Work<'a> {
         ensure!(!self.is_called_off.get() && !self.context.is_interrupted(), CalledOff);
         if self.looked.get().elapsed() >= LOOK {
             self.looked.set(Instant::now());
-            if let Some(why) = self.lock.borrow_mut().as_mut().and_then(Lock::reason_to_end) {
+            let why = self.lock.borrow_mut().as_mut().and_then(Lock::reason_to_end);
+            if let Some(why) = why.or_else(|| self.repository.borrow_mut().as_mut()?.reason_to_end()) {
                 log(format_args!("{why}"));
                 self.is_called_off.set(true);
                 return Err(CalledOff.into());

@@ -1,5 +1,5 @@
 //! The nightly care of the repository: a part of it is read back, and old backups are removed. Both need it alone, so the
-//! host that finishes last does them for all.
+//! host that finishes last does them for all. They give way to a backup or a restore, and the next run takes them up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +15,8 @@ use nines_proto::records::{Backup, Repository, keys};
 
 use super::due::is_since;
 use super::{MEMORY, Outcome};
-use crate::backup::work::Work;
+use crate::backup::lock::RepositoryLock;
+use crate::backup::work::{CalledOff, Work};
 use crate::backup::{lock, records};
 use crate::cluster::Cluster;
 
@@ -29,26 +30,40 @@ pub fn unlock(restic: &Restic<'_>) -> anyhow::Result<()> {
     restic.run(&["unlock", "--quiet"]).map(drop).context("restic cannot open the repository")
 }
 
-pub(super) fn run(work: &Work<'_>, restic: &Restic<'_>, night: u64, outcome: &mut Outcome) -> anyhow::Result<()> {
+pub(super) fn run(
+    work: &Work<'_>,
+    restic: &Restic<'_>,
+    settings: &Settings,
+    night: u64,
+    outcome: &mut Outcome,
+) -> anyhow::Result<()> {
     let is_checked = |it: &Repository| it.checked.iter().chain(&it.damaged).any(|time| is_since(*time, night));
     let seen: Repository = records::last_seen(work.context, keys::REPOSITORY);
     if is_checked(&seen) && is_since(seen.pruned, night) && !outcome.has_saved && outcome.failed.is_empty() {
         return Ok(());
     }
     let record = change(&mut work.context.cluster()?, |it| it.since = it.since.or(Some(now())))?;
-    let Some(cluster) = lock::repository(work, Mode::Ex, RELEASE)? else { return Ok(()) };
+    let Some(locked) = lock::repository(work, Mode::Ex, RELEASE)? else { return Ok(()) };
     unlock(restic)?;
-    let mut care = Care { restic, catalog: Catalog::read(restic)?, cluster, record };
-    if !is_checked(&care.record) {
-        outcome.add("the verification", care.verify());
-    }
-    work.check()?;
-    // Do not prune a damaged repository: that could remove its only intact backup.
-    if care.record.damaged.is_none() {
-        let pruned = care.prune(outcome);
-        outcome.add("the removal of old backups", pruned);
-    }
-    Ok(())
+    let cared = Work::run(work.context, |work| {
+        work.repository.replace(Some(RepositoryLock::new(locked, Mode::Ex)));
+        let watch = || work.check();
+        let own = Restic::new(settings, &watch)?;
+        let mut care = Care { restic: &own, catalog: Catalog::read(&own)?, cluster: work.context.cluster()?, record };
+        // An error that comes of giving way is no failure. A restic that was killed for it has left its lock behind.
+        let gives_way = || work.check().inspect_err(|_| drop(unlock(restic)));
+        if !is_checked(&care.record) {
+            let verified = care.verify();
+            outcome.add("the verification", gives_way().map(|()| verified)?);
+        }
+        // Do not prune a damaged repository: that could remove its only intact backup.
+        if care.record.damaged.is_none() {
+            let pruned = care.prune(outcome);
+            outcome.add("the removal of old backups", gives_way().map(|()| pruned)?);
+        }
+        Ok(())
+    });
+    cared.or_else(|error| if error.is::<CalledOff>() { work.check() } else { Err(error) })
 }
 
 fn change(cluster: &mut Cluster, edit: impl Fn(&mut Repository)) -> anyhow::Result<Repository> {

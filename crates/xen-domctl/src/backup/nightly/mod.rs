@@ -94,7 +94,7 @@ pub fn run(context: &Context, snapshot_size: Option<u64>) -> anyhow::Result<()> 
         if !tried.is_empty() || settings.is_in_window()? {
             outcome.add("the backup of this host's files", host::save(work, &restic, &settings));
             work.check()?;
-            care::run(work, &restic, night, &mut outcome)?;
+            care::run(work, &restic, &settings, night, &mut outcome)?;
         }
         work.check()?;
         ensure!(outcome.failed.is_empty(), "has failed: {}", outcome.failed.join(", "));

@@ -56,7 +56,7 @@ pub fn restore(work: &Work<'_>, source: &mut Source<'_>, name: &str, chosen: &[u
     let names = Vec::from_iter(targets.iter().map(|(_, volume, _)| volume.to_string()));
     context.vg_tool.change("lvchange", &["--addtag", UNFINISHED], &names)?;
     source.rewind()?;
-    targets.iter().try_for_each(|(index, volume, _)| source.write(*index, std::slice::from_ref(volume)))?;
+    targets.iter().try_for_each(|(index, volume, _)| source.write(*index, std::slice::from_ref(volume), false))?;
     context.vg_tool.change("lvchange", &["--deltag", UNFINISHED], &names)?;
     Ok(format!("{name}: has the data of {} again: xen-domctl create {name}", contents.summary()))
 }

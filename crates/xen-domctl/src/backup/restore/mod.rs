@@ -16,13 +16,15 @@ use backup_store::catalog::{Catalog, Stored};
 use backup_store::restic::Restic;
 use backup_store::settings::Settings;
 use nines_cli::{Exit, No, clean, log, now};
+use nines_proto::ctl::Mode;
 use nines_proto::records::{Backup, Repository, keys};
 use serde::Serialize;
 use xen_host::domain::check_name;
 
 use super::args::Restore;
+use super::lock::RepositoryLock;
 use super::work::{self, Work};
-use super::{needs_root, records};
+use super::{needs_root, records, to_restic};
 use crate::context::Context;
 use source::{Place, Source};
 
@@ -65,6 +67,10 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
         Some(Settings::of_environment()).filter(Settings::has_repository).map_or_else(|| Settings::read(""), Ok)?;
     let mut restic = Restic::new(&settings, &watch)?;
     restic.skips_cache = args.check;
+    // A prune would remove packs that restic has already looked up. But a restore needs neither a cluster nor its locks.
+    if !args.list {
+        work.repository.replace(to_restic::share(work).ok().map(|shared| RepositoryLock::new(shared, Mode::Pr)));
+    }
     let mut catalog = Catalog::read(&restic)?;
     if let Some(cluster) = &args.cluster {
         catalog.narrow(cluster);

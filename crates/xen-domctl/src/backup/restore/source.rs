@@ -11,7 +11,7 @@ use backup_store::catalog::Stored;
 use backup_store::contents::Contents;
 use backup_store::pieces::{INDEX, Index, volume_name};
 use backup_store::restic::{Restic, is_readable};
-use backup_store::{TICK, Take, stream};
+use backup_store::{PIECE, TICK, Take, stream};
 use nines_cli::log;
 use nines_proto::records::Volume;
 use nix::fcntl::OFlag;
@@ -76,14 +76,17 @@ impl<'a> Source<'a> {
         self.read(volume, &mut |_, _| Ok(()))
     }
 
-    /// Writes a volume of the backup to each of `targets`.
-    pub fn write(&mut self, volume: usize, targets: &[Volume]) -> anyhow::Result<()> {
+    /// Writes a volume of the backup to each of `targets`. If they `are_erased`, blank pieces are left out.
+    pub fn write(&mut self, volume: usize, targets: &[Volume], are_erased: bool) -> anyhow::Result<()> {
         log(format_args!("{}: {} MiB", targets[0], self.contents().volumes[volume].bytes >> 20));
         let disks = targets.iter().map(|target| work::open(target, true)).collect::<anyhow::Result<Vec<_>>>()?;
         let on_each = |act: &dyn Fn(usize) -> io::Result<()>| {
             (0..disks.len()).try_for_each(|at| act(at).with_context(|| format!("{}: cannot be written", targets[at])))
         };
-        self.read(volume, &mut |offset, piece| on_each(&|at| disks[at].write(offset, piece)))?;
+        let zeros = vec![0; PIECE];
+        self.read(volume, &mut |offset, piece| {
+            if are_erased && zeros.starts_with(piece) { Ok(()) } else { on_each(&|at| disks[at].write(offset, piece)) }
+        })?;
         on_each(&|at| disks[at].sync())
     }
 
