@@ -73,6 +73,10 @@ pub fn parse(text: &str) -> anyhow::Result<(Hardware, Vec<Drive>)> {
     ensure!(!has_too_many && !text.split('<').any(is_crowded), "its description has too many elements or attributes");
     let document = Document::parse(text.trim_start()).context("its description is damaged or incomplete")?;
     let root = document.root();
+    ensure!(
+        all(root, "Content").next().is_none() || all(root, "VirtualSystem").next().is_some(),
+        "is in OVF 0.9, from before the standard: unpack it, and name each disk with --image"
+    );
     let [system] = all(root, "VirtualSystem").collect::<Vec<_>>()[..] else {
         bail!("describes no machine, or several: export each one by itself");
     };
@@ -88,6 +92,8 @@ pub fn parse(text: &str) -> anyhow::Result<(Hardware, Vec<Drive>)> {
             }
             "10" => hardware.cards.push(card(item, adapters.next())?),
             "17" | "31" => drives.push(item),
+            // XenCenter and XCP-ng Center call a disk a storage extent.
+            "19" if !field(item, "HostResource").is_empty() => drives.push(item),
             "14" | "15" | "16" if !field(item, "HostResource").is_empty() => {
                 hardware.left_out.push("its CD or floppy".into());
             }
@@ -141,6 +147,7 @@ fn sort<'a>(drives: &mut [Node<'a, 'a>], system: Node<'a, 'a>, items: &[Node<'a,
             own.map(|it| number(it, "Address")),
             controllers.iter().position(|it| *it == own),
             number(drive, "AddressOnParent"),
+            field(drive, "Connection").split(',').find_map(|it| it.strip_prefix("device=")?.parse::<u32>().ok()),
         )
     });
 }
@@ -197,8 +204,11 @@ fn drive<'a>(root: Node<'a, 'a>, item: Node<'a, 'a>) -> anyhow::Result<Drive> {
         Some(key) => attribute(find("Property", "key", key)?, "value").unwrap_or(number),
         None => number,
     };
+    ensure!(!number.is_empty(), "its description gives a disk no capacity: unpack it, and name each disk with --image");
     let capacity = amount(number, unit)?;
-    let Some(id) = attribute(disk, "fileRef") else { return Ok(Drive { file: None, capacity }) };
+    let Some(id) = attribute(disk, "fileRef").filter(|id| !id.is_empty()) else {
+        return Ok(Drive { file: None, capacity });
+    };
     let file = find("File", "id", id)?;
     ensure!(
         attribute(file, "chunkSize").is_none()
@@ -269,6 +279,27 @@ mod tests {
             parse(&text).unwrap().1.remove(0).file.unwrap().0
         };
         assert_eq!([6, 5].map(first_with), ["shop-disk2.vmdk", "shop-disk1.vmdk"]);
+    }
+
+    #[test]
+    fn xencenter_orders_its_disks_by_their_connections_and_an_empty_reference_is_a_blank_disk() {
+        let item = |id, device| {
+            format!(
+                "<Item><Connection>{id},device={device}</Connection><HostResource>ovf:/disk/{id}</HostResource>\
+                 <ResourceType>19</ResourceType></Item>"
+            )
+        };
+        let text = format!(
+            "<Envelope><File id='s' href='s.vhd'/><Disk diskId='d' fileRef='' capacity='4'/>\
+             <Disk diskId='s' fileRef='s' capacity='8'/><VirtualSystem>{}{}</VirtualSystem></Envelope>",
+            item("d", 1),
+            item("s", 0)
+        );
+        let wanted = [Drive { file: Some(("s.vhd".into(), None)), capacity: 8 }, Drive { file: None, capacity: 4 }];
+        assert_eq!(parse(&text).unwrap().1, wanted);
+        let refusal = |text: String| parse(&text).unwrap_err().to_string();
+        assert!(refusal(text.replace("VirtualSystem", "Content")).contains("OVF 0.9"));
+        assert!(refusal(text.replace("capacity='4'", "")).contains("no capacity"));
     }
 
     #[test]
