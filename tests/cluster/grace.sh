@@ -19,6 +19,7 @@ for number in 1 2 3; do clvm-lock take --socket "$tmp/$number.sock" --host "disk
 bound() { ctl 1 '{"id":1,"op":"fences"}' | jq '.ok.fences.nodes[2].bound'; }
 bound_is() { [ "$(bound)" = "$1" ]; }
 export CLUSTER_SOCKET="$tmp/1.sock"
+example() { example_of "$@" | cut -f 2- | sh -e; }
 
 echo 'the timeout stays'
 cluster-conf show | sed 's/config_version="1"/config_version="2"/; s/timeout="10"/timeout="9"/' >"$tmp/next.conf"
@@ -27,7 +28,7 @@ grep 'is armed' "$tmp/err"
 
 echo "the manual's command; the longer bound stays until a silent host has confirmed the shorter one"
 kill -STOP "$(daemon 3)"
-example_of cluster.conf.5 grace | cut -f 2- | sh -e || [ $? = 1 ]
+example cluster.conf.5 grace || [ $? = 1 ]
 cluster-conf show | grep 'quorum_grace="5"'
 equal 'the bound' "$(bound)" 22
 kill -CONT "$(daemon 3)"

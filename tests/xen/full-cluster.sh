@@ -25,7 +25,7 @@ case $1/${2-} in
 esac
 END
 chmod +x "$tools/vg-tool"
-crowd() { python3 "$top/tests/lib/python/crowd.py" "$tmp" "$net" "$@"; }
+crowd() { python3 "$top/tests/lib/python/many_guests.py" "$tmp" "$net" "$@"; }
 two_disks() { guest "$1" 64 "vg/$1a" && sed -i "s|\" ]|\", \"phy:/dev/vg/$1b,xvdb,w\" ]|" "$tmp/$1.cfg"; }
 percent() { on 1 cluster-stat --json | jq '.fill.bytes * 100 / 4194304 | floor'; }
 is_below() { [ "$(percent)" -lt "$1" ]; }
