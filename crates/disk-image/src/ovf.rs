@@ -291,7 +291,8 @@ mod tests {
         };
         let text = format!(
             "<Envelope><File id='s' href='s.vhd'/><Disk diskId='d' fileRef='' capacity='4'/>\
-             <Disk diskId='s' fileRef='s' capacity='8'/><VirtualSystem>{}{}</VirtualSystem></Envelope>",
+             <Disk diskId='s' fileRef='s' capacity='8'/><VirtualSystem>\
+             <VirtualHardwareSection>{}{}</VirtualHardwareSection></VirtualSystem></Envelope>",
             item("d", 1),
             item("s", 0)
         );
