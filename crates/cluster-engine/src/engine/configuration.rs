@@ -49,7 +49,9 @@ impl Engine {
             // The file that was read at the start is not in force. It may lack nodes or have other addresses for them.
             self.out.push(Action::Find(text.to_owned()));
         }
-        let watchdog_changed = self.view.conf.watchdog != conf.watchdog;
+        // The device knows nothing of the grace, and must stay open while that changes.
+        let device = |conf: &Conf| conf.watchdog.as_ref().map(|it| (it.device.clone(), it.timeout));
+        let watchdog_changed = device(&self.view.conf) != device(&conf);
         self.view.conf = conf;
         if watchdog_changed {
             self.out.extend(self.leases.watchdog_changed(now, &self.view));
