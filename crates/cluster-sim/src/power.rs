@@ -30,6 +30,9 @@ impl World {
     pub(crate) fn watchdog_order(&mut self, id: u64, order: Order) {
         self.trace.note(self.time, || format!("n{id}'s watchdog: {order:?}"));
         let time = self.time;
+        // A removal that leaves a pair raises the grace too.
+        let logged = self.check.replay.state.configured.grace_ms().unwrap_or(0);
+        self.longest_grace = self.longest_grace.max(Duration::from_millis(logged));
         let host = self.host(id);
         let (clock, Some(daemon)) = (host.clock, &host.daemon) else { return };
         let (run, started, is_sealed) = (daemon.run, daemon.started, host.seal.is_whole);
