@@ -7,7 +7,8 @@
 //! 12  place of this leg
 //! 16  events                    88  sectors of the volume               4096 + 48  flags
 //! 24  failed legs, a bit each   4096       "bitm"                       4096 + 52  bytes of a region
-//! 32  recovered up to here      4096 + 24  events                       4096 + 256 a bit for each region
+//! 32  recovered up to here      4096 + 24  events                       4096 + 56  `daemon_sleep`, in seconds
+//!                                                                       4096 + 256 a bit for each region
 //! ```
 //!
 //! A leg that has run alone before it got a superblock has a note of ours at 256: "ranalone", and the seconds since 1970.
@@ -31,6 +32,7 @@ const BITMAP_EVENTS: usize = BITMAP + 24;
 const CLEARED: usize = BITMAP + 32;
 const FLAGS: usize = BITMAP + 48;
 const REGION: usize = BITMAP + 52;
+const DAEMON_SLEEP: usize = BITMAP + 56;
 const WRITE_BEHIND: usize = BITMAP + 60;
 const BITS: usize = BITMAP + 256;
 /// If one of these flags is set, md does not trust the bitmap: it is stale, or could not be written.
@@ -70,11 +72,27 @@ impl Meta {
     /// How many bytes hold the superblock and the bitmap's header.
     pub const HEADERS: u64 = 2 * 4096;
 
+    /// The bytes that a metadata part uses for a volume of these `sectors`, with regions of so many sectors.
+    #[must_use]
+    pub fn length_for(sectors: u64, region: u64) -> u64 {
+        (BITS as u64 + sectors.div_ceil(region.max(1)).div_ceil(8)).next_multiple_of(4096).min(Self::LENGTH)
+    }
+
     /// Whether md would acknowledge a write before the write-mostly legs have it. LVM2's `--writebehind` can leave
     /// this setting in the bitmap, where it holds for every later table.
     #[must_use]
     pub fn writes_behind(bytes: &[u8]) -> bool {
         Self::events(bytes).is_some() && u32_at(bytes, WRITE_BEHIND).is_some_and(|writes| writes > 0)
+    }
+
+    /// Sets the time between md's passes over the bitmap. A region stays dirty for one or two of them after its last write.
+    /// Returns whether that has changed the bytes. Those without valid headers stay as they are.
+    pub fn set_daemon_sleep(bytes: &mut [u8], seconds: u32) -> bool {
+        let differs = unsynced(bytes, 0).is_some() && u32_at(bytes, DAEMON_SLEEP) != Some(seconds);
+        if differs {
+            bytes[DAEMON_SLEEP..WRITE_BEHIND].copy_from_slice(&seconds.to_le_bytes());
+        }
+        differs
     }
 
     /// Whether md has finished the resync of a new or grown volume.
@@ -263,6 +281,15 @@ mod tests {
         }
         assert!((0..64).all(|bit| Meta::ran_alone(&Meta::running_alone(1 << bit)) == Some(1 << bit)));
         assert_eq!((Meta::events(&golden), Meta::ran_alone(&md_disk("dm-raid-clean"))), (None, None));
+    }
+
+    #[test]
+    fn the_daemon_sleep_changes_alone_and_only_in_a_bitmap() {
+        let mut bytes = md_disk("dm-raid-clean");
+        assert!(!Meta::set_daemon_sleep(&mut bytes, 5), "the kernel has written its default there");
+        assert!((0..BITS).all(|length| !Meta::set_daemon_sleep(&mut bytes[..length], 30)));
+        assert!(Meta::set_daemon_sleep(&mut bytes, 30) && !Meta::set_daemon_sleep(&mut [0; 8192], 30));
+        assert_eq!(bytes, with(4152, &[30]));
     }
 
     #[test]

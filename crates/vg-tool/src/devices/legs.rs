@@ -15,6 +15,9 @@ use crate::args::stop::Result;
 use crate::cluster::legs::Record;
 
 const FIRST_START: &str = "a disk was missing at the mirror's first start";
+/// Seconds between md's passes over the bitmap. With its own 5, each burst of a guest's writeback finds its regions clean, and
+/// waits for the bitmaps. A longer time leaves more to resync after a crash: fivenines-speed(7) has both sides.
+const DAEMON_SLEEP: u32 = 30;
 
 impl Activation<'_> {
     /// Prepares the legs of a `raid1` volume. `replica::host_raid::plan` explains the steps. `former` is the running
@@ -102,6 +105,16 @@ impl Activation<'_> {
             }
         }
         let plan = plan(record.mirror(), &found);
+        // The table's option of that name counts in the kernel's ticks, and only at a volume's first start.
+        for index in plan.legs.iter().copied().filter(|_| vg.is_clustered() && !is_running) {
+            if let Some(part) = mirrored.legs[index].meta
+                && Meta::set_daemon_sleep(&mut starts[index], DAEMON_SLEEP)
+            {
+                // Speed is no reason to fail a start. If the disk is bad, md's own first write shows that.
+                let headers = usize::try_from(Meta::HEADERS).ok().and_then(|length| starts[index].get(..length));
+                let _ = headers.map(|headers| write_start_on_disk(self.world, vg, part, headers));
+            }
+        }
         self.merge_bitmaps(vg, mirrored, &plan.merged, &mut starts, sectors)?;
         self.mend_from_returning(vg, mirrored, record, &plan, &starts);
         record.write(plan.loading.clone(), &plan.legs)?;
