@@ -9,6 +9,7 @@ setup
 two_steps
 reinstalled
 grown
+blackout
 large
 busy large
 idle large
@@ -128,9 +129,31 @@ grown() {
     is_removed data
 }
 
+# Three volumes crash with more than a GiB of dirty regions each, and a write that has reached only one leg.
+blackout() {
+    for lv in a b c; do
+        on node1 "set -e; vg-tool lvcreate -qq --erase -m 1 -R 64M -n $lv -L 1152M vg /dev/vdc /dev/etherd/e0.2
+            vg-tool lvchange -an vg/$lv; vg-tool lvchange -aey vg/$lv"
+        has_legs $lv node1 node2
+    done
+    on node1 'for lv in a b c; do for at in $(seq 0 17); do dd if=/dev/urandom of=/dev/vg/$lv bs=4k count=1 seek=$((at << 14)) oflag=direct status=none; done
+        echo torn | dd of=/dev/mapper/vg-${lv}_rimage_1-path bs=4k conv=sync,fsync oflag=direct status=none; done'
+    for host in node3 node1 node2; do "$LAB" kill $host; done
+    all_hosts_run
+    resyncs_take 100
+    await node1 30 'vg-tool lvchange -aey vg/a vg/b vg/c'
+    equal 'the resyncs that run' "$(on node1 'dmsetup status --target raid' | grep -c ' recover ')" 2
+    on node1 'echo later | dd of=/dev/vg/c bs=4k seek=1 conv=sync,fsync oflag=direct status=none'
+    resyncs_take 200000
+    for lv in a b c; do has_legs $lv node1 node2; done
+    ! on node1 'dmsetup table' | grep rebuild || fail 'the wait has cost a full resync'
+    is_removed a b c
+}
+
 large() {
     vg lvcreate -qq --erase -m 1 -n large -L 2G vg /dev/vdc /dev/etherd/e0.2
     has_legs large node1 node2
+    on node1 'vg-tool lvchange -an vg/large && vg-tool lvchange -aey vg/large'
     on node1 'dd if=/dev/urandom of=/dev/vg/large bs=1M count=64 iflag=fullblock oflag=direct status=none'
 }
 # crashes_beside HOST: that host writes in the first 64 MiB.
@@ -138,7 +161,7 @@ crashes_beside() {
     find_bitmap large
     # shellcheck disable=SC2046 # a list of numbers
     is_busy "$1" large $(seq 0 2 30)
-    wait_for 30 is_clear 31
+    wait_for 90 is_clear 31
     loses_write "$1" large 62
 }
 has_copied_little() {

@@ -10,7 +10,7 @@
 fencing=switch
 . "$top/tests/lib/steps.sh"
 steps_are "$@" <<END
-$(printf '%s\n' setup clean reads both source_dies failover killed dropped throttled local_group)
+$(printf '%s\n' setup clean reads both source_dies failover killed dropped throttled turns local_group)
 END
 
 setup() {
@@ -29,7 +29,7 @@ has_legs() { [ "$(legs)" = "$*" ]; }
 # is_idle HOST: the kernel has nothing to copy, and has cleared the bitmap.
 is_idle() {
     await "$1" 60 "dmsetup status vg-$lv-real | grep -q 'AA .* idle'"
-    wait_for 30 has_clean_bitmap 0
+    wait_for 90 has_clean_bitmap 0
 }
 has_clean_bitmap() { cmp -n 1 "$LAB_DIR/node$(($1 + 1))/vdc.img" /dev/zero $(($(place "$lv" "meta_$1") + 4352)); }
 has_cleared() {
@@ -85,6 +85,11 @@ clean() {
     activates node2
     equal 'the legs' "$(legs)" 'true true'
     on node2 'dmsetup status vg-clean-real' | grep -q 'AA .* idle' || fail 'it is resynced'
+    # With this write the kernel stores the value that it uses.
+    writes node2 3 second
+    for leg in 0 1; do
+        equal "md's daemon_sleep" "$(od -An -tu4 -N 4 -j $(($(place clean meta_$leg) + 4152)) "$LAB_DIR/node$((leg + 1))/vdc.img" | xargs)" 30
+    done
     on node2 'vg-tool lvchange -an vg/clean && vg-tool lvextend -L +4M vg/clean'
     activates node1
     writes node1 19 grown
@@ -166,7 +171,7 @@ failover() {
     boots node2
     await node2 120 "vg-tool lvchange -aey vg/$lv"
     writes node2 13 later
-    # The kernel clears a bit after three rounds of five seconds, and at once when it is suspended.
+    # The kernel clears a bit after three rounds over the bitmap, and at once when it is suspended.
     on node2 "vg-tool lvchange -an vg/$lv && vg-tool lvchange -aey vg/$lv"
     returns node1
     wait_for 60 has_legs true true
@@ -228,6 +233,34 @@ throttled() {
     on node1 "touch /run/enough; echo 1000 >${limits}_min; echo 200000 >${limits}_max"
     await node1 30 '! kill -0 $(cat /run/writer.pid)'
     heals node1
+}
+
+turns() {
+    echo 'two long resyncs run at a time, whoever loads a table, and the others follow without a pause'
+    all='turn1 turn2 turn3 turn4'
+    for lv in $all; do a_raid "$lv" 16 && wait_for 60 has_legs true true; done
+    "$LAB" cut node2 eth1
+    for lv in $all; do
+        unique=$lv && writes node1 7 alone
+        # Without its superblock, a leg needs a full resync.
+        on node2 "dd if=/dev/zero of=/dev/vdc bs=4k count=2 seek=$(($(place "$lv" meta_1) / 4096)) oflag=direct conv=fsync status=none"
+    done
+    await node1 60 '! dmsetup ls | grep -q turn._rimage_1'
+    slow node1
+    "$LAB" join node2 eth1
+    with_status() { on node1 'dmsetup status --target raid' | sed -n "s/^vg-\(turn.\)-real.* $1 .*/\1/p"; }
+    has_resyncs() { [ "$(with_status Aa | wc -l)" = "$1" ]; }
+    wait_for 60 has_resyncs 2
+    for lv in $(with_status A-); do
+        on node1 "set -e; vg-tool lvchange -an vg/$lv; vg-tool lvchange -aey vg/$lv; vg-tool lvchange --refresh vg/$lv
+            vg-tool lvcreate -s -L 4M -n frozen vg/$lv /dev/vdc; vg-tool lvremove -y vg/frozen"
+    done
+    equal 'resyncs that run, and that wait' "$(with_status Aa | wc -l) $(with_status A- | wc -l)" '2 2'
+    on node1 'dmesg -c >/dev/null; cd /proc/sys/dev/raid; echo 200000 >speed_limit_max; echo 1000 >speed_limit_min'
+    for lv in $all; do wait_for 60 has_legs true true; done
+    pause=$(on node1 dmesg | tr -d '[]' | awk '/recovery? done/ && !ended { ended = $1 } /recovery? of RAID/ && ended { print int($1 - ended); exit }')
+    [ "$pause" -le 5 ] || fail "the next turn began after $pause s"
+    for lv in $all; do heals node1; done
 }
 
 local_group() {

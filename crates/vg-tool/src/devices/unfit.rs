@@ -6,7 +6,7 @@ use lvm2_format::mirrored::{Kind, Leg, Mirrored};
 use lvm2_format::{Lv, Vg};
 use md_format::Meta;
 use nines_cli::now;
-use nines_proto::records::copies::{Copy, SLOW, State, UNWRITABLE};
+use nines_proto::records::copies::{SLOW, State, UNWRITABLE};
 use nines_proto::records::mirrors::{Mirror, whole_name};
 use replica::host_raid::{Found as Parts, Health, LEGS, RESYNCS, Top, WAITS, plan};
 
@@ -57,7 +57,7 @@ impl Activation<'_> {
         unfit
     }
 
-    /// Marks the stale legs among those that `enter` the table which need a long resync, if this host has no turn free.
+    /// Marks the legs among those that `enter` the table which need a long resync, if this host has no turn free.
     /// A new leg has its turn from the command that has made it, and a resync that has begun on another host keeps its own.
     pub(super) fn note_waiting(
         &self,
@@ -67,24 +67,36 @@ impl Activation<'_> {
         unfit: &mut [Option<Unfit>],
     ) {
         let fit = Vec::from_iter((0..unfit.len()).filter(|index| usable[*index] && unfit[*index].is_none()));
-        let Some(source) = fit.iter().find(|index| known.legs[**index].copy.is_in_sync()) else { return };
-        let returns = |copy: &Copy| !copy.is_in_sync() && !copy.state.is_incomplete() && copy.fill.is_none();
-        let returning = Vec::from_iter(fit.iter().filter(|index| enter[**index] && returns(&known.legs[**index].copy)));
-        if returning.is_empty() || !vg.is_clustered() || mirrored.kind != Kind::Raid1 || self.resyncs() < RESYNCS {
+        let may_wait = |index: &usize| {
+            let copy = &known.legs[*index].copy;
+            enter[*index] && !copy.state.is_incomplete() && copy.fill.is_none()
+        };
+        let has_source = fit.iter().any(|index| known.legs[*index].copy.is_in_sync());
+        if fit.len() < 2
+            || !has_source
+            || !fit.iter().any(may_wait)
+            || !vg.is_clustered()
+            || mirrored.kind != Kind::Raid1
+        {
             return;
         }
         let sectors = vg.sectors(mirrored.legs[0].image);
-        let meta = |index: usize| read_start_on_disk(self.world, vg, mirrored.legs[index].meta?, Meta::LENGTH).ok();
-        // A volume that has never run as a mirror needs all its legs for that.
-        let Some(of_source) = meta(*source).filter(|bytes| Meta::events(bytes).is_some()) else { return };
-        for index in returning {
-            let (mut merged, own) = (of_source.clone(), meta(*index).unwrap_or_default());
-            Meta::merge(&mut merged, &own, sectors);
-            let mut metas = vec![None; unfit.len()];
-            (metas[*source], metas[*index]) = (Meta::read(&of_source, sectors), Meta::read(&own, sectors));
-            let found = Parts { legs: &[*source, *index], metas: &metas, is_running: false, sectors, now: now() };
-            let is_full = known.legs[*index].rebuild || !plan(known, &found).rebuilt.is_empty();
-            if is_full || Meta::dirty_bytes(&merged, sectors) >= LONG {
+        let read = |index: usize| {
+            let part = mirrored.legs[index].meta.filter(|_| fit.contains(&index))?;
+            read_start_on_disk(self.world, vg, part, Meta::length_for(sectors, mirrored.region_size)).ok()
+        };
+        let starts = Vec::from_iter((0..unfit.len()).map(|index| read(index).unwrap_or_default()));
+        let metas = Vec::from_iter(starts.iter().map(|bytes| Meta::read(bytes, sectors)));
+        // After a crash the record has all legs in sync, and only the plan tells which one is the source. It has none for a
+        // volume that has never run as a mirror, and that needs all its legs.
+        let plan = plan(known, &Parts { legs: &fit, metas: &metas, is_running: false, sectors, now: now() });
+        let Some((source, _)) = plan.source else { return };
+        let mut is_full = None;
+        for index in fit.iter().filter(|index| may_wait(index) && plan.running.is_old(**index)) {
+            let mut merged = starts[source].clone();
+            Meta::merge(&mut merged, &starts[*index], sectors);
+            let is_long = plan.running.legs[*index].rebuild || Meta::dirty_bytes(&merged, sectors) >= LONG;
+            if is_long && *is_full.get_or_insert_with(|| self.resyncs() >= RESYNCS) {
                 let name = &mirrored.legs[*index].image.name;
                 error(format_args!("WARNING: {}/{name}: {WAITS}.", vg.name));
                 unfit[*index] = Some(Unfit::Waiting);
@@ -156,6 +168,9 @@ pub fn note(record: &mut Record<'_>, unfit: &[Option<Unfit>], usable: &[bool], a
     for (leg, unfit) in legs.iter_mut().zip(unfit).filter_map(|(leg, unfit)| Some((leg, (*unfit)?))) {
         match unfit {
             Unfit::Unwritable if has_source => leg.mark(false, now(), UNWRITABLE),
+            Unfit::Waiting if leg.copy.is_in_sync() => {
+                leg.mark(false, now(), "its resync after a crash waits for its turn");
+            }
             Unfit::Slow if has_source => {
                 leg.copy.mark(State::Slow { until: now() + REST }, now(), SLOW);
                 leg.rests |= leg.copy.state.is_slow();
