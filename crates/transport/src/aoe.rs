@@ -27,6 +27,11 @@ impl Driver for Aoe {
     }
 
     fn all(&self) -> Vec<Disk> {
+        // The folder has ten devices for each mirrored volume, so it is not read on a host that lists its modules without ours.
+        let modules = paths::sysfs().join("module");
+        if !modules.join("aoe").exists() && modules.exists() {
+            return Vec::new();
+        }
         crate::folder::entries(paths::sysfs().join("block")).filter_map(|folder| self.disk(&folder)).collect()
     }
 

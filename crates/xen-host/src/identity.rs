@@ -1,6 +1,9 @@
 //! Identifies the domains of a host by UUID, which stays the same when a domain is renamed, reboots or migrates. A
 //! domain that was started without a UUID in its configuration is identified by its name.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use crate::notes::RunDir;
 use crate::row::{Row, away, incoming};
 
@@ -10,10 +13,27 @@ pub struct Identity {
     /// The domain's name in the cluster, which is part of its lock's name.
     pub name: String,
     uuid: Option<String>,
-    /// The UUIDs of this host's other domains.
-    others: Vec<String>,
+    all: Identities,
     /// Match by UUID only, because another domain may have taken the name meanwhile.
     uuid_only: bool,
+}
+
+/// The UUIDs in all notes of this host, by the names of their domains.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Identities(Arc<BTreeMap<String, String>>);
+
+impl Identities {
+    /// # Errors
+    /// The folder of the notes cannot be read. A damaged note must not keep another domain from being found.
+    pub fn read(run: &RunDir) -> anyhow::Result<Self> {
+        let with_uuid = |name: String| run.read(&name).ok()??.uuid().map(|uuid| (name, uuid));
+        Ok(Self(Arc::new(run.domains()?.into_iter().filter_map(with_uuid).collect())))
+    }
+
+    #[must_use]
+    pub fn of(&self, name: &str) -> Identity {
+        Identity { name: name.into(), uuid: self.0.get(name).cloned(), all: self.clone(), uuid_only: false }
+    }
 }
 
 impl Identity {
@@ -22,17 +42,7 @@ impl Identity {
     /// # Errors
     /// The notes cannot be read.
     pub fn of(run: &RunDir, name: &str) -> anyhow::Result<Self> {
-        let mut identity = Self { name: name.into(), ..Self::default() };
-        for noted in run.domains()? {
-            // Another domain's note may be damaged. That must not keep this domain from being found.
-            let Ok(Some(domain)) = run.read(&noted) else { continue };
-            if noted == name {
-                identity.uuid = domain.uuid();
-            } else {
-                identity.others.extend(domain.uuid());
-            }
-        }
-        Ok(identity)
+        Ok(Identities::read(run)?.of(name))
     }
 
     /// Returns this identity with its UUID replaced by `uuid`, if that is given.
@@ -70,13 +80,14 @@ impl Identity {
     #[must_use]
     pub fn among(&self, rows: &[Row]) -> Vec<Row> {
         // Domain 0 is the host itself.
-        let guests = || rows.iter().filter(|row| row.id != 0 && !row.is_zombie()).cloned();
-        let own: Vec<_> = guests().filter(|row| Some(&row.uuid) == self.uuid.as_ref()).collect();
+        let guests = || rows.iter().filter(|row| row.id != 0 && !row.is_zombie());
+        let own: Vec<_> = guests().filter(|row| Some(&row.uuid) == self.uuid.as_ref()).cloned().collect();
         if self.uuid_only || !own.is_empty() {
             return own;
         }
         let names = [self.name.clone(), incoming(&self.name), away(&self.name)];
-        guests().filter(|row| names.contains(&row.name) && !self.others.contains(&row.uuid)).collect()
+        let is_another = |row: &Row| self.all.0.iter().any(|(name, uuid)| *name != self.name && *uuid == row.uuid);
+        guests().filter(|row| names.contains(&row.name) && !is_another(row)).cloned().collect()
     }
 }
 

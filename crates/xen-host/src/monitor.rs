@@ -2,6 +2,7 @@
 //! the process removes the domain. When the guest reboots, the process removes the domain and starts it again two
 //! seconds later, or once no other domain is being built. Until then `xl list` does not show the domain.
 
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -17,18 +18,22 @@ pub fn of(domain: &str) -> anyhow::Result<Option<u32>> {
     // With `$XL_LOGS`, several hosts may share one /proc.
     let folder = std::env::var_os("XL_LOGS").and_then(|folder| fs::canonicalize(folder).ok()).unwrap_or_default();
     let is_its_log = |output: PathBuf| output.starts_with(&folder) && is_log(&output, domain);
-    let find = || -> io::Result<Option<u32>> {
-        for entry in fs::read_dir("/proc")? {
-            let entry = entry?;
-            let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
-            // The link cannot be read for a kernel thread or for a process that has just ended.
-            if fs::read_link(entry.path().join("fd/1")).is_ok_and(is_its_log) {
-                return Ok(Some(pid));
-            }
-        }
-        Ok(None)
-    };
-    find().context("/proc")
+    // The link cannot be read for a process that has just ended.
+    let is_it = |pid: &u32| fs::read_link(format!("/proc/{pid}/fd/1")).is_ok_and(is_its_log);
+    Ok(processes().context("/proc")?.into_iter().find(is_it))
+}
+
+/// The pids of all programs. The kernel's own threads are left out, because each mirrored volume has about fifteen.
+fn processes() -> io::Result<Vec<u32>> {
+    let pid = |entry: fs::DirEntry| entry.file_name().to_str()?.parse().ok();
+    let mut all: Vec<u32> =
+        fs::read_dir("/proc")?.filter_map(|entry| entry.map(pid).transpose()).collect::<io::Result<_>>()?;
+    if fs::read("/proc/2/comm").is_ok_and(|name| name == b"kthreadd\n") {
+        let children = fs::read_to_string("/proc/2/task/2/children").unwrap_or_default();
+        let threads: HashSet<u32> = children.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect();
+        all.retain(|pid| !threads.contains(pid));
+    }
+    Ok(all)
 }
 
 /// Whether an xl is saving or migrating the domain with this name and id. A person may have started it directly, or it
@@ -45,7 +50,7 @@ pub fn is_leaving(domain: &str, id: u32) -> bool {
 }
 
 fn has_xl(verbs: &[&str], domain: &str, id: u32) -> bool {
-    let processes = fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.path());
+    let processes = processes().into_iter().flatten().map(|pid| PathBuf::from(format!("/proc/{pid}")));
     // The name is checked first, because reading the arguments of a process can block while it waits for a disk.
     let xls = processes.filter(|process| fs::read(process.join("comm")).is_ok_and(|name| name == b"xl\n"));
     xls.filter_map(|xl| fs::read_to_string(xl.join("cmdline")).ok())

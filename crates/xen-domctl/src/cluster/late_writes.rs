@@ -19,8 +19,11 @@ const DENIED: Duration = Duration::from_secs(10);
 /// whose hosts have not done so in time, by id, each with the reason.
 pub fn wait_for_denials(cluster: &mut Cluster, record: &Record) -> Result<HashMap<String, String>, ClientError> {
     let until = Instant::now() + DENIED;
-    let (_, mirrors) = cluster.client.keys(keys::MIRRORS, true)?;
-    let mirrors: Vec<_> = mirrors.iter().filter_map(|entry| Stored::read(entry)?.ok()).collect();
+    let mut mirrors = Vec::new();
+    for single in &record.singles {
+        let (_, entry) = cluster.client.get(&format!("{}{}", keys::MIRRORS, single.id), true)?;
+        mirrors.extend(entry.and_then(|entry| Stored::read(&entry)?.ok()));
+    }
     let (own, record) = (record, record.with_legs(&mirrors));
     // A leg of a host-mirrored volume is reported under the id of that volume.
     let volume = |id: &str| record.copy(id).filter(|_| !own.has(id)).map_or(id, |leg| &leg.array).to_owned();

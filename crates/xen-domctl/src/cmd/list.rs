@@ -6,7 +6,7 @@ use nines_cli::{Exit, No, clean, log};
 use nines_proto::ctl::utc;
 use nines_proto::records::{Registration, keys};
 use serde::Serialize;
-use xen_host::identity::Identity;
+use xen_host::identity::Identities;
 use xen_host::monitor;
 use xen_host::notes::RunDir;
 use xen_host::row::{Row, away};
@@ -112,8 +112,9 @@ pub fn entries(context: &Context) -> anyhow::Result<Vec<Entry>> {
     let has_left = |name: &str| rows.iter().flatten().any(|row| row.name == away(name));
     let reboots = |name: &str| !has_left(name) && monitor::of(name).is_ok_and(|monitor| monitor.is_some());
     let run = RunDir::open()?;
+    let identities = Identities::read(&run).unwrap_or_default();
     let find = |name: &str| {
-        let rows = Identity::of(&run, name).unwrap_or_default().among(rows.as_deref().unwrap_or_default());
+        let rows = identities.of(name).among(rows.as_deref().unwrap_or_default());
         rows.into_iter().find(|row| !row.is_half_moved())
     };
     let mut entries = merge(held, &status.node, rows.is_some().then_some(&find), reboots);
@@ -126,8 +127,7 @@ pub fn entries(context: &Context) -> anyhow::Result<Vec<Entry>> {
         });
     }
     for entry in entries.iter_mut().filter(|entry| entry.running.is_some() && entry.id.is_none()) {
-        let (identity, rows) =
-            (Identity::of(&run, &entry.name).unwrap_or_default(), rows.as_deref().unwrap_or_default());
+        let (identity, rows) = (identities.of(&entry.name), rows.as_deref().unwrap_or_default());
         entry.half_moved = identity.among(rows).first().map(|row| row.id);
         entry.zombie = identity.has_zombie(rows);
     }

@@ -3,8 +3,8 @@
 pub mod abandon;
 
 use nines_proto::records::{Access, Use};
-use nines_sys::dm::Control;
-use replica::gate::Gate;
+use nines_sys::dm::{By, Control};
+use replica::gate::{BEHIND, Gate};
 
 use crate::volume::{Active, CLOSE, VgTool};
 
@@ -29,5 +29,10 @@ pub fn all_gates() -> Vec<Gate> {
 
 /// The gates in front of these volumes.
 pub fn gates(volumes: &[Use]) -> Vec<(&Use, Gate)> {
+    // Neither an inactive volume nor a raid1 has one. Then the gates of all other guests need not be read.
+    let Ok(control) = Control::open() else { return Vec::new() };
+    if volumes.iter().all(|used| matches!(control.status(By::Uuid(&format!("LVM-{}{BEHIND}", used.id))), Ok(None))) {
+        return Vec::new();
+    }
     all_gates().into_iter().filter_map(|gate| Some((volumes.iter().find(|used| used.id == gate.id)?, gate))).collect()
 }

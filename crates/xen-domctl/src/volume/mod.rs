@@ -113,7 +113,7 @@ impl VgTool {
         if candidates.is_empty() {
             return Ok((Vec::new(), Vec::new(), Vec::new()));
         }
-        let table = self.list()?;
+        let table = self.list_for(&Vec::from_iter(candidates.iter().map(|(_, path)| *path)))?;
         let (mut found, mut missing, mut hidden) = (Vec::new(), Vec::new(), Vec::new());
         for (disk, path) in candidates {
             if let Some(row) = paths::volume_at(path, &table) {
@@ -160,8 +160,27 @@ impl VgTool {
         Ok(rows.map(|row| row.volume.to_string()).collect())
     }
 
+    /// A table in which these paths can be looked up. Each row costs calls to the kernel, so it has only their own rows if
+    /// all are the usual names of volumes.
+    fn list_for(&self, wanted: &[&Path]) -> anyhow::Result<Vec<Listed>> {
+        let condition = |path: &&Path| {
+            let (vg, lv) = path.to_str()?.strip_prefix("/dev/")?.split_once('/')?;
+            (vg != "mapper" && lvm2_format::name::check(lv).is_ok()).then(|| format!("lv_name=\"{lv}\""))
+        };
+        let Some(conditions) = wanted.iter().map(condition).collect::<Option<Vec<_>>>() else { return self.list() };
+        let table = self.lvs(&["--select", &conditions.join("||")])?;
+        let is_found = |path: &&Path| {
+            paths::volume_at(path, &table).is_some_and(|row| paths::volume_id(path).is_none_or(|id| id == row.id))
+        };
+        if wanted.iter().all(is_found) { Ok(table) } else { self.list() }
+    }
+
     fn list(&self) -> anyhow::Result<Vec<Listed>> {
-        let arguments = ["lvs", "--noheadings", "--separator", "|", "-o", COLUMNS];
+        self.lvs(&[])
+    }
+
+    fn lvs(&self, options: &[&str]) -> anyhow::Result<Vec<Listed>> {
+        let arguments = [&["lvs", "--noheadings", "--separator", "|", "-o", COLUMNS], options].concat();
         let output = self.program.run(&arguments, LIMIT, None)?;
         parse_lvs(&String::from_utf8_lossy(&output)).context("vg-tool lvs")
     }

@@ -7,6 +7,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use super::member::{self, Whole, cannot_use};
+use super::volumes::Volumes;
 use super::{Device, Filter, line, names, number};
 use crate::args::conf::Conf;
 use crate::args::stop::{Result, Stop};
@@ -22,7 +23,8 @@ pub fn candidates(conf: &Conf, filter: &Filter) -> Vec<Device> {
     let (dev_dir, min_size) = (conf.dev_dir(), min_size(conf));
     let scan_lvs = conf.flag("devices", "scan_lvs", false);
     let (scanned, wwids, links) = (Scanned::of(conf), member::wwids(conf), OnceCell::new());
-    let usable = listed(&dev_dir).into_iter().filter_map(|device| usable(device, &dev_dir, scan_lvs));
+    let volumes = if scan_lvs { Volumes::default() } else { Volumes::list() };
+    let usable = listed(&dev_dir, &volumes).into_iter().filter_map(|device| usable(device, &dev_dir, scan_lvs));
     let wanted = usable.filter_map(|mut device| {
         let (name, own) = (device.name(), (device.major, device.minor));
         if !filter.surely_accepts(&name) || numbers(&device.path) != Some(own) {
@@ -35,8 +37,11 @@ pub fn candidates(conf: &Conf, filter: &Filter) -> Vec<Device> {
         }
         scanned.as_ref().is_none_or(|scanned| scanned.has(&device)).then_some(())?;
         device.size = number(&device.sysfs.join("size")).filter(|size| *size > 0)?;
-        device.part_of =
-            if device.size / 2 < min_size { Some(Whole::TooSmall) } else { member::known(conf, &wwids, &device) };
+        device.part_of = if device.size / 2 < min_size {
+            Some(Whole::TooSmall)
+        } else {
+            member::known(conf, &wwids, &volumes, &device)
+        };
         Some(device)
     });
     let mut found: Vec<Device> = wanted.collect();
@@ -57,10 +62,11 @@ fn min_size(conf: &Conf) -> u64 {
 ///
 /// /proc/partitions would be cheaper. But it is read a page at a time, and skips a disk if another one goes away
 /// between two pages.
-fn listed(dev_dir: &Path) -> Vec<Device> {
+fn listed(dev_dir: &Path, volumes: &Volumes) -> Vec<Device> {
     let all = Path::new("/sys/dev/block");
     let read = |numbers: String| {
         let (major, minor) = numbers.split_once(':')?;
+        let (major, minor) = Some((major.parse().ok()?, minor.parse().ok()?)).filter(|it| !volumes.has(*it))?;
         let sysfs = Path::new("/sys").join(fs::read_link(all.join(&numbers)).ok()?.strip_prefix("../..").ok()?);
         let remote = transport::Disk::of(&sysfs);
         let name = match &remote {
@@ -71,15 +77,7 @@ fn listed(dev_dir: &Path) -> Vec<Device> {
         };
         // sysfs writes a slash in a name as an exclamation mark: etherd!e0.1.
         let path = dev_dir.join(name.replace('!', "/"));
-        Some(Device {
-            path,
-            major: major.parse().ok()?,
-            minor: minor.parse().ok()?,
-            size: 0,
-            sysfs,
-            remote,
-            part_of: None,
-        })
+        Some(Device { path, major, minor, size: 0, sysfs, remote, part_of: None })
     };
     let mut devices: Vec<Device> = names(all).into_iter().filter_map(read).collect();
     // The folder of a partition is in the folder of its disk.

@@ -1,10 +1,12 @@
 //! Finds out whether a disk is a component of another device, such as an md array. Then only that device may be used.
 //! This file asks the kernel, multipath's list of disks and udev. `md.rs` looks at the disk itself.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::volumes::Volumes;
 use super::{Device, Disk, line, md, names};
 use crate::args::conf::Conf;
 use crate::args::stop::{Context, Result, Stop};
@@ -61,10 +63,10 @@ fn whole_disk(sysfs: &Path) -> Option<&Path> {
 
 /// The kind of device that `device` is a component of, according to sysfs, multipath or udev. Does not read the disk.
 #[must_use]
-pub fn known(conf: &Conf, wwids: &[String], device: &Device) -> Option<Whole> {
+pub(super) fn known(conf: &Conf, wwids: &[String], volumes: &Volumes, device: &Device) -> Option<Whole> {
     let disk = whole_disk(&device.sysfs).unwrap_or(&device.sysfs);
-    let holders = [&device.sysfs, disk].into_iter().flat_map(|sysfs| names(&sysfs.join("holders")));
-    for holder in holders {
+    let holders = BTreeSet::from([&*device.sysfs, disk]).into_iter().flat_map(|sysfs| names(&sysfs.join("holders")));
+    for holder in holders.filter(|holder| !volumes.has_name(holder)) {
         let dir = Path::new("/sys/block").join(holder);
         if dir.join("md").exists() {
             return Some(Whole::Md);

@@ -7,6 +7,7 @@ mod list;
 pub mod md;
 pub mod member;
 pub mod sectors;
+mod volumes;
 
 pub use filter::Filter;
 pub use list::{candidates, find, named};

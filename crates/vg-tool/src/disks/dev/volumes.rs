@@ -1,0 +1,30 @@
+//! The block devices that belong to logical volumes. Each clustered raid1 has ten. One call lists them all, while sysfs takes
+//! several calls for each, so that every command would pay for every guest of the host.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use nines_sys::dm::Control;
+
+/// The major number for each minor one. A device that is missing here is still recognised through sysfs.
+#[derive(Debug, Default)]
+pub struct Volumes(BTreeMap<u32, u32>);
+
+impl Volumes {
+    pub fn list() -> Self {
+        // Opening the control device would load the kernel's module.
+        let control = Path::new("/sys/class/misc/device-mapper").exists().then(Control::open);
+        let mut devices = control.and_then(|control| control.ok()?.list().ok()).unwrap_or_default();
+        devices.retain(|device| device.uuid.as_ref().is_some_and(|uuid| uuid.starts_with("LVM-")));
+        Self(devices.into_iter().map(|device| (device.minor, device.major)).collect())
+    }
+
+    pub fn has(&self, (major, minor): (u32, u32)) -> bool {
+        self.0.get(&minor) == Some(&major)
+    }
+
+    /// `name` is the kernel's, such as `dm-7`.
+    pub fn has_name(&self, name: &str) -> bool {
+        name.strip_prefix("dm-").and_then(|minor| minor.parse().ok()).is_some_and(|minor| self.0.contains_key(&minor))
+    }
+}
