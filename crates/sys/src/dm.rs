@@ -8,6 +8,7 @@
 mod udev;
 mod usage;
 
+use std::ffi::CStr;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
@@ -97,6 +98,8 @@ pub struct Listed {
     pub name: String,
     /// The device's uuid. `None` with kernels before 5.13, which do not return it.
     pub uuid: Option<String>,
+    /// How many events its targets have reported, such as a failed path or the end of a resync. A new table is none.
+    pub events: u32,
 }
 
 /// One line of a table. `start` and `length` are in sectors. In a status line, `params` is the status.
@@ -106,27 +109,6 @@ pub struct Target {
     pub length: u64,
     pub kind: String,
     pub params: String,
-}
-
-/// The buffer of an ioctl. It consists of `u64` words, so that the kernel's structures in it are aligned.
-struct Buffer(Vec<u64>);
-
-impl Buffer {
-    fn new(size: usize) -> Self {
-        Self(vec![0; size.div_ceil(8)])
-    }
-
-    fn bytes(&self) -> Vec<u8> {
-        self.0.iter().map(|word| word.to_ne_bytes()).collect::<Vec<_>>().into_flattened()
-    }
-
-    fn fill(&mut self, bytes: &[u8]) {
-        for (word, chunk) in self.0.iter_mut().zip(bytes.chunks(8)) {
-            let mut full = [0; 8];
-            full[..chunk.len()].copy_from_slice(chunk);
-            *word = u64::from_ne_bytes(full);
-        }
-    }
 }
 
 /// The kernel's answer: the header and the data after it.
@@ -145,7 +127,9 @@ impl Reply {
 
     fn text(&self, at: usize) -> io::Result<String> {
         let bytes = self.0.get(at..).ok_or_else(short)?;
-        Ok(String::from_utf8_lossy(bytes.split(|byte| *byte == 0).next().unwrap_or_default()).into_owned())
+        let text = CStr::from_bytes_until_nul(bytes).map_or(bytes, CStr::to_bytes);
+        // The strict check is several times as fast, and a list has thousands of names.
+        Ok(str::from_utf8(text).map_or_else(|_| String::from_utf8_lossy(text).into_owned(), String::from))
     }
 
     fn flags(&self) -> io::Result<u32> {
@@ -194,18 +178,15 @@ impl Control {
     }
 
     /// Makes one ioctl. It first writes the buffer's size into the buffer's header.
-    fn ioctl(&self, command: Command, buffer: &mut Buffer) -> io::Result<()> {
+    fn ioctl(&self, command: Command, buffer: &mut [u8]) -> io::Result<()> {
         const SIZE: libc::c_ulong = HEADER as libc::c_ulong;
         let request = (3 << 30) | (SIZE << 16) | (0xfd << 8) | command as libc::c_ulong;
-        let size = u32::try_from(buffer.0.len() * 8).map_err(io::Error::other)?;
-        let mut start = buffer.0[1].to_ne_bytes();
-        // The second word of the header consists of version[2] and data_size.
-        start[4..].copy_from_slice(&size.to_ne_bytes());
-        buffer.0[1] = u64::from_ne_bytes(start);
-        // SAFETY: the fd is open for the life of `self`; the pointer is to a writable, 8-aligned
+        let size = u32::try_from(buffer.len()).map_err(io::Error::other)?;
+        buffer[..HEADER][12..16].copy_from_slice(&size.to_ne_bytes());
+        // SAFETY: the fd is open for the life of `self`; the pointer is to a writable
         // allocation of exactly `data_size` bytes, which the kernel reads and writes no further
-        // than (dm-ioctl.c copy_params and its copy_to_user of data_size).
-        let result = unsafe { libc::ioctl(self.file.as_raw_fd(), request, buffer.0.as_mut_ptr()) };
+        // than (dm-ioctl.c copy_params and its copy_to_user of data_size). It works on a copy, so no alignment is needed.
+        let result = unsafe { libc::ioctl(self.file.as_raw_fd(), request, buffer.as_mut_ptr()) };
         if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
     }
 
@@ -232,13 +213,13 @@ impl Control {
             _ => 0,
         });
         loop {
-            let mut buffer = Buffer::new(size);
-            buffer.fill(&header);
+            let mut buffer = vec![0; size];
+            buffer[..header.len()].copy_from_slice(&header);
             match self.ioctl(command, &mut buffer) {
                 Err(error) if error.raw_os_error() == Some(libc::EINTR) => continue,
                 other => other?,
             }
-            let reply = Reply(buffer.bytes());
+            let reply = Reply(buffer);
             if reply.flags()? & BUFFER_FULL == 0 {
                 return Ok(reply);
             }
@@ -282,7 +263,7 @@ impl Control {
             let tail = (at + 12 + name.len() + 1).next_multiple_of(8);
             let has_uuid = tells_uuids && reply.u32(tail + 4)? & 1 != 0;
             let uuid = if has_uuid { Some(reply.text(tail + 8)?) } else { tells_uuids.then(String::new) };
-            list.push(Listed { major, minor, name, uuid });
+            list.push(Listed { major, minor, name, uuid, events: if tells_uuids { reply.u32(tail)? } else { 0 } });
             if next == 0 {
                 return Ok(list);
             }

@@ -123,7 +123,8 @@ mod tests {
 
     #[test]
     fn a_snapshot_is_one_space_and_a_pool_is_two() {
-        let device = |uuid: &str| Listed { major: 253, minor: 0, name: String::new(), uuid: Some(uuid.into()) };
+        let device =
+            |uuid: &str| Listed { major: 253, minor: 0, name: String::new(), uuid: Some(uuid.into()), events: 0 };
         let devices =
             ["LVM-a", "LVM-a-real", "LVM-s", "LVM-s-cow", "LVM-p-pool", "LVM-p-tpool", "other-cow"].map(device);
         let found: Vec<_> = Space::all(&devices).into_iter().map(|space| (space.kind, space.uuid)).collect();

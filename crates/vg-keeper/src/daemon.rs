@@ -1,11 +1,10 @@
 //! The main loop: checks the gates after each device-mapper event and at intervals, and does what [`Rounds`] decides.
 
-use std::collections::BTreeSet;
+use std::io;
 use std::os::fd::AsFd;
 use std::process::{Command, Output, Stdio};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant, SystemTime};
-use std::{fs, io};
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use nines_cli::{NotYet, Ready, log, now, wait_until_there};
@@ -15,10 +14,12 @@ use nines_sys::proc::{signal_fd, unblock_signals};
 use nix::poll::{PollFd, PollFlags};
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
+use nix::time::{ClockId, clock_gettime};
 use transport::Disk;
 
 use crate::cluster::Cluster;
 use crate::decide::Step;
+use crate::events::Events;
 use crate::gates::Watched;
 use crate::guest_md::pause::Pauses;
 use crate::keeper::{Gates, Rounds};
@@ -38,8 +39,10 @@ const HURRY: Duration = Duration::from_millis(250);
 /// Time between two rounds while all volumes are raid1 over NVMe/TCP, and nothing happens to them. Each of their failures
 /// is an event, so these rounds only compare the speeds of the disks.
 const CALM: Duration = Duration::from_secs(5);
-/// Each new or removed device changes this folder.
-const NAMES: &str = "/dev/mapper";
+/// Time between two looks at whether a vg-tool has ended, or at the kernel's events while tables change.
+const SOON: Duration = Duration::from_millis(100);
+/// A round reads all volumes. So what can wait does so for this many times the processor time of the last one.
+const GATHER: u32 = 20;
 /// How long the driver may take to find a disk again, before a guest continues without that disk.
 const FOUND: Duration = Duration::from_secs(3);
 
@@ -76,12 +79,13 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         mirrors: Mirrors::default(),
         refreshes: Refreshes::default(),
         disks: Vec::new(),
+        events: Events::default(),
     };
     let mut throttle = Throttle::new();
     loop {
         // Arm the poll before the round, so that a device-mapper event during the round also ends the wait below.
-        daemon.control.await_event().context(CONTROL)?;
-        let names = names();
+        let began = processor_time();
+        daemon.events.has_failure(&daemon.control).context(CONTROL)?;
         let mut rest = daemon.round()?;
         // Closing a disk takes time for each of its volumes, so do it only when no step is due for a guest. It fails
         // while a volume is being deactivated; the next round retries.
@@ -95,7 +99,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
             }
         }
         throttle.adjust(&daemon.control, rest.pause == CALM);
-        if daemon.rest(&signals, &rest, names)? == Woken::Signal {
+        if daemon.rest(&signals, &rest, processor_time().saturating_sub(began))? == Woken::Signal {
             daemon.watched.sectors.end();
             return Ok(());
         }
@@ -114,8 +118,9 @@ fn load_modules() {
     let _ = unblock_signals(&mut command).status();
 }
 
-fn names() -> Option<SystemTime> {
-    fs::metadata(NAMES).and_then(|folder| folder.modified()).ok()
+/// What this thread has used so far.
+fn processor_time() -> Duration {
+    clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map_or(Duration::ZERO, Duration::from)
 }
 
 fn working_disks() -> Vec<Disk> {
@@ -136,6 +141,8 @@ struct Rest {
     is_urgent: bool,
     /// A copy is stale.
     is_degraded: bool,
+    /// Each failure is an event, so no look has to find one.
+    has_events: bool,
 }
 
 /// Waits for a device-mapper event or a signal, at most until `until`.
@@ -166,25 +173,47 @@ struct Daemon {
     refreshes: Refreshes,
     /// The remote disks that worked at the last round.
     disks: Vec<Disk>,
+    events: Events,
 }
 
 impl Daemon {
-    /// Waits until the next round is due, or something has changed. What it looks at does not grow with the guests.
-    fn rest(&mut self, signals: &SignalFd, rest: &Rest, former_names: Option<SystemTime>) -> anyhow::Result<Woken> {
-        let until = Instant::now() + rest.pause;
+    /// Waits until the next round is due, or something has changed. A failure and a waiting guest end the wait within [`SOON`].
+    /// Other changes are gathered, in proportion to the `cost` of the last round.
+    fn rest(&mut self, signals: &SignalFd, rest: &Rest, cost: Duration) -> anyhow::Result<Woken> {
+        let is_pressing = rest.is_urgent || !rest.has_events || self.mirrors.is_pressing(&self.refreshes);
+        let gathered = Instant::now() + if is_pressing { Duration::ZERO } else { (cost * GATHER).min(CALM) };
+        let mut until = Instant::now() + rest.pause;
+        if !rest.pause.is_zero() {
+            until = until.max(gathered);
+        }
         loop {
-            let look = if rest.is_urgent || self.refreshes.is_running() { HURRY } else { ROUND };
+            let look = if self.refreshes.is_running() {
+                SOON
+            } else if rest.is_urgent {
+                HURRY
+            } else {
+                ROUND
+            };
             let woken = sleep(signals, Some(&self.control), until.min(Instant::now() + look))?;
-            if woken != Woken::Time || Instant::now() >= until || self.refreshes.has_ended() {
+            if woken == Woken::Signal || Instant::now() >= until || self.refreshes.has_ended() {
                 return Ok(woken);
+            }
+            if woken == Woken::Event {
+                let began = processor_time();
+                if rest.is_urgent || self.events.has_failure(&self.control).context(CONTROL)? {
+                    return Ok(woken);
+                }
+                until = until.min(gathered);
+                // Even that look grows with the devices, and more tables are about to follow.
+                thread::sleep((processor_time().saturating_sub(began) * GATHER).min(SOON));
+            }
+            if working_disks() != self.disks {
+                return Ok(Woken::Event);
             }
             // What a refresh changes can wait for its end.
             let follows = rest.is_urgent || rest.is_degraded && !self.refreshes.is_running();
-            if !self.refreshes.is_running() && names() != former_names
-                || working_disks() != self.disks
-                || follows && self.cluster.has_changed()
-            {
-                return Ok(Woken::Event);
+            if follows && until > gathered && self.cluster.has_changed() {
+                until = gathered;
             }
         }
     }
@@ -192,17 +221,18 @@ impl Daemon {
     /// How long to wait after a round that has left nothing to do.
     fn pause(&self, gates: &Gates, volumes: &Volumes, is_settled: bool) -> Rest {
         let is_urgent = gates.values().any(|seen| seen.gate.is_waiting());
-        // Nothing but a look tells what a guest's md has done, or that an AoE address has got another disk.
-        let parts = BTreeSet::from_iter(self.keeper.view.known.mirrors.iter().flat_map(|stored| stored.mirror.parts()));
-        let has_events = gates.keys().all(|id| parts.contains(id))
+        // Nothing but a look tells what a guest's md has done, that an AoE address has got another disk, or that a migration
+        // has left a volume parked.
+        let has_events = gates.keys().all(|id| self.keeper.view.known.mirrors_with(id).next().is_some())
             && self.disks.iter().all(Disk::needs_flushes)
-            && !self.watched.sectors.is_busy();
+            && !self.watched.sectors.is_busy()
+            && volumes.parked.is_empty();
         let pause = match (is_urgent, has_events) {
             (true, false) => HURRY,
             (false, true) if is_settled && !gates.is_empty() && volumes.are_still() => CALM,
             _ => ROUND,
         };
-        Rest { pause, is_urgent, is_degraded: self.keeper.is_degraded(gates) }
+        Rest { pause, is_urgent, has_events, is_degraded: self.keeper.is_degraded(gates) }
     }
 
     /// Looks at the gates and does what is due.

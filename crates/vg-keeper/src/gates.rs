@@ -35,7 +35,8 @@ const TABLES_FOLLOW: Duration = Duration::from_secs(5);
 
 struct Volume {
     path: (u32, u32),
-    /// `None`: the gate is below a pool or a snapshot, or in front of a leg's metadata.
+    /// `None`: the gate is below a pool or a snapshot, or in front of a part whose death would change nothing: a leg's
+    /// metadata, a stale leg or a last one.
     reader: Option<Reader>,
     /// The targets of the volume's disks, see [`targets`].
     disks: Vec<Option<String>>,
@@ -73,7 +74,8 @@ impl Watched {
         // Collect before the gates are read, so that what a rescue has done to its gate is over when that is believed.
         self.sectors.collect(control).iter().for_each(|id| keeper.explained(id));
         let mut gates = Gate::all(control)?;
-        self.volumes.retain(|id, volume| gates.iter().any(|gate| gate.id == *id && gate.path == volume.path));
+        let ids = BTreeMap::from_iter(gates.iter().map(|gate| (gate.path, &gate.id)));
+        self.volumes.retain(|id, volume| ids.get(&volume.path) == Some(&id));
         if gates.iter().any(|gate| !self.volumes.contains_key(&gate.id)) {
             // A new copy was attached. The cached superblocks of the other halves may be older than that, and could
             // contradict the new copy's superblock. So drop the cache and read all of them again.
@@ -110,7 +112,7 @@ impl Watched {
             };
             all.insert(seen.gate.id.clone(), seen);
         }
-        keeper.pace(now, &mut all, Load::of);
+        keeper.pace(now, &mut all, |gate| Load::of(control, gate));
         self.comparisons.look(&keeper.view.known.domains, &mut all)?;
         Ok(all)
     }
@@ -119,7 +121,7 @@ impl Watched {
     fn watch(&mut self, gate: &Gate, keeper: &Rounds) -> io::Result<()> {
         let known = &keeper.view.known;
         let is_part = known.mirrors_with(&gate.id).next().is_some();
-        let is_read = !gate.is_below() && (!is_part || known.copy(&gate.id).is_some());
+        let is_read = !gate.is_below() && (!is_part || keeper.can_do_without(&gate.id));
         let new = || Volume { path: gate.path, reader: None, disks: Vec::new(), exports: BTreeSet::new() };
         let reader = &mut self.volumes.entry(gate.id.clone()).or_insert_with(new).reader;
         reader.take_if(|reader| !is_read || reader.is_leg != is_part);

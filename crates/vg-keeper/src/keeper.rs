@@ -174,7 +174,8 @@ impl Rounds {
         // Skip a volume that has no record in the cluster: no leg is listed as in sync, so there is no loss to record.
         let is_known = self.read.is_some() && self.view.quorate;
         let is_lost = |id: &str| is_known && self.view.known.mirrors.iter().all(|stored| stored.id != id);
-        let tables = tables.filter(|(id, _)| !is_lost(id));
+        let tables =
+            tables.filter(|(id, table)| table.waiting(gates, &self.view.known).next().is_some() && !is_lost(id));
         self.held = tables.flat_map(|(_, table)| table.waiting(gates, &self.view.known)).cloned().collect();
         self.held.iter().filter(|id| gates.get(*id).is_some_and(|seen| !seen.gate.failed)).cloned().collect()
     }
@@ -189,8 +190,8 @@ impl Rounds {
         let known = &self.view.known;
         let has_owner = |id: &String| {
             gates[id].gate.is_below()
-                || known.domains.iter().any(|of| of.entry.record.has(id))
                 || known.mirrors_with(id).next().is_some()
+                || known.domains.iter().any(|of| of.entry.record.has(id))
         };
         let is_waiting = |seen: &Seen| seen.gate.is_waiting();
         let is_calm = paused.is_empty() && gates.keys().all(has_owner) && !gates.values().any(is_waiting);

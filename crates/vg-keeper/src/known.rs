@@ -1,6 +1,7 @@
 //! vg-keeper's cache of the cluster state: this host's domains, their copies, and which records may be out of date.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::OnceLock;
 
 use nines_proto::ctl::{KeyEntry, LockState, MemberState, Status};
 use nines_proto::records::copies::{Copy, Entry, Record, State};
@@ -44,6 +45,9 @@ pub struct Known {
     pub groups_changed: u64,
     /// A failover is under way, or will be when a lost host is fenced.
     pub awaits_starts: bool,
+    /// For the id of each part, the indexes of its `mirrors`. Each round asks for every gate several times. The index is
+    /// made at the first question, and stays right because vg-keeper adds no part to a record.
+    pub parts: OnceLock<HashMap<String, Vec<usize>>>,
 }
 
 impl Known {
@@ -101,6 +105,7 @@ impl Known {
             unreadable,
             copying,
             moving,
+            parts: OnceLock::new(),
         };
         (known, broken)
     }
@@ -108,7 +113,8 @@ impl Known {
     /// The half or the leg with this id.
     #[must_use]
     pub fn copy(&self, id: &str) -> Option<&Copy> {
-        self.copies().find(|copy| copy.id == id)
+        let legs = self.mirrors_with(id).flat_map(|stored| &stored.mirror.legs).map(|leg| &leg.copy);
+        self.domains.iter().flat_map(|domain| &domain.entry.record.copies).chain(legs).find(|copy| copy.id == id)
     }
 
     /// Whether this part's disk may have lost writes that the mirror believes in, so that its gate must stay closed until
@@ -125,14 +131,10 @@ impl Known {
     pub fn partners<'a>(&'a self, id: &'a str) -> impl Iterator<Item = &'a Copy> {
         let halves = self.domains.iter().map(|domain| &domain.entry.record);
         let halves = halves.filter_map(move |record| Some(record.partners(record.copy(id)?))).flatten();
-        let mirrors = self.mirrors.iter().filter(move |stored| stored.mirror.legs.iter().any(|leg| leg.copy.id == id));
+        let mirrors =
+            self.mirrors_with(id).filter(move |stored| stored.mirror.legs.iter().any(|leg| leg.copy.id == id));
         let legs = mirrors.flat_map(|stored| &stored.mirror.legs).map(|leg| &leg.copy);
         halves.chain(legs.filter(move |leg| leg.is_in_sync() && leg.id != id))
-    }
-
-    fn copies(&self) -> impl Iterator<Item = &Copy> {
-        let legs = self.mirrors.iter().flat_map(|stored| &stored.mirror.legs).map(|leg| &leg.copy);
-        self.domains.iter().flat_map(|domain| &domain.entry.record.copies).chain(legs)
     }
 
     /// Whether a resync or a move may keep the disks of this copy busy. A scrub gives way to guests, and can last for days.
@@ -148,8 +150,16 @@ impl Known {
     }
 
     /// The records of the host-mirrored volumes that contain the sub-volume `id` (a leg, its metadata, or the log).
-    pub fn mirrors_with<'a>(&'a self, id: &'a str) -> impl Iterator<Item = &'a Stored> {
-        self.mirrors.iter().filter(move |stored| stored.mirror.parts().any(|part| part == id))
+    pub fn mirrors_with<'a>(&'a self, id: &str) -> impl Iterator<Item = &'a Stored> {
+        let index = self.parts.get_or_init(|| {
+            let mut index = HashMap::<_, Vec<_>>::new();
+            for (at, stored) in self.mirrors.iter().enumerate() {
+                stored.mirror.parts().for_each(|part| index.entry(part.clone()).or_default().push(at));
+            }
+            index
+        });
+        let mirrors = index.get(id).into_iter().flatten().filter_map(|at| self.mirrors.get(*at));
+        mirrors.filter(move |stored| stored.mirror.parts().any(|part| part == id))
     }
 
     /// Whether the host is lost or fenced.

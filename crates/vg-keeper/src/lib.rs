@@ -36,6 +36,7 @@ pub mod decide;
 mod deny;
 mod disks;
 mod elsewhere;
+mod events;
 mod gates;
 mod groups;
 mod guest_md;

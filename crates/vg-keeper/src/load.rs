@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use nines_sys::dm::{By, Control};
 use replica::gate::Gate;
 
 /// The counters of a device.
@@ -16,8 +17,9 @@ pub struct Load {
 
 impl Load {
     /// The requests that go through a gate. vg-keeper's own go past it.
-    pub(crate) fn of(gate: &Gate) -> Option<Self> {
-        Self::read(&folder(gate)?)
+    pub(crate) fn of(control: &Control, gate: &Gate) -> Option<Self> {
+        let device = control.status(By::Uuid(&format!("LVM-{}", gate.id))).ok()??;
+        Self::of_numbers((device.major, device.minor))
     }
 
     /// The requests that a gate has sent to its disk.

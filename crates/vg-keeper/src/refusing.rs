@@ -1,6 +1,7 @@
 //! Gives a volume a table that refuses all requests, so that the volume closes its disks. The real table is kept in a
 //! file until the same disks are back.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -131,7 +132,7 @@ pub fn restore(control: &Control, labels: &mut Labels) -> io::Result<Vec<(WrongD
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
     };
-    let mut wrong = Vec::new();
+    let (mut wrong, mut successors) = (Vec::new(), BTreeMap::new());
     for entry in entries {
         let path = entry?.path();
         let Some(uuid) = path.file_name().and_then(|name| name.to_str()).filter(|name| name.starts_with("LVM-")) else {
@@ -140,7 +141,9 @@ pub fn restore(control: &Control, labels: &mut Labels) -> io::Result<Vec<(WrongD
         // The volume may have been deactivated and activated meanwhile. Then it has its real table already.
         if refuses(control, uuid) {
             let Some(mut mapping) = Mapping::parse(&fs::read_to_string(&path)?) else { continue };
-            mapping.disks.iter_mut().for_each(|(_, disk)| *disk = present(disk));
+            for (_, disk) in &mut mapping.disks {
+                *disk = successors.entry(disk.clone()).or_insert_with(|| present(disk)).clone();
+            }
             let verdicts = mapping.verdicts(labels, uuid, LABEL);
             for verdict in &verdicts {
                 if let Verdict::Other(disk) = verdict {

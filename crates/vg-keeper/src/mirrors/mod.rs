@@ -120,6 +120,14 @@ impl Mirrors {
         self.due.values().any(|(_, step, _)| *step == Step::Heal)
     }
 
+    /// Whether the next round must not be put off: a guest waits for a table, or nothing else would end a resync or begin
+    /// the next one. The end of a refresh brings a round anyway.
+    pub fn is_pressing(&self, refreshes: &Refreshes) -> bool {
+        let is_due = |is_it: fn(&Step) -> bool| self.due.values().any(|(_, step, _)| is_it(step));
+        is_due(|step| *step == Step::Reload)
+            || !refreshes.is_running() && (self.is_full || is_due(|step| matches!(step, Step::Confirm(..))))
+    }
+
     /// Has the volumes that wait for a turn tried at once, if one has come free.
     pub fn note_turns(&mut self, volumes: &Volumes, refreshes: &mut Refreshes) {
         let is_full = free_turns(&volumes.mirrored) == 0;
