@@ -38,8 +38,10 @@ const RECORDS: [&str; 6] = [MIRRORS, COPIES, OUTAGES, REGISTRY, BACKUPS, SCRUBS]
 
 #[derive(Debug)]
 pub enum News {
-    /// Something has changed: a key, the members, this host's network links, or whether a guest is stalled.
+    /// Something has changed: the members, this host's network links, or whether a guest is stalled.
     Changed,
+    /// A key has changed that a failover may wait for.
+    Written,
     /// Only keys have changed that no failover waits for.
     Noted,
     /// A domain of this host has ended.
@@ -86,7 +88,7 @@ fn keys(client: &mut Client, news: &Sender<News>) -> Result<(), ClientError> {
         let (next, events) = client.watch(KEYS, revision, None)?;
         let is_urgent = events.iter().any(|event| RECORDS.iter().all(|prefix| !event.key.starts_with(prefix)));
         // The send fails only while the program ends.
-        let _ = news.send(if is_urgent { News::Changed } else { News::Noted });
+        let _ = news.send(if is_urgent { News::Written } else { News::Noted });
         revision = next;
     }
 }

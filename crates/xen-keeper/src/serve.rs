@@ -46,6 +46,8 @@ const SWARM: Duration = Duration::from_millis(300);
 /// taken together with what follows.
 const GATHER: u32 = 10;
 const LONGEST_GATHER: Duration = Duration::from_secs(10);
+/// Starts that began together end at about the same time. Those within this time share one look.
+const TOGETHER: Duration = Duration::from_secs(1);
 
 /// Runs until a signal asks it to end.
 pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<Exit> {
@@ -208,18 +210,24 @@ impl Serving {
             && !self.tending.counts_time()
             && self.trouble.is_empty();
         let starts_twin = std::mem::take(&mut self.starts_twin);
+        let gather = (self.cost * GATHER).clamp(PAUSE, LONGEST_GATHER);
         let mut limit = if is_idle && !starts_twin { IDLE } else { TICK };
         let mut latest = Instant::now() + limit;
         loop {
             match news.recv_timeout(limit.min(latest.saturating_duration_since(Instant::now()))) {
                 Ok(News::Stop) => return Ok(false),
                 // That start writes many keys while clients wait, and a look at each would take the processor from it.
-                Ok(News::Changed | News::Noted) if starts_twin => continue,
+                Ok(News::Changed | News::Written | News::Noted) if starts_twin => continue,
                 Ok(News::Noted) => {
-                    latest = latest.min(Instant::now() + (self.cost * GATHER).clamp(PAUSE, LONGEST_GATHER));
+                    latest = latest.min(Instant::now() + gather);
                     continue;
                 }
-                Ok(News::Changed) => {}
+                // Each start changes the plan and this host's report, and its end brings a look anyway.
+                Ok(News::Written) if self.keeper.is_starting() => {
+                    latest = latest.min(Instant::now() + gather.min(TICK));
+                    continue;
+                }
+                Ok(News::Changed | News::Written) => {}
                 Ok(News::Released) => self.freshness.expire(),
                 Ok(News::Tended(ended)) => {
                     self.freshness.expire();
@@ -231,6 +239,10 @@ impl Serving {
                     self.keeper.ended(uptime()?, &ended.domain, ended.outcome);
                     if *self.keeper.restarts() != before {
                         restarts::write(self.keeper.restarts());
+                    }
+                    if self.keeper.is_starting() {
+                        latest = latest.min(Instant::now() + gather.min(TOGETHER));
+                        continue;
                     }
                 }
                 Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => return Ok(true),

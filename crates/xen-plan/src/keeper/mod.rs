@@ -392,6 +392,12 @@ impl Keeper {
         self.work.is_on(domain)
     }
 
+    /// Whether a start of this keeper is under way.
+    #[must_use]
+    pub fn is_starting(&self) -> bool {
+        self.work.starts() > 0
+    }
+
     /// Whether the free memory has changed, and the keeper is waiting to see if the change is permanent.
     #[must_use]
     pub fn measures_room(&self) -> bool {
