@@ -21,6 +21,7 @@ use crate::news::News;
 use crate::ports::Ports;
 use crate::probes::{Answers, Probes};
 use crate::processors::Processors;
+use crate::scarcity::Scarcity;
 use crate::shutdowns::Shutdowns;
 use crate::smart::Smart;
 use crate::stalls::Stalls;
@@ -54,6 +55,7 @@ pub struct Host {
     stalls: Stalls,
     probes: Probes,
     ports: Ports,
+    scarcity: Scarcity,
     smart: Smart,
     trials: Trials,
     vlans: Vlans,
@@ -79,6 +81,7 @@ impl Host {
             stalls,
             probes,
             ports,
+            scarcity: Scarcity::default(),
             smart: Smart::start(),
             trials: Trials::start(),
             vlans: Vlans::default(),
@@ -149,7 +152,7 @@ impl Host {
             guest_cpus: self.processors.guests(),
             last_alive: self.last_alive,
             failing_disks: self.smart.failing(),
-            defects: [self.smart.worn(), self.trials.defects()].concat(),
+            defects: [self.scarcity.defects(), self.smart.worn(), self.trials.defects()].concat(),
             ..Here::default()
         };
         if self.awaits_xl.is_some() {

@@ -21,6 +21,7 @@ mod probes;
 mod processors;
 mod restarts;
 mod room;
+mod scarcity;
 mod serve;
 mod shutdowns;
 mod smart;

@@ -1,9 +1,10 @@
-//! Refuses a new guest that would take the room which failovers and rebuilds need: in the keys, or in a group's metadata.
+//! Refuses a new guest that would take the room which failovers and rebuilds need: in the keys, on a host, or in a group's
+//! metadata.
 
 use nines_cli::{No, clean};
 use nines_proto::ctl::Client;
 use nines_proto::records::groups::METADATA_FULL;
-use nines_proto::records::room::{NO_NEW_GUESTS, needed};
+use nines_proto::records::room::{HOST_FULL, NO_NEW_GUESTS, needed};
 use xen_plan::Situation;
 
 use crate::volume::Surveyed;
@@ -13,6 +14,15 @@ pub fn check(client: &mut Client, situation: &Situation, name: &str, disks: &[Su
     if let Some(percent) = needed(client, fill)?.filter(|percent| *percent >= NO_NEW_GUESTS) {
         let why = format!("{percent} % of the cluster's keys are needed, and a failover must find room there");
         return Err(No(format!("{name}: is not enrolled: {why}; remove a guest or a volume first")).into());
+    }
+    for (host, known) in situation.nodes.iter().filter(|(host, _)| situation.is_member(host)) {
+        if let Some(defect) =
+            known.report.iter().flat_map(|it| &it.value.defects).find(|defect| defect.cause == HOST_FULL)
+        {
+            let why =
+                format!("on {host}, {}, and a failover must find room there; see {}", defect.what, defect.command);
+            return Err(No(format!("{name}: is not enrolled: {}", clean(&why))).into());
+        }
     }
     let mut groups = situation.groups.values().filter(|group| disks.iter().any(|it| it.on.volume.vg == group.name));
     if let Some(group) = groups.find(|group| group.metadata >= METADATA_FULL) {
