@@ -5,7 +5,8 @@ use std::path::Path;
 
 use cluster_conf::NodeId;
 use cluster_engine::log::{decode_snapshot, encode_snapshot, recover};
-use cluster_engine::state::{Command, Standing, State};
+use cluster_engine::peer::Hello;
+use cluster_engine::state::{Command, Op, Standing, State};
 
 fn golden(name: &str) -> Vec<u8> {
     fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/cluster").join(name)).unwrap()
@@ -44,4 +45,21 @@ fn the_log_of_the_first_release_has_the_same_result_as_there() {
     }
     let snapshot = decode_snapshot(&golden("snapshot")).unwrap();
     assert_eq!(state, State::decode(snapshot.get_data()).unwrap());
+}
+
+/// The lines are a greeting, calls in the log, and what a snapshot gains for a member and at its end. No cluster wrote them.
+#[test]
+fn a_change_of_the_grace_has_its_golden_bytes() {
+    let text = String::from_utf8(golden("grace.txt")).unwrap();
+    let [hello, calls, of_member, at_end] = Vec::from_iter(text.lines())[..] else { panic!("four lines") };
+    assert_eq!(serde_json::to_string(&Hello::decode(hello.as_bytes()).unwrap()).unwrap(), hello);
+    assert!((0..hello.len()).all(|end| Hello::decode(&hello.as_bytes()[..end]).is_err()));
+    assert_eq!(serde_json::to_string(&serde_json::from_str::<Vec<Op>>(calls).unwrap()).unwrap(), calls);
+
+    let former = String::from_utf8(decode_snapshot(&golden("snapshot")).unwrap().get_data().into()).unwrap();
+    let former = former.replace(r#""restarts":true"#, &format!(r#""restarts":true,{of_member}"#));
+    let bytes = format!("{},{at_end}}}", former.strip_suffix('}').unwrap());
+    let state = State::decode(bytes.as_bytes()).unwrap();
+    assert!(state.members[&NodeId(2)].restarts_long && state.has_changed_grace);
+    assert_eq!(String::from_utf8(state.encode().unwrap()).unwrap(), bytes);
 }
