@@ -22,9 +22,10 @@ END
     daemon node3 cluster-join cluster-join
     for host in node1 node2; do
         give_seal $host
-        on $host 'cd /opt/fivenines; mv crowd-xl xl; cat >xenstore-watch; chmod +x xenstore-watch; mkdir -p /etc/xen; sync' <<'END'
+        on $host 'cd /opt/fivenines; mv crowd-xl xl; cat >xenstore-watch; chmod +x xenstore-watch
+            cp xenstore-watch xenstore-list; mkdir -p /etc/xen; sync' <<'END'
 #!/bin/sh
-[ "$2" = 1 ] || exec sleep 86400
+[ "${2:-1}" = 1 ] || exec sleep 86400
 END
         starts_daemons $host
     done
@@ -51,7 +52,7 @@ runs_programs_of() {
     settles
 }
 
-is_in_sync() { on node1 'cluster-stat keys xen/mirrors/' >"$tmp/legs" && ! grep -q '"current":false' "$tmp/legs"; }
+is_in_sync() { on node3 'cluster-stat keys xen/mirrors/' >"$tmp/legs" && ! grep -q '"current":false' "$tmp/legs"; }
 # has_guests HOST COUNT: so many have written there.
 has_guests() { [ "$(on "$1" 'cd /run/xl; for name in *; do [ ! -s ../guests/$name ] || echo; done' | wc -l)" = "$2" ]; }
 settles() {

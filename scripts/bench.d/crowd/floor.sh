@@ -4,7 +4,8 @@
 export DM_DISABLE_UDEV=1
 modprobe loop
 truncate -s $(($1 * 24))M /run/floor
-disk=$(losetup -f --show /run/floor)
+disk=$(losetup -f)
+losetup "$disk" /run/floor
 now() { cut -d ' ' -f 1 /proc/uptime; }
 
 # leg VOLUME NUMBER: the four devices, for dmsetup create --concise.

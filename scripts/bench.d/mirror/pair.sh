@@ -33,19 +33,24 @@ a_group() {
     a_raid_group
 }
 
-# vg/m is mirrored by its host, and vg/m0 and vg/m1 by md, as domu-new does it for a guest.
-our_mirrors() {
-    a_raid m 65536
-    on node1 'vg-tool lvchange -an vg/m'
+# a_large_raid NAME: it is not active.
+a_large_raid() {
+    a_raid "$1" 65536
+    on node1 "vg-tool lvchange -an vg/$1"
     # dm-raid's superblock says that the resync is done, and its bitmap that no region is dirty.
     for leg in 0 1; do
-        on node$((leg + 1)) "set -e; at=$(($(place m meta_$leg) / 4096))"'
+        on node$((leg + 1)) "set -e; at=$(($(place "$1" meta_$leg) / 4096))"'
             dd if=/dev/vdc of=/run/meta bs=4k skip=$at count=2 iflag=direct
             printf "\377\377\377\377\377\377\377\377" | dd of=/run/meta bs=8 seek=5 conv=notrunc
             truncate -s 4352 /run/meta
             truncate -s 12288 /run/meta
             dd if=/run/meta of=/dev/vdc bs=4k seek=$at oflag=direct conv=fsync'
     done
+}
+
+# vg/m is mirrored by its host, and vg/m0 and vg/m1 by md, as domu-new does it for a guest.
+our_mirrors() {
+    a_large_raid m
     on node1 'set -e; vg-tool lvcreate -n m0 -L 64G vg /dev/vdc; vg-tool lvcreate -n m1 -L 64G vg /dev/etherd/e0.1
         mdadm --create /dev/md0 --run --level=1 --raid-devices=2 --metadata=1.0 --bitmap=internal --assume-clean /dev/vg/m[01]
         mdadm --stop /dev/md0; vg-tool vgchange -an vg'

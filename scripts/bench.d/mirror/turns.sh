@@ -17,8 +17,12 @@ turns() {
             done
             order="${order#* } ${order%% *}"
         done
-    } | on "$host" 'cat >/run/jobs && fio --output-format=json --output=/run/turns /run/jobs >&2 && sed -n "/^{/,\$p" /run/turns' >"$tmp/json"
-    are_whole "$host" || fail 'a mirror is degraded'
+    } | run_jobs "$host"
+}
+# run_jobs HOST <JOBS
+run_jobs() {
+    on "$1" 'cat >/run/jobs && fio --output-format=json --output=/run/turns /run/jobs >&2 && sed -n "/^{/,\$p" /run/turns' >"$tmp/json"
+    are_whole "$1" || fail 'a mirror is degraded'
     jq -r '.jobs[] | "\(.jobname) \(.read.iops + .write.iops)"' "$tmp/json"
 }
 
