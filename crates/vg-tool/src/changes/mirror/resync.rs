@@ -24,7 +24,12 @@ use crate::disks::missing;
 
 pub const OPTIONS: &[Opt] = &[
     opt("syncaction", None, Some("check|repair"), "scrub a raid1 volume: count the differences, or overwrite them"),
-    opt("repair-from", None, Some("LEG"), "overwrite what differs from this leg of a raid1, and keep the former bytes"),
+    opt(
+        "repair-from",
+        None,
+        Some("LEG"),
+        "overwrite what differs from this leg of a raid1; LEG:OFFSET+LENGTH: only there",
+    ),
     opt("rebuild", None, Some("DEVICE"), "overwrite the leg or the half on this disk with the data of the others"),
     opt("zero-unreadable", None, None, "give bad sectors the bytes of a stale leg, or else zeros"),
     opt("maxrecoveryrate", None, Some("SIZE"), "limit resyncs of a raid1 volume to so many KiB a second; 0: no limit"),

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Control;
-use replica::legs::{Legs, PIECE, unequal_sectors};
+use replica::legs::{Legs, PIECE, SECTOR, unequal_sectors};
 
 use super::clustered;
 use super::resync::check_idle;
@@ -67,6 +67,8 @@ struct Repair<'a> {
     limit: Option<u64>,
     kept: Kept,
     overwritten: u64,
+    /// Where the range ends that is being repaired.
+    end: u64,
 }
 
 /// # Errors
@@ -75,25 +77,45 @@ pub fn repair_from(session: &Session, group: &str, lv: &str, leg: &str) -> Resul
     session.refuse_test()?;
     let keep = session.options.value("keep").unwrap_or(USUALLY_KEPT);
     let limit = Some(size::parse_default(keep, 'm').ok_or_else(|| bad_value("keep", keep))?).filter(|bytes| *bytes > 0);
+    let (leg, mut ranges) = leg_and_ranges(leg).ok_or_else(|| {
+        bad_value("repair-from", leg).then("A range is :OFFSET+LENGTH, in bytes that are multiples of 512.")
+    })?;
     // Do not hold the group's lock while a person thinks.
     let volume = open(session, group, lv)?.1;
     let (name, leg) = (volume.name.clone(), leg.strip_prefix(&format!("{group}/")).unwrap_or(leg));
     let source = volume.leg_names.iter().position(|known| known == leg).ok_or_else(|| {
         Stop::failed(format_args!("{name} has no leg {leg}. Its legs are {}.", volume.leg_names.join(", ")))
     })?;
+    if ranges.iter().any(|range| range.end > volume.size) {
+        return Err(Stop::failed(format_args!("A range ends behind {name}, which has {} bytes.", volume.size)));
+    }
+    let within = if ranges.is_empty() { "" } else { " in these ranges" };
+    ranges.extend(ranges.is_empty().then_some(0..volume.size));
     let kept = limit.map_or("none".into(), |bytes| format!("up to {}", in_words(bytes / 512)));
-    let question = format!("Overwrite {name} where it differs from {leg}, and keep {kept} of the former bytes?");
+    let question =
+        format!("Overwrite {name} where it differs from {leg}{within}, and keep {kept} of the former bytes?");
     if !session.options.has("yes") && !ask(question) {
         return Err(Stop::failed(format_args!("Logical volume {name} not changed.")));
     }
     let (control, kept) = (Control::open().at(&name)?, Kept::new(kept::folder(group, lv)));
-    let mut repair = Repair { session, group, lv, volume, source, control, limit, kept, overwritten: 0 };
-    let result = repair.run();
+    let mut repair = Repair { session, group, lv, volume, source, control, limit, kept, overwritten: 0, end: 0 };
+    let result = ranges.into_iter().try_for_each(|range| repair.run(range));
     session.say.result(format_args!("{name}: {} bytes are overwritten from {leg}.", repair.overwritten));
     for folder in repair.kept.folders() {
         session.say.result(format_args!("The former bytes are in {}", folder.display()));
     }
     result
+}
+
+/// Splits `LEG[:OFFSET+LENGTH]...`.
+fn leg_and_ranges(text: &str) -> Option<(&str, Vec<Range<u64>>)> {
+    let bytes = |text: &str| text.parse::<u64>().ok().filter(|bytes| bytes % SECTOR as u64 == 0);
+    let range = |text: &str| {
+        let (offset, length) = text.split_once('+')?;
+        Some(bytes(offset)?..bytes(offset)?.checked_add(bytes(length).filter(|length| *length > 0)?)?)
+    };
+    let mut parts = text.split(':');
+    Some((parts.next()?, parts.map(range).collect::<Option<_>>()?))
 }
 
 /// Locks the group, and checks that all legs are in sync and in use on this host.
@@ -114,11 +136,12 @@ fn open(session: &Session, group: &str, lv: &str) -> Result<(Opened, Volume)> {
 }
 
 impl Repair<'_> {
-    fn run(&mut self) -> Result<()> {
+    fn run(&mut self, range: Range<u64>) -> Result<()> {
         let name = self.volume.name.clone();
-        let progress = Progress::new(self.session.say, &name, self.volume.size);
-        let (mut at, mut unreadable) = (0, 0);
-        while at < self.volume.size && unreadable < MOST_UNREADABLE {
+        let progress = Progress::new(self.session.say, &name, range.end - range.start);
+        let (mut at, mut unreadable) = (range.start, 0);
+        self.end = range.end;
+        while at < self.end && unreadable < MOST_UNREADABLE {
             let (piece, began) = (self.piece(at), Instant::now());
             at = match self.legs()?.read(&piece) {
                 Ok(pieces) if unequal_sectors(&pieces).next().is_some() => self.suspend_and_overwrite(at)?,
@@ -130,7 +153,7 @@ impl Repair<'_> {
                     piece.end
                 }
             };
-            progress.show(at);
+            progress.show(at - range.start);
             nines_cli::rest_after(began);
         }
         if unreadable > 0 {
@@ -143,7 +166,7 @@ impl Repair<'_> {
     }
 
     fn piece(&self, start: u64) -> Range<u64> {
-        start..(start + 1).next_multiple_of(PIECE).min(self.volume.size)
+        start..(start + 1).next_multiple_of(PIECE).min(self.end)
     }
 
     fn legs(&self) -> Result<Legs> {
@@ -184,7 +207,7 @@ impl Repair<'_> {
                 self.overwrite(&legs, at, &pieces, &runs)?;
             }
             at += runs.end as u64;
-            if runs.bytes == 0 || at == self.volume.size || began.elapsed() >= SUSPENDED {
+            if runs.bytes == 0 || at == self.end || began.elapsed() >= SUSPENDED {
                 return Ok(at);
             }
         }
@@ -211,9 +234,17 @@ impl Repair<'_> {
     }
 
     fn at_limit(&self, at: u64) -> Stop {
-        let (name, leg) = (&self.volume.name, &self.volume.leg_names[self.source]);
+        let (name, leg) = (&self.volume.name, self.session.options.value("repair-from").unwrap_or_default());
         Stop::failed(format_args!("{name} still differs from byte {at} on: --keep allows no more former bytes."))
             .then("To keep more, repeat the command, perhaps with a larger size.")
             .then(format_args!("To overwrite the rest for good: vg-tool lvchange --repair-from {leg} --keep 0 {name}"))
+    }
+}
+
+#[test]
+fn a_range_with_a_mistake_never_becomes_the_whole_volume() {
+    assert_eq!(leg_and_ranges("a+b:0+512:4096+1024"), Some(("a+b", vec![0..512, 4096..5120])));
+    for odd in ["a:", "a:512", "a:512+", "a:512+0", "a:1+512", "a:0-512", "a:512+18446744073709551104"] {
+        assert_eq!(leg_and_ranges(odd), None, "{odd}");
     }
 }
