@@ -79,3 +79,13 @@ night() {
 # days NAME: the days of the month of its backups.
 days() { domu-restore --list "$1" | cut -c 9-10 | xargs; }
 volumes() { vg-tool lvs -o lv_full_name | xargs; }
+# is_linear VG/LV: the legs of these raid1 volumes cannot be compared, so a restore in place writes all of them.
+is_linear() { sed -i s/raid1/linear/ "vg/$1.json"; }
+# over_sftp MILLISECONDS: the repository is reached with this round trip. The file `fetched' gets a line for each answer's bytes.
+over_sftp() {
+    requires /usr/lib/openssh/sftp-server
+    ln -sf "$top/tests/lib/mocks/far-ssh" sbin/ssh
+    export RESTIC_REPOSITORY="sftp:far:$tmp/repository" RESTIC_PASSWORD=secret ROUND_TRIP="$1" FETCHED="$tmp/fetched"
+}
+# fetched: the MiB since the last call.
+fetched() { awk '{ sum += $1 } END { print int(sum / 1048576) }' fetched && : >fetched; }

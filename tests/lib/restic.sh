@@ -4,12 +4,13 @@
 # a_backup_server NODE...: they get restic, and sftp:backup:restic is $tmp/backups/restic. The server listens in the lab's
 # namespace, and ends with the lab.
 a_backup_server() {
-    requires restic socat /usr/lib/openssh/sftp-server
+    requires fusermount restic socat /usr/lib/openssh/sftp-server
     mkdir -p "$tmp/backups"
     start sftp.log "$LAB" net socat TCP-LISTEN:2222,bind=192.168.100.254,fork,reuseaddr,nodelay \
         "EXEC:/usr/lib/openssh/sftp-server -d $tmp/backups"
     for host in "$@"; do
         "$LAB" push "$host" "$(command -v restic)" /opt/fivenines/restic.real
+        for name in fusermount fusermount3; do "$LAB" push "$host" "$(command -v fusermount)" /opt/fivenines/$name; done
         # The small hosts have no ssh, and compression takes long under emulation.
         on "$host" 'cd /opt/fivenines; cat >restic; chmod +x restic' <<'END'
 #!/bin/sh

@@ -24,7 +24,7 @@ equal 'what counts as verified' "$(key xen/repository | jq '.checked // [] | len
 
 echo 'nothing is pruned under a restore'
 mkfifo morning
-BEFORE_RESTIC='case $* in dump*/volume0) : >begun; cat morning ;; esac' domu-restore --restic web second &
+BEFORE_RESTIC='case $* in mount*) : >begun; cat morning ;; esac' domu-restore --restic web second &
 restore=$!
 wait_for 20 test -e begun
 domu-backup --all

@@ -54,6 +54,7 @@ for signal in 9 15; do
     killed "$signal" VG_AFTER '[ $0 = lvcreate ]' domu-restore file copy
 done
 killed 9 VG_AFTER '[ $0 = lvchange ]' domu-restore file copy
+for signal in 9 15; do killed "$signal" BEFORE_RESTIC '[ $1 = mount ]' domu-restore --restic web copy; done
 start backup.log env RATE=1 BEFORE_RESTIC='echo $$ >$VICTIM' domu-backup --restic web
 reads_a_piece() { find "/proc/$(cat victim)/fd" -lname '*/volume*.*' | grep .; }
 wait_for 20 reads_a_piece
@@ -72,6 +73,16 @@ fails 2 env VG_AFTER="$cut" domu-backup web file
 fails 2 env IN_HOOK='[ $1 = after ]' domu-backup --restic web
 head -c 4M file | fails 1 domu-restore - copy
 equal 'what is there' "$(things)" "$before"
+
+echo 'a file that cannot fit is refused before the first snapshot, also behind a redirection'
+mkdir small
+mount -t tmpfs -o size=5M none small
+fails 2 env VG_AFTER=': >touched' domu-backup web small/web
+says 'it needs 6 MiB, and only 5 are free'
+equal 'what it has left' "$(find . -name touched -o -path './small/*')" ''
+fails 2 sh -c 'domu-backup web - >small/web'
+equal 'the bytes in the file' "$(wc -c <small/web)" 0
+umount small
 
 echo 'restic stalls'
 fails 2 env STALL=5 BEFORE_RESTIC='[ $1 != backup ] || exec sleep 99' domu-backup --restic web

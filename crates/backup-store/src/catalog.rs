@@ -138,7 +138,8 @@ impl Catalog {
     #[must_use]
     pub fn tags(&self, name: &str, guest: &str, doubt: Option<RangeInclusive<u32>>) -> String {
         let doubts = self.of_guest(guest).flat_map(Stored::doubts).chain(doubt);
-        let open = doubts.filter(|doubt| self.of_guest(guest).any(|it| doubt.contains(&it.serial())));
+        let serials = || self.of_guest(guest).map(Stored::serial).chain([self.next_serial()]);
+        let open = doubts.filter(|doubt| serials().any(|serial| doubt.contains(&serial)));
         let open = BTreeSet::from_iter(open.map(|doubt| format!(",suspect={}-{}", doubt.start(), doubt.end())));
         format!("name={name},guest={guest}{}", String::from_iter(open))
     }
@@ -149,14 +150,15 @@ impl Catalog {
         newest.is_some_and(|newest| newest.doubts().any(|doubt| doubt.contains(&backup.serial())))
     }
 
-    /// Finds NAME@ID, or the newest backup of NAME. Backups of the cluster with the id `own` go before those of others.
+    /// Finds NAME@ID, or the newest backup of NAME or of the guest with that id. Backups of the cluster with the id `own` go
+    /// before those of others.
     ///
     /// # Errors
     /// [`No`]: there is none, or the name is ambiguous.
     pub fn find(&self, wanted: &str, own: Option<&str>) -> anyhow::Result<&Stored> {
-        let named = Vec::from_iter(
-            self.0.iter().filter(|it| it.name().is_some_and(|name| name == wanted || it.label() == wanted)),
-        );
+        let named = Vec::from_iter(self.0.iter().filter(|it| {
+            it.name().is_some_and(|name| name == wanted || it.label() == wanted || it.guest() == Some(wanted))
+        }));
         let ours = named.iter().rfind(|it| own.is_some() && it.cluster() == own);
         let ids = BTreeSet::from_iter(named.iter().filter_map(|it| it.cluster()));
         if ours.is_none() && (ids.len() > 1 || named.iter().any(|it| it.hostname != named[0].hostname)) {

@@ -1,5 +1,6 @@
 //! The first two lines of a backup: its version with a checksum, and its table of contents.
 
+use std::collections::BTreeSet;
 use std::io::Read;
 
 use anyhow::{bail, ensure};
@@ -43,7 +44,7 @@ pub struct Saved {
     pub host: u32,
 }
 
-/// What the next backup needs in order to read only the changes. A restore needs none of it.
+/// What the next backup needs in order to read only the changes. A restore in place finds renamed volumes by the ids.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chain {
     /// A random name for the moment of this backup.
@@ -54,6 +55,9 @@ pub struct Chain {
     pub turn: u8,
     /// The serial number of the last backup that has read everything.
     pub whole: u32,
+    /// A fingerprint of each piece that was read otherwise than this backup has it, because a leg has rotted.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub rotten: BTreeSet<String>,
 }
 
 impl Contents {
@@ -87,6 +91,12 @@ impl Contents {
         ensure!(Cksum::of(&json) == sum, not_whole("its table of contents is damaged"));
         let contents = serde_json::from_slice(&json).ok().filter(Self::is_sound);
         Ok((contents.ok_or_else(|| not_whole("its table of contents makes no sense"))?, (FIRST_LINE + length) as u64))
+    }
+
+    /// The UUIDs of each volume and its group. Files of version 0.4.0 and older have none.
+    #[must_use]
+    pub fn ids(&self) -> &[String] {
+        self.chain.as_ref().map_or(&[], |chain| &chain.ids)
     }
 
     #[must_use]

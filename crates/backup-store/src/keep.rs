@@ -60,9 +60,16 @@ impl Keep {
         self.policy.is_empty()
     }
 
+    /// As a value of KEEP, but without the options of restic's back end, which may have a secret.
+    #[must_use]
+    pub fn public(&self) -> String {
+        let words = self.policy.iter().chain(&self.pruning).filter(|word| !word.starts_with("--option="));
+        if self.is_all() { "all".into() } else { Vec::from_iter(words.cloned()).join(" ") }
+    }
+
     /// The nightly backups of the cluster with this id that the policy gives up. Each guest and each host has a path of
     /// its own, and so is judged by itself. Its last nightly backup stays whatever the clock has said: a backup expires only
-    /// if a later nightly backup exists that is not suspect.
+    /// if a later nightly backup exists. A suspect one replaces only others that are suspect.
     ///
     /// # Errors
     /// restic refuses the policy.
@@ -82,7 +89,7 @@ impl Keep {
         let is_ours = |it: &Stored| it.cluster() == Some(cluster) && it.is_nightly();
         let is_replaced = |old: &Stored| {
             let mut later = catalog.0.iter().filter(|it| it.paths == old.paths && it.serial() > old.serial());
-            later.any(|it| is_ours(it) && !catalog.is_suspect(it))
+            later.any(|it| is_ours(it) && (!catalog.is_suspect(it) || catalog.is_suspect(old)))
         };
         Ok(groups
             .into_iter()

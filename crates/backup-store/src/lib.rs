@@ -5,6 +5,7 @@
 //! stream    format 1, for files and pipes: each volume's bytes and their checksum
 //! pieces    format 2, for restic: each MiB is a file that is named by its hash
 //! view      shows those files to restic through FUSE
+//! fetch     gets chosen pieces back, many at a time
 //! restic    runs restic, and ends it when it makes no progress
 //! catalog   whose each backup in a repository is, and which is the newest
 //! keep      which backups may be removed
@@ -15,6 +16,7 @@
 pub mod catalog;
 mod cksum;
 pub mod contents;
+pub mod fetch;
 pub mod keep;
 pub mod pieces;
 pub mod restic;
@@ -42,6 +44,18 @@ pub type Take<'a> = &'a mut dyn FnMut(u64, &[u8]) -> anyhow::Result<()>;
 /// The offset and the length of each piece of a volume.
 pub fn spans(bytes: u64) -> impl Iterator<Item = (u64, usize)> {
     (0..bytes).step_by(PIECE).map(move |offset| (offset, length_at(bytes, offset)))
+}
+
+/// Where the piece with this number begins.
+#[must_use]
+pub fn offset_of(number: usize) -> u64 {
+    number as u64 * PIECE as u64
+}
+
+/// The number of the piece that has this byte.
+#[must_use]
+pub fn number_at(offset: u64) -> usize {
+    usize::try_from(offset / PIECE as u64).unwrap_or(usize::MAX)
 }
 
 /// The length of the piece at this offset of a volume.

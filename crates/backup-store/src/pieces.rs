@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use anyhow::ensure;
 
 use crate::contents::Contents;
-use crate::{PIECE, Take, fill, not_whole, spans};
+use crate::{PIECE, Take, fill, not_whole, number_at, spans};
 
 const VERSION: u8 = 2;
 pub const INDEX: &str = "contents";
@@ -77,6 +77,10 @@ impl Index {
         Ok(Self { hashes: hashes.collect::<anyhow::Result<_>>()?, contents })
     }
 
+    pub(crate) fn wrong_piece(&self, volume: usize, number: usize) -> anyhow::Error {
+        not_whole(format_args!("MiB {number} of {} is missing or wrong", self.contents.volumes[volume].copies[0]))
+    }
+
     /// Reads a volume from the tar archive of its folder. `take` gets only pieces that are right.
     ///
     /// # Errors
@@ -88,7 +92,7 @@ impl Index {
         // Without `raw`, extended headers of any size would be read into memory.
         let mut files = archive.entries()?.raw(true).filter(|entry| entry.as_ref().map_or(true, is_file));
         for ((offset, length), wanted) in spans(saved.bytes).zip(&self.hashes[volume]) {
-            let wrong = || not_whole(format_args!("MiB {} of {} is missing or wrong", offset >> 20, saved.copies[0]));
+            let wrong = || self.wrong_piece(volume, number_at(offset));
             fill(&mut files.next().ok_or_else(wrong)??, &mut piece[..length], &saved.copies[0])?;
             ensure!(matches(&piece[..length], wanted), wrong());
             take(offset, &piece[..length])?;

@@ -5,13 +5,15 @@ use std::ffi::{OsStr, OsString};
 use std::io::{self, Read};
 use std::os::fd::AsFd;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use nines_cli::{clean, each_line, log};
 use nines_sys::group::Group;
-use nines_sys::poll::poll_until;
+use nines_sys::poll::{Polling, poll_until};
 use nines_sys::proc::die_with_parent;
 use nix::poll::{PollFd, PollFlags};
 use nix::sys::signal::Signal;
@@ -75,6 +77,18 @@ impl<'a> Restic<'a> {
         Some(space.blocks_free().saturating_mul(space.fragment_size()))
     }
 
+    /// Pauses because the repository has been out of reach `since` then. Gives up after the time of a stall.
+    pub(crate) fn await_next_try(&self, since: Instant, pause: Duration) -> anyhow::Result<()> {
+        (self.watch)()?;
+        let left = self.stall.checked_sub(since.elapsed()).context("the repository stays out of reach")?;
+        log(format_args!("the repository is out of reach; waiting for it, for {} s more", left.as_secs()));
+        let polling = Polling::new(pause, TICK);
+        while polling.again() {
+            (self.watch)()?;
+        }
+        Ok(())
+    }
+
     pub fn command(&self, arguments: &[impl AsRef<OsStr>]) -> Command {
         let mut command = Command::new("restic");
         command.args(arguments).args(self.skips_cache.then_some("--no-cache"));
@@ -91,11 +105,14 @@ impl<'a> Restic<'a> {
         let started = Group::start(die_with_parent(command.stderr(Stdio::piped()), signal));
         let mut group = started.context("restic (apt-get install restic)")?;
         let (messages, (tell, causes)) = (group.leader.stderr.take().context("restic")?, mpsc::channel());
+        let has_lost_ssh = Arc::new(AtomicBool::new(false));
+        let lost = Arc::clone(&has_lost_ssh);
         std::thread::spawn(move || {
             let mut failed = Failed::default();
             each_line(messages, |line| {
                 log(format_args!("restic: {}", clean(line)));
                 let line = line.to_lowercase();
+                lost.fetch_or(line.contains("connection lost") || line.contains("ssh command exited"), Relaxed);
                 failed.is_blind |= line.contains("could not load snapshots");
                 failed.is_full |= ["no space left", "quota", "insufficient storage"].iter().any(|it| line.contains(it));
                 failed.is_damaged |=
@@ -103,7 +120,7 @@ impl<'a> Restic<'a> {
             });
             tell.send(failed)
         });
-        Ok(Job { restic: self, verb, group, causes, moved: (0, Instant::now()), looked: Instant::now() })
+        Ok(Job { restic: self, verb, group, causes, has_lost_ssh, moved: (0, Instant::now()), looked: Instant::now() })
     }
 
     /// Runs restic to its end, and returns what it has printed.
@@ -133,6 +150,7 @@ pub struct Job<'a> {
     verb: String,
     group: Group,
     causes: Receiver<Failed>,
+    has_lost_ssh: Arc<AtomicBool>,
     /// How many bytes it had read and written at its last progress, and when that was.
     moved: (u64, Instant),
     looked: Instant,
@@ -142,6 +160,11 @@ impl Job<'_> {
     #[must_use]
     pub fn id(&self) -> u32 {
         self.group.leader.id()
+    }
+
+    /// restic never starts its ssh again, but may go on trying for minutes.
+    pub(crate) fn has_lost_ssh(&self) -> bool {
+        self.has_lost_ssh.load(Relaxed)
     }
 
     /// Whether it has ended well. Does not wait.
@@ -175,8 +198,8 @@ impl Job<'_> {
         if !matches!(self.group.leader.try_wait(), Ok(None)) {
             return;
         }
-        // Only SIGINT makes version 0.14 remove its lock, and it needs its ssh for that. A dump has no lock.
-        if self.verb != "dump" {
+        // Only SIGINT makes version 0.14 remove its lock, and it needs its ssh for that. A reader has no lock.
+        if !["dump", "mount"].contains(&self.verb.as_str()) {
             let _ = nix::sys::signal::kill(nix::unistd::Pid::from_raw(self.id().cast_signed()), Signal::SIGINT);
             let _ = is_readable(&self.group, GRACE);
         }

@@ -122,6 +122,15 @@ impl Settings {
         }
     }
 
+    /// The rules that are set, and cannot have a secret as a hook can. KEEP is `all` if nothing would be removed.
+    #[must_use]
+    pub fn public_rules(&self) -> BTreeMap<&'static str, String> {
+        let rules = RULES.into_iter().filter(|rule| *rule != "HOOK");
+        let mut rules = BTreeMap::from_iter(rules.filter_map(|rule| Some((rule, self.get(rule)?))));
+        rules.insert("KEEP", self.keep().map_or_else(|_| "all".into(), |keep| keep.public()));
+        rules
+    }
+
     /// When the last night began, in seconds since 1970.
     ///
     /// # Errors

@@ -19,7 +19,7 @@ use fuser::{
 use nix::mount::{MntFlags, MsFlags, umount2};
 
 use crate::pieces::{INDEX, Index, PER_FOLDER, file_name, folder_name, volume_name};
-use crate::{PIECE, length_at};
+use crate::{length_at, offset_of};
 
 /// How long the kernel may keep an answer. Nothing ever changes.
 const VALID: Duration = Duration::from_secs(86_400);
@@ -161,7 +161,7 @@ impl View {
         let (size, time, perm) = match node {
             Node::Index => (self.index_file().map(<[u8]>::len).sum(), self.changed, 0o600),
             Node::Piece(volume, number) => {
-                (length_at(self.index.contents.volumes[volume].bytes, number as u64 * PIECE as u64), UNIX_EPOCH, 0o600)
+                (length_at(self.index.contents.volumes[volume].bytes, offset_of(number)), UNIX_EPOCH, 0o600)
             }
             _ => (0, UNIX_EPOCH, 0o700),
         };

@@ -90,6 +90,9 @@ pub struct Place {
     /// The indexes of the legs whose sectors have only zeros or only ones here.
     pub blank: Vec<usize>,
     pub may_be_discard: bool,
+    /// The indexes of the legs that agree with the last backup here, if no write since then is known.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub agree: Vec<usize>,
 }
 
 #[cfg(test)]

@@ -15,7 +15,9 @@ use replica::host_raid::LEGS;
 
 use super::frozen::Frozen;
 use super::plan::Part;
+use super::rot::{Changed, Rot};
 use super::work;
+use crate::context::Context;
 
 /// The number of backups after which the samples have covered every piece.
 pub const TURNS: u8 = 30;
@@ -62,7 +64,7 @@ impl Tracker {
     }
 
     fn counters(&self) -> Counters<impl Fn(&str) -> io::Result<String>> {
-        Counters(|message: &str| self.control.message(By::Uuid(&format!("LVM-{}{LEGS}", self.id)), message))
+        counters(&self.control, &self.id)
     }
 }
 
@@ -73,31 +75,55 @@ impl Drop for Tracker {
     }
 }
 
+fn counters<'a>(control: &'a Control, id: &'a str) -> Counters<impl Fn(&str) -> io::Result<String> + 'a> {
+    Counters(move |message: &str| control.message(By::Uuid(&format!("LVM-{id}{LEGS}")), message))
+}
+
+/// Where the volume with this id was written since its last backup. `None`: not all writes are known.
+pub fn written(context: &Context, id: &str) -> Option<Map> {
+    counters(&Control::open().ok()?, id).add_to(Map::get(&mut context.cluster().ok()?.client, id, false)?)
+}
+
+/// Which of the pieces are read that the map calls unchanged.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Sample {
+    Turn(u8),
+    /// The map is in doubt. A piece that differs is new, unless another leg still has it as it was.
+    All,
+}
+
 /// Brings the `hashes` of the volume's last backup up to date. Returns how many pieces have new data other than zeros.
 ///
 /// # Errors
-/// [`Unexplained`]: the map is wrong.
+/// [`Unexplained`]: the map is wrong, or a leg.
 pub fn update(
     frozen: &Frozen<'_>,
     volume: usize,
     hashes: &mut Vec<Hash>,
     map: Option<&Map>,
-    turn: u8,
+    sample: Sample,
+    rot: &mut Rot,
 ) -> anyhow::Result<u64> {
-    let (saved, zeros) = (&frozen.held.contents.volumes[volume], hash(&vec![0; PIECE]));
-    let (name, mut read, mut new) = (&saved.copies[0], 0, 0);
-    hashes.resize(spans(saved.bytes).count(), Hash::default());
-    for (number, ((offset, length), known)) in spans(saved.bytes).zip(hashes.iter_mut()).enumerate() {
+    let (part, zeros) = (&frozen.held.plan.parts[volume], hash(&vec![0; PIECE]));
+    let (name, bytes, mut read, mut new) = (&part.saved.copies[0], part.saved.bytes, 0, 0);
+    hashes.resize(spans(bytes).count(), Hash::default());
+    for (number, ((offset, length), known)) in spans(bytes).zip(hashes.iter_mut()).enumerate() {
         let is_clean = map.is_some_and(|map| !map.has(offset));
-        if is_clean && number % usize::from(TURNS) != usize::from(turn) {
-            work::show(name, offset, saved.bytes);
+        if is_clean && matches!(sample, Sample::Turn(turn) if number % usize::from(TURNS) != usize::from(turn)) {
+            work::show(name, offset, bytes);
             continue;
         }
         let found = hash(&frozen.read(volume, offset, length)?);
-        ensure!(!is_clean || found == *known, Unexplained(name.clone(), number));
+        read += 1;
+        let piece = Changed { id: &part.id, span: (offset, length), former: *known, found, is_clean };
+        ensure!(!is_clean || found == *known || sample == Sample::All, Unexplained(name.clone(), number));
+        if found != *known && rot.explains(frozen.work.context, &piece) {
+            continue;
+        }
         new += u64::from(found != *known && found != zeros);
-        (*known, read) = (found, read + 1);
+        *known = found;
     }
     log(format_args!("{name}: {} MiB, {read} read, {new} new", hashes.len()));
+    rot.tell(&frozen.held.contents.name, part);
     Ok(new)
 }

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use backup_store::contents::{Contents, Saved};
+use backup_store::contents::{Chain, Contents, Saved};
 use backup_store::restic::is_readable;
 use backup_store::settings::Settings;
 use backup_store::{PIECE, TICK};
@@ -28,6 +28,9 @@ use crate::pause;
 
 /// How long the administrator's hook may take.
 const HOOK: Duration = Duration::from_secs(600);
+/// The kernel cuts each write to a snapshot's origin into chunks, by default of 4 KiB. But a scattered write takes a whole one
+/// in the store. fivenines-speed(7) has both sides.
+const CHUNK: &str = "16k";
 
 /// A domain whose volumes are active here.
 pub struct Held {
@@ -61,7 +64,8 @@ impl Held {
             lock::remove_leftovers(work.context, name)?;
         }
         let (file, volumes) = (plan.file.clone(), plan.parts.iter().map(|part| part.saved.clone()).collect());
-        let contents = Contents { name: name.into(), time: now(), file, volumes, left_out, chain: None };
+        let chain = Some(Chain { ids: plan.parts.iter().map(|part| part.id.clone()).collect(), ..Chain::default() });
+        let contents = Contents { name: name.into(), time: now(), file, volumes, left_out, chain };
         Ok(Self { plan, contents, _guard: guard })
     }
 
@@ -82,7 +86,7 @@ impl Held {
             }
             let taken = work.undo.after(Step::RemoveTagged(lock::tag(name)), || at_one_moment(work, name, &commands));
             taken.and(hook.map_or(Ok(()), |hook| work.undo.now(&Step::HookAfter(hook, name.into()))))?;
-            sources = sources.iter().map(snapshot_of).collect();
+            sources = commands.into_iter().map(|it| Volume { lv: it.lv, ..it.origin }).collect();
         }
         // A copy may have failed after the plan was made and before its snapshot.
         for half in self.plan.parts.iter().filter_map(|part| part.half.as_ref()) {
@@ -98,7 +102,7 @@ impl Held {
     /// The commands for the snapshots. Refuses before the guest is paused if they do not fit.
     fn snapshots(&self, size: Option<u64>) -> anyhow::Result<Vec<Snapshot>> {
         let (name, mut needed) = (&self.contents.name, BTreeMap::<_, u64>::new());
-        let snapshot = |saved: &Saved| {
+        let snapshot = |Part { saved, snapshot, .. }: &Part| {
             let (origin, size) = (saved.copies[0].clone(), size.unwrap_or(((saved.bytes / 10) >> 20).max(16)));
             let needed = needed.entry(origin.vg.clone()).or_default();
             // lvcreate makes no snapshot much larger than its origin.
@@ -113,14 +117,16 @@ impl Held {
             // The guest's writes wait for the snapshot's disk. So another host's disk is used only if there is no room here.
             let near = || disks().filter(|disk| disk.pv_host.is_empty());
             let fits = *needed <= near().map(Pv::free).sum::<u64>() >> 20;
-            Ok(Snapshot { near: near().filter(|_| fits).map(|disk| disk.pv_name.clone()).collect(), origin, size })
+            let near = near().filter(|_| fits).map(|disk| disk.pv_name.clone()).collect();
+            Ok(Snapshot { origin, lv: snapshot.clone(), size, near })
         };
-        self.contents.volumes.iter().map(snapshot).collect()
+        self.plan.parts.iter().map(snapshot).collect()
     }
 }
 
 struct Snapshot {
     origin: Volume,
+    lv: String,
     /// In MiB.
     size: u64,
     near: Vec<String>,
@@ -128,17 +134,14 @@ struct Snapshot {
 
 impl Snapshot {
     fn take(&self, work: &Work<'_>, name: &str) -> anyhow::Result<()> {
-        let (size, tag, lv) = (format!("{}m", self.size), lock::tag(name), snapshot_of(&self.origin).lv);
-        let options = ["-q", "-s", "-L", &size, "--addtag", &tag, "--addtag", "vg-tool.transient", "-n", &lv];
+        let (size, tag) = (format!("{}m", self.size), lock::tag(name));
+        let options =
+            ["-q", "-s", "-c", CHUNK, "-L", &size, "--addtag", &tag, "--addtag", "vg-tool.transient", "-n", &self.lv];
         let on = |disks: &[String]| {
             work.context.vg_tool.change("lvcreate", &options, &[&[self.origin.to_string()], disks].concat())
         };
         on(&self.near).or_else(|error| if self.near.is_empty() { Err(error) } else { on(&[]) })
     }
-}
-
-fn snapshot_of(volume: &Volume) -> Volume {
-    Volume { vg: volume.vg.clone(), lv: volume.lv.clone() + nines_proto::records::BACKUP_SNAPSHOT }
 }
 
 /// Pauses the guest only if it has several volumes, because a single snapshot is atomic. The requests that a paused guest
@@ -183,7 +186,7 @@ pub fn run_hook(hook: &str, when: &str, name: &str, work: Option<&Work<'_>>) -> 
 }
 
 pub struct Frozen<'a> {
-    work: &'a Work<'a>,
+    pub work: &'a Work<'a>,
     pub held: &'a Held,
     disks: Vec<Disk>,
     /// In MiB a second.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use backup_store::contents::Saved;
 use nines_proto::records::copies::Copy;
-use nines_proto::records::{Access, Volume};
+use nines_proto::records::{Access, BACKUP_SNAPSHOT, Volume};
 use serde::Deserialize;
 use xen_host::disk::Disk;
 use xen_host::domain::disks_of;
@@ -12,6 +12,7 @@ use xen_host::file::{self, Value};
 
 use super::survey::name_in;
 use crate::making::hosts::Pv;
+use crate::making::is_fit_name;
 use crate::volume::UNFINISHED;
 
 pub const LV_COLUMNS: &str = "lv_full_name,vg_uuid,lv_uuid,lv_attr,lv_size,lv_tags,origin,segtype,devices";
@@ -49,6 +50,10 @@ impl Lv {
 
     fn has(&self, place: usize, letter: u8) -> bool {
         self.attr.as_bytes().get(place) == Some(&letter)
+    }
+
+    fn has_tag(&self, tag: &str) -> bool {
+        self.tags.split(',').any(|own| own == tag)
     }
 
     fn is_snapshot(&self) -> bool {
@@ -111,6 +116,10 @@ pub struct Part {
     pub id: String,
     /// The cluster's record of that copy, if it is a half.
     pub half: Option<Copy>,
+    /// The host mirrors that copy.
+    pub has_legs: bool,
+    /// The name for its snapshot, without the group.
+    pub snapshot: String,
 }
 
 /// A volume that only this domain writes to.
@@ -152,20 +161,20 @@ impl Survey<'_> {
             },
             id: part[0].lv.id(),
             half: part[0].copy.cloned(),
+            has_legs: ["raid1", "mirror"].contains(&part[0].lv.segtype.as_str()),
+            snapshot: self.snapshot_name(part[0].lv),
         };
         let tag = super::lock::tag(self.name);
         Ok(Plan {
             is_running,
             file,
-            unfinished: names(
-                own.iter().map(|own| own.lv).filter(|lv| lv.tags.split(',').any(|tag| tag == UNFINISHED)),
-            ),
+            unfinished: names(own.iter().map(|own| own.lv).filter(|lv| lv.has_tag(UNFINISHED))),
             parts: parts.iter().map(part).collect(),
             ids: own.iter().map(|own| own.lv.id()).collect(),
             inactive: names(held.iter().map(|own| own.lv).filter(|lv| !lv.is_active() && lv.is_readable())),
             open: names(own.iter().map(|own| own.lv).filter(|lv| lv.is_open())),
             shared: disks.into_iter().filter(|disk| !is_own(disk)).map(|disk| disk.specification).collect(),
-            has_leftovers: self.volumes.iter().any(|lv| lv.tags.split(',').any(|own| own == tag)),
+            has_leftovers: self.volumes.iter().any(|lv| lv.has_tag(&tag)),
             disks: self.disks.clone(),
         })
     }
@@ -187,6 +196,14 @@ impl Survey<'_> {
             }
         }
         Ok((file, volumes.into_values().map(|lv| self.locate(lv)).collect()))
+    }
+
+    /// A volume of the user may have the usual name, or that may be too long.
+    fn snapshot_name(&self, origin: &Lv) -> String {
+        let usual = Volume { lv: origin.name.lv.clone() + BACKUP_SNAPSHOT, ..origin.name.clone() };
+        let is_taken = self.volumes.iter().any(|lv| lv.name == usual && !lv.has_tag(&super::lock::tag(self.name)));
+        let other = || format!("domu{:08x}{BACKUP_SNAPSHOT}", crc32fast::hash(origin.uuid.as_bytes()));
+        if is_fit_name(&usual) && !is_taken { usual.lv } else { other() }
     }
 
     fn volume_of(&self, disk: &Disk) -> Result<&Lv, String> {

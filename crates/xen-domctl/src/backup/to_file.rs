@@ -8,13 +8,14 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 
 use anyhow::{Context as _, bail, ensure};
+use backup_store::contents::Contents;
 use backup_store::settings::Settings;
 use backup_store::{TICK, stream};
 use nines_cli::log;
-use nix::sys::statvfs::statvfs;
 
 use super::frozen::Held;
 use super::lock::Lock;
+use super::room::Room;
 use super::undo::Step;
 use super::work::Work;
 use super::{Order, random_id, records};
@@ -27,7 +28,7 @@ pub(super) fn back_up(work: &Work<'_>, order: Order<'_>, mut output: Output<'_>)
     Lock::take(work, order.name, false)?;
     let held = Held::new(work, order, &Settings::default())?;
     let volumes = &held.contents.volumes;
-    output.warn_unless_room(volumes.iter().map(|saved| saved.bytes).sum());
+    output.check_room(&held.contents)?;
     let frozen = held.freeze(work, order, &Settings::default())?;
     let read = |volume: usize, offset, length| {
         if offset == 0 {
@@ -96,7 +97,10 @@ impl<'a> Output<'a> {
                 let mut file = Some(open()?)
                     .filter(|file| !file.is_terminal())
                     .ok_or(io::Error::other("it is a terminal: name a file"))?;
+                let is_new_file = file.metadata().is_ok_and(|it| it.is_file() && it.len() == 0);
+                let mut room = if is_new_file { Room::Unknown(Vec::new()) } else { Room::Enough };
                 while let (Ok(()), Some(piece)) = (tell.send(Ok(())), queue.recv().map_err(io::Error::other)?) {
+                    room.check(&file, &piece).map_err(io::Error::other)?;
                     file.write_all(&piece)?;
                 }
                 if syncs { file.sync_all() } else { Ok(()) }
@@ -108,19 +112,10 @@ impl<'a> Output<'a> {
         output.wait_until(0).map(|()| output)
     }
 
-    /// Only a warning, because the file system may compress.
-    fn warn_unless_room(&self, bytes: u64) {
-        let space = self.part.as_ref().and_then(|part| statvfs(part).ok());
-        if let Some(free) =
-            space.map(|it| it.blocks_free().saturating_mul(it.fragment_size())).filter(|free| *free < bytes)
-        {
-            log(format_args!(
-                "{}: the backup has {} MiB, and only {} are free",
-                self.path.display(),
-                bytes >> 20,
-                free >> 20
-            ));
-        }
+    /// No guest is paused for a backup that cannot fit.
+    fn check_room(&self, contents: &Contents) -> anyhow::Result<()> {
+        let Some(part) = &self.part else { return Ok(()) };
+        Room::of(&File::open(part)?, contents).map(drop).with_context(|| self.failure())
     }
 
     pub fn write(&mut self, bytes: Vec<u8>) -> anyhow::Result<()> {

@@ -13,16 +13,18 @@ use backup_store::pieces::{INDEX, Index, matches, unhashed};
 use backup_store::restic::{Failed, Restic};
 use backup_store::settings::Settings;
 use backup_store::view::{self, Wanted};
-use backup_store::{PIECE, TICK, length_at, spans};
+use backup_store::{TICK, length_at, offset_of, spans};
 use nines_cli::{No, log, now, saying_what_for};
 use nines_proto::ctl::Mode;
 use nines_proto::records::{Backup, Suspect, keys};
 use replica::changes::Map;
 use xen_host::notes::RunDir;
 
-use super::changed::{self, TURNS, Tracker, Unexplained};
+use super::changed::{self, Sample, TURNS, Tracker, Unexplained};
 use super::frozen::{Frozen, Held};
+use super::legs::WholeMirror;
 use super::lock::{self, Lock};
+use super::rot::Rot;
 use super::undo::Step;
 use super::work::Work;
 use super::{Order, nightly, random_id, records};
@@ -97,18 +99,19 @@ impl Run<'_> {
     fn save(&mut self, cluster: &mut Cluster, former: Index, trackers: &[Option<Tracker>]) -> anyhow::Result<()> {
         let (chain, last) = (former.contents.chain.clone().unwrap_or_default(), self.parent.map_or(0, Stored::serial));
         // The run that found a wrong map may have been interrupted.
-        let is_trusted = self.record.suspect.is_none_or(|suspect| suspect.last != last);
-        let maps = Vec::from_iter(trackers.iter().map(|it| it.as_ref().filter(|_| is_trusted)?.since(&chain.mark)));
-        let mut stored = self.hash(former, &maps).and_then(|index| self.store(index));
+        let is_trusted = chain.rotten.is_empty() && self.record.suspect.is_none_or(|suspect| suspect.last != last);
+        let maps = Vec::from_iter(trackers.iter().map(|it| it.as_ref()?.since(&chain.mark)));
+        let mut stored = self.hash_and_store(cluster, former, &maps, is_trusted);
         if let Err(error) = &stored
             && error.is::<Unexplained>()
+            && is_trusted
             && maps.iter().any(Option::is_some)
         {
             log(format_args!("{error}: all is read, and the backups since the last full read are marked as suspect"));
-            let suspect = Some(Suspect { first: chain.whole.saturating_add(1), last, time: now() });
-            self.record =
-                records::change(cluster, &keys::backup(self.order.name), |it: &mut Backup| it.suspect = suspect)?;
-            stored = self.hash(Index::default(), &[]).and_then(|index| self.store(index));
+            self.record.suspect = Some(Suspect { first: chain.whole.saturating_add(1), last, time: now() });
+            self.note_suspect(cluster)?;
+            let former = self.parent.and_then(|parent| index_of(self.restic, parent)).unwrap_or_default();
+            stored = self.hash_and_store(cluster, former, &maps, false);
         }
         match stored {
             // md may answer from either leg, and legs can differ where the guest has no data.
@@ -122,16 +125,29 @@ impl Run<'_> {
         }
     }
 
-    fn hash(&self, mut former: Index, maps: &[Option<Map>]) -> anyhow::Result<Index> {
+    fn note_suspect(&self, cluster: &mut Cluster) -> anyhow::Result<()> {
+        let note = |it: &mut Backup| it.suspect = self.record.suspect;
+        records::change(cluster, &keys::backup(self.order.name), note).map(drop)
+    }
+
+    /// Unless the `maps` are trusted, everything is read.
+    fn hash_and_store(
+        &mut self,
+        cluster: &mut Cluster,
+        mut former: Index,
+        maps: &[Option<Map>],
+        is_trusted: bool,
+    ) -> anyhow::Result<()> {
         let (Held { plan, contents, .. }, last) = (self.frozen.held, former.contents.chain.unwrap_or_default());
-        let (ids, turn) = (plan.parts.iter().map(|part| part.id.clone()).collect(), last.turn.wrapping_add(1) % TURNS);
-        let whole = if maps.iter().any(Option::is_some) { last.whole } else { self.catalog.next_serial() };
-        let (mut hashes, mut new) = (Vec::new(), 0);
+        let (serial, turn) = (self.catalog.next_serial(), last.turn.wrapping_add(1) % TURNS);
+        let whole = if is_trusted && maps.iter().any(Option::is_some) { last.whole } else { serial };
+        let sample = if is_trusted { Sample::Turn(turn) } else { Sample::All };
+        let (mut hashes, mut new, mut rot) = (Vec::new(), 0, Rot::after(last.rotten));
         for (volume, part) in plan.parts.iter().enumerate() {
             let known = last.ids.iter().zip(&mut former.hashes).find(|(id, _)| **id == part.id);
             let mut own = known.map(|(_, hashes)| std::mem::take(hashes)).unwrap_or_default();
             let map = maps.get(volume).and_then(Option::as_ref).filter(|_| !own.is_empty());
-            new += changed::update(self.frozen, volume, &mut own, map, turn)?;
+            new += changed::update(self.frozen, volume, &mut own, map, sample, &mut rot)?;
             hashes.push(own);
         }
         if let Some(room) = self.restic.room().map(|room| room >> 20).filter(|room| *room < new) {
@@ -140,8 +156,17 @@ impl Run<'_> {
                 contents.name
             ));
         }
-        let chain = Some(Chain { mark: self.mark.clone(), ids, turn, whole });
-        Ok(Index { contents: Contents { chain, ..contents.clone() }, hashes })
+        let has_rot = !rot.found.is_empty();
+        let chain = Some(Chain { mark: self.mark.clone(), ids: contents.ids().into(), turn, whole, rotten: rot.found });
+        // The guest sees other bytes than this backup has, and only a person can say which are right.
+        if has_rot {
+            self.record.suspect = Some(Suspect { first: last.whole.saturating_add(1), last: serial, time: now() });
+        }
+        self.store(Index { contents: Contents { chain, ..contents.clone() }, hashes })?;
+        if has_rot && let Err(error) = self.note_suspect(cluster) {
+            log(format_args!("{}: the cluster has no record that this backup is suspect: {error:#}", contents.name));
+        }
+        Ok(())
     }
 
     /// restic also doubts its snapshot if it had to store lost pieces again. A second run on top of that one settles it.
@@ -207,10 +232,14 @@ impl Run<'_> {
 
     /// restic also asks for unchanged pieces, if the repository has lost them.
     fn read(&self, index: &Index, (volume, number): (usize, usize), into: &mut Vec<u8>) -> anyhow::Result<()> {
-        let (saved, offset) = (&index.contents.volumes[volume], number as u64 * PIECE as u64);
-        let piece = self.frozen.read(volume, offset, length_at(saved.bytes, offset))?;
-        ensure!(matches(&piece, &index.hashes[volume][number]), Unexplained(saved.copies[0].clone(), number));
-        piece.clone_into(into);
+        let (part, offset) = (&self.frozen.held.plan.parts[volume], offset_of(number));
+        let (length, wanted) = (length_at(part.saved.bytes, offset), &index.hashes[volume][number]);
+        self.frozen.read(volume, offset, length)?.clone_into(into);
+        if !matches(into, wanted) {
+            let legs = WholeMirror::of(self.work.context, &part.id).and_then(|mirror| mirror.read((offset, length)));
+            let right = legs.into_iter().flatten().find(|piece| matches(piece, wanted));
+            *into = right.ok_or_else(|| Unexplained(part.saved.copies[0].clone(), number))?;
+        }
         Ok(())
     }
 }

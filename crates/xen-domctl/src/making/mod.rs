@@ -11,6 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use lvm2_format::name::check_new_lv;
 use nines_cli::{No, log};
 use nines_proto::records::copies::Entry;
 use nines_proto::records::{Use, Volume};
@@ -26,6 +27,8 @@ use crate::volume::{Active, CLOSE};
 
 /// How long the removal of volumes is tried. It needs cluster-join, whose restart on a busy host must fit into this.
 const REMOVAL: Duration = Duration::from_secs(50);
+/// Device-mapper's names have 127 characters, and the hidden parts of a volume add their endings.
+const LONGEST: usize = 110;
 
 /// A volume to create.
 #[derive(Debug)]
@@ -124,6 +127,11 @@ struct Row {
 
 fn rows(context: &Context) -> anyhow::Result<Vec<Row>> {
     context.vg_tool.report("lvs", "lv_full_name,lv_uuid")
+}
+
+/// Whether a new volume of any kind can have this name.
+pub fn is_fit_name(volume: &Volume) -> bool {
+    check_new_lv(&volume.lv).is_ok() && volume.to_string().replace('-', "--").len() <= LONGEST
 }
 
 pub fn check_name_is_free(context: &Context, name: &str) -> anyhow::Result<()> {

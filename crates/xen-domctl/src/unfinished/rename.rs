@@ -38,6 +38,7 @@ pub fn finish(context: &Context, run: &RunDir, identity: &Identity, to: &str, wa
         }
         move_copies(&mut cluster, name, to)?;
         move_enrolment(&mut cluster, name, to, was_up)?;
+        move_backups(&mut cluster, name, to)?;
         cluster.rename_moves(name, to)?;
         cluster.replace(keys::registry(name), None, record.revision)?;
         run.forget(name)?;
@@ -72,6 +73,15 @@ fn move_copies(cluster: &mut Cluster, name: &str, to: &str) -> anyhow::Result<()
             return Err(error).context(keys::copies(to));
         }
         cluster.replace(keys::copies(name), None, former.revision)?;
+    }
+    Ok(())
+}
+
+/// The record has the id by which the guest's earlier backups are found.
+fn move_backups(cluster: &mut Cluster, name: &str, to: &str) -> anyhow::Result<()> {
+    while let (_, Some(record)) = cluster.client.get(&keys::backup(name), false)? {
+        cluster.client.put(&keys::backup(to), &record.value, None, KeyOwner::Cluster)?;
+        cluster.replace(keys::backup(name), None, record.revision)?;
     }
     Ok(())
 }

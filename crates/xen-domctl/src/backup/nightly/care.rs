@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use backup_store::catalog::Catalog;
+use backup_store::catalog::{Catalog, Stored};
 use backup_store::keep::Keep;
 use backup_store::restic::{Failed, Restic};
 use backup_store::settings::Settings;
@@ -116,7 +116,7 @@ impl Care<'_> {
         let mut policies = BTreeMap::<Keep, _>::from([(common.clone(), BTreeSet::from([None]))]);
         for (name, backup) in guests {
             match Settings::read(&name).and_then(|settings| settings.keep()) {
-                Ok(keep) => drop(policies.entry(keep).or_default().insert(Some(backup.guest))),
+                Ok(keep) => drop(policies.entry(keep).or_default().insert(Some((backup.guest, name)))),
                 Err(error) => outcome.add(&format!("the removal of old backups of {name}"), Err(error)),
             }
         }
@@ -126,7 +126,9 @@ impl Care<'_> {
         let mut expired = Vec::new();
         for (keep, guests) in &policies {
             let all = keep.expired(self.restic, &self.catalog, &self.record.cluster)?;
-            expired.extend(all.into_iter().filter(|it| guests.contains(&it.guest().map(String::from))).map(|it| it.id));
+            // Under its former name a guest may have had a longer policy.
+            let owner = |it: &Stored| Some((it.guest()?.to_owned(), it.name().unwrap_or_default().to_owned()));
+            expired.extend(all.into_iter().filter(|it| guests.contains(&owner(it))).map(|it| it.id));
         }
         for ids in expired.chunks(1000) {
             self.restic.run(&[&["forget".into(), "--quiet".into()], ids].concat())?;

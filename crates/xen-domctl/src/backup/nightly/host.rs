@@ -1,4 +1,5 @@
-//! Saves what a new host needs in order to take the place of this one: each night, and when the domains have changed.
+//! Saves what a new host needs in order to take the place of this one: each night, and when the domains or the settings
+//! have changed.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -6,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, ensure};
-use backup_store::catalog::Catalog;
+use backup_store::catalog::{Catalog, Stored};
 use backup_store::restic::Restic;
-use backup_store::settings::Settings;
+use backup_store::settings::{FILE, Settings};
 use nines_cli::clean;
 use nines_proto::records::{Enrolment, Wanted};
 use xen_host::boot_files::{needed, table};
@@ -27,18 +28,34 @@ pub fn save(work: &Work<'_>, restic: &Restic<'_>, settings: &Settings) -> anyhow
     let enrolment = |name: &str| situation.domains.get(name).map(|enrolled| &enrolled.value);
     let mut expected = Vec::from_iter(recorded.iter().filter(|(_, it)| it.expected.is_some()).map(|(name, _)| name));
     expected.sort_by_key(|name| enrolment(name).map_or(u32::MAX, |it| it.class));
-    let script = String::from_iter(expected.iter().map(|name| restore_line(&owner.id, name, enrolment(name)) + "\n"));
-    let [script_file, stamp_file, archive] =
-        ["restore-all", "saved", "host.tar"].map(|name| Path::new(MEMORY).join(name));
-    fs::write(&script_file, &script)?;
-    let state = format!("{} {:?} {script}", settings.night()?, settings.get("RESTIC_REPOSITORY"));
+    let script = |catalog: &Catalog| {
+        let line = |name: &&String| {
+            let newest = catalog.of_guest(&recorded[*name].guest).next_back();
+            let renamed = newest.filter(|it| it.name() != Some(name)).and_then(Stored::guest);
+            // A guest that had this name before must not be restored twice.
+            let by_name = catalog.0.iter().rfind(|it| it.name() == Some(name)).and_then(Stored::guest);
+            let is_another = newest.is_none() && expected.iter().any(|other| by_name == Some(&recorded[*other].guest));
+            let remark = if is_another { "# it had no backup yet: " } else { "" };
+            format!("{remark}{}\n", restore_line(&owner.id, (name, renamed), enrolment(name)))
+        };
+        String::from_iter(expected.iter().map(line))
+    };
+    let [script_file, rules_file, stamp_file, archive] =
+        ["restore-all", "settings", "saved", "host.tar"].map(|name| Path::new(MEMORY).join(name));
+    let (repository, text) = (settings.get("RESTIC_REPOSITORY"), fs::read(FILE).ok());
+    let guests = Vec::from_iter(expected.iter().map(|name| (&recorded[*name].guest, recorded[*name].time.is_some())));
+    let state = format!("{} {repository:?} {text:?} {guests:?} {}", settings.night()?, script(&Catalog::default()));
     let stamp = crc32fast::hash(state.as_bytes()).to_string();
     if fs::read_to_string(&stamp_file).is_ok_and(|saved| saved == stamp) {
         return Ok(());
     }
+    let _shared = to_restic::share(work)?;
+    let catalog = Catalog::read(restic)?;
+    fs::write(&script_file, script(&catalog))?;
+    fs::write(&rules_file, rules(settings, &expected))?;
 
     let boot_files = table(&needed(&situation.domains))?;
-    let mut paths = BTreeSet::from_iter(FILES.split(' ').map(PathBuf::from).chain([script_file]));
+    let mut paths = BTreeSet::from_iter(FILES.split(' ').map(PathBuf::from).chain([script_file, rules_file]));
     for path in boot_files.lines().filter_map(|line| line.split('\t').next()) {
         // A kernel may be a link, such as /vmlinuz.
         paths.extend(fs::canonicalize(path).into_iter().chain([path.into()]));
@@ -49,17 +66,41 @@ pub fn save(work: &Work<'_>, restic: &Restic<'_>, settings: &Settings) -> anyhow
         Command::new("tar").args(["-C", "/", "-cf"]).arg(&archive).arg("--").args(names).status().context("tar")?;
     ensure!(status.success(), "tar: {status}");
 
-    let _shared = to_restic::share(work)?;
-    let mut command = restic.command(&Catalog::read(restic)?.arguments(&owner, true));
+    let mut command = restic.command(&catalog.arguments(&owner, true));
     let name = format!("{}.tar", nix::unistd::gethostname()?.display());
     command.args(["--force", "--stdin", "--stdin-filename", &name]).stdin(File::open(&archive)?).stdout(Stdio::null());
     restic.start(&mut command)?.finish()?;
     Ok(fs::write(stamp_file, stamp)?)
 }
 
-fn restore_line(cluster: &str, name: &str, enrolment: Option<&Enrolment>) -> String {
+/// The settings in the syntax of their file, but without anything that may be a secret.
+fn rules(settings: &Settings, domains: &[&String]) -> String {
+    let common = settings.public_rules();
+    // A list may have a line for each word.
+    let assign =
+        |rule: &str, value: &str| format!("{rule}={}", quoted(&Vec::from_iter(value.split_whitespace()).join(" ")));
+    let mut lines = Vec::from_iter(common.iter().map(|(rule, value)| assign(rule, value)));
+    for name in domains {
+        // The default removes nothing, as a mistake in the file does.
+        let settings = Settings::read(name).unwrap_or_default();
+        let own = settings.public_rules();
+        for rule in BTreeSet::from_iter(common.keys().chain(own.keys()))
+            .into_iter()
+            .filter(|it| own.get(*it) != common.get(*it))
+        {
+            let assignment = assign(rule, own.get(rule).map_or("", String::as_str));
+            lines.push(format!("case $DOMAIN in ({}) {assignment} ;; esac", quoted(name)));
+        }
+        lines.extend(settings.get("HOOK").map(|_| format!("# {} had a HOOK, which is not saved.", quoted(name))));
+    }
+    lines.join("\n") + "\n"
+}
+
+/// `renamed` is the guest's id, if its newest backup still has another name.
+fn restore_line(cluster: &str, (name, renamed): (&str, Option<&str>), enrolment: Option<&Enrolment>) -> String {
     let name = quoted(name);
-    let restore = format!("domu-restore --restic --cluster {} {name} {name}", quoted(cluster));
+    let backup = renamed.map_or_else(|| name.clone(), |guest| format!("--keep-mac {}", quoted(guest)));
+    let restore = format!("domu-restore --restic --cluster {} {backup} {name}", quoted(cluster));
     let Some(enrolment) = enrolment else { return restore };
     let then = if enrolment.state == Wanted::Stopped { "# it was stopped; this starts it:" } else { "&&" };
     let mut words = vec![format!("{restore} {then} xen-domctl enroll {name}")];
@@ -77,6 +118,6 @@ fn quoted(word: &str) -> String {
 fn the_script_keeps_the_rules_as_text_and_starts_no_stopped_domain() {
     let up = Enrolment { class: 1, delay: 120, apart: vec!["it's$(x)".into()], ..Enrolment::default() };
     let line = r"domu-restore --restic --cluster c1 a a && xen-domctl enroll a --apart 'it'\''s$(x)' --class 1";
-    assert_eq!(restore_line("c1", "a", Some(&up)), line);
-    assert!(restore_line("c1", "a", Some(&Enrolment { state: Wanted::Stopped, ..up })).contains(" a a # "));
+    assert_eq!(restore_line("c1", ("a", None), Some(&up)), line);
+    assert!(restore_line("c1", ("a", None), Some(&Enrolment { state: Wanted::Stopped, ..up })).contains(" a a # "));
 }

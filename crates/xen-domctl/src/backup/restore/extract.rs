@@ -13,9 +13,9 @@ use nines_cli::{Exit, No};
 use nines_sys::group::Group;
 
 use super::source::{Place, Source, stream_name};
+use crate::backup::needs_root;
 use crate::backup::undo::Step;
 use crate::backup::work::Work;
-use crate::backup::{needs_root, random_id};
 
 pub fn check(path: &Path) -> anyhow::Result<()> {
     let bytes = path.as_os_str().as_bytes();
@@ -31,7 +31,7 @@ pub fn print(work: &Work<'_>, source: Source<'_>, path: &Path) -> anyhow::Result
         ranges.push(format!("{end}:{}", saved.bytes));
         end += saved.bytes + stream::TRAILER as u64;
     }
-    let (folder, mut command) = (PathBuf::from(format!("/run/domu-restore.{}", random_id()?)), Command::new("unshare"));
+    let (folder, mut command) = (super::new_folder()?, Command::new("unshare"));
     command.args(["--mount-proc", "--pid", "--kill-child"]).args([&script()?, path, &folder]);
     match source.place {
         Place::Restic(restic, stored) => {

@@ -1,15 +1,16 @@
-//! Overwrites a stopped domain's volumes. Nothing can be undone here. So the backup is checked first, and a tag keeps the
-//! domain from starting on volumes that are only half written.
+//! Overwrites a stopped domain's volumes. Nothing can be undone here. So all that they lack is checked first, and a tag keeps
+//! the domain from starting on volumes that are only half written.
 
 use anyhow::ensure;
 use backup_store::contents::Saved;
 use nines_cli::No;
 use nines_proto::records::{Use, Wanted};
 
+use super::lacking::Lacking;
 use super::source::Source;
 use crate::backup::lock::clear_away;
 use crate::backup::plan::Part;
-use crate::backup::survey::hold_stopped;
+use crate::backup::survey::{hold_stopped, plan};
 use crate::backup::work::Work;
 use crate::cluster::registry::other_user;
 use crate::volume::UNFINISHED;
@@ -17,8 +18,9 @@ use crate::volume::UNFINISHED;
 /// `chosen` has indexes of the backup's volumes. Returns the message for the user.
 pub fn restore(work: &Work<'_>, source: &mut Source<'_>, name: &str, chosen: &[usize]) -> anyhow::Result<String> {
     let (context, contents) = (work.context, source.contents().clone());
+    let is_renamed = || plan(context, name, None).is_ok_and(|it| contents.ids().iter().any(|id| it.ids.contains(id)));
     ensure!(
-        contents.name == name,
+        contents.name == name || is_renamed(),
         No(format!("{}: is a backup of {}, and not of {name}", source.label, contents.name))
     );
     let refusal = |why: &str| No(format!("{name}: {why}"));
@@ -34,7 +36,7 @@ pub fn restore(work: &Work<'_>, source: &mut Source<'_>, name: &str, chosen: &[u
     clear_away(context, "rollback", name)?;
     let ((_guard, plan), mut targets) = (hold_stopped(context, name, None)?, Vec::new());
     for index in chosen {
-        let part = target(&plan.parts, &contents.volumes[*index])
+        let part = target(&plan.parts, &contents.volumes[*index], contents.ids().get(*index), contents.ids())
             .map_err(|why| refusal(&format!("{why}: restore it under another name")))?;
         let volume = &part.saved.copies[0];
         // The domain's file may be an old one of this host.
@@ -42,29 +44,37 @@ pub fn restore(work: &Work<'_>, source: &mut Source<'_>, name: &str, chosen: &[u
             return Err(refusal(&format!("{other} has {volume} too")).into());
         }
         work.activate(volume)?;
-        targets.push((*index, volume, part.half.is_some()));
+        targets.push((*index, part, Lacking::default()));
     }
-    chosen.iter().try_for_each(|index| source.check(*index))?;
+    for (index, part, lacking) in &mut targets {
+        *lacking = Lacking::find(work, part, (contents.volumes[*index].bytes, source.hashes(*index)))?;
+        source.check(*index, &lacking.wanted)?;
+    }
     // A half becomes its mirror's only current copy. The guest resyncs the other halves when it runs again.
-    for (_, half, _) in targets.iter().filter(|(.., is_half)| *is_half) {
+    for (_, half, _) in targets.iter().filter(|(_, part, _)| part.half.is_some()) {
         context.vg_tool.accept_stale(
-            &Use::alone((*half).clone()),
+            &Use::alone(half.saved.copies[0].clone()),
             &format!("restored: {}", contents.summary()),
             None,
         )?;
     }
-    let names = Vec::from_iter(targets.iter().map(|(_, volume, _)| volume.to_string()));
+    let names = Vec::from_iter(targets.iter().map(|(_, part, _)| part.saved.copies[0].to_string()));
     context.vg_tool.change("lvchange", &["--addtag", UNFINISHED], &names)?;
     source.rewind()?;
-    targets.iter().try_for_each(|(index, volume, _)| source.write(*index, std::slice::from_ref(volume), false))?;
+    for (index, part, mut lacking) in targets {
+        lacking.spread(work, part, (contents.volumes[index].bytes, source.hashes(index)))?;
+        source.write(index, &lacking.wanted, &part.saved.copies[..1], |_| true)?;
+    }
     context.vg_tool.change("lvchange", &["--deltag", UNFINISHED], &names)?;
     Ok(format!("{name}: has the data of {} again: xen-domctl create {name}", contents.summary()))
 }
 
 /// The domain's present disk that a volume of the backup belongs to. Any half of a mirror can take the data of another one.
-fn target<'a>(parts: &'a [Part], saved: &Saved) -> Result<&'a Part, String> {
+/// Volumes may have got other names, so its `id` goes first. `ids` are those of the whole backup.
+fn target<'a>(parts: &'a [Part], saved: &Saved, id: Option<&String>, ids: &[String]) -> Result<&'a Part, String> {
     let names = Vec::from_iter(saved.copies.iter().map(ToString::to_string)).join(" and ");
-    match parts.iter().find(|part| part.saved.copies.iter().any(|own| saved.copies.contains(own))) {
+    let has_name = |it: &&Part| !ids.contains(&it.id) && it.saved.copies.iter().any(|own| saved.copies.contains(own));
+    match parts.iter().find(|part| Some(&part.id) == id).or_else(|| parts.iter().find(has_name)) {
         None => Err(format!("the backup has {names}, which is no volume of the domain any more")),
         // Without a record, nothing would make the guest resync the half that is not overwritten.
         Some(part) if part.half.is_some() != (saved.copies.len() > 1) => {
@@ -90,7 +100,8 @@ fn the_data_goes_to_the_half_that_is_in_sync_now_or_nowhere() {
         ..Part::default()
     };
     let parts = [part("vg/m1 vg/m0"), part("vg/a"), part("vg/b")];
-    let chosen = |bytes, names| target(&parts, &saved(bytes, names)).map(|part| part.saved.copies[0].to_string());
+    let chosen =
+        |bytes, names| target(&parts, &saved(bytes, names), None, &[]).map(|part| part.saved.copies[0].to_string());
     assert_eq!([chosen(90, "vg/m0 vg/m1").unwrap(), chosen(100, "vg/a").unwrap()], ["vg/m1", "vg/a"]);
     for (bytes, names, why) in [
         (100, "vg/c", "no volume of the domain"),

@@ -3,13 +3,15 @@
 mod extract;
 pub(super) mod file;
 mod in_place;
+mod lacking;
+mod lost;
 mod new_domain;
 mod places;
 mod source;
 
 use std::io::Write;
 use std::os::unix::fs::FileTypeExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use backup_store::catalog::{Catalog, Stored};
@@ -24,7 +26,7 @@ use xen_host::domain::check_name;
 use super::args::Restore;
 use super::lock::RepositoryLock;
 use super::work::{self, Work};
-use super::{needs_root, records, to_restic};
+use super::{needs_root, random_id, records, to_restic};
 use crate::context::Context;
 use source::{Place, Source};
 
@@ -61,6 +63,11 @@ pub fn roll_back(context: &Context, name: &str, device: &Path) -> anyhow::Result
     })
 }
 
+/// A name for a folder to mount a backup in.
+fn new_folder() -> anyhow::Result<PathBuf> {
+    Ok(format!("/run/domu-restore.{}", random_id()?).into())
+}
+
 fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<Exit> {
     let (context, watch) = (work.context, || work.check());
     let settings =
@@ -75,14 +82,20 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
     if let Some(cluster) = &args.cluster {
         catalog.narrow(cluster);
     }
+    // The cluster knows a guest by its id, also after a rename.
+    let guest_of = |name: &str| records::last_seen::<Backup>(context, &keys::backup(name)).guest;
+    let guest = guest_of(wanted);
     if args.list {
-        return list(&catalog, wanted, args.json);
+        return list(&catalog, (wanted, &guest), args.json);
     }
     let own: Repository = records::last_seen(context, keys::REPOSITORY);
-    let stored = catalog.find(wanted, Some(&own.cluster)).with_context(|| wanted.to_owned())?;
-    let (label, key) = (stored.label(), keys::backup(stored.name().unwrap_or_default()));
-    let is_its_own = stored.guest() == Some(&records::last_seen::<Backup>(context, &key).guest);
-    let is_doubtful = args.in_place && stored.guest().is_some() && !is_its_own && wanted != label;
+    let renamed = catalog.of_guest(&guest).next_back().filter(|newest| newest.name() != Some(wanted));
+    let stored =
+        renamed.map_or_else(|| catalog.find(wanted, Some(&own.cluster)), Ok).with_context(|| wanted.to_owned())?;
+    let (label, name) = (stored.label(), args.name.as_deref().unwrap_or(wanted));
+    let (is_its_own, key) = (stored.guest() == Some(&guest_of(name)), keys::backup(name));
+    let is_doubtful =
+        args.in_place && stored.guest().is_some() && !is_its_own && stored.name() == Some(name) && wanted != label;
     ensure!(
         !is_doubtful,
         No(format!("{wanted}: its newest backup is of another guest of that name: if you mean it, name {label}"))
@@ -91,7 +104,7 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
         log(format_args!("{label}: is suspect, and may lack writes: see domu-backup(8)"));
     }
     let exit = act(work, args, Source::open(work, Place::Restic(&restic, stored), wanted)?)?;
-    if args.check && is_its_own && wanted != label {
+    if args.check && is_its_own && exit == Exit::Ok {
         // The answer is given, and stays true without a majority.
         let _ = records::change(&mut context.cluster()?, &key, |it: &mut Backup| it.verified = Some(now()));
     }
@@ -99,6 +112,7 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
 }
 
 fn act<'a>(work: &'a Work<'a>, args: &Restore, mut source: Source<'a>) -> anyhow::Result<Exit> {
+    source.salvages = args.salvage;
     let volumes = &source.contents().volumes;
     let chosen =
         Vec::from_iter((0..volumes.len()).filter(|at| args.only.iter().all(|it| volumes[*at].copies.contains(it))));
@@ -109,16 +123,21 @@ fn act<'a>(work: &'a Work<'a>, args: &Restore, mut source: Source<'a>) -> anyhow
         (None, Some(name)) if args.in_place => in_place::restore(work, &mut source, name, &chosen)?,
         (None, Some(name)) => new_domain::restore(work, &mut source, name, &chosen, args)?,
         (None, None) => {
-            chosen.iter().try_for_each(|index| source.check(*index))?;
-            format!("{}: is whole: {}", source.label, source.contents().summary())
+            chosen.iter().try_for_each(|index| source.check(*index, &source.all(*index)))?;
+            let verdict = if source.lost.is_empty() { "is whole" } else { "is damaged" };
+            format!("{}: {verdict}: {}", source.label, source.contents().summary())
         }
     };
     args.name.iter().for_each(|name| crate::history::typed(work.context, name));
-    writeln!(nines_cli::stdout(), "{message}")?;
-    Ok(Exit::Ok)
+    let lost = source.lost.iter().flat_map(|(index, lost)| lost.lines(&source.contents().volumes[*index]));
+    lost.chain([message]).try_for_each(|line| writeln!(nines_cli::stdout(), "{line}"))?;
+    if let Some(name) = args.name.as_ref().filter(|_| !source.lost.is_empty()) {
+        log(format_args!("{name}: may have wrong data in the listed ranges: check its file systems and databases"));
+    }
+    Ok(if source.lost.is_empty() { Exit::Ok } else { Exit::No })
 }
 
-fn list(catalog: &Catalog, wanted: &str, json: bool) -> anyhow::Result<Exit> {
+fn list(catalog: &Catalog, (wanted, guest): (&str, &str), json: bool) -> anyhow::Result<Exit> {
     #[derive(Serialize)]
     struct Line<'a> {
         name: Option<&'a str>,
@@ -129,7 +148,8 @@ fn list(catalog: &Catalog, wanted: &str, json: bool) -> anyhow::Result<Exit> {
         cluster_id: Option<&'a str>,
         suspect: bool,
     }
-    let is_wanted = |it: &&Stored| it.name().is_some_and(|name| wanted.is_empty() || name == wanted);
+    let is_wanted =
+        |it: &&Stored| it.name().is_some_and(|name| wanted.is_empty() || name == wanted || it.guest() == Some(guest));
     let (backups, mut out) = (Vec::from_iter(catalog.0.iter().filter(is_wanted)), nines_cli::stdout());
     ensure!(
         !backups.is_empty(),

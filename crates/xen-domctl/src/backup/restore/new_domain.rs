@@ -37,7 +37,7 @@ pub fn restore(
     let (making, all) = (Making::of(name)?, Vec::from_iter(placed.into_iter().flatten()));
     work.undo.after(Step::Unmake(making.clone()), || making.create(context, &all))?;
     for (index, copies) in chosen.iter().zip(&targets) {
-        source.write(*index, copies, true)?;
+        source.fill(*index, copies)?;
         if copies.len() > 1 {
             members::number(&Vec::from_iter(copies.iter().map(path_of)))?;
         }

@@ -4,15 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{bail, ensure};
 use backup_store::contents::Saved;
-use lvm2_format::name::check_new_lv;
 use nines_cli::log;
 use nines_proto::records::Volume;
 
-use crate::making::New;
 use crate::making::hosts::{Host, Pv, groups, hosts};
-
-/// Device-mapper's names have 127 characters, and the hidden parts of a volume add their endings.
-const LONGEST: usize = 110;
+use crate::making::{New, is_fit_name};
 
 #[derive(Default)]
 pub struct Places<'a> {
@@ -92,11 +88,7 @@ impl Places<'_> {
             .lv
             .strip_prefix(self.old_name)
             .map_or_else(|| format!("{name}_{}", old.lv), |end| format!("{name}{end}"));
-        let is_fit = |it: &Volume| {
-            check_new_lv(&it.lv).is_ok()
-                && it.to_string().replace('-', "--").len() <= LONGEST
-                && !self.volumes.contains(it)
-        };
+        let is_fit = |it: &Volume| is_fit_name(it) && !self.volumes.contains(it);
         let mut choices =
             [usual.clone(), format!("{usual}_{}", old.vg)].map(|lv| Volume { vg: group.into(), lv }).into_iter();
         let numbered = format!("domu{:08x}_{}", crc32fast::hash(name.as_bytes()), self.volumes.len());

@@ -1,5 +1,7 @@
 //! A backup that is being read: from a file, a pipe or restic, in either format.
 
+use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::os::fd::AsFd;
@@ -9,14 +11,20 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use backup_store::catalog::Stored;
 use backup_store::contents::Contents;
-use backup_store::pieces::{INDEX, Index, volume_name};
+use backup_store::fetch::{Fetch, NoMount};
+use backup_store::pieces::{Hash, INDEX, Index, hash, volume_name};
 use backup_store::restic::{Restic, is_readable};
-use backup_store::{PIECE, TICK, Take, stream};
-use nines_cli::log;
+use backup_store::{PIECE, TICK, Take, number_at, offset_of, stream};
+use nines_cli::{No, log};
 use nines_proto::records::Volume;
 use nix::fcntl::OFlag;
 
+use super::lost::Lost;
+use crate::backup::undo::Step;
 use crate::backup::work::{self, Work};
+
+/// The rising numbers of the pieces to read. `None`: the backup is a stream, which is read whole.
+pub type Wanted = Option<Vec<usize>>;
 
 #[derive(Clone, Copy)]
 pub enum Place<'a> {
@@ -40,6 +48,10 @@ pub struct Source<'a> {
     /// Where the first volume of a stream begins.
     pub start: u64,
     data: Data<'a>,
+    /// Damage is no error, and is noted in `lost` by the index of its volume.
+    pub salvages: bool,
+    pub lost: BTreeMap<usize, Lost>,
+    has_mounted: Cell<bool>,
 }
 
 impl<'a> Source<'a> {
@@ -56,57 +68,142 @@ impl<'a> Source<'a> {
             anyhow::Ok((Index { contents, hashes: Vec::new() }, start, Data::Stream(input, 0)))
         };
         let (index, start, data) = open().with_context(|| label.to_owned())?;
-        Ok(Self { work, place, label: label.into(), index, start, data })
+        Ok(Self {
+            work,
+            place,
+            label: label.into(),
+            index,
+            start,
+            data,
+            salvages: false,
+            lost: BTreeMap::new(),
+            has_mounted: false.into(),
+        })
     }
 
     pub fn contents(&self) -> &Contents {
         &self.index.contents
     }
 
+    /// The hash of each piece of a volume. A stream has none.
+    pub fn hashes(&self, volume: usize) -> Option<&[Hash]> {
+        self.index.hashes.get(volume).map(Vec::as_slice)
+    }
+
+    /// The numbers of all pieces of a volume.
+    pub fn all(&self, volume: usize) -> Wanted {
+        self.hashes(volume).map(|hashes| (0..hashes.len()).collect())
+    }
+
     pub fn rewind(&mut self) -> anyhow::Result<()> {
         if matches!(self.data, Data::Stream(..)) {
             let again = Self::open(self.work, self.place, &self.label)?;
             ensure!(again.index == self.index, "{}: has been replaced meanwhile", self.label);
-            *self = again;
+            self.data = again.data;
         }
         Ok(())
     }
 
-    pub fn check(&mut self, volume: usize) -> anyhow::Result<()> {
-        self.read(volume, &mut |_, _| Ok(()))
+    pub fn check(&mut self, volume: usize, wanted: &Wanted) -> anyhow::Result<()> {
+        self.read(volume, wanted, &mut |_, _| Ok(()))
     }
 
-    /// Writes a volume of the backup to each of `targets`. If they `are_erased`, blank pieces are left out.
-    pub fn write(&mut self, volume: usize, targets: &[Volume], are_erased: bool) -> anyhow::Result<()> {
+    /// Writes a volume of the backup to each of `targets`, which are erased. Blank pieces are left out.
+    pub fn fill(&mut self, volume: usize, targets: &[Volume]) -> anyhow::Result<()> {
+        let zeros = vec![0; PIECE];
+        let blank = hash(&zeros);
+        let wanted = self.hashes(volume).map(|hashes| (0..hashes.len()).filter(|at| hashes[*at] != blank).collect());
+        self.write(volume, &wanted, targets, |piece| !zeros.starts_with(piece))
+    }
+
+    pub fn write(
+        &mut self,
+        volume: usize,
+        wanted: &Wanted,
+        targets: &[Volume],
+        is_needed: impl Fn(&[u8]) -> bool,
+    ) -> anyhow::Result<()> {
         log(format_args!("{}: {} MiB", targets[0], self.contents().volumes[volume].bytes >> 20));
         let disks = targets.iter().map(|target| work::open(target, true)).collect::<anyhow::Result<Vec<_>>>()?;
         let on_each = |act: &dyn Fn(usize) -> io::Result<()>| {
             (0..disks.len()).try_for_each(|at| act(at).with_context(|| format!("{}: cannot be written", targets[at])))
         };
-        let zeros = vec![0; PIECE];
-        self.read(volume, &mut |offset, piece| {
-            if are_erased && zeros.starts_with(piece) { Ok(()) } else { on_each(&|at| disks[at].write(offset, piece)) }
+        self.read(volume, wanted, &mut |offset, piece| {
+            if is_needed(piece) { on_each(&|at| disks[at].write(offset, piece)) } else { Ok(()) }
         })?;
         on_each(&|at| disks[at].sync())
     }
 
     /// Volumes must be read in their order.
-    fn read(&mut self, volume: usize, take: Take<'_>) -> anyhow::Result<()> {
-        let (work, volumes) = (self.work, &self.index.contents.volumes);
-        let mut watched = |at: usize, offset, piece: &[u8]| {
-            work::show(&volumes[at].copies[0], offset, volumes[at].bytes);
-            work.check().and_then(|()| if at == volume { take(offset, piece) } else { Ok(()) })
-        };
-        let read = match &mut self.data {
-            Data::Stream(input, next) => (std::mem::replace(next, volume + 1)..=volume).try_for_each(|at| {
-                stream::read_volume(input, &volumes[at], &mut |offset, piece| watched(at, offset, piece))
-            }),
+    fn read(&mut self, volume: usize, wanted: &Wanted, take: Take<'_>) -> anyhow::Result<()> {
+        let mut is_taken = true;
+        let take: Take<'_> = &mut |offset, piece| take(offset, piece).inspect_err(|_| is_taken = false);
+        let read = match self.data {
+            Data::Stream(..) => self.read_stream(volume, take),
             Data::Pieces(restic, stored) => {
-                let mut archive = restic.dump(&stored.id, &volume_name(volume))?;
-                self.index.read_volume(volume, &mut archive, &mut |offset, piece| watched(volume, offset, piece))
+                self.fetch((restic, stored), volume, wanted.as_deref().unwrap_or_default(), take)
             }
         };
+        if read.is_err() && is_taken && !self.salvages && self.work.check().is_ok() {
+            log(format_args!("domu-restore --salvage goes on after damage, and lists what is lost"));
+        }
         read.with_context(|| self.label.clone())
+    }
+
+    fn read_stream(&mut self, volume: usize, take: Take<'_>) -> anyhow::Result<()> {
+        let Data::Stream(input, next) = &mut self.data else { return Ok(()) };
+        for at in std::mem::replace(next, volume + 1)..=volume {
+            let (saved, mut reached, mut is_taken) = (&self.index.contents.volumes[at], 0, true);
+            let read = stream::read_volume(input, saved, &mut |offset, piece| {
+                work::show(&saved.copies[0], offset, saved.bytes);
+                reached = offset + piece.len() as u64;
+                self.work.check()?;
+                if at == volume { take(offset, piece).inspect_err(|_| is_taken = false) } else { Ok(()) }
+            });
+            match read {
+                Err(error) if self.salvages && is_taken && self.work.check().is_ok() => {
+                    log(format_args!("{}: {error:#}", self.label));
+                    // After a failed read, nothing tells where the next volume begins.
+                    if !error.is::<No>() {
+                        *input = Box::new(io::empty());
+                    }
+                    self.lost.extend((at == volume).then_some((at, Lost::Stream { reached })));
+                }
+                read => read?,
+            }
+        }
+        Ok(())
+    }
+
+    fn fetch(
+        &mut self,
+        (restic, stored): (&Restic<'_>, &Stored),
+        volume: usize,
+        numbers: &[usize],
+        take: Take<'_>,
+    ) -> anyhow::Result<()> {
+        let (work, index, salvages, mut done) = (self.work, &self.index, self.salvages, 0);
+        let mut watched = |offset, piece: &[u8]| {
+            work.check()?;
+            if numbers.binary_search(&number_at(offset)).is_err() {
+                return Ok(());
+            }
+            work::show(&index.contents.volumes[volume].copies[0], offset_of(done), offset_of(numbers.len()));
+            done += 1;
+            take(offset, piece)
+        };
+        let folder = &super::new_folder()?;
+        work.undo.later(Step::Unmount(folder.clone()))?;
+        self.lost.remove(&volume);
+        match (Fetch { restic, stored, index, volume, folder, salvages, has_mounted: &self.has_mounted })
+            .run(numbers, &mut watched)
+        {
+            Err(error) if error.is::<NoMount>() && !salvages && work.check().is_ok() => {
+                log(format_args!("all pieces are fetched, one at a time, because {error}"));
+                index.read_volume(volume, &mut restic.dump(&stored.id, &volume_name(volume))?, &mut watched)
+            }
+            lost => lost.map(|lost| self.lost.extend((!lost.is_empty()).then_some((volume, Lost::Pieces(lost))))),
+        }
     }
 }
 

@@ -65,7 +65,16 @@ fn compare(
         let bytes = |leg: usize| &first[leg][sector.clone()];
         let (blank, written): (Vec<_>, Vec<_>) = (0..first.len()).partition(|leg| is_blank(bytes(*leg)));
         let may_be_discard = takes_discards && written.windows(2).all(|pair| bytes(pair[0]) == bytes(pair[1]));
-        (Place { offset: start + sector.start as u64, length: SECTOR as u64, blank, may_be_discard }, sector)
+        (
+            Place {
+                offset: start + sector.start as u64,
+                length: SECTOR as u64,
+                blank,
+                may_be_discard,
+                agree: Vec::new(),
+            },
+            sector,
+        )
     }));
     for reads in 1..READS {
         if sectors.iter().all(|(place, _)| place.may_be_discard && reads >= READS_OF_DISCARDS) {

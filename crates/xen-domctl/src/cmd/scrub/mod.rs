@@ -20,6 +20,7 @@ use nines_sys::dm::Control;
 use replica::host_raid::Top;
 use xen_plan::Situation;
 
+use crate::backup::rot;
 use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::guest_md::scrub::{Bad, INTERRUPTED, compare_halves, mend};
@@ -121,7 +122,7 @@ fn compare<'a>(
         let first = copies.iter().find(|first| first.array == copy.array).unwrap_or(copy);
         let volume = situation.volume_of(name, copy);
         match (volume == copy.volume, first.id == copy.id) {
-            (false, true) => in_legs.extend(compare_legs(context, cluster, volume, &copy.array, copies)?),
+            (false, true) => in_legs.extend(compare_legs(context, cluster, (name, volume), &copy.array, copies)?),
             (true, false) => in_halves += compare_halves([first, copy], &mut bad)?,
             _ => {}
         }
@@ -133,7 +134,7 @@ fn compare<'a>(
 fn compare_legs(
     context: &Context,
     cluster: &mut Cluster,
-    volume: &str,
+    (name, volume): (&str, &str),
     id: &str,
     copies: &[Copy],
 ) -> anyhow::Result<Option<Differences>> {
@@ -159,5 +160,9 @@ fn compare_legs(
         let legs = Vec::from_iter(copies.iter().filter(|copy| copy.array == id));
         found = Some(locate::locate(&control, (volume, id), &legs, sectors * 512)?).filter(|it| !it.places.is_empty());
     }
-    if revision()? == before { Ok(found) } else { Err(anyhow!(INTERRUPTED)) }
+    anyhow::ensure!(revision()? == before, INTERRUPTED);
+    if let Some(Err(error)) = found.as_mut().map(|found| rot::judge(context, name, id, found)) {
+        log(format_args!("{volume}: is not compared with its last backup: {error:#}"));
+    }
+    Ok(found)
 }

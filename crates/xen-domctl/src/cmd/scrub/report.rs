@@ -3,8 +3,10 @@
 use std::io::Write;
 
 use nines_cli::clean;
-use nines_proto::records::scrub::{Differences, Scrub, ScrubbedLeg};
+use nines_proto::records::scrub::{Differences, Place, Scrub, ScrubbedLeg};
 use serde_json::json;
+
+use crate::backup::rot::repair;
 
 /// `host` has the domain, if any does.
 pub fn print(name: &str, host: Option<&str>, scrub: &Scrub, volumes: &[Differences], json: bool) -> anyhow::Result<()> {
@@ -18,7 +20,7 @@ pub fn print(name: &str, host: Option<&str>, scrub: &Scrub, volumes: &[Differenc
     writeln!(out, "{name}: scrubbed: {} KiB differ", scrub.different.div_ceil(1024))?;
     let on = host.map(|host| format!("on {host}: ")).unwrap_or_default();
     for found in volumes {
-        for line in describe(found).into_iter().chain(advise(found, &on)) {
+        for line in describe(found).into_iter().chain(advise_by_backup(found, &on)).chain(advise(found, &on)) {
             writeln!(out, "{name}: {}", clean(&line))?;
         }
     }
@@ -41,7 +43,8 @@ fn describe(found: &Differences) -> Vec<String> {
         let what =
             if blank.is_empty() { "no leg is blank".into() } else { format!("blank on {}", blank.join(" and ")) };
         let doubt = if place.may_be_discard { ", may be a discard" } else { "" };
-        lines.push(format!("{volume}: offset {}, length {}: {what}{doubt}", place.offset, place.length));
+        let verdict = verdict(found, place).unwrap_or_default();
+        lines.push(format!("{volume}: offset {}, length {}: {what}{doubt}{verdict}", place.offset, place.length));
         unlisted = unlisted.saturating_sub(place.length);
     }
     if unlisted > 0 {
@@ -57,6 +60,24 @@ fn describe(found: &Differences) -> Vec<String> {
         ));
     }
     lines
+}
+
+fn verdict(found: &Differences, place: &Place) -> Option<String> {
+    let names = |agrees: bool| {
+        let legs = found.legs.iter().enumerate().filter(|(index, _)| place.agree.contains(index) == agrees);
+        Vec::from_iter(legs.map(|(_, leg)| leg_name(leg))).join(" and ")
+    };
+    (!place.agree.is_empty())
+        .then(|| format!("; the last backup agrees with {}, and not with {}", names(true), names(false)))
+}
+
+fn advise_by_backup(found: &Differences, on: &str) -> impl Iterator<Item = String> {
+    found.legs.iter().enumerate().filter_map(move |(index, leg)| {
+        let places = found.places.iter().filter(|place| place.agree.first() == Some(&index));
+        let ranges = Vec::from_iter(places.map(|place| place.offset..place.offset.saturating_add(place.length)));
+        let command = repair(&found.volume, &leg.volume, &ranges);
+        (!ranges.is_empty()).then(|| format!("to follow the last backup, type {on}{command}"))
+    })
 }
 
 fn advise(found: &Differences, on: &str) -> impl Iterator<Item = String> {

@@ -1,0 +1,69 @@
+//! Refuses a backup whose file would fill its file system. That is often the host's own, because a share is not mounted.
+
+use std::fs::File;
+
+use anyhow::ensure;
+use backup_store::contents::Contents;
+use backup_store::{PIECE, stream};
+use nix::sys::statfs::{EXT4_SUPER_MAGIC, MSDOS_SUPER_MAGIC, TMPFS_MAGIC, XFS_SUPER_MAGIC, fstatfs};
+
+/// A file system that may compress is filled only up to this many free bytes.
+const RESERVE: u64 = 64 << 20;
+
+pub enum Room {
+    /// The first bytes, until they tell the size. Only they do so for the backup of another host.
+    Unknown(Vec<u8>),
+    /// These bytes are still to come. Another backup may take their room.
+    Needed(u64),
+    /// The file system may compress, and the file fits only then.
+    Tight,
+    Enough,
+}
+
+impl Room {
+    /// Looks at the room for a backup in its empty `file`.
+    pub fn of(file: &File, contents: &Contents) -> anyhow::Result<Self> {
+        let bytes: u64 = contents.volumes.iter().map(|saved| saved.bytes).sum();
+        let mut room = match space(file) {
+            Some((_, false)) => Self::Needed(bytes),
+            Some((free, true)) if free <= bytes => Self::Tight,
+            _ => Self::Enough,
+        };
+        room.check(file, &[]).map(|()| room)
+    }
+
+    /// Call this before the next `bytes` are written.
+    pub fn check(&mut self, file: &File, bytes: &[u8]) -> anyhow::Result<()> {
+        let free = || space(file).map_or(u64::MAX, |(free, _)| free);
+        match self {
+            Self::Unknown(head) => {
+                head.extend(bytes);
+                match Contents::read(&mut &head[..], stream::VERSION) {
+                    Ok((contents, _)) => *self = Self::of(file, &contents)?,
+                    Err(_) if head.len() > PIECE => *self = Self::Tight,
+                    Err(_) => {}
+                }
+            }
+            Self::Needed(left) => {
+                ensure!(
+                    free() > *left,
+                    "it needs {} MiB, and only {} are free: is its disk mounted?",
+                    *left >> 20,
+                    free() >> 20
+                );
+                *left = left.saturating_sub(bytes.len() as u64);
+            }
+            Self::Tight => ensure!(free() >= RESERVE, "less than {} MiB are free: is its disk mounted?", RESERVE >> 20),
+            Self::Enough => {}
+        }
+        Ok(())
+    }
+}
+
+/// The free bytes, and whether the file system may compress. `None`: it does not tell its size.
+fn space(file: &File) -> Option<(u64, bool)> {
+    let system = fstatfs(file).ok().filter(|system| system.blocks() > 0)?;
+    let is_plain =
+        [EXT4_SUPER_MAGIC, MSDOS_SUPER_MAGIC, TMPFS_MAGIC, XFS_SUPER_MAGIC].contains(&system.filesystem_type());
+    Some((system.blocks_free().saturating_mul(system.block_size().try_into().ok()?), !is_plain))
+}

@@ -1,0 +1,174 @@
+//! Tells which leg of a raid1 has rotted. A mirror cannot know that. But the last backup has a hash for each piece, and the
+//! map of changes says whether the piece was written since.
+//!
+//! Nothing is repaired here: the hash may be that of the wrong leg, and a blank leg may only show a discard.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use backup_store::catalog::Catalog;
+use backup_store::pieces::{Hash, INDEX, Index, hash};
+use backup_store::restic::Restic;
+use backup_store::settings::Settings;
+use backup_store::{length_at, number_at, offset_of};
+use nines_cli::log;
+use nines_proto::records::scrub::{Differences, Place};
+use nines_proto::records::{Backup, keys};
+
+use super::changed::written;
+use super::legs::WholeMirror;
+use super::plan::Part;
+use super::records;
+use crate::context::Context;
+
+/// A backup names at most this many ranges for each leg.
+const LISTED: usize = 32;
+/// And remembers this many pieces, in a table of contents that may have a megabyte.
+const REMEMBERED: usize = 4096;
+/// Of one place of a scrub, at most this many pieces are judged, in at most this many runs. Discards can cover terabytes.
+const JUDGED: (usize, usize) = (256, 4);
+
+/// The command that overwrites these `ranges` of the other legs.
+pub fn repair(volume: &str, leg: &str, ranges: &[Range<u64>]) -> String {
+    let ranges = String::from_iter(ranges.iter().map(|it| format!(":{}+{}", it.start, it.end - it.start)));
+    format!("vg-tool lvchange --repair-from {leg}{ranges} {volume}")
+}
+
+/// The pieces that a backup takes from another leg than the one that md reads.
+#[derive(Default)]
+pub struct Rot {
+    /// The fingerprints of those in the last backup, and in this one. With them rot stays known when the guest writes
+    /// beside it, or the map is lost.
+    former: BTreeSet<String>,
+    pub found: BTreeSet<String>,
+    /// What is not told yet, by the name of the leg that agrees with the last backup.
+    ranges: BTreeMap<String, Vec<Range<u64>>>,
+}
+
+/// A piece that has another hash than in the last backup.
+pub struct Changed<'a> {
+    /// The id of its volume.
+    pub id: &'a str,
+    pub span: (u64, usize),
+    pub former: Hash,
+    pub found: Hash,
+    /// The map has no write there.
+    pub is_clean: bool,
+}
+
+impl Rot {
+    pub fn after(former: BTreeSet<String>) -> Self {
+        Self { former, ..Self::default() }
+    }
+
+    /// Whether one leg still has the piece as it was, and another one has what was found. A write that the map has missed
+    /// is on all legs, so it is never taken for rot.
+    pub fn explains(&mut self, context: &Context, piece: &Changed<'_>) -> bool {
+        let bytes = hash(&[piece.id.as_bytes(), &piece.span.0.to_le_bytes(), &piece.found].concat());
+        let print = String::from_iter(bytes[..10].iter().map(|byte| format!("{byte:02x}")));
+        let is_known = self.former.contains(&print);
+        let is_rot =
+            (piece.is_clean || is_known) && self.compare_legs(context, piece).unwrap_or(piece.is_clean && is_known);
+        self.found.extend((is_rot && self.found.len() < REMEMBERED).then_some(print));
+        is_rot
+    }
+
+    /// `None`: a leg is stale, or cannot be read.
+    fn compare_legs(
+        &mut self,
+        context: &Context,
+        Changed { id, span, former, found, .. }: &Changed<'_>,
+    ) -> Option<bool> {
+        let mirror = WholeMirror::of(context, id)?;
+        let hashes = Vec::from_iter(mirror.read(*span)?.iter().map(|piece| hash(piece)));
+        let Some(leg) = hashes.iter().position(|it| it == former).filter(|_| hashes.contains(found)) else {
+            return Some(false);
+        };
+        let (ranges, end) = (self.ranges.entry(mirror.legs[leg].volume.clone()).or_default(), span.0 + span.1 as u64);
+        if let Some(last) = ranges.last_mut().filter(|last| last.end == span.0) {
+            last.end = end;
+        } else if ranges.len() <= LISTED {
+            ranges.push(span.0..end);
+        }
+        Some(true)
+    }
+
+    pub fn tell(&mut self, domain: &str, part: &Part) {
+        let volume = part.saved.copies[0].to_string();
+        for (leg, ranges) in &std::mem::take(&mut self.ranges) {
+            log(format_args!(
+                "{volume}: its legs differ where nothing was written; {leg} agrees with the last backup, and is backed up"
+            ));
+            if ranges.len() > LISTED {
+                log(format_args!("{volume}: to see where, and how to repair that: xen-domctl scrub {domain}"));
+            } else {
+                log(format_args!(
+                    "{volume}: if that leg is right, type while {domain} runs: {}",
+                    repair(&volume, leg, ranges)
+                ));
+            }
+        }
+    }
+}
+
+/// Notes in each place of a scrub which legs agree with the domain's last backup. Does nothing without a valid map.
+pub fn judge(context: &Context, domain: &str, id: &str, found: &mut Differences) -> anyhow::Result<()> {
+    let (Some(_), Some(mirror)) = (written(context, id), WholeMirror::of(context, id)) else { return Ok(()) };
+    let restic = Restic::new(&Settings::read(domain)?, &|| Ok(()))?;
+    let (catalog, record) = (Catalog::read(&restic)?, records::last_seen::<Backup>(context, &keys::backup(domain)));
+    let Some(last) = catalog.of_guest(&record.guest).next_back() else { return Ok(()) };
+    let Index { contents, hashes } = Index::read(&mut restic.dump(&last.id, INDEX)?)?;
+    let mut volumes = contents.ids().iter().zip(contents.volumes.iter().zip(&hashes));
+    let Some((_, (saved, hashes))) = volumes.find(|(own, _)| *own == id) else { return Ok(()) };
+    let agreeing = |number: usize| {
+        let (former, offset) = (hashes.get(number)?, offset_of(number));
+        let pieces = mirror.read((offset, length_at(saved.bytes, offset)))?;
+        let right = mirror.legs.iter().zip(pieces).filter(|(_, piece)| hash(piece) == *former);
+        let legs =
+            Vec::from_iter(right.filter_map(|(leg, _)| found.legs.iter().position(|it| it.volume == leg.volume)));
+        (legs.len() < found.legs.len()).then_some((number, legs))
+    };
+    let mut verdicts = BTreeMap::from_iter(found.places.iter().flat_map(judged).filter_map(agreeing));
+    // The map is read after the legs, so it has each write that they have shown.
+    let map = written(context, id).filter(|map| contents.chain.as_ref().is_some_and(|chain| chain.mark == map.mark));
+    verdicts.retain(|number, _| map.as_ref().is_some_and(|map| !map.has(offset_of(*number))));
+    found.places = found.places.iter().flat_map(|place| split(place, &verdicts)).collect();
+    Ok(())
+}
+
+fn judged(place: &Place) -> impl Iterator<Item = usize> + use<> {
+    (number_at(place.offset)..=number_at(place.offset + place.length - 1)).take(JUDGED.0)
+}
+
+/// Cuts a place where the verdict on its pieces changes.
+fn split(place: &Place, verdicts: &BTreeMap<usize, Vec<usize>>) -> Vec<Place> {
+    let (numbers, end) = (Vec::from_iter(judged(place)), place.offset + place.length);
+    let verdict = |number: &usize| verdicts.get(number).cloned().unwrap_or_default();
+    let runs = numbers.chunk_by(|one, next| verdict(one) == verdict(next)).take(JUDGED.1);
+    let (mut parts, mut offset) = (Vec::<Place>::new(), place.offset);
+    for (until, agree) in
+        runs.map(|run| (offset_of(run[0] + run.len()).min(end), verdict(&run[0]))).chain([(end, Vec::new())])
+    {
+        match parts.last_mut() {
+            Some(last) if last.agree == agree || until == offset => last.length += until - offset,
+            _ => parts.push(Place { offset, length: until - offset, agree, ..place.clone() }),
+        }
+        offset = until;
+    }
+    parts
+}
+
+#[test]
+fn a_verdict_reaches_no_further_than_its_pieces() {
+    let parts = |offset, length, verdicts: &[(usize, usize)]| {
+        let verdicts = verdicts.iter().map(|(number, leg)| (*number, vec![*leg])).collect();
+        let parts = split(&Place { offset, length, ..Place::default() }, &verdicts);
+        Vec::from_iter(parts.into_iter().map(|it| (it.offset >> 10, it.length >> 10, it.agree)))
+    };
+    assert_eq!(parts(1023 << 10, 2048, &[(0, 1), (1, 1)]), [(1023, 2, vec![1])]);
+    assert_eq!(parts(1023 << 10, 2048, &[(0, 1), (1, 0)]), [(1023, 1, vec![1]), (1024, 1, vec![0])]);
+    assert_eq!(
+        parts(0, 1 << 40, &[(1, 0)]),
+        [(0, 1024, vec![]), (1024, 1024, vec![0]), (2048, (1 << 30) - 2048, vec![])]
+    );
+}

@@ -1,0 +1,68 @@
+#!/bin/sh
+# A restore fetches only what differs, and damage costs only the damaged pieces.
+# Slow.
+# shellcheck disable=SC2016 # for restic's shell
+. "$(dirname -- "$0")/../lib/base.sh"
+private_mounts
+. "$top/tests/lib/backup-host.sh"
+requires fusermount
+a_repository
+mebibytes=16 a_domain db vg/db
+is_linear vg/db
+head -c 12M /dev/urandom 1<>vg/vg/db
+cp vg/vg/db disk
+domu-backup --restic db
+domu-backup db file
+over_sftp 0
+# differing FILE: the numbers of the MiB in which it differs from the backed-up disk.
+differing() { for at in $(seq 0 15); do cmp -s -n 1M -i "${at}M" disk "$1" || echo "$at"; done | xargs; }
+
+echo 'in place, a changed piece is fetched for the check and for the write, and holes stay'
+writes vg/db 3 && writes vg/db 14
+fails 0 domu-restore --restic --in-place db db
+says '2 of 16 MiB differ'
+cmp disk vg/vg/db
+equal 'the MiB that were fetched' "$(fetched)" 2
+[ "$(du -m vg/vg/db | cut -f 1)" -le 14 ] || fail 'equal pieces were written'
+
+echo 'a connection that breaks loses nothing, also if the server is away for a while'
+: >fetched.cut
+BEFORE_RESTIC='[ -e fetched.cut ] || ! mkdir away || exit 1' domu-restore --restic --salvage db broken
+[ -e away ] || fail 'it has not broken'
+cmp disk vg/vg/broken
+
+echo 'without a mount, restic dumps'
+writes vg/db 5
+fails 0 env BEFORE_RESTIC='[ $1 != mount ] || exit 1' domu-restore --restic --in-place db db
+says 'apt-get install fuse3'
+cmp disk vg/vg/db
+
+echo 'six bad bytes: a restore fails, and writes nothing'
+printf rotten | dd of="$(find repository/data -type f -size +4M | head -n 1)" bs=1 seek=2000000 conv=notrunc status=none
+fails 2 domu-restore --restic db copy
+says --salvage
+bad=$(sed -n 's/.*cannot read MiB \([0-9]*\) of vg.db.*/\1/p' err)
+equal 'the volumes' "$(volumes)" 'vg/broken vg/db'
+writes vg/db 15
+domu-restore --restic --in-place db db
+writes vg/db "$bad" && writes vg/db 15
+fails 2 domu-restore --restic --in-place db db
+equal 'what differs' "$(differing vg/vg/db)" "$bad 15"
+
+echo 'a salvage gets all other pieces'
+salvages() {
+    fails 1 domu-restore --restic --salvage "$@"
+    equal 'the list' "$(grep offset out)" "vg/db: offset $((bad << 20)), length 1048576: lost"
+}
+salvages --check db
+equal 'when it was verified' "$(key xen/backups/db | jq .verified)" null
+example_of domu-restore.8 salvage | cut -f 2- | fails 1 sh
+salvages --in-place db db
+equal 'what differs' "$(differing vg/vg/copy) $(differing vg/vg/db)" "$bad $bad"
+xen-domctl create copy
+
+echo 'and what is left of a file'
+head -c 11000000 file | fails 1 domu-restore --salvage - short
+grep -x 'vg/db: offset 10485760, length 6291456: lost' out
+equal 'what differs' "$(differing vg/vg/short)" '10 11'
+! grep /run/domu-restore /proc/mounts || fail 'a mount is left'
