@@ -129,16 +129,18 @@ grown() {
     is_removed data
 }
 
-# Three volumes crash with more than a GiB of dirty regions each, and a write that has reached only one leg.
+# Three volumes crash with a GiB of dirty regions each, and a write that has reached only one leg.
 blackout() {
+    bitmaps=
     for lv in a b c; do
-        on node1 "set -e; vg-tool lvcreate -qq --erase -m 1 -R 64M -n $lv -L 1152M vg /dev/vdc /dev/etherd/e0.2
-            vg-tool lvchange -an vg/$lv; vg-tool lvchange -aey vg/$lv"
+        vg lvcreate -qq --erase -m 1 -n $lv -L 1028M vg /dev/vdc /dev/etherd/e0.2
         has_legs $lv node1 node2
+        find_bitmap $lv && bitmaps="$bitmaps $bitmap"
+        on node1 "echo torn | dd of=/dev/mapper/vg-${lv}_rimage_1-path bs=4k conv=sync,fsync oflag=direct status=none"
     done
-    on node1 'for lv in a b c; do for at in $(seq 0 17); do dd if=/dev/urandom of=/dev/vg/$lv bs=4k count=1 seek=$((at << 14)) oflag=direct status=none; done
-        echo torn | dd of=/dev/mapper/vg-${lv}_rimage_1-path bs=4k conv=sync,fsync oflag=direct status=none; done'
     for host in node3 node1 node2; do "$LAB" kill $host; done
+    # The lab is too slow to keep so many regions dirty by writes.
+    for at in $bitmaps; do head -c 64 /dev/zero | tr '\0' '\377' | dd of="$LAB_DIR/node1/vdc.img" bs=1 seek="$at" conv=notrunc status=none; done
     all_hosts_run
     resyncs_take 100
     await node1 30 'vg-tool lvchange -aey vg/a vg/b vg/c'

@@ -10,7 +10,7 @@
 fencing=switch
 . "$top/tests/lib/steps.sh"
 steps_are "$@" <<END
-$(printf '%s\n' setup clean reads both source_dies failover killed dropped throttled turns local_group)
+$(printf '%s\n' setup clean reads both grown source_dies failover killed dropped throttled turns local_group)
 END
 
 setup() {
@@ -125,12 +125,23 @@ both() {
     a_volume both
     crashes 5 11
     returns node1
-    on node1 'vg-tool lvextend -L +4M vg/both'
     activates node1
-    writes node1 19 grown
     wait_for 60 has_legs true true
     ! rebuilds node1 || fail 'everything was copied'
     heals node1
+}
+
+# The second table of a growth interrupts the resync by the bitmap, so this one may copy everything: see vg-tool(8).
+grown() {
+    echo 'also if the volume grows before its next start'
+    a_volume grown
+    crashes 5 11
+    returns node1
+    on node1 'vg-tool lvextend -L +4M vg/grown'
+    activates node1
+    writes node1 19 grown
+    heals node1
+    leg_has 1 5 torn
 }
 
 source_dies() {
