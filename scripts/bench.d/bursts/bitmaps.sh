@@ -39,7 +39,7 @@ lone_writes() {
         for device in vg/raw30 drbd0; do printf '%s\n' "[$device]" "filename=/dev/$device" stonewall; done
     } | run_jobs node1 >&2
     # shellcheck disable=SC2046 # two numbers
-    row 'a durable write each 700 ms' $(jq '.jobs[].write.lat_ns.percentile."50.000000" / 1e6' "$tmp/json") ms 0.15 -
+    row 'a durable write each 700 ms' $(jq '.jobs[].write.lat_ns.percentile."50.000000" / 1e6' "$tmp/json") ms 0.2 -
 }
 
 # dirty NAME: the MiB that the bitmap on node2's disk marks. After a crash of node1, its resync would copy these.
