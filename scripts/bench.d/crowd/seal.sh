@@ -1,6 +1,12 @@
 # Sourced by run: the only switch is off for 40 s, while node1 has all guests.
 # shellcheck shell=sh disable=SC2016,SC2154 # commands for the hosts; variables of run and the libraries
 
+have_all_written() {
+    on node1 'cd /run/guests; grep -H . *' | tr : ' ' | awk -v back="$(cat "$tmp/switched")" -v all="$guests" '
+        $2 > back && !seen[$1]++ { count++; if ($2 > last) last = $2 }
+        END { print (last - back) / 1000; exit count < all }' >"$tmp/unsealed"
+}
+
 # switch_reboots: $tmp/seal gets the seconds of the seal, and $tmp/unsealed those from the switch's return until the last guest
 # has written again. No host may be reset.
 switch_reboots() {
@@ -16,11 +22,7 @@ END
     sleep 40
     mark switched
     switch up
-    last_writes() {
-        on node1 'cd /run/guests; grep -H . *' | tr : ' ' | awk -v back="$(cat "$tmp/switched")" -v all="$guests" '
-            $2 > back && !seen[$1]++ { count++; if ($2 > last) last = $2 } END { print (last - back) / 1000; exit count < all }' >"$tmp/unsealed"
-    }
-    wait_for 120 last_writes
+    wait_for 120 have_all_written
     on node1 'mv /etc/cluster/seal.real /etc/cluster/seal; cat /run/seals; rm /run/seals' | tee "$tmp/seals"
     awk '$1 == "seal" { print $3 - $2; exit }' "$tmp/seals" >"$tmp/seal"
     equal 'the hosts that are on' "$("$LAB" status | grep -cw on)" 3
