@@ -26,6 +26,9 @@ pub const PORT: u16 = 4420;
 const MOST_ZEROS: u64 = 32 << 20;
 /// Time between two reads of a watched disk.
 const READS: Duration = Duration::from_millis(500);
+/// The same after an error. The kernel logs only ten failed requests in five seconds, for all disks together. A dead disk
+/// must not use these up: the log alone tells of a bad sector in the last copy.
+const READS_OF_FAILING: Duration = Duration::from_secs(5);
 
 /// The control socket of nvme-disks. It lies beside those of aoe-vblade, and takes the same requests.
 #[must_use]
@@ -71,9 +74,9 @@ impl Driver for Nvme {
                 let set = |time| *began.lock().unwrap_or_else(PoisonError::into_inner) = time;
                 set(Some(Instant::now()));
                 // An error is an answer too.
-                let _ = blk::Disk::open_killable(&device).and_then(|disk| disk.read(0, 512));
+                let answer = blk::Disk::open_killable(&device).and_then(|disk| disk.read(0, 512));
                 set(None);
-                thread::sleep(READS);
+                thread::sleep(if answer.is_ok() { READS } else { READS_OF_FAILING });
             }
         })?;
         Ok(Box::new(Reader { folder: disk.folder.clone(), began }))
