@@ -59,7 +59,7 @@ is_clear() {
     byte=$(od -An -tu1 -N 1 -j $((bitmap + $1 / 8)) "$LAB_DIR/node1/vdc.img")
     [ $((byte >> $1 % 8 & 1)) = 0 ]
 }
-find_bitmap() { bitmap=$(segments node1 "$1_rmeta_0" | awk '{ print $1 + 4096 + 256 }'); }
+find_bitmap() { bitmap=$(($(segments node1 "$1_rmeta_0" | cut -d ' ' -f 1) + 4096 + 256)); }
 
 # node1 has a battery, and no majority. Its md forgets the write before its power goes too.
 two_steps() {
@@ -140,7 +140,9 @@ blackout() {
     done
     for host in node3 node1 node2; do "$LAB" kill $host; done
     # The lab is too slow to keep so many regions dirty by writes.
-    for at in $bitmaps; do head -c 64 /dev/zero | tr '\0' '\377' | dd of="$LAB_DIR/node1/vdc.img" bs=1 seek="$at" conv=notrunc status=none; done
+    for at in $bitmaps; do
+        head -c 64 /dev/zero | tr '\0' '\377' | dd of="$LAB_DIR/node1/vdc.img" bs=1 seek="$at" conv=notrunc status=none
+    done
     all_hosts_run
     resyncs_take 100
     await node1 30 'vg-tool lvchange -aey vg/a vg/b vg/c'

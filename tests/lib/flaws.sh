@@ -53,7 +53,7 @@ a_guest() {
 segments() {
     on "$(up_host)" 'vg-tool pvs --segments --noheadings --separator : -o pv_host,lv_name,seg_start_pe,pvseg_start,pvseg_size' 2>/dev/null |
         tr -d ' []' | sort -t : -k 3n | awk -F : -v host="$1" -v own="$(up_host)" -v name="^$2(_rimage_[0-9]+)?\$" '
-            ($1 == "" ? own : $1) == host && $2 ~ name { print 1048576 + $4 * 4194304, $5 * 4194304 }'
+            ($1 == "" ? own : $1) == host && $2 ~ name { printf "%.0f %.0f\n", 1048576 + $4 * 4194304, $5 * 4194304 }'
 }
 # spoil HOST LV BYTE: the sector there cannot be read until it is written.
 spoil() {
