@@ -29,6 +29,16 @@ equal 'files and disks' "$(everything)" "$before"
 wipefs -qa "$loop"
 says 1 'data of an unknown kind' "$create node2:/dev/sd5 --write"
 
+echo 'new hosts can seal, whether their cards have addresses or not; one that cannot keeps the long grace'
+for card in eth0 eth1; do
+    three="create --network $card node1:/dev/sd1 node2:/dev/sd2 --witness node3"
+    says 0 'by its watchdog within' "$three"
+    ! grep 'not sealed\|within 39 s' "$tmp/out" || fail 'the grace is not shortened'
+done
+on node2 'chmod -x /etc/cluster/seal'
+says 0 'by its watchdog within 39 s' "$three"
+on node2 'chmod +x /etc/cluster/seal'
+
 echo 'a pair'
 interrupted "$create node2:/dev/sd2 --write" 'node?:*'
 says 0 'There is nothing to do' "$create node2:/dev/sd2 --write"
