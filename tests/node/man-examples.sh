@@ -12,7 +12,7 @@ unrun() {
             text ~ /[ \/](vg-tool|lvm|(pv|vg|lv)[a-z]+|mkfs[.a-z0-9]*|mdadm|dd|wipefs|resize2fs|domu-[a-z]+|node-layout) / ||
             text ~ / --(accept-stale|overwrite|forget|discard-saved) /' |
         while IFS='	' read -r page name _ command; do
-            grep -Eq "^[^#]*example $page $name([ |)]|\$)" "$top"/tests/lab/*.sh "$top"/tests/lib/images.sh \
+            grep -Eq "^[^#]*example(_of)? $page $name([ |)]|\$)" "$top"/tests/lab/*.sh "$top"/tests/lib/images.sh \
                 "$top"/tests/cluster/*.sh "$top"/tests/node/*.sh "$top"/tests/xen/*.sh || echo "$page: $command"
         done
 }
