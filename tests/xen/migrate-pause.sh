@@ -15,11 +15,15 @@ put domain '{"file":"","memory":64}'
 put outages '{"from":1700000000}'
 # Memory is compressed only while the link is slower than the source, which a busy machine slows down too.
 a_switch 10mbit 256k
-{ head -c 32M /dev/zero && yes 'the same line' | head -c 32M && head -c 64K /dev/urandom; } >"$(memory a)"
+{ head -c 2M /dev/urandom && yes 'the same line' | head -c 32M && head -c 32M /dev/zero; } >"$(memory a)"
+# On a slow link the kernel may keep the socket's buffer smaller than our window.
+buffers=$(at a cat /proc/sys/net/ipv4/tcp_wmem)
+echo '4096 16384 524288' | at a tee /proc/sys/net/ipv4/tcp_wmem
 before=$(port bytes)
 held b built
 sleep 2
 release
+echo "$buffers" | at a tee /proc/sys/net/ipv4/tcp_wmem
 wire=$(($(port bytes) - before))
 arrives
 [ "$wire" -lt $((24 << 20)) ] || fail "$wire bytes on the wire"

@@ -11,9 +11,11 @@ pub mod packer;
 mod priority;
 
 use std::io;
+use std::os::fd::AsFd;
 use std::sync::mpsc::{self, SyncSender};
 
 use nines_proto::session::{Receiver, Sender};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use cipher::{Cipher, Key};
 use packer::Packer;
@@ -72,6 +74,11 @@ impl Outlet {
 
     pub fn packs(&self) -> bool {
         self.cipher.is_some()
+    }
+
+    /// Whether a send would have to wait for the network.
+    pub fn is_full(&self) -> bool {
+        poll(&mut [PollFd::new(self.session.stream().as_fd(), PollFlags::POLLOUT)], PollTimeout::ZERO) == Ok(0)
     }
 
     pub fn send(&mut self, message: &[u8]) -> io::Result<()> {

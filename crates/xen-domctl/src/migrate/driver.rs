@@ -184,7 +184,9 @@ impl<E: Send + 'static> Driver<E> {
     }
 
     /// As [`Outlet::send_piece`].
-    pub fn send_piece(&mut self, piece: &mut Vec<u8>, may_compress: bool) -> usize {
+    pub fn send_piece(&mut self, piece: &mut Vec<u8>, is_backed_up: bool) -> usize {
+        // On a slow link the socket's buffer may be full long before the window is.
+        let may_compress = is_backed_up || self.outlet.is_full();
         self.outlet.send_piece(piece, may_compress).inspect_err(|error| self.break_off(error)).unwrap_or(0)
     }
 
