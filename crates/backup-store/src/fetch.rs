@@ -21,7 +21,7 @@ use crate::restic::{Job, Restic};
 use crate::view::unmount;
 use crate::{TICK, Take, length_at, offset_of};
 
-/// So many pieces are under way. Each takes three round trips or more.
+/// How many pieces a restore fetches at once. restic needs at least three round trips for each.
 const PARALLEL: usize = 24;
 /// restic's back ends for other sites. Each has five connections by default.
 const BACK_ENDS: [&str; 8] = ["azure", "b2", "gs", "rclone", "rest", "s3", "sftp", "swift"];

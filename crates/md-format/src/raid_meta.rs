@@ -72,7 +72,7 @@ impl Meta {
     /// How many bytes hold the superblock and the bitmap's header.
     pub const HEADERS: u64 = 2 * 4096;
 
-    /// The bytes that a metadata part uses for a volume of these `sectors`, with regions of so many sectors.
+    /// The length of the superblocks and the bitmap in bytes. The volume's size and `region` are in sectors.
     #[must_use]
     pub fn length_for(sectors: u64, region: u64) -> u64 {
         (BITS as u64 + sectors.div_ceil(region.max(1)).div_ceil(8)).next_multiple_of(4096).min(Self::LENGTH)

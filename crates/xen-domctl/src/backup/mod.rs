@@ -5,7 +5,8 @@
 //! lock          one backup of a domain at a time, and how other commands call it off
 //! work, undo    notices an early end, and undoes all steps, also after SIGKILL
 //! frozen        the volumes as they are at one moment
-//! to_file       a backup to a file or a pipe; `room` refuses one that cannot fit
+//! to_file       a backup to a file or a pipe
+//! room          refuses a backup file that is larger than the free space
 //! to_restic     a backup in pieces; `changed` decides which of them are read
 //! rot, legs     which leg of a raid1 still agrees with the last backup
 //! records       what the cluster remembers of backups

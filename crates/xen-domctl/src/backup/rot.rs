@@ -34,7 +34,7 @@ pub fn repair(volume: &str, leg: &str, ranges: &[Range<u64>]) -> String {
     format!("vg-tool lvchange --repair-from {leg}{ranges} {volume}")
 }
 
-/// The pieces that a backup takes from another leg than the one that md reads.
+/// The pieces that have rotted on the leg that md reads. The backup reads them from another leg.
 #[derive(Default)]
 pub struct Rot {
     /// The fingerprints of those in the last backup, and in this one. With them rot stays known when the guest writes
