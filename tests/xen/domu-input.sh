@@ -35,6 +35,7 @@ refused 2 'not a list of public keys' domu-new web --ssh-key "$0"
 refused 2 'not the image of a CD' domu-new web --iso "$0"
 refused 2 'not the name of a domain' domu-backup ../web -
 refused 2 "$tmp/none: no such file" domu-restore --check "$tmp/none"
+refused 2 "$tmp: is a folder" domu-restore --check "$tmp"
 
 echo 'a backup of the first version, cut at every length and with each part changed'
 golden=$top/tests/golden/domu/backup-1

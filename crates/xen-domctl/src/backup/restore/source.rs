@@ -220,7 +220,8 @@ impl<'a> Watched<'a> {
         let file = if path == Path::new("-") {
             io::stdin().as_fd().try_clone_to_owned()?.into()
         } else {
-            ensure!(path.exists() && !path.is_dir(), "no such file");
+            ensure!(path.exists(), "no such file");
+            ensure!(!path.is_dir(), "is a folder: name a backup file, or use --restic for a repository");
             // A named pipe may have no writer yet.
             File::options().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(path)?
         };
