@@ -38,7 +38,8 @@ says 'apt-get install fuse3'
 cmp disk vg/vg/db
 
 echo 'six bad bytes: a restore fails, and writes nothing'
-printf rotten | dd of="$(find repository/data -type f -size +4M | head -n 1)" bs=1 seek=2000000 conv=notrunc status=none
+spoil() { printf rotten | dd of="$1" bs=1 seek="$2" conv=notrunc status=none; }
+spoil "$(find repository/data -type f -size +4M | head -n 1)" 2000000
 fails 2 domu-restore --restic db copy
 says --salvage
 bad=$(sed -n 's/.*cannot read MiB \([0-9]*\) of vg.db.*/\1/p' err)
@@ -60,6 +61,20 @@ example_of domu-restore.8 salvage | cut -f 2- | fails 1 sh
 salvages --in-place db db
 equal 'what differs' "$(differing vg/vg/copy) $(differing vg/vg/db)" "$bad $bad"
 xen-domctl create copy
+
+echo 'also if the table of contents is lost'
+blob=$(repository dump --tag name=db latest /contents | sha256sum | cut -c -64)
+for index in repository/index/*; do repository cat index "${index##*/}"; done |
+    jq -r --arg id "$blob" '.packs[] | "\(.id[:2])/\(.id) \(.blobs[] | select(.id == $id).offset + 20)"' | { read -r pack at && spoil "repository/data/$pack" "$at"; }
+fails 2 domu-restore --restic db nameless
+says --salvage
+fails 1 domu-restore --restic --salvage --in-place db db
+says 'without --in-place'
+fails 1 domu-restore --restic --salvage db nameless
+equal 'the list' "$(grep 'lost$' out)" "db: its domain file and the names of its volumes: lost
+unknown/volume0: offset $((bad << 20)), length 1048576: lost"
+equal 'what differs' "$(differing vg/vg/nameless_volume0)" "$bad"
+[ ! -e /etc/xen/nameless.cfg ] || fail 'it has made a domain file up'
 
 echo 'and what is left of a file'
 head -c 11000000 file | fails 1 domu-restore --salvage - short

@@ -3,39 +3,26 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
-use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::sync::mpsc;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
-use anyhow::{Context, ensure};
-use nix::fcntl::OFlag;
+use anyhow::Context;
 
 use crate::catalog::Stored;
-use crate::pieces::{INDEX, Index, PER_FOLDER, file_name, folder_name, matches, volume_name};
-use crate::restic::{Job, Restic};
-use crate::view::unmount;
-use crate::{TICK, Take, length_at, offset_of};
+use crate::mount::{Mount, NoMount, PARALLEL, open};
+use crate::pieces::{Hash, INDEX, Index, PER_FOLDER, UNKNOWN, file_name, folder_name, matches, volume_name};
+use crate::restic::Restic;
+use crate::{Take, length_at, offset_of};
 
-/// How many pieces a restore fetches at once. restic needs at least three round trips for each.
-const PARALLEL: usize = 24;
-/// restic's back ends for other sites. Each has five connections by default.
-const BACK_ENDS: [&str; 8] = ["azure", "b2", "gs", "rclone", "rest", "s3", "sftp", "swift"];
 /// restic keeps each folder that it has shown in its memory, so it is started again after this many.
 const FOLDERS: usize = 256;
 /// After this many failures in a row, a salvage checks that the repository can still be reached.
 const IN_A_ROW: usize = 64;
 /// Time between two tries to reach a repository that has gone away.
 const AGAIN: Duration = Duration::from_secs(5);
-
-/// The first mount has failed.
-#[derive(Debug, thiserror::Error)]
-#[error("restic cannot mount the repository; that needs root, and: apt-get install fuse3")]
-pub struct NoMount;
 
 /// The pieces of one volume.
 #[derive(Debug)]
@@ -48,6 +35,8 @@ pub struct Fetch<'a> {
     pub folder: &'a Path,
     /// Go on after a piece that is lost.
     pub salvages: bool,
+    /// The beginning of the file `contents` cannot be read.
+    pub lacks_table: bool,
     /// A mount of this repository has worked, so it is waited for if it goes away.
     pub has_mounted: &'a Cell<bool>,
 }
@@ -62,7 +51,7 @@ struct Pieces {
 /// The number of a piece, and its error. `None`: it is missing or wrong.
 type Failure = (usize, Option<io::Error>);
 
-impl<'a> Fetch<'a> {
+impl Fetch<'_> {
     /// Gives `take` the pieces with these rising `numbers`, in about that order. Returns the numbers of those that are lost:
     /// two runs of restic could not read them, and could read other data afterwards.
     ///
@@ -71,13 +60,12 @@ impl<'a> Fetch<'a> {
     pub fn run(&self, numbers: &[usize], take: Take<'_>) -> anyhow::Result<BTreeSet<usize>> {
         let (mut pieces, mut moved) = (Pieces { left: numbers.to_vec().into(), ..Pieces::default() }, Instant::now());
         while let left @ 1.. = pieces.left.len() {
-            let is_there = match self.mount() {
-                Ok(mut job) => self.fetch_and_judge(&mut job, &mut pieces, take),
-                Err(error) if !self.has_mounted.get() => Err(error.context(NoMount)),
-                Err(_) => Ok(false),
+            let is_there = match Mount::new(self.restic, self.stored, self.folder) {
+                Ok(mut mount) => self.fetch_and_judge(&mut mount, &mut pieces, take)?,
+                Err(error) if !self.has_mounted.get() => return Err(error.context(NoMount)),
+                Err(_) => false,
             };
-            unmount(self.folder);
-            if is_there? || pieces.left.len() < left {
+            if is_there || pieces.left.len() < left {
                 moved = Instant::now();
             } else {
                 self.restic.await_next_try(moved, AGAIN)?;
@@ -87,10 +75,10 @@ impl<'a> Fetch<'a> {
     }
 
     /// Returns whether the repository could still be read in the end. A failure proves nothing otherwise.
-    fn fetch_and_judge(&self, job: &mut Job<'_>, pieces: &mut Pieces, take: Take<'_>) -> anyhow::Result<bool> {
+    fn fetch_and_judge(&self, mount: &mut Mount<'_>, pieces: &mut Pieces, take: Take<'_>) -> anyhow::Result<bool> {
         self.has_mounted.set(true);
-        let failures = self.fetch_some(job, pieces, take)?;
-        let is_there = failures.is_empty() || self.reads_contents(job)?;
+        let failures = self.fetch_some(mount, pieces, take)?;
+        let is_there = failures.is_empty() || self.is_there(mount)?;
         for (number, error) in failures {
             let name = &self.index.contents.volumes[self.volume].copies[0];
             match error {
@@ -103,36 +91,16 @@ impl<'a> Fetch<'a> {
         Ok(is_there)
     }
 
-    /// That file is known to be sound, and this restic has not read it yet.
-    fn reads_contents(&self, job: &mut Job<'_>) -> anyhow::Result<bool> {
-        let (path, (tell, result)) = (self.top().join(INDEX), mpsc::channel());
-        thread::Builder::new()
-            .spawn(move || tell.send(open(&path).and_then(|mut file| file.read_exact(&mut [0])).is_ok()))?;
-        next(job, &result)
-    }
-
-    fn top(&self) -> PathBuf {
-        self.folder.join(format!("ids/{:.8}", self.stored.id))
-    }
-
-    fn mount(&self) -> anyhow::Result<Job<'a>> {
-        fs::create_dir_all(self.folder)?;
-        // The mount names backups by short ids, which may occur twice in a repository.
-        let only = format!("--tag=serial={}", self.stored.serial());
-        let mut command = self.restic.command(&["mount", "--quiet", "--no-lock", &only]);
-        command.args(BACK_ENDS.map(|name| format!("--option={name}.connections={PARALLEL}")));
-        let mut job = self.restic.start(command.arg(self.folder).stdout(Stdio::null()))?;
-        // A look into the folder would wait for restic, where no signal is noticed.
-        let name = format!("/{} ", self.folder.file_name().unwrap_or_default().display());
-        while !String::from_utf8_lossy(&fs::read("/proc/self/mounts")?).contains(&name) {
-            ensure!(!job.is_done()?, "restic mount has ended");
-            thread::sleep(TICK / 5);
+    /// The file `contents` is known to be sound, and this restic has not read it yet. Without that file, a new restic tries.
+    fn is_there(&self, mount: &mut Mount<'_>) -> anyhow::Result<bool> {
+        if self.lacks_table {
+            return Ok(!mount.job.has_lost_ssh() && self.restic.run(&["cat", "--no-lock", "config"]).is_ok());
         }
-        Ok(job)
+        mount.ask(|top| open(&top.join(INDEX)).and_then(|mut file| file.read_exact(&mut [0])).is_ok())
     }
 
     /// Fetches until no piece is left, or restic has to be started again. The end of restic also ends all reads.
-    fn fetch_some(&self, job: &mut Job<'_>, pieces: &mut Pieces, take: Take<'_>) -> anyhow::Result<Vec<Failure>> {
+    fn fetch_some(&self, mount: &mut Mount<'_>, pieces: &mut Pieces, take: Take<'_>) -> anyhow::Result<Vec<Failure>> {
         let (tell, results) = mpsc::channel();
         let (mut buffers, mut folders) = (vec![Vec::new(); PARALLEL], BTreeSet::new());
         let (mut failures, mut in_a_row) = (Vec::new(), 0);
@@ -144,13 +112,14 @@ impl<'a> Fetch<'a> {
                 && let Some(number) = pieces.left.pop_front()
             {
                 folders.insert(number / PER_FOLDER);
-                let (read, tell, mut piece) = (self.reader(number), tell.clone(), buffers.pop().unwrap_or_default());
+                let (read, tell, mut piece) =
+                    (self.reader(&mount.top, number), tell.clone(), buffers.pop().unwrap_or_default());
                 thread::Builder::new().spawn(move || drop(tell.send((number, read(&mut piece), piece))))?;
             }
             if buffers.len() == PARALLEL {
                 return Ok(failures);
             }
-            let (number, is_right, piece) = next(job, &results)?;
+            let (number, is_right, piece) = mount.next(&results)?;
             if matches!(is_right, Ok(true)) {
                 take(offset_of(number), &piece)?;
                 in_a_row = 0;
@@ -163,14 +132,13 @@ impl<'a> Fetch<'a> {
     }
 
     /// A function that reads this piece, and tells whether it is right.
-    fn reader(&self, number: usize) -> impl FnOnce(&mut Vec<u8>) -> io::Result<bool> + use<> {
+    fn reader(&self, top: &Path, number: usize) -> impl FnOnce(&mut Vec<u8>) -> io::Result<bool> + use<> {
         let hash = self.index.hashes[self.volume][number];
         let length = length_at(self.index.contents.volumes[self.volume].bytes, offset_of(number));
-        let mut path = self.top();
-        path.extend([volume_name(self.volume), folder_name(number / PER_FOLDER), file_name(number, &hash)]);
+        let folder = top.join(volume_name(self.volume)).join(folder_name(number / PER_FOLDER));
         move |piece| {
             piece.resize(length, 0);
-            match open(&path) {
+            match find(&folder, number, &hash).and_then(|path| open(&path)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
                 opened => opened?.read_exact(piece).map(|()| matches(piece, &hash)),
             }
@@ -178,22 +146,12 @@ impl<'a> Fetch<'a> {
     }
 }
 
-/// A guest's data must not push the host's own out of the page cache.
-fn open(path: &Path) -> io::Result<File> {
-    File::options().read(true).custom_flags(OFlag::O_DIRECT.bits()).open(path)
-}
-
-/// Waits for a thread that reads from restic.
-fn next<T>(job: &mut Job<'_>, results: &mpsc::Receiver<T>) -> anyhow::Result<T> {
-    loop {
-        if job.has_lost_ssh() {
-            // All reads fail then.
-            job.stop();
-        } else {
-            ensure!(!job.is_done()?, "restic mount has ended");
-        }
-        if let Ok(result) = results.recv_timeout(TICK) {
-            return Ok(result);
-        }
+fn find(folder: &Path, number: usize, hash: &Hash) -> io::Result<PathBuf> {
+    let path = folder.join(file_name(number, hash));
+    if *hash != UNKNOWN {
+        return Ok(path);
     }
+    let mut paths = fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.path()));
+    let found = paths.find(|other| other.as_ref().map_or(true, |other| other.file_stem() == path.file_stem()));
+    found.ok_or(io::ErrorKind::NotFound)?
 }

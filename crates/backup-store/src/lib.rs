@@ -5,7 +5,9 @@
 //! stream    format 1, for files and pipes: each volume's bytes and their checksum
 //! pieces    format 2, for restic: each MiB is a file that is named by its hash
 //! view      shows those files to restic through FUSE
+//! mount     restic shows them to us in the same way
 //! fetch     gets chosen pieces back, many at a time
+//! remains   finds the pieces if the file `contents` is damaged
 //! restic    runs restic, and ends it when it makes no progress
 //! catalog   whose each backup in a repository is, and which is the newest
 //! keep      which backups may be removed
@@ -18,7 +20,9 @@ mod cksum;
 pub mod contents;
 pub mod fetch;
 pub mod keep;
+pub mod mount;
 pub mod pieces;
+pub mod remains;
 pub mod restic;
 pub mod settings;
 pub mod stream;

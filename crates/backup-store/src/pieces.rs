@@ -8,12 +8,14 @@ use anyhow::ensure;
 use crate::contents::Contents;
 use crate::{PIECE, Take, fill, not_whole, number_at, spans};
 
-const VERSION: u8 = 2;
+pub(crate) const VERSION: u8 = 2;
 pub const INDEX: &str = "contents";
 pub const PER_FOLDER: usize = 256;
 
 /// The first bytes of a piece's BLAKE3.
 pub type Hash = [u8; 20];
+/// Stands for a hash that is lost. The piece is found by its number alone.
+pub const UNKNOWN: Hash = [0; 20];
 
 #[must_use]
 pub fn hash(piece: &[u8]) -> Hash {

@@ -3,6 +3,7 @@
 
 use anyhow::ensure;
 use backup_store::contents::Saved;
+use backup_store::remains::Gap;
 use nines_cli::No;
 use nines_proto::records::{Use, Wanted};
 
@@ -18,6 +19,10 @@ use crate::volume::UNFINISHED;
 /// `chosen` has indexes of the backup's volumes. Returns the message for the user.
 pub fn restore(work: &Work<'_>, source: &mut Source<'_>, name: &str, chosen: &[usize]) -> anyhow::Result<String> {
     let (context, contents) = (work.context, source.contents().clone());
+    ensure!(
+        source.gap != Some(Gap::Table),
+        No(format!("{}: the names of its volumes are lost: restore it without --in-place", source.label))
+    );
     let is_renamed = || plan(context, name, None).is_ok_and(|it| contents.ids().iter().any(|id| it.ids.contains(id)));
     ensure!(
         contents.name == name || is_renamed(),

@@ -1,9 +1,17 @@
-//! What `domu-restore --salvage` could not get of a volume.
+//! What `domu-restore --salvage` could not get.
 
 use std::collections::BTreeSet;
 
 use backup_store::contents::Saved;
 use backup_store::offset_of;
+use backup_store::remains::Gap;
+
+pub fn text_of(gap: Gap) -> &'static str {
+    match gap {
+        Gap::Hashes => "a part of its list of hashes: lost, which costs no data",
+        Gap::Table => "its domain file and the names of its volumes: lost",
+    }
+}
 
 #[derive(Debug)]
 pub enum Lost {

@@ -49,7 +49,7 @@ pub fn restore(args: &Restore) -> anyhow::Result<Exit> {
         ensure!(!is_pipe || !args.in_place, "--in-place reads the backup twice: name a file");
         ensure!(!is_pipe || args.extract.is_none(), "--extract cannot read a pipe: name a file");
         let label = if is_standard { "standard input".into() } else { input.to_string_lossy() };
-        act(work, args, Source::open(work, Place::File(&input), &label)?)
+        act(work, args, Source::open(work, Place::File(&input), &label, args.salvage)?)
     };
     work::exit(&context, Work::run(&context, job))
 }
@@ -57,7 +57,7 @@ pub fn restore(args: &Restore) -> anyhow::Result<Exit> {
 /// For `xen-domctl rollback`.
 pub fn roll_back(context: &Context, name: &str, device: &Path) -> anyhow::Result<()> {
     Work::run(context, |work| {
-        let mut source = Source::open(work, Place::File(device), &device.to_string_lossy())?;
+        let mut source = Source::open(work, Place::File(device), &device.to_string_lossy(), false)?;
         let all = Vec::from_iter(0..source.contents().volumes.len());
         in_place::restore(work, &mut source, name, &all).map(|message| log(format_args!("{message}")))
     })
@@ -103,7 +103,7 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
     if catalog.is_suspect(stored) {
         log(format_args!("{label}: is suspect, and may lack writes: see domu-backup(8)"));
     }
-    let exit = act(work, args, Source::open(work, Place::Restic(&restic, stored), wanted)?)?;
+    let exit = act(work, args, Source::open(work, Place::Restic(&restic, stored), wanted, args.salvage)?)?;
     if args.check && is_its_own && exit == Exit::Ok {
         // The answer is given, and stays true without a majority.
         let _ = records::change(&mut context.cluster()?, &key, |it: &mut Backup| it.verified = Some(now()));
@@ -112,7 +112,6 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
 }
 
 fn act<'a>(work: &'a Work<'a>, args: &Restore, mut source: Source<'a>) -> anyhow::Result<Exit> {
-    source.salvages = args.salvage;
     let volumes = &source.contents().volumes;
     let chosen =
         Vec::from_iter((0..volumes.len()).filter(|at| args.only.iter().all(|it| volumes[*at].copies.contains(it))));
@@ -124,17 +123,18 @@ fn act<'a>(work: &'a Work<'a>, args: &Restore, mut source: Source<'a>) -> anyhow
         (None, Some(name)) => new_domain::restore(work, &mut source, name, &chosen, args)?,
         (None, None) => {
             chosen.iter().try_for_each(|index| source.check(*index, &source.all(*index)))?;
-            let verdict = if source.lost.is_empty() { "is whole" } else { "is damaged" };
+            let verdict = if source.is_whole() { "is whole" } else { "is damaged" };
             format!("{}: {verdict}: {}", source.label, source.contents().summary())
         }
     };
     args.name.iter().for_each(|name| crate::history::typed(work.context, name));
     let lost = source.lost.iter().flat_map(|(index, lost)| lost.lines(&source.contents().volumes[*index]));
-    lost.chain([message]).try_for_each(|line| writeln!(nines_cli::stdout(), "{line}"))?;
+    let gap = source.gap.map(|gap| format!("{}: {}", source.label, lost::text_of(gap)));
+    gap.into_iter().chain(lost).chain([message]).try_for_each(|line| writeln!(nines_cli::stdout(), "{line}"))?;
     if let Some(name) = args.name.as_ref().filter(|_| !source.lost.is_empty()) {
         log(format_args!("{name}: may have wrong data in the listed ranges: check its file systems and databases"));
     }
-    Ok(if source.lost.is_empty() { Exit::Ok } else { Exit::No })
+    Ok(if source.is_whole() { Exit::Ok } else { Exit::No })
 }
 
 fn list(catalog: &Catalog, (wanted, guest): (&str, &str), json: bool) -> anyhow::Result<Exit> {

@@ -1,5 +1,6 @@
 //! Restores a backup into new volumes, and writes the new domain's file.
 
+use backup_store::remains::Gap;
 use nines_cli::log;
 use nines_proto::records::Volume;
 
@@ -23,7 +24,8 @@ pub fn restore(
     chosen: &[usize],
     args: &Restore,
 ) -> anyhow::Result<String> {
-    let (context, contents, is_whole) = (work.context, source.contents().clone(), args.only.is_none());
+    let (context, contents) = (work.context, source.contents().clone());
+    let is_whole = args.only.is_none() && source.gap != Some(Gap::Table);
     let empty = contents.left_out.iter().filter(|_| is_whole);
     let saved = Vec::from_iter(chosen.iter().map(|index| &contents.volumes[*index]).chain(empty));
     if is_whole {

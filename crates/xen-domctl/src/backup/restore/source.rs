@@ -6,13 +6,15 @@ use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::os::fd::AsFd;
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use backup_store::catalog::Stored;
 use backup_store::contents::Contents;
-use backup_store::fetch::{Fetch, NoMount};
+use backup_store::fetch::Fetch;
+use backup_store::mount::NoMount;
 use backup_store::pieces::{Hash, INDEX, Index, hash, volume_name};
+use backup_store::remains::{self, Gap};
 use backup_store::restic::{Restic, is_readable};
 use backup_store::{PIECE, TICK, Take, number_at, offset_of, stream};
 use nines_cli::{No, log};
@@ -22,6 +24,8 @@ use nix::fcntl::OFlag;
 use super::lost::Lost;
 use crate::backup::undo::Step;
 use crate::backup::work::{self, Work};
+
+const SALVAGE: &str = "domu-restore --salvage goes on after damage, and lists what is lost";
 
 /// The rising numbers of the pieces to read. `None`: the backup is a stream, which is read whole.
 pub type Wanted = Option<Vec<usize>>;
@@ -49,17 +53,21 @@ pub struct Source<'a> {
     pub start: u64,
     data: Data<'a>,
     /// Damage is no error, and is noted in `lost` by the index of its volume.
-    pub salvages: bool,
+    salvages: bool,
     pub lost: BTreeMap<usize, Lost>,
+    pub gap: Option<Gap>,
     has_mounted: Cell<bool>,
 }
 
 impl<'a> Source<'a> {
-    pub fn open(work: &'a Work<'a>, place: Place<'a>, label: &str) -> anyhow::Result<Self> {
-        let open = || {
+    pub fn open(work: &'a Work<'a>, place: Place<'a>, label: &str, salvages: bool) -> anyhow::Result<Self> {
+        let mut gap = None;
+        let mut open = || {
             let mut input: Box<dyn Read> = match place {
                 Place::Restic(restic, stored) if stored.guest().is_some() => {
-                    return Ok((Index::read(&mut restic.dump(&stored.id, INDEX)?)?, 0, Data::Pieces(restic, stored)));
+                    let index;
+                    (index, gap) = read_index(work, (restic, stored), salvages)?;
+                    return Ok((index, 0, Data::Pieces(restic, stored)));
                 }
                 Place::Restic(restic, stored) => Box::new(restic.dump(&stored.id, &stream_name(stored))?),
                 Place::File(path) => Box::new(Watched::open(work, path)?),
@@ -75,14 +83,20 @@ impl<'a> Source<'a> {
             index,
             start,
             data,
-            salvages: false,
+            salvages,
             lost: BTreeMap::new(),
-            has_mounted: false.into(),
+            gap,
+            has_mounted: gap.is_some().into(),
         })
     }
 
     pub fn contents(&self) -> &Contents {
         &self.index.contents
+    }
+
+    /// Whether no damage has been met so far.
+    pub fn is_whole(&self) -> bool {
+        self.lost.is_empty() && self.gap.is_none()
     }
 
     /// The hash of each piece of a volume. A stream has none.
@@ -97,7 +111,7 @@ impl<'a> Source<'a> {
 
     pub fn rewind(&mut self) -> anyhow::Result<()> {
         if matches!(self.data, Data::Stream(..)) {
-            let again = Self::open(self.work, self.place, &self.label)?;
+            let again = Self::open(self.work, self.place, &self.label, self.salvages)?;
             ensure!(again.index == self.index, "{}: has been replaced meanwhile", self.label);
             self.data = again.data;
         }
@@ -145,7 +159,7 @@ impl<'a> Source<'a> {
             }
         };
         if read.is_err() && is_taken && !self.salvages && self.work.check().is_ok() {
-            log(format_args!("domu-restore --salvage goes on after damage, and lists what is lost"));
+            log(format_args!("{SALVAGE}"));
         }
         read.with_context(|| self.label.clone())
     }
@@ -192,12 +206,10 @@ impl<'a> Source<'a> {
             done += 1;
             take(offset, piece)
         };
-        let folder = &super::new_folder()?;
-        work.undo.later(Step::Unmount(folder.clone()))?;
+        let (folder, lacks_table, has_mounted) = (&mount_point(work)?, self.gap == Some(Gap::Table), &self.has_mounted);
         self.lost.remove(&volume);
-        match (Fetch { restic, stored, index, volume, folder, salvages, has_mounted: &self.has_mounted })
-            .run(numbers, &mut watched)
-        {
+        let fetch = Fetch { restic, stored, index, volume, folder, salvages, lacks_table, has_mounted };
+        match fetch.run(numbers, &mut watched) {
             Err(error) if error.is::<NoMount>() && !salvages && work.check().is_ok() => {
                 log(format_args!("all pieces are fetched, one at a time, because {error}"));
                 index.read_volume(volume, &mut restic.dump(&stored.id, &volume_name(volume))?, &mut watched)
@@ -205,6 +217,28 @@ impl<'a> Source<'a> {
             lost => lost.map(|lost| self.lost.extend((!lost.is_empty()).then_some((volume, Lost::Pieces(lost))))),
         }
     }
+}
+
+fn read_index(
+    work: &Work<'_>,
+    (restic, stored): (&Restic<'_>, &Stored),
+    salvages: bool,
+) -> anyhow::Result<(Index, Option<Gap>)> {
+    match Index::read(&mut restic.dump(&stored.id, INDEX)?) {
+        Ok(index) => Ok((index, None)),
+        Err(error) if work.check().is_err() => Err(error),
+        Err(_) if salvages => remains::read(restic, stored, &mount_point(work)?),
+        Err(error) => {
+            log(format_args!("{SALVAGE}"));
+            Err(error)
+        }
+    }
+}
+
+fn mount_point(work: &Work<'_>) -> anyhow::Result<PathBuf> {
+    let folder = super::new_folder()?;
+    work.undo.later(Step::Unmount(folder.clone()))?;
+    Ok(folder)
 }
 
 /// The file in which version 0.3.0 has stored a backup.

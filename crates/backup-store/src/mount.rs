@@ -1,0 +1,96 @@
+//! One backup's files, as `restic mount` shows them.
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::fd::AsFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::mpsc;
+use std::thread;
+use std::time::Instant;
+
+use anyhow::ensure;
+use nines_sys::poll::poll_until;
+use nix::fcntl::OFlag;
+use nix::poll::{PollFd, PollFlags};
+
+use crate::TICK;
+use crate::catalog::Stored;
+use crate::restic::{Job, Restic};
+use crate::view::unmount;
+
+/// How many pieces a restore fetches at once. restic needs at least three round trips for each.
+pub(crate) const PARALLEL: usize = 24;
+/// restic's back ends for other sites. Each has five connections by default.
+const BACK_ENDS: [&str; 8] = ["azure", "b2", "gs", "rclone", "rest", "s3", "sftp", "swift"];
+
+/// The first mount has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("restic cannot mount the repository; that needs root, and: apt-get install fuse3")]
+pub struct NoMount;
+
+/// A read there waits for restic, and notices no signal. So only other threads read. Dropping the value ends their reads.
+pub(crate) struct Mount<'a> {
+    pub job: Job<'a>,
+    folder: &'a Path,
+    /// The backup's own folder.
+    pub top: PathBuf,
+}
+
+impl<'a> Mount<'a> {
+    /// The name of `folder` must be unique, and have no blank.
+    pub fn new(restic: &'a Restic<'a>, stored: &Stored, folder: &'a Path) -> anyhow::Result<Self> {
+        fs::create_dir_all(folder)?;
+        // The mount names backups by short ids, which may occur twice in a repository.
+        let only = format!("--tag=serial={}", stored.serial());
+        let mut command = restic.command(&["mount", "--quiet", "--no-lock", &only]);
+        command.args(BACK_ENDS.map(|name| format!("--option={name}.connections={PARALLEL}")));
+        let job = restic.start(command.arg(folder).stdout(Stdio::null()))?;
+        let mut mount = Self { job, folder, top: folder.join(format!("ids/{:.8}", stored.id)) };
+        let name = format!("/{} ", folder.file_name().unwrap_or_default().display());
+        loop {
+            let (mut table, mut text) = (File::open("/proc/self/mounts")?, Vec::new());
+            table.read_to_end(&mut text)?;
+            if String::from_utf8_lossy(&text).contains(&name) {
+                return Ok(mount);
+            }
+            ensure!(!mount.job.is_done()?, "restic mount has ended");
+            poll_until(&mut [PollFd::new(table.as_fd(), PollFlags::POLLPRI)], Some(Instant::now() + TICK))?;
+        }
+    }
+
+    /// Runs `read` with the backup's folder.
+    pub fn ask<T: Send + 'static>(&mut self, read: impl FnOnce(&Path) -> T + Send + 'static) -> anyhow::Result<T> {
+        let (top, (tell, result)) = (self.top.clone(), mpsc::channel());
+        thread::Builder::new().spawn(move || drop(tell.send(read(&top))))?;
+        self.next(&result)
+    }
+
+    /// Waits for a thread that reads there.
+    pub fn next<T>(&mut self, results: &mpsc::Receiver<T>) -> anyhow::Result<T> {
+        loop {
+            if self.job.has_lost_ssh() {
+                // All reads fail then.
+                self.job.stop();
+            } else {
+                ensure!(!self.job.is_done()?, "restic mount has ended");
+            }
+            if let Ok(result) = results.recv_timeout(TICK) {
+                return Ok(result);
+            }
+        }
+    }
+}
+
+impl Drop for Mount<'_> {
+    fn drop(&mut self) {
+        self.job.stop();
+        unmount(self.folder);
+    }
+}
+
+/// A guest's data must not push the host's own out of the page cache.
+pub(crate) fn open(path: &Path) -> io::Result<File> {
+    File::options().read(true).custom_flags(OFlag::O_DIRECT.bits()).open(path)
+}

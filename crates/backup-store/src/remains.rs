@@ -1,0 +1,128 @@
+//! What is left of a backup whose file `contents` is damaged. Backups share the parts of that file that have not changed, as
+//! they share pieces. But the pieces can be had without it: their folders tell the sizes, and restic checks their bytes.
+
+use std::fs;
+use std::io::{self, BufReader};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use nines_cli::No;
+use nines_proto::records::Volume;
+
+use crate::catalog::Stored;
+use crate::contents::{Contents, Saved};
+use crate::mount::{Mount, NoMount, open};
+use crate::pieces::{Hash, INDEX, Index, PER_FOLDER, UNKNOWN, VERSION, volume_name};
+use crate::restic::Restic;
+use crate::{PIECE, offset_of};
+
+/// So many hashes are read, or given up, together. restic's parts of a file have about this size.
+const HASHES: usize = 1 << 15;
+
+/// The part of the file `contents` that is lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Gap {
+    /// Some of them are [`UNKNOWN`].
+    Hashes,
+    /// All hashes, the domain file and the names of the volumes. Those are `unknown/volumeN`.
+    Table,
+}
+
+/// `folder` is where to mount. `None`: the file could be read whole this time.
+///
+/// # Errors
+/// [`NoMount`], the connection breaks, or the backup's folders are damaged too.
+pub fn read(restic: &Restic<'_>, stored: &Stored, folder: &Path) -> anyhow::Result<(Index, Option<Gap>)> {
+    let (mut mount, own) = (Mount::new(restic, stored, folder).context(NoMount)?, stored.clone());
+    let remains = mount.ask(move |top| match with_table(top) {
+        Err(error) if error.is::<No>() || error.is::<io::Error>() => {
+            Ok((without_table(top, &own).context("its folders cannot be read either")?, Some(Gap::Table)))
+        }
+        read => read,
+    })?;
+    ensure!(!mount.job.has_lost_ssh(), "the connection to the repository has broken: try again");
+    remains
+}
+
+fn with_table(top: &Path) -> anyhow::Result<(Index, Option<Gap>)> {
+    let file = open(&top.join(INDEX))?;
+    let (contents, start) = Contents::read(&mut BufReader::new(&file), VERSION)?;
+    let pieces = || contents.volumes.iter().map(|saved| saved.bytes.div_ceil(PIECE as u64));
+    let length = start + pieces().sum::<u64>() * size_of::<Hash>() as u64;
+    ensure!(length <= file.metadata()?.len(), No("its list of pieces is too short".into()));
+    let mut hashes = Vec::from_iter(pieces().map(|count| Vec::from_iter((0..count).map(|_| UNKNOWN))));
+    let gap = read_hashes(&mut hashes, |part, offset| file.read_exact_at(part, start + offset));
+    Ok((Index { contents, hashes }, gap))
+}
+
+/// `read` fills its buffer from an offset in the list.
+fn read_hashes(hashes: &mut [Vec<Hash>], read: impl Fn(&mut [u8], u64) -> io::Result<()>) -> Option<Gap> {
+    let (mut offset, mut gap) = (0, None);
+    for part in hashes.iter_mut().flat_map(|own| own.chunks_mut(HASHES)) {
+        if read(part.as_flattened_mut(), offset).is_err() {
+            part.fill(UNKNOWN);
+            gap = Some(Gap::Hashes);
+        }
+        offset += size_of_val(part) as u64;
+    }
+    gap
+}
+
+fn without_table(top: &Path, stored: &Stored) -> io::Result<Index> {
+    let name = stored.name().unwrap_or_default().into();
+    let mut index =
+        Index { contents: Contents { name, time: stored.seconds(), ..Contents::default() }, hashes: vec![] };
+    // Each entry but `contents` is a volume.
+    for lv in (0..last_entry(top)?.1).map(volume_name) {
+        let (folder, folders) = last_entry(&top.join(&lv))?;
+        let (file, files) = last_entry(&folder)?;
+        let last = folders * PER_FOLDER + files;
+        let bytes = offset_of(last) + file.metadata()?.len().clamp(1, PIECE as u64);
+        let copies = vec![Volume { vg: "unknown".into(), lv }];
+        index.contents.volumes.push(Saved { copies, bytes, raid1: true, host: 0 });
+        index.hashes.push(vec![UNKNOWN; last + 1]);
+    }
+    Ok(index)
+}
+
+/// The last entry of a folder, and how many others it has.
+fn last_entry(folder: &Path) -> io::Result<(PathBuf, usize)> {
+    let paths = fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    Ok((paths.iter().max().ok_or(io::ErrorKind::NotFound)?.clone(), paths.len() - 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pieces::{file_name, folder_name};
+
+    #[test]
+    fn a_bad_place_in_the_list_costs_only_the_hashes_around_it() {
+        let mut hashes = vec![vec![UNKNOWN; 2 * HASHES + 1], vec![UNKNOWN; 3]];
+        let gap = read_hashes(&mut hashes, |part, offset| {
+            let first = usize::try_from(offset).unwrap() / size_of::<Hash>();
+            part.fill(u8::try_from(first % 251).unwrap() + 1);
+            if first == HASHES { Err(io::ErrorKind::Other.into()) } else { Ok(()) }
+        });
+        let all = hashes.concat();
+        let runs = Vec::from_iter(all.chunk_by(|one, next| one == next).map(|run| (run[0][0], run.len())));
+        assert_eq!((gap, runs), (Some(Gap::Hashes), vec![(1, HASHES), (0, HASHES), (26, 1), (27, 3)]));
+    }
+
+    #[test]
+    fn the_folders_tell_the_size_of_each_volume() {
+        let (top, sizes) = (tempfile::tempdir().unwrap(), [512, 256 << 20, (257 << 20) + 4096]);
+        fs::write(top.path().join(INDEX), "").unwrap();
+        for (volume, bytes) in sizes.into_iter().enumerate() {
+            for (number, (_, length)) in crate::spans(bytes).enumerate() {
+                let folder = top.path().join(volume_name(volume)).join(folder_name(number / PER_FOLDER));
+                fs::create_dir_all(&folder).unwrap();
+                fs::File::create(folder.join(file_name(number, &[9; 20]))).unwrap().set_len(length as u64).unwrap();
+            }
+        }
+        let Index { contents, hashes } = without_table(top.path(), &Stored::default()).unwrap();
+        assert_eq!(Vec::from_iter(contents.volumes.iter().map(|saved| saved.bytes)), sizes);
+        assert_eq!(Vec::from_iter(hashes.iter().map(Vec::len)), [1, 256, 258]);
+    }
+}
