@@ -114,6 +114,8 @@ pub struct Part {
     pub saved: Saved,
     /// The UUIDs of that copy.
     pub id: String,
+    /// Those of all its copies.
+    pub ids: Vec<String>,
     /// The cluster's record of that copy, if it is a half.
     pub half: Option<Copy>,
     /// The host mirrors that copy.
@@ -160,6 +162,7 @@ impl Survey<'_> {
                 host: hosts.range(..part[0].host).count().try_into().unwrap_or_default(),
             },
             id: part[0].lv.id(),
+            ids: part.iter().map(|own| own.lv.id()).collect(),
             half: part[0].copy.cloned(),
             has_legs: ["raid1", "mirror"].contains(&part[0].lv.segtype.as_str()),
             snapshot: self.snapshot_name(part[0].lv),

@@ -78,8 +78,9 @@ pub fn restore(work: &Work<'_>, source: &mut Source<'_>, name: &str, chosen: &[u
 /// Volumes may have got other names, so its `id` goes first. `ids` are those of the whole backup.
 fn target<'a>(parts: &'a [Part], saved: &Saved, id: Option<&String>, ids: &[String]) -> Result<&'a Part, String> {
     let names = Vec::from_iter(saved.copies.iter().map(ToString::to_string)).join(" and ");
-    let has_name = |it: &&Part| !ids.contains(&it.id) && it.saved.copies.iter().any(|own| saved.copies.contains(own));
-    match parts.iter().find(|part| Some(&part.id) == id).or_else(|| parts.iter().find(has_name)) {
+    let is_known = |it: &Part| it.ids.iter().any(|own| ids.contains(own));
+    let has_name = |it: &&Part| !is_known(it) && it.saved.copies.iter().any(|own| saved.copies.contains(own));
+    match parts.iter().find(|part| id.is_some_and(|id| part.ids.contains(id))).or_else(|| parts.iter().find(has_name)) {
         None => Err(format!("the backup has {names}, which is no volume of the domain any more")),
         // Without a record, nothing would make the guest resync the half that is not overwritten.
         Some(part) if part.half.is_some() != (saved.copies.len() > 1) => {
@@ -102,12 +103,18 @@ fn the_data_goes_to_the_half_that_is_in_sync_now_or_nowhere() {
     let part = |names: &str| Part {
         saved: saved(100, names),
         half: names.contains(' ').then(Default::default),
+        ids: names.split(' ').map(|it| format!("id of {it}")).collect(),
         ..Part::default()
     };
     let parts = [part("vg/m1 vg/m0"), part("vg/a"), part("vg/b")];
     let chosen =
         |bytes, names| target(&parts, &saved(bytes, names), None, &[]).map(|part| part.saved.copies[0].to_string());
     assert_eq!([chosen(90, "vg/m0 vg/m1").unwrap(), chosen(100, "vg/a").unwrap()], ["vg/m1", "vg/a"]);
+    // The backup has read the other half, when both had other names. Its second volume had the name of a half of today.
+    let ids = ["id of vg/m0".to_owned(), "id of a removed volume".to_owned()];
+    let renamed = target(&parts, &saved(100, "vg/old0 vg/old1"), ids.first(), &ids).unwrap();
+    assert_eq!(renamed.saved, parts[0].saved);
+    assert!(target(&parts, &saved(100, "vg/m1 vg/old2"), ids.last(), &ids).is_err());
     for (bytes, names, why) in [
         (100, "vg/c", "no volume of the domain"),
         (100, "vg/a vg/b", "disagree"),
