@@ -56,6 +56,19 @@ fn both_formats_have_their_golden_bytes_and_no_shorter_ones() {
 }
 
 #[test]
+fn the_ids_in_a_file_and_the_rotten_pieces_in_restic_have_their_golden_bytes() {
+    let file = &include_bytes!("../../../tests/golden/domu/backup-1-ids")[..];
+    let (contents, _) = Contents::read(&mut &*file, stream::VERSION).unwrap();
+    assert_eq!((contents.ids(), read(file).unwrap().1), (&["i".to_owned()][..], vec![b"data".to_vec()]));
+    assert!(file.starts_with(&contents.encode(stream::VERSION).unwrap()));
+
+    let bytes = &include_bytes!("../../../tests/golden/domu/backup-2-rotten")[..];
+    let index = Index::read(&mut &*bytes).unwrap();
+    assert_eq!(encoded(&index), bytes);
+    assert_eq!(Vec::from_iter(index.contents.chain.unwrap().rotten), ["00112233445566778899"]);
+}
+
+#[test]
 fn a_piece_that_is_missing_or_wrong_is_noticed() {
     let is_whole = |files: &[&[u8]]| {
         let mut archive = tar::Builder::new(Vec::new());

@@ -111,6 +111,14 @@ mod tests {
     }
 
     #[test]
+    fn the_verdict_of_the_last_backup_has_its_golden_bytes() {
+        let text = include_str!("../../../../tests/golden/records/scrub-agree.json").trim_end();
+        let scrub = serde_json::from_str::<Scrub>(text).unwrap();
+        assert_eq!(scrub.volumes()[0].places[0].agree, [0]);
+        assert_eq!(serde_json::to_string(&scrub).unwrap(), text);
+    }
+
+    #[test]
     fn a_record_stays_small_and_reads_back() {
         let found = serde_json::from_str::<Scrub>(GOLDEN).unwrap().volumes()[0].clone();
         for count in 0..64 {
