@@ -7,7 +7,10 @@ requires ip jq restic
 cd "$tmp" || exit
 mkdir dev lib vg xl
 mount -t tmpfs none dev
-cp -a /dev/fd /dev/full /dev/fuse /dev/null /dev/std* /dev/urandom /dev/zero dev/
+cp -a /dev/fd /dev/full /dev/fuse /dev/null /dev/std* /dev/tty /dev/urandom /dev/zero dev/
+mkdir dev/pts
+mount -t devpts none dev/pts
+ln -s pts/ptmx dev/
 mount --move dev /dev
 mkdir /dev/etc /dev/work
 mount -t overlay -o lowerdir=/etc,upperdir=/dev/etc,workdir=/dev/work none /etc

@@ -31,6 +31,11 @@ BEFORE_RESTIC='[ -e fetched.cut ] || ! mkdir away || exit 1' domu-restore --rest
 [ -e away ] || fail 'it has not broken'
 cmp disk vg/vg/broken
 
+echo 'on a terminal, Ctrl-C ends it, although restic has handed the terminal to its ssh and then to itself'
+mkfifo hold
+{ wait_for 20 test -e held && printf '\3' && wait_for 20 test ! -e vg/vg/ended; } |
+    BEFORE_RESTIC='[ $1 != mount ] || { : >held; exec cat hold; }' fails 130 timeout 30 script -qec 'exec domu-restore --restic db ended' /dev/null
+
 echo 'without a mount, restic dumps'
 writes vg/db 5
 fails 0 env BEFORE_RESTIC='[ $1 != mount ] || exit 1' domu-restore --restic --in-place db db

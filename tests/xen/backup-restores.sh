@@ -75,6 +75,8 @@ head -c 3000000 /dev/urandom >root/data
 mkfs.ext4 -qF -d root vg/ssd/web
 domu-backup --restic web
 domu-restore --restic web --extract /data | cmp - root/data
+(over_sftp 0 && script -qec 'domu-restore --restic web --extract /data >typed' /dev/null </dev/null)
+cmp typed root/data
 
 echo 'the command for the password runs in the folder of the caller'
 echo secret >password

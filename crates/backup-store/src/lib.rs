@@ -9,6 +9,7 @@
 //! fetch     gets chosen pieces back, many at a time
 //! remains   finds the pieces if the file `contents` is damaged
 //! restic    runs restic, and ends it when it makes no progress
+//! terminal  gets the terminal back from it
 //! catalog   whose each backup in a repository is, and which is the newest
 //! keep      which backups may be removed
 //! settings  /etc/default/domu-backup
@@ -26,6 +27,7 @@ pub mod remains;
 pub mod restic;
 pub mod settings;
 pub mod stream;
+mod terminal;
 #[cfg(test)]
 mod tests;
 pub mod view;

@@ -20,6 +20,7 @@ use nix::sys::signal::Signal;
 use nix::sys::statvfs::statvfs;
 
 use crate::settings::{FILE, Settings};
+use crate::terminal::Terminal;
 use crate::{TICK, Watch};
 
 /// restic makes progress if it reads or writes this many bytes. Renewing its lock takes fewer.
@@ -102,6 +103,7 @@ impl<'a> Restic<'a> {
         let verb = command.get_args().next().unwrap_or_default().to_string_lossy().into_owned();
         // After SIGINT it could still save what it has of a backup.
         let signal = if verb == "backup" { Signal::SIGKILL } else { Signal::SIGINT };
+        let terminal = Terminal::find();
         let started = Group::start(die_with_parent(command.stderr(Stdio::piped()), signal));
         let mut group = started.context("restic (apt-get install restic)")?;
         let (messages, (tell, causes)) = (group.leader.stderr.take().context("restic")?, mpsc::channel());
@@ -120,7 +122,8 @@ impl<'a> Restic<'a> {
             });
             tell.send(failed)
         });
-        Ok(Job { restic: self, verb, group, causes, has_lost_ssh, moved: (0, Instant::now()), looked: Instant::now() })
+        let looked = Instant::now();
+        Ok(Job { restic: self, verb, group, terminal, causes, has_lost_ssh, moved: (0, looked), looked })
     }
 
     /// Runs restic to its end, and returns what it has printed.
@@ -149,6 +152,7 @@ pub struct Job<'a> {
     restic: &'a Restic<'a>,
     verb: String,
     group: Group,
+    terminal: Option<Terminal>,
     causes: Receiver<Failed>,
     has_lost_ssh: Arc<AtomicBool>,
     /// How many bytes it had read and written at its last progress, and when that was.
@@ -212,6 +216,7 @@ impl Job<'_> {
             return Ok(());
         }
         self.looked = Instant::now();
+        self.take_terminal();
         let moved = traffic(&self.id().to_string());
         if moved.is_none_or(|moved| moved.abs_diff(self.moved.0) >= PROGRESS) {
             self.moved = (moved.unwrap_or(0), self.looked);
@@ -221,12 +226,17 @@ impl Job<'_> {
         Ok(())
     }
 
+    fn take_terminal(&self) {
+        self.terminal.iter().for_each(|terminal| terminal.take_from(self.id()));
+    }
+
     fn next_output(&mut self, buffer: &mut [u8]) -> anyhow::Result<usize> {
         loop {
             let output = self.group.leader.stdout.as_mut().context("restic")?;
             if is_readable(output, TICK)? {
                 let length = output.read(buffer)?;
                 self.moved.1 = Instant::now();
+                self.take_terminal();
                 return if length == 0 && !buffer.is_empty() { self.finish().map(|()| 0) } else { Ok(length) };
             }
             self.check()?;
@@ -247,6 +257,7 @@ impl Drop for Job<'_> {
         self.stop();
         // It may wait in the kernel for a dead NFS server.
         let _ = is_readable(&self.group, GRACE).and_then(|_| self.group.leader.try_wait());
+        self.take_terminal();
     }
 }
 
