@@ -40,8 +40,11 @@ pub fn restore(
     work.undo.after(Step::Unmake(making.clone()), || making.create(context, &all))?;
     for (index, copies) in chosen.iter().zip(&targets) {
         source.fill(*index, copies)?;
-        if copies.len() > 1 {
-            members::number(&Vec::from_iter(copies.iter().map(path_of)))?;
+        match (copies.len() > 1).then(|| members::number(&Vec::from_iter(copies.iter().map(path_of)))) {
+            Some(Err(error)) if source.lost.contains_key(index) => {
+                log(format_args!("{error:#}: the data is there, but the guest has to make its array again"));
+            }
+            numbered => numbered.unwrap_or(Ok(()))?,
         }
     }
     targets[chosen.len()..]
