@@ -81,6 +81,18 @@ unknown/volume0: offset $((bad << 20)), length 1048576: lost"
 equal 'what differs' "$(differing vg/vg/nameless_volume0)" "$bad"
 [ ! -e /etc/xen/nameless.cfg ] || fail 'it has made a domain file up'
 
+echo 'a missing file of the repository: the advice makes the salvage quick'
+head -c 16M /dev/urandom >vg/vg/db
+touch before
+domu-backup --restic db
+rm "$(find repository/data -type f -newer before -size +4M | head -n 1)"
+start missing.log domu-restore --restic --salvage db slow
+wait_for 20 grep -q 'first run: ' missing.log
+end "$pid"
+sed -n 's/.*first run: //p' missing.log | head -n 1 | sh -e >/dev/null
+fails 1 timeout 40 domu-restore --restic --salvage db quick
+grep -q ': lost$' out
+
 echo 'and what is left of a file'
 head -c 11000000 file | fails 1 domu-restore --salvage - short
 grep -x 'vg/db: offset 10485760, length 6291456: lost' out

@@ -35,8 +35,8 @@ pub struct Fetch<'a> {
     pub folder: &'a Path,
     /// Go on after a piece that is lost.
     pub salvages: bool,
-    /// The beginning of the file `contents` cannot be read.
-    pub lacks_table: bool,
+    /// The file `contents` is damaged.
+    pub has_gap: bool,
     /// A mount of this repository has worked, so it is waited for if it goes away.
     pub has_mounted: &'a Cell<bool>,
 }
@@ -91,9 +91,9 @@ impl Fetch<'_> {
         Ok(is_there)
     }
 
-    /// The file `contents` is known to be sound, and this restic has not read it yet. Without that file, a new restic tries.
+    /// This restic has not read the file `contents` yet. If that is damaged, a new restic tries to open the repository.
     fn is_there(&self, mount: &mut Mount<'_>) -> anyhow::Result<bool> {
-        if self.lacks_table {
+        if self.has_gap {
             return Ok(!mount.job.has_lost_ssh() && self.restic.run(&["cat", "--no-lock", "config"]).is_ok());
         }
         mount.ask(|top| open(&top.join(INDEX)).and_then(|mut file| file.read_exact(&mut [0])).is_ok())

@@ -42,7 +42,17 @@ pub fn read(restic: &Restic<'_>, stored: &Stored, folder: &Path) -> anyhow::Resu
         read => read,
     })?;
     ensure!(!mount.job.has_lost_ssh(), "the connection to the repository has broken: try again");
-    remains
+    drop(mount);
+    let (mut index, mut gap) = remains?;
+    // The mount does not open a file of which restic's index lacks any part, but a dump gets as far as that part.
+    let sizes = |contents: &Contents| Vec::from_iter(contents.volumes.iter().map(|saved| saved.bytes));
+    if gap == Some(Gap::Table)
+        && let Ok((contents, _)) = Contents::read(&mut restic.dump(&stored.id, INDEX)?, VERSION)
+        && sizes(&contents) == sizes(&index.contents)
+    {
+        (index.contents, gap) = (contents, Some(Gap::Hashes));
+    }
+    Ok((index, gap))
 }
 
 fn with_table(top: &Path) -> anyhow::Result<(Index, Option<Gap>)> {

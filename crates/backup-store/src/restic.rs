@@ -29,6 +29,9 @@ const PROGRESS: u64 = 1 << 20;
 const GRACE: Duration = Duration::from_secs(3);
 /// Go collects its garbage early from here on. Domain 0 is small.
 const MEMORY: &str = "600MiB";
+/// Version 0.14 tries each read of such a file for a minute, so a salvage would take days.
+const MISSING: &str =
+    "the repository lacks a file: if that is gone for good, stop this, and first run: restic rebuild-index";
 
 /// restic has failed. Version 0.14 has one exit status for all causes, so its messages tell them apart.
 #[derive(Debug, Default, thiserror::Error)]
@@ -110,11 +113,16 @@ impl<'a> Restic<'a> {
         let has_lost_ssh = Arc::new(AtomicBool::new(false));
         let lost = Arc::clone(&has_lost_ssh);
         std::thread::spawn(move || {
-            let mut failed = Failed::default();
+            let (mut failed, mut has_advised) = (Failed::default(), false);
             each_line(messages, |line| {
                 log(format_args!("restic: {}", clean(line)));
                 let line = line.to_lowercase();
                 lost.fetch_or(line.contains("connection lost") || line.contains("ssh command exited"), Relaxed);
+                let is_missing =
+                    ["no such file", "does not exist", "no such object"].iter().any(|it| line.contains(it));
+                if line.contains("load(<data/") && is_missing && !std::mem::replace(&mut has_advised, true) {
+                    log(format_args!("{MISSING}"));
+                }
                 failed.is_blind |= line.contains("could not load snapshots");
                 failed.is_full |= ["no space left", "quota", "insufficient storage"].iter().any(|it| line.contains(it));
                 failed.is_damaged |=

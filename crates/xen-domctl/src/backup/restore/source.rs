@@ -206,9 +206,9 @@ impl<'a> Source<'a> {
             done += 1;
             take(offset, piece)
         };
-        let (folder, lacks_table, has_mounted) = (&mount_point(work)?, self.gap == Some(Gap::Table), &self.has_mounted);
+        let (folder, has_gap, has_mounted) = (&mount_point(work)?, self.gap.is_some(), &self.has_mounted);
         self.lost.remove(&volume);
-        let fetch = Fetch { restic, stored, index, volume, folder, salvages, lacks_table, has_mounted };
+        let fetch = Fetch { restic, stored, index, volume, folder, salvages, has_gap, has_mounted };
         match fetch.run(numbers, &mut watched) {
             Err(error) if error.is::<NoMount>() && !salvages && work.check().is_ok() => {
                 log(format_args!("all pieces are fetched, one at a time, because {error}"));
