@@ -22,6 +22,23 @@ cmp vg/vg/web vg/vg/copy
 equal 'what counts as verified' "$(key xen/repository | jq '.checked // [] | length')" 0
 [ "$(du -k vg/vg/copy | cut -f 1)" -lt 4096 ] || fail 'blank pieces were written onto an erased volume'
 
+echo 'after three such days a backup waits, and a restore still does not'
+edit xen/repository '.since -= 3 * 86400'
+rm checks
+BEFORE_RESTIC='[ "$1" != check ] || { : >checks; exec sleep 60; }' timeout 50 domu-backup --all 2>care.log &
+care=$!
+wait_for 20 test -e checks
+domu-backup --restic web &
+backup=$!
+# It asks again and again, each time for long enough to be seen.
+are_waiting() { cluster-stat locks --json | jq -e "select(.resource == \"domu-backup\").waiting | length == $1"; }
+for count in 1 0 1; do wait_for 5 are_waiting $count; done
+! grep 'is put off' care.log || fail 'it has given way to the backup'
+domu-restore --restic --check web
+wait $care || fail "$(cat care.log)"
+wait $backup
+grep 'is put off' care.log
+
 echo 'nothing is pruned under a restore'
 mkfifo morning
 BEFORE_RESTIC='case $* in mount*) : >begun; cat morning ;; esac' domu-restore --restic web second &

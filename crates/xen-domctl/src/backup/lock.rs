@@ -34,6 +34,8 @@ const RELEASE: Duration = Duration::from_secs(5);
 
 /// restic prunes and checks only while no host writes to the repository, and version 0.14 cannot wait for that.
 const REPOSITORY: &str = "domu-backup";
+/// That lock's note for a restore.
+const RESTORE: &str = "domu-restore";
 
 /// The locks of one backup.
 pub struct Lock {
@@ -87,15 +89,30 @@ impl Lock {
     }
 }
 
-/// The repository's lock: shared for a restore, and exclusive for the care of the repository.
+/// Who has the repository's lock, or waits for it. Only the care has it alone.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    Backup,
+    Restore,
+    Care,
+    /// A care that gives way only to restores.
+    OverdueCare,
+}
+
+impl Purpose {
+    fn is_care(self) -> bool {
+        matches!(self, Self::Care | Self::OverdueCare)
+    }
+}
+
 pub struct RepositoryLock {
     cluster: Option<Cluster>,
-    mode: Mode,
+    purpose: Purpose,
 }
 
 impl RepositoryLock {
-    pub fn new(cluster: Cluster, mode: Mode) -> Self {
-        Self { cluster: Some(cluster), mode }
+    pub fn new(cluster: Cluster, purpose: Purpose) -> Self {
+        Self { cluster: Some(cluster), purpose }
     }
 
     /// A message, if the care has to give way. A restore goes on without a lock that it has lost. But it closes the
@@ -107,19 +124,22 @@ impl RepositoryLock {
                 error.with_causes()
             }
             Ok(locks) => {
-                let waiter = locks.iter().find(|lock| lock.resource == REPOSITORY)?.waiting.first()?;
+                let mut waiting = locks.iter().find(|lock| lock.resource == REPOSITORY)?.waiting.iter();
+                let waiter = waiting.find(|it| self.purpose == Purpose::Care || it.note == RESTORE)?;
                 format!("a backup or a restore waits on {}", waiter.node)
             }
         };
-        (self.mode == Mode::Ex).then(|| format!("the care of the repository is put off: {}", clean(&why)))
+        self.purpose.is_care().then(|| format!("the care of the repository is put off: {}", clean(&why)))
     }
 }
 
 /// Takes the repository's lock for the returned connection. `None`: it was not free within `limit`. Only a request for the
 /// shared lock waits where the holder can see it.
-pub fn repository(work: &Work<'_>, mode: Mode, limit: Duration) -> anyhow::Result<Option<Cluster>> {
+pub fn repository(work: &Work<'_>, purpose: Purpose, limit: Duration) -> anyhow::Result<Option<Cluster>> {
+    let (mode, wait_ms) = if purpose.is_care() { (Mode::Ex, 0) } else { (Mode::Pr, SEEN_MS) };
+    let note = if purpose == Purpose::Restore { RESTORE } else { "domu-backup" };
     let (mut cluster, polling) = (work.context.cluster()?, Polling::new(limit, LOOK));
-    while !try_lock(&mut cluster, REPOSITORY, mode, if mode == Mode::Ex { 0 } else { SEEN_MS }, "domu-backup")? {
+    while !try_lock(&mut cluster, REPOSITORY, mode, wait_ms, note)? {
         work.check()?;
         if !polling.again() {
             return Ok(None);

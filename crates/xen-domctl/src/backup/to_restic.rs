@@ -15,7 +15,6 @@ use backup_store::settings::Settings;
 use backup_store::view::{self, Wanted};
 use backup_store::{TICK, length_at, offset_of, spans};
 use nines_cli::{No, log, now, saying_what_for};
-use nines_proto::ctl::Mode;
 use nines_proto::records::{Backup, Suspect, keys};
 use replica::changes::Map;
 use xen_host::notes::RunDir;
@@ -23,7 +22,7 @@ use xen_host::notes::RunDir;
 use super::changed::{self, Sample, TURNS, Tracker, Unexplained};
 use super::frozen::{Frozen, Held};
 use super::legs::WholeMirror;
-use super::lock::{self, Lock};
+use super::lock::{self, Lock, Purpose};
 use super::rot::Rot;
 use super::undo::Step;
 use super::work::Work;
@@ -40,7 +39,7 @@ pub(super) fn back_up(work: &Work<'_>, order: Order<'_>) -> anyhow::Result<()> {
         log(format_args!("{error:#}"));
         Ok(Settings::of_environment())
     })?;
-    let (restic, mut cluster) = (Restic::new(&settings, &watch)?, share(work)?);
+    let (restic, mut cluster) = (Restic::new(&settings, &watch)?, share(work, Purpose::Backup)?);
     // No guest is paused for a backup that cannot work.
     view::device()?;
     let locked = Lock::take(work, name, order.night.is_some());
@@ -68,12 +67,12 @@ pub(super) fn back_up(work: &Work<'_>, order: Order<'_>) -> anyhow::Result<()> {
 }
 
 /// A connection that keeps the other hosts from pruning.
-pub fn share(work: &Work<'_>) -> anyhow::Result<Cluster> {
+pub fn share(work: &Work<'_>, purpose: Purpose) -> anyhow::Result<Cluster> {
     let mut cluster = work.context.cluster()?;
     if !cluster.client.status()?.quorate {
         return Ok(cluster);
     }
-    let wait = || lock::repository(work, Mode::Pr, Duration::from_secs(86_400));
+    let wait = || lock::repository(work, purpose, Duration::from_secs(86_400));
     saying_what_for(|| "the host that prunes or verifies the repository".into(), wait)?
         .context("the repository stays locked")
 }

@@ -10,18 +10,20 @@ use backup_store::keep::Keep;
 use backup_store::restic::{Failed, Restic};
 use backup_store::settings::Settings;
 use nines_cli::{log, now};
-use nines_proto::ctl::Mode;
 use nines_proto::records::{Backup, Repository, keys};
 
 use super::due::is_since;
 use super::{MEMORY, Outcome};
-use crate::backup::lock::RepositoryLock;
+use crate::backup::lock::{Purpose, RepositoryLock};
 use crate::backup::work::{CalledOff, Work};
 use crate::backup::{lock, records};
 use crate::cluster::Cluster;
 
 /// The number of nights that it takes to verify the whole repository.
 const PARTS: usize = 28;
+/// After so many seconds without a finished care, backups wait for it. One that is tried each hour would otherwise keep a
+/// longer care from ever ending, and the repository would fill up.
+const OVERDUE: u64 = 3 * 86_400;
 /// This host's own shared lock outlives its connection for a moment.
 const RELEASE: Duration = Duration::from_secs(2);
 
@@ -43,10 +45,12 @@ pub(super) fn run(
         return Ok(());
     }
     let record = change(&mut work.context.cluster()?, |it| it.since = it.since.or(Some(now())))?;
-    let Some(locked) = lock::repository(work, Mode::Ex, RELEASE)? else { return Ok(()) };
+    let last = record.damaged.max(record.since).unwrap_or(0).max(record.pruned);
+    let purpose = if now().saturating_sub(last) < OVERDUE { Purpose::Care } else { Purpose::OverdueCare };
+    let Some(locked) = lock::repository(work, purpose, RELEASE)? else { return Ok(()) };
     unlock(restic)?;
     let cared = Work::run(work.context, |work| {
-        work.repository.replace(Some(RepositoryLock::new(locked, Mode::Ex)));
+        work.repository.replace(Some(RepositoryLock::new(locked, purpose)));
         let watch = || work.check();
         let own = Restic::new(settings, &watch)?;
         let mut care = Care { restic: &own, catalog: Catalog::read(&own)?, cluster: work.context.cluster()?, record };

@@ -15,6 +15,7 @@ use nines_proto::records::{Enrolment, Wanted};
 use xen_host::boot_files::{needed, table};
 
 use super::MEMORY;
+use crate::backup::lock::Purpose;
 use crate::backup::undo::Step;
 use crate::backup::work::Work;
 use crate::backup::{records, to_restic};
@@ -49,7 +50,7 @@ pub fn save(work: &Work<'_>, restic: &Restic<'_>, settings: &Settings) -> anyhow
     if fs::read_to_string(&stamp_file).is_ok_and(|saved| saved == stamp) {
         return Ok(());
     }
-    let _shared = to_restic::share(work)?;
+    let _shared = to_restic::share(work, Purpose::Backup)?;
     let catalog = Catalog::read(restic)?;
     fs::write(&script_file, script(&catalog))?;
     fs::write(&rules_file, rules(settings, &expected))?;

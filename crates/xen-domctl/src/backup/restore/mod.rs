@@ -18,13 +18,12 @@ use backup_store::catalog::{Catalog, Stored};
 use backup_store::restic::Restic;
 use backup_store::settings::Settings;
 use nines_cli::{Exit, No, clean, log, now};
-use nines_proto::ctl::Mode;
 use nines_proto::records::{Backup, Repository, keys};
 use serde::Serialize;
 use xen_host::domain::check_name;
 
 use super::args::Restore;
-use super::lock::RepositoryLock;
+use super::lock::{Purpose, RepositoryLock};
 use super::work::{self, Work};
 use super::{needs_root, random_id, records, to_restic};
 use crate::context::Context;
@@ -76,7 +75,8 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
     restic.skips_cache = args.check;
     // A prune would remove packs that restic has already looked up. But a restore needs neither a cluster nor its locks.
     if !args.list {
-        work.repository.replace(to_restic::share(work).ok().map(|shared| RepositoryLock::new(shared, Mode::Pr)));
+        let shared = to_restic::share(work, Purpose::Restore).ok();
+        work.repository.replace(shared.map(|shared| RepositoryLock::new(shared, Purpose::Restore)));
     }
     let mut catalog = Catalog::read(&restic)?;
     if let Some(cluster) = &args.cluster {
