@@ -120,6 +120,15 @@ impl Catalog {
         self.0.iter().filter(move |it| it.guest() == Some(guest))
     }
 
+    /// The newest backup of this guest, if its present `name` would not find that. The guest had another name then, or
+    /// another guest has had this one since.
+    #[must_use]
+    pub fn hidden_by_name<'a>(&'a self, name: &str, guest: &'a str) -> Option<&'a Stored> {
+        let newest = self.of_guest(guest).next_back()?;
+        let is_rival = |it: &&Stored| it.name() == Some(name) && it.cluster() == newest.cluster();
+        (self.0.iter().rfind(is_rival) != Some(newest)).then_some(newest)
+    }
+
     #[must_use]
     pub fn next_serial(&self) -> u32 {
         self.0.last().map_or(0, Stored::serial).saturating_add(1)

@@ -117,6 +117,13 @@ fn the_newest_backup_depends_on_no_clock_and_on_no_other_cluster() {
 }
 
 #[test]
+fn a_guest_that_gets_its_name_back_does_not_get_the_backup_of_the_one_that_had_it_meanwhile() {
+    let catalog = catalog(&[(2020, "name=db,guest=g,serial=1"), (2020, "name=db,guest=h,serial=2")]);
+    let hidden = |name, guest| catalog.hidden_by_name(name, guest).map(Stored::serial);
+    assert_eq!([hidden("db", "g"), hidden("db", "h"), hidden("shop", "h")], [Some(1), None, Some(2)]);
+}
+
+#[test]
 fn a_doubt_is_handed_on_while_its_backups_exist() {
     let catalog = catalog(&[(2020, "guest=g,serial=4"), (2020, "guest=g,serial=6,suspect=1-2,suspect=4-5")]);
     assert_eq!(Vec::from_iter(catalog.0.iter().map(|it| catalog.is_suspect(it))), [true, false]);

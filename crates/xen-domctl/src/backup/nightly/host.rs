@@ -32,7 +32,7 @@ pub fn save(work: &Work<'_>, restic: &Restic<'_>, settings: &Settings) -> anyhow
     let script = |catalog: &Catalog| {
         let line = |name: &&String| {
             let newest = catalog.of_guest(&recorded[*name].guest).next_back();
-            let renamed = newest.filter(|it| it.name() != Some(name)).and_then(Stored::guest);
+            let renamed = catalog.hidden_by_name(name, &recorded[*name].guest).and_then(Stored::guest);
             // A guest that had this name before must not be restored twice.
             let by_name = catalog.0.iter().rfind(|it| it.name() == Some(name)).and_then(Stored::guest);
             let is_another = newest.is_none() && expected.iter().any(|other| by_name == Some(&recorded[*other].guest));
@@ -97,7 +97,7 @@ fn rules(settings: &Settings, domains: &[&String]) -> String {
     lines.join("\n") + "\n"
 }
 
-/// `renamed` is the guest's id, if its newest backup still has another name.
+/// `renamed` is the guest's id, if its name would not find its newest backup.
 fn restore_line(cluster: &str, (name, renamed): (&str, Option<&str>), enrolment: Option<&Enrolment>) -> String {
     let name = quoted(name);
     let backup = renamed.map_or_else(|| name.clone(), |guest| format!("--keep-mac {}", quoted(guest)));

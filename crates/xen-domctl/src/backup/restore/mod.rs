@@ -89,7 +89,7 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
         return list(&catalog, (wanted, &guest), args.json);
     }
     let own: Repository = records::last_seen(context, keys::REPOSITORY);
-    let renamed = catalog.of_guest(&guest).next_back().filter(|newest| newest.name() != Some(wanted));
+    let renamed = catalog.hidden_by_name(wanted, &guest);
     let stored =
         renamed.map_or_else(|| catalog.find(wanted, Some(&own.cluster)), Ok).with_context(|| wanted.to_owned())?;
     let (label, name) = (stored.label(), args.name.as_deref().unwrap_or(wanted));
