@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::path::Path;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use nines_cli::clean;
 use serde::Serialize;
 
@@ -66,7 +66,8 @@ impl Machine {
         let manifest = manifest.map(|file| file.text()).transpose()?.unwrap_or_default();
         for Drive { file, capacity } in drives {
             let open = |name: &str, length: Option<u64>| {
-                let image = find(name)?;
+                let has_chunks = || find(&format!("{name}.000000000")).is_ok();
+                let image = find(name).map_err(|error| if has_chunks() { anyhow!(ovf::PACKED) } else { error })?;
                 ensure!(length.is_none_or(|length| length <= image.length), Refusal::Incomplete);
                 let disk = self.open(name, &image, work)?;
                 ensure!(disk.format != "raw" || image.length >= capacity, Refusal::Incomplete);
