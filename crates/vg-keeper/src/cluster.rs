@@ -72,9 +72,13 @@ impl Cluster {
         self.with(|client| stored.put(client, Some(mirror)))
     }
 
-    /// Records what a search for bad sectors has found. `volume` is the volume's id and name.
-    pub fn unreadable(&mut self, volume: (&str, &str), searched: &Searched) -> Result<(), ClientError> {
-        self.with(|client| Unreadable::note(client, volume, searched))
+    /// Records what a search for bad sectors has found. `volume` is the volume's id and name. Returns whether the record has changed.
+    pub fn unreadable(&mut self, volume: (&str, &str), searched: &Searched) -> Result<bool, ClientError> {
+        self.with(|client| {
+            let (_, before) = Unreadable::get(client, volume.0)?;
+            Unreadable::note(client, volume, searched)?;
+            Ok(Unreadable::get(client, volume.0)?.1 != before)
+        })
     }
 
     fn with<T>(&mut self, ask: impl FnOnce(&mut Client) -> Result<T, ClientError>) -> Result<T, ClientError> {

@@ -58,6 +58,8 @@ pub struct Sectors {
     pub scans: Scans,
     idle: IdleGates,
     kernel: KernelLog,
+    /// The ranges that the kernel has reported while a scan of their volume ran, by the id of the gate.
+    reported: BTreeMap<String, Vec<Range<u64>>>,
     /// How many pages of each copy were written again, and since when.
     mended: BTreeMap<String, (usize, Instant)>,
     /// For each gate with recorded sectors: these, whether it had another copy, and when they were last read.
@@ -102,16 +104,24 @@ impl Sectors {
 
     /// Reads the places at which the kernel has reported a bad sector of a last copy, so that they are recorded.
     pub fn follow_kernel(&mut self, control: &Control, known: &Known, gates: &Gates) -> io::Result<()> {
-        let news = self.kernel.news();
-        for (id, seen) in gates.iter().filter(|(id, _)| !news.is_empty() && others(known, gates, id) == Others::None) {
+        let (news, mut earlier) = (self.kernel.news(), std::mem::take(&mut self.reported));
+        let has_any = !news.is_empty() || !earlier.is_empty();
+        for (id, seen) in gates.iter().filter(|(id, _)| has_any && others(known, gates, id) == Others::None) {
             // These reads are reported too.
             let found = self.unrecorded.iter().filter(|(of, _)| of == id).map(|(_, searched)| &searched.pages);
             let found = Vec::from_iter(found.chain(known.unreadable.get(volume_id(id)).map(|it| &it.pages)).flatten());
             let ranges = news.iter().filter_map(|reported| reported.behind(control, &seen.gate));
+            let ranges = ranges.chain(earlier.remove(id).unwrap_or_default());
             let mut ranges = Vec::from_iter(ranges.filter(|range| !found.iter().any(|page| range.contains(page))));
             ranges.sort_by_key(|range| range.start);
             ranges.dedup();
-            if !ranges.is_empty() && found.len() < MOST_PAGES && !seen.gate.failed {
+            ranges.truncate(MOST_PAGES);
+            if ranges.is_empty() || found.len() >= MOST_PAGES || seen.gate.failed {
+                continue;
+            }
+            if self.scans.has(id) {
+                self.reported.insert(id.clone(), ranges);
+            } else {
                 self.scans.start(&seen.gate, ranges)?;
             }
         }
@@ -202,8 +212,11 @@ impl Sectors {
         let before = self.unrecorded.len();
         while let Some((id, searched)) = self.unrecorded.first() {
             let name = volume(control, &format!("LVM-{id}"));
-            if name.is_some_and(|name| cluster.unreadable((volume_id(id), &name), searched).is_err()) {
-                break;
+            match name.map_or(Ok(false), |name| cluster.unreadable((volume_id(id), &name), searched)) {
+                // vg-tool may have written these pages since they were read, and taken them out of the record.
+                Ok(true) => drop(self.reread.remove(id)),
+                Ok(false) => {}
+                Err(_) => break,
             }
             self.unrecorded.remove(0);
         }
@@ -225,7 +238,8 @@ impl Sectors {
             let is_fresh = |(former, had_other, read): &(Unreadable, bool, Instant)| {
                 former == record && *had_other == has_other && read.elapsed() < AGAIN
             };
-            if self.reread.get(id).is_some_and(is_fresh) {
+            // A search that is under way may cover other places, or have read these before they were written.
+            if self.reread.get(id).is_some_and(is_fresh) || self.scans.has(id) || self.has_gate(id) {
                 continue;
             }
             self.reread.insert(id.clone(), (record.clone(), has_other, Instant::now()));

@@ -32,7 +32,12 @@ pub struct Scans {
 }
 
 impl Scans {
-    /// Begins to read these ranges of bytes, unless the volume is being read already.
+    /// Whether the volume behind this gate is being read.
+    pub fn has(&self, id: &str) -> bool {
+        self.threads.contains_key(id)
+    }
+
+    /// Begins to read these ranges of bytes. The volume must not be being read already.
     pub fn start(&mut self, gate: &Gate, ranges: Vec<Range<u64>>) -> io::Result<()> {
         let own = gate.clone();
         let read = move || {
@@ -45,9 +50,7 @@ impl Scans {
             });
             works.then_some(searched)
         };
-        if !self.threads.contains_key(&gate.id) {
-            self.threads.insert(gate.id.clone(), thread::Builder::new().name("scan".into()).spawn(read)?);
-        }
+        self.threads.insert(gate.id.clone(), thread::Builder::new().name("scan".into()).spawn(read)?);
         Ok(())
     }
 
@@ -77,7 +80,7 @@ impl Scans {
 
     /// Whether a resync from this source may begin again, unless bad sectors are recorded for it.
     pub fn is_done(&self, gate: &Gate) -> bool {
-        let is_read = |position: u64| position >= gate.size && !self.threads.contains_key(&gate.id);
+        let is_read = |position: u64| position >= gate.size && !self.has(&gate.id);
         self.sources.get(&gate.id).is_some_and(|(position, had_bad)| *had_bad || is_read(*position))
     }
 }
