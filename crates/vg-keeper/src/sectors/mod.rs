@@ -116,7 +116,7 @@ impl Sectors {
             ranges.sort_by_key(|range| range.start);
             ranges.dedup();
             ranges.truncate(MOST_PAGES);
-            if ranges.is_empty() || found.len() >= MOST_PAGES || seen.gate.failed {
+            if ranges.is_empty() || found.len() >= MOST_PAGES || seen.gate.failed || self.scans.has_given_up(id) {
                 continue;
             }
             if self.scans.has(id) {

@@ -8,15 +8,16 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::thread::{self, JoinHandle};
+use std::time::Instant;
 
 use nines_proto::records::unreadable::{MOST_PAGES, Searched};
 use nines_sys::dm::Control;
 use replica::gate::Gate;
 use replica::sectors::{search, works_beside};
 
-use super::PATIENCE;
 use super::behind::Behind;
 use super::rescue::wait_until;
+use super::{AGAIN, PATIENCE};
 use crate::Gates;
 use crate::known::Known;
 
@@ -27,6 +28,8 @@ const STRETCH: u64 = 256 << 20;
 pub struct Scans {
     /// By the id of the gate. A thread returns `None` if the disk has failed as a whole.
     threads: BTreeMap<String, JoinHandle<Option<Searched>>>,
+    /// When that last happened, by the id of the gate.
+    given_up: BTreeMap<String, Instant>,
     /// For the source of each stopped resync: how far it was read, and whether it has had a recorded bad sector.
     sources: BTreeMap<String, (u64, bool)>,
 }
@@ -35,6 +38,11 @@ impl Scans {
     /// Whether the volume behind this gate is being read.
     pub fn has(&self, id: &str) -> bool {
         self.threads.contains_key(id)
+    }
+
+    /// Whether a scan has lately found nothing readable around a bad sector. It has recorded nothing then.
+    pub fn has_given_up(&self, id: &str) -> bool {
+        self.given_up.contains_key(id)
     }
 
     /// Begins to read these ranges of bytes. The volume must not be being read already.
@@ -58,7 +66,11 @@ impl Scans {
     pub fn collect(&mut self) -> Vec<(String, Searched)> {
         let ended: Vec<_> = self.threads.iter().filter(|(_, it)| it.is_finished()).map(|(id, _)| id.clone()).collect();
         let threads = ended.iter().filter_map(|id| self.threads.remove_entry(id));
-        threads.filter_map(|(id, thread)| Some((id, thread.join().ok()??))).collect()
+        let results = Vec::from_iter(threads.map(|(id, thread)| (id, thread.join().ok().flatten())));
+        self.given_up.retain(|_, since| since.elapsed() < AGAIN);
+        let failed = results.iter().filter(|(_, searched)| searched.is_none());
+        self.given_up.extend(failed.map(|(id, _)| (id.clone(), Instant::now())));
+        results.into_iter().filter_map(|(id, searched)| Some((id, searched?))).collect()
     }
 
     /// Goes on reading the `sources` of stopped resyncs. Each has the percentage that its resync is known to have reached.
