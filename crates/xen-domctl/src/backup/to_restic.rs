@@ -40,6 +40,10 @@ pub(super) fn back_up(work: &Work<'_>, order: Order<'_>) -> anyhow::Result<()> {
         Ok(Settings::of_environment())
     })?;
     let (restic, mut cluster) = (Restic::new(&settings, &watch)?, share(work, Purpose::Backup)?);
+    // The care of the repository may have taken the rest of the night.
+    if order.night.is_some() && !Settings::read("")?.is_in_window()? {
+        return Ok(());
+    }
     // No guest is paused for a backup that cannot work.
     view::device()?;
     let locked = Lock::take(work, name, order.night.is_some());
