@@ -38,6 +38,8 @@ mkfifo hold
 
 echo 'without a mount, restic dumps'
 writes vg/db 5
+fails 2 env BEFORE_RESTIC='[ $1 != mount ] || set -- "$@" -o sftp.command=false' domu-restore --restic --in-place db db
+equal 'what differs after a connection that has failed' "$(differing vg/vg/db)" 5
 fails 0 env BEFORE_RESTIC='[ $1 != mount ] || exit 1' domu-restore --restic --in-place db db
 says 'apt-get install fuse3'
 cmp disk vg/vg/db

@@ -62,7 +62,7 @@ impl Fetch<'_> {
         while let left @ 1.. = pieces.left.len() {
             let is_there = match Mount::new(self.restic, self.stored, self.folder) {
                 Ok(mut mount) => self.fetch_and_judge(&mut mount, &mut pieces, take)?,
-                Err(error) if !self.has_mounted.get() => return Err(error.context(NoMount)),
+                Err(error) if !self.has_mounted.get() => return Err(NoMount::explain(error)),
                 Err(_) => false,
             };
             if is_there || pieces.left.len() < left {

@@ -17,7 +17,7 @@ use nix::poll::{PollFd, PollFlags};
 
 use crate::TICK;
 use crate::catalog::Stored;
-use crate::restic::{Job, Restic};
+use crate::restic::{Failed, Job, Restic};
 use crate::view::unmount;
 
 /// How many pieces a restore fetches at once. restic needs at least three round trips for each.
@@ -29,6 +29,13 @@ const BACK_ENDS: [&str; 8] = ["azure", "b2", "gs", "rclone", "rest", "s3", "sftp
 #[derive(Debug, thiserror::Error)]
 #[error("restic cannot mount the repository; that needs root, and: apt-get install fuse3")]
 pub struct NoMount;
+
+impl NoMount {
+    /// Marks the error of that mount, unless restic has not come as far as mounting.
+    pub(crate) fn explain(error: anyhow::Error) -> anyhow::Error {
+        if error.downcast_ref().is_some_and(|failed: &Failed| failed.is_away) { error } else { error.context(Self) }
+    }
+}
 
 /// A read there waits for restic, and notices no signal. So only other threads read. Dropping the value ends their reads.
 pub(crate) struct Mount<'a> {

@@ -34,7 +34,7 @@ pub enum Gap {
 /// # Errors
 /// [`NoMount`], the connection breaks, or the backup's folders are damaged too.
 pub fn read(restic: &Restic<'_>, stored: &Stored, folder: &Path) -> anyhow::Result<(Index, Option<Gap>)> {
-    let (mut mount, own) = (Mount::new(restic, stored, folder).context(NoMount)?, stored.clone());
+    let (mut mount, own) = (Mount::new(restic, stored, folder).map_err(NoMount::explain)?, stored.clone());
     let remains = mount.ask(move |top| match with_table(top) {
         Err(error) if error.is::<No>() || error.is::<io::Error>() => {
             Ok((without_table(top, &own).context("its folders cannot be read either")?, Some(Gap::Table)))

@@ -42,6 +42,8 @@ pub struct Failed {
     pub is_damaged: bool,
     /// It has saved a snapshot that may lack files.
     pub is_partial: bool,
+    /// It could not open the repository. Ctrl-C does that too, while ssh has the terminal.
+    pub is_away: bool,
     /// It could not list the snapshots, and exits with 0 all the same.
     is_blind: bool,
 }
@@ -123,6 +125,7 @@ impl<'a> Restic<'a> {
                 if line.contains("load(<data/") && is_missing && !std::mem::replace(&mut has_advised, true) {
                     log(format_args!("{MISSING}"));
                 }
+                failed.is_away |= line.contains("unable to open");
                 failed.is_blind |= line.contains("could not load snapshots");
                 failed.is_full |= ["no space left", "quota", "insufficient storage"].iter().any(|it| line.contains(it));
                 failed.is_damaged |=
