@@ -21,6 +21,8 @@ pub const SCHEDULED: &str = "scheduled";
 pub struct Stored {
     pub id: String,
     pub time: String,
+    /// The id of its top folder.
+    pub tree: String,
     /// The cluster's name.
     pub hostname: String,
     pub paths: Vec<String>,

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use nines_cli::No;
 use nines_proto::records::Volume;
+use serde_json::Value;
 
 use crate::catalog::Stored;
 use crate::contents::{Contents, Saved};
@@ -44,15 +45,31 @@ pub fn read(restic: &Restic<'_>, stored: &Stored, folder: &Path) -> anyhow::Resu
     ensure!(!mount.job.has_lost_ssh(), "the connection to the repository has broken: try again");
     drop(mount);
     let (mut index, mut gap) = remains?;
-    // The mount does not open a file of which restic's index lacks any part, but a dump gets as far as that part.
-    let sizes = |contents: &Contents| Vec::from_iter(contents.volumes.iter().map(|saved| saved.bytes));
-    if gap == Some(Gap::Table)
-        && let Ok((contents, _)) = Contents::read(&mut restic.dump(&stored.id, INDEX)?, VERSION)
-        && sizes(&contents) == sizes(&index.contents)
-    {
-        (index.contents, gap) = (contents, Some(Gap::Hashes));
+    if gap == Some(Gap::Table) {
+        let sizes = |contents: &Contents| Vec::from_iter(contents.volumes.iter().map(|saved| saved.bytes));
+        let mut table = first_parts(restic, stored);
+        // An outage must not cost the table.
+        if table.is_err() {
+            restic.run(&["cat", "--no-lock", "config"]).context("the repository is out of reach: try again")?;
+            table = first_parts(restic, stored);
+        }
+        if let Some(contents) = table.ok().filter(|table| sizes(table) == sizes(&index.contents)) {
+            (index.contents, gap) = (contents, Some(Gap::Hashes));
+        }
     }
     Ok((index, gap))
+}
+
+/// Reads the table from the file's first blobs. If restic's index lacks any blob of a file, its mount does not open the file,
+/// and from version 0.17 on its dump ends before the first byte.
+fn first_parts(restic: &Restic<'_>, stored: &Stored) -> anyhow::Result<Contents> {
+    let blob = |id: &str| restic.run(&["cat", "--quiet", "--no-lock", "blob", id.trim_start_matches('-')]);
+    let tree: Value = serde_json::from_slice(&blob(&stored.tree)?)?;
+    let file = tree["nodes"].as_array().into_iter().flatten().find(|node| node["name"] == INDEX);
+    let ids = file.and_then(|file| file["content"].as_array()).into_iter().flatten().filter_map(Value::as_str);
+    // A blob has at least 512 KiB, so two have any table.
+    let bytes = Vec::from_iter(ids.take(2).map_while(|id| blob(id).ok())).concat();
+    Ok(Contents::read(&mut &bytes[..], VERSION)?.0)
 }
 
 fn with_table(top: &Path) -> anyhow::Result<(Index, Option<Gap>)> {
