@@ -18,7 +18,7 @@ use crate::pieces::{Hash, INDEX, Index, PER_FOLDER, UNKNOWN, VERSION, volume_nam
 use crate::restic::Restic;
 use crate::{PIECE, offset_of};
 
-/// So many hashes are read, or given up, together. restic's parts of a file have about this size.
+/// A salvage reads this many hashes at a time, and loses all of them if the read fails. That is about one blob of restic.
 const HASHES: usize = 1 << 15;
 
 /// The part of the file `contents` that is lost.

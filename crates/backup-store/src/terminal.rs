@@ -16,7 +16,7 @@ impl Terminal {
         tcgetpgrp(&file).ok().map(|owner| Self(file, owner))
     }
 
-    /// Gives it back if the group `restic` has it, or one that has ended.
+    /// Returns the terminal to its former owner, if it now belongs to the process group `restic` or to a group that has ended.
     pub fn take_from(&self, restic: u32) {
         let is_lost = |group: Pid| group.as_raw() == restic.cast_signed() || killpg(group, None).is_err();
         if tcgetpgrp(&self.0).is_ok_and(is_lost)

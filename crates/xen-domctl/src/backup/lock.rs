@@ -89,7 +89,7 @@ impl Lock {
     }
 }
 
-/// Who has the repository's lock, or waits for it. Only the care has it alone.
+/// Why a command takes the repository's lock. Backups and restores share it. The care (check and prune) takes it exclusively.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     Backup,

@@ -21,8 +21,8 @@ use crate::cluster::Cluster;
 
 /// The number of nights that it takes to verify the whole repository.
 const PARTS: usize = 28;
-/// After so many seconds without a finished care, backups wait for it. One that is tried each hour would otherwise keep a
-/// longer care from ever ending, and the repository would fill up.
+/// If check and prune have not finished for this many seconds, they no longer give way to backups. Otherwise a backup that is
+/// retried each hour would interrupt every check that takes longer, and the repository would fill up.
 const OVERDUE: u64 = 3 * 86_400;
 /// This host's own shared lock outlives its connection for a moment.
 const RELEASE: Duration = Duration::from_secs(2);
