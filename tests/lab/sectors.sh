@@ -104,7 +104,12 @@ no_mirror() {
     if vg pvmove -n data /dev/etherd/e0.2 /dev/etherd/e0.3 2>"$tmp/err"; then fail 'moved'; fi
     says 'vg-tool lvchange --zero-unreadable vg/data'
     finds 'stalled vg: a move or a rebuild in vg keeps failing'
+    echo 'that is still said while a slow try has the turn, for the time of four runs on each host'
+    on node1 'clvm-lock "$(vg-tool lvs -a --noheadings -o vg_uuid,lv_uuid -S "lv_name =~ pvmove" | tr -d " -")" -- sh -ec "
+        for second in \$(seq 20); do sleep 1; cluster-stat --check --json | grep -q \"keeps failing\"; done"'
     example fivenines-trouble.7 zero
+    # A move that advances is no finding, so the check alone does not tell its end.
+    await node1 90 'names=$(vg-tool lvs -a -o lv_name) && ! echo "$names" | grep pvmove'
     wait_for 90 is_well
     has_pattern data "$first" node3
     is_removed data

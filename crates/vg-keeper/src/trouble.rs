@@ -7,10 +7,6 @@ use nines_cli::log;
 pub struct Trouble(String);
 
 impl Trouble {
-    pub fn last(&self) -> &str {
-        &self.0
-    }
-
     /// Logs the error of an attempt after `prefix`, unless the last attempt had the same. Empty: there was no error.
     pub fn report(&mut self, prefix: &str, error: &str) {
         if !error.is_empty() && error != self.0 {

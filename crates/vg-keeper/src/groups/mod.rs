@@ -2,6 +2,8 @@
 //! active on this host or on none, resyncs the new legs of inactive volumes, and writes the newest metadata to disks that
 //! have come back.
 
+mod failures;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,6 +22,7 @@ use crate::elsewhere::{keep_following, vg_tool};
 use crate::labels::reach;
 use crate::stalls::Stalls;
 use crate::trouble::Trouble;
+use failures::Failures;
 
 /// Polling interval while any group has pending work.
 const LOOK: Duration = Duration::from_secs(1);
@@ -28,9 +31,6 @@ const MOVING: Duration = Duration::from_secs(5);
 /// Time between two runs of vg-tool that go on with rebuilds, or look for a disk with old metadata.
 /// Each activation also looks for that disk.
 const BEHIND: Duration = Duration::from_secs(20);
-/// After this many failed runs in a row, the cluster is told at most [`TOLD`] characters of the error.
-const FAILURES: u32 = 3;
-const TOLD: usize = 300;
 
 /// The runs of vg-tool for one group.
 #[derive(Debug, Default)]
@@ -38,8 +38,7 @@ struct Runs {
     thread: Option<JoinHandle<Result<(), String>>>,
     ended: Option<Instant>,
     trouble: Trouble,
-    /// How many runs in a row have failed.
-    failures: u32,
+    failures: Failures,
 }
 
 /// Starts the thread, and another that reports which disks of the groups this host reads. They end with the process.
@@ -66,6 +65,10 @@ fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>, stalls: &Sta
         for entry in entries {
             let is_filling = unfilled.iter().any(|stored| stored.id.starts_with(&entry.key[GROUPS.len()..]));
             let Ok(group) = serde_json::from_str::<Group>(&entry.value) else { continue };
+            let runs = runs.entry(entry.key.clone()).or_default();
+            if let Some(error) = runs.failures.look(&group, is_filling) {
+                failing.push(Stall { kind: Stalled::Work, volume: group.name.clone(), detail: error.into() });
+            }
             let pause = match () {
                 // A vg-tool has suspended a volume and may have been killed. A guest waits, so poll often.
                 () if mapped::held().iter().any(|uuid| uuid.contains(&entry.key[GROUPS.len()..])) => LOOK,
@@ -74,12 +77,7 @@ fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>, stalls: &Sta
                 () if !group.unwritable.is_empty() => BEHIND,
                 () => continue,
             };
-            let runs = runs.entry(entry.key).or_default();
-            if runs.failures >= FAILURES && (is_filling || group.is_copying()) {
-                let detail = runs.trouble.last().chars().take(TOLD).collect();
-                failing.push(Stall { kind: Stalled::Work, volume: group.name.clone(), detail });
-            }
-            runs.keep(group.name, pause);
+            runs.keep(group, pause);
             is_unfinished = true;
         }
         stalls.tell("groups", failing);
@@ -91,16 +89,16 @@ fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>, stalls: &Sta
 }
 
 impl Runs {
-    /// Starts vg-tool for the group `name`, unless the last run is still going on or has ended less than `pause` ago.
-    fn keep(&mut self, name: String, pause: Duration) {
+    /// Starts vg-tool for the group, unless the last run is still going on or has ended less than `pause` ago.
+    fn keep(&mut self, group: Group, pause: Duration) {
         if let Some(thread) = self.thread.take_if(|thread| thread.is_finished()) {
             let trouble = thread.join().ok().and_then(Result::err).unwrap_or_default();
-            self.trouble.report(&format!("{}: ", clean(&name)), &trouble);
-            self.failures = if trouble.is_empty() { 0 } else { self.failures.saturating_add(1) };
+            self.trouble.report(&format!("{}: ", clean(&group.name)), &trouble);
+            self.failures.note(&group, &trouble);
             self.ended = Some(Instant::now());
         }
         if self.thread.is_none() && self.ended.is_none_or(|ended| ended.elapsed() >= pause) {
-            self.thread = Some(thread::spawn(move || vg_tool(&["vgchange", "--poll", "y", "--", &name])));
+            self.thread = Some(thread::spawn(move || vg_tool(&["vgchange", "--poll", "y", "--", &group.name])));
         }
     }
 }

@@ -1,0 +1,104 @@
+//! Decides whether a move or a rebuild keeps failing.
+//!
+//! The hosts take turns at the move of an inactive volume. A run of vg-tool also ends well if another host has the turn,
+//! and may be failing at it just then. So during a move, such a run counts only if data has moved since the last failure.
+
+use nines_proto::records::groups::Group;
+
+/// After this many failures, the cluster is told at most [`TOLD`] characters of the last error.
+const FAILURES: u32 = 3;
+const TOLD: usize = 300;
+
+/// This host's failures in one group, since the work there has last been seen to go on.
+#[derive(Debug, Default)]
+pub struct Failures {
+    count: u32,
+    /// The error of the last one, and how far the moves had got by then.
+    error: String,
+    moves: usize,
+    moved: u32,
+}
+
+impl Failures {
+    /// Notes the end of a run. `error` is empty if it has ended well.
+    pub fn note(&mut self, group: &Group, error: &str) {
+        if !error.is_empty() {
+            let (count, error) = (self.count.saturating_add(1), error.chars().take(TOLD).collect());
+            *self = Self { count, error, moves: group.moves, moved: last_moved(group) };
+        } else if group.moves == 0 || group.moves < self.moves || last_moved(group) > self.moved {
+            *self = Self::default();
+        }
+    }
+
+    /// The error to tell the cluster, if the work keeps failing. `is_filling`: a new leg is not in sync yet.
+    pub fn look(&mut self, group: &Group, is_filling: bool) -> Option<&str> {
+        // This host's run may take hours. With other work in the group, only its end shows whether all goes on.
+        let has_other = is_filling || group.rebuilds > 0 || group.erasing > 0 || !group.unwritable.is_empty();
+        let goes_on = !has_other && self.moves == 1 && group.moves == 1 && last_moved(group) > self.moved;
+        if goes_on || !is_filling && !group.is_copying() {
+            *self = Self::default();
+        }
+        (self.count >= FAILURES).then_some(&self.error)
+    }
+}
+
+/// The sequence number of the last metadata that has moved anything. Each piece of a move has its own.
+fn last_moved(group: &Group) -> u32 {
+    group.moved.values().copied().filter(|seqno| *seqno <= group.committed).max().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn moving(moves: usize, moved: u32) -> Group {
+        Group { moves, moved: [("done".into(), moved)].into(), committed: 100, ..Group::default() }
+    }
+
+    /// Three failures, each followed by a run that finds another host at work.
+    fn failing(group: &Group) -> Failures {
+        let mut failures = Failures::default();
+        for _ in 0..3 {
+            assert_eq!(failures.look(group, false), None);
+            failures.note(group, "bad");
+            failures.note(group, "");
+        }
+        assert_eq!(failures.look(group, false), Some("bad"));
+        failures
+    }
+
+    #[test]
+    fn a_move_is_told_until_it_goes_on_or_ends() {
+        for later in [moving(1, 8), moving(0, 7)] {
+            assert_eq!(failing(&moving(1, 7)).look(&later, false), None);
+        }
+    }
+
+    #[test]
+    fn neither_a_backup_nor_a_piece_that_is_not_committed_is_progress() {
+        for later in [Group { committed: 200, ..moving(1, 7) }, moving(1, 101)] {
+            let mut failures = failing(&moving(1, 7));
+            failures.note(&later, "");
+            assert_eq!(failures.look(&later, false), Some("bad"));
+        }
+    }
+
+    #[test]
+    fn with_other_work_only_the_end_of_a_run_tells() {
+        for (moves, is_filling) in [(2, false), (1, true)] {
+            let (mut failures, later) = (failing(&moving(moves, 7)), moving(moves, 9));
+            assert_eq!(failures.look(&later, is_filling), Some("bad"));
+            failures.note(&later, "");
+            assert_eq!(failures.look(&later, is_filling), None);
+        }
+    }
+
+    #[test]
+    fn one_good_run_ends_the_report_of_a_rebuild() {
+        let (mut failures, group) = (Failures::default(), Group { rebuilds: 1, ..Group::default() });
+        (0..3).for_each(|_| failures.note(&group, "not quorate"));
+        assert_eq!(failures.look(&group, true), Some("not quorate"));
+        failures.note(&group, "");
+        assert_eq!(failures.look(&group, true), None);
+    }
+}
