@@ -19,7 +19,9 @@ clues() {
     [ "$status" != 0 ] || return 0
     for host in node1 node2; do
         "$LAB" exec -n --timeout 20 "$host" sh -c 'hostname; tail -n 4 /var/log/xen/console/*; dmesg | grep -v "connect to" | tail -n 16
-            dmsetup status | grep -E "multipath|raid"'
+            dmsetup status | grep -E "multipath|raid"
+            # A silent guest waits for its disk, sleeps, or spins.
+            dmsetup info -c -o name,suspended | grep Suspended; grep -v "^ *0 *0$" /sys/block/*/inflight; xl vcpu-list'
     done
 }
 
