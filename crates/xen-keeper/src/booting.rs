@@ -8,8 +8,8 @@ use std::time::Duration;
 
 /// A guest that has not written to any disk counts as booted after this time.
 pub const LONG: Duration = Duration::from_secs(120);
-/// xl lists a new domain before it adds the disks. After this time, we assume that the domain has no xen-blkback disk.
-const BUILT: Duration = Duration::from_secs(10);
+/// A guest without a xen-blkback disk counts as booted after this time.
+const SHORT: Duration = Duration::from_secs(10);
 /// Linux's xen-blkback has a folder for each disk of each domain here, `vbd-ID-DISK`.
 const DISKS: &str = "/sys/bus/xen-backend/devices";
 
@@ -19,15 +19,16 @@ pub struct Booting(BTreeMap<u32, Option<Duration>>);
 
 impl Booting {
     /// Whether the domain with this id still boots. `answers` is the result of its probe, if it has one.
-    pub fn is(&mut self, now: Duration, id: u32, answers: Option<bool>) -> bool {
-        self.look(now, id, |id| answers.or_else(|| has_written(Path::new(DISKS), id)))
+    pub fn is(&mut self, now: Duration, id: u32, is_built: bool, answers: Option<bool>) -> bool {
+        // xl lists a new domain before it adds the disks, and on a busy host long before.
+        self.look(now, id, |id| answers.or_else(|| has_written(Path::new(DISKS), id)).or((!is_built).then_some(false)))
     }
 
     fn look(&mut self, now: Duration, id: u32, has_written: impl Fn(u32) -> Option<bool>) -> bool {
         let since = self.0.entry(id).or_insert(Some(now));
         let has_booted = |since| match has_written(id) {
             Some(has_written) => has_written || now.saturating_sub(since) >= LONG,
-            None => now.saturating_sub(since) >= BUILT,
+            None => now.saturating_sub(since) >= SHORT,
         };
         if since.is_some_and(has_booted) {
             *since = None;
@@ -71,6 +72,14 @@ mod tests {
         booting.keep(&BTreeSet::from([2]));
         assert!(booting.look(second(131), 1, |_| None), "another domain has the number now");
         assert!(!booting.look(second(141), 1, |_| None), "nothing shows its disks");
+    }
+
+    #[test]
+    fn a_guest_has_not_booted_while_xl_builds_its_domain() {
+        let (mut booting, second, id) = (Booting::default(), Duration::from_secs, u32::MAX);
+        assert!(booting.is(second(0), id, false, None));
+        assert!(booting.is(second(60), id, false, None), "its disks may still come");
+        assert!(!booting.is(second(61), id, true, None), "it runs without any");
     }
 
     #[test]

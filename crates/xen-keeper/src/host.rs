@@ -195,7 +195,8 @@ impl Host {
                 // Further boots do not excuse a long silence.
                 let silence =
                     stalls.last().filter(|it| it.until.is_none()).map_or(0, |it| time.saturating_sub(it.from));
-                if self.booting.is(now, id, answers.map(|_| is_up)) && silence < booting::LONG.as_secs() {
+                let is_booting = self.booting.is(now, id, listed.is_built(), answers.map(|_| is_up));
+                if is_booting && silence < booting::LONG.as_secs() {
                     here.booting.insert(name.clone());
                 }
                 self.answered.extend(is_up.then_some(id));
