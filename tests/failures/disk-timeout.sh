@@ -1,7 +1,8 @@
 # The guest has a volume without a mirror and with `disk_timeouts', on the other host. That host's storage cable is
 # pulled: a write to the volume fails, and the guest goes on.
 # shellcheck shell=sh disable=SC2154,SC2034,SC2016 # see tests/lib/failures.sh
-on "$here" "vg-tool lvcreate -y -n scratch -L 4M vg /dev/etherd/e0.$((${other#node} - 1)) && xen-domctl shutdown web"
+on "$here" "vg-tool lvcreate -y -n scratch -L 4M vg /dev/etherd/e0.$((${other#node} - 1))"
+shuts_down
 enroll xenU "'phy:vg/scratch,sdb1,w'" "disk_timeouts = [ 'sdb1=5' ]"
 on "$here" 'xen-domctl create web'
 comes_back "$here"

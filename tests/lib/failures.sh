@@ -121,9 +121,15 @@ enroll() {
     await "$here" 20 "xen-domctl enroll /root/web --prefer $here"
 }
 
+# $stopping adds up the seconds from the guest's last record to the end of the command.
+shuts_down() {
+    on "$here" 'xen-domctl shutdown web'
+    stopping=$((${stopping-0} + ($(now) - $(tail -n 1 "$tmp/client" | cut -d ' ' -f 2)) / 1000))
+}
+
 # The other failures want a domain that needs no particular host.
 without_more_disks() {
-    on "$here" 'xen-domctl shutdown web'
+    shuts_down
     enroll
     mark
     on "$here" 'xen-domctl create web'
@@ -275,27 +281,28 @@ comes_back() {
     stands "up: on ${1-}" || fail "$(ask xen-domctl explain web)"
 }
 # opens_account, account_agrees: in between, the cluster has counted as much downtime as the client has had silence, within a
-# fifth or four seconds, which are two periods of a probe. Without a probe, the guest's own boot may be missing.
+# fifth or four seconds, which are two periods of a probe. Without a probe, the guest's own boot may be missing. A planned
+# stop counts from when the keeper misses the domain, so after `shuts_down' that time may be missing instead.
 opens_account() {
     wait_for 60 is_up_by_account
-    account_since=$(date +%s) account_line=$(reports) account_boot=$(boot)
+    account_since=$(date +%s) account_line=$(reports) account_boot=$(boot) stopping=0
 }
 is_up_by_account() { ask cluster-stat keys --json xen/outages/web | jq '.value | fromjson | .open' | grep -x null; }
 account_agrees() {
     wait_for 60 is_up_by_account
-    own_boot=0
-    if [ "$(boot)" != "$account_boot" ] && ! ask cluster-stat keys xen/domain/web | grep -q probe; then
-        own_boot=$(($(grep -m 1 " $(boot)\$" "$tmp/client" | cut -d ' ' -f 2) / 1000 + $(in_guest cat /proc/uptime | cut -d . -f 1) - $(date +%s)))
+    unseen=$stopping
+    if [ "$unseen" = 0 ] && [ "$(boot)" != "$account_boot" ] && ! ask cluster-stat keys xen/domain/web | grep -q probe; then
+        unseen=$(($(grep -m 1 " $(boot)\$" "$tmp/client" | cut -d ' ' -f 2) / 1000 + $(in_guest cat /proc/uptime | cut -d . -f 1) - $(date +%s)))
     fi
     ask cluster-stat availability --json --since "$(($(date +%s) - account_since + 1))s" | jq -c 'select(.domain == "web").away' >"$tmp/away"
     # A pause of a second or two may be the emulator's, or the disk's.
-    awk -v from="$account_line" -v ours="$(jq 'add + 0' "$tmp/away")" -v causes="$(cat "$tmp/away")" -v boot="$own_boot" '
+    awk -v from="$account_line" -v ours="$(jq 'add + 0' "$tmp/away")" -v causes="$(cat "$tmp/away")" -v unseen="$unseen" '
         NR > from { gap = ($2 - at) / 1000; if (gap > 3) silence += gap; else if (gap > 1) doubt += gap }
         { at = $2 }
         END {
             printf "    silence %.0f s, account %d s: %s\n", silence, ours, causes
             slack = silence > 20 ? silence / 5 : 4
-            exit ours < silence - boot - slack || ours > silence + doubt + slack
+            exit ours < silence - unseen - slack || ours > silence + doubt + slack
         }' "$tmp/client" || fail "the account differs from the client's silence"
 }
 # stays_off: the keepers have refused to start the domain from an old copy.
