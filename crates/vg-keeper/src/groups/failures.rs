@@ -2,6 +2,7 @@
 //!
 //! The hosts take turns at the move of an inactive volume. A run of vg-tool also ends well if another host has the turn,
 //! and may be failing at it just then. So during a move, such a run counts only if data has moved since the last failure.
+//! Rebuilds come first, and let a move wait for hours. Meanwhile each good run counts, and the check is not OK anyway.
 
 use nines_proto::records::groups::Group;
 
@@ -20,22 +21,24 @@ pub struct Failures {
 }
 
 impl Failures {
-    /// Notes the end of a run. `error` is empty if it has ended well.
-    pub fn note(&mut self, group: &Group, error: &str) {
+    /// Notes the end of a run. `error` is empty if it has ended well. `is_filling`: a new leg is not in sync yet.
+    pub fn note(&mut self, group: &Group, is_filling: bool, error: &str) {
+        let is_moving = group.moves > 0 && !is_filling && group.rebuilds == 0;
         if !error.is_empty() {
             let (count, error) = (self.count.saturating_add(1), error.chars().take(TOLD).collect());
             *self = Self { count, error, moves: group.moves, moved: last_moved(group) };
-        } else if group.moves == 0 || group.moves < self.moves || last_moved(group) > self.moved {
+        } else if !is_moving || group.moves < self.moves || last_moved(group) > self.moved {
             *self = Self::default();
         }
     }
 
-    /// The error to tell the cluster, if the work keeps failing. `is_filling`: a new leg is not in sync yet.
+    /// The error to tell the cluster, if the work keeps failing.
     pub fn look(&mut self, group: &Group, is_filling: bool) -> Option<&str> {
         // This host's run may take hours. With other work in the group, only its end shows whether all goes on.
         let has_other = is_filling || group.rebuilds > 0 || group.erasing > 0 || !group.unwritable.is_empty();
         let goes_on = !has_other && self.moves == 1 && group.moves == 1 && last_moved(group) > self.moved;
-        if goes_on || !is_filling && !group.is_copying() {
+        // A piece that is undone looks like progress too, so that only ends a report, and prevents none.
+        if goes_on && self.count >= FAILURES || !is_filling && !group.is_copying() {
             *self = Self::default();
         }
         (self.count >= FAILURES).then_some(&self.error)
@@ -60,8 +63,8 @@ mod tests {
         let mut failures = Failures::default();
         for _ in 0..3 {
             assert_eq!(failures.look(group, false), None);
-            failures.note(group, "bad");
-            failures.note(group, "");
+            failures.note(group, false, "bad");
+            failures.note(group, false, "");
         }
         assert_eq!(failures.look(group, false), Some("bad"));
         failures
@@ -78,7 +81,7 @@ mod tests {
     fn neither_a_backup_nor_a_piece_that_is_not_committed_is_progress() {
         for later in [Group { committed: 200, ..moving(1, 7) }, moving(1, 101)] {
             let mut failures = failing(&moving(1, 7));
-            failures.note(&later, "");
+            failures.note(&later, false, "");
             assert_eq!(failures.look(&later, false), Some("bad"));
         }
     }
@@ -88,17 +91,17 @@ mod tests {
         for (moves, is_filling) in [(2, false), (1, true)] {
             let (mut failures, later) = (failing(&moving(moves, 7)), moving(moves, 9));
             assert_eq!(failures.look(&later, is_filling), Some("bad"));
-            failures.note(&later, "");
+            failures.note(&later, is_filling, "");
             assert_eq!(failures.look(&later, is_filling), None);
         }
     }
 
     #[test]
-    fn one_good_run_ends_the_report_of_a_rebuild() {
-        let (mut failures, group) = (Failures::default(), Group { rebuilds: 1, ..Group::default() });
-        (0..3).for_each(|_| failures.note(&group, "not quorate"));
+    fn one_good_run_ends_the_report_during_a_rebuild() {
+        let (mut failures, group) = (Failures::default(), Group { rebuilds: 1, ..moving(1, 7) });
+        (0..3).for_each(|_| failures.note(&group, true, "not quorate"));
         assert_eq!(failures.look(&group, true), Some("not quorate"));
-        failures.note(&group, "");
+        failures.note(&group, true, "");
         assert_eq!(failures.look(&group, true), None);
     }
 }

@@ -77,7 +77,7 @@ fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>, stalls: &Sta
                 () if !group.unwritable.is_empty() => BEHIND,
                 () => continue,
             };
-            runs.keep(group, pause);
+            runs.keep(group, is_filling, pause);
             is_unfinished = true;
         }
         stalls.tell("groups", failing);
@@ -90,11 +90,11 @@ fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>, stalls: &Sta
 
 impl Runs {
     /// Starts vg-tool for the group, unless the last run is still going on or has ended less than `pause` ago.
-    fn keep(&mut self, group: Group, pause: Duration) {
+    fn keep(&mut self, group: Group, is_filling: bool, pause: Duration) {
         if let Some(thread) = self.thread.take_if(|thread| thread.is_finished()) {
             let trouble = thread.join().ok().and_then(Result::err).unwrap_or_default();
             self.trouble.report(&format!("{}: ", clean(&group.name)), &trouble);
-            self.failures.note(&group, &trouble);
+            self.failures.note(&group, is_filling, &trouble);
             self.ended = Some(Instant::now());
         }
         if self.thread.is_none() && self.ended.is_none_or(|ended| ended.elapsed() >= pause) {
