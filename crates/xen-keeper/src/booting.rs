@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// A guest that has not written to any disk counts as booted after this time.
 pub const LONG: Duration = Duration::from_secs(120);
-/// A guest without a xen-blkback disk counts as booted after this time.
+/// A guest without a xen-blkback disk counts as booted after this time, once a listing has shown its domain as built.
 const SHORT: Duration = Duration::from_secs(10);
 /// Linux's xen-blkback has a folder for each disk of each domain here, `vbd-ID-DISK`.
 const DISKS: &str = "/sys/bus/xen-backend/devices";
