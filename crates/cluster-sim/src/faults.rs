@@ -1,7 +1,6 @@
 //! Random faults of hosts, disks, daemons and networks.
 
 use crate::clock::{MS, SECOND};
-use crate::disk::Disk;
 use crate::host::Host;
 use crate::world::{Happening, World, at};
 
@@ -135,19 +134,7 @@ impl World {
         }
         self.counts.increment("power cuts");
         self.power_off(id);
-        // Only one disk at a time may be damaged, and only while more than half of all hosts have every entry on other,
-        // good disks.
-        //
-        // Two kinds of hosts do not count for this majority. A host with an empty log cannot tell whether it has lost
-        // its log, so it has no vote after a restart. A host that knows of no committed entry cannot detect that
-        // another node has forgotten its vote.
-        let front = self.check.consensus.front();
-        let holds = |disk: &Disk| disk.last >= front && disk.knows_of_a_commit();
-        let whole =
-            |host: &&Host| host.id != id && !host.disk.damaged && !host.disk.identity.catching_up && holds(&host.disk);
-        let may_be_lost = self.hosts.iter().filter(whole).count() > self.hosts.len() / 2
-            && self.hosts.iter().all(|host| !host.disk.damaged);
-        if self.faults.bit_rot && self.random.one_in(3) && may_be_lost {
+        if self.faults.bit_rot && self.random.one_in(3) && self.may_lose_log(id) {
             if self.plan.damaged_identities && self.extra_random.one_in(2) {
                 self.hosts[at(id)].disk.flip_identity_bit(&mut self.extra_random);
                 self.counts.increment("damaged identities");
@@ -162,5 +149,18 @@ impl World {
         };
         let after = self.random.between(500 * MS, longest);
         self.after(after, Happening::Boot { host: id });
+    }
+
+    /// Whether the cluster can cope if the disk of `id` is damaged now. Only one disk at a time may be, and only while
+    /// more than half of all hosts have other, good disks. These may lack the newest entries: only then does it matter
+    /// that `id` has no vote afterwards.
+    ///
+    /// Two kinds of hosts do not count for this majority. A host with an empty log cannot tell whether it has lost its
+    /// log, so it has no vote after a restart. A host that knows of no committed entry cannot detect that another node
+    /// has forgotten its vote.
+    fn may_lose_log(&self, id: u64) -> bool {
+        let good = |host: &&Host| host.id != id && !host.disk.identity.catching_up && host.disk.knows_of_a_commit();
+        self.hosts.iter().all(|host| !host.disk.damaged)
+            && self.hosts.iter().filter(good).count() > self.hosts.len() / 2
     }
 }
