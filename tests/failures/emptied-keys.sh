@@ -5,6 +5,7 @@
 only_current "$here"
 runs_on
 on "$here" 'xen-domctl destroy web'
+emptied=$(on "$here" date +%s)
 ask cluster-stat keys --json | jq -c '{id: 1, op: "delete", key}' |
     on "$here" 'socat -t 2 - UNIX-CONNECT:/run/cluster/cluster-join.sock,shut-none' >"$tmp/deleted"
 fails 0 ask xen-domctl copies --json
@@ -16,3 +17,7 @@ grep -q "$(half "$here")" "$tmp/err" || fail "$(cat "$tmp/err")"
 here=$other
 enroll
 comes_back
+# The account of outages was among the keys. It begins anew, and claims nothing about the time that it has forgotten.
+opens_account
+since=$(ask cluster-stat availability --json | jq 'select(.domain == "web").since')
+[ "$since" -ge "$emptied" ] || fail "the account counts from $since, but was deleted at $emptied"
