@@ -158,8 +158,16 @@ impl World {
     /// Two kinds of hosts do not count for this majority. A host with an empty log cannot tell whether it has lost its
     /// log, so it has no vote after a restart. A host that knows of no committed entry cannot detect that another node
     /// has forgotten its vote.
+    ///
+    /// If a clock jumps ahead, a host that is off loses its vote early. Then the others must have every entry.
     fn may_lose_log(&self, id: u64) -> bool {
-        let good = |host: &&Host| host.id != id && !host.disk.identity.catching_up && host.disk.knows_of_a_commit();
+        let front = self.check.consensus.front();
+        let good = |host: &&Host| {
+            host.id != id
+                && !host.disk.identity.catching_up
+                && host.disk.knows_of_a_commit()
+                && (!self.faults.clock_jumps || host.disk.last >= front)
+        };
         self.hosts.iter().all(|host| !host.disk.damaged)
             && self.hosts.iter().filter(good).count() > self.hosts.len() / 2
     }
