@@ -181,6 +181,23 @@ impl Ledger {
         self
     }
 
+    /// Adds the pause of a migration to the ledger of a running domain. Source and destination each add their part, in
+    /// any order. Parts that touch become one outage.
+    #[must_use]
+    pub fn paused(mut self, from: u64, until: u64) -> Self {
+        let mut parts = vec![(from, until)];
+        if let Some(last) = self.outages.pop_if(|last| last.why == Why::Migration) {
+            if last.from <= until && from <= last.end() {
+                parts[0] = (from.min(last.from), until.max(last.end()));
+            } else {
+                parts.push((last.from, last.end()));
+                parts.sort_unstable();
+            }
+        }
+        let stall = |(from, until)| Stall { from, until: Some(until), why: Why::Migration };
+        self.stalled(&parts.into_iter().map(stall).collect::<Vec<_>>())
+    }
+
     /// Returns the ledger with an open outage that began at the time `from`.
     #[must_use]
     pub fn down(&self, from: u64, why: Why) -> Self {
@@ -314,6 +331,19 @@ mod tests {
 
     fn away(share: &Share) -> Vec<(Why, u64)> {
         share.away.iter().map(|(why, seconds)| (*why, *seconds)).collect()
+    }
+
+    #[test]
+    fn both_parts_of_a_pause_count_in_any_order() {
+        let ledger = Ledger::begin(0).down(10, Why::Crash).up(20).paused(50, 51);
+        let pauses = |[first, second]: [(u64, u64); 2]| {
+            let ledger = ledger.clone().paused(first.0, first.1).paused(second.0, second.1);
+            ledger.outages[1..].iter().map(|outage| (outage.from, outage.seconds)).collect::<Vec<_>>()
+        };
+        for parts in [[(100, 107), (106, 110)], [(106, 110), (100, 107)], [(107, 110), (100, 107)]] {
+            assert_eq!(pauses(parts), [(50, 1), (100, 10)]);
+        }
+        assert_eq!(pauses([(112, 115), (100, 107)]), [(50, 1), (100, 7), (112, 3)], "the hosts' clocks differ");
     }
 
     #[test]

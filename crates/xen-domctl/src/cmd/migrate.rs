@@ -259,6 +259,7 @@ fn describe(
             .filter(|disk| disk.on.mirrored && !disk.on.has_snapshot)
             .map(|disk| disk.on.volume.to_string())
             .collect(),
+        shares_pause: true,
         ..Start::default()
     };
     let needs = [needs::of(&domain), needs::of_disks(&start.paths)].concat();

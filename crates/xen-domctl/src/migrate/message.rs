@@ -86,6 +86,9 @@ pub struct Start {
     /// The memory that the domain has now, in MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<u64>,
+    /// The destination may book its part of the pause. A source of an older version would then drop its own part.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shares_pause: bool,
 }
 
 impl Start {
@@ -305,6 +308,12 @@ mod tests {
     fn queues_and_caches_have_golden_bytes() {
         let golden = r#","gated":["vg/a"],"queues":{"51712":2},"caches":{"/dev/sdb":true}}"#;
         assert!(ToDestination::Start(start().into()).encode().ends_with(golden.as_bytes()));
+    }
+
+    #[test]
+    fn a_shared_pause_has_golden_bytes() {
+        let golden = r#"{"offer":0,"config":"","volumes":[],"paths":[],"shares_pause":true}"#;
+        assert_eq!(serde_json::to_string(&Start { shares_pause: true, ..Start::default() }).unwrap(), golden);
     }
 
     #[test]

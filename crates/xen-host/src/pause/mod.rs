@@ -1,5 +1,6 @@
 //! Measures and limits the time for which a guest stands still while xl copies it, and books it as an outage.
 
+pub mod reconnect;
 mod rounds;
 pub mod throttle;
 
@@ -8,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use nines_proto::ctl::{Client, ErrorKind};
 use nines_proto::records::keys;
-use nines_proto::records::outages::{Ledger, Stall, Why};
+use nines_proto::records::outages::Ledger;
 
 use crate::stream::Reader;
 use rounds::{Advice, Rounds};
@@ -30,6 +31,11 @@ pub struct Pause {
 }
 
 impl Pause {
+    /// A pause that ends now.
+    fn since(began: Instant) -> Self {
+        Self { length: began.elapsed(), ended: nines_cli::now() }
+    }
+
     /// Adds the pause to the outages of an enrolled domain, rounded up to whole seconds.
     pub fn book(self, client: &mut Client, name: &str) -> anyhow::Result<()> {
         let key = keys::outages(name);
@@ -40,7 +46,7 @@ impl Pause {
             if ledger.open.is_some() {
                 break;
             }
-            let ledger = ledger.stalled(&[Stall { from, until: Some(self.ended), why: Why::Migration }]);
+            let ledger = ledger.paused(from, self.ended);
             match client.replace(&key, Some(serde_json::to_string(&ledger)?), entry.revision) {
                 Err(error) if error.refusal().is_some_and(|it| it.kind == ErrorKind::Changed) => {}
                 result => return result.map(drop).context(key),
@@ -112,9 +118,8 @@ impl Pacer {
     /// The guest runs again, on either host.
     pub fn end_pause(&mut self) {
         self.end_copy();
-        let pause = |since: Instant| Pause { length: since.elapsed(), ended: nines_cli::now() };
         if self.pause.is_none() && (self.is_overdue || self.rounds.has_stopped()) {
-            self.pause = self.rounds.suspended().map(pause);
+            self.pause = self.rounds.suspended().map(Pause::since);
         }
     }
 

@@ -36,10 +36,13 @@ pub fn prepare(domain: &Moving, start: &Start) -> anyhow::Result<()> {
     if has_qemu(domain)? { set_parked(domain, Requests::Fail) } else { Ok(()) }
 }
 
-/// The last steps before the new, still paused domain may run.
-pub fn finish(domain: &Moving, start: &Start) -> anyhow::Result<()> {
-    keep_queues(domain, &start.queues).context("cannot keep the queues of its disks")?;
-    if has_qemu(domain)? { set_parked(domain, Requests::Wait) } else { Ok(()) }
+/// The last steps before the new, still paused domain may run. Returns its id if it has disks to connect.
+pub fn finish(domain: &Moving, start: &Start) -> anyhow::Result<Option<u32>> {
+    let id = keep_queues(domain, &start.queues).context("cannot keep the queues of its disks")?;
+    if has_qemu(domain)? {
+        set_parked(domain, Requests::Wait)?;
+    }
+    Ok(id)
 }
 
 /// Undoes [`prepare`], after the domain's copy on this host was destroyed.
@@ -78,11 +81,13 @@ fn check_and_note(run: &RunDir, name: &str, start: &Start) -> anyhow::Result<()>
 }
 
 /// Offers the new, still paused domain the same number of queues for each disk as it had on the source.
-fn keep_queues(domain: &Moving, queues: &Queues) -> anyhow::Result<()> {
+fn keep_queues(domain: &Moving, queues: &Queues) -> anyhow::Result<Option<u32>> {
     if queues.is_empty() {
-        return Ok(());
+        return Ok(None);
     }
-    domain.xl.find(&domain.identity()?.by_uuid())?.iter().try_for_each(|row| queues::offer(row.id, queues))
+    let rows = domain.xl.find(&domain.identity()?.by_uuid())?;
+    rows.iter().try_for_each(|row| queues::offer(row.id, queues))?;
+    Ok(rows.last().map(|row| row.id))
 }
 
 /// Finds the domain in xl's table, and unpauses it if xl was ended before it could do that.

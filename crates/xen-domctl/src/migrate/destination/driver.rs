@@ -15,6 +15,7 @@ use nix::poll::{PollFd, PollFlags};
 use xen_host::arrivals::Reservation;
 use xen_host::handshake;
 use xen_host::notes::{Guard, RunDir, parse_note};
+use xen_host::pause::reconnect;
 use xen_host::program::Process;
 use xen_host::sharing::NoSearch;
 use xen_wire::{Inlet, Outlet};
@@ -92,6 +93,7 @@ impl Admitted<'_> {
             driver,
             socket,
             start,
+            reconnecting: None,
             feed: None,
             used,
             taken,
@@ -109,6 +111,8 @@ struct DestinationDriver {
     driver: Driver<Event>,
     socket: Option<PathBuf>,
     start: Start,
+    /// The id of the new domain, if it has disks to connect.
+    reconnecting: Option<u32>,
     feed: Option<Feed>,
     /// Takes back the memory of the pieces that xl has got.
     used: SyncSender<Vec<u8>>,
@@ -207,8 +211,11 @@ impl DestinationDriver {
                 }
             }
             Action::ToXl(bytes) => {
-                if bytes == handshake::GO {
-                    self.watch()?;
+                // The lock is ours by now, so the domain must start even if nobody can watch it.
+                if bytes == handshake::GO
+                    && let Err(error) = self.watch().and_then(|()| self.account_for_reconnection())
+                {
+                    log(format_args!("{}: cannot be watched: {error}", self.driver.domain.name));
                 }
                 if let Some(feed) = &mut self.feed {
                     feed.push(bytes);
@@ -216,7 +223,10 @@ impl DestinationDriver {
             }
             Action::CloseXl => self.close_xl(),
             Action::Send(ToSource::Ready) => match finish(&driver.domain, &self.start) {
-                Ok(()) => driver.send(&ToSource::Ready.encode()),
+                Ok(id) => {
+                    self.reconnecting = id;
+                    driver.send(&ToSource::Ready.encode());
+                }
                 // With its input closed, xl destroys its copy and exits, which cancels the migration.
                 Err(error) => {
                     log(format_args!("{}: {error:#}", driver.domain.name));
@@ -257,6 +267,20 @@ impl DestinationDriver {
         named("watch", move || {
             if let Err(error) = watch::watch(&domain.xl, socket.as_deref(), &domain.run, &domain.name) {
                 log(format_args!("{}: cannot be watched: {error:#}", domain.name));
+            }
+        })
+    }
+
+    /// Books the part of the pause that the source does not see.
+    fn account_for_reconnection(&self) -> io::Result<()> {
+        let Some(id) = self.reconnecting.filter(|_| self.start.shares_pause) else { return Ok(()) };
+        let (name, socket) = (self.driver.domain.name.clone(), self.socket.clone());
+        named("reconnect", move || {
+            let Some(pause) = reconnect::measure(id) else { return };
+            log(format_args!("{name}: was without its devices for {:.2} s", pause.length.as_secs_f64()));
+            let book = || pause.book(&mut Cluster::connect(socket)?.client, &name);
+            if let Err(error) = book() {
+                log(format_args!("{name}: this time is not counted in its availability: {error:#}"));
             }
         })
     }
