@@ -22,6 +22,7 @@ chains() {
     tags='0x8100, 0x88a8, 0x9100'
     echo "meta protocol 0x88a2 jump $2s; meta protocol { $tags } @nh,16,16 { 0x88a2, $tags } jump $2s;"
     # In a frame that this host sends, the network header begins after all tags.
+    echo "@ll,96,16 { $tags } @ll,128,16 0x88a2 jump $2s;"
     echo "@ll,96,16 { $tags } @ll,128,16 { $tags } @ll,160,16 { 0x88a2, $tags } jump $2s; };"
 }
 
