@@ -147,7 +147,8 @@ fn qemu(lab: &Lab, node: Node, settings: &Settings, disks: &[Disk]) -> Command {
         }
         command.args(["-blockdev", &format!("driver=nbd,node-name={name},server.type=unix,server.path={path}")]);
         let is_nvme = settings.medium_errors.contains(&number) && name != "vda";
-        let kind = if is_nvme { "nvme" } else { "virtio-blk-pci,discard=off,write-zeroes=off" };
+        // QEMU 7.2's NVMe drive ignores FUA, so a power cut would take such writes from a cache.
+        let kind = if is_nvme { "nvme,write-cache=off" } else { "virtio-blk-pci,discard=off,write-zeroes=off" };
         command.args(["-device", &format!("{kind},drive={name},serial={name}")]);
     }
     command.args(["-device", &format!("virtio-serial-pci,max_ports={}", PORTS + 2)]);
