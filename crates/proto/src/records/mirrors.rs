@@ -108,6 +108,12 @@ impl Mirror {
         self.legs.iter().any(|leg| leg.copy.is_in_sync())
     }
 
+    /// Whether all legs are known to be in sync.
+    #[must_use]
+    pub fn is_whole(&self) -> bool {
+        self.legs.iter().all(|leg| leg.copy.is_in_sync())
+    }
+
     /// Whether the leg is known to be stale.
     #[must_use]
     pub fn is_old(&self, index: usize) -> bool {

@@ -9,6 +9,10 @@ use nines_sys::dm::{By, Control, Target};
 /// md counts new regions as dirty without setting their bits, and so sets none for a write there either (Linux,
 /// `drivers/md/md-bitmap.c`, `__bitmap_resize` and `bitmap_startwrite`).
 pub const GROWS: &str = "min_recovery_rate 1";
+/// A harmless setting that marks a table which has begun with all legs in sync. Any other table is replaced once they are:
+/// md never clears the bit of a region that was written behind a resync's position, not even at an orderly stop (Linux,
+/// `md-bitmap.c`, `bitmap_endwrite`). The next activation would take these bits for a crash. A new table lets them expire.
+pub const WHOLE: &str = "min_recovery_rate 0";
 
 /// The state of one part (a leg or the log) of an active mirrored volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +46,8 @@ pub struct Top {
     pub max_rate: u64,
     /// The table has the setting [`GROWS`].
     pub has_grown: bool,
+    /// The table has the setting [`WHOLE`].
+    pub began_whole: bool,
     /// The indexes of the legs from which md reads only if it must, in rising order.
     pub write_mostly: Vec<usize>,
 }
@@ -75,6 +81,31 @@ impl Top {
     pub fn recovered(&self) -> Option<u64> {
         let working = self.parts.values().filter(|health| **health != Health::Dead).count();
         (self.action == "recover" && working == self.places && self.synced.0 < self.synced.1).then_some(self.synced.0)
+    }
+
+    /// How many legs are in sync.
+    #[must_use]
+    pub fn whole_legs(&self) -> usize {
+        self.parts.values().filter(|health| **health == Health::Whole).count()
+    }
+
+    /// Whether all legs are in sync, and the table may keep bits of its resync for good, see [`WHOLE`].
+    #[must_use]
+    pub fn keeps_bits(&self) -> bool {
+        self.is_raid && !self.began_whole && !self.has_grown && self.whole_legs() == self.places
+    }
+
+    /// The successor of this device's `table`, with the same legs and the setting [`WHOLE`].
+    #[must_use]
+    pub fn successor(&self, table: &Target) -> Option<Target> {
+        // `sync` and `nosync` have no value, and count only for a volume's first table.
+        let words = Vec::from_iter(table.params.split_whitespace().filter(|word| !word.ends_with("sync")));
+        let [level, _count, chunk, rest @ ..] = &words[..] else { return None };
+        let (settings, devices) = rest.split_at(rest.len().checked_sub(1 + 2 * self.places)?);
+        let kept = settings.chunks(2).filter(|pair| pair[0] != "rebuild").flatten().copied();
+        let settings = Vec::from_iter(WHOLE.split(' ').chain(kept));
+        let params = format!("{level} {} {chunk} {} {}", settings.len() + 1, settings.join(" "), devices.join(" "));
+        Some(Target { params, ..table.clone() })
     }
 
     /// The table of a parked volume with `length` sectors. It fails all requests. `(major, minor)` must be a device
@@ -114,13 +145,14 @@ fn raid(params: &[&str], state: &[&str]) -> Option<Top> {
     let (places, action, mismatches) = (letters.len(), (*action).to_owned(), number(rest.first()));
     let marks = params.windows(2).filter(|pair| pair[0] == "write_mostly");
     let write_mostly = marks.filter_map(|pair| pair[1].parse().ok()).collect();
-    let has_grown = params.windows(2).any(|pair| pair.join(" ") == GROWS);
+    let [has_grown, began_whole] = [GROWS, WHOLE].map(|mark| params.windows(2).any(|pair| pair.join(" ") == mark));
     Some(Top {
         parts,
         synced,
         is_parked: false,
         is_raid: true,
         has_grown,
+        began_whole,
         places,
         action,
         mismatches,
@@ -178,6 +210,20 @@ mod tests {
         assert_eq!(read("mirror", "", "2 253:4 253:5 16/16 1 AA 3 disk 253:3 D").unwrap(), [Dead, Whole, Whole]);
         assert_eq!(read("mirror", "", "2 253:7 253:8 1/4 1 AA 1 core").unwrap(), [Whole, Resyncing(25)]);
         assert_eq!(read("mirror", "", "2 253:7 253:8 3/4 1 AD 1 core").unwrap(), [Whole, Dead]);
+    }
+
+    #[test]
+    fn a_table_that_has_resynced_gets_a_successor_with_its_other_settings() {
+        let target = |params: &str| Target { start: 0, length: 8, kind: "raid".into(), params: params.into() };
+        let top = |table: &Target, status| Top::read(std::slice::from_ref(table), &[target(status)]).unwrap();
+        let rebuilt = target("raid1 8 0 nosync rebuild 1 write_mostly 0 region_size 4096 2 9:0 9:1 9:2 9:3");
+        let in_sync = "raid1 2 AA 8/8 idle 0 0 -";
+        let next = top(&rebuilt, in_sync).successor(&rebuilt).unwrap();
+        assert_eq!(next.params, "raid1 7 0 min_recovery_rate 0 write_mostly 0 region_size 4096 2 9:0 9:1 9:2 9:3");
+        assert_eq!([&rebuilt, &next].map(|table| top(table, in_sync).keeps_bits()), [true, false]);
+        for status in ["raid1 2 Aa 4/8 recover 0 0 -", "raid1 2 Aa 8/8 idle 0 0 -", "raid1 2 AD 8/8 idle 0 0 -"] {
+            assert!(!top(&rebuilt, status).keeps_bits(), "{status}");
+        }
     }
 
     #[test]

@@ -23,6 +23,8 @@ pub struct Table {
     pub is_changing: bool,
     /// The kernel neither resyncs nor scrubs this `raid1` volume now.
     pub is_idle: bool,
+    /// The resync has ended, and only a new table lets its bits expire, see [`replica::host_raid::WHOLE`].
+    pub keeps_bits: bool,
     /// How far a resync or a scrub has come, in the kernel's unit.
     pub position: u64,
 }
@@ -82,7 +84,7 @@ pub enum Step {
     Fail(Vec<String>),
     /// Have vg-tool load a table without the parts that were failed. Type `mirror` holds all writes until then.
     Reload,
-    /// Have vg-tool put stale legs into the table again.
+    /// Have vg-tool put stale legs into the table again, or replace a table that keeps the bits of its resync.
     Heal,
 }
 
@@ -112,7 +114,8 @@ pub fn decide(facts: &LegFacts<'_>, quorate: bool) -> Option<Step> {
     // A leg outside the table may still have gates, if vg-tool was killed after it had created them.
     let is_outside = |leg: &Leg| !table.parts.contains_key(&leg.copy.id);
     let may_be_back = |leg: &Leg| !leg.rests && is_outside(leg) && !known.is_away(&leg.copy.home);
-    let can_heal = facts.has_truth() && mirror.legs.iter().any(may_be_back);
+    let is_resynced = table.keeps_bits && mirror.legs.iter().all(|leg| leg.copy.is_in_sync() && facts.works(leg));
+    let can_heal = is_resynced || facts.has_truth() && mirror.legs.iter().any(may_be_back);
     facts.restart().or_else(|| facts.take_leg()).or_else(|| facts.follow()).or(can_heal.then_some(Step::Heal))
 }
 

@@ -52,7 +52,8 @@ impl Volumes {
             let Some(path) = volumes.others.remove(id) else { continue };
             let parts = top.parts.iter().filter_map(|(numbers, it)| Some(((*ids.get(numbers)?).to_owned(), *it)));
             let (parts, is_idle) = (parts.collect(), top.action == "idle");
-            let table = Table { parts, is_raid: top.is_raid, is_changing, is_idle, position: top.synced.0 };
+            let (is_raid, keeps_bits) = (top.is_raid, is_idle && top.keeps_bits());
+            let table = Table { parts, is_raid, is_changing, is_idle, keeps_bits, position: top.synced.0 };
             volumes.mirrored.push(Device { id: id.to_owned(), path, numbers: (legs.major, legs.minor), table });
         }
         volumes

@@ -78,7 +78,7 @@ impl<'a> Record<'a> {
 
     /// Takes the sector of [`Self::note_pause`], if nothing has happened to the volume since.
     pub fn take_pause(&mut self) -> Option<u64> {
-        let is_degraded = self.mirror.legs.iter().any(|leg| !leg.copy.is_in_sync());
+        let is_degraded = !self.mirror.is_whole();
         let (client, stored) = self.cluster.as_mut().filter(|_| is_degraded)?;
         let entry = client.get(&format!("{PAUSED}{}", stored.id), true).ok()?.1?;
         client.replace(&entry.key, None, entry.revision).ok()?;
@@ -239,8 +239,7 @@ impl<'a> Record<'a> {
     /// # Errors
     /// A leg is stale.
     pub fn check_whole(&self, change: &str) -> Result<()> {
-        let is_whole = self.mirror.legs.iter().all(|leg| leg.copy.is_in_sync());
-        if self.cluster.is_none() || is_whole {
+        if self.cluster.is_none() || self.mirror.is_whole() {
             return Ok(());
         }
         Err(Stop::failed(format_args!("Cannot {change} while a leg of {} is not current.", self.name))

@@ -160,7 +160,9 @@ impl<'a> Activation<'a> {
         if !others.is_empty() && gate::waits_below(self.mapper, vg, root).at(&lv.name)? {
             return Err(Stop::failed(format_args!("Thin pool {}/{} waits for its disk.", vg.name, root.name)));
         }
-        self.keep_only(self.begin(vg, root)?, root, &others)
+        let mut work = self.begin(vg, root)?;
+        self.shed_bits(&mut work, vg, root)?;
+        self.keep_only(work, root, &others)
     }
 
     /// Returns the first open volume among `lv`, its origin and the origin's snapshots. `None`: none is in use.

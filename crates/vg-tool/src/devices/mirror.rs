@@ -15,7 +15,7 @@ use lvm2_format::mirrored::{Kind, Leg, Mirrored};
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::{Info, Target};
 use replica::gate::BEHIND;
-use replica::host_raid::{GROWS, Health, LEGS, Plan, Top};
+use replica::host_raid::{GROWS, Health, LEGS, Plan, Top, WHOLE};
 
 use super::kernel::Undisturbed;
 use super::settle::Work;
@@ -283,7 +283,7 @@ impl Activation<'_> {
         }
         let Some(info) = self.mapper.status(&layer.uuid).at(&layer.name)? else { return Ok(()) };
         if let Some(top) = running {
-            // Linux 6.1 writes the bitmap of the old table once more after the new table has started. That would erase
+            // Linux up to 6.12 writes the bitmap of the old table once more after the new table has started. That would erase
             // the bits of the first new writes, so suspend the volume's own device to delay these writes.
             if top.is_raid && !info.suspended {
                 work.pause(&self.front(vg, layer.lv)?, false)?;
@@ -309,8 +309,9 @@ impl Activation<'_> {
         is_same &= !top.is_raid || (top.places, top.max_rate) == (mirrored.legs.len(), mirrored.max_rate);
         // Faster reads are no reason to interrupt a resync or a scrub.
         let legs: Vec<_> = (0..mirrored.legs.len()).collect();
-        if top.action == "idle" && top.parts.values().filter(|it| **it == Health::Whole).count() == legs.len() {
+        if top.action == "idle" && top.whole_legs() == legs.len() {
             is_same &= top.write_mostly == self.remote_legs(vg, mirrored, &legs);
+            is_same &= !(vg.is_clustered() && top.keeps_bits() && record.mirror().is_whole());
         }
         for (leg, is_usable) in mirrored.legs.iter().zip(self.usable(vg, mirrored, known, Some(top))?) {
             let image = self.mapper.status(&dm_uuid(vg, leg.image)).at(&lv.name)?;
@@ -410,7 +411,9 @@ fn table(
             let parts = legs.iter().enumerate().flat_map(|(index, leg)| leg.parts().map(move |part| (index, part)));
             let devices: Vec<_> = parts.map(|(index, part)| device(index, part)).collect();
             let mut settings: Vec<_> = rebuilt.iter().map(|index| format!("rebuild {index}")).collect();
-            settings.extend((plan.grows && vg.is_clustered()).then(|| GROWS.into()));
+            let is_whole = order.len() == legs.len() && !order.iter().any(|index| plan.running.is_old(*index));
+            let mark = if plan.grows { Some(GROWS) } else { is_whole.then_some(WHOLE) };
+            settings.extend(mark.filter(|_| vg.is_clustered()).map(String::from));
             settings.extend((*max_rate > 0).then(|| format!("max_recovery_rate {max_rate}")));
             settings.extend(write_mostly.iter().map(|index| format!("write_mostly {index}")));
             settings.push(format!("region_size {region_size}"));

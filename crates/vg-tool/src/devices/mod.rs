@@ -7,6 +7,7 @@
 //! legs       chooses the legs of a mirrored volume, and writes their record and metadata
 //! moving     the device of a volume whose extents move to another disk
 //! park       the device of a mirrored volume while its domain moves
+//! ending     keeps the orderly end of a mirror from looking like a crash
 //! written    where a mirrored volume was written since its last backup
 //! settle     makes the kernel's devices agree with the layers
 //! intent     lets the next command finish the work of a killed command
@@ -14,6 +15,7 @@
 //! kernel     device-mapper and udev
 //! ```
 
+mod ending;
 mod family;
 mod first;
 mod flush;

@@ -47,6 +47,7 @@ impl Activation<'_> {
         let is_there = self.mapper.status(&layers[1].uuid).at(&name)?.is_some_and(|info| info.live_table);
         let reached = top(self.mapper, vg, lv)?.and_then(|top| top.recovered());
         work.pause(&front, false)?;
+        self.shed_bits(&mut work, vg, lv)?;
         let written = Written::read(self.mapper, vg, lv);
         work.build(vg, &layers[..if is_there { 1 } else { 2 }], |layer| self.own(layer))?;
         self.mapper.suspend(&front, false).at(&name)?;

@@ -213,3 +213,12 @@ fn a_stopped_resync_begins_again_in_full_when_its_source_has_no_bad_sector() {
     assert_eq!(case.steps(), ["the resync of b has stopped, and begins again", "let go b b-meta", "Reload"]);
     assert!(case.mirror.legs[1].rebuild);
 }
+
+#[test]
+fn a_table_that_has_resynced_is_replaced_once_its_leg_is_recorded() {
+    let mut case = Case::new();
+    (case.mirror.legs[1].copy.state, case.table.keeps_bits) = (State::Stale, true);
+    assert_eq!(case.steps(), ["b is current", "Heal"]);
+    case.gates.get_mut("b-meta").unwrap().gate.failed = true;
+    assert_eq!(case.steps(), [""; 0], "vg-tool would wait at that gate");
+}
