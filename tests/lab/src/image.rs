@@ -75,11 +75,11 @@ fn link(boot: &Path, files: [PathBuf; 3]) -> Result<()> {
     Ok(())
 }
 
-/// Each release of Debian has a cache of its own.
+/// Each release of Debian has a cache of its own, and so have its backports.
 fn cache_dir() -> Result<PathBuf> {
     let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let dir = set("FIVENINES_CACHE").or_else(|| Some(set("HOME")?.join(".cache/fivenines")));
-    let release = script("release").arg("suite").stdout(Stdio::piped()).stderr(Stdio::inherit()).output()?;
+    let release = script("release").arg("kernel").stdout(Stdio::piped()).stderr(Stdio::inherit()).output()?;
     succeeded(release.status).context("release")?;
     let suite = String::from_utf8_lossy(&release.stdout);
     Ok(dir.context("neither FIVENINES_CACHE nor HOME is set")?.join("lab").join(suite.trim()))
