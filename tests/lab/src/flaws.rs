@@ -2,6 +2,8 @@
 //!
 //! ```text
 //! bad-N   the sector at byte N cannot be read. A write to it removes the file, as a disk replaces the sector
+//! lost-N  the next write to the sector at byte N gets no further than the cache. The file is then renamed to:
+//! flush   the next flush fails, and removes the file
 //! slow    each request takes as many milliseconds as the file says
 //! frozen  each write fails, as on a worn SSD
 //! dead    each request fails
@@ -12,6 +14,7 @@
 
 use std::io::{self, Read, Write};
 use std::net::Shutdown;
+use std::ops::Range;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::os::unix::process::CommandExt;
@@ -87,6 +90,9 @@ pub fn relay(server: &Path, folder: &Path) -> Result<()> {
             more(&mut bytes, if kind == WRITE { length } else { 0 })?;
             if fails(folder, kind, offset..offset + length) {
                 bytes[4] |= UNKNOWN_FLAG;
+            } else if kind == WRITE {
+                let data = bytes.len() - usize::try_from(length)?;
+                lose(folder, offset, &mut bytes[data..])?;
             }
             delay = fs::read_to_string(folder.join("slow")).ok().and_then(|text| text.trim().parse().ok());
         }
@@ -106,17 +112,30 @@ fn number(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
-fn fails(folder: &Path, kind: u64, bytes: std::ops::Range<u64>) -> bool {
-    let is_met = |file: &fs::DirEntry| {
-        let place = file.file_name().to_str().and_then(|name| name.strip_prefix("bad-")?.parse().ok());
-        place.is_some_and(|place| bytes.contains(&place))
-    };
-    let mut bad = fs::read_dir(folder).into_iter().flatten().flatten().filter(is_met);
+/// The files with this prefix that name one of these bytes, each with its byte.
+fn flaws(folder: &Path, prefix: &str, bytes: Range<u64>) -> impl Iterator<Item = (PathBuf, u64)> {
+    fs::read_dir(folder).into_iter().flatten().flatten().filter_map(move |file| {
+        let place = file.file_name().to_str()?.strip_prefix(prefix)?.parse().ok()?;
+        bytes.contains(&place).then(|| (file.path(), place))
+    })
+}
+
+/// Turns the sectors of a write at `offset` into zeros that the disk is going to lose.
+fn lose(folder: &Path, offset: u64, data: &mut [u8]) -> Result<()> {
+    for (file, place) in flaws(folder, "lost-", offset..offset + data.len() as u64) {
+        data.iter_mut().skip(usize::try_from(place - offset)?).take(512).for_each(|byte| *byte = 0);
+        fs::rename(file, folder.join("flush"))?;
+    }
+    Ok(())
+}
+
+fn fails(folder: &Path, kind: u64, bytes: Range<u64>) -> bool {
+    let mut bad = flaws(folder, "bad-", bytes);
     if folder.join("dead").exists() || ![READ, FLUSH].contains(&kind) && folder.join("frozen").exists() {
         return true;
     }
     if kind == WRITE || kind == ZEROS {
-        return bad.any(|file| fs::remove_file(file.path()).is_err());
+        return bad.any(|(file, _)| fs::remove_file(file).is_err());
     }
-    kind == READ && bad.next().is_some()
+    kind == READ && bad.next().is_some() || kind == FLUSH && fs::remove_file(folder.join("flush")).is_ok()
 }
