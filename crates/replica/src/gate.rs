@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use nines_sys::dm::{By, Control, Event, Listed, Target};
 
-use crate::host_raid::LEGS;
+use crate::host_raid::{LEGS, maps_legs};
 
 /// The device behind a gate has the volume's name and uuid, with this suffix added.
 pub const BEHIND: &str = "-path";
@@ -88,9 +88,11 @@ impl Gate {
         let legs: BTreeMap<_, _> = legs.collect();
         let is_idle = |(id, _): &(&str, &Listed)| {
             legs.get(id).is_some_and(|legs| {
-                let table = control.table(By::Uuid(&format!("LVM-{id}{BEHIND}")), false).unwrap_or_default();
-                let params = format!("{}:{} 0", legs.major, legs.minor);
-                table.iter().any(|target| target.kind == "linear" && target.params == params)
+                let table = |layer| control.table(By::Uuid(&format!("LVM-{id}{layer}")), false).unwrap_or_default();
+                // With a snapshot, the target in between is `snapshot-origin` or `snapshot-merge`.
+                let numbers = format!("{}:{}", legs.major, legs.minor);
+                let is_on_legs = |target: &Target| target.params.split(' ').next() == Some(&numbers);
+                table(BEHIND).iter().any(is_on_legs) && maps_legs(&table(LEGS))
             })
         };
         let behind = behind.filter(|gate| is_idle(gate) == idle);

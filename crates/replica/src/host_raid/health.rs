@@ -116,6 +116,14 @@ impl Top {
     }
 }
 
+/// Whether this table of the device [`LEGS`](super::LEGS) is that of a mirrored volume, and not of a snapshot's plain origin.
+#[must_use]
+pub fn maps_legs(table: &[Target]) -> bool {
+    // A leg that runs alone is mapped from its first sector. The extents of an origin never begin there.
+    let is_alone = |target: &Target| target.kind == "linear" && target.params.ends_with(" 0");
+    table.iter().any(|target| ["raid", "mirror", "flakey"].contains(&&*target.kind) || is_alone(target))
+}
+
 fn ratio(text: &str) -> Option<(u64, u64)> {
     let (done, all) = text.split_once('/')?;
     Some((done.parse().ok()?, all.parse().ok()?))

@@ -8,7 +8,7 @@ pub mod parked;
 mod plan;
 mod write_mostly;
 
-pub use health::{GROWS, Health, Top, WHOLE};
+pub use health::{GROWS, Health, Top, WHOLE, maps_legs};
 pub use plan::{Found, Plan, needs_metas, plan, resume};
 pub use write_mostly::safe_marks;
 

@@ -5,7 +5,7 @@ use lvm2_format::{Lv, Vg};
 use replica::gate::{BEHIND, FOR_STANDBY};
 
 use super::intent::Intent;
-use super::mirror::{legs_uuid, not_shared, was_mirrored};
+use super::mirror::{legs_uuid, not_shared, top, was_mirrored};
 use super::settle::{Own, Work, active};
 use super::snapshot::{COW, has_expired, is_merging};
 use super::stack::{Layer, Stack, Table, mappable, possible};
@@ -301,9 +301,14 @@ impl<'a> Activation<'a> {
             work.pause(&self.front(vg, legs.lv)?, false)?;
         }
         let built = self.mirror(work, vg, legs).and_then(|()| work.build(vg, layers, |layer| self.own(layer)));
-        let built = built.and_then(|()| gate::set_queueing(self.mapper, vg, legs.lv, false).at(&legs.name));
+        // With one copy the old gate of a converted volume keeps queueing. One bad sector would fail all requests otherwise.
+        let top = top(self.mapper, vg, legs.lv)?.unwrap_or_default();
+        let built = built.and_then(|()| match top.whole_legs() {
+            1 => Ok(()),
+            _ => gate::set_queueing(self.mapper, vg, legs.lv, false).at(&legs.name),
+        });
         // Keep the volume suspended if it is still parked, or if its writes would bypass the mirror's resync.
-        if !self.is_parked(legs.lv)? && (built.is_ok() || !self.bypasses_legs(vg, legs.lv)?) {
+        if !top.is_parked && (built.is_ok() || !self.bypasses_legs(vg, legs.lv)?) {
             work.release();
         }
         built

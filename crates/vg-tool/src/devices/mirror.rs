@@ -13,9 +13,9 @@ use std::io;
 use lvm2_edit::disks;
 use lvm2_format::mirrored::{Kind, Leg, Mirrored};
 use lvm2_format::{Lv, Vg};
-use nines_sys::dm::{Info, Target};
+use nines_sys::dm::Info;
 use replica::gate::BEHIND;
-use replica::host_raid::{GROWS, Health, LEGS, Plan, Top, WHOLE};
+use replica::host_raid::{GROWS, Health, LEGS, Plan, Top, WHOLE, maps_legs};
 
 use super::kernel::Undisturbed;
 use super::settle::Work;
@@ -55,9 +55,7 @@ pub(super) fn was_mirrored(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<
     if !vg.is_clustered() || lv.kind() != "striped" || mapper.status(&legs)?.is_none() {
         return Ok(false);
     }
-    // A leg that runs alone is mapped from its first sector. The extents of a snapshot's origin never begin there.
-    let maps_legs = |it: &Target| it.kind == "raid" || it.kind == "linear" && it.params.ends_with(" 0");
-    Ok(mapper.table(&legs)?.iter().any(maps_legs))
+    Ok(maps_legs(&mapper.table(&legs)?))
 }
 
 /// The device's `major:minor`, as in tables.
