@@ -238,8 +238,8 @@ impl Daemon {
     /// Looks at the gates and does what is due.
     fn round(&mut self) -> anyhow::Result<Rest> {
         let former = std::mem::replace(&mut self.disks, working_disks());
-        if self.disks.iter().any(|disk| !former.contains(disk)) {
-            self.keeper.note_new_disk();
+        for disk in self.disks.iter().filter(|disk| !former.contains(disk)) {
+            self.keeper.note_new_disk(self.started.elapsed(), disk.owner().as_deref());
             self.refreshes.forget_pauses();
         }
         if let Some(thread) = self.healing.take_if(|thread| thread.is_finished()) {

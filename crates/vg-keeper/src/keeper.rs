@@ -44,6 +44,8 @@ pub struct Rounds {
     /// The end of the same grace period for the disks of a lost host. This period is short if quorum was lost only
     /// briefly, as in an election.
     settled_for_lost: Duration,
+    /// For each host whose disk has appeared within the grace period: until when its gates may take to open.
+    returning: BTreeMap<String, Duration>,
     /// When quorum was lost. `None`: the cluster has quorum.
     alone: Option<Duration>,
     /// Whether the disks of all other hosts were down at the last look.
@@ -72,16 +74,16 @@ pub struct Rounds {
 impl Rounds {
     /// Whether the guest may stop waiting for the disk behind this gate, and run degraded (see [`Seen::tried`]). `home`
     /// is the disk's host. If that host is fenced, this is true at once, because the host serves no disks until it has
-    /// booted. Otherwise two things are needed: the grace period after a network outage is over, and either the host is
-    /// lost or vg-keeper has recently tried to reconnect the disk.
+    /// booted. Otherwise two things are needed: the grace period after a network outage is over, also for a disk that has
+    /// just used it to come back, and either the host is lost or vg-keeper has recently tried to reconnect the disk.
     pub fn was_tried(&mut self, now: Duration, gate: &Gate, home: Option<&str>) -> bool {
         if !gate.failed && self.tried.get(&gate.id).is_some_and(|tried| now >= *tried + STEADY) {
             self.tried.remove(&gate.id);
         }
         let (known, home) = (&self.view.known, home.unwrap_or_default());
-        known.fenced.contains(home)
-            || known.lost.contains(home) && now >= self.settled_for_lost
-            || self.tried.contains_key(&gate.id) && now >= self.settled
+        let is_late = known.lost.contains(home) && now >= self.settled_for_lost
+            || self.tried.contains_key(&gate.id) && now >= self.settled;
+        known.fenced.contains(home) || is_late && self.returning.get(home).is_none_or(|until| now >= *until)
     }
 
     /// For how many seconds the disk behind this gate has been failing.
@@ -216,9 +218,13 @@ impl Rounds {
         self.unchanged = now;
     }
 
-    /// Notes that a disk has appeared, so that guests need not wait for the next regular attempt to reconnect it.
-    pub fn note_new_disk(&mut self) {
+    /// Notes that a disk of this `owner` has appeared, so that guests need not wait for the next regular attempt to
+    /// reconnect it.
+    pub fn note_new_disk(&mut self, now: Duration, owner: Option<&str>) {
         self.has_new_disk = true;
+        if let Some(host) = owner.and_then(|owner| self.view.known.owners.get(owner)).filter(|_| now < self.settled) {
+            self.returning.insert(host.clone(), now + SETTLE);
+        }
     }
 
     /// Makes the next round ask the cluster again, because the cached state may be out of date.
@@ -261,7 +267,10 @@ impl Rounds {
             }
             Step::Revive { ids } => {
                 ids.retain(|id| !self.held.contains(id));
-                ids.iter().any(|id| self.has_new_disk || is_due(id, AGAIN))
+                // The first attempt may find a disk that is back, but whose label is not read yet.
+                let until = |id: &String| self.returning.get(gates[id].home.as_ref()?);
+                let is_back = |id: &String| self.unreached.contains(id) && until(id).is_some_and(|until| now < *until);
+                ids.iter().any(|id| self.has_new_disk || is_back(id) || is_due(id, AGAIN))
             }
             Step::Record { .. } | Step::Fail { .. } | Step::Pause { .. } | Step::Resume { .. } => true,
         });
@@ -333,6 +342,19 @@ mod tests {
         keeper.view.known.lost.insert("n2".into());
         keeper.revived(at(181), &["m1".to_owned()]);
         assert_eq!([239, 240].map(|second| keeper.was_tried(at(second), &gate, Some("n2"))), [false, true]);
+    }
+
+    #[test]
+    fn a_disk_that_is_back_just_in_time_gets_the_time_to_open_its_gates() {
+        let gate = Gate { id: "m1".into(), failed: true, ..Gate::default() };
+        let (mut keeper, at) = (Rounds::default(), Duration::from_secs);
+        [0, 75].into_iter().for_each(|second| keeper.learn(at(second), None));
+        keeper.revived(at(75), &["m1".to_owned()]);
+        keeper.view.known.owners.insert("owner".into(), "n2".into());
+        keeper.note_new_disk(at(112), Some("owner"));
+        assert_eq!(["n2", "n3"].map(|home| keeper.was_tried(at(121), &gate, Some(home))), [false, true]);
+        keeper.note_new_disk(at(121), Some("owner"));
+        assert!(keeper.was_tried(at(122), &gate, Some("n2")), "a disk that comes and goes gets no more");
     }
 
     #[test]
