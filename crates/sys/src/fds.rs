@@ -1,4 +1,4 @@
-//! Passing open descriptors to another process over a Unix socket.
+//! Passing open descriptors to another process over a Unix socket, and keeping them from a thread.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
@@ -42,6 +42,23 @@ pub fn receive<const N: usize>(stream: &UnixStream) -> io::Result<[OwnedFd; N]> 
     fds.try_into().map_err(|_| other())
 }
 
+/// Gives the calling thread a table of descriptors of its own, with only `kept` in it. A thread that hangs in the kernel
+/// outlives a kill of its process, and would keep all its sockets and locks. It must not use or open any other file.
+///
+/// # Errors
+/// `ENOSYS`: Linux before 5.9. Nothing has changed then.
+pub fn keep_only(kept: BorrowedFd<'_>) -> io::Result<()> {
+    let kept = kept.as_raw_fd().unsigned_abs();
+    for (first, last) in [(kept + 1, u32::MAX)].into_iter().chain(kept.checked_sub(1).map(|last| (0, last))) {
+        // SAFETY: with CLOSE_RANGE_UNSHARE, close_range(2) closes descriptors only in this thread's copy of the table. So
+        // those that other threads own stay open.
+        if unsafe { libc::syscall(libc::SYS_close_range, first, last, libc::CLOSE_RANGE_UNSHARE) } != 0 {
+            return Err(io::Error::last_os_error());
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -62,6 +79,19 @@ mod tests {
         let mut text = String::new();
         reader.read_to_string(&mut text).unwrap();
         assert_eq!(text, "through");
+    }
+
+    #[test]
+    fn a_thread_with_its_own_table_keeps_no_other_file_open() {
+        let ((mut reader, mut writer), (kept, mut peer)) = (pipe().unwrap(), UnixStream::pair().unwrap());
+        std::thread::scope(|scope| {
+            scope.spawn(|| keep_only(kept.as_fd()).and_then(|()| (&kept).write_all(b"!")).and((&kept).read_exact(&mut [0])));
+            peer.read_exact(&mut [0]).unwrap();
+            writer.write_all(b"still open here").unwrap();
+            drop(writer);
+            assert_eq!(reader.read_to_end(&mut Vec::new()).unwrap(), 15);
+            peer.write_all(b"!").unwrap();
+        });
     }
 
     #[test]

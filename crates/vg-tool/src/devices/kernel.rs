@@ -181,7 +181,8 @@ impl Mapper for Kernel {
     }
 
     fn clear(&self, uuid: &str) -> io::Result<()> {
-        self.control.clear(By::Uuid(uuid))
+        // A raid table writes its bitmap when it is dropped, even if it has never run.
+        self.patience.call(uuid, |control, by| control.clear(by))
     }
 
     fn suspend(&self, uuid: &str, freeze: bool) -> io::Result<()> {

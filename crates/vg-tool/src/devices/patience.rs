@@ -5,6 +5,7 @@
 //! runs in a thread that the command can leave behind. The intent file then lets a later command finish the work.
 
 use std::cell::RefCell;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -87,7 +88,11 @@ impl Patience {
             return Err(waits());
         }
         let ((done, result), control, own) = (mpsc::channel(), Arc::clone(&self.control), uuid.to_owned());
-        thread::Builder::new().stack_size(STACK).spawn(move || drop(done.send(call(&control, By::Uuid(&own)))))?;
+        thread::Builder::new().stack_size(STACK).spawn(move || {
+            // The group's locks are open files. Without this they would last as long as the call, even after a kill.
+            let _ = nines_sys::fds::keep_only(control.as_fd());
+            drop(done.send(call(&control, By::Uuid(&own))));
+        })?;
         let began = Instant::now();
         loop {
             match result.recv_timeout(LOOK) {
