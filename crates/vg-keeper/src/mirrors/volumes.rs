@@ -45,11 +45,12 @@ impl Volumes {
             // While a linear volume is converted to a mirror, the suspended device is the one behind its old gate.
             let is_changing = [BEHIND, "", LEGS].iter().any(|layer| is_suspended(&format!("{id}{layer}")));
             let Some(top) = Top::of(control, id) else { continue };
+            // A killed vg-tool may have left the legs without the volume's own device. They can fail all the same.
+            let path = format!("/dev/mapper/{}", legs.name.strip_suffix(LEGS).unwrap_or_default());
+            let path = volumes.others.remove(id).unwrap_or(path);
             if top.is_parked {
-                let name = legs.name.strip_suffix(LEGS).unwrap_or_default();
-                volumes.parked.push((id.to_owned(), format!("/dev/mapper/{name}")));
+                volumes.parked.push((id.to_owned(), path.clone()));
             }
-            let Some(path) = volumes.others.remove(id) else { continue };
             let parts = top.parts.iter().filter_map(|(numbers, it)| Some(((*ids.get(numbers)?).to_owned(), *it)));
             let (parts, is_idle) = (parts.collect(), top.action == "idle");
             let (is_raid, keeps_bits) = (top.is_raid, is_idle && top.keeps_bits());

@@ -22,6 +22,14 @@ impl<'a> Activation<'a> {
     /// The volume is of a kind that this program cannot map, another host has it active, or the kernel
     /// refuses a device. The volume is then unlocked again.
     pub fn on(&mut self, lv: &Lv, mode: LvMode) -> Result<()> {
+        match self.try_on(lv, mode) {
+            // Each activation tries the legs first, so the next one leaves the failed one out.
+            Err(_) if self.mapper.take_lost_leg() => self.try_on(lv, mode),
+            result => result,
+        }
+    }
+
+    fn try_on(&mut self, lv: &Lv, mode: LvMode) -> Result<()> {
         let vg = &*self.group.vg;
         if !limits::may_activate(self.conf, vg, lv) {
             return Ok(());

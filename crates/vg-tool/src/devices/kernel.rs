@@ -227,6 +227,10 @@ impl Mapper for Kernel {
         self.patience.await_gates(uuid)
     }
 
+    fn take_lost_leg(&self) -> bool {
+        self.patience.take_lost_leg()
+    }
+
     fn state(&self, uuid: &str) -> io::Result<Vec<Target>> {
         self.control.table(By::Uuid(uuid), true)
     }

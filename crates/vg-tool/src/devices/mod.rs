@@ -97,6 +97,11 @@ pub trait Mapper {
         Ok(())
     }
 
+    /// Whether the first table of a mirror was given up because a leg failed, since this was last asked.
+    fn take_lost_leg(&self) -> bool {
+        false
+    }
+
     fn usage(&self, uuid: &str) -> io::Result<Option<Usage>> {
         Ok(self.state(uuid)?.first().and_then(Usage::of))
     }

@@ -3,16 +3,21 @@
 //!
 //! So such a call is not begun while a gate below the device waits. And because a disk can fail just afterwards, the call
 //! runs in a thread that the command can leave behind. The intent file then lets a later command finish the work.
+//!
+//! A mirror that is starting or ending has no guest's request in its gates. There the command fails the gates itself.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use nines_sys::dm::{By, Control};
+use lvm2_format::name::{dm_name, split_dm_name};
+use nines_proto::records::mirrors::whole_name;
+use nines_sys::dm::{By, Control, Info};
 use replica::gate::Gate;
+use replica::host_raid::{LEGS, maps_legs};
 
 /// How long a command waits for a gate. vg-keeper drops most copies sooner, and other hosts wait a minute for the lock.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -27,11 +32,12 @@ pub struct Patience {
     stuck: RefCell<Vec<String>>,
     /// How long this command has waited for gates.
     waited: RefCell<Duration>,
+    has_lost_leg: Cell<bool>,
 }
 
 impl Patience {
     pub fn new(control: Arc<Control>) -> Self {
-        Self { control, stuck: RefCell::default(), waited: RefCell::default() }
+        Self { control, stuck: RefCell::default(), waited: RefCell::default(), has_lost_leg: Cell::default() }
     }
 
     pub fn is_waiting(&self, uuid: &str) -> bool {
@@ -47,34 +53,73 @@ impl Patience {
         Ok(())
     }
 
-    /// Makes a call about the device `uuid`, unless it waits for a gate too long.
+    /// Makes a call about the device `uuid`, unless it waits for a gate too long. The first table of a mirror waits for none.
     pub fn call<T: Send + 'static>(
         &self,
         uuid: &str,
         call: impl FnOnce(&Control, By<'_>) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        // A table that is only being loaded has nothing below it yet. The first 36 characters are the same in a group.
-        let is_waiting = |gate: &Gate| gate.is_waiting() && uuid.get(4..36) == gate.id.get(..32);
-        self.call_while(uuid, call, || {
-            if Gate::all(&self.control)?.iter().any(is_waiting) { self.spend(LOOK) } else { Ok(()) }
-        })
+        if let Some(info) = self.legs_device(uuid)?.filter(|info| !info.live_table) {
+            let has_failed = Cell::new(false);
+            let result = self.call_while(uuid, call, || {
+                has_failed.set(self.fail_legs(&info.name, &[])? || has_failed.get());
+                self.wait_for_group(uuid)
+            });
+            self.has_lost_leg.set(self.has_lost_leg.get() || has_failed.get());
+            // The table must not run: it would do without a leg that the cluster counts as in sync.
+            return if has_failed.get() { Err(io::Error::other("the disk of a leg has just failed")) } else { result };
+        }
+        self.call_while(uuid, call, || self.wait_for_group(uuid))
     }
 
-    /// Removes a device. If it combines the legs of a volume that nobody uses, only the kernel's own requests can wait in
-    /// their gates, and these are failed.
+    /// Whether a leg has failed during the first table of a mirror, since this was last asked.
+    pub fn take_lost_leg(&self) -> bool {
+        self.has_lost_leg.take()
+    }
+
+    /// Removes a device, without waiting for the legs of a mirror that nobody uses.
     pub fn remove<T: Send + 'static>(
         &self,
         uuid: &str,
         remove: impl FnOnce(&Control, By<'_>) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let (control, by) = (&*self.control, By::Uuid(uuid));
-        let has_legs = control.table(by, false)?.iter().any(|target| ["raid", "mirror"].contains(&&*target.kind));
-        if !has_legs || control.status(by)?.is_none_or(|info| info.open_count > 0) {
-            return self.call(uuid, remove);
+        let Some(info) = self.control.status(By::Uuid(uuid))? else { return self.call(uuid, remove) };
+        if uuid.ends_with(LEGS) && info.open_count == 0 {
+            // A leg that is split off has another name by now.
+            let is_mirror = maps_legs(&self.control.table(By::Uuid(uuid), false)?);
+            let below = if is_mirror { Gate::below(&self.control, uuid) } else { Vec::new() };
+            return self.call_while(uuid, remove, || self.fail_legs(&info.name, &below).and_then(|_| self.wait_for_group(uuid)));
         }
-        let legs = Gate::below(control, uuid);
-        let fail = || legs.iter().filter(|gate| gate.has_failed(control)).try_for_each(|gate| gate.fail(control));
-        self.call_while(uuid, remove, fail)
+        // If a command was killed in that removal, the mirror has no name any more, and still keeps its legs open.
+        if let Some((vg, lv)) = mirror_of(&info.name).filter(|_| info.open_count > 0)
+            && self.control.status(By::Name(&(dm_name(&vg, &lv) + LEGS)))?.is_none()
+        {
+            self.fail_legs(&(dm_name(&vg, &lv) + LEGS), &[])?;
+        }
+        self.call(uuid, remove)
+    }
+
+    fn legs_device(&self, uuid: &str) -> io::Result<Option<Info>> {
+        if uuid.ends_with(LEGS) { self.control.status(By::Uuid(uuid)) } else { Ok(None) }
+    }
+
+    /// Fails the gates whose disks have failed, among `known` and those of the mirror whose legs the device `name` combines.
+    /// No guest may be using it, so that only md's own requests wait there. Returns whether there were any.
+    fn fail_legs(&self, name: &str, known: &[Gate]) -> io::Result<bool> {
+        let volume = name.strip_suffix(LEGS).and_then(split_dm_name);
+        let parts = self.control.list()?.into_iter().filter(|part| volume.is_some() && mirror_of(&part.name) == volume);
+        let ids = Vec::from_iter(parts.filter_map(|part| Some(part.uuid?.strip_prefix("LVM-")?.to_owned())));
+        let is_leg = |gate: &Gate| ids.contains(&gate.id) || known.iter().any(|known| known.id == gate.id);
+        let failed = Vec::from_iter(Gate::all(&self.control)?.into_iter().filter(|gate| gate.failed && is_leg(gate)));
+        failed.iter().try_for_each(|gate| gate.fail(&self.control))?;
+        Ok(!failed.is_empty())
+    }
+
+    /// Spends patience if any gate of the device's group waits. A table that is only being loaded has nothing below it yet.
+    fn wait_for_group(&self, uuid: &str) -> io::Result<()> {
+        // The first 36 characters of a uuid are the same in a group.
+        let is_waiting = |gate: &Gate| gate.is_waiting() && uuid.get(4..36) == gate.id.get(..32);
+        if Gate::all(&self.control)?.iter().any(is_waiting) { self.spend(LOOK) } else { Ok(()) }
     }
 
     /// Makes a call in a thread, and calls `meanwhile` again and again until the call has ended or that fails.
@@ -115,6 +160,14 @@ impl Patience {
         *waited += time;
         if *waited < PATIENCE { Ok(()) } else { Err(waits()) }
     }
+}
+
+/// The group and the name of the mirrored volume that has a part with this device's name.
+fn mirror_of(name: &str) -> Option<(String, String)> {
+    let (vg, lv) = split_dm_name(name)?;
+    let part = format!("{vg}/{lv}");
+    let (_, whole) = Some(whole_name(&part)).filter(|whole| *whole != part)?.split_once('/')?;
+    Some((vg, whole.to_owned()))
 }
 
 fn waits() -> io::Error {
