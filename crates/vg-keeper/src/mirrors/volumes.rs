@@ -45,6 +45,7 @@ impl Volumes {
             // While a linear volume is converted to a mirror, the suspended device is the one behind its old gate.
             let is_changing = [BEHIND, "", LEGS].iter().any(|layer| is_suspended(&format!("{id}{layer}")));
             let Some(top) = Top::of(control, id) else { continue };
+            let is_changing = is_changing || top.has_grown;
             // A killed vg-tool may have left the legs without the volume's own device. They can fail all the same.
             let path = format!("/dev/mapper/{}", legs.name.strip_suffix(LEGS).unwrap_or_default());
             let path = volumes.others.remove(id).unwrap_or(path);

@@ -315,8 +315,9 @@ impl<'a> Activation<'a> {
             1 => Ok(()),
             _ => gate::set_queueing(self.mapper, vg, legs.lv, false).at(&legs.name),
         });
-        // Keep the volume suspended if it is still parked, or if its writes would bypass the mirror's resync.
-        if !top.is_parked && (built.is_ok() || !self.bypasses_legs(vg, legs.lv)?) {
+        // Keep the volume suspended if it is still parked, or if its writes would bypass the mirror's resync or its bitmap.
+        // vg-keeper then has it refreshed.
+        if !top.is_parked && !top.has_grown && (built.is_ok() || !self.bypasses_legs(vg, legs.lv)?) {
             work.release();
         }
         built

@@ -112,13 +112,13 @@ impl Activation<'_> {
             self.load_legs(work, vg, layer, &mirrored)?;
         }
         // The next table grows too if the kernel had not yet written the new size.
-        for _ in 0..GROWTHS {
+        for _ in 0..=GROWTHS {
             if !top(self.mapper, vg, layer.lv)?.is_some_and(|top| top.has_grown) {
-                break;
+                return Ok(());
             }
             self.load_legs(work, vg, layer, &mirrored)?;
         }
-        Ok(())
+        Err(Stop::failed(format_args!("{}/{}: the kernel does not note its new size.", vg.name, layer.lv.name)))
     }
 
     /// Loads a table with the usable legs. Returns whether a failed part was removed.
