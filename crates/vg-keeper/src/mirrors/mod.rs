@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use nines_cli::{log, now};
 use nines_sys::dm::Control;
-use replica::host_raid::RESYNCS;
+use replica::host_raid::{Health, RESYNCS, Top};
 
 use crate::cluster::Cluster;
 use crate::known::View;
@@ -98,8 +98,14 @@ fn has_waiting_request(device: &Device, gates: &Gates) -> bool {
     device.table.parts.keys().any(is_closed) && Load::of_numbers(device.numbers).is_some_and(|load| load.under_way > 0)
 }
 
-/// Fails the gates of these parts. Returns whether that has succeeded for any.
-fn fail(control: &Control, sectors: &Sectors, gates: &Gates, ids: &[String]) -> bool {
+/// Fails the gates of these parts of a volume. Returns whether that has succeeded for any.
+fn fail(control: &Control, sectors: &Sectors, (gates, device): (&Gates, &Device), ids: &[String]) -> bool {
+    // If md has dropped a leg since the table was read, these may be all that it has left. The next round sees that.
+    let dead = |health: &&Health| **health == Health::Dead;
+    let before = device.table.parts.values().filter(dead).count();
+    if Top::of(control, &device.id).is_some_and(|top| top.parts.values().filter(dead).count() > before) {
+        return false;
+    }
     let fail = |id: &&String| {
         sectors.fail(control, &gates[*id].gate).inspect_err(|error| log(format_args!("gate of {id}: {error}"))).is_ok()
     };
@@ -150,7 +156,7 @@ impl Mirrors {
         // Each record waits for the disks of a majority. A guest that begins to write meanwhile is the next one.
         while !steps.is_empty() {
             let next = steps.iter().position(|(_, device, ..)| has_waiting_request(device, gates)).unwrap_or(0);
-            let (index, Device { path, table, .. }, step, is_long) = steps.remove(next);
+            let (index, device @ Device { path, table, .. }, step, is_long) = steps.remove(next);
             let stored = &mut view.known.mirrors[index];
             let is_same = |(revision, due, _): &&(u64, Step, Instant)| {
                 *revision == stored.revision && std::mem::discriminant(due) == std::mem::discriminant(&step)
@@ -168,7 +174,7 @@ impl Mirrors {
                         if let Some(Step::Fail(ids)) =
                             decide(&LegFacts { mirror, gates, table, known, now: now() }, true)
                         {
-                            fail(control, sectors, gates, &ids);
+                            fail(control, sectors, (gates, device), &ids);
                         }
                     }
                     Err(error) => {
@@ -178,7 +184,7 @@ impl Mirrors {
                         stored.mirror.legs.clear();
                     }
                 },
-                Step::Fail(ids) => done |= fail(control, sectors, gates, &ids),
+                Step::Fail(ids) => done |= fail(control, sectors, (gates, device), &ids),
                 Step::Reload if self.swaps.get(&stored.id).is_some_and(|swap| !swap.is_finished()) => {}
                 Step::Reload if stored.mirror.parts().any(passes_errors) && since.elapsed() >= HELD => {
                     match alone::go_on(control, cluster, stored, gates) {

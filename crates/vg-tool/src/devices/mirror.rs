@@ -83,7 +83,7 @@ impl<'a> Stack<'a> {
 
 /// The state of a part of a mirrored volume on this host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+pub(super) enum State {
     /// The part has a device that works, or whose requests wait in its gate.
     Running,
     /// The part has a device that has returned errors to the kernel.
@@ -186,7 +186,7 @@ impl Activation<'_> {
         }
         let changes = (former.is_none() && self.accept_stale.is_none()).then(|| record.changes()).flatten();
         let mut usable = self.usable(vg, mirrored, (&record, unfit), running.as_ref())?;
-        if let Some(index) = self.wrongly_dropped(vg, mirrored, &record, running.as_ref())? {
+        if let Some(index) = self.last_resort(vg, mirrored, &record, running.as_ref())? {
             usable = (0..usable.len()).map(|other| other == index).collect();
             record.trust_only(index, "its disk failed");
         }
@@ -337,26 +337,7 @@ impl Activation<'_> {
         Ok(record.mirror().usable(&mirrored.legs.iter().enumerate().map(is_usable).collect::<Result<Vec<_>>>()?))
     }
 
-    /// The only leg in sync, if the kernel has dropped it for a bad sector and has kept a failed leg instead. No write has
-    /// succeeded since, so a new table can go on with it.
-    fn wrongly_dropped(
-        &self,
-        vg: &Vg,
-        mirrored: &Mirrored<'_>,
-        record: &Record<'_>,
-        top: Option<&Top>,
-    ) -> Result<Option<usize>> {
-        let current = Vec::from_iter((0..mirrored.legs.len()).filter(|index| !record.mirror().is_old(*index)));
-        let (&[only], true) = (&current[..], top.is_some_and(|top| top.is_raid)) else { return Ok(None) };
-        for (index, leg) in mirrored.legs.iter().enumerate() {
-            if (self.state_of(vg, leg.image, None)? == State::Running) != (index == only) {
-                return Ok(None);
-            }
-        }
-        Ok((self.state_of(vg, mirrored.legs[only].image, top)? == State::Failed).then_some(only))
-    }
-
-    fn state_of(&self, vg: &Vg, part: &Lv, top: Option<&Top>) -> Result<State> {
+    pub(super) fn state_of(&self, vg: &Vg, part: &Lv, top: Option<&Top>) -> Result<State> {
         let uuid = dm_uuid(vg, part);
         let Some(info) = self.mapper.status(&uuid).at(&part.name)?.filter(|info| info.live_table) else {
             return Ok(if self.is_missing(vg, part) { State::Missing } else { State::InReach });

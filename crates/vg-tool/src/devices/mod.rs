@@ -7,6 +7,7 @@
 //! legs       chooses the legs of a mirrored volume, and writes their record and metadata
 //! moving     the device of a volume whose extents move to another disk
 //! park       the device of a mirrored volume while its domain moves
+//! dropped    chooses a leg when md and the cluster have each given up another one
 //! ending     keeps the orderly end of a mirror from looking like a crash
 //! written    where a mirrored volume was written since its last backup
 //! settle     makes the kernel's devices agree with the layers
@@ -15,6 +16,7 @@
 //! kernel     device-mapper and udev
 //! ```
 
+mod dropped;
 mod ending;
 mod family;
 mod first;
