@@ -140,6 +140,30 @@ impl<'a> Record<'a> {
         }
     }
 
+    /// Notes that the leg `index` is about to get bytes past md, so that no bitmap has a bit for them. Each other leg gets
+    /// a full resync, unless it is in sync and `in_reach`. A leg that is `in_table` has to leave it for that.
+    ///
+    /// # Errors
+    /// The record was not written.
+    pub fn note_bypass(&mut self, index: usize, in_reach: &[bool], in_table: &[bool]) -> Result<()> {
+        let (before, mut leaving) = (self.mirror.clone(), Vec::new());
+        for (other, leg) in self.mirror.legs.iter_mut().enumerate().filter(|_| before.legs[index].copy.is_in_sync()) {
+            // A full resync cannot have got past a bad sector.
+            if other != index && !(leg.copy.is_in_sync() && in_reach[other]) && (leg.copy.is_in_sync() || !leg.rebuild) {
+                leaving.extend(in_table[other].then(|| leg.copy.id.clone()));
+                leg.mark(false, now(), "bad sectors of another leg were given up");
+                (leg.rebuild, self.mirror.log_is_old) = (true, true);
+            }
+        }
+        if let Ok(next) = self.mirror.after_distrusting(&leaving, now()) {
+            self.mirror = next;
+        }
+        for leg in self.mirror.legs.iter_mut().filter(|leg| leaving.contains(&leg.copy.id)) {
+            leg.copy.why = REBUILDING.into();
+        }
+        if self.mirror == before { Ok(()) } else { self.put() }
+    }
+
     pub fn is_replaced(&self, leg: usize) -> bool {
         self.mirror.legs[leg].copy.state == State::Replaced
     }

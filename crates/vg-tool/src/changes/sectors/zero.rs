@@ -3,6 +3,7 @@
 
 use lvm2_edit::disks;
 use lvm2_format::Lv;
+use lvm2_format::mirrored::Mirrored;
 use md_format::Medium;
 use md_format::superblock::Patch;
 use nines_proto::records::unreadable::{PAGE, Searched, Unreadable};
@@ -15,6 +16,7 @@ use crate::args::stop::{Context, Result, Stop};
 use crate::changes::opened::{Opened, Purpose};
 use crate::changes::session::Session;
 use crate::changes::{forward, guest_md};
+use crate::cluster::legs::Record;
 use crate::cluster::lock::Cluster;
 use crate::disks::missing;
 
@@ -29,7 +31,7 @@ pub fn zero_unreadable(session: &Session, group: &str, volume: &str) -> Result<(
         let (vg, older) = (opened.vg(), older(session, &mut opened, &part)?);
         if disks(&vg, &part).iter().any(|pv| opened.group().unwritable.contains(&vg.pvs[*pv].id)) {
             older.check_in_reach()?;
-            unwritable = Some(vg.id_of(&part));
+            unwritable = Some(part);
         }
         pages += record.pages.len();
         offers.extend(older.names().map(str::to_owned));
@@ -53,8 +55,10 @@ pub fn zero_unreadable(session: &Session, group: &str, volume: &str) -> Result<(
     if !session.options.has("yes") && !ask(format_args!("{which} of {name} {fate} Go on?")) {
         return Err(Stop::failed(format_args!("Logical volume {name} not changed.")));
     }
-    if let Some(id) = unwritable {
-        Unreadable::give_up(&mut Cluster::join()?.client, &id).at(&name)?;
+    if let Some(part) = unwritable {
+        let opened = open(session, group)?;
+        note_bypass(session, &opened, &part)?;
+        Unreadable::give_up(&mut Cluster::join()?.client, &opened.vg().id_of(&part)).at(&name)?;
         session.say.result(format_args!("{name}: its disk cannot be written, so that happens as it is copied."));
         return Ok(());
     }
@@ -100,6 +104,17 @@ fn recorded(opened: &mut Opened, volume: &str) -> Result<Vec<(Lv, Unreadable)>> 
     Ok(found)
 }
 
+/// Keeps the other legs from counting as equal to `part`, whose bad sectors are about to get other bytes.
+fn note_bypass(session: &Session, opened: &Opened, part: &Lv) -> Result<()> {
+    let vg = opened.vg();
+    let Some((lv, mirrored)) = vg.whole(part).and_then(|lv| Some((lv, Mirrored::of(&vg, lv)?))) else { return Ok(()) };
+    let images = || mirrored.legs.iter().map(|leg| leg.image);
+    let Some(index) = images().position(|image| image.id == part.id) else { return Ok(()) };
+    let in_reach = Vec::from_iter(images().map(|image| missing::check_volume(opened.group(), &vg, image).is_ok()));
+    let in_table = images().map(|image| Ok(session.is_active(&vg, image)?.is_some())).collect::<Result<Vec<_>>>()?;
+    Record::read(&vg, lv, &mirrored)?.note_bypass(index, &in_reach, &in_table)
+}
+
 /// Writes a page again if it is still unreadable. An active volume is suspended meanwhile, so that no write is lost.
 fn write_again(session: &Session, opened: &mut Opened, part: &Lv, page: u64) -> Result<()> {
     let vg = opened.vg();
@@ -107,7 +122,7 @@ fn write_again(session: &Session, opened: &mut Opened, part: &Lv, page: u64) -> 
     missing::check_volume(opened.group(), &vg, part)?;
     let own = opened.world.striped_extents(&vg, part).ok_or("has no extents of its own").at(&name)?;
     let (others, older) = (Others::of(opened, part)?, older(session, opened, part)?);
-    let write = || {
+    let write = |opened: &Opened| {
         if own.read(page, PAGE).is_ok() {
             session.say.result(format_args!("{name}: byte {page} can be read again."));
             return Ok(());
@@ -118,6 +133,7 @@ fn write_again(session: &Session, opened: &mut Opened, part: &Lv, page: u64) -> 
         let mut collected = others.page(&own, page);
         if !collected.lost.is_empty() {
             older.check_in_reach()?;
+            note_bypass(session, opened, part)?;
         }
         let lines = older.fill(page, &mut collected);
         own.write(&Patch { place: page, bytes: collected.bytes })
@@ -132,10 +148,10 @@ fn write_again(session: &Session, opened: &mut Opened, part: &Lv, page: u64) -> 
         Ok(())
     };
     if !session.has_devices(&vg, part)? {
-        return write();
+        return write(opened);
     }
     let activation = opened.activation(session)?;
     let held = activation.extents_device(part)?.map_or(Ok(()), |uuid| activation.hold(part, &uuid));
-    let written = held.and_then(|()| write());
+    let written = held.and_then(|()| write(opened));
     opened.finish_devices(session).and(written)
 }
