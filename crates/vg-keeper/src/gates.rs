@@ -16,6 +16,7 @@ use crate::disks::Targets;
 use crate::guest_md::compare::Comparisons;
 use crate::keeper::{Gates, Rounds};
 use crate::known::Known;
+use crate::legs::LegFacts;
 use crate::load::Load;
 use crate::look::Reader;
 use crate::mirrors::{Device, Progress};
@@ -157,10 +158,15 @@ impl Watched {
     /// Goes on with the searches for bad sectors, and tells what stands still. An error is logged, and the next round
     /// tries again.
     pub fn tend(&mut self, control: &Control, now: Duration, keeper: &Rounds, (gates, devices): (&Gates, &[Device])) {
-        self.progress.note(now, devices.iter().map(|device| (device.id.as_str(), &device.table)));
-        let tended = self.sectors.tend_idle(control, &keeper.view.known, !devices.is_empty());
+        let known = &keeper.view.known;
+        let awaits_source = |Device { id, table, .. }: &Device| {
+            let facts = |mirror| LegFacts { mirror, gates, table, known, now: 0 };
+            !known.unreadable.is_empty() && known.mirrors.iter().any(|it| it.id == *id && facts(&it.mirror).awaits_source())
+        };
+        self.progress.note(now, devices.iter().map(|device| (device.id.as_str(), &device.table, awaits_source(device))));
+        let tended = self.sectors.tend_idle(control, known, !devices.is_empty());
         let tended = tended.and_then(|()| self.search(now, keeper, gates));
-        let tended = tended.and_then(|()| self.sectors.follow_kernel(control, &keeper.view.known, gates));
+        let tended = tended.and_then(|()| self.sectors.follow_kernel(control, known, gates));
         self.trouble.report("bad sectors: ", &tended.err().map(|error| error.to_string()).unwrap_or_default());
 
         let stall = |kind, id: &str, detail: Option<&String>| {

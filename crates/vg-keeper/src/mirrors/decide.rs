@@ -91,7 +91,7 @@ pub enum Step {
 /// The next step. The record must have been read before the table.
 #[must_use]
 pub fn decide(facts: &LegFacts<'_>, quorate: bool) -> Option<Step> {
-    let LegFacts { mirror, gates, table, known, .. } = facts;
+    let LegFacts { mirror, gates, table, .. } = facts;
     // Without quorum, do nothing: the cached record may be out of date.
     if !quorate {
         return None;
@@ -101,6 +101,9 @@ pub fn decide(facts: &LegFacts<'_>, quorate: bool) -> Option<Step> {
     let lost = mirror.legs.iter().filter(is_old).filter(is_lost);
     let log = mirror.log.iter().filter(|log| facts.is_broken(log));
     let holds = |id: &&String| gates.get(*id).is_some_and(|seen| seen.gate.holds);
+    if let Some(step) = facts.note_failed_resync() {
+        return Some(step);
+    }
     let going: Vec<_> = lost.flat_map(Leg::parts).chain(log).filter(holds).cloned().collect();
     if !going.is_empty() {
         return Some(Step::Fail(going));
@@ -112,8 +115,7 @@ pub fn decide(facts: &LegFacts<'_>, quorate: bool) -> Option<Step> {
         return (facts.has_truth() || facts.has_kept_wrong_leg()).then_some(Step::Reload);
     }
     // A leg outside the table may still have gates, if vg-tool was killed after it had created them.
-    let is_outside = |leg: &Leg| !table.parts.contains_key(&leg.copy.id);
-    let may_be_back = |leg: &Leg| !leg.rests && is_outside(leg) && !known.is_away(&leg.copy.home);
+    let may_be_back = |leg: &Leg| facts.may_be_back(leg) && !(leg.rebuild && facts.has_bad_source());
     let is_resynced = table.keeps_bits && mirror.legs.iter().all(|leg| leg.copy.is_in_sync() && facts.works(leg));
     let can_heal = is_resynced || facts.has_truth() && mirror.legs.iter().any(may_be_back);
     facts.restart().or_else(|| facts.take_leg()).or_else(|| facts.follow()).or(can_heal.then_some(Step::Heal))
@@ -136,6 +138,32 @@ impl LegFacts<'_> {
     #[must_use]
     pub fn needs_full_resync(&self) -> bool {
         !self.table.is_raid && self.mirror.log_is_old || self.mirror.legs.iter().any(|leg| leg.rebuild)
+    }
+
+    /// Whether a leg stays out of the table because its full resync could only end at a bad sector of the source.
+    #[must_use]
+    pub fn awaits_source(&self) -> bool {
+        self.has_bad_source() && self.mirror.legs.iter().any(|leg| leg.rebuild && self.may_be_back(leg))
+    }
+
+    fn has_bad_source(&self) -> bool {
+        let mut sources = self.mirror.legs.iter().filter(|leg| leg.copy.is_in_sync());
+        self.mirror.has_current() && sources.all(|leg| self.known.unreadable.contains_key(&leg.copy.id))
+    }
+
+    fn may_be_back(&self, leg: &Leg) -> bool {
+        !leg.rests && !self.table.parts.contains_key(&leg.copy.id) && !self.known.is_away(&leg.copy.home)
+    }
+
+    /// Linux 7.3 does not stop a resync at a bad sector of the source, but drops the sound leg (`raid1.c`,
+    /// `fix_sync_read_error`). It would do so again and again. Like a leg whose resync has stopped, this one begins at zero.
+    fn note_failed_resync(&self) -> Option<Step> {
+        let has_failed = |leg: &Leg| !leg.copy.is_in_sync() && !leg.rebuild && self.table.has_dropped(&leg.copy.id);
+        let index = self.mirror.legs.iter().position(has_failed).filter(|_| self.has_bad_source())?;
+        let mut next = self.mirror.clone();
+        next.legs[index].rebuild = true;
+        let why = format!("the resync of {} has met a bad sector of its source", next.legs[index].copy.volume);
+        Some(Step::Record(next, why))
     }
 
     fn health(&self, id: &str) -> Option<Health> {

@@ -16,11 +16,12 @@ const STALLED: Duration = Duration::from_secs(360);
 pub struct Progress(BTreeMap<String, ((u64, bool), Duration)>);
 
 impl Progress {
-    /// Notes the tables of this host's volumes, each with its id.
-    pub fn note<'a>(&mut self, now: Duration, tables: impl Iterator<Item = (&'a str, &'a Table)>) {
+    /// Notes the tables of this host's volumes, each with its id, and with whether a leg [awaits its
+    /// source](super::decide::LegFacts::awaits_source).
+    pub fn note<'a>(&mut self, now: Duration, tables: impl Iterator<Item = (&'a str, &'a Table, bool)>) {
         let former = std::mem::take(&mut self.0);
-        for (id, table) in tables.filter(|(_, table)| table.is_resyncing() && !table.is_changing) {
-            let state = (table.position, table.has_stopped());
+        for (id, table, waits) in tables.filter(|(_, table, waits)| *waits || table.is_resyncing() && !table.is_changing) {
+            let state = (table.position, waits || table.has_stopped());
             let since = former.get(id).filter(|(before, _)| *before == state).map_or(now, |(_, since)| *since);
             self.0.insert(id.to_owned(), (state, since));
         }

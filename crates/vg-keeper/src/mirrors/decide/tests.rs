@@ -222,3 +222,19 @@ fn a_table_that_has_resynced_is_replaced_once_its_leg_is_recorded() {
     case.gates.get_mut("b-meta").unwrap().gate.failed = true;
     assert_eq!(case.steps(), [""; 0], "vg-tool would wait at that gate");
 }
+
+#[test]
+fn a_leg_that_the_kernel_drops_for_a_bad_sector_of_its_source_waits_until_that_is_gone() {
+    let mut case = Case::new();
+    case.mirror.legs[1].copy.state = State::Stale;
+    case.known.unreadable.insert("a".into(), Default::default());
+    case.remove("b");
+    assert_eq!(case.steps(), ["Heal"], "it may have the sector's bytes");
+    case.gates.extend(["b", "b-meta"].map(|id| (id.to_owned(), well())));
+    case.set("b", Health::Dead);
+    assert_eq!(case.steps(), ["the resync of b has met a bad sector of its source", "let go b b-meta", "Reload"]);
+    case.remove("b");
+    assert_eq!(case.steps(), [""; 0]);
+    case.known.unreadable.clear();
+    assert_eq!(case.steps(), ["Heal"]);
+}
