@@ -85,7 +85,9 @@ mod tests {
     fn a_thread_with_its_own_table_keeps_no_other_file_open() {
         let ((mut reader, mut writer), (kept, mut peer)) = (pipe().unwrap(), UnixStream::pair().unwrap());
         std::thread::scope(|scope| {
-            scope.spawn(|| keep_only(kept.as_fd()).and_then(|()| (&kept).write_all(b"!")).and((&kept).read_exact(&mut [0])));
+            scope.spawn(|| {
+                keep_only(kept.as_fd()).and_then(|()| (&kept).write_all(b"!")).and((&kept).read_exact(&mut [0]))
+            });
             peer.read_exact(&mut [0]).unwrap();
             writer.write_all(b"still open here").unwrap();
             drop(writer);

@@ -1,8 +1,12 @@
 //! Each block device has a folder, whose file `dev` has its numbers. That is its folder in sysfs, except for a remote
 //! disk that leaves sysfs when it fails.
 
+use std::collections::BTreeSet;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
+
+use nix::libc::{major, minor};
 
 use crate::{Disk, nvme};
 
@@ -35,6 +39,24 @@ pub fn is_down(folder: &Path) -> bool {
 #[must_use]
 pub fn whole(folder: &Path) -> &Path {
     folder.parent().filter(|_| folder.join("partition").exists()).unwrap_or(folder)
+}
+
+/// The block device at this path and all devices below it, as folders in sysfs. A partition counts as its disk.
+#[must_use]
+pub fn below(path: &Path) -> BTreeSet<PathBuf> {
+    let mut disks = BTreeSet::new();
+    let device = fs::metadata(path).ok().filter(|file| file.file_type().is_block_device()).map(|file| file.rdev());
+    let folder = device.map(|number| format!("/sys/dev/block/{}:{}", major(number), minor(number)));
+    let mut next: Vec<_> = folder.into_iter().filter_map(|folder| fs::canonicalize(folder).ok()).collect();
+    while let Some(mut folder) = next.pop() {
+        if folder.join("partition").exists() {
+            folder.pop();
+        }
+        let below = fs::read_dir(folder.join("slaves")).into_iter().flatten().flatten();
+        next.extend(below.filter_map(|device| fs::canonicalize(device.path()).ok()));
+        disks.insert(folder);
+    }
+    disks
 }
 
 /// The uuid of a device, if it belongs to device-mapper.

@@ -6,13 +6,10 @@
 //! finish such requests first.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use nix::libc::{major, minor};
-
 use crate::Disk;
+use crate::folder::below;
 use crate::target::{SETTLES, Target};
 
 /// Waits until no late write can land on these devices or the disks below them.
@@ -20,29 +17,12 @@ use crate::target::{SETTLES, Target};
 /// # Errors
 /// A target does not answer, so it may still write.
 pub fn wait_for(devices: impl IntoIterator<Item = PathBuf>) -> Result<(), String> {
-    let used: BTreeSet<_> = devices.into_iter().flat_map(|path| disks(&path)).collect();
+    let used: BTreeSet<_> = devices.into_iter().flat_map(|path| below(&path)).collect();
     if used.is_empty() {
         return Ok(());
     }
-    Target::all()?.iter().try_for_each(|it| settle(it, |export| !disks(Path::new(export)).is_disjoint(&used)))?;
+    Target::all()?.iter().try_for_each(|it| settle(it, |export| !below(Path::new(export)).is_disjoint(&used)))?;
     used.iter().filter_map(|folder| Disk::of(folder)).try_for_each(|disk| disk.driver.settle(&disk))
-}
-
-/// The block device at this path and all devices below it, as folders in sysfs. A partition counts as its disk.
-fn disks(path: &Path) -> BTreeSet<PathBuf> {
-    let mut disks = BTreeSet::new();
-    let device = fs::metadata(path).ok().filter(|file| file.file_type().is_block_device()).map(|file| file.rdev());
-    let folder = device.map(|number| format!("/sys/dev/block/{}:{}", major(number), minor(number)));
-    let mut next: Vec<_> = folder.into_iter().filter_map(|folder| fs::canonicalize(folder).ok()).collect();
-    while let Some(mut folder) = next.pop() {
-        if folder.join("partition").exists() {
-            folder.pop();
-        }
-        let below = fs::read_dir(folder.join("slaves")).into_iter().flatten().flatten();
-        next.extend(below.filter_map(|device| fs::canonicalize(device.path()).ok()));
-        disks.insert(folder);
-    }
-    disks
 }
 
 /// Settles the exports whose paths `used` selects.

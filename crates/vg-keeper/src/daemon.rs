@@ -3,6 +3,8 @@
 use std::io;
 use std::os::fd::AsFd;
 use std::process::{Command, Output, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -30,7 +32,7 @@ use crate::refusing::restore;
 use crate::revive::{close_exchanged, close_idle, revive};
 use crate::stalls::Stalls;
 use crate::throttle::Throttle;
-use crate::{Args, deny, disks, elsewhere, groups, orders, sectors};
+use crate::{Args, deny, disks, elsewhere, flushes, groups, orders, sectors};
 
 /// Time between two rounds (passes of the main loop) when nothing happens.
 const ROUND: Duration = Duration::from_secs(1);
@@ -60,6 +62,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     elsewhere::watch(args.socket.clone()).context("volumes that grow")?;
     let stalls = Stalls::start(args.socket.clone()).context("volumes that stand still")?;
     groups::watch(args.socket.clone(), stalls.clone()).context("volume groups")?;
+    let has_lost_cache = flushes::watch(args.socket.clone(), stalls.clone()).context("failed flushes")?;
     orders::watch(args.socket.clone()).context("commands of other hosts")?;
     let report = Report::start(args.socket.clone()).context("wrong disks")?;
     thread::spawn(load_modules);
@@ -80,6 +83,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         refreshes: Refreshes::default(),
         disks: Vec::new(),
         events: Events::default(),
+        has_lost_cache,
     };
     let mut throttle = Throttle::new();
     loop {
@@ -174,6 +178,8 @@ struct Daemon {
     /// The remote disks that worked at the last round.
     disks: Vec<Disk>,
     events: Events,
+    /// A record has been changed for a failed flush.
+    has_lost_cache: Arc<AtomicBool>,
 }
 
 impl Daemon {
@@ -207,7 +213,7 @@ impl Daemon {
                 // Even that look grows with the devices, and more tables are about to follow.
                 thread::sleep((processor_time().saturating_sub(began) * GATHER).min(SOON));
             }
-            if working_disks() != self.disks {
+            if working_disks() != self.disks || self.has_lost_cache.load(Relaxed) {
                 return Ok(Woken::Event);
             }
             // What a refresh changes can wait for its end.
@@ -246,7 +252,7 @@ impl Daemon {
             self.healed(thread);
         }
         self.report.tell(restore(&self.control, &mut self.labels).context("tables of volumes")?);
-        if self.refreshes.collect() {
+        if self.refreshes.collect() | self.has_lost_cache.swap(false, Relaxed) {
             self.keeper.forget_news();
         }
         let (gates, volumes) = (self.look()?, Volumes::read(&self.control));

@@ -161,9 +161,11 @@ impl Watched {
         let known = &keeper.view.known;
         let awaits_source = |Device { id, table, .. }: &Device| {
             let facts = |mirror| LegFacts { mirror, gates, table, known, now: 0 };
-            !known.unreadable.is_empty() && known.mirrors.iter().any(|it| it.id == *id && facts(&it.mirror).awaits_source())
+            !known.unreadable.is_empty()
+                && known.mirrors.iter().any(|it| it.id == *id && facts(&it.mirror).awaits_source())
         };
-        self.progress.note(now, devices.iter().map(|device| (device.id.as_str(), &device.table, awaits_source(device))));
+        self.progress
+            .note(now, devices.iter().map(|device| (device.id.as_str(), &device.table, awaits_source(device))));
         let tended = self.sectors.tend_idle(control, known, !devices.is_empty());
         let tended = tended.and_then(|()| self.search(now, keeper, gates));
         let tended = tended.and_then(|()| self.sectors.follow_kernel(control, known, gates));

@@ -12,6 +12,8 @@
 //! pace        when a copy is too slow, or a driver hangs        (no clock, disk or cluster)
 //! load        the kernel's counters of requests
 //! sectors     writes bad sectors again from another copy        (threads)
+//! flushes     has the copies on a disk overwritten that has lost its cache  (a thread)
+//! kernel_log  the errors that only the kernel's log tells of
 //! stalls      tells the cluster what stands still               (a thread)
 //! disks       keeps remote disks warm, and fails the dead ones     (a thread)
 //! deny        has this host's targets ignore fenced hosts   (a thread)
@@ -37,10 +39,12 @@ mod deny;
 mod disks;
 mod elsewhere;
 mod events;
+mod flushes;
 mod gates;
 mod groups;
 mod guest_md;
 mod keeper;
+mod kernel_log;
 pub mod known;
 mod labels;
 mod load;
@@ -60,10 +64,10 @@ use std::path::PathBuf;
 
 use clap::Parser;
 pub use keeper::{Gates, Rounds};
+pub use kernel_log::Failure;
 pub use load::Load;
 pub use mirrors::decide as legs;
 use nines_cli::{Exit, No};
-pub use sectors::Reported;
 
 /// Keep the copies of this host's domains, and record which ones are current.
 ///

@@ -2,10 +2,10 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use vg_keeper::Reported;
+use vg_keeper::Failure;
 
 fuzz_target!(|text: &str| {
-    let _ = Reported::parse(text);
-    let read = Reported::parse(&format!("3,1,1,-;critical medium error, dev {text}"));
-    assert!(read.is_none() || text.contains(" op 0x0:"));
+    let _ = Failure::parse(text);
+    let read = Failure::parse(&format!("3,1,1,-;critical medium error, dev {text}"));
+    assert!(read.is_none() || text.contains(" op 0x0:") || text.contains(" op 0x2:"));
 });

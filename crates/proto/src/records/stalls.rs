@@ -3,11 +3,14 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The file in which vg-keeper lists the failed flushes of the last day. Its removal ends their reports.
+pub const UNFLUSHED: &str = "/run/vg-keeper/unflushed";
+
 /// One volume that stands still. The key's value is a list of these entries.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Stall {
     pub kind: Stalled,
-    /// As VG/LV, or the name of the group for [`Stalled::Work`].
+    /// As VG/LV, or the name of the group for [`Stalled::Work`], or that of the disk for [`Stalled::Flush`].
     pub volume: String,
     /// The host that has the disk, or the error for [`Stalled::Work`]. Empty if it is not known.
     #[serde(default)]
@@ -26,6 +29,8 @@ pub enum Stalled {
     Resync,
     /// A move or a rebuild, which `vg-tool vgchange --poll y` carries out, keeps failing.
     Work,
+    /// A disk has failed to flush its cache. The detail has the volumes of which no other copy has the lost writes.
+    Flush,
     /// A kind that only later versions know.
     #[serde(other)]
     Other,

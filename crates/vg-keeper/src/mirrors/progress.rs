@@ -20,7 +20,9 @@ impl Progress {
     /// source](super::decide::LegFacts::awaits_source).
     pub fn note<'a>(&mut self, now: Duration, tables: impl Iterator<Item = (&'a str, &'a Table, bool)>) {
         let former = std::mem::take(&mut self.0);
-        for (id, table, waits) in tables.filter(|(_, table, waits)| *waits || table.is_resyncing() && !table.is_changing) {
+        for (id, table, waits) in
+            tables.filter(|(_, table, waits)| *waits || table.is_resyncing() && !table.is_changing)
+        {
             let state = (table.position, waits || table.has_stopped());
             let since = former.get(id).filter(|(before, _)| *before == state).map_or(now, |(_, since)| *since);
             self.0.insert(id.to_owned(), (state, since));

@@ -35,12 +35,12 @@ use replica::host_raid::LEGS;
 
 use crate::Gates;
 use crate::cluster::Cluster;
+use crate::kernel_log::KernelLog;
 use crate::known::Known;
 use crate::refusing::volume;
 use idle::IdleGates;
 pub use pass::finish_earlier;
-use reported::KernelLog;
-pub use reported::Reported;
+use reported::Reported;
 use rescue::{Others, Outcome, Rescue};
 use scan::Scans;
 
@@ -104,7 +104,8 @@ impl Sectors {
 
     /// Reads the places at which the kernel has reported a bad sector of a last copy, so that they are recorded.
     pub fn follow_kernel(&mut self, control: &Control, known: &Known, gates: &Gates) -> io::Result<()> {
-        let (news, mut earlier) = (self.kernel.news(), std::mem::take(&mut self.reported));
+        let news = Vec::from_iter(self.kernel.news().iter().filter_map(|line| Reported::of(line)));
+        let mut earlier = std::mem::take(&mut self.reported);
         let has_any = !news.is_empty() || !earlier.is_empty();
         for (id, seen) in gates.iter().filter(|(id, _)| has_any && others(known, gates, id) == Others::None) {
             // These reads are reported too.

@@ -1,20 +1,17 @@
 //! The bad sectors that disks report as such. A medium error passes every gate (Linux, `blk_path_error`). A mirror then
 //! mends the sector itself, but for a last copy the guest gets the error, and only the kernel's log tells.
 
-use std::fs::{self, File};
-use std::io::Read;
+use std::fs;
 use std::ops::Range;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use nines_sys::dm::{By, Control, Target};
-use nix::fcntl::OFlag;
 use replica::gate::{BEHIND, Gate};
+
+use crate::kernel_log::{Failure, Request};
 
 /// The log names only the first sector of a request, which has at most this many bytes.
 const REQUEST: u64 = 4 << 20;
-/// A round takes at most this many lines from the log.
-const LINES: usize = 1000;
 
 /// A read that has failed.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,36 +21,13 @@ pub struct Reported {
     sector: u64,
 }
 
-#[derive(Debug)]
-pub struct KernelLog(Option<File>);
-
-impl Default for KernelLog {
-    fn default() -> Self {
-        Self(File::options().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open("/dev/kmsg").ok())
-    }
-}
-
-impl KernelLog {
-    /// What the kernel has reported since the last call.
-    pub fn news(&mut self) -> Vec<Reported> {
-        let mut line = [0; 8192];
-        let next = || {
-            let length = self.0.as_mut()?.read(&mut line).ok().filter(|length| *length > 0)?;
-            Some(Reported::parse(&String::from_utf8_lossy(&line[..length])))
-        };
-        std::iter::from_fn(next).take(LINES).flatten().collect()
-    }
-}
-
 impl Reported {
-    /// The line is that of `blk_print_req_error` (Linux, `block/blk-mq.c`).
-    #[must_use]
-    pub fn parse(line: &str) -> Option<Self> {
-        let (disk, rest) = line.split_once(";critical medium error, dev ")?.1.split_once(", sector ")?;
-        // nvme1c2n1 is the hidden path to the disk nvme1n1.
-        let path = disk.strip_prefix("nvme").and_then(|rest| Some((rest.split_once('c')?.0, rest.split_once('n')?.1)));
-        let disk = path.map_or_else(|| disk.into(), |(subsystem, namespace)| format!("nvme{subsystem}n{namespace}"));
-        Some(Self { disk, sector: rest.split_once(" op 0x0:")?.0.parse().ok()? })
+    /// The read that this line of the kernel's log tells of, if its error has passed the gates.
+    pub fn of(line: &str) -> Option<Self> {
+        match Failure::parse(line)? {
+            Failure { device, request: Request::Read(sector), passes: true } => Some(Self { disk: device, sector }),
+            _ => None,
+        }
     }
 
     /// The bytes of the gate's volume in which the bad sector lies. `None`: it is not in a linear part of that volume.
@@ -83,18 +57,6 @@ impl Reported {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_a_whole_line_about_a_read_names_a_sector() {
-        let line = "3,512,9000,-;critical medium error, dev nvme2c3n1, sector 22528 op 0x0:(READ) flags 0x0 phys_seg 1";
-        let wanted = Reported { disk: "nvme2n1".into(), sector: 22528 };
-        assert!((0..line.len()).all(|end| Reported::parse(&line[..end]).is_none_or(|read| read == wanted)));
-        assert_eq!(Reported::parse(line), Some(wanted));
-        assert_eq!(Reported::parse(&line.replace("0x0:(READ)", "0x1:(WRITE)")), None);
-        for disk in ["sdc", "nvme0n1"] {
-            assert_eq!(Reported::parse(&line.replace("nvme2c3n1", disk)).unwrap().disk, disk);
-        }
-    }
 
     #[test]
     fn a_sector_is_followed_through_a_partition_and_a_mirror() {

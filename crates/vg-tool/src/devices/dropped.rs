@@ -49,7 +49,8 @@ impl Activation<'_> {
         };
         let events = meta(index).map_or(0, |meta| meta.events);
         let has_gone_on = |meta: Meta| meta.misses(index) && !meta.is_resyncing && meta.events > events;
-        let has_gate = |other: usize| self.state_of(vg, mirrored.legs[other].image, None).is_ok_and(|it| it == State::Failed);
+        let has_gate =
+            |other: usize| self.state_of(vg, mirrored.legs[other].image, None).is_ok_and(|it| it == State::Failed);
         (0..mirrored.legs.len()).find(|other| has_gate(*other) && meta(*other).is_some_and(has_gone_on))
     }
 }

@@ -88,7 +88,9 @@ impl Patience {
             // A leg that is split off has another name by now.
             let is_mirror = maps_legs(&self.control.table(By::Uuid(uuid), false)?);
             let below = if is_mirror { Gate::below(&self.control, uuid) } else { Vec::new() };
-            return self.call_while(uuid, remove, || self.fail_legs(&info.name, &below).and_then(|_| self.wait_for_group(uuid)));
+            return self.call_while(uuid, remove, || {
+                self.fail_legs(&info.name, &below).and_then(|_| self.wait_for_group(uuid))
+            });
         }
         // If a command was killed in that removal, the mirror has no name any more, and still keeps its legs open.
         if let Some((vg, lv)) = mirror_of(&info.name).filter(|_| info.open_count > 0)

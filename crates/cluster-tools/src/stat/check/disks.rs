@@ -9,7 +9,7 @@ use nines_proto::records::groups::{Group, group_of};
 use nines_proto::records::keys::STALLS;
 use nines_proto::records::mirrors::{Stored, whole_name};
 use nines_proto::records::reach::{SHORT_ID, Views};
-use nines_proto::records::stalls::{Stall, Stalled};
+use nines_proto::records::stalls::{Stall, Stalled, UNFLUSHED};
 use nines_proto::records::unreadable::Unreadable;
 use xen_plan::Situation;
 
@@ -24,7 +24,9 @@ pub fn of_disks(situation: &Situation, entries: &[KeyEntry]) -> Vec<Finding> {
         let Some(node) = entry.key.strip_prefix(STALLS).filter(|node| situation.is_member(node)) else { continue };
         // All hosts try a failing move, and a leg has two gates. One finding for each volume is enough.
         for stall in serde_json::from_str::<Vec<Stall>>(&entry.value).unwrap_or_default() {
-            stalls.entry((stall.kind, stall.volume.clone())).or_insert_with(|| {
+            // Each host has its own names for disks.
+            let host = (stall.kind == Stalled::Flush).then_some(node);
+            stalls.entry((stall.kind, stall.volume.clone(), host)).or_insert_with(|| {
                 // A bad sector has its own finding, and its command lets the move go on.
                 let is_moving = |group: &Group| group.name == stall.volume && group.moves > 0;
                 of_stall(node, &stall, findings.is_empty() && situation.groups.values().any(is_moving))
@@ -127,6 +129,22 @@ fn of_stall(node: &str, Stall { kind, volume, detail }: &Stall, may_abort: bool)
             let what = format!("a move or a rebuild in {volume} keeps failing on {node}: {detail}");
             let command = if may_abort { "vg-tool pvmove --abort".into() } else { format!("on {node}: vg-tool pvs") };
             Finding::warning(format!("stalled {volume}"), note(what, command))
+        }
+        Stalled::Flush => {
+            let (cause, what) =
+                (format!("unflushed {node}"), format!("the disk {volume} has failed to flush its cache on {node}"));
+            let note = |fate: String| {
+                note(format!("{what}{fate}. This ends the report"), format!("on {node}: rm {UNFLUSHED}"))
+            };
+            if detail.is_empty() {
+                return Finding::warning(
+                    cause,
+                    note(", so its copies are overwritten from the others; replace it".into()),
+                );
+            }
+            let fate =
+                format!(", and had the only copy of {detail}: flushed writes may be lost, so check the guest's data");
+            Finding::critical(cause, note(fate))
         }
         Stalled::Other => {
             let what = format!("{volume} stands still on {node}; a later version of vg-keeper knows why");

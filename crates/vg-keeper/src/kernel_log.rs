@@ -1,0 +1,125 @@
+//! The kernel's log. It alone tells of the errors that pass a gate, and of those that md ignores.
+
+use std::fs::File;
+use std::io::Read;
+use std::os::fd::AsFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use nines_sys::poll::poll_until;
+use nix::fcntl::OFlag;
+use nix::poll::{PollFd, PollFlags};
+
+/// One call takes at most this many lines from the log.
+const LINES: usize = 1000;
+/// The kinds of error that pass a gate, as the kernel names them (Linux, `blk_path_error` and `blk_errors`).
+const PASSING: [&str; 3] = ["critical medium", "critical target", "protection"];
+
+/// A reader of the log, which begins at the oldest line.
+#[derive(Debug)]
+pub struct KernelLog(Option<File>);
+
+impl Default for KernelLog {
+    fn default() -> Self {
+        Self(File::options().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open("/dev/kmsg").ok())
+    }
+}
+
+impl KernelLog {
+    /// The next lines, each with its header `LEVEL,NUMBER,TIME,FLAGS;`.
+    pub fn news(&mut self) -> Vec<String> {
+        let mut line = [0; 8192];
+        let next = || {
+            let length = self.0.as_mut()?.read(&mut line).ok().filter(|length| *length > 0)?;
+            Some(String::from_utf8_lossy(&line[..length]).into_owned())
+        };
+        std::iter::from_fn(next).take(LINES).collect()
+    }
+
+    /// Waits for a line, but no longer than `limit`.
+    pub fn wait(&self, limit: Duration) {
+        let poll =
+            |file: &File| poll_until(&mut [PollFd::new(file.as_fd(), PollFlags::POLLIN)], Some(Instant::now() + limit));
+        if self.0.as_ref().is_none_or(|file| poll(file).is_err()) {
+            thread::sleep(limit);
+        }
+    }
+}
+
+/// The number of a line. It grows until the next boot.
+pub fn number(line: &str) -> Option<u64> {
+    line.split(',').nth(1)?.parse().ok()
+}
+
+/// A request that has failed.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Failure {
+    /// The name in sysfs of a whole disk, or of a leg's gate.
+    pub device: String,
+    pub request: Request,
+    /// No gate holds such an error back.
+    pub passes: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Request {
+    /// With its first sector.
+    Read(u64),
+    Flush,
+}
+
+impl Failure {
+    /// The line is that of `blk_print_req_error` (Linux, `block/blk-mq.c`), or of `md_end_flush` (`drivers/md/md.c`). The
+    /// kernel prints only ten of the first kind in five seconds, and Linux 6.1 lacks the second.
+    #[must_use]
+    pub fn parse(line: &str) -> Option<Self> {
+        let (header, text) = line.split_once(';')?;
+        // Levels from 8 on are those of programs that write to the log.
+        header.split(',').next()?.parse::<u8>().ok().filter(|level| *level < 8)?;
+        if let Some((gate, error)) = text.strip_prefix("md: ").and_then(|rest| rest.split_once(" flush io error ")) {
+            // EIO comes from a gate that was failed on purpose.
+            let (error, _) = error.split_once('\n')?;
+            return (error != "-5").then(|| Self { device: gate.into(), request: Request::Flush, passes: true });
+        }
+        let (kind, rest) = text.split_once(" error, dev ")?;
+        let (disk, rest) = rest.split_once(", sector ")?;
+        let (sector, rest) = rest.split_once(" op ")?;
+        let request = match rest.split_once(':')?.0 {
+            "0x0" => Request::Read(sector.parse().ok()?),
+            "0x2" => Request::Flush,
+            _ => return None,
+        };
+        // nvme1c2n1 is the hidden path to the disk nvme1n1.
+        let path = disk.strip_prefix("nvme").and_then(|rest| Some((rest.split_once('c')?.0, rest.split_once('n')?.1)));
+        let device = path.map_or_else(|| disk.into(), |(subsystem, namespace)| format!("nvme{subsystem}n{namespace}"));
+        Some(Self { device, request, passes: PASSING.contains(&kind) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_whole_line_of_the_kernel_names_a_failure() {
+        let read =
+            "3,512,9000,-;critical medium error, dev nvme2c3n1, sector 22528 op 0x0:(READ) flags 0x0 phys_seg 1\n";
+        let flush = "3,513,9000,-;I/O error, dev vdc, sector 0 op 0x2:(FLUSH) flags 0x800 phys_seg 0 prio class 0\n";
+        let md = "3,514,9000,-;md: dm-12 flush io error -61\n";
+        for (line, device, request, passes) in [
+            (read, "nvme2n1", Request::Read(22528), true),
+            (&read.replace("nvme2c3n1", "nvme0n1"), "nvme0n1", Request::Read(22528), true),
+            (flush, "vdc", Request::Flush, false),
+            (md, "dm-12", Request::Flush, true),
+        ] {
+            let wanted = Failure { device: device.into(), request, passes };
+            assert!((0..line.len()).all(|end| Failure::parse(&line[..end]).is_none_or(|read| read == wanted)));
+            assert_eq!(Failure::parse(line), Some(wanted));
+        }
+        for line in [read.replace("0x0:(READ)", "0x1:(WRITE)"), md.replace("-61", "-5"), format!("1{flush}")] {
+            assert_eq!(Failure::parse(&line), None, "{line}");
+        }
+        assert_eq!(number(md), Some(514));
+    }
+}
