@@ -51,7 +51,9 @@ grow() {
 # The stand-in for xl cannot migrate a file system. The keepers start db again, and prefer another host now.
 before_hand_over() { on node1 'xen-domctl enroll db --prefer node3 >/dev/null'; }
 hand_over() { on node1 'for try in $(seq 20); do kill $(cat /run/db.pid); xen-domctl shutdown --again db && exit; sleep 1; done; false'; }
-after_hand_over() { await node1 30 'xen-domctl set db --reset prefer'; }
+# These hosts take no commands from each other, so it is typed where db runs.
+prefers_none() { on "$(holder)" 'xen-domctl set db --reset prefer'; }
+after_hand_over() { wait_for 30 prefers_none; }
 # A volume of no guest changes hosts as in a migration, during its resync.
 before_park() {
     a_volume parked "$source" "$partner"
