@@ -207,6 +207,13 @@ fn the_records_of_disks_that_half_work_are_stable() {
 }
 
 #[test]
+fn a_failed_flush_is_a_kind_of_stall() {
+    let (_, value) = include_str!("../../../tests/golden/records/flush.txt").trim_end().split_once(' ').unwrap();
+    assert_eq!(again::<Vec<Stall>>(value).as_deref(), Some(value));
+    assert!((0..value.len()).all(|end| again::<Vec<Stall>>(&value[..end]).is_none()));
+}
+
+#[test]
 fn a_lost_cache_is_a_full_resync_for_older_hosts_and_once_they_have_written_the_record() {
     let kinds: [Again; 4] = [again::<Mirror>, again::<Group>, again::<Report>, again::<Unreadable>];
     let lines = include_str!("../../../tests/golden/records/lost-cache.txt").lines();
