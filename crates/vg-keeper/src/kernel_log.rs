@@ -87,7 +87,8 @@ impl Failure {
         let (sector, rest) = rest.split_once(" op ")?;
         let request = match rest.split_once(':')?.0 {
             "0x0" => Request::Read(sector.parse().ok()?),
-            "0x2" => Request::Flush,
+            // The kernel does not log the flush itself, but the empty write that has asked for it.
+            "0x1" if rest.contains(" phys_seg 0 ") => Request::Flush,
             _ => return None,
         };
         // nvme1c2n1 is the hidden path to the disk nvme1n1.
@@ -105,7 +106,7 @@ mod tests {
     fn only_a_whole_line_of_the_kernel_names_a_failure() {
         let read =
             "3,512,9000,-;critical medium error, dev nvme2c3n1, sector 22528 op 0x0:(READ) flags 0x0 phys_seg 1\n";
-        let flush = "3,513,9000,-;I/O error, dev vdc, sector 0 op 0x2:(FLUSH) flags 0x800 phys_seg 0 prio class 0\n";
+        let flush = "3,513,9000,-;I/O error, dev vdc, sector 0 op 0x1:(WRITE) flags 0x800 phys_seg 0 prio class 0\n";
         let md = "3,514,9000,-;md: dm-12 flush io error -61\n";
         for (line, device, request, passes) in [
             (read, "nvme2n1", Request::Read(22528), true),

@@ -7,5 +7,5 @@ use vg_keeper::Failure;
 fuzz_target!(|text: &str| {
     let _ = Failure::parse(text);
     let read = Failure::parse(&format!("3,1,1,-;critical medium error, dev {text}"));
-    assert!(read.is_none() || text.contains(" op 0x0:") || text.contains(" op 0x2:"));
+    assert!(read.is_none() || text.contains(" op 0x0:") || text.contains(" op 0x1:"));
 });

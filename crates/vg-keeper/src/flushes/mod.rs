@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use nines_cli::{log, now};
@@ -41,6 +41,8 @@ const POSITION: &str = "/run/vg-keeper/log-position";
 /// For how long the check tells of the last failed flush.
 const TOLD: Duration = Duration::from_secs(86_400);
 const LOOK: Duration = Duration::from_secs(1);
+/// Time between two looks at a dead disk. Each takes lines of the kernel's log, of which there are ten in five seconds.
+const DEAD: Duration = Duration::from_secs(10);
 const ASK: Duration = Duration::from_secs(3);
 
 /// Starts the thread, which ends with the process. It sets the returned flag when it has changed a record.
@@ -63,14 +65,23 @@ pub fn watch(socket: Option<PathBuf>, stalls: Stalls) -> io::Result<Arc<AtomicBo
     thread::Builder::new().name("flushes".into()).spawn(run).map(|_| has_changed)
 }
 
+/// A failure that is not recorded yet.
+#[derive(Default)]
+struct Pending {
+    /// The copies that were being written at the first look.
+    written: Option<Written>,
+    /// When the disk was last found dead.
+    tried: Option<Instant>,
+}
+
 #[derive(Default)]
 struct Flushes {
     socket: Option<PathBuf>,
     log: KernelLog,
     /// The number of the last line that was read, and of the one in [`POSITION`].
     position: (Option<u64>, Option<u64>),
-    /// The devices whose failure is not recorded yet, each with the copies that were being written at the first look.
-    failed: BTreeMap<String, Option<Written>>,
+    /// By the name of the device.
+    failed: BTreeMap<String, Pending>,
     has_changed: Arc<AtomicBool>,
     trouble: Trouble,
 }
@@ -98,8 +109,13 @@ impl Flushes {
             }
         }
         let (mut failed, mut errors) = (std::mem::take(&mut self.failed), Vec::new());
-        failed.retain(|device, written| {
-            !self.record(device, written).inspect_err(|why| errors.push(format!("{device}: {why:#}"))).unwrap_or(false)
+        failed.retain(|device, Pending { written, tried }| {
+            if tried.is_some_and(|tried| tried.elapsed() < DEAD) {
+                return true;
+            }
+            let recorded = self.record(device, written).inspect_err(|why| errors.push(format!("{device}: {why:#}")));
+            *tried = recorded.is_ok().then(Instant::now);
+            !recorded.unwrap_or(false)
         });
         self.failed = failed;
         self.trouble.report("a failed flush is not recorded yet: ", &errors.join("; "));
@@ -120,11 +136,14 @@ impl Flushes {
         let members = status.members.into_iter().filter(|member| member.state == MemberState::Member);
         loss.members = members.map(|member| member.name).collect();
         let domains = BTreeSet::from_iter(locks.iter().filter_map(domain_lock::held).map(|(domain, _)| domain));
-        let is_active = |id: &str| locks.iter().any(|lock| lock.resource == id && !lock.granted.is_empty());
-        let mirrors =
-            Vec::from_iter(entries.iter().filter_map(|entry| Stored::read(entry)?.ok()).filter(|it| is_active(&it.id)));
         let records = entries.iter().filter(|entry| entry.key.starts_with(keys::COPIES)).flat_map(Entry::read);
         let records = Vec::from_iter(records.filter(|entry| domains.contains(&*entry.domain)));
+        // The last flush of a migration comes just before the volume is parked, and then only its domain has a lock.
+        let granted = locks.iter().filter(|lock| !lock.granted.is_empty()).map(|lock| &lock.resource);
+        let used =
+            BTreeSet::from_iter(granted.chain(records.iter().flat_map(|it| &it.record.singles).map(|it| &it.id)));
+        let mirrors = entries.iter().filter_map(|entry| Stored::read(entry)?.ok());
+        let mirrors = Vec::from_iter(mirrors.filter(|stored| used.contains(&stored.id)));
         loss.written = written.get_or_insert_with(|| loss.written_now(&mirrors, &records)).clone();
         // A dead disk gets no more writes, so its legs are dropped with all their bits. They need no full resync.
         if !device.starts_with("dm-") && remote(device).is_none() && !answers(&path) {
