@@ -148,9 +148,7 @@ impl<'a> Record<'a> {
     pub fn note_bypass(&mut self, index: usize, in_reach: &[bool], in_table: &[bool]) -> Result<()> {
         let (before, mut leaving) = (self.mirror.clone(), Vec::new());
         for (other, leg) in self.mirror.legs.iter_mut().enumerate().filter(|_| before.legs[index].copy.is_in_sync()) {
-            // A full resync cannot have got past a bad sector.
-            if other != index && !(leg.copy.is_in_sync() && in_reach[other]) && (leg.copy.is_in_sync() || !leg.rebuild)
-            {
+            if other != index && !(leg.copy.is_in_sync() && in_reach[other]) {
                 leaving.extend(in_table[other].then(|| leg.copy.id.clone()));
                 leg.mark(false, now(), "bad sectors of another leg were given up");
                 (leg.rebuild, self.mirror.log_is_old) = (true, true);
