@@ -158,7 +158,10 @@ impl LegFacts<'_> {
     /// Linux 7.3 does not stop a resync at a bad sector of the source, but drops the sound leg (`raid1.c`,
     /// `fix_sync_read_error`). It would do so again and again. Like a leg whose resync has stopped, this one begins at zero.
     fn note_failed_resync(&self) -> Option<Step> {
-        let has_failed = |leg: &Leg| !leg.copy.is_in_sync() && !leg.rebuild && self.table.has_dropped(&leg.copy.id);
+        // A leg whose own disk has failed may come back with the sector's bytes.
+        let has_failed = |leg: &Leg| {
+            !leg.copy.is_in_sync() && !leg.rebuild && self.table.has_dropped(&leg.copy.id) && self.is_open(leg)
+        };
         let index = self.mirror.legs.iter().position(has_failed).filter(|_| self.has_bad_source())?;
         let mut next = self.mirror.clone();
         next.legs[index].rebuild = true;
@@ -192,10 +195,13 @@ impl LegFacts<'_> {
         self.known.vacated.contains(&leg.copy.home).then_some("its host is in maintenance")
     }
 
+    fn is_open(&self, leg: &Leg) -> bool {
+        leg.parts().all(|id| self.gates.get(id).is_some_and(|seen| seen.gate.holds && !seen.gate.failed))
+    }
+
     /// Whether requests reach the leg.
     fn works(&self, leg: &Leg) -> bool {
-        let is_open = |id: &String| self.gates.get(id).is_some_and(|seen| seen.gate.holds && !seen.gate.failed);
-        leg.parts().all(is_open) && !self.is_broken(&leg.copy.id)
+        self.is_open(leg) && !self.is_broken(&leg.copy.id)
     }
 
     /// Whether an in-sync leg works.
