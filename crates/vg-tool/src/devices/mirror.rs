@@ -131,6 +131,12 @@ impl Activation<'_> {
                 crate::args::say::error(format_args!("WARNING: {}/{}: {UNKEPT}", vg.name, lv.name));
             }
         }
+        // An earlier try to start has failed these gates. Their disks may be back.
+        for part in mirrored.parts().filter(|_| running.is_none()) {
+            if self.state_of(vg, part, None)? == State::Failed {
+                ["", BEHIND].iter().try_for_each(|suffix| work.remove(&(dm_uuid(vg, part) + suffix)))?;
+            }
+        }
         let known = Record::read(vg, lv, mirrored)?;
         let is_up_to_date = |unfit: &[Option<Unfit>]| {
             running.as_ref().map_or(Ok(false), |top| self.is_up_to_date(vg, lv, mirrored, (&known, unfit), top))
