@@ -1,5 +1,6 @@
-//! The key `xen/mirrors/ID`: which legs of a host-mirrored volume are in sync. Only the host that holds the volume's
-//! exclusive lock changes the key: vg-tool whenever it loads a table, and vg-keeper in between.
+//! The key `xen/mirrors/ID`: which legs of a host-mirrored volume are in sync. The host that holds the volume's
+//! exclusive lock changes the key: vg-tool whenever it loads a table, and vg-keeper in between. Others only give up a leg
+//! whose disk was replaced or has lost writes.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Map;
@@ -153,7 +154,7 @@ impl Mirror {
     #[must_use]
     pub fn acceptable(&self, usable: &[bool]) -> Option<usize> {
         let copies = self.legs.iter().map(|leg| &leg.copy).enumerate();
-        let complete = copies.filter(|(index, copy)| usable[*index] && !copy.state.is_incomplete());
+        let complete = copies.filter(|(index, copy)| usable[*index] && copy.has_had_all());
         complete.min_by_key(|(_, copy)| std::cmp::Reverse(copy.since)).map(|(index, _)| index)
     }
 
