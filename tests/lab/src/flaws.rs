@@ -3,7 +3,7 @@
 //! ```text
 //! bad-N   the sector at byte N cannot be read. A write to it removes the file, as a disk replaces the sector
 //! lost-N  the next write to the sector at byte N gets no further than the cache. The file is then renamed to:
-//! flush   the next flush fails, and removes the file
+//! flush   the next flushes fail, as many as the file says. The last one removes it
 //! slow    each request takes as many milliseconds as the file says
 //! frozen  each write fails, as on a worn SSD
 //! dead    each request fails
@@ -137,5 +137,12 @@ fn fails(folder: &Path, kind: u64, bytes: Range<u64>) -> bool {
     if kind == WRITE || kind == ZEROS {
         return bad.any(|(file, _)| fs::remove_file(file).is_err());
     }
-    kind == READ && bad.next().is_some() || kind == FLUSH && fs::remove_file(folder.join("flush")).is_ok()
+    kind == READ && bad.next().is_some() || kind == FLUSH && counts_down(&folder.join("flush"))
+}
+
+fn counts_down(file: &Path) -> bool {
+    match fs::read_to_string(file).map(|text| text.trim().parse::<u32>()) {
+        Ok(Ok(left @ 2..)) => fs::write(file, (left - 1).to_string()).is_ok(),
+        _ => fs::remove_file(file).is_ok(),
+    }
 }
