@@ -23,6 +23,20 @@ clues() {
             # A silent guest waits for its disk, sleeps, or spins.
             dmsetup info -c -o name,suspended | grep Suspended; grep -v "^ *0 *0$" /sys/block/*/inflight; xl vcpu-list'
     done
+    probes_guest
+}
+
+# A guest whose records have stopped may have lost its network, a timer, or an event of its disk. Each probe may wake it.
+probes_guest() {
+    [ -s "$tmp/client" ] || return 0
+    probes() { "$LAB" exec -n --timeout 30 "$here" sh -c "$1"; }
+    echo 'If these counts of writes and flushes grow, only the network is silent:'
+    probes 'for look in 1 2; do cat /sys/devices/vbd-*/statistics/wr_req /sys/devices/vbd-*/statistics/f_req | xargs; sleep 2; done'
+    echo "If more than these $(reports) records come after a ping, a timer was lost:"
+    "$LAB" net ping -q -c 3 -W 2 192.168.100.101 | grep received
+    reports
+    echo 'A task in io_schedule, with nothing in flight on the host, has lost an event:'
+    probes 'xl sysrq web 9; xl sysrq web w; sleep 3; tail -n 60 /var/log/xen/console/guest-web*.log'
 }
 
 # a_kept_domain: the domain web is enrolled and runs.
