@@ -20,7 +20,7 @@ else
 fi
 steps_are "$@" <<END
 setup
-$(cd "$top/tests/failures" && if has_switch; then ls; else grep -L '^# Needs the power switch' -- *; fi | sed 's/\.sh$//')
+$(cd "$top/tests/failures" && grep -LE "^# Needs ($(has_switch || echo 'the power switch|')$(is_raid || echo 'raid1|')nothing)" -- * | sed 's/\.sh$//')
 finish
 END
 
@@ -47,6 +47,7 @@ happens() {
 
 # A guest that was powered off stays off, and each half has every record.
 finish() {
+    begins_orderly
     in_guest poweroff
     wait_for 60 stands 'stopped'
     # The keeper records that first, then deactivates the volumes, and frees the lock last.
@@ -60,6 +61,7 @@ finish() {
         blockdev --setrw /dev/vg/\$half && mount -t ext4 -o ro /dev/vg/\$half /mnt &&
             records check /mnt/var/records --upto $(acknowledged) && umount /mnt || exit
         done"
+    was_orderly
 }
 
 run_steps happens

@@ -138,7 +138,10 @@ holds_afterwards() {
     done
     at=$(holder)
     on "$at" 'kill $(cat /run/db.pid)'
+    begins_orderly
     await "$at" 30 "records check --upto $(acknowledged db) /run/guests/db/records && xen-domctl shutdown db"
+    on "$at" 'vg-tool lvchange -aey vg/db vg/idle && vg-tool lvchange -an vg/db vg/idle'
+    was_orderly
     keeps_pattern idle
     find_legs db
     # Only one disk ever had the bad sector, so nothing may be zeros.

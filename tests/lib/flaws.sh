@@ -86,9 +86,9 @@ has_pattern() {
 # reads LV BYTE: the page with that byte, on node1.
 reads() { "$LAB" exec -n --timeout 60 node1 dd if="/dev/vg/$1" of=/dev/null bs=4k skip=$(($2 / 4096)) count=1 iflag=direct status=none; }
 fails_to_read() { if reads "$@"; then fail "byte $2 of $1 can be read"; else equal 'status of the read' $? 1; fi; }
-# reads_pattern LV: all of it can be read on node1.
+# reads_pattern LV: all of the pattern can be read there on node1.
 reads_pattern() {
-    equal "what $1 reads" "$("$LAB" exec -n --timeout 120 node1 sh -c "dd if=/dev/vg/$1 bs=256k iflag=direct status=none | cksum")" "$(cksum <"$tmp/pattern")"
+    equal "what $1 reads" "$("$LAB" exec -n --timeout 120 node1 sh -c "dd if=/dev/vg/$1 bs=256k count=48 iflag=direct status=none | cksum")" "$(cksum <"$tmp/pattern")"
 }
 
 findings() { on "$(up_host)" 'cluster-stat --check --json' | jq -c '.findings[]'; }
@@ -109,7 +109,7 @@ is_well() { on "$(up_host)" 'cluster-stat --check'; }
 is_well_by_advice() { is_well >/dev/null || { follow_advice >>"$tmp/typed" && false; }; }
 # is_removed LV...: and with them nothing is wrong any more.
 is_removed() {
-    legs_in_sync_are_equal
+    mirrors_hold
     for volume; do vg lvremove -qq -y "vg/$volume"; done
     wait_for 90 is_well
 }

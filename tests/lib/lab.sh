@@ -13,8 +13,9 @@ lab_bin=${LAB_PROGRAMS:-$top/target/lab}
 transport=${TRANSPORT:-nvme}
 guest_arguments=$(cat "$top/tests/lab/image/guest/arguments")
 . "$top/tests/lib/equal-legs.sh"
+. "$top/tests/lib/orderly.sh"
 
-# hosts_up N [OPTION...]: boot hosts; at the end of the test the legs of their mirrors are compared, and they are taken down.
+# hosts_up N [OPTION...]: boot hosts; at the end of the test their mirrors are checked, and they are taken down.
 hosts_up() {
     requires_root
     [ -n "${LAB_PROGRAMS-}" ] || (cd "$top" && cargo build -q --profile lab --workspace --exclude cluster-sim --bins)
@@ -23,10 +24,12 @@ hosts_up() {
     cleanup '[ -z "$evidence" ] || "$top/tests/lab/last-words" "$evidence/lab"'
     "$LAB" up "$@"
     # shellcheck disable=SC2034 # for base.sh
-    last_check=legs_in_sync_are_equal
+    last_check=mirrors_hold
     # It is built now, and cargo need not check that before each command.
     export LAB_BIN="${LAB_BIN:-$top/target/static/x86_64-unknown-linux-gnu/lab/nines-lab}"
 }
+
+mirrors_hold() { legs_in_sync_are_equal && hand_overs_cost_nothing; }
 
 # give_programs NODE...: ours into /opt/fivenines, which stands first in the PATH of `on`. A test names those that few need
 # in $more_programs.
