@@ -10,7 +10,7 @@
 fencing=switch
 . "$top/tests/lib/steps.sh"
 steps_are "$@" <<END
-$(printf '%s\n' setup clean reads both grown source_dies failover killed dropped throttled turns local_group)
+$(printf '%s\n' setup clean reads both grown source_dies failover killed dropped throttled turns local_group under_writer at_once)
 END
 
 setup() {
@@ -294,6 +294,71 @@ local_group() {
     on node1 'vg-tool lvchange -an plain/v'
     has_write 1 || fail 'the legs differ'
     on node1 'vg-tool vgremove -qq -y plain && losetup -d /dev/loop6 /dev/loop7'
+}
+
+# a_split_volume NAME: 64 MiB. Leg 1 has 12 of them on a second disk of node2.
+a_split_volume() {
+    lv=$1
+    on node1 'vg-tool pvs /dev/etherd/e1.0' >/dev/null 2>&1 || a_spare_disk node2
+    on node1 "vg-tool lvcreate -qq -y -m 1 -n $lv -L 52M vg /dev/vdc /dev/etherd/e0.1 && vg-tool lvextend -qq -L 64M vg/$lv /dev/vdc /dev/etherd/e1.0"
+    await node1 60 "dmsetup status vg-$lv-real | grep 'AA .* idle'"
+    ask cluster-stat keys xen/mirrors/ | grep -q '"split":true' || fail 'the leg lies on one disk'
+}
+# is_rebuilt_under_writer COMMAND...: most regions are written behind the rebuild's position. The command runs when it has begun.
+is_rebuilt_under_writer() {
+    on node1 'echo 4000 | tee /proc/sys/dev/raid/speed_limit_min >/proc/sys/dev/raid/speed_limit_max; rm -f /run/enough'
+    daemon node1 writer "sh -c 'until [ -e /run/enough ]; do for region in \$(seq 0 31); do
+        echo \$region | dd of=/dev/vg/$lv bs=4k seek=\$((region * 512)) conv=sync oflag=direct status=none; done; done'"
+    on node1 "vg-tool lvchange -y --rebuild /dev/etherd/e0.1 vg/$lv"
+    await node1 60 "dmsetup status vg-$lv-real | grep 'Aa .* recover'"
+    "$@"
+    await node1 60 "dmsetup status vg-$lv-real | grep 'AA .* idle'"
+    on node1 'touch /run/enough; cd /proc/sys/dev/raid; echo 200000 >speed_limit_max; echo 1000 >speed_limit_min'
+    await node1 30 '! kill -0 $(cat /run/writer.pid)'
+}
+# moves FROM TO: as in a migration.
+moves() { on "$2" "vg-tool lvchange --park vg/$lv" && on "$1" "vg-tool lvchange --park vg/$lv" && on "$2" "vg-tool lvchange -aey vg/$lv"; }
+# written_sectors: by node1, to the disks of node2.
+written_sectors() { on node2 'cat /sys/block/vdb/stat /sys/block/vdc/stat' | awk '{ sum += $7 } END { print sum }'; }
+
+under_writer() {
+    echo 'what is written during a rebuild does not stay dirty: the next loss of that leg copies little'
+    a_split_volume split
+    is_rebuilt_under_writer :
+    wait_for 60 has_legs true true
+    # The promise is three idle minutes.
+    sleep 180
+    before=$(written_sectors)
+    "$LAB" cut node2 eth1
+    cut=$(date +%s) unique=$cut
+    writes node1 7 alone
+    wait_for 60 has_legs true false
+    [ $(($(date +%s) - cut)) -ge 15 ] || sleep $((cut + 15 - $(date +%s)))
+    "$LAB" join node2 eth1
+    wait_for 60 has_legs true true
+    copied=$((($(written_sectors) - before) / 2048))
+    echo "    $copied of 64 MiB were copied"
+    [ "$copied" -le 6 ] || fail 'that is more than a tenth'
+    legs_in_sync_are_equal vg/split
+    on node1 'vg-tool lvremove -qq -y vg/split'
+}
+
+at_once() {
+    echo 'nor does a move or a restart cost a resync, even before vg-keeper has had the table replaced'
+    a_split_volume quick
+    # From the start of the rebuild on, vg-keeper finds a vg-tool that only fails.
+    for how in moves restarts; do
+        is_rebuilt_under_writer on node1 'mkdir -p /run/first; printf "#!/bin/sh\nexit 5\n" >/run/first/vg-tool; chmod +x /run/first/vg-tool'
+        wait_for 60 has_legs true true
+        rebuilds node1 || fail 'the table was replaced'
+        begins_orderly
+        if [ $how = moves ]; then moves node1 node2; else on node1 'vg-tool lvchange -an vg/quick'; fi
+        on node1 'rm /run/first/vg-tool'
+        if [ $how = moves ]; then moves node2 node1 && on node2 'vg-tool lvchange -an vg/quick'; else activates node1; fi
+        was_orderly
+    done
+    legs_in_sync_are_equal vg/quick
+    on node1 'vg-tool lvremove -qq -y vg/quick'
 }
 
 run_steps
