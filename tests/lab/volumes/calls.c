@@ -2,10 +2,14 @@
  * For LD_PRELOAD. Appends a line to /run/calls before each write to a disk and each ioctl that changes a device, such as
  * "write:1" or "load:2", and kills the process before the call that KILL_AT names.
  *
+ * /run/reaching gets a line for each of these calls that can reach a mirror's leg, and the process stops before the one
+ * with the number STOP_AT. A table with the text REFUSE_TABLE is not loaded.
+ *
  * strace cannot do this: it counts the calls of each thread by themselves, and vg-tool starts a thread for each ioctl
  * that could wait at a gate.
  */
 #define _GNU_SOURCE
+#include <errno.h>
 #include <fcntl.h>
 #include <linux/dm-ioctl.h>
 #include <linux/ioctl.h>
@@ -16,31 +20,57 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-static int calls;
-
 __attribute__((constructor)) static void begin(void)
 {
     /* The programs that vg-tool starts are not counted. */
     unsetenv("LD_PRELOAD");
-    calls = open("/run/calls", O_WRONLY | O_CREAT | O_TRUNC | O_APPEND | O_CLOEXEC, 0600);
+    unlink("/run/calls");
+    unlink("/run/reaching");
 }
 
-static void before(const char *kind, int number)
+/* vg-tool's threads have none of its open files. */
+static void note(const char *path, const char *line)
+{
+    int file = open(path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
+
+    dprintf(file, "%s\n", line);
+    close(file);
+}
+
+static void reaches_leg(const char *kind)
+{
+    static _Atomic int count;
+    const char *stop = getenv("STOP_AT");
+
+    note("/run/reaching", kind);
+    if (++count == atoi(stop ? stop : "0"))
+        raise(SIGSTOP);
+}
+
+static void before(const char *kind, int number, const char *uuid)
 {
     const char *fatal = getenv("KILL_AT");
     char call[32];
 
     snprintf(call, sizeof call, "%s:%d", kind, number);
-    dprintf(calls, "%s\n", call);
+    note("/run/calls", call);
+    if (!uuid || !strcmp(kind, "suspend") || strstr(uuid, "-real"))
+        reaches_leg(kind);
     if (fatal && !strcmp(fatal, call))
         kill(getpid(), SIGKILL);
 }
 
 /* Each kind has a count of its own. */
-#define BEFORE(kind) do { static _Atomic int count; before(kind, ++count); } while (0)
+#define BEFORE_ON(kind, uuid) do { static _Atomic int count; before(kind, ++count, uuid); } while (0)
+#define BEFORE(kind) BEFORE_ON(kind, header->uuid)
 
 int ioctl(int file, unsigned long request, struct dm_ioctl *header)
 {
+    const char *refused = getenv("REFUSE_TABLE");
+
+    if (request == DM_TABLE_LOAD && refused &&
+        strstr((char *)header + header->data_start + sizeof(struct dm_target_spec), refused))
+        return errno = EINVAL, -1;
     switch (request) {
     case DM_DEV_CREATE: BEFORE("create"); break;
     case DM_DEV_REMOVE: BEFORE("remove"); break;
@@ -59,6 +89,6 @@ int ioctl(int file, unsigned long request, struct dm_ioctl *header)
 
 ssize_t pwrite64(int file, const void *bytes, size_t length, off64_t at)
 {
-    BEFORE("write");
+    BEFORE_ON("write", NULL);
     return syscall(SYS_pwrite64, file, bytes, length, at);
 }
