@@ -1,0 +1,181 @@
+#!/bin/sh
+# Each error of a disk is seen, whatever lies on the volume: no sound sector fails, no legs differ in sync, and the check names
+# the trouble. node2's errors pass the gates, and the others' wait there. No Xen. lab/sectors has the reads of plain mirrors.
+# In steps: each has its own volumes.
+# shellcheck disable=SC2016 # commands for the hosts
+. "$(dirname -- "$0")/../lib/base.sh"
+. "$top/tests/lib/steps.sh"
+steps_are "$@" <<'END'
+setup
+beside_snapshot
+grown_writes
+flush
+flush_of_another
+last_flush
+forced_zeros
+crossed_drops
+failed_growth
+END
+. "$top/tests/lib/lab.sh"
+. "$top/tests/lib/guests.sh"
+. "$top/tests/lib/halves.sh"
+. "$top/tests/lib/three-hosts.sh"
+. "$top/tests/lib/flaws.sh"
+sector=$((6 << 20 | 1536))
+
+setup() {
+    flawed_hosts --medium-errors node2
+    give_volume_tests node1
+}
+
+runs_alone() { await node1 30 'dmsetup status vg-data-real | grep -E " (A-|-A) "'; }
+# rewrites MIB: that megabyte of the pattern, with a flush.
+rewrites() {
+    on node1 "zcat /var/pattern.gz | timeout 60 dd of=/dev/vg/data bs=1M skip=$1 seek=$1 count=1 iflag=fullblock oflag=direct conv=fsync status=none"
+}
+# loses HOST LV BYTE: the next write of that sector is lost, and the next flush says so. Linux tries it six times on NVMe.
+loses() {
+    spoil "$@" && rm "$(flaws "$1")"/bad-*
+    if [ "$1" = node2 ]; then echo 6; else echo 1; fi >"$(flaws "$1")/lost-$(cat "$tmp/byte")"
+}
+# is_told PATTERN: the check says that, until its command is typed.
+is_told() {
+    finds "$1"
+    wait_for 60 is_well_by_advice
+}
+
+# A backup takes a snapshot. The volume was converted while it was in use, and the resync has stopped at the bad sector.
+beside_snapshot() {
+    for source in node2 node3; do
+        a_volume data $source
+        spoil $source data "$sector"
+        vg lvconvert -y -m 1 vg/data /dev/vdc
+        finds 'stalled vg/data'
+        vg lvcreate -qq -s -L 4M -n frozen vg/data /dev/vdc
+        for _ in 1 2; do
+            fails_to_read data "$sector"
+            reads data $((sector + 4096))
+            rewrites 1
+        done
+        finds 'critical unreadable vg/data'
+        vg lvremove -qq -y vg/frozen
+        wait_for 60 is_well_by_advice
+        has_pattern data "$sector" node1 $source
+        is_removed data
+    done
+}
+
+# A disk stops taking writes under a volume that was converted, has grown, and has a snapshot.
+grown_writes() {
+    for worn in node2 node3; do
+        a_volume data node1
+        vg lvconvert -y -m 1 vg/data "$(disk $worn)"
+        has_legs data node1 $worn
+        vg lvextend -qq -L 16M vg/data
+        await node1 30 'dmsetup status vg-data-real | grep "AA .* idle"'
+        vg lvcreate -qq -s -L 8M -n frozen vg/data /dev/vdc
+        touch "$(flaws $worn)/frozen"
+        on node1 'echo grown | timeout 60 dd of=/dev/vg/data bs=4k seek=3500 conv=sync,fsync oflag=direct status=none'
+        has_legs data node1 old:$worn
+        finds "vg/data\|$worn cannot write"
+        reads_pattern frozen
+        rm "$(flaws $worn)/frozen"
+        has_legs data node1 $worn
+        bytes_on $worn data | grep -aq grown || fail 'the write has not reached the other leg'
+        is_removed frozen data
+    done
+}
+
+# md ignores the error of node2's disk. A gate sends the flush to the others again, and then it succeeds.
+flush() {
+    for loser in node2 node1 node3; do
+        other=node1
+        [ $loser != node1 ] || other=node3
+        a_volume data $other $loser
+        loses $loser data "$sector"
+        rewrites 6
+        is_flawless
+        is_told "warning unflushed $loser: the disk .* has failed to flush"
+        has_legs data $other $loser
+        has_pattern data '' $other $loser
+        is_removed data
+    done
+}
+
+# The disk tells only the first one who flushes, and that is neither the volume nor its host.
+flush_of_another() {
+    a_volume data node1 node3
+    loses node3 data "$sector"
+    on node1 'zcat /var/pattern.gz | dd of=/dev/vg/data bs=1M skip=6 seek=6 count=1 iflag=fullblock oflag=direct status=none'
+    fails 1 on node3 'sync /dev/vdc'
+    is_told 'unflushed node3'
+    has_legs data node1 node3
+    has_pattern data '' node1 node3
+    is_removed data
+}
+
+last_flush() {
+    a_volume data node1 node2
+    touch "$(flaws node1)/dead"
+    runs_alone
+    loses node2 data "$sector"
+    rewrites 6
+    finds 'critical unflushed .* had the only copy of vg/data: flushed writes may be lost'
+    echo 'the next vg-keeper still says so'
+    for host in node1 node2; do stop $host vg-keeper && daemon $host vg-keeper vg-keeper; done
+    reads data 0
+    revive_disk node1
+    has_legs data node1 node2
+    is_told 'critical unflushed .* vg/data'
+    has_pattern data "$sector" node1 node2
+    is_removed data
+}
+
+# The sector is in a region that nobody has written while the other leg was away.
+forced_zeros() {
+    a_volume data node2 node3
+    on node1 'vg-tool lvchange -an vg/data; vg-tool lvchange -aey vg/data'
+    "$LAB" kill node3
+    runs_alone
+    spoil node2 data "$sector"
+    fails_to_read data "$sector"
+    finds 'unreadable vg/data'
+    vg lvchange -y --zero-unreadable --force vg/data
+    all_hosts_run
+    has_legs data node2 node3
+    has_pattern data "$sector" node2 node3
+    is_removed data
+}
+
+# md drops leg 0 just after vg-keeper has decided to drop leg 1, which then takes a write alone. The test has vg-keeper's part.
+crossed_drops() {
+    a_volume data node2 node3
+    on node1 'echo older | dd of=/dev/vg/data bs=512 seek=12291 conv=sync,fsync oflag=direct status=none; kill -STOP $(cat /run/vg-keeper.pid)'
+    touch "$(flaws node2)/frozen"
+    rewrites 6
+    rm "$(flaws node2)/frozen"
+    on node1 'set -e; dmsetup status vg-data-real | grep " DA "
+        cluster-stat keys xen/mirrors/ --json | jq -c "{id: 1, op: \"put\", key, value: (.value | fromjson | .legs[1].current = false | tojson)}" |
+            socat -t 5 - UNIX:/run/cluster/cluster-join.sock,shut-none | grep revision
+        for gate in vg-data_rimage_1 vg-data_rmeta_1; do
+            dmsetup message $gate 0 fail_if_no_path; dmsetup message $gate 0 fail_path /dev/mapper/$gate-path
+        done'
+    has_legs data node2 old:node3
+    stop node1 vg-keeper KILL && daemon node1 vg-keeper vg-keeper
+    has_legs data node2 node3
+    has_pattern data '' node2 node3
+    is_removed data
+}
+
+# The kernel refuses the second table of a growth. In the first one, md would set no bit for a write to the new space.
+failed_growth() {
+    a_volume data node1 node3
+    fails 5 on node1 'REFUSE_TABLE="min_recovery_rate 0" LD_PRELOAD=/run/volumes/calls.so vg-tool lvextend -L 16M vg/data'
+    rewrites 1
+    ! on node1 'dmsetup table vg-data-real' | grep 'min_recovery_rate 1' || fail 'the volume was written on the table of its growth'
+    await node1 30 'blockdev --getsize64 /dev/vg/data | grep -x 16777216 && dmsetup status vg-data-real | grep "AA .* idle"'
+    has_legs data node1 node3
+    is_removed data
+}
+
+run_steps
