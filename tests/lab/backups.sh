@@ -11,7 +11,7 @@ transport=nvme
 . "$top/tests/lib/restic.sh"
 # example PAGE NAME [HOST]: types it on node1, or on that host. Exported variables last, as in one shell.
 example() {
-    example_of "$1" "$2" | cut -f 2- | sed 's,/dev/md3,/dev/vdc,; s/web-00/web/; s/.* root PATH=[^ ]* //' |
+    example_of "$1" "$2" | cut -f 2- | sed 's,/dev/md3,/dev/vdc,; s/web-00/web/; s,^[0-9* ]* root /usr/sbin/,,' |
         sed "s/5f3a9c1e7b20d846/${cluster-}/" >"$tmp/example"
     grep '^export' "$tmp/example" >>"$tmp/exported" || :
     cat "$tmp/exported" "$tmp/example" | on "${3:-node1}" 'cat >/run/example; sh -ex /run/example'
