@@ -12,8 +12,12 @@ quorate 1
 export CLUSTER_CONF="$tmp/cluster.conf" CLUSTER_SOCKET="$tmp/1.sock"
 ours vgcreate -q -s 128k --metadatasize 124k --dataalignment 128k v "$disk"
 for volume in data other; do ours lvcreate -q -an -l 1 -n $volume v 2>/dev/null; done
-ctl 1 "$(jq -cn '{ id: 1, op: "put", key: "xen/domain/web",
-    value: ({ file: "", memory: 64, state: "up", volumes: ["v/data"] } | tojson) }')" >"$tmp/out"
+# enroll IS-PROTECTED
+enroll() {
+    ctl 1 "$(jq -cn --argjson protect "$1" '{ id: 1, op: "put", key: "xen/domain/web",
+        value: ({ file: "", memory: 64, state: "up", volumes: ["v/data"], $protect } | tojson) }')" >"$tmp/out"
+}
+enroll false
 gone() { { cluster-stat --check --json || :; } | grep -c 'v/data is gone, which the next start needs for web' || :; }
 
 ours lvremove -q -y v/other
@@ -23,6 +27,19 @@ grep -q 'The enrolled domain web names v/data' "$tmp/err" || fail "$(cat "$tmp/e
 equal 'after a rename' "$(gone)" 1
 ours lvrename -q v old data
 equal 'when it is back' "$(gone)" 0
+
+echo 'the volume of a protected domain stays whole'
+enroll true
+ours lvextend -q -l 2 v/data
+ours lvcreate -q -an -l 1 -n other v 2>/dev/null
+ours lvremove -q -y v/other
+for command in 'lvremove -f v/data' 'lvreduce -f -l 1 v/data' 'vgremove -f v'; do
+    # shellcheck disable=SC2086 # words
+    fails 5 ours $command
+    grep -q 'xen-domctl set web --reset protect' "$tmp/err" || fail "$command: $(cat "$tmp/err")"
+done
+equal 'its size' "$(ours lvs --noheadings --units k -o lv_size v/data | xargs)" 256.00k
+enroll false
 ours lvremove -q -y v/data 2>/dev/null
 equal 'after its removal' "$(gone)" 1
 

@@ -74,6 +74,9 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
     refuse_running(&table, &identity)?;
     context.check_room(&run, &domain.name, domain.memory())?;
     let mut cluster = context.cluster()?;
+    if losses.accept_stale.is_some() {
+        cluster.refuse_protected(&domain.name, "losing its newest writes")?;
+    }
     let uuid = domain.uuid().map_or_else(|| cluster.uuid_of(&domain.name), Ok)?;
     domain.set_uuid(&uuid);
     cards::fix_addresses(&mut domain, &uuid);

@@ -39,7 +39,7 @@ pub struct Rules {
     /// Reserve no memory for a failover of this domain
     #[arg(long)]
     best_effort: bool,
-    /// Have `remove` refuse this domain
+    /// Refuse the commands that would destroy this domain's data
     #[arg(long)]
     protect: bool,
     /// Keep a paused twin on another host, so that a failover needs no boot; see xen-standby(8)

@@ -27,6 +27,9 @@ use crate::volume::{Active, CLOSE};
 pub fn heal(context: &Context, typed: &str, overwrite: Option<&str>, only_one: bool) -> anyhow::Result<Exit> {
     let (run, name, guard) = context.guard(typed)?;
     guard.mark_brief()?;
+    if let Some(copy) = overwrite {
+        context.cluster()?.refuse_protected(&name, &format!("losing the writes of {copy}"))?;
+    }
     attach_stale(context, &run, &name, overwrite, only_one)
 }
 

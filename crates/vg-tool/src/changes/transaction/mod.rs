@@ -18,6 +18,7 @@
 
 pub mod commit;
 pub mod lost_volumes;
+pub mod protected;
 pub mod restack;
 pub mod separation;
 pub mod write;
@@ -97,6 +98,7 @@ pub fn change_opened<T>(
 fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
     if let Change::Write(vg) | Change::WriteAndActivate(vg, _) = &change {
         separation::check(session, &opened.vg(), vg)?;
+        protected::check_change(opened, vg)?;
         erase::check_undisturbed(session, opened, vg)?;
     }
     if session.is_test {
@@ -225,6 +227,7 @@ fn remove(session: &Session, opened: &mut Opened) -> Result<()> {
     opened.archive(session)?;
     let old = opened.vg();
     let empty = Vg { lvs: Default::default(), ..Vg::clone(&old) };
+    protected::check_change(opened, &empty)?;
     erase::check_undisturbed(session, opened, &empty)?;
     guest_md::prepare(session, opened.cluster.as_mut(), &opened.world, &old, &empty)?;
     // Erase the outdated disks first. Otherwise, after a crash, their old metadata would bring the group back.

@@ -4,7 +4,7 @@
 use anyhow::ensure;
 use backup_store::contents::Saved;
 use backup_store::remains::Gap;
-use nines_cli::No;
+use nines_cli::{No, log};
 use nines_proto::records::{Use, Wanted};
 
 use super::lacking::Lacking;
@@ -34,6 +34,7 @@ pub fn restore(work: &Work<'_>, source: &mut Source<'_>, name: &str, chosen: &[u
     if cluster.saved(name)?.is_some() {
         return Err(refusal("is saved: restore it and shut it down first").into());
     }
+    cluster.refuse_protected(name, "being overwritten")?;
     let is_kept = cluster.enrolment(name, false)?.is_some_and(|enrolled| enrolled.value.state == Wanted::Up);
     if is_kept || cluster.holder(name)?.is_some() {
         return Err(refusal("is not stopped: shut it down first").into());
@@ -71,6 +72,12 @@ pub fn restore(work: &Work<'_>, source: &mut Source<'_>, name: &str, chosen: &[u
         source.write(index, &lacking.wanted, &part.saved.copies[..1], |_| true)?;
     }
     context.vg_tool.change("lvchange", &["--deltag", UNFINISHED], &names)?;
+    // With --only, the user knows that the other disks stay.
+    if chosen.len() == contents.volumes.len() {
+        for volume in plan.parts.iter().map(|part| part.saved.copies[0].to_string()).filter(|it| !names.contains(it)) {
+            log(format_args!("{name}: {volume} is not in the backup, and keeps its present data"));
+        }
+    }
     Ok(format!("{name}: has the data of {} again: xen-domctl create {name}", contents.summary()))
 }
 

@@ -27,6 +27,7 @@ use xen_plan::Situation;
 use crate::cluster::Cluster;
 use crate::cluster::registry::AOE;
 use crate::context::Context;
+use crate::enrolled::protect::keep_disk;
 use crate::enrolled::room::check_place;
 use crate::enrolled::rules::{Rules, typed};
 use crate::names::look_up;
@@ -127,6 +128,13 @@ pub fn enroll_text(
         devices: needs::devices(&domain).next().is_some(),
         ..rules.applied_to(former.map(|former| &former.value))
     };
+    // `set` has asked before it took the disk from the guest. A volume that is renamed or gone is not dropped.
+    if let Some(former) = former.map(|former| &former.value).filter(|former| former.protect && !is_set) {
+        let exists =
+            |volume: &str| volume.parse().is_ok_and(|it| context.vg_tool.id_of(&it).is_ok_and(|id| id.is_some()));
+        let dropped = former.volumes.iter().find(|volume| !enrolment.volumes.contains(volume) && exists(volume));
+        keep_disk(name, Some(former), rules, dropped)?;
+    }
     // A domain that a person has stopped stays stopped.
     if situation.held.contains_key(name) && !is_set || enrolment.why == BEING_ENROLLED {
         (enrolment.state, enrolment.why) = (Wanted::Up, String::new());

@@ -42,9 +42,7 @@ pub fn remove(context: &Context, removal: &Removal) -> anyhow::Result<Exit> {
     check_name(name).map_err(anyhow::Error::msg)?;
     let mut cluster = context.cluster()?;
     cluster.catch_up()?;
-    if cluster.enrolment(name, true)?.is_some_and(|enrolled| enrolled.value.protect) {
-        bail!(No(format!("{name}: is protected from removal: first xen-domctl set {name} --reset protect")));
-    }
+    cluster.refuse_protected(name, "removal")?;
     if removal.force || cluster.holder(name)?.is_none() {
         clear_away(context, "remove", name)?;
     }

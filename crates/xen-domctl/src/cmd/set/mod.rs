@@ -27,6 +27,7 @@ use crate::cluster::registry::new_uuid;
 use crate::context::Context;
 use crate::definition::{Definition, running_here, tell_pending};
 use crate::enrolled::differences::{has_parts, parts};
+use crate::enrolled::protect::keep_disk;
 use crate::remote::client::own_words;
 use crate::volume::uses;
 use edit::{Changes, without_disks};
@@ -71,6 +72,8 @@ fn change(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
         return Err(No(format!("{name}: not changed: {cause}; see xen-domain.cfg(5)")).into());
     }
     let whole = changes.with_removals(&added)?;
+    let is_own = |vdev: &&String| before.domain.disks.iter().any(|it| it.vdev == **vdev && it.access == Access::Write);
+    keep_disk(name, before.enrolment.as_ref(), &changes.rules, changes.remove_disk.iter().find(is_own))?;
     let situation = cluster.situation()?;
     let host = situation.held.get(name).map(|holder| &holder.node);
     if let Some(host) = host.filter(|host| whole != added && **host != situation.node && situation.is_member(host)) {
@@ -80,7 +83,8 @@ fn change(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
     }
     let enroll =
         |from: &str, text: &str| enroll_text(context, &before.path, text, &changes.rules, Source::Set { from });
-    let mut changed = enroll(&before.text, &added)?;
+    let mut changed =
+        whole == before.text && cluster.switch_protection(name, &changes.rules)? || enroll(&before.text, &added)?;
     // A start that is under way may have read the former file. Its note counts when it has ended.
     cluster.catch_up()?;
     // The backup of a stopped domain has the guard too.
