@@ -92,3 +92,5 @@ over_sftp() {
 }
 # fetched: the MiB since the last call.
 fetched() { awk '{ sum += $1 } END { print int(sum / 1048576) }' fetched && : >fetched; }
+# spoil FILE OFFSET: six bytes rot.
+spoil() { printf rotten | dd of="$1" bs=1 seek="$2" conv=notrunc status=none; }

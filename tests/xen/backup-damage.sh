@@ -13,6 +13,23 @@ head -c 12M /dev/urandom 1<>vg/vg/db
 cp vg/vg/db disk
 domu-backup --restic db
 domu-backup db file
+
+echo "neither damage in restic's cache nor a script with its own number of connections costs a restore"
+# spoil_cache KIND OFFSET
+spoil_cache() {
+    rm -r cache && repository ls --tag name=db latest >/dev/null
+    find cache/*/"$1" -type f | while read -r cached; do spoil "$cached" "$2"; done
+}
+for place in 'snapshots 20' 'index 20' 'data 20'; do
+    # shellcheck disable=SC2086 # two words
+    spoil_cache $place && writes vg/db
+    domu-restore --restic --in-place db db
+    cmp disk vg/vg/db
+done
+spoil_cache data 20 && writes vg/db
+BEFORE_RESTIC='set -- "$@" -o s3.connections=2' domu-restore --restic --salvage --in-place db db
+cmp disk vg/vg/db
+rm -r cache
 over_sftp 0
 # differing FILE: the numbers of the MiB in which it differs from the backed-up disk.
 differing() { for at in $(seq 0 15); do cmp -s -n 1M -i "${at}M" disk "$1" || echo "$at"; done | xargs; }
@@ -45,7 +62,6 @@ says 'apt-get install fuse3'
 cmp disk vg/vg/db
 
 echo 'six bad bytes: a restore fails, and writes nothing'
-spoil() { printf rotten | dd of="$1" bs=1 seek="$2" conv=notrunc status=none; }
 spoil "$(find repository/data -type f -size +4M | head -n 1)" 2000000
 fails 2 domu-restore --restic db copy
 says --salvage

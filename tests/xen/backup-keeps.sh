@@ -48,7 +48,8 @@ equal 'the backups' "$(days web)" '03 02'
 echo 'the clock goes back'
 writes vg/db
 DAY=2001-01-07 night db
-domu-restore --restic db newest
+fails 1 domu-restore --restic db newest
+sed -n 's/.* of 2001-01-07.*, type: //p' err | sh -e
 cmp vg/vg/db vg/vg/newest
 
 echo 'a new guest of an old name'

@@ -36,6 +36,9 @@ example() { example_of "$@" | cut -f 2- | sed "s/1a2b3c4d/$newest/" | RESTIC_REP
 example domu-backup.8 plain >listed
 grep -q hdd/db listed
 cmp disk.img vg/hdd/db
+equal 'its answer' "$(tail -n 1 listed)" true
+truncate -s 2M disk.img
+example_of domu-backup.8 plain | tail -n 1 | cut -f 2- | fails 1 sh
 
 echo 'on one host, from a read-only repository'
 mount --bind -o ro repository repository

@@ -4,8 +4,7 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use anyhow::{Context, bail};
-use nines_cli::{No, clean, log, now};
+use anyhow::Context;
 use serde::Deserialize;
 
 use crate::contents::is_plain;
@@ -30,7 +29,7 @@ pub struct Stored {
 }
 
 impl Stored {
-    fn values<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a str> {
+    pub(crate) fn values<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a str> {
         self.tags.iter().filter_map(move |tag| tag.strip_prefix(key)?.strip_prefix('='))
     }
 
@@ -68,13 +67,16 @@ impl Stored {
         format!("{}@{:.8}", self.name().unwrap_or_default(), self.id)
     }
 
+    /// As `--list` shows it, without the fraction of a second.
+    #[must_use]
+    pub fn short_time(&self) -> String {
+        let (seconds, fraction) = self.time.split_once('.').unwrap_or((&self.time, ""));
+        format!("{seconds}{}", fraction.trim_start_matches(|digit: char| digit.is_ascii_digit()))
+    }
+
     #[must_use]
     pub fn seconds(&self) -> u64 {
         self.time.parse().ok().and_then(|time: jiff::Timestamp| time.as_second().try_into().ok()).unwrap_or(0)
-    }
-
-    fn is_of_the_future(&self) -> bool {
-        self.seconds() > now() + 86_400
     }
 
     /// The serial numbers of this guest's earlier backups that may be wrong.
@@ -91,15 +93,24 @@ pub struct Owner {
     pub id: String,
 }
 
-/// All backups, the oldest one first.
 #[derive(Debug, Default)]
-pub struct Catalog(pub Vec<Stored>);
+pub struct Catalog {
+    /// The oldest one first.
+    pub all: Vec<Stored>,
+    /// The short ids of the snapshots that restic could not read.
+    pub unreadable: Vec<String>,
+    /// A caller that knows of a higher one raises it, so that a new repository goes on counting. Its backups may be copied
+    /// into one that has those of the former.
+    pub last_serial: u32,
+}
 
 impl Catalog {
     /// # Errors
     /// restic cannot open the repository.
     pub fn read(restic: &Restic<'_>) -> anyhow::Result<Self> {
-        Self::parse(&restic.run(&["snapshots", "--no-lock", "--json", "--tag", ALL])?)
+        let mut job = restic.start(&mut restic.command(&["snapshots", "--no-lock", "--json", "--tag", ALL]))?;
+        let catalog = Self::parse(&job.output()?)?;
+        Ok(Self { unreadable: std::mem::take(&mut job.unreadable), ..catalog })
     }
 
     /// # Errors
@@ -109,17 +120,17 @@ impl Catalog {
             serde_json::from_slice::<Option<Vec<Stored>>>(json).context("restic snapshots")?.unwrap_or_default();
         all.retain(|it| it.id.len() == 64 && it.id.bytes().all(|byte| byte.is_ascii_hexdigit()));
         all.sort_by_cached_key(|it| (it.serial(), it.time.parse::<jiff::Timestamp>().ok()));
-        Ok(Self(all))
+        Ok(Self { last_serial: all.last().map_or(0, Stored::serial), all, unreadable: Vec::new() })
     }
 
     /// Keeps the backups of the cluster with this id, and those without an id that have its name.
     pub fn narrow(&mut self, cluster: &str) {
-        let name = self.0.iter().rfind(|it| it.cluster() == Some(cluster)).map(|it| it.hostname.clone());
-        self.0.retain(|it| it.cluster().map_or(name.as_ref() == Some(&it.hostname), |own| own == cluster));
+        let name = self.all.iter().rfind(|it| it.cluster() == Some(cluster)).map(|it| it.hostname.clone());
+        self.all.retain(|it| it.cluster().map_or(name.as_ref() == Some(&it.hostname), |own| own == cluster));
     }
 
     pub fn of_guest<'a>(&'a self, guest: &'a str) -> impl DoubleEndedIterator<Item = &'a Stored> {
-        self.0.iter().filter(move |it| it.guest() == Some(guest))
+        self.all.iter().filter(move |it| it.guest() == Some(guest))
     }
 
     /// The newest backup of this guest, if its present `name` would not find that. The guest had another name then, or
@@ -128,12 +139,12 @@ impl Catalog {
     pub fn hidden_by_name<'a>(&'a self, name: &str, guest: &'a str) -> Option<&'a Stored> {
         let newest = self.of_guest(guest).next_back()?;
         let is_rival = |it: &&Stored| it.name() == Some(name) && it.cluster() == newest.cluster();
-        (self.0.iter().rfind(is_rival) != Some(newest)).then_some(newest)
+        (self.all.iter().rfind(is_rival) != Some(newest)).then_some(newest)
     }
 
     #[must_use]
     pub fn next_serial(&self) -> u32 {
-        self.0.last().map_or(0, Stored::serial).saturating_add(1)
+        self.last_serial.saturating_add(1)
     }
 
     /// The arguments of `restic backup` that any new backup has.
@@ -159,37 +170,5 @@ impl Catalog {
     pub fn is_suspect(&self, backup: &Stored) -> bool {
         let newest = backup.guest().and_then(|guest| self.of_guest(guest).next_back());
         newest.is_some_and(|newest| newest.doubts().any(|doubt| doubt.contains(&backup.serial())))
-    }
-
-    /// Finds NAME@ID, or the newest backup of NAME or of the guest with that id. Backups of the cluster with the id `own` go
-    /// before those of others.
-    ///
-    /// # Errors
-    /// [`No`]: there is none, or the name is ambiguous.
-    pub fn find(&self, wanted: &str, own: Option<&str>) -> anyhow::Result<&Stored> {
-        let named = Vec::from_iter(self.0.iter().filter(|it| {
-            it.name().is_some_and(|name| name == wanted || it.label() == wanted || it.guest() == Some(wanted))
-        }));
-        let ours = named.iter().rfind(|it| own.is_some() && it.cluster() == own);
-        let ids = BTreeSet::from_iter(named.iter().filter_map(|it| it.cluster()));
-        if ours.is_none() && (ids.len() > 1 || named.iter().any(|it| it.hostname != named[0].hostname)) {
-            bail!(No(format!("several clusters have backups of that name: name one of domu-restore --list {wanted}")));
-        }
-        let newest = ours.or_else(|| named.iter().max_by_key(|it| (it.serial(), !it.is_of_the_future())));
-        let newest = *newest.ok_or_else(|| No("restic has no such backup: see domu-restore --list".into()))?;
-        let own_times = named.iter().filter(|it| it.cluster() == newest.cluster() && !it.is_of_the_future());
-        let latest = own_times.map(|it| it.seconds()).max().unwrap_or(0).max(newest.seconds());
-        let is_rival = |it: &Stored| it.cluster().is_none() && it.hostname == newest.hostname;
-        if let Some(later) = named.iter().rfind(|it| is_rival(it) && it.seconds() > latest) {
-            let (label, time) = (later.label(), clean(&later.time));
-            if !later.is_of_the_future() {
-                bail!(No(format!(
-                    "{label} is the latest, but may be another cluster's: name it, or {}",
-                    newest.label()
-                )));
-            }
-            log(format_args!("{label} is passed over, because {time} is in the future"));
-        }
-        Ok(newest)
     }
 }

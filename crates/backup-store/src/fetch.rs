@@ -4,16 +4,16 @@
 use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::mpsc;
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{fs, thread};
 
 use anyhow::Context;
 
 use crate::catalog::Stored;
 use crate::mount::{Mount, NoMount, PARALLEL, open};
-use crate::pieces::{Hash, INDEX, Index, PER_FOLDER, UNKNOWN, file_name, folder_name, matches, volume_name};
+use crate::pieces::{INDEX, Index, PER_FOLDER, UNKNOWN, file_name, find, folder_name, matches, volume_name};
 use crate::restic::Restic;
 use crate::{Take, length_at, offset_of};
 
@@ -53,7 +53,7 @@ type Failure = (usize, Option<io::Error>);
 
 impl Fetch<'_> {
     /// Gives `take` the pieces with these rising `numbers`, in about that order. Returns the numbers of those that are lost:
-    /// two runs of restic could not read them, and could read other data afterwards.
+    /// two runs of restic could not read them, the second one without its cache, and could read other data afterwards.
     ///
     /// # Errors
     /// [`NoMount`], the repository stays away, or a piece is lost and this is no salvage.
@@ -79,6 +79,9 @@ impl Fetch<'_> {
         self.has_mounted.set(true);
         let failures = self.fetch_some(mount, pieces, take)?;
         let is_there = failures.is_empty() || self.is_there(mount)?;
+        if is_there && !failures.is_empty() {
+            self.restic.skips_cache.set(true);
+        }
         for (number, error) in failures {
             let name = &self.index.contents.volumes[self.volume].copies[0];
             match error {
@@ -138,20 +141,11 @@ impl Fetch<'_> {
         let folder = top.join(volume_name(self.volume)).join(folder_name(number / PER_FOLDER));
         move |piece| {
             piece.resize(length, 0);
-            match find(&folder, number, &hash).and_then(|path| open(&path)) {
+            let path = if hash == UNKNOWN { find(&folder, number) } else { Ok(folder.join(file_name(number, &hash))) };
+            match path.and_then(|path| open(&path)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
                 opened => opened?.read_exact(piece).map(|()| matches(piece, &hash)),
             }
         }
     }
-}
-
-fn find(folder: &Path, number: usize, hash: &Hash) -> io::Result<PathBuf> {
-    let path = folder.join(file_name(number, hash));
-    if *hash != UNKNOWN {
-        return Ok(path);
-    }
-    let mut paths = fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.path()));
-    let found = paths.find(|other| other.as_ref().map_or(true, |other| other.file_stem() == path.file_stem()));
-    found.ok_or(io::ErrorKind::NotFound)?
 }

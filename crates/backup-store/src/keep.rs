@@ -88,7 +88,7 @@ impl Keep {
         let groups = groups.transpose().context("restic forget")?.flatten().unwrap_or_default();
         let is_ours = |it: &Stored| it.cluster() == Some(cluster) && it.is_nightly();
         let is_replaced = |old: &Stored| {
-            let mut later = catalog.0.iter().filter(|it| it.paths == old.paths && it.serial() > old.serial());
+            let mut later = catalog.all.iter().filter(|it| it.paths == old.paths && it.serial() > old.serial());
             later.any(|it| is_ours(it) && (!catalog.is_suspect(it) || catalog.is_suspect(old)))
         };
         Ok(groups

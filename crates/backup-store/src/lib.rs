@@ -7,10 +7,13 @@
 //! view      shows those files to restic through FUSE
 //! mount     restic shows them to us in the same way
 //! fetch     gets chosen pieces back, many at a time
+//! range     reads a few bytes of a volume, and checks their pieces
 //! remains   finds the pieces if the file `contents` is damaged
 //! restic    runs restic, and ends it when it makes no progress
+//! failed    what its messages say
 //! terminal  gets the terminal back from it
-//! catalog   whose each backup in a repository is, and which is the newest
+//! catalog   whose each backup in a repository is
+//! newest    which backup a name means, and what speaks against that
 //! keep      which backups may be removed
 //! settings  /etc/default/domu-backup
 //! ```
@@ -19,10 +22,13 @@
 pub mod catalog;
 mod cksum;
 pub mod contents;
+mod failed;
 pub mod fetch;
 pub mod keep;
 pub mod mount;
+pub mod newest;
 pub mod pieces;
+pub mod range;
 pub mod remains;
 pub mod restic;
 pub mod settings;

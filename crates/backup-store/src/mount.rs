@@ -11,6 +11,7 @@ use std::thread;
 use std::time::Instant;
 
 use anyhow::ensure;
+use nines_cli::log;
 use nines_sys::poll::poll_until;
 use nix::fcntl::OFlag;
 use nix::poll::{PollFd, PollFlags};
@@ -48,11 +49,26 @@ pub(crate) struct Mount<'a> {
 impl<'a> Mount<'a> {
     /// The name of `folder` must be unique, and have no blank.
     pub fn new(restic: &'a Restic<'a>, stored: &Stored, folder: &'a Path) -> anyhow::Result<Self> {
+        match Self::start(restic, stored, folder) {
+            Err(error)
+                if Failed::of(&error).is_some_and(|failed| failed.has_option_twice)
+                    && !restic.has_own_connections.replace(true) =>
+            {
+                log(format_args!("trying again with restic's own number of connections"));
+                Self::start(restic, stored, folder)
+            }
+            mount => mount,
+        }
+    }
+
+    fn start(restic: &'a Restic<'a>, stored: &Stored, folder: &'a Path) -> anyhow::Result<Self> {
         fs::create_dir_all(folder)?;
         // The mount names backups by short ids, which may occur twice in a repository.
         let only = format!("--tag=serial={}", stored.serial());
         let mut command = restic.command(&["mount", "--quiet", "--no-lock", &only]);
-        command.args(BACK_ENDS.map(|name| format!("--option={name}.connections={PARALLEL}")));
+        if !restic.has_own_connections.get() {
+            command.args(BACK_ENDS.map(|name| format!("--option={name}.connections={PARALLEL}")));
+        }
         let job = restic.start(command.arg(folder).stdout(Stdio::null()))?;
         let mut mount = Self { job, folder, top: folder.join(format!("ids/{:.8}", stored.id)) };
         let name = format!("/{} ", folder.file_name().unwrap_or_default().display());

@@ -2,6 +2,7 @@
 //! not read a file that its previous snapshot has under the same name, and here the same name means the same bytes.
 
 use std::io::{self, Read};
+use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 
@@ -51,6 +52,21 @@ pub(crate) fn file_name(number: usize, hash: &Hash) -> String {
     let mut name = format!("{number:09}.");
     name.extend(hash.iter().flat_map(|byte| [byte >> 4, byte & 15]).filter_map(|it| char::from_digit(it.into(), 16)));
     name
+}
+
+/// The piece with this number in its `folder`, whatever its hash is.
+pub(crate) fn find(folder: &Path, number: usize) -> io::Result<PathBuf> {
+    let any = folder.join(file_name(number, &UNKNOWN));
+    let mut paths = std::fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.path()));
+    let found = paths.find(|path| path.as_ref().map_or(true, |path| path.file_stem() == any.file_stem()));
+    found.ok_or(io::ErrorKind::NotFound)?
+}
+
+/// The hash in the name of a piece.
+pub(crate) fn hash_in(path: &Path) -> Option<Hash> {
+    let pairs = path.extension()?.as_encoded_bytes().chunks(2);
+    let bytes = pairs.map(|pair| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok());
+    bytes.collect::<Option<Vec<_>>>()?.try_into().ok()
 }
 
 /// The file `contents`: the table of contents, and then the hashes of each volume.

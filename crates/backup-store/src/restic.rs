@@ -1,5 +1,6 @@
 //! Runs restic 0.14 or later. Its secrets reach it only in its environment.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Read};
@@ -19,6 +20,7 @@ use nix::poll::{PollFd, PollFlags};
 use nix::sys::signal::Signal;
 use nix::sys::statvfs::statvfs;
 
+pub use crate::failed::Failed;
 use crate::settings::{FILE, Settings};
 use crate::terminal::Terminal;
 use crate::{TICK, Watch};
@@ -33,25 +35,13 @@ const MEMORY: &str = "600MiB";
 const MISSING: &str =
     "the repository lacks a file: if that is gone for good, stop this, and first run: restic rebuild-index";
 
-/// restic has failed. Version 0.14 has one exit status for all causes, so its messages tell them apart.
-#[derive(Debug, Default, thiserror::Error)]
-#[error("restic {verb} has failed")]
-pub struct Failed {
-    verb: String,
-    pub is_full: bool,
-    pub is_damaged: bool,
-    /// It has saved a snapshot that may lack files.
-    pub is_partial: bool,
-    /// It could not open the repository. Ctrl-C does that too, while ssh has the terminal.
-    pub is_away: bool,
-    /// It could not list the snapshots, and exits with 0 all the same.
-    is_blind: bool,
-}
-
 pub struct Restic<'a> {
     pub environment: BTreeMap<OsString, OsString>,
     /// Reads only what a new machine would have. restic's cache hides damage in the repository's folders and indexes.
-    pub skips_cache: bool,
+    /// And version 0.14 takes damage in its cache for the repository's.
+    pub skips_cache: Cell<bool>,
+    /// `restic` is a script that chooses the number of connections itself.
+    pub(crate) has_own_connections: Cell<bool>,
     stall: Duration,
     watch: Watch<'a>,
 }
@@ -73,7 +63,13 @@ impl<'a> Restic<'a> {
         ensure!(has_password, "set RESTIC_PASSWORD_FILE beside RESTIC_REPOSITORY: see domu-backup(8)");
         let mut environment = settings.for_restic()?;
         environment.entry("GOMEMLIMIT".into()).or_insert(MEMORY.into());
-        Ok(Self { environment, skips_cache: false, stall: settings.stall()?, watch })
+        Ok(Self {
+            environment,
+            skips_cache: false.into(),
+            has_own_connections: false.into(),
+            stall: settings.stall()?,
+            watch,
+        })
     }
 
     /// The free bytes of a repository that is a folder of this host.
@@ -95,9 +91,24 @@ impl<'a> Restic<'a> {
         Ok(())
     }
 
+    /// Runs `read` once more without restic's cache, if that may be why it has failed.
+    ///
+    /// # Errors
+    /// Those of `read`.
+    pub fn retry_uncached<T>(&self, mut read: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+        read().or_else(|error| {
+            let has_opened = Failed::of(&error).is_some_and(|it| !it.is_away && !it.has_wrong_password);
+            if !has_opened || (self.watch)().is_err() || self.skips_cache.replace(true) {
+                return Err(error);
+            }
+            log(format_args!("trying again without restic's cache"));
+            read()
+        })
+    }
+
     pub fn command(&self, arguments: &[impl AsRef<OsStr>]) -> Command {
         let mut command = Command::new("restic");
-        command.args(arguments).args(self.skips_cache.then_some("--no-cache"));
+        command.args(arguments).args(self.skips_cache.get().then_some("--no-cache"));
         command.envs(&self.environment).stdin(Stdio::null()).stdout(Stdio::piped());
         command
     }
@@ -125,16 +136,22 @@ impl<'a> Restic<'a> {
                 if line.contains("load(<data/") && is_missing && !std::mem::replace(&mut has_advised, true) {
                     log(format_args!("{MISSING}"));
                 }
-                failed.is_away |= line.contains("unable to open");
-                failed.is_blind |= line.contains("could not load snapshots");
-                failed.is_full |= ["no space left", "quota", "insufficient storage"].iter().any(|it| line.contains(it));
-                failed.is_damaged |=
-                    ["repository contains errors", "loadindex returned errors"].iter().any(|it| line.contains(it));
+                failed.note(&line);
             });
             tell.send(failed)
         });
         let looked = Instant::now();
-        Ok(Job { restic: self, verb, group, terminal, causes, has_lost_ssh, moved: (0, looked), looked })
+        Ok(Job {
+            restic: self,
+            verb,
+            group,
+            terminal,
+            causes,
+            has_lost_ssh,
+            moved: (0, looked),
+            looked,
+            unreadable: Vec::new(),
+        })
     }
 
     /// Runs restic to its end, and returns what it has printed.
@@ -142,10 +159,7 @@ impl<'a> Restic<'a> {
     /// # Errors
     /// [`Failed`], or it was ended.
     pub fn run(&self, arguments: &[impl AsRef<OsStr>]) -> anyhow::Result<Vec<u8>> {
-        let (mut job, mut output) = (self.start(&mut self.command(arguments))?, Vec::new());
-        job.read_to_end(&mut output)
-            .map_err(|error| error.downcast::<Failed>().map_or_else(anyhow::Error::from, Into::into))?;
-        Ok(output)
+        self.start(&mut self.command(arguments))?.output()
     }
 
     /// Reads a file of a snapshot, or a folder as a tar archive. The repository may be locked or read-only.
@@ -169,6 +183,8 @@ pub struct Job<'a> {
     /// How many bytes it had read and written at its last progress, and when that was.
     moved: (u64, Instant),
     looked: Instant,
+    /// The short ids of the snapshots that it has skipped, once it has ended well. Its exit status does not tell of them.
+    pub(crate) unreadable: Vec<String>,
 }
 
 impl Job<'_> {
@@ -191,6 +207,7 @@ impl Job<'_> {
             Some(status) => {
                 let failed = self.causes.recv_timeout(GRACE).unwrap_or_default();
                 if status.success() && !failed.is_blind {
+                    self.unreadable.extend(failed.unreadable);
                     return Ok(true);
                 }
                 bail!(Failed { verb: self.verb.clone(), is_partial: status.code() == Some(3), ..failed })
@@ -206,6 +223,14 @@ impl Job<'_> {
             is_readable(&self.group, TICK)?;
         }
         Ok(())
+    }
+
+    /// All that it prints until its end.
+    pub(crate) fn output(&mut self) -> anyhow::Result<Vec<u8>> {
+        let mut output = Vec::new();
+        self.read_to_end(&mut output)
+            .map_err(|error| error.downcast::<Failed>().map_or_else(anyhow::Error::from, Into::into))?;
+        Ok(output)
     }
 
     /// After this it does nothing any more, even if it still waits for a file.

@@ -1,8 +1,10 @@
+use nines_proto::records::{Backup, LastBackup};
 use proptest::prelude::*;
 
 use crate::catalog::{Catalog, Stored};
 use crate::contents::{Contents, Saved};
 use crate::keep::Keep;
+use crate::newest::Objection;
 use crate::pieces::{Index, file_name, hash};
 use crate::{settings, stream};
 
@@ -104,7 +106,7 @@ fn catalog(backups: &[(u32, &str)]) -> Catalog {
 }
 
 #[test]
-fn the_newest_backup_depends_on_no_clock_and_on_no_other_cluster() {
+fn the_last_backup_depends_on_no_clock_and_on_no_other_cluster() {
     let found = |backups: &[_], own| catalog(backups).find("web", own).ok().map(Stored::label);
     let all = [(2020, "cluster=a,serial=1"), (2001, "cluster=a,serial=2"), (2019, ""), (2022, "cluster=b,serial=3")];
     let second = Some("web@10000000".to_owned());
@@ -112,8 +114,59 @@ fn the_newest_backup_depends_on_no_clock_and_on_no_other_cluster() {
         [found(&all, Some("a")), found(&all[..3], None), found(&all, None)],
         [second.clone(), second.clone(), None]
     );
-    assert_eq!(found(&[all[0], (2021, "")], Some("a")), None);
     assert_eq!(found(&[(2019, ""), (2020, ""), (2999, "")], None), second);
+}
+
+#[test]
+fn the_clock_objects_to_a_last_backup_that_is_not_the_latest() {
+    let later = |backups: &[_]| {
+        let catalog = catalog(backups);
+        match catalog.objections("web", (catalog.find("web", Some("a")).unwrap(), 0), &Backup::default())[..] {
+            [Objection::Later(it)] => Some(it.label()),
+            ref others => others.first().map(ToString::to_string),
+        }
+    };
+    let (last, first) = ((2020, "cluster=a,guest=g,serial=60"), Some("web@00000000".to_owned()));
+    for rival in ["cluster=a,serial=1", "cluster=a,serial=60", ""] {
+        assert_eq!(later(&[(2021, rival), (2020, "cluster=a,serial=61")]), first, "{rival}");
+        assert_eq!(
+            [later(&[(2019, rival), last]), later(&[(2999, rival), (2020, "cluster=a,serial=61")])],
+            [None, None]
+        );
+    }
+    // This host's clock is far behind.
+    assert_eq!(later(&[(2999, "cluster=a,serial=1"), (2998, last.1)]), first);
+    for other in ["cluster=b,serial=1", "cluster=a,name=db,serial=1", "cluster=a,name=renamed,guest=g,serial=61"] {
+        assert_eq!(later(&[(2021, other), last]), None, "{other}");
+    }
+}
+
+#[test]
+fn the_record_objects_only_if_it_knows_of_a_later_backup_in_restic() {
+    let catalog = catalog(&[(2020, "guest=g,serial=5")]);
+    let objections = |time, nightly, restic: Option<u64>| {
+        let restic = restic.map(|time| LastBackup { time, serial: 6 });
+        catalog.objections("web", (&catalog.all[0], 100), &Backup { time, nightly, restic, ..Backup::default() })
+    };
+    assert_eq!(objections(Some(300), Some(100), Some(200)), [Objection::Recorded(200)]);
+    assert_eq!(objections(Some(200), Some(200), None), [Objection::Recorded(200)]);
+    // A backup to a file, a host of version 0.5.0, and a clock that was ahead.
+    for (time, nightly, restic) in [(300, 100, 100), (100, 50, 50), (100, 900, 100)] {
+        assert_eq!(objections(Some(time), Some(nightly), Some(restic)), []);
+    }
+}
+
+#[test]
+fn an_unreadable_snapshot_objects_unless_it_is_known_to_be_no_later_backup() {
+    let objects = |witness: &str, time| {
+        let mut catalog = catalog(&[(2020, "guest=g,serial=5"), (2020, &format!("name=host,serial=9,{witness}"))]);
+        catalog.unreadable.push("0badf11e".into());
+        !catalog.objections("web", (&catalog.all[0], 100), &Backup { time, ..Backup::default() }).is_empty()
+    };
+    assert!(objects("", None) && objects("", Some(200)) && !objects("", Some(100)));
+    assert!(objects("last=0badf11e:6:g:shop", None) && objects("last=0badf11e:6:h:web", None));
+    assert!(!objects("last=0badf11e:6:h:db", None) && !objects("last=0badf11e:4:g:web", None));
+    assert_eq!(catalog(&[(2020, "guest=g,serial=5")]).witness("g").unwrap(), "--tag=last=00000000:5:g:web");
 }
 
 #[test]
@@ -126,7 +179,7 @@ fn a_guest_that_gets_its_name_back_does_not_get_the_backup_of_the_one_that_had_i
 #[test]
 fn a_doubt_is_handed_on_while_its_backups_exist() {
     let catalog = catalog(&[(2020, "guest=g,serial=4"), (2020, "guest=g,serial=6,suspect=1-2,suspect=4-5")]);
-    assert_eq!(Vec::from_iter(catalog.0.iter().map(|it| catalog.is_suspect(it))), [true, false]);
+    assert_eq!(Vec::from_iter(catalog.all.iter().map(|it| catalog.is_suspect(it))), [true, false]);
     assert_eq!(catalog.tags("web", "g", Some(6..=6)), "name=web,guest=g,suspect=4-5,suspect=6-6");
 }
 

@@ -19,6 +19,9 @@ pub struct Backup {
     /// The same, but only the backups of `domu-backup --all` count.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nightly: Option<u64>,
+    /// The last complete backup to restic that a host of version 0.6.0 or later has made.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restic: Option<LastBackup>,
     /// Since when `domu-backup --all` is to back the domain up. `None`: it is not, and no backup is overdue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected: Option<u64>,
@@ -38,6 +41,13 @@ pub struct Backup {
     pub suspect: Option<Suspect>,
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
+}
+
+/// When a backup in restic began, and its serial number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastBackup {
+    pub time: u64,
+    pub serial: u32,
 }
 
 /// The serial numbers of backups that have trusted a wrong map of changes, and when that was noticed.
@@ -67,6 +77,12 @@ pub struct Repository {
 }
 
 impl Backup {
+    /// When the last backup that is known to be in restic began. A time after [`Self::time`] is of a clock that was ahead.
+    #[must_use]
+    pub fn last_in_restic(&self) -> Option<u64> {
+        self.restic.map(|it| it.time).into_iter().chain(self.nightly).filter(|time| Some(*time) <= self.time).max()
+    }
+
     /// The records among `entries` that this version can read, by the names of their domains.
     #[must_use]
     pub fn all(entries: &[KeyEntry]) -> BTreeMap<String, Self> {

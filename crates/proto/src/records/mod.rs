@@ -37,7 +37,7 @@ mod wrong_disks;
 use serde::de::DeserializeOwned;
 
 use crate::ctl::{Client, ClientError, KeyEntry, LockState, Status};
-pub use backup::{BACKUP_SNAPSHOT, Backup, Repository, Suspect};
+pub use backup::{BACKUP_SNAPSHOT, Backup, LastBackup, Repository, Suspect};
 pub use enrolment::{BEING_ENROLLED, Enrolment, MAX_ENROLMENT, NEVER, Need, REBUILD_AFTER, Wanted, left_with};
 pub use loss::Loss;
 pub use maintenance::{Maintenance, Moved, vacated};

@@ -45,8 +45,8 @@ use crate::context::{Context, ending_signals};
 use crate::migrate;
 use crate::remote::client::Host;
 pub(crate) use args::Options;
-pub use restore::restore;
 pub(crate) use restore::roll_back;
+pub use restore::{READER, read_for_nbdkit, restore};
 pub(crate) use survey::plan;
 use to_file::Output;
 pub(crate) use to_file::to_device;
@@ -128,6 +128,12 @@ fn context() -> anyhow::Result<Context> {
 fn needs_root() -> anyhow::Result<()> {
     ensure!(nix::unistd::geteuid().is_root(), "only root can do that");
     Ok(())
+}
+
+/// `word` as one word of a shell's command line.
+fn quoted(word: &str) -> String {
+    let is_plain = word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.,:+-/@".contains(&byte));
+    if is_plain { word.into() } else { format!("'{}'", nines_cli::clean(word).replace('\'', r"'\''")) }
 }
 
 /// 16 random hexadecimal digits.

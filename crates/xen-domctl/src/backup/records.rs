@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use backup_store::catalog::Owner;
 use nines_cli::{log, now};
-use nines_proto::records::{Backup, Repository, keys};
+use nines_proto::records::{Backup, LastBackup, Repository, keys};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -75,10 +75,11 @@ pub fn identify(context: &Context, name: &str, volumes: &[String]) -> anyhow::Re
     })
 }
 
-/// Records a complete backup that began at `time`.
-pub fn note_backup(context: &Context, name: &str, time: u64, is_nightly: bool) {
+/// Records a complete backup that began at `time`. One in restic has a `serial` number.
+pub fn note_backup(context: &Context, name: &str, time: u64, serial: Option<u32>, is_nightly: bool) {
     let note = |record: &mut Backup| {
         (record.time, record.nightly) = (Some(time), is_nightly.then_some(time).or(record.nightly));
+        record.restic = serial.map(|serial| LastBackup { time, serial }).or(record.restic);
     };
     if let Err(error) =
         context.cluster().map_err(Into::into).and_then(|mut it| change(&mut it, &keys::backup(name), note))

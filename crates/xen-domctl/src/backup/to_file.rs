@@ -127,7 +127,7 @@ impl<'a> Output<'a> {
         self.send(None, 0)?;
         let Some((part, folder)) = self.part.as_ref().zip(self.path.parent()) else { return Ok(()) };
         fs::rename(part, &self.path).and_then(|()| File::open(folder)?.sync_all()).with_context(|| self.failure())?;
-        records::note_backup(self.work.context, name, time, false);
+        records::note_backup(self.work.context, name, time, None, false);
         Ok(())
     }
 

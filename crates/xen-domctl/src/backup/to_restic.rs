@@ -54,8 +54,9 @@ pub(super) fn back_up(work: &Work<'_>, order: Order<'_>) -> anyhow::Result<()> {
         return Ok(());
     }
     locked?;
-    let (catalog, held) = (Catalog::read(&restic)?, Held::new(work, order, &settings)?);
+    let (mut catalog, held) = (Catalog::read(&restic)?, Held::new(work, order, &settings)?);
     let (owner, record) = (records::owner(context)?, records::identify(context, name, &held.plan.ids)?);
+    catalog.last_serial = catalog.last_serial.max(record.restic.map_or(0, |it| it.serial));
     let guest = record.guest.clone();
     let parent = catalog.of_guest(&guest).next_back().and_then(|parent| Some((parent, index_of(&restic, parent)?)));
     let (parent, former) = parent.unzip();
@@ -66,7 +67,7 @@ pub(super) fn back_up(work: &Work<'_>, order: Order<'_>) -> anyhow::Result<()> {
     let mut run = Run { work, restic: &restic, frozen: &frozen, catalog: &catalog, parent, owner, record, order, mark };
     run.save(&mut cluster, former.unwrap_or_default(), &trackers)?;
     trackers.into_iter().flatten().for_each(|tracker| tracker.commit(&mut cluster.client));
-    records::note_backup(context, name, held.contents.time, order.night.is_some());
+    records::note_backup(context, name, held.contents.time, Some(catalog.next_serial()), order.night.is_some());
     Ok(())
 }
 

@@ -124,7 +124,7 @@ impl Care<'_> {
                 Err(error) => outcome.add(&format!("the removal of old backups of {name}"), Err(error)),
             }
         }
-        if outcome.is_full && self.catalog.0.iter().any(|it| it.cluster().is_none()) {
+        if outcome.is_full && self.catalog.all.iter().any(|it| it.cluster().is_none()) {
             log(format_args!("backups of version 0.3.0 take room, and do not expire: see domu-backup(8)"));
         }
         let mut expired = Vec::new();

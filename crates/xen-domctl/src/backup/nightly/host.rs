@@ -10,7 +10,6 @@ use anyhow::{Context as _, ensure};
 use backup_store::catalog::{Catalog, Stored};
 use backup_store::restic::Restic;
 use backup_store::settings::{FILE, Settings};
-use nines_cli::clean;
 use nines_proto::records::{Enrolment, Wanted};
 use xen_host::boot_files::{needed, table};
 
@@ -18,7 +17,7 @@ use super::MEMORY;
 use crate::backup::lock::Purpose;
 use crate::backup::undo::Step;
 use crate::backup::work::Work;
-use crate::backup::{records, to_restic};
+use crate::backup::{quoted, records, to_restic};
 use crate::enrolled::rules::typed;
 
 const FILES: &str = "/etc/cluster /etc/hosts /etc/lvm/lvm.conf /etc/lvm/backup /etc/network /etc/xen";
@@ -34,7 +33,7 @@ pub fn save(work: &Work<'_>, restic: &Restic<'_>, settings: &Settings) -> anyhow
             let newest = catalog.of_guest(&recorded[*name].guest).next_back();
             let renamed = catalog.hidden_by_name(name, &recorded[*name].guest).and_then(Stored::guest);
             // A guest that had this name before must not be restored twice.
-            let by_name = catalog.0.iter().rfind(|it| it.name() == Some(name)).and_then(Stored::guest);
+            let by_name = catalog.all.iter().rfind(|it| it.name() == Some(name)).and_then(Stored::guest);
             let is_another = newest.is_none() && expected.iter().any(|other| by_name == Some(&recorded[*other].guest));
             let remark = if is_another { "# it had no backup yet: " } else { "" };
             format!("{remark}{}\n", restore_line(&owner.id, (name, renamed), enrolment(name)))
@@ -68,6 +67,7 @@ pub fn save(work: &Work<'_>, restic: &Restic<'_>, settings: &Settings) -> anyhow
     ensure!(status.success(), "tar: {status}");
 
     let mut command = restic.command(&catalog.arguments(&owner, true));
+    command.args(expected.iter().filter_map(|name| catalog.witness(&recorded[*name].guest)));
     let name = format!("{}.tar", nix::unistd::gethostname()?.display());
     command.args(["--force", "--stdin", "--stdin-filename", &name]).stdin(File::open(&archive)?).stdout(Stdio::null());
     restic.start(&mut command)?.finish()?;
@@ -107,12 +107,6 @@ fn restore_line(cluster: &str, (name, renamed): (&str, Option<&str>), enrolment:
     let mut words = vec![format!("{restore} {then} xen-domctl enroll {name}")];
     words.extend(typed(enrolment).unwrap_or_default().split_whitespace().map(quoted));
     words.join(" ")
-}
-
-/// `word` as one word of a shell's command line.
-fn quoted(word: &str) -> String {
-    let is_plain = word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.,:+-".contains(&byte));
-    if is_plain { word.into() } else { format!("'{}'", clean(word).replace('\'', r"'\''")) }
 }
 
 #[test]

@@ -1,14 +1,14 @@
-//! `domu-restore --extract`: tells the script lib/extract where the volumes of a backup are.
+//! `domu-restore --extract`: tells the script lib/extract where the volumes of a backup are, and reads their pieces for it.
 
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use backup_store::restic::is_readable;
-use backup_store::{TICK, stream};
+use backup_store::{TICK, range, stream};
 use nines_cli::{Exit, No};
 use nines_sys::group::Group;
 
@@ -16,6 +16,23 @@ use super::source::{Place, Source, stream_name};
 use crate::backup::needs_root;
 use crate::backup::undo::Step;
 use crate::backup::work::Work;
+
+/// The name under which the script runs this program for each read.
+pub const READER: &str = "domu-read";
+
+/// Prints a range of a volume. The arguments are its folder, its bytes, and the length and the offset of the range.
+///
+/// # Errors
+/// A piece is damaged.
+pub fn read_for_nbdkit() -> anyhow::Result<Exit> {
+    let words = Vec::from_iter(std::env::args().skip(1));
+    let [folder, bytes, length, offset] = &words[..] else { bail!("{READER} is only for --extract") };
+    let (folder, offset) = (Path::new(folder), offset.parse::<u64>()?);
+    let read = range::read(folder, bytes.parse()?, offset..offset.saturating_add(length.parse()?));
+    let data = read.with_context(|| format!("the backup's {}", folder.file_name().unwrap_or_default().display()))?;
+    std::io::stdout().write_all(&data)?;
+    Ok(Exit::Ok)
+}
 
 pub fn check(path: &Path) -> anyhow::Result<()> {
     let bytes = path.as_os_str().as_bytes();
@@ -44,9 +61,11 @@ pub fn print(work: &Work<'_>, source: Source<'_>, path: &Path) -> anyhow::Result
             command.arg(file.canonicalize()?);
         }
     }
-    drop(source);
+    // restic checks what it reads of a stream. A file has only one checksum for each volume.
+    let unchecked = matches!(source.place, Place::File(_)).then_some(source);
     work.undo.later(Step::RemoveFolder(folder.clone()))?;
     std::fs::DirBuilder::new().mode(0o700).create(&folder)?;
+    std::os::unix::fs::symlink(std::env::current_exe()?, folder.join(READER))?;
     let mut group = Group::start(command.args(ranges).stdin(Stdio::null())).context("unshare")?;
     let kill = Step::KillGroup(group.leader.id());
     work.undo.later(kill.clone())?;
@@ -54,7 +73,13 @@ pub fn print(work: &Work<'_>, source: Source<'_>, path: &Path) -> anyhow::Result
         work.check()?;
     }
     work.undo.now(&kill)?;
-    Ok(Exit::Code(group.leader.wait()?.code().and_then(|code| code.try_into().ok()).unwrap_or(2)))
+    let code = group.leader.wait()?.code().and_then(|code| code.try_into().ok()).unwrap_or(2);
+    // This takes long, so the user has the answer first. Damage may also be why a file was not found.
+    if let Some(mut source) = unchecked.filter(|_| code < 2) {
+        let checked = (0..source.contents().volumes.len()).try_for_each(|volume| source.check(volume, &None));
+        checked.with_context(|| format!("{}: the answer may be wrong", path.display()))?;
+    }
+    Ok(Exit::Code(code))
 }
 
 /// As for the scripts, it is in `lib` beside the program, or in PREFIX/lib/fivenines.

@@ -1,5 +1,6 @@
 //! The program domu-restore.
 
+mod candidates;
 mod extract;
 pub(super) mod file;
 mod in_place;
@@ -27,6 +28,7 @@ use super::lock::{Purpose, RepositoryLock};
 use super::work::{self, Work};
 use super::{needs_root, random_id, records, to_restic};
 use crate::context::Context;
+pub use extract::{READER, read_for_nbdkit};
 use source::{Place, Source};
 
 /// # Errors
@@ -71,42 +73,56 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
     let (context, watch) = (work.context, || work.check());
     let settings =
         Some(Settings::of_environment()).filter(Settings::has_repository).map_or_else(|| Settings::read(""), Ok)?;
-    let mut restic = Restic::new(&settings, &watch)?;
-    restic.skips_cache = args.check;
+    let restic = Restic::new(&settings, &watch)?;
+    restic.skips_cache.set(args.check || args.salvage);
     // A prune would remove packs that restic has already looked up. But a restore needs neither a cluster nor its locks.
     if !args.list {
         let shared = to_restic::share(work, Purpose::Restore).ok();
         work.repository.replace(shared.map(|shared| RepositoryLock::new(shared, Purpose::Restore)));
     }
-    let mut catalog = Catalog::read(&restic)?;
+    let mut catalog = restic.retry_uncached(|| Catalog::read(&restic))?;
+    if !catalog.unreadable.is_empty() && !restic.skips_cache.replace(true) {
+        log(format_args!("trying again without restic's cache"));
+        catalog = Catalog::read(&restic)?;
+    }
     if let Some(cluster) = &args.cluster {
         catalog.narrow(cluster);
     }
     // The cluster knows a guest by its id, also after a rename.
-    let guest_of = |name: &str| records::last_seen::<Backup>(context, &keys::backup(name)).guest;
-    let guest = guest_of(wanted);
+    let record_of = |name: &str| records::last_seen::<Backup>(context, &keys::backup(name));
+    let record = record_of(wanted);
     if args.list {
-        return list(&catalog, (wanted, &guest), args.json);
+        return list(&catalog, (wanted, &record.guest), args.json);
     }
     let own: Repository = records::last_seen(context, keys::REPOSITORY);
-    let renamed = catalog.hidden_by_name(wanted, &guest);
+    let renamed = catalog.hidden_by_name(wanted, &record.guest);
     let stored =
         renamed.map_or_else(|| catalog.find(wanted, Some(&own.cluster)), Ok).with_context(|| wanted.to_owned())?;
     let (label, name) = (stored.label(), args.name.as_deref().unwrap_or(wanted));
-    let (is_its_own, key) = (stored.guest() == Some(&guest_of(name)), keys::backup(name));
+    let own_record = record_of(name);
+    let is_its_own = stored.guest() == Some(&own_record.guest);
     let is_doubtful =
         args.in_place && stored.guest().is_some() && !is_its_own && stored.name() == Some(name) && wanted != label;
     ensure!(
         !is_doubtful,
         No(format!("{wanted}: its newest backup is of another guest of that name: if you mean it, name {label}"))
     );
+    let source = Source::open(work, Place::Restic(&restic, stored), wanted, args.salvage)?;
+    if wanted != label {
+        let is_ours = args.cluster.as_ref().is_none_or(|cluster| *cluster == own.cluster);
+        let record = if is_ours { &record } else { &Backup::default() };
+        candidates::refuse(args, stored, &catalog.objections(wanted, (stored, source.contents().time), record))?;
+    }
     if catalog.is_suspect(stored) {
         log(format_args!("{label}: is suspect, and may lack writes: see domu-backup(8)"));
     }
-    let exit = act(work, args, Source::open(work, Place::Restic(&restic, stored), wanted, args.salvage)?)?;
-    if args.check && is_its_own && exit == Exit::Ok {
+    let is_last = catalog.of_guest(stored.guest().unwrap_or_default()).next_back() == Some(stored)
+        && own_record.last_in_restic().is_none_or(|time| time <= source.contents().time);
+    let exit = act(work, args, source)?;
+    if args.check && is_its_own && is_last && exit == Exit::Ok {
         // The answer is given, and stays true without a majority.
-        let _ = records::change(&mut context.cluster()?, &key, |it: &mut Backup| it.verified = Some(now()));
+        let _ =
+            records::change(&mut context.cluster()?, &keys::backup(name), |it: &mut Backup| it.verified = Some(now()));
     }
     Ok(exit)
 }
@@ -150,14 +166,13 @@ fn list(catalog: &Catalog, (wanted, guest): (&str, &str), json: bool) -> anyhow:
     }
     let is_wanted =
         |it: &&Stored| it.name().is_some_and(|name| wanted.is_empty() || name == wanted || it.guest() == Some(guest));
-    let (backups, mut out) = (Vec::from_iter(catalog.0.iter().filter(is_wanted)), nines_cli::stdout());
+    let (backups, mut out) = (Vec::from_iter(catalog.all.iter().filter(is_wanted)), nines_cli::stdout());
     ensure!(
         !backups.is_empty(),
         No(format!("restic has no backup{}{wanted}", if wanted.is_empty() { "" } else { " of " }))
     );
     for it in backups {
-        let (seconds, fraction) = it.time.split_once('.').unwrap_or((&it.time, ""));
-        let time = &format!("{seconds}{}", fraction.trim_start_matches(|digit: char| digit.is_ascii_digit()));
+        let time = &it.short_time();
         let (nightly, suspect) = (it.is_nightly(), catalog.is_suspect(it));
         if json {
             let line = Line {

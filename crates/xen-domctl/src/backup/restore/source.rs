@@ -75,7 +75,11 @@ impl<'a> Source<'a> {
             let (contents, start) = Contents::read(&mut input, stream::VERSION)?;
             anyhow::Ok((Index { contents, hashes: Vec::new() }, start, Data::Stream(input, 0)))
         };
-        let (index, start, data) = open().with_context(|| label.to_owned())?;
+        let opened = match place {
+            Place::Restic(restic, stored) if stored.guest().is_none() => restic.retry_uncached(open),
+            _ => open(),
+        };
+        let (index, start, data) = opened.with_context(|| label.to_owned())?;
         Ok(Self {
             work,
             place,
@@ -212,7 +216,9 @@ impl<'a> Source<'a> {
         match fetch.run(numbers, &mut watched) {
             Err(error) if error.is::<NoMount>() && !salvages && work.check().is_ok() => {
                 log(format_args!("all pieces are fetched, one at a time, because {error}"));
-                index.read_volume(volume, &mut restic.dump(&stored.id, &volume_name(volume))?, &mut watched)
+                restic.retry_uncached(|| {
+                    index.read_volume(volume, &mut restic.dump(&stored.id, &volume_name(volume))?, &mut watched)
+                })
             }
             lost => lost.map(|lost| self.lost.extend((!lost.is_empty()).then_some((volume, Lost::Pieces(lost))))),
         }
@@ -224,7 +230,7 @@ fn read_index(
     (restic, stored): (&Restic<'_>, &Stored),
     salvages: bool,
 ) -> anyhow::Result<(Index, Option<Gap>)> {
-    match Index::read(&mut restic.dump(&stored.id, INDEX)?) {
+    match restic.retry_uncached(|| Index::read(&mut restic.dump(&stored.id, INDEX)?)) {
         Ok(index) => Ok((index, None)),
         Err(error) if work.check().is_err() => Err(error),
         Err(_) if salvages => remains::read(restic, stored, &mount_point(work)?),

@@ -1,0 +1,107 @@
+//! Which backup a name means. The serial numbers decide, but two histories can meet in one repository, and a snapshot can
+//! rot or vanish. So the clock and the cluster's record are asked too.
+
+use std::collections::BTreeSet;
+
+use anyhow::{bail, ensure};
+use nines_cli::{No, clean, log, now};
+use nines_proto::ctl::utc;
+use nines_proto::records::Backup;
+
+use crate::catalog::{Catalog, Stored};
+
+/// Why a backup may not be the newest one of its name.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Objection<'a> {
+    /// This one has a later time.
+    Later(&'a Stored),
+    /// The cluster knows of a backup that began at this time.
+    Recorded(u64),
+    /// The snapshot with this id may be a later backup.
+    Unreadable(&'a str),
+}
+
+impl std::fmt::Display for Objection<'_> {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Later(it) if it.cluster().is_none() => {
+                write!(out, "{} has a later time, but may be another cluster's", it.label())
+            }
+            Self::Later(it) => write!(out, "{} has a later time, but no higher serial number", it.label()),
+            Self::Recorded(time) => write!(out, "the cluster has recorded a later backup, of {}", utc(*time)),
+            Self::Unreadable(id) => write!(out, "restic cannot read the snapshot {id}, which may be a later backup"),
+        }
+    }
+}
+
+fn is_of_the_future(backup: &Stored) -> bool {
+    backup.seconds() > now() + 86_400
+}
+
+impl Catalog {
+    /// Finds NAME@ID, or the last backup of NAME or of the guest with that id. Backups of the cluster with the id `own` go
+    /// before those of others.
+    ///
+    /// # Errors
+    /// [`No`]: there is none, or the name is ambiguous.
+    pub fn find(&self, wanted: &str, own: Option<&str>) -> anyhow::Result<&Stored> {
+        let named = Vec::from_iter(self.all.iter().filter(|it| {
+            it.name().is_some_and(|name| name == wanted || it.label() == wanted || it.guest() == Some(wanted))
+        }));
+        ensure!(!named.is_empty(), No("restic has no such backup: see domu-restore --list".into()));
+        if let Some(ours) = named.iter().rfind(|it| own.is_some() && it.cluster() == own) {
+            return Ok(ours);
+        }
+        let ids = BTreeSet::from_iter(named.iter().filter_map(|it| it.cluster()));
+        if ids.len() > 1 || named.iter().any(|it| it.hostname != named[0].hostname) {
+            bail!(No(format!("several clusters have backups of that name: name one of domu-restore --list {wanted}")));
+        }
+        Ok(named.iter().max_by_key(|it| (it.serial(), !is_of_the_future(it))).unwrap_or(&named[0]))
+    }
+
+    /// What speaks against `last` as the newest backup of `wanted`. `began` is the time in its table of contents, which the
+    /// cluster's `record` has too. An empty record objects to nothing.
+    #[must_use]
+    pub fn objections(&self, wanted: &str, (last, began): (&Stored, u64), record: &Backup) -> Vec<Objection<'_>> {
+        let is_meant =
+            |name: Option<&str>, guest: Option<&str>| name == Some(wanted) || guest.is_some() && guest == last.guest();
+        // Backups of version 0.3.0 have no cluster's id, and the serial number 0.
+        let is_rival = |it: &&Stored| {
+            it.cluster().map_or(it.hostname == last.hostname, |own| Some(own) == last.cluster())
+                && is_meant(it.name(), it.guest())
+                && it.serial() <= last.serial()
+                && it.seconds() > last.seconds()
+        };
+        let (future, later): (Vec<_>, Vec<_>) =
+            self.all.iter().filter(is_rival).partition(|it| is_of_the_future(it) && !is_of_the_future(last));
+        if let Some(it) = future.last() {
+            log(format_args!("{} is passed over, because {} is in the future", it.label(), clean(&it.short_time())));
+        }
+        let may_be_later = |id: &&String| {
+            record.time != Some(began)
+                && self
+                    .witnessed(id)
+                    .is_none_or(|(serial, guest, name)| serial >= last.serial() && is_meant(Some(name), Some(guest)))
+        };
+        let later = later.into_iter().max_by_key(|it| it.seconds()).map(Objection::Later);
+        let recorded = record.last_in_restic().filter(|time| *time > began).map(Objection::Recorded);
+        let unreadable = self.unreadable.iter().filter(may_be_later).map(|id| Objection::Unreadable(id));
+        later.into_iter().chain(recorded).chain(unreadable).collect()
+    }
+
+    /// The option of `restic backup` with which another snapshot tells whose this guest's last one is. If that rots and the
+    /// cluster is lost too, only this guest is in doubt.
+    #[must_use]
+    pub fn witness(&self, guest: &str) -> Option<String> {
+        let last = self.of_guest(guest).next_back()?;
+        Some(format!("--tag=last={:.8}:{}:{guest}:{}", last.id, last.serial(), last.name()?))
+    }
+
+    /// The serial number, the guest and the name of the snapshot with this short id.
+    fn witnessed(&self, id: &str) -> Option<(u32, &str, &str)> {
+        self.all.iter().flat_map(|it| it.values("last")).find_map(|value| {
+            let mut fields = value.strip_prefix(id)?.strip_prefix(':')?.split(':');
+            Some((fields.next()?.parse().ok()?, fields.next()?, fields.next()?))
+        })
+    }
+}
