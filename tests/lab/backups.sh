@@ -31,10 +31,14 @@ is_whole web
 notes web first
 notes db data
 # The stand-in for xl does not take a mounted file system along.
-on node1 'umount /run/guests/db; rmdir /run/guests/db; xen-domctl enroll web --prefer node1 --class 2; xen-domctl enroll db'
+on node1 'umount /run/guests/db; rmdir /run/guests/db; xen-domctl enroll web --prefer node1 --class 2; xen-domctl enroll db --protect'
 sum_of_db() { on node1 'dd if=/dev/vg/db bs=1M iflag=direct status=none | cksum'; }
 sum=$(sum_of_db)
 on node2 'xen-domctl snapshot db early'
+on node1 'vg-tool lvcreate -q -s -L 4M -n undo vg/db'
+fails 5 on node1 'vg-tool lvconvert --merge vg/undo'
+says 'protected domain db'
+on node1 'vg-tool lvremove -q -y vg/undo'
 
 example domu-backup.8 repository
 on node1 'cat /root/restic.password' >"$tmp/password"
@@ -138,6 +142,7 @@ equal 'snapshots that are left' "$(snapshots)" ''
 echo "the guest's snapshot has outlived its moves, and the host of one leg"
 [ "$(sum_of_db)" != "$sum" ] || fail 'there is nothing to roll back'
 on node1 'vg-tool lvs --noheadings -o lv_attr vg/db_snap_early' | grep 'p.$'
+on node1 'xen-domctl set db --reset protect'
 on node1 'xen-domctl shutdown db && xen-domctl rollback db early && domu-backup --restic db && domu-backup --all'
 legs_in_sync_are_equal
 

@@ -39,6 +39,16 @@ is_damaged /folder/
 domu-restore --restic web --extract /sound >got
 cmp got root/sound
 
+echo 'of a stream of version 0.3.0, only the first blob is left'
+repository backup --quiet --stdin --stdin-filename stream.backup --tag domu-backup <backup
+tree=$(repository snapshots --json --path /stream.backup | jq -r '.[0].tree')
+blobs=$(repository cat blob "$tree" | jq -c '.nodes[0].content[1:]')
+for index in repository/index/*; do repository cat index "${index##*/}"; done |
+    jq -r --argjson blobs "$blobs" '.packs[] | "\(.id[:2])/\(.id) \(.blobs[] | select(.id | IN($blobs[])).offset + 20)"' |
+    while read -r pack at; do spoil "repository/data/$pack" "$at"; done
+fails 1 domu-restore --restic stream --extract /folder/file
+says 'because the backup is damaged'
+
 echo 'a backup in a file has rotted'
 spoil backup $(($(head -n 2 backup | wc -c) + $(block file) * 4096))
 fails 1 domu-restore backup --extract /file

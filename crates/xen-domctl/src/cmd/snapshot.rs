@@ -177,6 +177,7 @@ pub fn rollback(context: &Context, name: &str, label: &str, json: bool) -> anyho
         snapshot.ok_or_else(|| No(format!("{name}: has no snapshot {label}: see xen-domctl snapshots {name}")))?;
     let mut cluster = context.cluster()?;
     cluster.catch_up()?;
+    cluster.refuse_protected(name, "a rollback")?;
     if let Some(holder) = cluster.holder(name)? {
         return Err(No(format!("{name}: is on {}: shut it down first", holder.node)).into());
     }

@@ -80,6 +80,9 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
         let shared = to_restic::share(work, Purpose::Restore).ok();
         work.repository.replace(shared.map(|shared| RepositoryLock::new(shared, Purpose::Restore)));
     }
+    // The cluster knows a guest by its id, also after a rename. The record is read first, because it is written last.
+    let record_of = |name: &str| records::last_seen::<Backup>(context, &keys::backup(name));
+    let record = record_of(wanted);
     let mut catalog = restic.retry_uncached(|| Catalog::read(&restic))?;
     if !catalog.unreadable.is_empty() && !restic.skips_cache.replace(true) {
         log(format_args!("trying again without restic's cache"));
@@ -88,9 +91,6 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
     if let Some(cluster) = &args.cluster {
         catalog.narrow(cluster);
     }
-    // The cluster knows a guest by its id, also after a rename.
-    let record_of = |name: &str| records::last_seen::<Backup>(context, &keys::backup(name));
-    let record = record_of(wanted);
     if args.list {
         return list(&catalog, (wanted, &record.guest), args.json);
     }
