@@ -16,7 +16,7 @@ printf '%s\n' 'write root/sound sound' 'write root/gap gap' 'write root/file fil
     'write root/file folder/file' 'write root/gap gap3' | debugfs -w -f - vg/vg/web >/dev/null
 block() { debugfs -R "bmap $1 0" vg/vg/web 2>/dev/null; }
 domu-backup --restic web
-domu-backup web backup
+domu-backup web file
 domu-restore --restic web --extract /folder/file | cmp - root/file
 
 echo "two pieces lack their beginning, as after restic's own repair"
@@ -40,16 +40,17 @@ domu-restore --restic web --extract /sound >got
 cmp got root/sound
 
 echo 'of a stream of version 0.3.0, only the first blob is left'
-repository backup --quiet --stdin --stdin-filename stream.backup --tag domu-backup <backup
+repository backup --quiet --stdin --stdin-filename stream.backup --tag domu-backup <file
 tree=$(repository snapshots --json --path /stream.backup | jq -r '.[0].tree')
 blobs=$(repository cat blob "$tree" | jq -c '.nodes[0].content[1:]')
 for index in repository/index/*; do repository cat index "${index##*/}"; done |
     jq -r --argjson blobs "$blobs" '.packs[] | "\(.id[:2])/\(.id) \(.blobs[] | select(.id | IN($blobs[])).offset + 20)"' |
     while read -r pack at; do spoil "repository/data/$pack" "$at"; done
-fails 1 domu-restore --restic stream --extract /folder/file
-says 'because the backup is damaged'
+# Later versions of restic read ahead, and so fail at the table of contents.
+! domu-restore --restic stream --extract /folder/file 2>err || fail 'it has succeeded'
+grep -e 'because the backup is damaged' -e 'restic dump has failed' err || fail "$(cat err)"
 
 echo 'a backup in a file has rotted'
-spoil backup $(($(head -n 2 backup | wc -c) + $(block file) * 4096))
-fails 1 domu-restore backup --extract /file
+spoil file $(($(head -n 2 file | wc -c) + $(block file) * 4096))
+fails 1 domu-restore file --extract /file
 says 'the answer may be wrong'

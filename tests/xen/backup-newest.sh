@@ -70,7 +70,7 @@ echo 'the last snapshot of db rots'
 settings KEEP=all
 writes vg/db
 for name in db web; do xen-domctl create $name; done
-night
+night db web
 for name in db web; do xen-domctl destroy $name; done
 spoil repository/snapshots/"$(newest db)"* 40
 rm -r cache
