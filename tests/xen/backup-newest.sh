@@ -80,8 +80,12 @@ domu-restore --restic --check web
 
 echo 'and the cluster is lost: the other guest is restored'
 for key in xen/repository xen/backups/db xen/backups/web; do edit $key '{}'; done
-sed 's/ \([a-z]*\)$/ \1-again/' /var/lib/domu-backup/restore-all | sh 2>err
-cmp vg/vg/web vg/vg/web-again
-[ ! -e vg/vg/db-again ] || fail 'an older backup stands in'
+mv vg/vg/web web
+xen-domctl remove db && xen-domctl remove web
+rm vg/vg/* /etc/xen/*.cfg
+fails 1 sh /var/lib/domu-backup/restore-all
+says 'db: is not restored'
+cmp web vg/vg/web
+equal 'the volumes' "$(volumes)" vg/web
 sed -n 's/.*, type: //p' err | sh -e
-cmp newer vg/vg/db-again
+cmp newer vg/vg/db

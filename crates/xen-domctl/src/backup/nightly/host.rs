@@ -21,6 +21,9 @@ use crate::backup::{quoted, records, to_restic};
 use crate::enrolled::rules::typed;
 
 const FILES: &str = "/etc/cluster /etc/hosts /etc/lvm/lvm.conf /etc/lvm/backup /etc/network /etc/xen";
+/// The end of the script `restore-all`, which goes on after a domain that is refused.
+const VERDICT: &str =
+    r#"do [ -e "/etc/xen/$name.cfg" ] || { echo "$name: is not restored" >&2; status=1; }; done; exit $status"#;
 
 pub fn save(work: &Work<'_>, restic: &Restic<'_>, settings: &Settings) -> anyhow::Result<()> {
     let (mut cluster, owner) = (work.context.cluster()?, records::owner(work.context)?);
@@ -38,7 +41,8 @@ pub fn save(work: &Work<'_>, restic: &Restic<'_>, settings: &Settings) -> anyhow
             let remark = if is_another { "# it had no backup yet: " } else { "" };
             format!("{remark}{}\n", restore_line(&owner.id, (name, renamed), enrolment(name)))
         };
-        String::from_iter(expected.iter().map(line))
+        let names = String::from_iter(expected.iter().map(|name| format!(" {}", quoted(name))));
+        format!("{}status=0; for name in{names}; {VERDICT}\n", String::from_iter(expected.iter().map(line)))
     };
     let [script_file, rules_file, stamp_file, archive] =
         ["restore-all", "settings", "saved", "host.tar"].map(|name| Path::new(MEMORY).join(name));

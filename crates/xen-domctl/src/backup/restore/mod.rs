@@ -116,6 +116,7 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
     if catalog.is_suspect(stored) {
         log(format_args!("{label}: is suspect, and may lack writes: see domu-backup(8)"));
     }
+    // An older backup says nothing about the pieces that only later ones have.
     let is_last = catalog.of_guest(stored.guest().unwrap_or_default()).next_back() == Some(stored)
         && own_record.last_in_restic().is_none_or(|time| time <= source.contents().time);
     let exit = act(work, args, source)?;
