@@ -87,9 +87,13 @@ gives_way migrate 0
 equal 'backups' "$(stored)" web
 example domu-backup.8 cron node2
 on node2 'xen-domctl migrate db node3'
+# This run saves only node1's own files again, because their script can now restore db.
+before=$(repository snapshots --no-lock --json | jq length)
+on node1 'domu-backup --all'
+equal 'what a second run adds' "$(repository snapshots --no-lock --json | jq -r ".[$before:][].paths[]")" /node1.tar
 before=$(ls "$tmp/backups/restic/snapshots")
 on node1 'domu-backup --all'
-equal 'the repository after a second run' "$(ls "$tmp/backups/restic/snapshots")" "$before"
+equal 'the repository after a third run' "$(ls "$tmp/backups/restic/snapshots")" "$before"
 equal 'what node3 reads' "$(on node3 'domu-backup --all' 2>&1)" ''
 equal 'backups' "$(stored)" 'db web'
 
