@@ -1,23 +1,75 @@
-//! Routes for a witness beside the hosts' second link, when the storage network is only a cable between two hosts.
+//! A witness that the hosts reach over their second network talks to their second addresses: `altnet` in cluster.conf. So
+//! it needs no routes, and its vote does not depend on the storage network, which may be one cable between two hosts.
+
+use std::net::Ipv4Addr;
+
+use anyhow::Result;
+use cluster_conf::Conf;
 
 use crate::network::Links;
 use crate::plan::Plan;
-use crate::survey::Host;
+use crate::survey::{Host, Survey};
 
-/// Gives such a witness a route to each host's storage address over that host's other one. The host answers there also
-/// while its storage card has no carrier.
-pub fn plan(plan: &mut Plan, hosts: &[(&Host, &Links)]) {
-    for (witness, own) in hosts.iter().filter(|(host, _)| host.is_witness) {
-        for (host, theirs) in hosts.iter().filter(|(host, _)| !host.is_witness && (host.is_new || witness.is_new)) {
-            let Some(second) = theirs.second.filter(|it| own.address.has(*it) && !own.address.has(theirs.address.ip))
-            else {
-                continue;
+/// The host's address on its way to the witness, unless the witness has a card on the storage network or two links.
+fn source(host: &Host, links: &Links, witness: &Links) -> Option<Ipv4Addr> {
+    if host.is_witness || witness.second.is_some() || links.address.has(witness.address.ip) {
+        return None;
+    }
+    let routed = || host.shell.call(&["source_for", &witness.address.ip.to_string()]).ok()?.trim().parse().ok();
+    links.second.filter(|second| witness.address.has(*second)).or_else(routed)
+}
+
+/// `all` has the links of the survey's hosts. A member changes only if it is named, or if a new node has to reach it.
+pub fn is_altnet(survey: &Survey, all: &[Links], (witness, own): (&Host, &Links)) -> bool {
+    if !witness.is_new && survey.conf.as_ref().is_some_and(|conf| is_marked(conf, witness)) {
+        return true;
+    }
+    let hosts = || survey.hosts.iter().zip(all).filter(|(host, _)| !host.is_witness);
+    let reaches = |second: Ipv4Addr| {
+        own.address.has(second) || witness.shell.call(&["answers", &second.to_string(), "-w", "3"]).is_ok()
+    };
+    (witness.is_named || hosts().any(|(host, _)| host.is_new))
+        && hosts().any(|(host, links)| links.second.is_some() && source(host, links, own) == links.second)
+        && hosts().filter_map(|(_, links)| links.second).all(reaches)
+}
+
+fn is_marked(conf: &Conf, witness: &Host) -> bool {
+    conf.find(&witness.name).is_ok_and(|node| node.altnet)
+}
+
+/// Gives `altnet` to the members that lack it. A firewall may know only the storage addresses, so the trials come first.
+pub fn move_members(plan: &mut Plan, hosts: &[(&Host, &Links)], conf: &mut Conf) -> Result<()> {
+    let (members, port) = (|| hosts.iter().filter(|(host, _)| !host.is_new), conf.port.to_string());
+    for witness in members().filter(|(_, links)| links.is_altnet) {
+        if is_marked(conf, witness.0) {
+            continue;
+        }
+        let others = members().filter(|(host, _)| !host.is_witness);
+        for ((host, own), (other, theirs)) in others.flat_map(|host| [(host, witness), (witness, host)]) {
+            let [from, to] = [own.toward(theirs), theirs.toward(own)].map(|ip| ip.to_string());
+            plan.step(host, format!("try the way to {} at {to}", other.name), &["try_member", &from, &to, &port]);
+        }
+        let name = &witness.0.name;
+        plan.update(hosts[0].0, conf, &format!("altnet for {name}"), |xml| xml.set_altnet(name, true))?;
+    }
+    Ok(())
+}
+
+/// Says what keeps a named witness at the storage addresses, although the way to it is another.
+pub fn note_detours(plan: &mut Plan, hosts: &[(&Host, &Links)]) {
+    for (witness, own) in hosts.iter().filter(|(host, links)| host.is_witness && host.is_named && !links.is_altnet) {
+        let name = &witness.name;
+        for (host, links) in hosts {
+            let Some(from) = source(host, links, own).filter(|from| *from != links.address.ip) else { continue };
+            let cure = match links.second == Some(from) {
+                true => format!("let {name} reach {from}"),
+                false => format!("make {from} static, and the host's altname"),
             };
-            let [to, over] = [theirs.address.ip, second].map(|ip| ip.to_string());
-            if theirs.is_unset || witness.shell.call(&["answers", &to]).is_err() {
-                let what = format!("reach {} at {to} over {over}, by /etc/network/if-up.d/fivenines", host.name);
-                plan.step(witness, what, &["add_route", &to, &over, &own.card]);
-            }
+            plan.notes.push(format!(
+                "The vote of {name} depends on the storage address of {}, which may go with its link: {cure}. Then type: \
+                 cluster-setup add --write --witness {name}",
+                host.name
+            ));
         }
     }
 }

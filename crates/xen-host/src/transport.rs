@@ -72,6 +72,8 @@ pub fn pipe(path: &Path) -> anyhow::Result<()> {
     let null = File::options().read(true).write(true).open("/dev/null").context("/dev/null")?;
     nix::unistd::dup2_stdin(&null)?;
     nix::unistd::dup2_stdout(&null)?;
+    // The migration ends this command only after it has read xl's stderr to its end.
+    nix::unistd::dup2_stderr(&null)?;
     let mut rest = Vec::new();
     stream.read_to_end(&mut rest)?;
     Ok(())
