@@ -58,6 +58,8 @@ pub struct ClusterNode {
     pub altname: Option<String>,
     /// The node only votes: it runs no domains and gets no locks.
     pub witness: bool,
+    /// The node is a witness whose only address, that of its name, is on the second network.
+    pub altnet: bool,
     /// The fence methods, in the order in which they are tried.
     pub methods: Vec<Method>,
     /// The devices of `<unfence>`. The node runs their agents itself, before it gets its first lock.
@@ -69,7 +71,7 @@ impl ClusterNode {
     #[must_use]
     pub fn plain(id: NodeId, name: impl Into<String>) -> Self {
         let (methods, unfence) = (Vec::new(), Vec::new());
-        Self { id, name: name.into(), votes: 1, altname: None, witness: false, methods, unfence }
+        Self { id, name: name.into(), votes: 1, altname: None, witness: false, altnet: false, methods, unfence }
     }
 
     /// The node's addresses on the first network, and on the second one if the node has an `altname`. Loopback

@@ -108,6 +108,7 @@ pub static ELEMENTS: &[Element] = &[
             ("votes", Number(0, 1, "votes")),
             ("weight", Number(0, ANY, "")),
             ("witness", Flag),
+            ("altnet", Flag),
         ],
         &["altname", "fence", "unfence"],
     ),

@@ -16,7 +16,7 @@ use nines_proto::session::Keyring;
 use nines_sys::file;
 
 use crate::net::wake::{self, Waker};
-use crate::net::{Choices, Wakeup, doubled, first};
+use crate::net::{Choices, Wakeup, doubled, first, look_up};
 
 /// The pause between two attempts to look up the addresses of nodes, and between two checks for edits of the file.
 const AGAIN: Duration = Duration::from_secs(5);
@@ -52,12 +52,12 @@ impl ConfFile {
     ///
     /// # Errors
     /// The thread or its socket cannot be made.
-    pub fn start(path: &Path, usual: Option<PathBuf>, open: Option<Conf>) -> io::Result<Self> {
+    pub fn start(path: &Path, me: NodeId, usual: Option<PathBuf>, open: Option<Conf>) -> io::Result<Self> {
         let (jobs, inbox) = channel();
         let (outbox, done) = channel();
         let (waker, wakeup) = wake::pair()?;
         let is_edited = Arc::<AtomicBool>::default();
-        let keeper = Writer { path: path.into(), usual, inbox, outbox, waker, is_edited: Arc::clone(&is_edited) };
+        let keeper = Writer { path: path.into(), me, usual, inbox, outbox, waker, is_edited: Arc::clone(&is_edited) };
         thread::Builder::new().name("conf".into()).spawn(move || keeper.run(open.map(Box::new)))?;
         Ok(Self { jobs, done, wakeup, path: path.into(), is_edited })
     }
@@ -85,6 +85,7 @@ impl ConfFile {
 
 struct Writer {
     path: PathBuf,
+    me: NodeId,
     /// The key file for a configuration that names none. `None`: the command line names the key file.
     usual: Option<PathBuf>,
     inbox: Receiver<Job>,
@@ -146,7 +147,7 @@ impl Writer {
     fn find(&self, conf: &Conf) -> String {
         let (mut addresses, mut unknown) = (Vec::new(), Vec::new());
         for node in &conf.nodes {
-            match node.resolve(conf.port) {
+            match look_up(conf, self.me, node) {
                 Ok(found) => addresses.push((node.id, found)),
                 Err(error) => unknown.push(format!("{error:#}")),
             }
@@ -211,7 +212,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let key = directory.path().join("key");
         write(&key, &[7; 64], 0o600).unwrap();
-        let file = ConfFile::start(&directory.path().join("cluster.conf"), Some(key), None).unwrap();
+        let file = ConfFile::start(&directory.path().join("cluster.conf"), NodeId(1), Some(key), None).unwrap();
         let nodes = vec![ClusterNode::plain(NodeId(1), "127.0.0.1"), ClusterNode::plain(NodeId(2), "nobody.invalid")];
         file.store(1, Conf::plain("c", nodes).text);
         let Done::Found { addresses, .. } = file.done.recv().unwrap() else { panic!("not found first") };

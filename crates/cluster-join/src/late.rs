@@ -52,10 +52,10 @@ pub fn mounted(path: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// Checks that this host has the address to which its node's name was resolved.
+/// Checks that this host has the address of its node's name, or that of its altname.
 ///
 /// # Errors
-/// [`NotYet`]: no interface has the address, or no name server answers. Any other error: the name does not exist.
+/// [`NotYet`]: no interface has either address, or no name server answers. Any other error: the name does not exist.
 pub fn own_address(found: anyhow::Result<[Option<SocketAddr>; 2]>) -> anyhow::Result<()> {
     let own = found.map_err(|error| {
         let asked = |cause: &(dyn std::error::Error + 'static)| {
@@ -66,10 +66,12 @@ pub fn own_address(found: anyhow::Result<[Option<SocketAddr>; 2]>) -> anyhow::Re
         let text = format!("{error:#}: is the name in /etc/hosts?");
         if error.chain().any(asked) { NotYet(text).into() } else { anyhow::anyhow!(text) }
     })?;
-    // Only the address on the first network is needed now. The second network may come up later.
-    let Some(address) = own[0] else { return Ok(()) };
-    match UdpSocket::bind((address.ip(), 0)) {
-        Err(error) if error.kind() == ErrorKind::AddrNotAvailable => {
+    // One is enough. A card without a carrier may get no address, such as that of a cable to a dead host.
+    let is_missing = |address: &SocketAddr| {
+        UdpSocket::bind((address.ip(), 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
+    };
+    match own[0] {
+        Some(address) if own.iter().flatten().all(is_missing) => {
             Err(NotYet(format!("no interface has this node's address {} yet", address.ip())).into())
         }
         _ => Ok(()),

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::bail;
+use cluster_conf::NodeId;
 use cluster_engine::engine::{Action, Event, Watchdog};
 use nines_cli::log;
 use nines_proto::ctl::{Answer, Outcome, Value};
@@ -112,7 +113,7 @@ impl Daemon {
                 Done::Found { conf, addresses } => {
                     self.times = Times::of(&conf);
                     for (node, choices) in addresses {
-                        let mut place = Place::new(node, conf.name_of(node), choices);
+                        let mut place = Place::new(&conf, node, choices);
                         // If the node's addresses have not changed, keep using the one that was chosen before.
                         if let Some(known) = self.known.get(&node).filter(|known| known.choices == place.choices) {
                             place.addresses = known.addresses;
@@ -139,9 +140,9 @@ impl Daemon {
     }
 
     pub fn rewire(&mut self) -> anyhow::Result<()> {
-        let Some(own) = self.known.get(&self.me).map(|place| place.choices.clone()) else { return Ok(()) };
+        let Some(Place { choices: own, is_altnet, .. }) = self.known.get(&self.me).cloned() else { return Ok(()) };
         let others = self.wired.iter().filter_map(|node| self.known.get(node).cloned()).collect();
-        let places = Places { own, others }.seen();
+        let places = Places { own, is_altnet, others }.seen();
         self.engine.set_addresses(places.addresses(self.me));
         self.net.set_places(places, self.times)
     }
@@ -151,6 +152,9 @@ impl Daemon {
         if let Outcome::Ok(Value::Status(status)) = &mut answer.outcome {
             let absences = self.net.absences(&status.node, &status.members, &self.keys);
             status.notes.extend(absences.into_iter().chain(self.net.notes()).chain(self.file.note()));
+            for member in status.members.iter_mut().filter(|member| member.witness) {
+                member.detour = self.net.is_detour(NodeId(member.id));
+            }
             for (name, count) in self.counters.list() {
                 *status.counters.entry(name).or_insert(0) += count;
             }

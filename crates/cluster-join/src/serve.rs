@@ -203,14 +203,14 @@ impl Daemon {
         }
         let former = if survived.is_empty() { Vec::new() } else { former };
         engine.set_former_programs(survived);
-        let name = conf.name_of(me);
         let mut known: BTreeMap<NodeId, Place> =
             places.others.iter().map(|place| (place.node, place.clone())).collect();
-        known.insert(me, Place::new(me, name, places.own.clone()));
+        known.insert(me, Place::new(conf, me, places.own.clone()));
         let wired: Vec<NodeId> = conf.nodes.iter().map(|node| node.id).filter(|node| *node != me).collect();
         let all = wired.iter().all(|node| known.contains_key(node));
-        let file = ConfFile::start(&args.conf(), args.key.is_none().then(|| KEY.into()), (!all).then(|| conf.clone()))
-            .context("conf")?;
+        let file =
+            ConfFile::start(&args.conf(), me, args.key.is_none().then(|| KEY.into()), (!all).then(|| conf.clone()))
+                .context("conf")?;
         let counters = Arc::<Counters>::default();
         let control = Control::bind(&args.socket, args.group.as_deref(), Arc::clone(&counters), former)?;
         let (times, hello, run) = (Times::of(conf), engine.hello(), random()?);

@@ -38,6 +38,7 @@ pub fn member(name: &str, state: MemberState) -> Member {
         role: Role::Voter,
         witness: false,
         links: Vec::new(),
+        detour: false,
         boot,
         version: None,
     }

@@ -226,6 +226,8 @@ fn a_mask_without_an_unfence_is_a_warning() {
 fn one_network_is_a_warning() {
     let one = GOOD.replace("<altname name=\"n2b\"/>", "");
     assert_eq!(messages(&one), ["8:5: warning: n2 has no <altname>, but other nodes have: it has only one link"]);
+    let wrong = messages(&one.replace("name=\"n2\"", "name=\"n2\" altnet=\"1\""));
+    assert!(wrong.iter().any(|it| it.ends_with("error: n2: altnet is only for a witness without an <altname>")));
     let none = one.replace("<altname name=\"n1b\"/>", "").replace("<altname name=\"n3b\"/>", "");
     assert_eq!(messages(&none).len(), 1);
     assert!(messages(&none)[0].starts_with("3:3: warning: one network only"));

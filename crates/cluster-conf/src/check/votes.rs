@@ -16,7 +16,13 @@ pub fn check<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_
         findings.warning(list, what);
     }
     for element in clusternodes(root) {
-        let Some(node) = node_of(conf, element).filter(|node| node.witness) else { continue };
+        let Some(node) = node_of(conf, element) else { continue };
+        if element.attribute("altnet") == Some("1") && !node.altnet {
+            findings.error(element, format!("{}: altnet is only for a witness without an <altname>", node.name));
+        }
+        if !node.witness {
+            continue;
+        }
         if node.votes == 0 {
             findings.error(element, format!("{} is a witness without a vote: it would do nothing", node.name));
         }

@@ -39,6 +39,7 @@ impl View {
             role: self.role(id),
             witness: node.is_some_and(|node| node.witness),
             links: self.links(id),
+            detour: false,
             since,
             incarnation: record.map_or(0, |member| member.incarnation.0),
             boot: record.map(|member| member.boot.clone()).unwrap_or_default(),

@@ -39,13 +39,13 @@ use cluster_conf::bound::longest_stall;
 use cluster_conf::{Conf, NodeId};
 use nines_proto::ctl::{Note, NoteKind};
 use nines_proto::session::Keyring;
-use socket2::{SockRef, TcpKeepalive};
+use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 
 use crate::count::{Cause, Counters};
 use crate::notice::Notices;
 use incoming::{Handshakes, Listening};
 use outgoing::Outlet;
-pub use place::{Addresses, Choices, Place, Places, doubled, first};
+pub use place::{Addresses, Choices, Place, Places, doubled, first, look_up};
 use sessions::{Sent, Sessions};
 pub use wake::{Waker, Wakeup, pair as wake_pair};
 
@@ -173,7 +173,7 @@ impl Net {
     /// # Errors
     /// This node cannot listen at any address, or no thread can be started for a new node.
     pub fn set_places(&mut self, places: Places, times: Times) -> anyhow::Result<()> {
-        let Places { own: choices, others } = places;
+        let Places { own: choices, is_altnet, others } = places;
         let mut own = first(&choices);
         let more = || choices.iter().enumerate().flat_map(|(ring, all)| all.iter().skip(1).map(move |at| (ring, *at)));
         self.also.retain(|address, _| more().any(|(_, at)| at == *address));
@@ -192,8 +192,8 @@ impl Net {
             if before[ring] == own[ring] {
                 continue;
             }
-            // The address may come up later if it is on the second network, or if this host is moving to it.
-            let later = ring > 0 || before[ring].is_some();
+            // The address may come up later if this host has two, or is moving to it.
+            let later = own[1].is_some() || before[ring].is_some();
             let listening = own[ring].map(|address| {
                 let listening = Listening::start(address, ring, later, &self.shared);
                 listening.with_context(|| format!("listen on {address}"))
@@ -228,17 +228,18 @@ impl Net {
         locked(&self.shared.places).clone_from(&others);
         let wanted = |at: &(NodeId, usize), outlet: &Outlet| {
             let place = others.iter().find(|place| place.node == at.0);
-            place.is_some_and(|place| place.addresses[at.1] == Some(outlet.address)) && before[at.1] == own[at.1]
+            place.is_some_and(|it| it.addresses[at.1] == Some(outlet.address) && it.source(at.1, &own) == outlet.source)
         };
         self.outlets.retain(|at, outlet| wanted(at, outlet));
         locked(&self.shared.sessions).keep_nodes(&nodes);
+        locked(&self.shared.sessions).uses_both = is_altnet;
         self.numbers.retain(|node, _| nodes.contains(node));
         for place in &others {
             for (ring, address) in place.addresses.iter().enumerate() {
                 let Some(address) = address.filter(|_| !self.outlets.contains_key(&(place.node, ring))) else {
                     continue;
                 };
-                let outlet = Outlet::start(place, ring, address, &self.shared)?;
+                let outlet = Outlet::start(place, ring, (place.source(ring, &own), address), &self.shared)?;
                 self.outlets.insert((place.node, ring), outlet);
             }
         }
@@ -282,9 +283,12 @@ impl Net {
     /// Notes for the administrator about outgoing sessions that do not open although the other node can connect.
     #[must_use]
     pub fn notes(&self) -> Vec<Note> {
+        let own = *locked(&self.shared.own);
         let sessions = locked(&self.shared.sessions);
         let one_way = |(node, ring): &(NodeId, usize), outlet: &Outlet| {
-            sessions.answers_over_its_own(*node, *ring) && outlet.fails_for().is_some_and(|time| time >= TOLD_AFTER)
+            // An `altnet` witness connects to this host's second address.
+            let ring = if outlet.source == own[1] && own[1].is_some() { 1 } else { *ring };
+            sessions.answers_over_its_own(*node, ring) && outlet.fails_for().is_some_and(|time| time >= TOLD_AFTER)
         };
         let outlets = self.outlets.iter().filter(|(at, outlet)| one_way(at, outlet));
         let notes = outlets.map(|((node, _), outlet)| {
@@ -298,6 +302,19 @@ impl Net {
             Note::new(NoteKind::Network, what).about(name).with(command)
         });
         notes.collect()
+    }
+
+    /// Whether the only link to `node` uses this host's first address, although its packets leave over the second network.
+    pub fn is_detour(&self, node: NodeId) -> bool {
+        let [first, Some(second)] = *locked(&self.shared.own) else { return false };
+        let outlet = self.outlets.get(&(node, 0)).filter(|_| !self.outlets.contains_key(&(node, 1)));
+        // This sends nothing, but makes the kernel choose a source.
+        let routed_from = |to: SocketAddr| {
+            let socket = Socket::new(Domain::for_address(to), Type::DGRAM, None).ok()?;
+            socket.connect(&to.into()).and_then(|()| socket.local_addr()).ok()?.as_socket()
+        };
+        let from = outlet.filter(|outlet| outlet.source == first).and_then(|outlet| routed_from(outlet.address));
+        from.is_some_and(|from| from.ip() == second.ip())
     }
 
     /// Sets the greeting for new sessions.

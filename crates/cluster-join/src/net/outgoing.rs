@@ -29,6 +29,7 @@ const CONNECT: Duration = Duration::from_millis(500);
 /// An outgoing session that this node keeps open. Dropping this ends the session and its thread.
 #[derive(Debug)]
 pub struct Outlet {
+    pub source: Option<SocketAddr>,
     pub address: SocketAddr,
     at: At,
     wanted: Option<Sender<Infallible>>,
@@ -40,6 +41,7 @@ pub struct Outlet {
 struct Outgoing {
     at: At,
     name: String,
+    source: Option<SocketAddr>,
     address: SocketAddr,
     wanted: Receiver<Infallible>,
     fails: Arc<Mutex<Option<(Instant, Why)>>>,
@@ -54,15 +56,21 @@ struct Opened {
 }
 
 impl Outlet {
-    pub fn start(place: &Place, ring: usize, address: SocketAddr, shared: &Arc<Shared>) -> anyhow::Result<Self> {
+    pub fn start(
+        place: &Place,
+        ring: usize,
+        (source, address): (Option<SocketAddr>, SocketAddr),
+        shared: &Arc<Shared>,
+    ) -> anyhow::Result<Self> {
         let (keep, wanted) = channel();
         let at = At { node: place.node, ring, ours: true };
         let fails = Arc::default();
         let name = format!("node {}", place.name);
-        let outgoing = Outgoing { at, name, address, wanted, fails: Arc::clone(&fails), shared: Arc::clone(shared) };
+        let outgoing =
+            Outgoing { at, name, source, address, wanted, fails: Arc::clone(&fails), shared: Arc::clone(shared) };
         let name = format!("to-{}-{ring}", place.node);
         thread::Builder::new().name(name).spawn(move || outgoing.run()).context("thread")?;
-        Ok(Self { address, at, wanted: Some(keep), fails, shared: Arc::clone(shared) })
+        Ok(Self { source, address, at, wanted: Some(keep), fails, shared: Arc::clone(shared) })
     }
 
     /// For how long the attempts to open the session have failed. `None` if it is open.
@@ -89,7 +97,6 @@ impl Outgoing {
         self.shared.hurry();
         loop {
             let before = Instant::now();
-            let mut lasted = false;
             match self.dial() {
                 Ok(opened) => {
                     self.shared.notices.forget(&self.link());
@@ -99,7 +106,6 @@ impl Outgoing {
                     {
                         self.complain(&format!("send: {error}"));
                     }
-                    lasted = before.elapsed() > self.pause();
                 }
                 Err(Failed { error, why }) => {
                     let since = locked(&self.fails).as_ref().map_or(before, |(since, _)| *since);
@@ -107,7 +113,8 @@ impl Outgoing {
                     self.complain(&format!("{error:#}"));
                 }
             }
-            // After a session that worked, the next one is opened at once.
+            // After a session that worked, or an attempt that has waited in vain, the next one begins at once.
+            let lasted = before.elapsed() > self.pause();
             if !self.is_wanted(if lasted { Duration::ZERO } else { self.pause() }) {
                 return;
             }
@@ -225,8 +232,7 @@ impl Outgoing {
         socket.set_tcp_mss(SEGMENT)?;
         // The other node identifies this node by its address in cluster.conf, so the connection must have that source
         // address.
-        let own = locked(&self.shared.own)[self.at.ring];
-        if let Some(own) = own.filter(|own| own.is_ipv4() == self.address.is_ipv4()) {
+        if let Some(own) = self.source.filter(|own| own.is_ipv4() == self.address.is_ipv4()) {
             socket.bind(&SocketAddr::new(own.ip(), 0).into())?;
         }
         socket.connect_timeout(&self.address.into(), CONNECT.min(self.shared.token() / 2))?;

@@ -29,6 +29,8 @@ pub struct Place {
     pub addresses: Addresses,
     /// All addresses of the node's names. `addresses` is chosen from them.
     pub choices: Choices,
+    /// The node has one address, on the second network. The link to it still counts as the first.
+    pub is_altnet: bool,
 }
 
 /// The addresses of this node, and the other nodes.
@@ -36,12 +38,27 @@ pub struct Place {
 pub struct Places {
     /// This node's addresses. It listens at all of them, and other nodes know it by the first of each network.
     pub own: Choices,
+    /// See [`Place::is_altnet`].
+    pub is_altnet: bool,
     pub others: Vec<Place>,
 }
 
 #[must_use]
 pub fn first(choices: &Choices) -> Addresses {
     choices.each_ref().map(|addresses| addresses.first().copied())
+}
+
+/// The addresses of `node` for the links of `me`. An `altnet` witness has its one link to the altnames.
+///
+/// # Errors
+/// A name cannot be resolved.
+pub fn look_up(conf: &Conf, me: NodeId, node: &ClusterNode) -> anyhow::Result<Choices> {
+    let [mut first, second] = node.resolve(conf.port)?;
+    if second.is_empty() || conf.node(me).is_none_or(|own| !own.altnet) {
+        return Ok([first, second]);
+    }
+    first.retain(|address| !second.contains(address));
+    Ok([second, first])
 }
 
 /// Describes each address that two nodes share. Connections that are meant for the second node then reach the first.
@@ -70,15 +87,15 @@ impl Places {
     /// The name of this node has no address.
     pub fn known(conf: &Conf, me: NodeId) -> anyhow::Result<(Self, Vec<String>)> {
         let (sender, found) = mpsc::channel();
-        let port = conf.port;
         let others = || conf.nodes.iter().filter(|node| node.id != me);
         for node in others().cloned() {
-            let sender = sender.clone();
-            let look = move || drop(sender.send((node.id, node.resolve(port))));
+            let (sender, conf) = (sender.clone(), conf.clone());
+            let look = move || drop(sender.send((node.id, look_up(&conf, me, &node))));
             thread::Builder::new().name("name".into()).spawn(look).context("no thread to look up a name")?;
         }
         drop(sender);
-        let own = conf.node(me).context("this node is not in it")?.resolve(port)?;
+        let node = conf.node(me).context("this node is not in it")?;
+        let (own, is_altnet) = (node.resolve(conf.port)?, node.altnet);
         let until = Instant::now() + PATIENCE;
         let next = || found.recv_timeout(until.saturating_duration_since(Instant::now())).ok();
         let mut answers: BTreeMap<NodeId, anyhow::Result<Choices>> = std::iter::from_fn(next).collect();
@@ -86,7 +103,7 @@ impl Places {
         for ClusterNode { id, name, .. } in others() {
             let why = match answers.remove(id) {
                 Some(Ok(choices)) => {
-                    places.push(Place::new(*id, name.clone(), choices));
+                    places.push(Place::new(conf, *id, choices));
                     continue;
                 }
                 Some(Err(error)) => format!("{error:#}"),
@@ -96,7 +113,7 @@ impl Places {
         }
         let all = places.iter().map(|place| (place.name.as_str(), place.addresses));
         wrong.extend(doubled(all.chain([(conf.name_of(me).as_str(), first(&own))])));
-        Ok((Self { own, others: places }.seen(), wrong))
+        Ok((Self { own, is_altnet, others: places }.seen(), wrong))
     }
 
     /// Removes the addresses on networks that this node is not on.
@@ -120,8 +137,14 @@ impl Places {
 }
 
 impl Place {
-    pub fn new(node: NodeId, name: String, choices: Choices) -> Self {
-        Self { node, name, addresses: first(&choices), choices }
+    pub fn new(conf: &Conf, node: NodeId, choices: Choices) -> Self {
+        let is_altnet = conf.node(node).is_some_and(|node| node.altnet);
+        Self { node, name: conf.name_of(node), addresses: first(&choices), choices, is_altnet }
+    }
+
+    /// Which of its `own` addresses this node uses for that link.
+    pub fn source(&self, ring: usize, own: &Addresses) -> Option<SocketAddr> {
+        own[1].filter(|_| self.is_altnet).or(own[ring])
     }
 
     /// Switches to the node's next address on this network. Returns whether the address has changed.
@@ -158,6 +181,20 @@ mod tests {
         assert_eq!(seen_by(NodeId(3), CONF).0.addresses(NodeId(3))[&NodeId(2)], ["127.0.0.2:7000"]);
         assert_eq!(wrong, Vec::<String>::new());
         assert!(Places::known(&Conf::parse("c", CONF).unwrap(), NodeId(4)).is_err());
+    }
+
+    #[test]
+    fn an_altnet_witness_has_its_link_to_the_second_addresses() {
+        let text = CONF.replace("nodeid=\"3\"", "nodeid=\"3\" witness=\"1\" altnet=\"1\"");
+        // Its /etc/hosts may give a host's name the second address too.
+        for text in [&text, &text.replace("127.0.0.2", "127.0.1.2")] {
+            let (witness, wrong) = seen_by(NodeId(3), text);
+            assert_eq!(witness.addresses(NodeId(3))[&NodeId(2)], ["127.0.1.2:7000"]);
+            assert_eq!(wrong, Vec::<String>::new());
+        }
+        let (host, _) = seen_by(NodeId(1), &text);
+        let sources = host.others.iter().map(|place| place.source(0, &first(&host.own)).unwrap().to_string());
+        assert_eq!(Vec::from_iter(sources), ["127.0.0.1:7000", "127.0.1.1:7000"]);
     }
 
     #[test]

@@ -40,6 +40,9 @@ pub struct Sessions {
     /// Counts how often sessions were closed because this node's state or key changed. A session whose handshake began
     /// before the last increment is out of date too, and is refused.
     ended: u64,
+    /// Messages always go over the other node's session too. A host of 0.5.0 takes the two sessions with an `altnet`
+    /// witness for two links, and would warn of the silent one.
+    pub uses_both: bool,
 }
 
 /// The result of sending a message.
@@ -142,7 +145,7 @@ impl Sessions {
         for ring in 0..RINGS {
             let at = |ours| self.open.get(&At { node, ring, ours });
             let ours = at(true).filter(|session| session.queue.is_some());
-            let theirs = at(false).filter(|_| !ours.is_some_and(Session::carries));
+            let theirs = at(false).filter(|_| self.uses_both || !ours.is_some_and(Session::carries));
             for queue in ours.into_iter().chain(theirs).filter_map(|session| session.queue.as_ref()) {
                 if queue.offer(frame) {
                     sent = Sent::Queued;

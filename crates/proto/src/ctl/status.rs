@@ -143,6 +143,9 @@ pub struct Member {
     /// The state of each network to the node, in the order of cluster.conf. Empty for this host.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub links: Vec<LinkState>,
+    /// This witness is reached over the second network, but from this host's first address: it lacks `altnet`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub detour: bool,
     /// The host's boot id (`/proc/sys/kernel/random/boot_id`).
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub boot: String,

@@ -28,8 +28,10 @@ impl Peers {
             peer.present_since = since;
             // A node that has just appeared may need two token times before it uses all its links.
             let settled = since.is_some_and(|since| ms >= since + 2 * token_ms);
-            for (ring, link) in peer.links.iter_mut().enumerate().take(networks(*node)) {
-                let up = recent(link.heard);
+            let networks = networks(*node);
+            for (ring, link) in peer.links.iter_mut().enumerate().take(networks) {
+                // The session of an `altnet` witness arrives on the second network.
+                let up = recent(link.heard) || networks == 1 && present;
                 if up != link.up {
                     (link.up, link.since) = (up, Some(now.unix));
                 }

@@ -42,6 +42,7 @@ impl Finding {
 /// All findings, the worst first.
 pub fn all(survey: &Survey) -> Vec<Finding> {
     let mut findings = of_hosts(survey);
+    findings.extend(of_detours(survey));
     findings.extend(survey.findings_on_domains());
     findings.extend(of_running_domains(survey));
     findings.extend(of_groups(survey));
@@ -70,6 +71,18 @@ fn of_hosts(survey: &Survey) -> Vec<Finding> {
         });
     }
     findings
+}
+
+/// Witnesses that this host would lose together with its storage address.
+fn of_detours(survey: &Survey) -> impl Iterator<Item = Finding> {
+    let host = &survey.status.node;
+    let keep = if survey.fences.nodes.iter().any(|node| node.bound.is_some()) { "" } else { " --no-watchdog" };
+    let is_exposed = |member: &&Member| member.detour && member.links.iter().any(|link| link.up);
+    survey.status.members.iter().filter(is_exposed).map(move |Member { name, .. }| {
+        let what = format!("the vote of {name} depends on the storage address of {host}, which may go with its link");
+        let command = format!("cluster-setup add --write{keep} --witness {name}");
+        Finding::warning(format!("detour {name}"), Note::new(NoteKind::Network, what).about(name).with(command)).local()
+    })
 }
 
 /// Findings about lost domains and running resyncs. The overview shows these in its tables, so they have no notes.
