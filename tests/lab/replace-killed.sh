@@ -1,6 +1,6 @@
 #!/bin/sh
 # cluster-setup replace on containers with systemd, killed at each step and typed again. The storage network is one cable,
-# so the witness needs routes. Each refusal's advice is typed as printed. lab/replace has the mirrors.
+# so the witness has altnet. Each refusal's advice is typed as printed. lab/replace has the mirrors.
 # shellcheck disable=SC2016 # commands for the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/containers.sh"
@@ -21,7 +21,7 @@ has_left() { [ "$(state_of "$1" node1)" = left ] && on "$1" '! systemctl list-jo
 dies() { on node1 "dd if=/dev/zero of=/dev/sd$1 bs=1M count=1 oflag=direct status=none"; }
 exported() { on "$1" 'cut -d " " -f 1,2,4 /etc/cluster/exports' | sed 's,/dev/.*-,sd,' | xargs; }
 
-says 0 'node3: reach node2 at 10.99.99.2 over 192.0.2.2' 'create --write --network eth1 node1:/dev/sd1 node2:/dev/sd2 --witness node3'
+says 0 'node3: reach node2 at 192.0.2.2 instead' 'create --write --network eth1 node1:/dev/sd1 node2:/dev/sd2 --witness node3'
 on node1 'clvm-lock take --host D_web; vg-tool lvcreate -qq -an -Zn -l 2 -n data vg /dev/sd2'
 
 echo 'the witness, under a new name'

@@ -9,7 +9,6 @@ table=/etc/cluster/exports
 card_file=/etc/network/interfaces.d/fivenines
 guard_file=/etc/cluster/aoe-guard
 transport_file=/etc/cluster/transport
-route_file=/etc/network/if-up.d/fivenines
 # Both exporters keep the id of each address's physical volume here.
 labels=/var/lib/aoe-vblade
 # Ends the line of an export whose disk was blank.
@@ -190,6 +189,12 @@ END
     done
 }
 
+# try_member FROM TO PORT: its daemon listens, so a refusal is a firewall's.
+try_member() {
+    try_ways "$1 $2 - -"
+    try_port "$2" "$3" || refuse "$what. Type: $how"
+}
+
 # try_receivers ADDRESSES
 try_receivers() {
     listens 8002 || return 0
@@ -225,15 +230,6 @@ set_address() {
     ifup --force "$1"
 }
 
-# add_route TO OVER CARD: ifupdown and NetworkManager run that file whenever a card comes up.
-add_route() {
-    routes=$(grep -s '^ip ' $route_file | grep -vF "replace $1 " || :)
-    put 755 $route_file "$(printf '%s\n' '#!/bin/sh' "$mark" ${routes:+"$routes"} "ip route replace $1 via $2 2>/dev/null || :")" awk 1
-    ip route replace "$1" via "$2"
-    ifquery "$3" >/dev/null 2>&1 || systemctl -q is-active NetworkManager ||
-        echo "note: nothing runs $route_file at its boot: put the route to $1 over $2 into its network's configuration."
-}
-
 # Not every card can do that.
 allow_jumbo() { ip link set "$1" mtu 9000 2>/dev/null || :; }
 # keep_jumbo CARD ADDRESSES
@@ -252,6 +248,9 @@ start_guard() {
 }
 
 put_hosts() { put 644 /etc/hosts "$1" iconv -f utf-8 -t latin1; }
+# readdress OLD NEW
+readdress() { put_hosts "$(iconv -f latin1 -t utf-8 /etc/hosts | awk -v old="$1" -v new="$2" '$1 == old { sub(old, new) } 1')
+"; }
 put_conf() { put 600 $conf "$1"; }
 hide_conf() { chmod go= $conf; }
 # The exit status is 1 also if a node has not stored the file, and a new node never has.

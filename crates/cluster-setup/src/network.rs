@@ -7,8 +7,8 @@ use anyhow::{Context, Result};
 use nines_cli::No;
 use serde::Deserialize;
 
-use crate::require;
 use crate::survey::{Host, Survey};
+use crate::{require, routes};
 
 /// For a storage network without addresses. No address is given out in any other subnet, where it might be in use.
 const OWN_SUBNET: Address = Address { ip: Ipv4Addr::new(10, 99, 99, 0), bits: 24 };
@@ -80,11 +80,19 @@ pub struct Links {
     pub is_leased: bool,
     pub mtu: u32,
     pub second: Option<Ipv4Addr>,
+    /// This witness talks to the hosts' second addresses.
+    pub is_altnet: bool,
 }
 
 impl Links {
     fn on(card: &Card, address: Address, second: Option<Ipv4Addr>) -> Self {
-        Self { card: card.ifname.clone(), address, is_unset: false, is_leased: false, mtu: card.mtu, second }
+        let (mtu, card) = (card.mtu, card.ifname.clone());
+        Self { card, address, is_unset: false, is_leased: false, mtu, second, is_altnet: false }
+    }
+
+    /// This node's address on its first link to the other one.
+    pub fn toward(&self, other: &Self) -> Ipv4Addr {
+        self.second.filter(|_| other.is_altnet).unwrap_or(self.address.ip)
     }
 
     /// The links of a host that has an address for which `is_wanted` holds.
@@ -145,6 +153,11 @@ pub fn links(survey: &Survey, network: Option<&str>) -> Result<Vec<Links>> {
         require!(all.iter().all(|other| other.address.ip != ip), "{}: another host has {ip} too", host.name);
         all.push(links);
     }
+    for (at, host) in survey.hosts.iter().enumerate().filter(|(_, host)| host.is_witness) {
+        all[at].is_altnet = routes::is_altnet(survey, &all, (host, &all[at]));
+    }
+    // Its /etc/hosts may lack the storage addresses.
+    require!(!all[0].is_altnet, "this host is a witness: run this on a host with a disk");
     Ok(all)
 }
 

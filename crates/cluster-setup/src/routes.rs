@@ -1,5 +1,5 @@
-//! A witness that the hosts reach over their second network talks to their second addresses: `altnet` in cluster.conf. So
-//! it needs no routes, and its vote does not depend on the storage network, which may be one cable between two hosts.
+//! The way between a witness and the hosts. A witness that they reach over their second network talks to their second
+//! addresses: `altnet` in cluster.conf. So its vote does not depend on the storage network, which may be one cable.
 
 use std::net::Ipv4Addr;
 
@@ -55,8 +55,23 @@ pub fn move_members(plan: &mut Plan, hosts: &[(&Host, &Links)], conf: &mut Conf)
     Ok(())
 }
 
+/// Lets the new names on such a witness lead where it can go. That is for ssh, and for a cluster-join of 0.5.0.
+pub fn follow_with_names(plan: &mut Plan, hosts: &[(&Host, &Links)]) {
+    for (witness, _) in hosts.iter().filter(|(_, links)| links.is_altnet) {
+        for (host, links) in hosts.iter().filter(|(host, _)| host.is_new || !witness.facts.has_conf) {
+            let Some(second) = links.second else { continue };
+            let [from, to] = [links.address.ip, second].map(|ip| ip.to_string());
+            plan.step(
+                witness,
+                format!("reach {} at {to} instead, in /etc/hosts", host.name),
+                &["readdress", &from, &to],
+            );
+        }
+    }
+}
+
 /// Says what keeps a named witness at the storage addresses, although the way to it is another.
-pub fn note_detours(plan: &mut Plan, hosts: &[(&Host, &Links)]) {
+pub fn plan(plan: &mut Plan, hosts: &[(&Host, &Links)]) {
     for (witness, own) in hosts.iter().filter(|(host, links)| host.is_witness && host.is_named && !links.is_altnet) {
         let name = &witness.name;
         for (host, links) in hosts {

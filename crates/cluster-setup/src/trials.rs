@@ -19,7 +19,8 @@ pub fn before_joining(plan: &mut Plan, hosts: &[(&Host, &Links)], port: u16, tra
             let ports = if are_xen { format!("{port} {transport} {member}") } else { port.to_string() };
             // AoE and TCP both settle for the smaller MTU.
             let mtu = own.mtu.min(theirs.mtu).min(if tries_jumbo { 1500 } else { u32::MAX });
-            call.push(format!("{} {} {mtu} {ports}", own.address.ip, theirs.address.ip));
+            let mtu = if own.is_altnet || theirs.is_altnet { "-".to_owned() } else { mtu.to_string() };
+            call.push(format!("{} {} {mtu} {ports}", own.toward(theirs), theirs.toward(own)));
             call.extend(own.second.zip(theirs.second).map(|(from, to)| format!("{from} {to} - {port}")));
             names.push(other.name.as_str());
             if are_xen && !tries_jumbo && own.mtu < theirs.mtu {

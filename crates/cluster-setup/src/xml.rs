@@ -109,6 +109,19 @@ impl Xml {
         Ok(())
     }
 
+    /// Says whether the node is a witness on the second network.
+    pub fn set_altnet(&mut self, name: &str, is_altnet: bool) -> Result<()> {
+        let node = [("clusternodes", None), ("clusternode", Some(name))];
+        let attribute = |xml: &Self, name| xml.look(&node, |it| Some(it.attribute_node(name)?.range()));
+        if let Some(range) = attribute(self, "altnet")?.flatten() {
+            self.0.replace_range(self.with_blanks(range), "");
+        }
+        if let Some(range) = attribute(self, "witness")?.flatten().filter(|_| is_altnet) {
+            self.0.insert_str(range.end, " altnet=\"1\"");
+        }
+        Ok(())
+    }
+
     pub fn make_pair(&mut self) -> Result<()> {
         self.set(&[("cman", None)], &[("two_node", "1"), ("expected_votes", "1")])
     }
