@@ -30,6 +30,7 @@ pub fn plan(survey: &Survey, args: &Hosts, transport: Option<Transport>) -> Resu
     connect(&mut plan, &hosts, survey.conf.as_ref().map_or(PORT, |conf| conf.port), transport)?;
     transport::prepare(&mut plan, &hosts, transport)?;
     trials::guard(&mut plan, &hosts)?;
+    routes::follow_with_names(&mut plan, &hosts);
     share_key(&mut plan, survey);
     for host in survey.hosts.iter().filter(|host| host.is_named) {
         prepare(&mut plan, host);
@@ -136,6 +137,9 @@ fn start(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) -> Result<
         Some(old) => xml.replace_node(&old.name, (&host.name, host.id), links.second, host.keeps_disks()),
         None => xml.add_node(&host.name, host.id, host.is_witness, links.second),
     };
+    let add = |xml: &mut Xml, (host, links): (&Host, &Links)| {
+        add(xml, (host, links)).and_then(|()| xml.set_altnet(&host.name, links.is_altnet))
+    };
     let Some(mut conf) = survey.conf.clone() else {
         let mut xml = Xml::new(&survey.cluster);
         hosts.iter().try_for_each(|&host| add(&mut xml, host))?;
@@ -146,6 +150,7 @@ fn start(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) -> Result<
         start_together(plan, &conf, &survey.hosts.iter().collect::<Vec<_>>());
         return Ok(conf);
     };
+    routes::move_members(plan, hosts, &mut conf)?;
     start_together(plan, &conf, &survey.hosts.iter().filter(|host| host.is_named && !host.is_new).collect::<Vec<_>>());
     // One at a time, because a majority of new nodes could form a second cluster.
     for &(host, links) in hosts.iter().filter(|(host, _)| host.is_new) {
