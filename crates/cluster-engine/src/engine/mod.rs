@@ -37,6 +37,7 @@ mod status;
 mod step;
 mod take;
 mod view;
+mod way_back;
 
 use calls::Calls;
 use cluster_conf::NodeId;
@@ -53,6 +54,7 @@ use ready::Writes;
 use shorten::Limits;
 use step::Time;
 use view::View;
+use way_back::WayBack;
 
 use crate::log::Identity;
 use crate::peer::Hello;
@@ -159,6 +161,7 @@ pub struct Engine {
     writes: Writes,
     limits: Limits,
     lead: Lead,
+    way_back: WayBack,
     membership: Membership,
     old_copies: OldCopies,
     calls: Calls,

@@ -31,7 +31,7 @@ impl Engine {
         }
     }
 
-    fn ping(&mut self, now: Now) {
+    pub(super) fn ping(&mut self, now: Now) {
         let (incarnation, stamp) = (self.view.run(), self.view.first_stamp() + now.ms);
         let hears = self.view.peers.lately_heard(now, self.view.token_ms);
         if let Ok(bytes) = (Peer::Ping { incarnation, stamp, hears }).encode() {

@@ -171,6 +171,7 @@ impl Engine {
         self.apply(now, committed);
         self.view.raw.advance_apply();
         self.watch_leader(now);
+        self.ask_after_entries(now);
         self.spread_elections();
         Ok(())
     }

@@ -19,6 +19,7 @@ use super::ready::Writes;
 use super::shorten::Limits;
 use super::step::Time;
 use super::view::View;
+use super::way_back::WayBack;
 use super::{Engine, Now};
 use crate::log::{Identity, Loaded, Store};
 use crate::peer::plausible;
@@ -107,6 +108,7 @@ impl Engine {
             writes: Writes::new(batch),
             limits: Limits::default(),
             lead: Lead::new(now),
+            way_back: WayBack::default(),
             membership: Membership::new(&view.conf),
             old_copies,
             calls: Calls::default(),

@@ -48,7 +48,11 @@ impl Engine {
         self.pass_time(now);
         match event {
             Event::Tick => {}
-            Event::PeerUp { link, ring, hello } => self.peer_up(now, link, ring, hello),
+            Event::PeerUp { link, ring, hello } => {
+                self.peer_up(now, link, ring, hello);
+                // A leader sends entries to a node that was away only after it has answered a heartbeat.
+                self.view.raw.ping();
+            }
             Event::PeerDown { link, node } => {
                 if self.view.peers.down(now, node, link, self.view.token_ms) {
                     self.view.raw.report_unreachable(node.0);
@@ -70,6 +74,7 @@ impl Engine {
             Event::Stop => self.stop(now),
         }
         self.spread_elections();
+        self.hasten_election(now);
     }
 
     fn pass_time(&mut self, now: Now) {
@@ -126,10 +131,19 @@ impl Engine {
         let message = match Peer::decode(bytes, from, self.view.me()) {
             Ok(Peer::Ping { incarnation, stamp, hears }) => {
                 self.view.peers.hears(now, from, (incarnation, stamp), hears);
-                return self.out.extend(self.leases.answer_ping(now, &self.view, from, incarnation, stamp));
+                self.out.extend(self.leases.answer_ping(now, &self.view, from, incarnation, stamp));
+                if self.view.leader() == Some(from) {
+                    self.ask_for_lease(now);
+                }
+                return;
             }
             Ok(Peer::Pong { incarnation, stamp, lease }) => {
-                return self.leases.take_pong(now, &self.view, from, incarnation, stamp, lease);
+                let had_lease = self.leases.has_lease(now, &self.view);
+                self.leases.take_pong(now, &self.view, from, incarnation, stamp, lease);
+                if !had_lease && self.leases.has_lease(now, &self.view) {
+                    self.lease_began(now);
+                }
+                return;
             }
             Ok(Peer::Configuration(text)) => return self.learn(now, from, &text),
             Ok(Peer::LogQuery) => return self.out.extend(self.view.tell_log(from)),

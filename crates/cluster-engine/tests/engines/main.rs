@@ -8,4 +8,5 @@ mod keys;
 mod locks;
 mod newest;
 mod pair;
+mod way_back;
 mod world;

@@ -1,0 +1,61 @@
+//! The way back after an outage: election, heartbeat, lease. Each step begins as soon as the one before it has ended, and
+//! not at its timer. Any of them is safe at any time, and the timers repeat what gets lost.
+
+use cluster_conf::NodeId;
+
+use super::{Engine, Now};
+
+/// The ticks between the campaigns of two nodes. If they campaigned together, they would split the votes.
+const TURN: usize = 2;
+
+#[derive(Debug, Default)]
+pub(super) struct WayBack {
+    /// This node has had neither a leader nor a majority.
+    is_cut_off: bool,
+    /// The last entry after which this node has asked for a lease.
+    asked_at: u64,
+}
+
+impl Engine {
+    /// Lets the election timeout end early when a majority is back. A daemon that starts keeps its whole timeout, because
+    /// the greeting of a further node may show that its log is out of date.
+    pub(super) fn hasten_election(&mut self, now: Now) {
+        let view = &self.view;
+        let is_leaderless = view.leader().is_none() && view.was_admitted;
+        let is_cut_off = is_leaderless && view.votes_present(now) < view.votes_needed();
+        if !std::mem::replace(&mut self.way_back.is_cut_off, is_cut_off) || is_cut_off || !is_leaderless {
+            return;
+        }
+        let rank = |node: NodeId| (view.conf.node(node).is_none_or(|node| node.witness), node);
+        let is_ahead = |node: &NodeId| view.present(now, *node) && rank(*node) < rank(view.me());
+        let ahead = view.voters().into_iter().filter(is_ahead).count();
+        let raft = &mut self.view.raw.raft;
+        let elapsed = raft.randomized_election_timeout().saturating_sub(TURN * ahead + 1);
+        raft.election_elapsed = raft.election_elapsed.max(elapsed);
+        self.time.hurry(now.ms);
+    }
+
+    /// Asks for a lease, if the entries that were just applied may allow one: they begin a term, or make this node a member.
+    pub(super) fn ask_after_entries(&mut self, now: Now) {
+        let applied = self.view.applied();
+        if std::mem::replace(&mut self.way_back.asked_at, applied) != applied {
+            self.ask_for_lease(now);
+        }
+    }
+
+    pub(super) fn ask_for_lease(&mut self, now: Now) {
+        let view = &self.view;
+        let may_get = view.leader().is_some() && view.is_member(view.me()) && view.raw.raft.apply_to_current_term();
+        if may_get && view.admitted() && !self.leases.has_lease(now, view) {
+            self.ping(now);
+        }
+    }
+
+    /// A tick removes the seal. A leader can grant leases from now on, and its ping makes the others ask.
+    pub(super) fn lease_began(&mut self, now: Now) {
+        self.time.hurry(now.ms);
+        if self.view.leads() {
+            self.ping(now);
+        }
+    }
+}
