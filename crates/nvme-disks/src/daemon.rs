@@ -59,7 +59,8 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let hosts = Hosts::read(None)?;
     Keyring::load(&hosts.key)?;
     // The port also keeps a second daemon away.
-    let callers = TcpListener::bind((hosts.address, wire::PORT)).with_context(|| format!("TCP port {}", wire::PORT))?;
+    let callers =
+        wire::listen((hosts.address, wire::PORT).into()).with_context(|| format!("TCP port {}", wire::PORT))?;
     nvmet::load()?;
     let state = State::read()?;
     let daemon: &'static Daemon = Box::leak(Box::new(Daemon {

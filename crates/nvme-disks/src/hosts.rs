@@ -27,14 +27,19 @@ impl Hosts {
     pub fn read(former: Option<&Self>) -> anyhow::Result<Self> {
         let path = file::path();
         let conf = Conf::parse(&path.display().to_string(), &file::read(&path)?)?;
-        let mut others = BTreeMap::new();
+        let (mut others, mut seconds) = (BTreeMap::new(), BTreeMap::new());
         for node in conf.nodes.iter().filter(|node| !node.witness) {
-            let found = node.resolve(0).ok().and_then(|[first, _]| Some(first.first()?.ip()));
+            let [found, second] = node.resolve(0).unwrap_or_default().map(|all| Some(all.first()?.ip()));
+            seconds.insert(&node.name, second);
             others.insert(node.name.clone(), found.or_else(|| former?.address_of(&node.name).ok()));
         }
         let is_own = |address: &IpAddr| UdpSocket::bind((*address, 0)).is_ok();
         let own = former.map(|former| (former.own.clone(), former.address));
         let own = own.or_else(|| others.iter().find_map(|(name, it)| Some((name.clone(), it.filter(is_own)?))));
+        // A card without a carrier may have no address, such as that of a cable to a dead host.
+        let by_second =
+            |(name, it): (&String, &Option<IpAddr>)| seconds[name].filter(is_own).and(Some((name.clone(), (*it)?)));
+        let own = own.or_else(|| others.iter().find_map(by_second));
         let (own, address) = own.with_context(|| format!("{}: no node has an address of this host", path.display()))?;
         ensure!(!address.is_loopback(), "{own} is {address} here: give it its real address in /etc/hosts");
         others.remove(&own);

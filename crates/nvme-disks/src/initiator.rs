@@ -23,6 +23,8 @@ use crate::wire::{Call, Link, PROMPT, Reply, Ticket, dial};
 const FABRICS: &str = "/dev/nvme-fabrics";
 /// Time between two questions for new disks, while none is missing.
 const SEARCH: Duration = Duration::from_secs(5);
+/// How long a host that answers with no disk is asked in each round. One that has just booted may be opening its disks.
+const OPENS: Duration = Duration::from_secs(10);
 /// How long the other host's disk may take for the requests of former connections.
 const DRAINS: Duration = Duration::from_secs(600);
 /// After this many seconds of silence the kernel gives a connection up. The aoe driver gets as many.
@@ -34,10 +36,17 @@ pub fn follow(daemon: &'static Daemon, node: &str) {
     // Each returns its last error. A disk that hangs must not hold the others up.
     let mut tries: BTreeMap<String, JoinHandle<String>> = BTreeMap::new();
     let is_missing = |export: &String| !Note::all().iter().any(|note| note.name.export == *export && note.is_live());
+    // When the host last had a disk, or did not answer.
+    let mut expected = Instant::now();
     while daemon.hosts().others.contains_key(node) {
-        if exports.is_empty() || exports.iter().any(is_missing) || asked.is_none_or(|at| at.elapsed() >= SEARCH) {
+        let next = Instant::now() + ROUND;
+        let is_urgent = if exports.is_empty() { expected.elapsed() < OPENS } else { exports.iter().any(is_missing) };
+        if is_urgent || asked.is_none_or(|at| at.elapsed() >= SEARCH) {
             asked = Some(Instant::now());
             let reply = Link::to(&daemon.hosts(), node).and_then(|mut link| link.call(&Call::List, PROMPT));
+            if reply.is_err() || !exports.is_empty() {
+                expected = Instant::now();
+            }
             exports = if let Ok(Reply::Exports(exports)) = &reply { exports.clone() } else { Vec::new() };
             log_once(&mut trouble, node, reply.map(drop));
         }
@@ -52,7 +61,7 @@ pub fn follow(daemon: &'static Daemon, node: &str) {
                 tries.extend(thread.map(|thread| (export.clone(), thread)));
             }
         }
-        thread::sleep(ROUND);
+        thread::sleep(next.saturating_duration_since(Instant::now()));
     }
 }
 

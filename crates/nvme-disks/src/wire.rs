@@ -2,8 +2,9 @@
 //! node's name. A session has one call, or `Connect` and then `Connected`.
 
 use std::fmt::Write;
-use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use nines_proto::session::{Keyring, Session};
@@ -17,6 +18,9 @@ pub(crate) const PORT: u16 = 8004;
 pub(crate) const PURPOSE: &str = "nvme-disks 1";
 /// How long a host may take to pick up, and to answer what needs no disk.
 pub(crate) const PROMPT: Duration = Duration::from_secs(3);
+/// A connection that is not picked up begins anew after this time. The kernel would repeat its SYN only after one second,
+/// and Linux 6.1 then after two more.
+const REDIAL: Duration = Duration::from_millis(500);
 /// Some calls may wait long for a disk, but only these seconds for a host that has reset.
 const SILENCE: u32 = 15;
 const LONGEST: usize = 64 << 10;
@@ -96,10 +100,29 @@ pub(crate) struct Link(pub Session);
 /// Connects a port of another host, from this host's address in the cluster.
 pub(crate) fn dial(hosts: &Hosts, node: &str, port: u16) -> anyhow::Result<TcpStream> {
     let to = SocketAddr::new(hosts.address_of(node)?, port);
-    let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
-    socket.bind(&SocketAddr::new(hosts.address, 0).into())?;
-    socket.connect_timeout(&to.into(), PROMPT).with_context(|| format!("TCP port {port}"))?;
-    prepare(socket.into())
+    prepare(connect(hosts.address, to).with_context(|| format!("TCP port {port}"))?)
+}
+
+fn connect(from: IpAddr, to: SocketAddr) -> io::Result<TcpStream> {
+    let began = Instant::now();
+    loop {
+        let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
+        socket.bind(&SocketAddr::new(from, 0).into())?;
+        match socket.connect_timeout(&to.into(), REDIAL) {
+            Err(error) if error.kind() == ErrorKind::TimedOut && began.elapsed() < PROMPT => {}
+            result => return result.map(|()| socket.into()),
+        }
+    }
+}
+
+/// Listens also while the address is away: systemd-networkd removes it from a card without a carrier.
+pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    if address.is_ipv4() { socket.set_freebind_v4(true) } else { socket.set_freebind_v6(true) }?;
+    socket.bind(&address.into())?;
+    socket.listen(128)?;
+    Ok(socket.into())
 }
 
 pub(crate) fn prepare(stream: TcpStream) -> anyhow::Result<TcpStream> {
@@ -155,6 +178,21 @@ mod tests {
             assert_eq!(serde_json::to_string(&pair).unwrap(), line);
             assert!((0..line.len()).all(|end| serde_json::from_str::<(Call, Reply)>(&line[..end]).is_err()));
         }
+    }
+
+    #[test]
+    fn a_host_that_comes_back_during_a_dial_is_reached_within_half_a_second() {
+        // A listener whose queue is full drops each SYN.
+        let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
+        socket2::SockRef::from(&listener).listen(0).unwrap();
+        let to = listener.local_addr().unwrap();
+        let _queued = TcpStream::connect(to).unwrap();
+        let dial = std::thread::spawn(move || connect(to.ip(), to).map(|_| Instant::now()));
+        std::thread::sleep(Duration::from_millis(1150));
+        listener.accept().unwrap();
+        let back = Instant::now();
+        let waited = dial.join().unwrap().unwrap() - back;
+        assert!(waited < Duration::from_millis(700), "{waited:?}");
     }
 
     #[test]
