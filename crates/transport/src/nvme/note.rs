@@ -1,8 +1,11 @@
 //! The kernel removes a disk from sysfs when its connection breaks, but volumes keep its numbers in their tables. So
 //! nvme-disks(8) keeps a folder for each connection, until nothing has the disk open any more.
 
+use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use nines_sys::dm::{By, Control};
 
@@ -10,6 +13,25 @@ use super::Name;
 use crate::folder::{entries, holders, line};
 
 const NOTES: &str = "/run/nvme-disks";
+
+/// The connections that this process has found live. The daemons ask about each several times a second.
+static LIVE: Mutex<Vec<(Note, Pulse)>> = Mutex::new(Vec::new());
+
+/// Two open files of sysfs. A read fails once the file's device is gone, even if another one has taken its name.
+struct Pulse {
+    /// The controller's.
+    state: File,
+    /// The disk's, which can go while the controller stays.
+    dev: File,
+}
+
+impl Pulse {
+    fn beats(&self) -> bool {
+        let mut text = [0; 16];
+        self.dev.read_at(&mut text, 0).is_ok()
+            && self.state.read_at(&mut text, 0).is_ok_and(|length| text[..length] == *b"live\n")
+    }
+}
 
 /// A connection of this host, and the numbers of its disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +89,17 @@ impl Note {
 
     #[must_use]
     pub fn is_live(&self) -> bool {
-        self.controller().is_some()
+        let mut live = LIVE.lock().unwrap_or_else(PoisonError::into_inner);
+        if live.iter().any(|(note, pulse)| note == self && pulse.beats()) {
+            return true;
+        }
+        live.retain(|(_, pulse)| pulse.beats());
+        let Some(controller) = self.controller() else { return false };
+        let files = File::open(controller.join("state")).ok().zip(File::open(self.sysfs().join("dev")).ok());
+        // The numbers may have gone to another disk meanwhile.
+        let files = files.filter(|_| Self::in_sysfs(&self.sysfs()).as_ref() == Some(self));
+        live.extend(files.map(|(state, dev)| (self.clone(), Pulse { state, dev })));
+        true
     }
 
     /// The uuids of the devices that have the disk in their tables.
