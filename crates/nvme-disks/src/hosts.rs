@@ -26,7 +26,11 @@ impl Hosts {
     /// A name that cannot be resolved now keeps its address of `former`.
     pub fn read(former: Option<&Self>) -> anyhow::Result<Self> {
         let path = file::path();
-        let conf = Conf::parse(&path.display().to_string(), &file::read(&path)?)?;
+        let name = path.display().to_string();
+        Self::of(&name, &Conf::parse(&name, &file::read(&path)?)?, former)
+    }
+
+    fn of(file: &str, conf: &Conf, former: Option<&Self>) -> anyhow::Result<Self> {
         let (mut others, mut seconds) = (BTreeMap::new(), BTreeMap::new());
         for node in conf.nodes.iter().filter(|node| !node.witness) {
             let [found, second] = node.resolve(0).unwrap_or_default().map(|all| Some(all.first()?.ip()));
@@ -40,7 +44,7 @@ impl Hosts {
         let by_second =
             |(name, it): (&String, &Option<IpAddr>)| seconds[name].filter(is_own).and(Some((name.clone(), (*it)?)));
         let own = own.or_else(|| others.iter().find_map(by_second));
-        let (own, address) = own.with_context(|| format!("{}: no node has an address of this host", path.display()))?;
+        let (own, address) = own.with_context(|| format!("{file}: no node has an address of this host"))?;
         ensure!(!address.is_loopback(), "{own} is {address} here: give it its real address in /etc/hosts");
         others.remove(&own);
         let ids = conf.nodes.iter().map(|node| (node.name.clone(), node.id.0)).collect();
@@ -75,5 +79,20 @@ impl Hosts {
             String::from_utf8_lossy(&output.stderr).lines().next().unwrap_or("")
         );
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_starts_while_it_has_only_its_second_address() {
+        let text = r#"<cluster name="c" config_version="1"><clusternodes>
+            <clusternode name="203.0.113.1"><altname name="203.0.113.11"/></clusternode>
+            <clusternode name="203.0.113.2"><altname name="127.0.0.1"/></clusternode></clusternodes></cluster>"#;
+        let hosts = Hosts::of("c", &Conf::parse("c", text).unwrap(), None).unwrap();
+        assert_eq!((hosts.own_id(), hosts.address.to_string()), (Some(2), "203.0.113.2".into()));
+        crate::wire::listen((hosts.address, 0).into()).unwrap();
     }
 }

@@ -21,7 +21,7 @@ fn outage(world: &mut World, ids: &[u64], cut: &[u64], ms: u64) {
     cut.iter().for_each(|id| world.isolate(*id));
     world.run(ms);
     assert!(cut.iter().all(|id| *id == 1 || world.hosts[id].reset.is_some()));
-    world.mend();
+    world.mend_from_leader();
     world.within(TOKEN / 10, |world| ids.iter().all(|id| world.hosts[id].reset.is_none()));
 }
 

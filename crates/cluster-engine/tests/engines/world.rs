@@ -227,6 +227,14 @@ impl World {
         self.cut.clear();
     }
 
+    /// As [`Self::mend`], and the leader's sessions open first. The daemon can answer over any session, and these hosts cannot.
+    pub fn mend_from_leader(&mut self) {
+        let leader = self.leader();
+        self.cut.retain(|(from, _)| Some(*from) != leader);
+        self.connect();
+        self.mend();
+    }
+
     /// Gives the host a leftover: something that only a member may have, such as a running domain.
     pub fn leaves_over(&mut self, id: u64, what: &str) {
         self.hosts.get_mut(&id).unwrap().engine.as_mut().unwrap().set_leftovers(vec![what.into()]);
