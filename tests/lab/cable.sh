@@ -93,6 +93,15 @@ wait_for 10 is_lost node1 node3
 port node3 up
 for n in 1 2 3; do wait_for 20 is_content node$n; done
 survives node2 node1 node3 lacks_address
+
+echo 'a host without its storage address seals itself while the witness is away too, and opens again'
+port node1 down
+on node1 'ip link set eth1 down'
+wait_for 10 lacks_address node2 eth1
+port node3 down
+wait_for 20 on node2 'journalctl -u cluster-join | grep "this host is sealed"'
+port node3 up
+wait_for 20 on node2 'journalctl -u cluster-join | grep "is not sealed"'
 for n in 1 2 3; do port node$n down; done
 
 echo 'a new cluster with ifupdown'
