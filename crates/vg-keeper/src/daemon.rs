@@ -276,7 +276,7 @@ impl Daemon {
         for (_, path) in
             volumes.parked.iter().filter(|(id, _)| self.keeper.view.quorate && self.keeper.view.known.is_needed(id))
         {
-            self.refreshes.hurry(path);
+            self.refreshes.unpark(path);
         }
         self.watched.locate(&self.control, self.started.elapsed(), &self.keeper.view.known);
         // The cluster may have taken seconds to answer, so the gates are read again.

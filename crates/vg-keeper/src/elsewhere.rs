@@ -10,6 +10,7 @@ use nines_cli::clean;
 use nines_proto::ctl::{Client, ClientError, LockState};
 use nines_proto::records::keys;
 use nines_sys::proc::unblock_signals;
+use replica::host_raid::parked;
 
 use crate::trouble::Trouble;
 
@@ -57,7 +58,7 @@ fn follow(socket: Option<&Path>, trouble: &mut Trouble) -> Result<(), ClientErro
             let mut holders = client.locks()?.into_iter().filter(is_lock).flat_map(|lock| lock.granted);
             // Only a volume that is active here needs a reload. Any other gets the new size when it is activated.
             if holders.any(|holder| holder.node == node)
-                && let Err(why) = refresh(&[format!("/dev/{}", entry.value)]).1
+                && let Err(why) = refresh(&[format!("/dev/{}", entry.value)], false).1
             {
                 failures.push(format!("{}: has grown, and does not get its new table: {why}", clean(&entry.value)));
                 continue;
@@ -72,10 +73,13 @@ fn follow(socket: Option<&Path>, trouble: &mut Trouble) -> Result<(), ClientErro
     }
 }
 
-/// Runs `vg-tool lvchange --refresh`.
+/// Runs `vg-tool lvchange --refresh`, which activates a parked volume only if it `unparks`.
 /// Returns all that vg-tool has said, and its error.
-pub fn refresh(paths: &[String]) -> (String, Result<(), String>) {
-    run(&Vec::from_iter(["lvchange", "--refresh"].into_iter().chain(paths.iter().map(String::as_str))))
+pub fn refresh(paths: &[String], unparks: bool) -> (String, Result<(), String>) {
+    run(Command::new("vg-tool")
+        .args(["lvchange", "--refresh"])
+        .args(paths)
+        .envs((!unparks).then_some((parked::STAYS, "1"))))
 }
 
 /// Runs vg-tool.
@@ -83,13 +87,11 @@ pub fn refresh(paths: &[String]) -> (String, Result<(), String>) {
 /// # Errors
 /// It has failed. The error is its message.
 pub fn vg_tool(args: &[&str]) -> Result<(), String> {
-    run(args).1
+    run(Command::new("vg-tool").args(args)).1
 }
 
-fn run(args: &[&str]) -> (String, Result<(), String>) {
-    let mut command = Command::new("vg-tool");
-    command.args(args).stdin(Stdio::null());
-    let output = match unblock_signals(&mut command).output() {
+fn run(command: &mut Command) -> (String, Result<(), String>) {
+    let output = match unblock_signals(command.stdin(Stdio::null())).output() {
         Ok(output) => output,
         Err(error) => return (String::new(), Err(format!("vg-tool: {error}"))),
     };

@@ -8,6 +8,10 @@ use nines_sys::dm::{By, Control, Event};
 use super::Top;
 use crate::gate::BEHIND;
 
+/// With this variable, `vg-tool lvchange --refresh` leaves a parked volume alone. A refresh that was meant for its legs may
+/// have waited for the command that has parked it, and would take the volume back from the next host.
+pub const STAYS: &str = "VG_TOOL_STAYS_PARKED";
+
 /// What becomes of the requests to a parked volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Requests {

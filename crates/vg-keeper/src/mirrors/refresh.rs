@@ -92,18 +92,27 @@ impl Refreshes {
         due.retain(|(_, is_long)| turns.checked_sub(usize::from(*is_long)).inspect(|left| turns = *left).is_some());
         let paths = Vec::from_iter(due.into_iter().take(BATCH).map(|(path, _)| path));
         if !paths.is_empty() {
-            self.start(paths);
+            self.start(paths, false);
         }
     }
 
     /// Starts vg-tool for a volume with blocked I/O, without waiting for other volumes.
     pub fn hurry(&mut self, path: &str) {
+        self.start_soon(path, false);
+    }
+
+    /// The same for a parked volume, which becomes active.
+    pub fn unpark(&mut self, path: &str) {
+        self.start_soon(path, true);
+    }
+
+    fn start_soon(&mut self, path: &str, unparks: bool) {
         if self.runs.get(path).is_none_or(|runs| !runs.is_running && runs.ended.elapsed() >= HURRY) {
-            self.start(vec![path.to_owned()]);
+            self.start(vec![path.to_owned()], unparks);
         }
     }
 
-    fn start(&mut self, paths: Vec<String>) {
+    fn start(&mut self, paths: Vec<String>, unparks: bool) {
         for path in &paths {
             let new = || Runs {
                 is_running: false,
@@ -115,6 +124,6 @@ impl Refreshes {
             let runs = self.runs.entry(path.clone()).or_insert_with(new);
             (runs.is_running, runs.ended, runs.count) = (true, Instant::now(), runs.count.saturating_add(1));
         }
-        self.threads.push((paths.clone(), thread::spawn(move || refresh(&paths))));
+        self.threads.push((paths.clone(), thread::spawn(move || refresh(&paths, unparks))));
     }
 }

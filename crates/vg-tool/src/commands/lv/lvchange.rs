@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use lvm2_edit::Retag;
 use lvm2_format::roles::Roles;
 use lvm2_format::{Lv, Vg};
+use replica::host_raid::parked;
 
 use crate::args::keep_going::{each, exit_code};
 use crate::args::options::{Opt, opt};
@@ -151,7 +152,10 @@ fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<Lv
         if session.options.has("refresh") {
             let vg = opened.vg();
             mappable(&vg, lv)?;
-            opened.activation(session)?.refresh(vg.root(lv))?;
+            let mut activation = opened.activation(session)?;
+            if std::env::var_os(parked::STAYS).is_none() || !activation.is_parked(lv)? {
+                activation.refresh(vg.root(lv))?;
+            }
             if vg.is_clustered() && lv.kind() == "striped" {
                 legs::delete(&vg, lv);
             }
