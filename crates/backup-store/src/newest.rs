@@ -29,7 +29,10 @@ impl std::fmt::Display for Objection<'_> {
             }
             Self::Later(it) => write!(out, "{} has a later time, but no higher serial number", it.label()),
             Self::Recorded(time) => write!(out, "the cluster has recorded a later backup, of {}", utc(*time)),
-            Self::Unreadable(id) => write!(out, "restic cannot read the snapshot {id}, which may be a later backup"),
+            Self::Unreadable(id) => {
+                write!(out, "restic cannot read the snapshot {id}, which may be a later backup; ")?;
+                write!(out, "if it is lost for good, move snapshots/{id}* out of the repository")
+            }
         }
     }
 }
@@ -77,11 +80,10 @@ impl Catalog {
         if let Some(it) = future.last() {
             log(format_args!("{} is passed over, because {} is in the future", it.label(), clean(&it.short_time())));
         }
-        let may_be_later = |id: &&String| {
-            record.time != Some(began)
-                && self
-                    .witnessed(id)
-                    .is_none_or(|(serial, guest, name)| serial >= last.serial() && is_meant(Some(name), Some(guest)))
+        // The record lacks a backup that ended without a majority, so it decides only about unknown snapshots.
+        let may_be_later = |id: &&String| match self.witnessed(id) {
+            Some((serial, guest, name)) => serial >= last.serial() && is_meant(Some(name), Some(guest)),
+            None => record.time != Some(began),
         };
         let later = later.into_iter().max_by_key(|it| it.seconds()).map(Objection::Later);
         let recorded = record.last_in_restic().filter(|time| *time > began).map(Objection::Recorded);

@@ -110,7 +110,9 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
     let source = Source::open(work, Place::Restic(&restic, stored), wanted, args.salvage)?;
     if wanted != label {
         let is_ours = args.cluster.as_ref().is_none_or(|cluster| *cluster == own.cluster);
-        let record = if is_ours { &record } else { &Backup::default() };
+        // A guest's id has no record, but its name has.
+        let record = if stored.guest() == Some(wanted) && is_its_own { &own_record } else { &record };
+        let record = if is_ours { record } else { &Backup::default() };
         candidates::refuse(args, stored, &catalog.objections(wanted, (stored, source.contents().time), record))?;
     }
     if catalog.is_suspect(stored) {
