@@ -21,9 +21,9 @@ const REPLACEMENTS: &str = "\
 Examples:
   cluster-setup replace node2 /dev/sdc             the dead disk of node2
   cluster-setup replace node2:/dev/sdb /dev/sdc    a disk that still works
-  cluster-setup replace node2 node4:/dev/sdb       a dead host
+  cluster-setup replace node2 node4:/dev/sdb       a host, dead or running
   cluster-setup replace node2 node2:/dev/sdb       under its old name, or reinstalled with its data disk
-  cluster-setup replace node3 tiny                 a dead witness";
+  cluster-setup replace node3 tiny                 a witness";
 
 /// make a cluster over ssh, and add or replace hosts, disks and fence devices
 #[derive(Debug, Parser)]

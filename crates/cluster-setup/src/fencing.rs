@@ -142,14 +142,8 @@ pub fn plan_device(survey: &Survey, args: &args::Device) -> Result<Plan> {
     let attributes: Vec<_> = [("agent", device.agent.as_str())].into_iter().chain(options).collect();
     plan.update(survey.local(), &mut conf, &device.name, |xml| xml.set_device(&node, &device.name, &attributes))?;
 
-    let question = status_question(&device, &node)?;
-    // A host often cannot reach its own IPMI, and never needs to.
-    let others: Vec<_> = survey.xen_hosts().filter(|host| host.name != node).collect();
-    for host in &others {
-        host.shell.call(&["ask_device", &device.agent, &question]).with_context(|| host.name.clone())?;
-        log(format_args!("{}: the device answers that the power is on", host.name));
-    }
-    if let Some(host) = others.first() {
+    check_power(survey, &device, &node)?;
+    if let Some(host) = survey.xen_hosts().find(|host| host.name != node) {
         plan.step(host, format!("cluster-fence test {node}"), &["record_test", &node]);
     }
     if conf.may_become_pair() {
@@ -158,6 +152,17 @@ pub fn plan_device(survey: &Survey, args: &args::Device) -> Result<Plan> {
     }
     plan.notes.extend(verdict(&conf));
     Ok(plan)
+}
+
+/// Refuses the device unless it tells each other host that the power of `node` is on.
+pub fn check_power(survey: &Survey, device: &Device, node: &str) -> Result<()> {
+    let question = status_question(device, node)?;
+    // A host often cannot reach its own IPMI, and never needs to.
+    for host in survey.xen_hosts().filter(|host| host.name != node) {
+        host.shell.call(&["ask_device", &device.agent, &question]).with_context(|| host.name.clone())?;
+        log(format_args!("{}: the device answers that the power is on", host.name));
+    }
+    Ok(())
 }
 
 fn device_of(args: &args::Device, node: &str) -> Result<Device> {

@@ -22,8 +22,8 @@ call() {
     needs_root
     exec 9>/run/cluster-setup.lock
     flock -w 300 9 || refuse 'another cluster-setup is at work'
-    # A move may take hours, and vg-tool has its own lock for it.
-    [ "$1" != empty_disk ] || exec 9>&-
+    # These may take hours, and the programs that they run have their own locks.
+    case $1 in empty_disk | empty_host | rebuild | await_unneeded) exec 9>&- ;; esac
     "$@" 9>&-
 }
 
@@ -56,6 +56,13 @@ await() {
 is() { if "$@" >/dev/null 2>&1; then echo true; else echo false; fi; }
 print_conf() { cluster-conf show 2>/dev/null || [ ! -e $conf ] || text $conf; }
 print_key() { base64 "$1"; }
+is_busy() { ! flock -sn /run/cluster-setup.turn true; }
+# resolves NAME ADDRESS...: to one of these.
+resolves() {
+    found=$(getent ahostsv4 "$1" | cut -d ' ' -f 1)
+    shift
+    printf '%s\n' "$@" | grep -xF "$found" || refuse 'it does not'
+}
 # At most seven nodes vote.
 is_voter() {
     cluster-stat --json | jq -en 'input | .node as $me | (.members | length > 7) as $is_large | select(.quorate).members[] |
@@ -81,6 +88,7 @@ facts() {
         --argjson is_conf_public "$(is test -n "$(find -L $conf -perm -o=r 2>/dev/null)")" \
         --argjson has_log "$(is test -e /var/lib/cluster/identity)" \
         --argjson has_joined "$(is is_voter)" \
+        --argjson is_busy "$(is is_busy)" \
         --argjson has_keeper "$(is systemctl is-enabled xen-keeper)" \
         --argjson has_xendomains "$(is systemctl is-enabled xendomains)" \
         --argjson has_watchdog "$(is test -e /dev/watchdog-xen)" \

@@ -3,8 +3,11 @@
 //! The order makes an interruption harmless: all hosts have their addresses, names and key before any cluster.conf names a
 //! new node, and this host has a cluster.conf before any other.
 
+use std::net::IpAddr;
+
 use anyhow::{Context, Result};
 use cluster_conf::Conf;
+use nines_cli::No;
 
 use crate::args::{Hosts, Transport};
 use crate::network::{self, Links};
@@ -20,14 +23,30 @@ const HOST_UNITS: [&str; 6] =
     ["node-drain", "xen-receive", "vg-keeper", "xen-scrub.timer", "domu-backup.timer", "xen-keeper"];
 
 pub fn plan(survey: &Survey, args: &Hosts, transport: Option<Transport>) -> Result<Plan> {
+    let (mut plan, conf) = steps(survey, args, transport)?;
+    conclude(&mut plan, survey, &conf);
+    Ok(plan)
+}
+
+/// The notes with which the command ends, for the configuration that the cluster has then.
+pub fn conclude(plan: &mut Plan, survey: &Survey, conf: &Conf) {
+    plan.notes.extend(fencing::verdict(conf));
+    plan.notes.extend(crate::alerts::advice(survey));
+}
+
+/// Also returns the configuration that the cluster has after these steps.
+pub fn steps(survey: &Survey, args: &Hosts, transport: Option<Transport>) -> Result<(Plan, Conf)> {
     let transport = transport::choose(survey, transport)?;
     let links = network::links(survey, args.network.as_deref())?;
     let hosts: Vec<(&Host, &Links)> = survey.hosts.iter().zip(&links).collect();
     let adds_watchdog = !args.no_watchdog && fencing::lacks_watchdog(survey);
     let has_watchdog = survey.conf.iter().flat_map(|conf| &conf.watchdog).any(|watchdog| watchdog.device == WATCHDOG);
     let mut plan = Plan::default();
+    plan.busy_host = survey.hosts[1..].iter().find(|host| host.facts.is_busy).map(|host| host.name.clone());
 
     connect(&mut plan, &hosts, survey.conf.as_ref().map_or(PORT, |conf| conf.port), transport)?;
+    // After the trials, because ssh follows the names.
+    share_names(&mut plan, survey, &hosts);
     transport::prepare(&mut plan, &hosts, transport)?;
     trials::guard(&mut plan, &hosts)?;
     routes::follow_with_names(&mut plan, &hosts);
@@ -54,12 +73,10 @@ pub fn plan(survey: &Survey, args: &Hosts, transport: Option<Transport>) -> Resu
             host.name, links.address.ip
         ));
     }
-    plan.notes.extend(fencing::verdict(&conf));
-    plan.notes.extend(crate::alerts::advice(survey));
-    Ok(plan)
+    Ok((plan, conf))
 }
 
-/// Addresses and names.
+/// Addresses and routes.
 fn connect(plan: &mut Plan, hosts: &[(&Host, &Links)], port: u16, transport: Transport) -> Result<()> {
     for (host, Links { card, address, .. }) in hosts.iter().filter(|(_, links)| links.is_unset) {
         host.shell.call(&["may_configure", card]).with_context(|| host.name.clone())?;
@@ -67,15 +84,34 @@ fn connect(plan: &mut Plan, hosts: &[(&Host, &Links)], port: u16, transport: Tra
         plan.step(host, what, &["set_address", card, &address.to_string()]);
     }
     routes::plan(plan, hosts);
-    // Before the names change, because ssh follows them.
     trials::before_joining(plan, hosts, port, transport);
-    for (host, _) in hosts {
+    Ok(())
+}
+
+fn share_names(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) {
+    let away = survey.conf.iter().flat_map(|conf| &conf.nodes).filter(|node| survey.skipped.contains(&node.name));
+    let away = away.filter(|node| survey.replaced.as_ref() != Some(*node));
+    let away = Vec::from_iter(away.filter_map(|node| match node.resolve(0).ok()?[0].first()?.ip() {
+        IpAddr::V4(ip) => Some((&node.name, ip)),
+        IpAddr::V6(_) => None,
+    }));
+    for (host, own) in hosts {
         let (mut text, mut added) = (host.facts.etc_hosts.clone(), Vec::new());
-        // Members know each other already, perhaps from a name server.
-        for (other, links) in hosts.iter().filter(|(other, _)| other.is_new || !host.facts.has_conf) {
-            let new = etc_hosts::with_name(&text, &other.name, links.address.ip);
+        // Members know each other already, perhaps from a name server. But one may have been away when another joined.
+        let has_missed = |other: &Host, links: &Links| {
+            let addresses = [Some(links.address.ip), links.second].into_iter().flatten().map(|ip| ip.to_string());
+            let call = Vec::from_iter(["resolves".to_owned(), other.name.clone()].into_iter().chain(addresses));
+            other.is_named && other.id != host.id && host.shell.call(&call).is_err_and(|error| error.is::<No>())
+        };
+        let unknown = hosts.iter().filter(|(it, links)| it.is_new || !host.facts.has_conf || has_missed(it, links));
+        // `routes::follow_with_names` does that only for new nodes.
+        let is_apart = |other: &Host| own.is_altnet && host.facts.has_conf && !other.is_new;
+        let unknown =
+            unknown.map(|(it, links)| (&it.name, links.second.filter(|_| is_apart(it)).unwrap_or(links.address.ip)));
+        for (name, ip) in unknown.chain(away.iter().copied().filter(|_| !host.facts.has_conf)) {
+            let new = etc_hosts::with_name(&text, name, ip);
             if new != text {
-                added.push(format!("{} {}", links.address.ip, other.name));
+                added.push(format!("{ip} {name}"));
                 text = new;
             }
         }
@@ -83,7 +119,6 @@ fn connect(plan: &mut Plan, hosts: &[(&Host, &Links)], port: u16, transport: Tra
             plan.step(host, format!("set in /etc/hosts: {}", added.join(", ")), &["put_hosts", &(text + "\n")]);
         }
     }
-    Ok(())
 }
 
 fn share_key(plan: &mut Plan, survey: &Survey) {
@@ -133,9 +168,18 @@ fn dom0_mib(total: u64) -> u64 {
 
 /// Makes the hosts members. Returns the configuration that they have then.
 fn start(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) -> Result<Conf> {
-    let add = |xml: &mut Xml, (host, links): (&Host, &Links)| match &survey.replaced {
-        Some(old) => xml.replace_node(&old.name, (&host.name, host.id), links.second, host.keeps_disks()),
-        None => xml.add_node(&host.name, host.id, host.is_witness, links.second),
+    let add = |xml: &mut Xml, (host, links): (&Host, &Links)| -> Result<()> {
+        if let Some(old) = &survey.replaced {
+            if survey.drops_devices {
+                xml.remove_devices(old)?;
+            }
+            xml.replace_node(&old.name, (&host.name, host.id), links.second)?;
+            return xml.note_disks(&host.name, &old.name, &survey.old_disks);
+        }
+        xml.add_node(&host.name, host.id, host.is_witness, links.second)?;
+        let Some(old) = &survey.leaving else { return Ok(()) };
+        xml.set_successor(old, &host.name)?;
+        xml.note_disks(&host.name, &old.name, &survey.old_disks)
     };
     let add = |xml: &mut Xml, (host, links): (&Host, &Links)| {
         add(xml, (host, links)).and_then(|()| xml.set_altnet(&host.name, links.is_altnet))
@@ -154,6 +198,13 @@ fn start(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) -> Result<
     start_together(plan, &conf, &survey.hosts.iter().filter(|host| host.is_named && !host.is_new).collect::<Vec<_>>());
     // One at a time, because a majority of new nodes could form a second cluster.
     for &(host, links) in hosts.iter().filter(|(host, _)| host.is_new) {
+        if let Some(old) = &survey.replaced {
+            plan.step(
+                survey.local(),
+                format!("make sure that {} has not come back", old.name),
+                &["is_away", &old.name],
+            );
+        }
         let what = match &survey.replaced {
             Some(old) => format!("{}, in place of the former {},", host.name, old.name),
             None => host.name.clone(),

@@ -19,6 +19,7 @@ mod storage;
 mod survey;
 mod transport;
 mod trials;
+mod turn;
 mod xml;
 
 use std::process::ExitCode;
@@ -30,6 +31,8 @@ use nines_cli::Exit;
 #[must_use]
 pub fn main() -> ExitCode {
     nines_cli::run_parsed("cluster-setup", |args: Args| {
+        let adds = matches!(args.command, Command::Create { .. } | Command::Add { .. } | Command::Replace(_));
+        let turn = (adds && args.write).then(turn::take).transpose()?;
         let plan = match &args.command {
             Command::Create { name, transport, hosts } => {
                 join::plan(&survey::for_create(name, hosts)?, hosts, *transport)?
@@ -40,6 +43,9 @@ pub fn main() -> ExitCode {
             Command::Alerts { to } => alerts::plan(&survey::members()?, to)?,
             Command::Fence(device) => fencing::plan_device(&survey::members()?, device)?,
         };
+        if turn.is_some() {
+            turn::refuse_beside(plan.busy_host.as_deref())?;
+        }
         plan.carry_out(args.write, args.json)?;
         Ok(Exit::Ok)
     })

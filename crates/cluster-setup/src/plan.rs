@@ -14,24 +14,29 @@ use crate::shell::Shell;
 use crate::survey::Host;
 use crate::xml::Xml;
 
-#[derive(Debug)]
+/// The last argument of a step, if that is known only when the step begins.
+type Late = Box<dyn Fn() -> Result<String>>;
+
 struct Step {
     host: String,
     shell: Shell,
     what: String,
     /// A function of `host.sh`, or a program, and its arguments.
     call: Vec<String>,
-    /// The path of this host's key, if that is the last argument. It may not exist until an earlier step has run.
-    key: Option<String>,
+    late: Option<Late>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Plan {
     steps: Vec<Step>,
     /// The text of cluster.conf after the last step, if it changes.
     conf: Option<String>,
+    /// What the steps take away. It is said before the first one.
+    pub losses: Vec<String>,
     /// What the administrator should know at the end.
     pub notes: Vec<String>,
+    /// Another host on which a cluster-setup has its turn.
+    pub busy_host: Option<String>,
 }
 
 impl Plan {
@@ -42,14 +47,29 @@ impl Plan {
             shell: host.shell.clone(),
             what: what.into(),
             call,
-            key: None,
+            late: None,
         });
     }
 
     pub fn copy_key(&mut self, host: &Host, path: &str) {
         self.step(host, format!("copy {path}"), &["put_key", path]);
+        // The key may not exist until an earlier step has run.
+        let path = path.to_owned();
+        self.add_late(move || Shell::Local.call(&["print_key", &path]));
+    }
+
+    /// As [`Self::update`], for a step that may come hours later. It edits the text that the cluster has then.
+    pub fn update_late(&mut self, host: &Host, what: String, edit: impl Fn(&mut Xml) -> Result<()> + 'static) {
+        self.step(host, what, &["update_conf"]);
+        self.add_late(move || {
+            let mut xml = next_version(&Conf::parse("cluster.conf", &Shell::Local.call(&["print_conf"])?)?)?;
+            edit(&mut xml).map(|()| xml.0)
+        });
+    }
+
+    fn add_late(&mut self, late: impl Fn() -> Result<String> + 'static) {
         if let Some(step) = self.steps.last_mut() {
-            step.key = Some(path.into());
+            step.late = Some(Box::new(late));
         }
     }
 
@@ -74,8 +94,8 @@ impl Plan {
         what: &str,
         edit: impl FnOnce(&mut Xml) -> Result<()>,
     ) -> Result<()> {
-        let next = with_version(&conf.text, conf.version.saturating_add(1))?;
-        let mut xml = Xml(next.clone());
+        let mut xml = next_version(conf)?;
+        let next = xml.0.clone();
         edit(&mut xml)?;
         if xml.0 != next {
             *conf = self.accept(xml)?;
@@ -98,6 +118,9 @@ impl Plan {
             // A reader that has ended, such as head, must not end the work half way with the exit status 0.
             if write { Ok(()) } else { Ok(printed?) }
         };
+        for loss in &self.losses {
+            print(json!({"note": loss}), loss)?;
+        }
         for step @ Step { host, what, .. } in &self.steps {
             print(json!({"host": host, "step": what}), &format!("{host}: {what}"))?;
             if write {
@@ -125,9 +148,13 @@ impl Plan {
     }
 }
 
+pub fn next_version(conf: &Conf) -> Result<Xml> {
+    Ok(Xml(with_version(&conf.text, conf.version.saturating_add(1))?))
+}
+
 impl Step {
     fn run(&self) -> Result<String> {
-        let key = self.key.as_deref().map(|path| Shell::Local.call(&["print_key", path])).transpose()?;
-        self.shell.call(&[&self.call, key.as_slice()].concat())
+        let late = self.late.as_ref().map(|late| late()).transpose()?;
+        self.shell.call(&[&self.call, late.as_slice()].concat())
     }
 }

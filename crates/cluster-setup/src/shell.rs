@@ -3,6 +3,7 @@
 //! The script is sent with each call, so a member may have an older version of the packages. The arguments travel with it
 //! on standard input, so no process list shows a key or a password.
 
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::{Command, Stdio};
 use std::thread;
@@ -55,8 +56,9 @@ impl Shell {
         thread::spawn(move || stdin.map(|mut stdin| stdin.write_all(script.as_bytes())));
         let output = child.wait_with_output()?;
         let said = String::from_utf8_lossy(&output.stderr);
-        let said =
-            said.lines().map(str::trim).filter(|line| !line.is_empty()).map(clean).collect::<Vec<_>>().join("; ");
+        // A step that waits runs the same programs many times, with the same warnings.
+        let mut seen = BTreeSet::from([""]);
+        let said = Vec::from_iter(said.lines().map(str::trim).filter(|line| seen.insert(line)).map(clean)).join("; ");
         match (output.status.code(), self) {
             (Some(0), _) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
             (Some(1), _) => Err(No(said).into()),

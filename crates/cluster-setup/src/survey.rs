@@ -30,9 +30,11 @@ pub struct Host {
 }
 
 impl Host {
-    /// Whether it brings disks that are in a group already.
-    pub fn keeps_disks(&self) -> bool {
-        self.disks.iter().any(|disk| !disk.group.is_empty())
+    /// It and its disks as a command line names them.
+    pub fn as_named(&self) -> String {
+        let target = if let Shell::Ssh(target) = &self.shell { target } else { &self.name };
+        let disks = Vec::from_iter(self.disks.iter().map(|disk| disk.path.as_str())).join(",");
+        if self.is_witness { target.clone() } else { format!("{target}:{disks}") }
     }
 }
 
@@ -47,8 +49,14 @@ pub struct Survey {
     pub hosts: Vec<Host>,
     /// The cluster's disks, as this host sees them. Only read if disks are named.
     pub pvs: Vec<Pv>,
-    /// For `replace`: the node that the new one takes the place of, and the named host's exports of dead disks.
+    /// For `replace`: the node whose place the new one takes at once, and whether its fence devices go.
     pub replaced: Option<ClusterNode>,
+    pub drops_devices: bool,
+    /// For `replace`: the node that stays beside the new one until that has taken over.
+    pub leaving: Option<ClusterNode>,
+    /// For `replace`: the ids of the disks that go with the node.
+    pub old_disks: Vec<String>,
+    /// For `replace`: the named host's exports of dead disks.
     pub dropped: Vec<String>,
     /// For `replace`: the data fits on the new disks only beside a small metadata area.
     pub needs_all_room: bool,
@@ -96,6 +104,11 @@ impl Survey {
         self.hosts.iter().find(|host| host.is_named).unwrap_or(self.local())
     }
 
+    /// The host of [`Self::leaving`], if it is a member.
+    pub fn leaver(&self) -> Option<&Host> {
+        self.hosts.iter().find(|host| self.leaving.as_ref().is_some_and(|node| node.name == host.name))
+    }
+
     /// Whether the disk that was exported at this address is missing.
     pub fn is_dead(&self, address: &str) -> bool {
         let mut labels = self.hosts.iter().flat_map(|host| host.facts.labels());
@@ -129,18 +142,14 @@ impl Survey {
         let is_new_cluster = self.conf.is_none();
         for (named, place) in hosts.hosts.iter().chain(&witness).zip(1..) {
             let host = self.visit_named(named).with_context(|| named.target.clone())?;
-            let (name, Named { target, disks }) = (&host.name, named);
-            let old = if host.is_new { "OLD" } else { name };
-            require!(
-                !host.disks.iter().any(Disk::is_kept),
-                "{name}: has a disk with this cluster's data. To go on with it: cluster-setup replace --write {old} {target}:{}",
-                disks.join(",")
-            );
             if is_new_cluster {
                 host.id = place;
             }
         }
         require!(!self.local().is_witness, "this host is a witness: run this on a host with a disk");
+        if self.hosts.iter().flat_map(|host| &host.disks).any(Disk::is_kept) {
+            crate::replace::adopt(self)?;
+        }
         self.visit_members()?;
         self.skip_retired_ids();
         Ok(())
@@ -178,16 +187,10 @@ impl Survey {
 
     /// The command that replaces a dead node, with the new machine of this command if that is of its kind.
     fn way_past(&self, dead: &ClusterNode) -> String {
-        let heir =
-            self.hosts.iter().find(|host| host.is_new && host.is_witness == dead.witness && self.replaced.is_none());
-        let (target, disks) = match heir {
-            Some(Host { shell: Shell::Ssh(target), disks, .. }) => {
-                (target.as_str(), Vec::from_iter(disks.iter().map(|it| &*it.path)))
-            }
-            _ => ("NEW", vec!["/dev/NEW"]),
-        };
-        let disks = if dead.witness { String::new() } else { format!(":{}", disks.join(",")) };
-        format!("cluster-setup replace --write {} {target}{disks}", dead.name)
+        let is_free = self.replaced.is_none() && self.leaving.is_none();
+        let heir = self.hosts.iter().find(|host| host.is_new && host.is_witness == dead.witness && is_free);
+        let unknown = if dead.witness { "NEW" } else { "NEW:/dev/NEW" };
+        format!("cluster-setup replace --write {} {}", dead.name, heir.map_or(unknown.into(), Host::as_named))
     }
 
     pub fn visit_named(&mut self, Named { target, disks }: &Named) -> Result<&mut Host> {
@@ -249,7 +252,7 @@ fn check_fit(Host { facts, is_new, is_witness, .. }: &Host, key: &str) -> Result
     require!(*is_witness || facts.has_keeper, "xen-keeper is not enabled: apt-get install ./fivenines-*.deb");
     let has_xen = facts.xen("xen_commandline").is_some();
     require!(*is_witness || has_xen, "does not run Xen: apt-get install xen-system-amd64; reboot");
-    require!(*is_witness || !is_new || facts.kernel_fault.is_empty(), "{}", facts.kernel_fault);
+    require!(*is_witness || facts.has_conf || facts.kernel_fault.is_empty(), "{}", facts.kernel_fault);
     Ok(())
 }
 

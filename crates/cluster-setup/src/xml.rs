@@ -1,5 +1,7 @@
 //! Adds elements to the text of cluster.conf. The rest, with its comments, stays as its author wrote it.
 
+mod succession;
+
 use std::net::Ipv4Addr;
 use std::ops::Range;
 use std::time::Duration;
@@ -63,41 +65,6 @@ impl Xml {
             {
                 self.0.replace_range(self.with_blanks(range), "");
             }
-        }
-        Ok(())
-    }
-
-    /// Gives the place of the node `old`, with its votes, to another machine. A fence device that switches the old machine
-    /// would report success while the new one runs, so the node loses its devices unless it `is_same_machine`.
-    pub fn replace_node(
-        &mut self,
-        old: &str,
-        (name, id): (&str, u64),
-        altname: Option<Ipv4Addr>,
-        is_same_machine: bool,
-    ) -> Result<()> {
-        self.note_id(id)?;
-        let node = [("clusternodes", None), ("clusternode", Some(old))];
-        let devices = |of: Node<'_, '_>| {
-            let used = of.descendants().filter(|it| it.has_tag_name("device"));
-            Vec::from_iter(used.filter_map(|it| it.attribute("name").map(str::to_owned)))
-        };
-        let former = self.look(&node, devices)?.unwrap_or_default();
-        for tag in if is_same_machine { &["altname"][..] } else { &["altname", "fence", "unfence"] } {
-            self.remove(&[node[0], node[1], (tag, None)])?;
-        }
-        let used = self.look(&[], devices)?.unwrap_or_default();
-        for device in former.iter().filter(|device| !used.contains(device)) {
-            self.remove(&[("fencedevices", None), ("fencedevice", Some(device))])?;
-        }
-        if let Some(altname) = altname {
-            self.set(&[node[0], node[1], ("altname", Some(&altname.to_string()))], &[])?;
-        }
-        for (attribute, value) in [("nodeid", id.to_string()), ("name", name.to_owned())] {
-            let range = self.look(&node, |it| Some(it.attribute_node(attribute)?.range_value()))?.flatten();
-            let range = range
-                .context("first give each node its id from `cluster-stat nodes' as nodeid: see cluster-conf(8)")?;
-            self.0.replace_range(range, &value);
         }
         Ok(())
     }
@@ -247,26 +214,6 @@ mod tests {
             let conf = Conf::parse("", &xml.0).unwrap();
             let [method] = &conf.find(&node).unwrap().methods[..] else { panic!("{}", xml.0) };
             assert_eq!(method.devices[0].attributes, [("password".to_owned(), password)]);
-        }
-    }
-
-    #[test]
-    fn a_successor_stays_one_of_a_pair_and_keeps_only_the_fence_device_of_its_own_machine() {
-        for is_same_machine in [false, true] {
-            let mut xml = Xml::new("c");
-            for (node, id) in [("n1", 1), ("n2", 2)] {
-                xml.add_node(node, id.into(), false, Some(Ipv4Addr::new(192, 0, 2, id))).unwrap();
-                xml.set_device(node, &format!("apc-{node}"), &[("agent", "fence_apc")]).unwrap();
-            }
-            xml.make_pair().unwrap();
-            xml.replace_node("n2", ("new", 3), Some(Ipv4Addr::new(192, 0, 2, 9)), is_same_machine).unwrap();
-            let conf = Conf::parse("", &xml.0).unwrap();
-            let nodes = Vec::from_iter(conf.nodes.iter().map(|it| (&*it.name, it.id.0, it.methods.len())));
-            assert_eq!((conf.two_node, nodes), (true, vec![("n1", 1, 1), ("new", 3, is_same_machine.into())]));
-            assert_eq!(
-                ["apc-n2", "192.0.2.2", "192.0.2.9"].map(|it| xml.0.contains(it)),
-                [is_same_machine, false, true]
-            );
         }
     }
 }

@@ -6,6 +6,7 @@ use anyhow::Result;
 use nines_proto::records::mirrors::whole_name;
 use nines_proto::records::reach::SHORT_ID;
 
+use super::losses;
 use super::records::Records;
 use crate::args::Replacement;
 use crate::facts::Pv;
@@ -14,49 +15,41 @@ use crate::require;
 use crate::storage::{HEAD, LARGE_HEAD};
 use crate::survey::{Host, Survey, ask};
 
-/// Accepts the named disks that the node `old` has had. Each keeps its address, by which the records know its copies.
-pub fn keep(survey: &mut Survey, old: &str, records: &Records) -> Result<()> {
-    let Survey { hosts, pvs, .. } = survey;
-    for Host { name, disks, .. } in hosts {
-        for disk in disks.iter_mut().filter(|disk| disk.is_kept()) {
-            let (path, owner) = (&disk.path, records.host_of(&disk.id).unwrap_or(old));
-            require!(owner == old, "{name}: {path}: is a disk of {owner}, with its copies: name a blank disk");
-            require!(
-                name == old,
-                "{name}: {path}: has the copies of {old}, so this machine needs that name. Type there: hostnamectl hostname {old}"
-            );
-            let mut volumes = pvs.iter().filter(|pv| pv.id == disk.id).flat_map(|pv| &pv.volumes);
-            disk.former_address = volumes.find_map(|volume| records.address_of(volume)).cloned();
-        }
-    }
-    Ok(())
-}
-
 /// The disks that leave their group.
 #[derive(Default)]
 pub struct Parting {
     pvs: Vec<Pv>,
-    /// Their addresses in the table of the named host. An interrupted run may have left only these.
+    /// Their addresses in the table of their host. An interrupted run may have left only these.
     exports: Vec<String>,
+    /// The ids of these, and of those in the other groups.
+    pub ids: Vec<String>,
+    /// The groups in which the old node has further disks, which `--vg` leaves out.
+    pub other_groups: BTreeSet<String>,
 }
 
 impl Parting {
-    /// The named disk of the node `old`, or else all that it has lost.
+    /// All disks of the node `old`, if its machine goes. Otherwise the named one, or else all that it has lost.
     pub fn find(survey: &Survey, old: &str, args: &Replacement, records: &Records) -> Result<Self> {
-        let new = survey.named();
+        let (new, running) = (survey.named(), survey.leaver());
         if new.is_witness {
             return Ok(Self::default());
         }
+        let goes = new.is_new || new.name != old;
         // Only its own host can tell a dead disk from a dead link.
-        let mut pvs: Vec<Pv> = if new.facts.has_joined { ask(&new.shell, &["pv_facts"])? } else { survey.pvs.clone() };
-        pvs.retain(|pv| new.disks.iter().all(|disk| disk.id != pv.id));
-        pvs.retain(|pv| args.vg.as_ref().is_none_or(|vg| *vg == pv.group));
+        let all = if new.facts.has_joined && !goes { ask(&new.shell, &["pv_facts"])? } else { survey.pvs.clone() };
         let named = args.old.disks.first().map(|disk| id_of(new, disk)).transpose()?;
         let is_named = |id: &str| named.as_ref().is_some_and(|named| id.starts_with(named));
         let is_lost = |pv: &Pv| (pv.is_missing() || records.has_failed(&pv.id)) && records.may_have(old, &pv.id);
-        pvs.retain(|pv| if named.is_some() { is_named(&pv.id) } else { is_lost(pv) });
+        let exported = running.map(|host| host.shell.call(&["exported_ids"])).transpose()?.unwrap_or_default();
+        let is_olds = |pv: &Pv| records.host_of(&pv.id).map_or_else(|| exported.contains(&pv.id), |host| host == old);
+        let is_left = |pv: &Pv| goes && is_olds(pv) || records.left_by(&pv.id) == Some(old) && is_remote(pv);
+        let is_meant = |pv: &&Pv| if named.is_some() { is_named(&pv.id) } else { is_lost(pv) || is_left(pv) };
+        let meant = all.iter().filter(is_meant).filter(|pv| new.disks.iter().all(|disk| disk.id != pv.id));
+        let (pvs, others): (Vec<Pv>, Vec<Pv>) =
+            meant.cloned().partition(|pv| args.vg.as_ref().is_none_or(|vg| *vg == pv.group));
         let parts = |id: &str| is_named(id) || pvs.iter().any(|pv| pv.id == id);
-        let exports = Vec::from_iter(new.facts.labels().filter(|(_, id)| parts(id)).map(|(it, _)| it.to_owned()));
+        let labels = running.unwrap_or(new).facts.labels();
+        let exports = Vec::from_iter(labels.filter(|(_, id)| parts(id)).map(|(it, _)| it.to_owned()));
         let is_first_run = new.disks.iter().all(|disk| disk.group.is_empty());
         let is_new_machine = !new.facts.has_joined || new.disks.iter().all(|disk| !disk.address.is_empty());
         require!(
@@ -66,27 +59,30 @@ impl Parting {
         for pv in &pvs {
             let owner = records.host_of(&pv.id).unwrap_or(old);
             require!(
-                owner == old && !pv.path.starts_with("/dev/etherd/"),
+                owner == old && (goes || is_left(pv) || !is_remote(pv)),
                 "{} is not a disk of {old}: see vg-tool pvs -o +pv_host,pv_uuid",
                 pv.id
             );
             require!(
                 pv.group == pvs[0].group,
-                "{old} had disks in several groups: replace those of one at a time, with --vg {}",
+                "{old} has disks in several groups: replace those of one at a time, with --vg {}",
                 pv.group
             );
-            if pv.is_missing() && !new.facts.has_joined {
-                let path = new.shell.call(&["find_pv", &pv.id])?;
-                require!(
-                    path.is_empty(),
-                    "{}: {} has copies of {old} too: name it as well, after a comma",
-                    new.name,
-                    path.trim()
-                );
-            }
         }
-        let parting = Self { pvs, exports };
-        parting.check_copies(records)?;
+        // A node takes the disks of all groups with it.
+        let at_stake = Vec::from_iter(pvs.iter().chain(others.iter().filter(|_| goes)));
+        for pv in at_stake.iter().filter(|pv| pv.is_missing() && !new.facts.has_joined) {
+            let path = new.shell.call(&["find_pv", &pv.id])?;
+            require!(
+                path.is_empty(),
+                "{}: {} has copies of {old} too: name it as well, after a comma",
+                new.name,
+                path.trim()
+            );
+        }
+        losses::check(survey, old, &at_stake, &all, records)?;
+        let ids = Vec::from_iter(at_stake.iter().map(|pv| pv.id.clone()));
+        let parting = Self { pvs, exports, ids, other_groups: others.into_iter().map(|pv| pv.group).collect() };
         if is_first_run {
             parting.check_room(new)?;
         }
@@ -102,28 +98,6 @@ impl Parting {
         let is_readable = |id: &str| self.pvs.iter().any(|pv| pv.id == id && !pv.is_missing());
         let dead = survey.named().facts.labels().filter(|(_, id)| !is_readable(id));
         dead.map(|(address, _)| address.to_owned()).filter(|address| self.exports.contains(address)).collect()
-    }
-
-    fn check_copies(&self, records: &Records) -> Result<()> {
-        let lost = BTreeSet::from_iter(self.pvs.iter().filter(|pv| pv.is_missing()).flat_map(|pv| &pv.volumes));
-        for copies in &records.mirrors {
-            let mut current = copies.iter().filter(|copy| copy.is_in_sync()).peekable();
-            let Some(volume) = current.peek().map(|copy| whole_name(&copy.volume)) else { continue };
-            let way = match records.guest_with_half(volume) {
-                Some((domain, _)) => format!("xen-domctl create --accept-stale dead {domain}"),
-                None => format!("vg-tool lvchange -aey --accept-stale dead {volume} && vg-tool lvchange -an {volume}"),
-            };
-            let is_last = current.all(|copy| lost.contains(&copy.volume));
-            require!(
-                !is_last || copies.iter().any(|copy| !lost.contains(&copy.volume) && !copy.state.is_incomplete()),
-                "the old disk has the only whole copy of {volume}: bring it back. Or remove that, and restore it from a backup: vg-tool lvremove {volume}"
-            );
-            require!(
-                !is_last,
-                "the old disk has the only copy in sync of {volume}: bring it back. Or lose the newest writes, with its guest stopped: {way}"
-            );
-        }
-        Ok(())
     }
 
     /// The bytes that the data needs, and those that the new disks hold behind a `head` of this size.
@@ -154,12 +128,13 @@ impl Parting {
         let targets = Vec::from_iter(new.disks.iter().map(|disk| disk.path.as_str())).join(" ");
         let (failed, working): (Vec<&Pv>, Vec<&Pv>) =
             self.pvs.iter().partition(|pv| pv.is_missing() || records.has_failed(&pv.id));
-        for Pv { path, used, .. } in working {
+        for Pv { id, path, used, .. } in working {
             let what = format!("move {} MiB from {path} to {targets}; vg-tool lvs -a shows how far it is", used >> 20);
-            plan.step(new, what, &["empty_disk", path, &targets]);
-            plan.step(new, format!("vg-tool vgreduce {group} {path}"), &["vg-tool", "vgreduce", group, path]);
+            plan.step(new, what, &["empty_disk", id, &targets]);
+            plan.step(new, format!("vg-tool vgreduce {group} {path}"), &["remove_disk", group, id]);
         }
         let ids = Vec::from_iter(failed.iter().map(|pv| pv.id.as_str())).join(" ");
+        let missing = Vec::from_iter(failed.iter().filter(|pv| pv.is_missing()).map(|pv| pv.id.as_str())).join(" ");
         let parts = || failed.iter().flat_map(|pv| &pv.volumes);
         let is_copy = |part: &&String| whole_name(part) != *part || records.guest_with_half(part).is_some();
         let volumes = BTreeSet::from_iter(parts().filter(is_copy).map(|part| whole_name(part)));
@@ -169,24 +144,36 @@ impl Parting {
             let running = |(domain, host)| Some((domain, survey.hosts.iter().find(|it| Some(&*it.name) == host)?));
             match records.guest_with_half(volume).and_then(running) {
                 Some((domain, host)) => plan.step(host, what, &["rebuild_half", volume, &ids, domain]),
-                None => plan.step(new, what, &["rebuild", volume, &ids, &targets]),
+                None => plan.step(new, what, &["rebuild", volume, &ids, &targets, &missing]),
             }
             if let Some((domain, None)) = records.guest_with_half(volume) {
                 plan.notes.push(format!("{domain} has only one copy until it runs again, and fills {volume}."));
             }
         }
         if !failed.is_empty() {
-            plan.step(new, "wait until nothing needs the old disk", &["await_unneeded", &ids, &targets]);
+            plan.step(new, "wait until nothing needs the old disk", &["await_unneeded", &ids, &targets, &missing]);
         }
         for address in self.exports.iter().filter(|address| !survey.dropped.contains(address)) {
-            plan.drop_export(new, address);
+            plan.drop_export(survey.leaver().unwrap_or(new), address);
         }
         if !failed.is_empty() {
             // A disk that can still be read is missing only for the other hosts.
             let other = survey.xen_hosts().find(|host| !host.is_named).unwrap_or(new);
-            plan.step(other, format!("take the old disk out of {group}"), &["remove_missing", group, &ids]);
+            let spent = survey.pvs.iter().filter(|pv| is_spent(survey, &pv.id, records));
+            let spent = Vec::from_iter(spent.map(|pv| pv.id.as_str())).join(" ");
+            plan.step(other, format!("take the old disk out of {group}"), &["remove_missing", group, &ids, &spent]);
         }
     }
+}
+
+fn is_remote(pv: &Pv) -> bool {
+    pv.path.starts_with("/dev/etherd/")
+}
+
+/// Whether an earlier replacement is through with this disk, and may have had to leave it in its group.
+fn is_spent(survey: &Survey, id: &str, records: &Records) -> bool {
+    let is_exported = survey.hosts.iter().flat_map(|host| host.facts.labels()).any(|(_, label)| label == id);
+    records.host_of(id).is_some_and(|host| records.state_of(host).is_none()) || records.has_failed(id) && !is_exported
 }
 
 /// The first letters of the id of a disk that is named by these, or by its path.

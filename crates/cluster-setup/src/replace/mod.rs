@@ -3,6 +3,9 @@
 //! A new machine gets a new node id, and a new disk a new id and address. So nothing old counts if it returns.
 
 mod disks;
+mod kept;
+mod losses;
+mod node;
 mod records;
 
 use anyhow::{Context, Result};
@@ -10,87 +13,100 @@ use cluster_conf::ClusterNode;
 use nines_proto::ctl::MemberState;
 
 use crate::args::{Hosts, Named, Replacement};
+use crate::facts::Disk;
 use crate::plan::Plan;
 use crate::shell::Shell;
-use crate::survey::{Host, Survey};
+use crate::survey::Survey;
 use crate::{join, require};
+pub use kept::adopt;
 use records::Records;
 
 pub fn plan(args: &Replacement) -> Result<Plan> {
-    let (mut survey, records) = (Survey::of_this_member()?, Records::read()?);
+    let mut survey = Survey::of_this_member()?;
+    let records = Records::read(survey.conf.as_ref())?;
+    let name = &look(&mut survey, args, &records)?;
+    kept::disks(&mut survey, name, &records)?;
+    let parting = disks::Parting::find(&survey, name, args, &records)?;
+    let old = survey.replaced.clone().or_else(|| survey.leaving.clone());
+    let against_devices = old.as_ref().map(|old| kept::against_devices(&survey, old, &records)).transpose()?.flatten();
+    survey.drops_devices = against_devices.is_some();
+    survey.old_disks.clone_from(&parting.ids);
+    survey.dropped = parting.dead_exports(&survey);
+    survey.needs_all_room = parting.needs_all_room(survey.named());
+
+    let vg = parting.group().or(args.vg.as_deref()).map(str::to_owned);
+    let options = Hosts { hosts: Vec::new(), witness: None, network: args.network.clone(), vg, no_watchdog: true };
+    let (mut plan, mut conf) = join::steps(&survey, &options, None)?;
+    // A node that has died beside its successor only costs a vote, so it goes first.
+    if let Some(old) = survey.leaving.as_ref().filter(|_| survey.leaver().is_none()) {
+        node::retire(&mut plan, &survey, old, &mut conf)?;
+    }
+    parting.plan(&mut plan, &survey, &records);
+    let stays = survey.leaver().is_some() && !parting.other_groups.is_empty();
+    if let Some(old) = survey.leaving.as_ref().filter(|_| survey.leaver().is_some() && !stays) {
+        node::retire(&mut plan, &survey, old, &mut conf)?;
+    }
+    join::conclude(&mut plan, &survey, &conf);
+
+    let new = &survey.named().name;
+    plan.losses.extend(against_devices.map(|why| {
+        format!("{new} does not get the fence devices of {name} ({why}). Give it its own: cluster-setup fence {new} AGENT ...")
+    }));
+    if old.is_some() || new != name {
+        for other in survey.skipped.iter().filter(|other| *other != name) {
+            plan.notes.push(format!(
+                "{other} is away too, and does not know {new}. When it is back, type this command again."
+            ));
+        }
+        for group in &parting.other_groups {
+            plan.notes.push(format!("{name} has disks in {group} too: replace them next, with --vg {group}"));
+        }
+        if old.is_some() && !stays {
+            plan.notes.push(format!("Keep the former {name} off the networks: see \"Replacing\" in cluster-setup(8)."));
+        }
+    }
+    Ok(plan)
+}
+
+/// Visits the new machine and the members, and notes whether a node goes. Returns the name of the old node.
+fn look(survey: &mut Survey, args: &Replacement, records: &Records) -> Result<String> {
     require!(!survey.local().is_witness, "this host is a witness: run this on a host with a disk");
     let old = survey.conf.as_ref().and_then(|conf| conf.find(&args.old.target).ok()).cloned();
     let name = old.as_ref().map_or(&args.old.target, |node| &node.name);
-    let named = Named { target: way_to(args, old.as_ref(), &records), disks: args.new.disks.clone() };
+    let named = Named { target: way_to(args, old.as_ref(), records), disks: args.new.disks.clone() };
     let new = survey.visit_named(&named).with_context(|| named.target.clone())?;
     // A node that has never joined is the successor that an interrupted run has put into cluster.conf.
     let is_fresh = !new.facts.has_conf && !new.facts.has_log;
     new.is_new |= new.name == *name && is_fresh && records.state_of(name) != Some(MemberState::Absent);
-    let new_name = new.name.clone();
-    match &old {
-        Some(node) if new.is_new => {
-            may_go(node, new, args, &records)?;
-            survey.replaced.clone_from(&old);
-        }
-        Some(_) => require!(new_name == *name, "{new_name} is a node already: name a new machine, or a disk of {name}"),
-        // An interrupted run exports the new disks before it takes the old node out.
-        None => require!(
-            !new.is_new && new.disks.iter().all(|disk| !disk.address.is_empty()),
-            "{name}: no such node: see cluster-stat nodes"
-        ),
-    }
+    let new = new.clone();
     // Each of two dead nodes would wait for the other one's replacement.
     let is_dead = |name: &String| !matches!(records.state_of(name), Some(MemberState::Member | MemberState::Held));
     let nodes = survey.conf.iter().flat_map(|conf| &conf.nodes).map(|node| node.name.clone());
-    survey.skipped = nodes.filter(|other| *other != new_name && is_dead(other)).collect();
+    survey.skipped = nodes.filter(|other| *other != new.name && is_dead(other)).collect();
+    match &old {
+        Some(node) if new.is_new || new.name != *name => node::choose_way(survey, node, args, records)?,
+        Some(_) => {}
+        None => {
+            // An interrupted run exports the new disks before it takes the old node out.
+            let has_begun = new.disks.iter().all(|disk| !disk.address.is_empty());
+            let has_left_disks = survey.pvs.iter().any(|pv| records.host_of(&pv.id) == Some(name.as_str()));
+            require!(
+                !new.is_new && (has_begun || has_left_disks && !new.disks.iter().any(Disk::is_kept)),
+                "{name}: no such node: see cluster-stat nodes. To replace none: cluster-setup add --write {}{}",
+                if new.is_witness { "--witness " } else { "" },
+                new.as_named()
+            );
+        }
+    }
     survey.visit_members()?;
     survey.skip_retired_ids();
-
-    disks::keep(&mut survey, name, &records)?;
-    let parting = disks::Parting::find(&survey, name, args, &records)?;
-    let vg = parting.group().or(args.vg.as_deref()).map(str::to_owned);
-    let options = Hosts { hosts: Vec::new(), witness: None, network: args.network.clone(), vg, no_watchdog: true };
-    survey.dropped = parting.dead_exports(&survey);
-    survey.needs_all_room = parting.needs_all_room(survey.named());
-    let mut plan = join::plan(&survey, &options, None)?;
-    parting.plan(&mut plan, &survey, &records);
-    if let Some(node) = &survey.replaced {
-        for other in survey.skipped.iter().filter(|other| *other != name) {
-            plan.notes.push(format!(
-                "{other} is away too. If it returns, give it this host's line for {new_name} in /etc/hosts."
-            ));
-        }
-        plan.notes.push(format!("Keep the former {name} off the networks: see \"Replacing\" in cluster-setup(8)."));
-        plan.notes.extend((!node.methods.is_empty()).then(|| match survey.named().keeps_disks() {
-            true => format!("{name} keeps its fence devices. Make sure that they still switch it: fire-drill {name}"),
-            false => format!("The fence devices of {name} are dropped: cluster-setup fence {new_name} AGENT ..."),
-        }));
-    }
-    Ok(plan)
+    Ok(name.clone())
 }
 
 /// How ssh finds the new machine. A node's name leads to the storage network, where a new machine has no address yet.
 fn way_to(args: &Replacement, old: Option<&ClusterNode>, records: &Records) -> String {
     let target = if args.new.target.is_empty() { &args.old.target } else { &args.new.target };
-    let is_away =
-        |node: &&ClusterNode| *target == args.old.target && records.state_of(&node.name) != Some(MemberState::Member);
+    let is_away = |node: &&ClusterNode| *target == args.old.target && !records.is_member(&node.name);
     let second = old.filter(is_away).and_then(|node| Some(node.resolve(0).ok()?[1].first()?.ip().to_string()));
     second.filter(|second| Shell::Ssh(second.clone()).call(&["true"]).is_ok()).unwrap_or_else(|| target.clone())
-}
-
-/// Refuses unless the old node has been fenced, has left, or holds nothing.
-fn may_go(old: &ClusterNode, new: &Host, args: &Replacement, records: &Records) -> Result<()> {
-    let name = &old.name;
-    require!(args.old.disks.is_empty(), "a new machine replaces all of {name}: leave out its disk");
-    require!(!old.witness || new.is_witness, "{name} is a witness: name its successor without a disk");
-    require!(old.witness || !new.is_witness, "{name} has disks: name its successor with one, as {}:/dev/sdb", new.name);
-    require!(
-        !matches!(records.state_of(name), Some(MemberState::Member | MemberState::Held)),
-        "{name} still runs. Move its guests away and end it first: ssh {name} systemctl disable --now fivenines.target"
-    );
-    require!(
-        !records.has_locks(name),
-        "{name} has locks, and is not fenced yet. Wait for that, or type if you are sure that it is off: cluster-fence --ack {name}"
-    );
-    Ok(())
 }

@@ -3,23 +3,33 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use nines_proto::ctl::{Client, LockState, MemberState, Status};
+use cluster_conf::Conf;
+use nines_proto::ctl::{Client, Fences, KeyEntry, LockState, MemberState, Status};
 use nines_proto::records::copies::{Copy, Entry};
 use nines_proto::records::mirrors::Stored;
 use nines_proto::records::reach::Views;
-use nines_proto::records::{self, domain_lock};
+use nines_proto::records::{self, Report, domain_lock, keys};
+
+use crate::xml::Xml;
 
 pub struct Records {
     status: Status,
     locks: Vec<LockState>,
+    fences: Fences,
     views: BTreeMap<String, Views>,
+    /// By the id of a disk, the node that has left it behind.
+    former: BTreeMap<String, String>,
+    /// As `views`, without the reports that former nodes have left.
+    views_of_nodes: BTreeMap<String, Views>,
+    entries: Vec<KeyEntry>,
     domains: Vec<Entry>,
     /// The legs of each raid1, and the halves of each guest's own mirror.
     pub mirrors: Vec<Vec<Copy>>,
 }
 
 impl Records {
-    pub fn read() -> Result<Self> {
+    pub fn read(conf: Option<&Conf>) -> Result<Self> {
+        let former = conf.map(|conf| Xml::former_disks(&conf.text)).unwrap_or_default();
         let mut client = Client::connect(None)?;
         // This needs a majority, so what is read next is up to date too.
         let domains = Entry::all(&mut client)?;
@@ -30,20 +40,44 @@ impl Records {
             let arrays = BTreeSet::from_iter(halves.iter().map(|half| &half.array));
             mirrors.extend(arrays.iter().map(|it| halves.iter().filter(|half| half.array == **it).cloned().collect()));
         }
-        Ok(Self { views: Views::all(&status, &entries, |_| Vec::new()), status, locks, domains, mirrors })
+        let is_of_node = |entry: &&KeyEntry| status.members.iter().any(|node| entry.key == keys::reach(&node.name));
+        let of_nodes = Vec::from_iter(entries.iter().filter(is_of_node).cloned());
+        let [views, views_of_nodes] = [&entries, &of_nodes].map(|it| Views::all(&status, it, |_| Vec::new()));
+        Ok(Self { status, locks, fences: client.fences()?, former, views, views_of_nodes, entries, domains, mirrors })
     }
 
     pub fn state_of(&self, node: &str) -> Option<MemberState> {
         self.status.members.iter().find(|member| member.name == node).map(|member| member.state)
     }
 
+    pub fn is_member(&self, node: &str) -> bool {
+        self.state_of(node) == Some(MemberState::Member)
+    }
+
+    /// The Ethernet addresses that the node has last reported, without colons.
+    pub fn macs_of(&self, node: &str) -> BTreeSet<String> {
+        let entry = self.entries.iter().find(|entry| entry.key == keys::host(node));
+        entry.and_then(|it| serde_json::from_str::<Report>(&it.value).ok()).unwrap_or_default().macs
+    }
+
+    pub fn is_being_fenced(&self, node: &str) -> bool {
+        self.fences.pending.iter().any(|operation| operation.node == node)
+    }
+
     pub fn has_locks(&self, node: &str) -> bool {
         self.locks.iter().flat_map(|lock| &lock.granted).any(|holder| holder.node == node)
     }
 
-    /// The host that has reported the disk with this id as its own.
+    /// The host that has reported the disk with this id as its own. It may be no node any more.
     pub fn host_of(&self, disk: &str) -> Option<&str> {
-        self.views.values().find_map(|views| views.host_of(disk))
+        let mut all = self.views_of_nodes.values().chain(self.views.values());
+        all.find_map(|views| views.host_of(disk)).or_else(|| self.left_by(disk))
+    }
+
+    /// The replaced node that has had this disk, unless a node has it now.
+    pub fn left_by(&self, disk: &str) -> Option<&str> {
+        let is_taken = self.views_of_nodes.values().any(|views| views.host_of(disk).is_some());
+        self.former.get(disk).filter(|_| !is_taken).map(String::as_str)
     }
 
     /// Whether the disk is that host's, as far as that is known.

@@ -1,0 +1,106 @@
+//! What a new machine keeps of an old one: its data disks, and its fence devices.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use cluster_conf::fence::is_a_person;
+use cluster_conf::{ClusterNode, Device};
+use fence::Agents;
+
+use super::records::Records;
+use crate::survey::Survey;
+use crate::{fencing, require};
+
+/// For `add`: accepts the named disks with the cluster's data, if no node has them and nobody serves them.
+pub fn adopt(survey: &mut Survey) -> Result<()> {
+    let records = Records::read(survey.conf.as_ref())?;
+    for host in &survey.hosts {
+        for disk in host.disks.iter().filter(|disk| disk.is_kept()) {
+            let owner = records.host_of(&disk.id).or((!host.is_new).then_some(host.name.as_str()));
+            let node = owner.filter(|owner| records.state_of(owner).is_some());
+            require!(
+                node.is_none() && survey.pvs.iter().any(|pv| pv.id == disk.id && pv.is_missing()),
+                "{}: has a disk with this cluster's data. To go on with it: cluster-setup replace --write {} {}",
+                host.name,
+                node.unwrap_or("OLD"),
+                host.as_named()
+            );
+        }
+    }
+    keep_addresses(survey, &records);
+    Ok(())
+}
+
+/// For `replace`: accepts the named disks that the node `old` has had.
+pub fn disks(survey: &mut Survey, old: &str, records: &Records) -> Result<()> {
+    let name = &survey.named().name;
+    for disk in survey.named().disks.iter().filter(|disk| disk.is_kept()) {
+        let (path, owner) = (&disk.path, records.host_of(&disk.id).unwrap_or(old));
+        require!(owner == old, "{name}: {path}: is a disk of {owner}, with its copies: name a blank disk");
+        require!(
+            name == old,
+            "{name}: {path}: has the copies of {old}, so this machine needs that name. Type there: hostnamectl hostname {old}"
+        );
+    }
+    keep_addresses(survey, records);
+    Ok(())
+}
+
+/// The records know the copies on a disk by its address.
+fn keep_addresses(Survey { hosts, pvs, .. }: &mut Survey, records: &Records) {
+    for disk in hosts.iter_mut().flat_map(|host| &mut host.disks).filter(|disk| disk.is_kept()) {
+        let mut volumes = pvs.iter().filter(|pv| pv.id == disk.id).flat_map(|pv| &pv.volumes);
+        disk.former_address = volumes.find_map(|volume| records.address_of(volume)).cloned();
+    }
+}
+
+/// Why the named machine must not have the fence devices of `old`. `None`: it may, or there are none. A device that
+/// switches another machine would report success while this one runs.
+pub fn against_devices(survey: &Survey, old: &ClusterNode, records: &Records) -> Result<Option<String>> {
+    let new = survey.named();
+    let mut devices = old.methods.iter().flat_map(|method| &method.devices).chain(&old.unfence).peekable();
+    if devices.peek().is_none() {
+        return Ok(None);
+    }
+    if new.name != old.name || !has_same_cards(&records.macs_of(&old.name), &new.shell.call(&["macs"])?) {
+        return Ok(Some("they may switch another machine".into()));
+    }
+    // A switch's port stays off until the node has unfenced itself.
+    let can_tell = |device: &&Device| {
+        !is_a_person(&device.agent)
+            && old.unfence.iter().all(|it| it.name != device.name)
+            && Agents::from_env().metadata(&device.agent).ok().is_none_or(|it| it.offers("status"))
+    };
+    let complaint =
+        |it: &Device| Some(format!("{}: {:#}", it.name, fencing::check_power(survey, it, &old.name).err()?));
+    Ok(devices.filter(can_tell).find_map(complaint))
+}
+
+/// One card proves nothing, because it may have moved with the disk. An address that no maker has given out, such as a
+/// bridge's, changes with the installation, and counts only if there is no other.
+fn has_same_cards(former: &BTreeSet<String>, present: &str) -> bool {
+    let is_makers =
+        |mac: &&String| mac.get(..2).and_then(|it| u8::from_str_radix(it, 16).ok()).is_some_and(|it| it & 2 == 0);
+    let has_makers = former.iter().any(|mac| is_makers(&mac));
+    let mut cards = former.iter().filter(|mac| !has_makers || is_makers(mac));
+    !former.is_empty() && cards.all(|mac| present.lines().any(|it| it == mac))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_machine_is_the_same_only_with_all_its_cards() {
+        for (former, present, wanted) in [
+            ("00aa 3cbb 9ecc", "3cbb\n00aa\n9edd", true),
+            ("00aa 3cbb 9ecc", "3cbb\n00ab\n9ecc", false),
+            ("52aa 52bb", "52aa\n52bb", true),
+            ("52aa 52bb", "52aa", false),
+            ("", "00aa", false),
+        ] {
+            let former = former.split_whitespace().map(String::from).collect();
+            assert_eq!(has_same_cards(&former, present), wanted, "{former:?} {present}");
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! When a node may go, and how. One that is away gives its place to the new machine at once. A member stays beside the new
+//! machine until that has its data, so no mirror is degraded and no vote is missing.
+
+use anyhow::Result;
+use cluster_conf::{ClusterNode, Conf};
+use nines_cli::No;
+use nines_proto::ctl::MemberState;
+
+use super::records::Records;
+use crate::args::Replacement;
+use crate::facts::Disk;
+use crate::plan::{Plan, next_version};
+use crate::require;
+use crate::survey::Survey;
+use crate::xml::Xml;
+
+/// Notes `old` in the survey as `replaced` or as `leaving`, or refuses the named machine as its successor.
+pub fn choose_way(survey: &mut Survey, old: &ClusterNode, args: &Replacement, records: &Records) -> Result<()> {
+    let (name, new) = (&old.name, survey.named());
+    let successor = survey.conf.as_ref().and_then(|conf| Xml::successor(conf, name)).map(|node| &node.name);
+    if let Some(other) = successor.filter(|it| **it != new.name) {
+        let why = format!("{other} is taking the place of {name}: finish that, or replace {other} if it is dead");
+        return Err(No(why).into());
+    }
+    require!(
+        new.is_new || successor.is_some(),
+        "{} is a node already: name a new machine, or a disk of {name}",
+        new.name
+    );
+    require!(args.old.disks.is_empty(), "a new machine replaces all of {name}: leave out its disk");
+    require!(!old.witness || new.is_witness, "{name} is a witness: name its successor without a disk");
+    require!(old.witness || !new.is_witness, "{name} has disks: name its successor with one, as {}:/dev/sdb", new.name);
+    let (is_member, is_held) = (records.is_member(name), records.state_of(name) == Some(MemberState::Held));
+    require!(
+        !is_held && (!is_member || !new.disks.iter().any(Disk::is_kept)),
+        "{name} still runs. Move its guests away and end it first: ssh {name} systemctl disable --now fivenines.target"
+    );
+    if is_member {
+        require!(
+            new.name != *name,
+            "{name} still runs, so the new machine needs another name: hostnamectl hostname NAME"
+        );
+        require!(survey.local().name != *name, "this host goes last: type this command on another one");
+        if let Some(other) = survey.skipped.first() {
+            let why = format!(
+                "{name} still runs, and goes only while all nodes are up: wait for {other}, or replace it first"
+            );
+            return Err(No(why).into());
+        }
+    } else if records.has_locks(name) {
+        // There is nothing to acknowledge while the cluster still waits for the node.
+        let way = match records.is_being_fenced(name) {
+            true => format!("type if you are sure that it is off: cluster-fence --ack {name}"),
+            false => format!("have that begin now: cluster-fence {name}"),
+        };
+        return Err(No(format!("{name} has locks, and is not fenced yet. Wait for that, or {way}")).into());
+    }
+    *(if is_member || successor.is_some() { &mut survey.leaving } else { &mut survey.replaced }) = Some(old.clone());
+    Ok(())
+}
+
+/// Takes the node out that has stayed beside its successor. `conf` becomes the configuration without it.
+pub fn retire(plan: &mut Plan, survey: &Survey, old: &ClusterNode, conf: &mut Conf) -> Result<()> {
+    let (name, mut xml) = (&old.name, next_version(conf)?);
+    xml.remove_node(old)?;
+    let less = plan.accept(xml)?;
+    if let Some(why) = conf.refuse_two_voters(&less) {
+        return Err(No(format!("without {name}, {why}")).into());
+    }
+    *conf = less;
+    let node = old.clone();
+    let remove = move |xml: &mut Xml| xml.remove_node(&node);
+    let Some(host) = survey.leaver() else {
+        plan.step(survey.local(), format!("make sure that {name} has not come back"), &["is_away", name]);
+        plan.update_late(survey.local(), format!("take {name} out of cluster.conf"), remove);
+        return Ok(());
+    };
+    if !host.is_witness {
+        plan.step(host, "begin a maintenance, and wait until its guests have moved", &["empty_host", name]);
+    }
+    let groups = host.facts.groups.iter().filter(|group| group.is_clustered()).map(|group| group.vg_name.as_str());
+    plan.step(host, "cluster-leave --remove, and switch its units off", &["retire", &Vec::from_iter(groups).join(" ")]);
+    if !old.methods.is_empty() {
+        plan.update_late(survey.local(), format!("take the fence devices of {name} out of cluster.conf"), remove);
+    }
+    Ok(())
+}

@@ -1,0 +1,27 @@
+//! Lets only one command at a time add machines and disks. Two would give out the same ids and addresses.
+//!
+//! A command first locks a file on its own host, and then looks at that file on all others. So of two commands at least one
+//! sees the other. A lock of the cluster would arm this host's watchdog, and a dead host would keep it.
+
+use std::fs::File;
+
+use anyhow::Result;
+use nines_cli::No;
+use nix::fcntl::{Flock, FlockArg};
+
+/// `is_busy` in `host.sh` tries this file.
+const FILE: &str = "/run/cluster-setup.turn";
+
+/// The turn lasts until the result is dropped. `None`: this is not root, which the survey says next.
+pub fn take() -> Result<Option<Flock<File>>> {
+    let Ok(file) = File::create(FILE) else { return Ok(None) };
+    let lock = Flock::lock(file, FlockArg::LockExclusiveNonblock).ok();
+    refuse_beside(lock.is_none().then_some("this host"))?;
+    Ok(lock)
+}
+
+/// Refuses if another command has its turn on that host.
+pub fn refuse_beside(host: Option<&str>) -> Result<()> {
+    let Some(host) = host else { return Ok(()) };
+    Err(No(format!("another cluster-setup is at work on {host}: wait for its end, and type this command again")).into())
+}
