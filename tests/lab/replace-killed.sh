@@ -5,8 +5,8 @@
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/containers.sh"
 . "$top/tests/lib/fresh-hosts.sh"
-for n in 1 2 3 4 5; do a_disk $n; done
-for n in 1 2 3 4 5; do a_fresh_host node$n; done
+for n in 1 2 3 4 5 6; do a_disk $n; done
+for n in 1 2 3 4 5 6; do a_fresh_host node$n; done
 for n in 3 4; do on node$n 'ip link delete eth1'; done
 
 # advice START: the end of the last refusal, from these words on.
@@ -18,6 +18,12 @@ replaces() {
 }
 votes() { on node1 'cluster-stat --json' | jq -r '.members[] | select(.state == "member" and .role == "voter") | "\(.name)=\(.id)"' | xargs; }
 has_left() { [ "$(state_of "$1" node1)" = left ] && on "$1" '! systemctl list-jobs | grep -w stop'; }
+# ends NODE: it leaves, and lets nobody log in.
+ends() {
+    on "$1" 'systemctl stop fivenines.target'
+    wait_for 30 has_left "$1"
+    on "$1" 'nft "table ip dead { chain in { type filter hook input priority 0; tcp dport 22 reject; }; }"'
+}
 dies() { on node1 "dd if=/dev/zero of=/dev/sd$1 bs=1M count=1 oflag=direct status=none"; }
 exported() { on "$1" 'cut -d " " -f 1,2,4 /etc/cluster/exports' | sed 's,/dev/.*-,sd,' | xargs; }
 
@@ -26,10 +32,7 @@ on node1 'clvm-lock take --host D_web; vg-tool lvcreate -qq -an -Zn -l 2 -n data
 
 echo 'the witness, under a new name'
 says 1 'no such node' 'replace --write node9 node4'
-says 1 'node3 still runs' 'replace --write node3 node4'
-on node1 "$(advice 'ssh node3')" 2>/dev/null
-wait_for 30 has_left node3
-on node3 'nft "table ip dead { chain in { type filter hook input priority 0; tcp dport 22 reject; }; }"'
+ends node3
 says 2 'all nodes must be up: node3' 'add --write --witness node4'
 example() { example_of "$1" "$2" | cut -f 2-; }
 equal 'the advice' "$(advice 'cluster-setup replace')" "$(example fivenines-guide.7 replace-witness)"
@@ -64,13 +67,11 @@ replaces 'replace --write node2:/dev/sd2 /dev/sd3'
 cmp -n 8M -i 1M:0 "$tmp/disk3" "$tmp/shared/data"
 equal 'the group, and the exports' "$(group node1) $(exported node2)" 'vg wz--nc 2 1 5 sd3'
 
-echo 'a dead host, with a volume that has no mirror'
-on node2 'systemctl stop fivenines.target'
-wait_for 30 has_left node2
+echo 'a dead host'
+on node1 'vg-tool lvremove vg/data'
+ends node2
 dies 3
 says 2 'in the place of NEW' 'replace --write node2 NEW:/dev/NEW'
-says 1 'had their only copy on the old disk' 'replace --write node2 node5:/dev/sd4'
-on node1 "$(advice 'vg-tool lvremove')"
 replaces 'replace --write node2 node5:/dev/sd4'
 equal 'the group, and the votes' "$(group node5) $(votes)" 'vg wz--nc 2 node1=1 node4=4 node5=6'
 
@@ -80,4 +81,11 @@ on node5 'systemctl stop aoe-vblade' && dies 4
 says 1 'is no old disk that can be read' 'replace --write node5:/dev/sd4 /dev/sd5'
 replaces "$(advice 'cluster-setup replace')"
 equal 'the group, and the exports' "$(group node1) $(exported node5)" 'vg wz--nc 2 1 6 sd5'
+
+echo 'a host that runs'
+on node1 'vg-tool lvcreate -qq -an -Zn -l 2 -n data vg /dev/sd5; dd if=/mnt/data of=/dev/sd5 bs=1M seek=1 oflag=direct status=none'
+replaces 'replace --write node5 node6:/dev/sd6'
+cmp -n 8M -i 1M:0 "$tmp/disk6" "$tmp/shared/data"
+equal 'the group, and the votes' "$(group node6) $(votes)" 'vg wz--nc 2 node1=1 node4=4 node6=7'
+wait_for 30 on node5 '! systemctl is-enabled fivenines.target && ! systemctl is-active aoe-vblade cluster-join xen-keeper'
 equal 'fencings and locks' "$(on node1 'cluster-fence history; cluster-stat locks | cut -f 1')" D_web

@@ -1,6 +1,5 @@
 #!/bin/sh
-# The guide's replacements on stock Debian hosts with systemd, over NVMe/TCP and under a guest that writes. The storage network
-# is one cable between two hosts. No Xen: xl is the stand-in, and the board's watchdog takes the place of Xen's.
+# The guide's replacements on the hosts of tests/lib/replacing.sh. The storage network is one cable between two hosts.
 # In steps: see tests/lib/steps.sh.
 # shellcheck disable=SC2016 # commands for the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
@@ -17,66 +16,7 @@ dead_host mainboard
 same_name dead_host
 failover same_name
 END
-. "$top/tests/lib/lab.sh"
-. "$top/tests/lib/three-hosts.sh"
-
-# These hosts run udevd.
-on() { "$LAB" exec ${evidence:+--timeout 20} "$1" env -u DM_DISABLE_UDEV PATH=/usr/local/sbin:/usr/sbin:/usr/bin sh -ec "$2"; }
-between_looks=3
-types() { echo "node1# $1" && on node1 "$1" </dev/null; }
-# example PAGE NAME SED-SCRIPT
-example() { types "$(example_of "$1" "$2" | cut -f 2- | sed "$3")"; }
-
-# installs NODE: as a person has done before cluster-setup.
-installs() {
-    has_started "$1"
-    on "$1" 'tar -C / -x --keep-directory-symlink --no-overwrite-dir' <"$tmp/root.tar"
-    on "$1" "hostname $1; echo $1 >/etc/hostname; for n in 1 2 3 4; do echo 192.168.100.\$n node\$n; done >>/etc/hosts
-        for package in /var/cache/mirror/*.deb; do dpkg-deb -x \$package /run/more; done; cp -an /run/more/usr/. /usr; rm -r /run/more
-        printf '%s\\n' 'auto eth0' 'iface eth0 inet static' 'address 192.168.100.${1#node}/24' >/etc/network/interfaces.d/lab; ifup eth0
-        udevadm control --reload; modprobe dm-mod
-        systemctl -q enable fivenines.target aoe-boot nvme-disks cluster-join vg-keeper xen-receive xen-keeper node-drain; sync"
-}
-setup() {
-    requires_root
-    hosts_up 4 --no-xen --flaws --system "$("$top/tests/lab/image/extra" system)" --mem 1024 --disk 128M --disk 96M --disk 64M
-    cleanup '[ "$status" = 0 ] || for host in node1 node2 node4; do on $host "cluster-stat || :; journalctl -n 40" || :; done'
-}
-
-programs() {
-    "$top/scripts/install" DESTDIR="$tmp/root" BUILT="$lab_bin"
-    install -D "$top/tests/lib/mocks/xl-md" "$tmp/root/usr/local/sbin/xl"
-    install "$top/tests/lib/mocks/xl" "$tmp/root/usr/local/sbin/xl-without-disks"
-    install "$lab_bin/records" "$tmp/root/usr/sbin/"
-    echo 'install xen_wdt modprobe i6300esb' >"$tmp/root/usr/lib/modprobe.d/lab.conf"
-    printf '%s\n' 'KERNEL=="watchdog0", SYMLINK+="watchdog-xen"' >"$tmp/root/usr/lib/udev/rules.d/60-lab.rules"
-    tar -C "$tmp/root" --exclude ./usr/share -cf "$tmp/root.tar" .
-    jobs=
-    for host in node1 node2 node3 node4; do installs $host & jobs="$jobs $!"; done
-    for job in $jobs; do wait "$job"; done
-    on node3 'ip link set eth1 name unused'
-}
-
-cluster() {
-    types 'cluster-setup create --write --transport nvme --network eth1 node1:/dev/vdb node2:/dev/vdb --witness node3'
-    # Emulated hosts on a busy machine answer late.
-    on node1 'cluster-conf show' | sed '1 { s/config_version="[0-9]*"/config_version="9"/; s|>.*|><totem token="5000"/>| }' | on node1 'cluster-conf update -'
-    on node1 'for name in db resting; do vg-tool lvcreate -qq -y --erase -m 1 -n $name -L 16M vg; mkfs.ext4 -q /dev/vg/$name; done
-        vg-tool vgchange -qq -an vg
-        printf "%s\n" "name=\"db\"" "kernel=\"/etc/fstab\"" memory=64 "disk=[\"phy:vg/db,xvda,w\"]" >/etc/xen/db.cfg
-        xen-domctl create db; xen-domctl enroll db'
-    start db.log "$LAB" exec -n node1 records write --interval-ms 500 /run/guests/db/records
-    is_whole_with node2
-}
-
-# is_whole_with HOST: the guest writes on, and has never booted again.
-is_whole_with() {
-    goes_on db
-    for name in db resting; do wait_for 60 are_on node1 $name "node1 $1"; done
-    await node1 60 'cluster-stat --check'
-    equal 'starts, and disks' "$(on node1 'cat /run/xl/last-id; vg-tool vgs --noheadings -o pv_count' | xargs)" '1 2'
-    legs_in_sync_are_equal vg/resting
-}
+. "$top/tests/lib/replacing.sh"
 
 advice() { on node1 'cluster-stat --check --json || :' | jq -r '.findings[] | select(.cause == "disk-failing node2") | .command' | grep .; }
 dead_disk() {
@@ -90,7 +30,11 @@ dead_disk() {
 }
 
 working_disk() {
+    has_only node2 vdc
+    before=$(legs)
     example fivenines-guide.7 replace-working 's/sdc/vdd/; s/sdb/vdc/'
+    has_only node2 vdd
+    equal 'the legs, of which none has been stale' "$(legs)" "$before"
     is_whole_with node2
 }
 
@@ -106,7 +50,12 @@ is_installed_anew() {
 reinstalled() {
     is_installed_anew node2
     goes_on db
+    wait_for 60 are_on node1 db 'node1 old:node2'
+    before=$(on node2 'blkid -p -o value -s UUID /dev/vdd')
     example fivenines-guide.7 reinstall s/sdb/vdd/
+    equal 'the node, and its disk' "$(on node2 'cluster-stat nodes --json | jq -r "select(.name == \"node2\") | .id, .state"
+        blkid -p -o value -s UUID /dev/vdd' | xargs)" "4 member $before"
+    has_only node2 vdd
     is_whole_with node2
 }
 
