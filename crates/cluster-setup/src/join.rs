@@ -99,7 +99,8 @@ fn share_names(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) {
         let (mut text, mut added) = (host.facts.etc_hosts.clone(), Vec::new());
         // Members know each other already, perhaps from a name server. But one may have been away when another joined.
         let has_missed = |other: &Host, links: &Links| {
-            let addresses = [Some(links.address.ip), links.second].into_iter().flatten().map(|ip| ip.to_string());
+            let second = links.second.filter(|_| own.is_altnet);
+            let addresses = [Some(links.address.ip), second].into_iter().flatten().map(|ip| ip.to_string());
             let call = Vec::from_iter(["resolves".to_owned(), other.name.clone()].into_iter().chain(addresses));
             other.is_named && other.id != host.id && host.shell.call(&call).is_err_and(|error| error.is::<No>())
         };
