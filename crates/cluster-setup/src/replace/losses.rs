@@ -39,15 +39,23 @@ pub fn check(survey: &Survey, old: &str, parting: &[&Pv], all: &[Pv], records: &
             "{old} is no member, but still serves its disk.{has} Switch it off, and type this command again{way}"
         );
     }
+    if !losses.other_hosts.is_empty() {
+        let others = listed(&losses.other_hosts);
+        bail!(No(format!(
+            "a disk of {others} is missing too, and the missing disks have {}: wait for {others}, and type this command again. \
+             Only if all these disks are gone for good, give that data up: {}",
+            losses.named(),
+            losses.commands(records)
+        )));
+    }
     if !losses.is_empty() {
-        let others = Vec::from_iter(losses.other_hosts.iter().map(|host| format!(" or of {host}"))).concat();
         let back = match records.state_of(old) {
             None => ", with cluster-setup add".to_owned(),
             Some(_) if is_away => format!(", in {old} or in a new machine of that name"),
             Some(_) => String::new(),
         };
         bail!(No(format!(
-            "a missing disk of {old}{others} has {}: bring it back{back}. Or stop their guests, give that data up, and restore \
+            "a missing disk of {old} has {}: bring it back{back}. Or stop their guests, give that data up, and restore \
              it from a backup: {}",
             losses.named(),
             losses.commands(records)
