@@ -4,7 +4,7 @@ use cluster_conf::job::End;
 use cluster_engine::engine::Event;
 use nines_proto::ctl::{Failure, Request, Value};
 
-use crate::world::{World, fenced, lock, text};
+use crate::world::{World, fenced, lock, plain, text};
 
 const SHRINKS: &str = "<fence_daemon boot_delay=\"2\"/>";
 
@@ -195,4 +195,22 @@ fn a_host_that_was_off_for_long_names_the_host_that_knows_more() {
     assert!(notes(&mut world, 1).contains("type on n1: cluster-fence --ack n2 --i-am-the-newest"));
     give_up(&mut world, 1, &[2]).unwrap();
     world.quorate(&[1]);
+}
+
+#[test]
+fn a_host_without_quorum_answers_at_once_however_the_others_have_ended() {
+    for gap in (0..1000).step_by(200) {
+        let mut world = World::with_voters(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
+        let (leader, first, last) = world.roles();
+        world.end(first);
+        world.run(gap);
+        world.end(leader);
+        for call in 0..100 {
+            world.run(50);
+            let status = world.status(last);
+            let incarnation = status.members.iter().find(|member| member.id == first).unwrap().incarnation;
+            let request = Request::FenceAck { node: format!("n{first}"), operation: 0, incarnation, newest: true };
+            assert!(status.quorate || world.at_once(last, 77, call, request).is_some(), "gap {gap}, look {call}");
+        }
+    }
 }
