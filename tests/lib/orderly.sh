@@ -1,6 +1,6 @@
 # Sourced by lab.sh: only a crash costs a resync. An orderly stop, restart or move of a whole mirror leaves no leg stale.
 # hosts_up has that tried when the test ends. A test uses the other two words around its own stops and moves.
-# shellcheck shell=sh disable=SC2154 # variables of base.sh and lab.sh
+# shellcheck shell=sh disable=SC2154,SC2016 # variables of base.sh and lab.sh; commands for the hosts
 
 hosts_that_are_on() { "$LAB" status | awk '$2 == "on" { print $1 }'; }
 # whole_mirrors: each raid1 whose legs are all in sync, with the times since when. A resync changes these, however short.
