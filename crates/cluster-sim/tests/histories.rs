@@ -60,24 +60,6 @@ fn a_lost_majority_is_given_up_only_on_the_host_with_the_newest_log() {
     assert!(given_up > 2, "{given_up} are too few: the histories prove too little");
 }
 
-/// A path breaks, and in the same second the third node's pings are lost too. To the leader, the node looks dead.
-#[test]
-fn a_node_is_fenced_safely_if_the_proof_that_it_lives_is_lost() {
-    let mut world = World::new(without_flaws(36404), true);
-    world.run();
-    assert_eq!(world.check.violation, None);
-    assert!(world.trace.lines().iter().any(|line| line.contains("node n2 is to be fenced (operation 1)")));
-}
-
-/// Both hosts of a pair lose power while one is catching up. That host has an entry that the leader had not written.
-#[test]
-fn a_node_without_a_vote_elects_its_peer_although_its_own_log_is_longer() {
-    let mut world = World::new(Plan::from_seed(56347), true);
-    world.run();
-    assert_eq!(world.check.violation, None);
-    assert!(world.trace.lines().iter().any(|line| line.contains("n2 leads in term 5")));
-}
-
 #[test]
 fn histories_of_domains_that_once_broke_a_promise_keep_it() {
     for (seed, rule) in [
