@@ -99,8 +99,8 @@ pub struct Catalog {
     pub all: Vec<Stored>,
     /// The short ids of the snapshots that restic could not read.
     pub unreadable: Vec<String>,
-    /// A caller that knows of a higher one raises it, so that a new repository goes on counting. Its backups may be copied
-    /// into one that has those of the former.
+    /// The highest serial number in use. A caller that knows a higher number raises it, so a new repository goes on
+    /// counting. The backups then stay in order if `restic copy` merges the new repository with the old.
     pub last_serial: u32,
 }
 

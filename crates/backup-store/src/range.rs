@@ -13,7 +13,7 @@ use anyhow::{Context, ensure};
 use crate::pieces::{PER_FOLDER, find, folder_name, hash_in, matches};
 use crate::{PIECE, length_at, number_at, offset_of};
 
-/// `folder` is that of a volume of so many `bytes`.
+/// Reads `range` of a volume from its pieces in `folder`. `bytes` is the volume's size.
 ///
 /// # Errors
 /// A piece cannot be read, or is missing or wrong.

@@ -23,7 +23,7 @@ use crate::wire::{Call, Link, PROMPT, Reply, Ticket, dial};
 const FABRICS: &str = "/dev/nvme-fabrics";
 /// Time between two questions for new disks, while none is missing.
 const SEARCH: Duration = Duration::from_secs(5);
-/// How long a host that answers with no disk is asked in each round. One that has just booted may be opening its disks.
+/// How long each round keeps asking a host that offers no disk. A host that has just booted may still be opening its disks.
 const OPENS: Duration = Duration::from_secs(10);
 /// How long the other host's disk may take for the requests of former connections.
 const DRAINS: Duration = Duration::from_secs(600);

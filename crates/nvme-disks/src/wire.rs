@@ -18,7 +18,7 @@ pub(crate) const PORT: u16 = 8004;
 pub(crate) const PURPOSE: &str = "nvme-disks 1";
 /// How long a host may take to pick up, and to answer what needs no disk.
 pub(crate) const PROMPT: Duration = Duration::from_secs(3);
-/// A connection that is not picked up begins anew after this time. The kernel would repeat its SYN only after one second,
+/// We dial again if the peer has not answered within this time. The kernel would repeat its SYN only after one second,
 /// and Linux 6.1 then after two more.
 const REDIAL: Duration = Duration::from_millis(500);
 /// Some calls may wait long for a disk, but only these seconds for a host that has reset.
@@ -188,6 +188,7 @@ mod tests {
         let to = listener.local_addr().unwrap();
         let _queued = TcpStream::connect(to).unwrap();
         let dial = std::thread::spawn(move || connect(to.ip(), to).map(|_| Instant::now()));
+        // Time is what is tested: the queue stays full until just after the kernel has repeated its first SYN.
         std::thread::sleep(Duration::from_millis(1150));
         listener.accept().unwrap();
         let back = Instant::now();

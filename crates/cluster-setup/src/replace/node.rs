@@ -1,5 +1,5 @@
-//! When a node may go, and how. One that is away gives its place to the new machine at once. A member stays beside the new
-//! machine until that has its data, so no mirror is degraded and no vote is missing.
+//! Decides whether a node may be replaced, and how. A node that is away is replaced at once. A running member stays in the
+//! cluster until the new machine has its data, so no mirror is degraded and no vote is missing.
 
 use anyhow::Result;
 use cluster_conf::{ClusterNode, Conf};

@@ -11,7 +11,7 @@ use roxmltree::Node;
 use super::Xml;
 
 /// Begins a comment in the element of a node that is on its way out. The next word is the name of its successor.
-/// A comment cannot have two hyphens in a row, so the name has a star behind each one that another follows.
+/// XML forbids `--` in a comment, so `--` in the name is written as `-*-`.
 const SUCCESSOR: &str = " cluster-setup is replacing this node by ";
 /// Begins a comment in the element of a successor. The name of the former node follows, and the ids of its disks.
 const DISKS: &str = " cluster-setup takes over the disks of ";

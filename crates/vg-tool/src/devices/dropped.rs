@@ -1,5 +1,5 @@
-//! A `raid1` in which md has dropped the only leg that the cluster counts as in sync, and has kept one that vg-keeper has
-//! failed. Each request fails then, until a new table has the right leg.
+//! Handles a `raid1` that runs on the wrong leg. md has dropped the only leg that the cluster counts as in sync, and has
+//! kept a leg that vg-keeper has failed. Every request fails until a new table has the right leg.
 
 use lvm2_format::Vg;
 use lvm2_format::mirrored::Mirrored;

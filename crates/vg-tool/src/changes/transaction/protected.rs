@@ -16,7 +16,7 @@ pub fn check_change(opened: &mut Opened, new: &Vg) -> Result<()> {
     let old = opened.vg();
     let suffers = |lv: &&Lv| new.lvs.with_id(lv.id).is_none_or(|after| new.sectors(after) < old.sectors(lv));
     for (lv, refusal) in refusals(opened, &old, &Vec::from_iter(old.lvs.iter().filter(suffers)))? {
-        // A half can be made again, and an enrolled domain never loses its last one that is in sync.
+        // Halves of a guest's mirror are exempt: a half can be rebuilt, and an enrolled domain keeps its last half in sync.
         if !guest_md::is_half(opened, lv)? {
             return Err(refusal);
         }
