@@ -135,13 +135,15 @@ last_flush() {
 forced_zeros() {
     a_volume data node2 node3
     on node1 'vg-tool lvchange -an vg/data; vg-tool lvchange -aey vg/data'
-    "$LAB" kill node3
+    touch "$(flaws node3)/dead"
     runs_alone
     spoil node2 data "$sector"
-    fails_to_read data "$sector"
+    # The kernel logs only ten failed requests in five seconds, and these come first.
+    on node1 "for read in \$(seq 25); do dd if=$(disk node3) of=/dev/null count=1 iflag=direct status=none; done 2>/dev/null
+        ! dd if=/dev/vg/data of=/dev/null skip=$((sector / 512)) count=1 iflag=direct status=none"
     finds 'unreadable vg/data'
     vg lvchange -y --zero-unreadable --force vg/data
-    all_hosts_run
+    revive_disk node3
     has_legs data node2 node3
     has_pattern data "$sector" node2 node3
     is_removed data

@@ -85,6 +85,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         events: Events::default(),
         has_lost_cache,
     };
+    daemon.watched.sectors.begin_trace();
     let mut throttle = Throttle::new();
     loop {
         // Arm the poll before the round, so that a device-mapper event during the round also ends the wait below.

@@ -68,6 +68,7 @@ pub use kernel_log::Failure;
 pub use load::Load;
 pub use mirrors::decide as legs;
 use nines_cli::{Exit, No};
+pub use sectors::failed_read;
 
 /// Keep the copies of this host's domains, and record which ones are current.
 ///

@@ -6,6 +6,7 @@
 //! pass     lets that one read fail, if no copy has its bytes
 //! scan     reads what a resync has stopped at, and recorded sectors    (a thread for each gate)
 //! reported finds those that have passed the gate, in the kernel's log
+//! trace    finds them when the log is too full
 //! idle     keeps such a one from failing other requests, in a volume that was converted
 //! behind   reads and writes past a gate
 //! ```
@@ -17,6 +18,7 @@ mod pass;
 mod reported;
 mod rescue;
 mod scan;
+mod trace;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -43,6 +45,8 @@ pub use pass::finish_earlier;
 use reported::Reported;
 use rescue::{Others, Outcome, Rescue};
 use scan::Scans;
+use trace::Trace;
+pub use trace::failed_read;
 
 /// A rescue that takes longer is called off, so that the guest can go on with another copy.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -58,6 +62,7 @@ pub struct Sectors {
     pub scans: Scans,
     idle: IdleGates,
     kernel: KernelLog,
+    trace: Trace,
     /// The ranges that the kernel has reported while a scan of their volume ran, by the id of the gate.
     reported: BTreeMap<String, Vec<Range<u64>>>,
     /// How many pages of each copy were written again, and since when.
@@ -78,6 +83,16 @@ struct Running {
 }
 
 impl Sectors {
+    /// Has the kernel trace failed reads from now on.
+    pub fn begin_trace(&mut self) {
+        match Trace::begin() {
+            Ok(trace) => self.trace = trace,
+            Err(error) => {
+                log(format_args!("cannot trace failed reads, so only the kernel's log tells of them: {error}"));
+            }
+        }
+    }
+
     /// Begins to examine a gate that has failed. `suspects` are the ranges of bytes to read, if they are known.
     pub fn rescue(
         &mut self,
@@ -104,7 +119,8 @@ impl Sectors {
 
     /// Reads the places at which the kernel has reported a bad sector of a last copy, so that they are recorded.
     pub fn follow_kernel(&mut self, control: &Control, known: &Known, gates: &Gates) -> io::Result<()> {
-        let news = Vec::from_iter(self.kernel.news().iter().filter_map(|line| Reported::of(line)));
+        let mut news = Vec::from_iter(self.kernel.news().iter().filter_map(|line| Reported::of(line)));
+        news.extend(self.trace.news().into_iter().map(Reported::on_any_disk));
         let mut earlier = std::mem::take(&mut self.reported);
         let has_any = !news.is_empty() || !earlier.is_empty();
         for (id, seen) in gates.iter().filter(|(id, _)| has_any && others(known, gates, id) == Others::None) {

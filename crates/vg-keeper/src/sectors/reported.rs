@@ -1,5 +1,5 @@
 //! The bad sectors that disks report as such. A medium error passes every gate (Linux, `blk_path_error`). A mirror then
-//! mends the sector itself, but for a last copy the guest gets the error, and only the kernel's log tells.
+//! mends the sector itself, but for a last copy the guest gets the error, and only the kernel's log and its trace tell.
 
 use std::fs;
 use std::ops::Range;
@@ -16,8 +16,8 @@ const REQUEST: u64 = 4 << 20;
 /// A read that has failed.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Reported {
-    /// The whole disk's name in sysfs.
-    disk: String,
+    /// The whole disk's name in sysfs. `None`: it may be any disk. To read a sound one there costs little.
+    disk: Option<String>,
     sector: u64,
 }
 
@@ -25,9 +25,15 @@ impl Reported {
     /// The read that this line of the kernel's log tells of, if its error has passed the gates.
     pub fn of(line: &str) -> Option<Self> {
         match Failure::parse(line)? {
-            Failure { device, request: Request::Read(sector), passes: true } => Some(Self { disk: device, sector }),
+            Failure { device, request: Request::Read(sector), passes: true } => {
+                Some(Self { disk: Some(device), sector })
+            }
             _ => None,
         }
+    }
+
+    pub const fn on_any_disk(sector: u64) -> Self {
+        Self { disk: None, sector }
     }
 
     /// The bytes of the gate's volume in which the bad sector lies. `None`: it is not in a linear part of that volume.
@@ -50,7 +56,7 @@ impl Reported {
         }
         let member = |member: &Path| self.on(&member.join("block"))?.checked_sub(number(&member.join("offset"))?);
         let in_array = || transport::folder::entries(folder.join("md")).find_map(|entry| member(&entry));
-        folder.ends_with(&self.disk).then_some(self.sector).or_else(in_array)
+        in_array().or_else(|| self.disk.as_ref().is_none_or(|disk| folder.ends_with(disk)).then_some(self.sector))
     }
 }
 
@@ -67,7 +73,8 @@ mod tests {
             fs::write(path(folder).join(file), text).unwrap();
         }
         std::os::unix::fs::symlink(path("sda/sda3"), path("md3/md/dev-sda3/block")).unwrap();
-        let on_array = |disk: &str, sector| Reported { disk: disk.into(), sector }.on(&path("md3"));
+        let on_array = |disk: &str, sector| Reported { disk: Some(disk.into()), sector }.on(&path("md3"));
         assert_eq!([on_array("sda", 1234), on_array("sda", 1100), on_array("sdb", 1234)], [Some(34), None, None]);
+        assert_eq!(Reported::on_any_disk(1234).on(&path("md3")), Some(34));
     }
 }
