@@ -36,7 +36,8 @@ use crate::stalls::Stalls;
 use crate::trouble::Trouble;
 use loss::{Loss, Written};
 
-/// The number of the last line of the kernel's log that was dealt with. The next vg-keeper goes on there.
+/// The number of the last line of the kernel's log that was read, and then the devices whose failures are not recorded yet.
+/// The next vg-keeper goes on there.
 const POSITION: &str = "/run/vg-keeper/log-position";
 /// For how long the check tells of the last failed flush.
 const TOLD: Duration = Duration::from_secs(86_400);
@@ -78,8 +79,10 @@ struct Pending {
 struct Flushes {
     socket: Option<PathBuf>,
     log: KernelLog,
-    /// The number of the last line that was read, and of the one in [`POSITION`].
-    position: (Option<u64>, Option<u64>),
+    /// The number of the last line that was read.
+    position: Option<u64>,
+    /// What [`POSITION`] has.
+    saved: String,
     /// By the name of the device.
     failed: BTreeMap<String, Pending>,
     has_changed: Arc<AtomicBool>,
@@ -89,18 +92,20 @@ struct Flushes {
 impl Flushes {
     /// The first vg-keeper of a boot skips the lines so far: their devices may be others by now.
     fn find_position(&mut self) {
-        self.position.1 = fs::read_to_string(POSITION).ok().and_then(|text| text.parse().ok());
+        self.saved = fs::read_to_string(POSITION).unwrap_or_default();
+        let mut words = self.saved.split(' ');
         let batches = std::iter::from_fn(|| self.log.news().pop());
-        self.position.0 = self.position.1.or_else(|| number(&batches.last()?));
+        self.position = words.next().and_then(|word| word.parse().ok()).or_else(|| number(&batches.last()?));
+        self.failed = words.map(|device| (device.to_owned(), Pending::default())).collect();
     }
 
     fn look(&mut self) {
-        let mut has_news = self.position.1.is_none() || !self.failed.is_empty();
+        let mut has_news = self.saved.is_empty() || !self.failed.is_empty();
         for line in self.log.news() {
-            if number(&line) <= self.position.0 {
+            if number(&line) <= self.position {
                 continue;
             }
-            self.position.0 = number(&line);
+            self.position = number(&line);
             // A remote disk keeps its cache when only the connection fails. Its own host sees its other errors.
             let failure = Failure::parse(&line).filter(|failure| failure.request == Request::Flush);
             if let Some(Failure { device, .. }) = failure.filter(|it| it.passes || remote(&it.device).is_none()) {
@@ -119,10 +124,12 @@ impl Flushes {
         });
         self.failed = failed;
         self.trouble.report("a failed flush is not recorded yet: ", &errors.join("; "));
-        if let Some(position) = self.position.0.filter(|_| has_news && self.failed.is_empty()) {
+        let Some(position) = self.position.filter(|_| has_news) else { return };
+        let text = self.failed.keys().fold(position.to_string(), |text, device| text + " " + device);
+        if text != self.saved {
             // Without the file, the next vg-keeper misses what happens before its start.
-            let _ = create(POSITION).and_then(|()| fs::write(POSITION, position.to_string()));
-            self.position.1 = Some(position);
+            let _ = create(POSITION).and_then(|()| fs::write(POSITION, &text));
+            self.saved = text;
         }
     }
 
@@ -137,15 +144,17 @@ impl Flushes {
         loss.members = members.map(|member| member.name).collect();
         let domains = BTreeSet::from_iter(locks.iter().filter_map(domain_lock::held).map(|(domain, _)| domain));
         let records = entries.iter().filter(|entry| entry.key.starts_with(keys::COPIES)).flat_map(Entry::read);
-        let records = Vec::from_iter(records.filter(|entry| domains.contains(&*entry.domain)));
+        let records = Vec::from_iter(records);
+        let running = Vec::from_iter(records.iter().filter(|entry| domains.contains(&*entry.domain)));
         // The last flush of a migration comes just before the volume is parked, and then only its domain has a lock.
         let granted = locks.iter().filter(|lock| !lock.granted.is_empty()).map(|lock| &lock.resource);
         let used =
-            BTreeSet::from_iter(granted.chain(records.iter().flat_map(|it| &it.record.singles).map(|it| &it.id)));
-        let mirrors = entries.iter().filter_map(|entry| Stored::read(entry)?.ok());
-        let mirrors = Vec::from_iter(mirrors.filter(|stored| used.contains(&stored.id)));
-        loss.written = written.get_or_insert_with(|| loss.written_now(&mirrors, &records)).clone();
-        // A dead disk gets no more writes, so its legs are dropped with all their bits. They need no full resync.
+            BTreeSet::from_iter(granted.chain(running.iter().flat_map(|it| &it.record.singles).map(|it| &it.id)));
+        let mirrors = Vec::from_iter(entries.iter().filter_map(|entry| Stored::read(entry)?.ok()));
+        let active = Vec::from_iter(mirrors.iter().filter(|stored| used.contains(&stored.id)));
+        // What was in use at the first look has lost writes, also if it has stopped since.
+        loss.written = written.get_or_insert_with(|| loss.written_now(&active, &running)).clone();
+        // A dead disk gets no more writes, so most of its legs are dropped with all their bits, and need no full resync.
         if !device.starts_with("dm-") && remote(device).is_none() && !answers(&path) {
             return Ok(false);
         }
