@@ -25,7 +25,8 @@ const AGAIN: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub enum Done {
     /// The result of writing cluster.conf. `Err` says why the write failed. `Ok` means that the file is written; its
-    /// text names problems with the addresses or the key, and is empty if there are none.
+    /// text names problems with the addresses or the key, and is empty if there are none. It comes again whenever
+    /// these problems change.
     Stored { version: u32, result: Result<String, String> },
     /// The addresses of the nodes whose names could be looked up.
     Found { conf: Box<Conf>, addresses: Vec<(NodeId, Choices)> },
@@ -99,6 +100,8 @@ impl Writer {
     fn run(self, mut open: Option<Box<Conf>>) {
         let read = || cluster_conf::file::read(&self.path).ok();
         let mut in_force = read();
+        // The version and the text that were written last, and the problems that were told with them.
+        let mut stored = None;
         loop {
             let parsed = |text: &str| Conf::parse("cluster.conf", text).ok().map(Box::new);
             let mut unknown = String::new();
@@ -113,14 +116,21 @@ impl Writer {
                     let result = result.map_err(|error| format!("{}: {error}", self.path.display()));
                     in_force = read();
                     self.is_edited.store(false, Ordering::Relaxed);
-                    let wrong = [unknown, self.no_key(&text)];
-                    let wrong = wrong.into_iter().filter(|wrong| !wrong.is_empty()).collect::<Vec<_>>().join("; ");
+                    let wrong = self.problems(unknown, &text);
+                    stored = result.is_ok().then(|| (version, text, wrong.clone()));
                     self.tell(Done::Stored { version, result: result.map(|()| wrong) });
                 }
                 Ok(Job::Find(text)) => open = look(parsed(&text)),
                 Err(RecvTimeoutError::Timeout) => {
                     self.is_edited.store(read().is_some_and(|now| Some(now) != in_force), Ordering::Relaxed);
                     open = look(open);
+                    if let Some((version, text, told)) = stored.as_mut().filter(|(.., told)| !told.is_empty()) {
+                        let wrong = self.problems(unknown, text);
+                        if wrong != *told {
+                            told.clone_from(&wrong);
+                            self.tell(Done::Stored { version: *version, result: Ok(wrong) });
+                        }
+                    }
                 }
                 Err(RecvTimeoutError::Disconnected) => return,
             }
@@ -131,6 +141,11 @@ impl Writer {
         // The send fails only if the process is exiting.
         let _ = self.outbox.send(done);
         self.waker.wake();
+    }
+
+    /// What is wrong with the addresses, and with the key of the configuration `text`.
+    fn problems(&self, addresses: String, text: &str) -> String {
+        Vec::from_iter([addresses, self.no_key(text)].into_iter().filter(|wrong| !wrong.is_empty())).join("; ")
     }
 
     /// Checks the key file that cluster-join would use with the configuration `text`. If it cannot be read,
@@ -227,5 +242,20 @@ mod tests {
         let Done::Stored { result, .. } = file.done.recv().unwrap() else { panic!("not stored") };
         let wrong = result.unwrap();
         assert!(wrong.starts_with("cluster-join will not start again: /no/such/key: No such file: copy it"), "{wrong}");
+    }
+
+    #[test]
+    fn a_problem_is_withdrawn_when_its_cause_has_gone() {
+        let directory = tempfile::tempdir().unwrap();
+        let key = directory.path().join("key");
+        let file = ConfFile::start(&directory.path().join("cluster.conf"), NodeId(1), Some(key.clone()), None).unwrap();
+        let mut results = std::iter::from_fn(|| file.done.recv_timeout(3 * AGAIN).ok()).filter_map(|done| match done {
+            Done::Stored { version, result } => Some((version, result.unwrap().is_empty())),
+            Done::Found { .. } => None,
+        });
+        file.store(3, Conf::plain("c", vec![ClusterNode::plain(NodeId(1), "127.0.0.1")]).text);
+        assert_eq!(results.next(), Some((3, false)));
+        write(&key, &[7; 64], 0o600).unwrap();
+        assert_eq!(results.next(), Some((3, true)));
     }
 }

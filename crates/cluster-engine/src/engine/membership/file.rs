@@ -47,7 +47,9 @@ impl Membership {
         version: u32,
         result: Result<String, String>,
     ) -> (Option<Action>, Option<Stored>) {
-        if self.writing != Some(version) {
+        // The file's problems have changed since it was written.
+        let is_again = self.writing.is_none() && self.file.0 == version && result.is_ok();
+        if self.writing != Some(version) && !is_again {
             return (None, None);
         }
         self.writing = None;
