@@ -166,6 +166,28 @@ fn stale_node_returns(late_ends: bool) {
     assert!(matches!(found, Value::Key { entry: Some(entry), .. } if entry.value == "alone"));
 }
 
+/// A leader sends an entry before it has written it. Both hosts lose power then, while the other one is catching up.
+#[test]
+fn a_node_without_a_vote_elects_its_peer_although_its_own_log_is_longer() {
+    let mut world = pair(true);
+    let leader = world.leader().unwrap();
+    let (other, written) = (3 - leader, world.hosts[&leader].log.clone());
+    let before = world.hosts[&other].log.len();
+    world.post(leader, 5, 1, world::lock("unwritten", true));
+    world.unplug_after_sending(leader);
+    assert!(world.hosts[&other].log.len() > before, "the entry has arrived");
+    world.crash(1);
+    world.crash(2);
+    world.mend();
+    world.hosts.get_mut(&leader).unwrap().log = written;
+    world.hosts.get_mut(&other).unwrap().identity.as_mut().unwrap().catching_up = true;
+    world.start(1);
+    world.start(2);
+    world.quorate(&[1, 2]);
+    assert!(world.jobs.is_empty());
+    lock(&mut world, other, "unwritten").unwrap();
+}
+
 #[test]
 fn a_peer_that_is_heard_again_before_it_was_fenced_is_a_member_as_before() {
     let mut world = pair(true);
