@@ -17,6 +17,7 @@ snapshot
 growth
 refresh
 killed
+worn_bitmap
 END
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/guests.sh"
@@ -129,6 +130,21 @@ killed() {
         takes_writes node1
         heals node1
     done
+}
+
+# The leg takes vg-tool's trial, but not the kernel's write of the bitmap.
+end_worn_sector() { rm "$(flaws node1)"/worn-*; }
+worn_bitmap() {
+    fault=worn_sector
+    a_fresh_volume 'vg-tool lvchange -an vg/data'
+    spoil node1 data_rmeta_1 4096
+    mv "$(flaws node1)"/bad-* "$(flaws node1)/worn-$(cat "$tmp/byte")"
+    struck=$(date +%s)
+    on node1 'vg-tool lvchange -aey vg/data' >"$tmp/command.log" 2>&1 || fail "$(cat "$tmp/command.log")"
+    printf '    the volume '
+    takes_writes node1
+    has_legs data old:node1 node2
+    heals node1
 }
 
 run_steps

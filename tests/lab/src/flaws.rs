@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! bad-N   the sector at byte N cannot be read. A write to it removes the file, as a disk replaces the sector
+//! worn-N  the sector at byte N cannot be written
 //! lost-N  the next write to the sector at byte N gets no further than the cache. The file is then renamed to:
 //! flush   the next flushes fail, as many as the file says. The last one removes it
 //! slow    each request takes as many milliseconds as the file says
@@ -130,12 +131,12 @@ fn lose(folder: &Path, offset: u64, data: &mut [u8]) -> Result<()> {
 }
 
 fn fails(folder: &Path, kind: u64, bytes: Range<u64>) -> bool {
-    let mut bad = flaws(folder, "bad-", bytes);
+    let mut bad = flaws(folder, "bad-", bytes.clone());
     if folder.join("dead").exists() || ![READ, FLUSH].contains(&kind) && folder.join("frozen").exists() {
         return true;
     }
     if kind == WRITE || kind == ZEROS {
-        return bad.any(|(file, _)| fs::remove_file(file).is_err());
+        return flaws(folder, "worn-", bytes).next().is_some() || bad.any(|(file, _)| fs::remove_file(file).is_err());
     }
     kind == READ && bad.next().is_some() || kind == FLUSH && counts_down(&folder.join("flush"))
 }

@@ -231,6 +231,10 @@ impl Mapper for Kernel {
         self.patience.take_lost_leg()
     }
 
+    fn has_failed_a_start(&self, id: &str) -> bool {
+        self.patience.has_failed(id)
+    }
+
     fn state(&self, uuid: &str) -> io::Result<Vec<Target>> {
         self.control.table(By::Uuid(uuid), true)
     }

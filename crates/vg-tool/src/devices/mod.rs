@@ -104,6 +104,11 @@ pub trait Mapper {
         false
     }
 
+    /// Whether this command has given up such a table because of the part with this id.
+    fn has_failed_a_start(&self, _id: &str) -> bool {
+        false
+    }
+
     fn usage(&self, uuid: &str) -> io::Result<Option<Usage>> {
         Ok(self.state(uuid)?.first().and_then(Usage::of))
     }

@@ -33,11 +33,14 @@ pub struct Patience {
     /// How long this command has waited for gates.
     waited: RefCell<Duration>,
     has_lost_leg: Cell<bool>,
+    /// The ids of the parts that have failed during the first table of a mirror.
+    failed: RefCell<Vec<String>>,
 }
 
 impl Patience {
     pub fn new(control: Arc<Control>) -> Self {
-        Self { control, stuck: RefCell::default(), waited: RefCell::default(), has_lost_leg: Cell::default() }
+        let (stuck, waited, has_lost_leg, failed) = Default::default();
+        Self { control, stuck, waited, has_lost_leg, failed }
     }
 
     pub fn is_waiting(&self, uuid: &str) -> bool {
@@ -62,7 +65,9 @@ impl Patience {
         if let Some(info) = self.legs_device(uuid)?.filter(|info| !info.live_table) {
             let has_failed = Cell::new(false);
             let result = self.call_while(uuid, call, || {
-                has_failed.set(self.fail_legs(&info.name, &[])? || has_failed.get());
+                let failed = self.fail_legs(&info.name, &[])?;
+                has_failed.set(!failed.is_empty() || has_failed.get());
+                self.failed.borrow_mut().extend(failed);
                 self.wait_for_group(uuid)
             });
             self.has_lost_leg.set(self.has_lost_leg.get() || has_failed.get());
@@ -75,6 +80,10 @@ impl Patience {
     /// Whether a leg has failed during the first table of a mirror, since this was last asked.
     pub fn take_lost_leg(&self) -> bool {
         self.has_lost_leg.take()
+    }
+
+    pub fn has_failed(&self, id: &str) -> bool {
+        self.failed.borrow().iter().any(|failed| failed == id)
     }
 
     /// Removes a device, without waiting for the legs of a mirror that nobody uses.
@@ -106,15 +115,15 @@ impl Patience {
     }
 
     /// Fails the gates whose disks have failed, among `known` and those of the mirror whose legs the device `name` combines.
-    /// No guest may be using it, so that only md's own requests wait there. Returns whether there were any.
-    fn fail_legs(&self, name: &str, known: &[Gate]) -> io::Result<bool> {
+    /// No guest may be using it, so that only md's own requests wait there. Returns their ids.
+    fn fail_legs(&self, name: &str, known: &[Gate]) -> io::Result<Vec<String>> {
         let volume = name.strip_suffix(LEGS).and_then(split_dm_name);
         let parts = self.control.list()?.into_iter().filter(|part| volume.is_some() && mirror_of(&part.name) == volume);
         let ids = Vec::from_iter(parts.filter_map(|part| Some(part.uuid?.strip_prefix("LVM-")?.to_owned())));
         let is_leg = |gate: &Gate| ids.contains(&gate.id) || known.iter().any(|known| known.id == gate.id);
         let failed = Vec::from_iter(Gate::all(&self.control)?.into_iter().filter(|gate| gate.failed && is_leg(gate)));
         failed.iter().try_for_each(|gate| gate.fail(&self.control))?;
-        Ok(!failed.is_empty())
+        Ok(failed.into_iter().map(|gate| gate.id).collect())
     }
 
     /// Spends patience if any gate of the device's group waits. A table that is only being loaded has nothing below it yet.

@@ -25,7 +25,7 @@ const LONG: u64 = 1 << 30;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unfit {
-    /// Its superblock cannot be read or written. It counts as missing.
+    /// Its superblock or its bitmap cannot be read or written. It counts as missing.
     Failing,
     Unwritable,
     Slow,
@@ -142,7 +142,9 @@ impl Activation<'_> {
             doubtful.extend(own);
         }
         let is_unwritable = doubtful.into_iter().any(|disk| unwritable::is_it(vg, disk));
-        is_unwritable.then_some(Unfit::Unwritable).or(written.is_err().then_some(Unfit::Failing))
+        // The kernel also writes the bitmap, which lies behind that block.
+        let has_failed = written.is_err() || leg.parts().any(|part| self.mapper.has_failed_a_start(&vg.id_of(part)));
+        is_unwritable.then_some(Unfit::Unwritable).or(has_failed.then_some(Unfit::Failing))
     }
 
     /// A start has failed before the volume got any request. If that is because its source has just failed, a leg that was
