@@ -141,16 +141,19 @@ impl<'a> Record<'a> {
     }
 
     /// Notes that the leg `index` is about to get bytes past md, so that no bitmap has a bit for them. Each other leg gets
-    /// a full resync, unless it is in sync and `in_reach`. A leg that is `in_table` has to leave it for that.
+    /// a full resync, unless it is in sync and `in_reach`. If `index` is stale, it gets that resync itself. A leg that is
+    /// `in_table` has to leave it for that.
     ///
     /// # Errors
     /// The record was not written.
     pub fn note_bypass(&mut self, index: usize, in_reach: &[bool], in_table: &[bool]) -> Result<()> {
         let (before, mut leaving) = (self.mirror.clone(), Vec::new());
-        for (other, leg) in self.mirror.legs.iter_mut().enumerate().filter(|_| before.legs[index].copy.is_in_sync()) {
-            if other != index && !(leg.copy.is_in_sync() && in_reach[other]) {
+        let is_source = before.legs[index].copy.is_in_sync();
+        for (other, leg) in self.mirror.legs.iter_mut().enumerate() {
+            let is_apart = other != index && !(leg.copy.is_in_sync() && in_reach[other]);
+            if is_source && is_apart || !is_source && other == index {
                 leaving.extend(in_table[other].then(|| leg.copy.id.clone()));
-                leg.mark(false, now(), "bad sectors of another leg were given up");
+                leg.mark(false, now(), "bad sectors of a leg were given up");
                 (leg.rebuild, self.mirror.log_is_old) = (true, true);
             }
         }
