@@ -25,7 +25,7 @@ use crate::changes::lv::erase::{self, Erased};
 use crate::changes::mirror::hosts;
 use crate::changes::opened::Opened;
 use crate::changes::session::Session;
-use crate::changes::transaction::{Change, change_group};
+use crate::changes::transaction::{Change, change_group, protected};
 use crate::changes::{in_use, ranges};
 use crate::cluster::legs::Record;
 use crate::cluster::lock::resizing;
@@ -94,7 +94,10 @@ fn resize(session: &Session, request: &Request, direction: Direction) -> Result<
             if let Some(cluster) = &mut opened.cluster {
                 cluster.check_exclusive(&vg, lv)?;
             }
-            Ok((Change::Nothing, (lock, first_plan(opened)?)))
+            let plan = first_plan(opened)?;
+            // The file system shrinks before the volume does.
+            protected::check_change(opened, &plan.vg)?;
+            Ok((Change::Nothing, (lock, plan)))
         })?;
         with_file_system(session, request, &plan)
     } else {
