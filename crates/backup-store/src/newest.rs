@@ -80,9 +80,18 @@ impl Catalog {
         if let Some(it) = future.last() {
             log(format_args!("{} is passed over, because {} is in the future", it.label(), clean(&it.short_time())));
         }
+        // Without the record, the host's backup tells which one was the last. Or one rotten snapshot would stop all guests.
+        let is_vouched = record.time.is_none() && last.id.get(..8).is_some_and(|id| self.witnessed(id).is_some());
         // The record lacks a backup that ended without a majority, so it decides only about unknown snapshots.
         let may_be_later = |id: &&String| match self.witnessed(id) {
             Some((serial, guest, name)) => serial >= last.serial() && is_meant(Some(name), Some(guest)),
+            None if is_vouched => {
+                log(format_args!(
+                    "restic cannot read the snapshot {id}; a backup of a host names {} as the newest",
+                    last.label()
+                ));
+                false
+            }
             None => record.time != Some(began),
         };
         let later = later.into_iter().max_by_key(|it| it.seconds()).map(Objection::Later);

@@ -167,6 +167,7 @@ fn an_unreadable_snapshot_objects_unless_it_is_known_to_be_no_later_backup() {
     assert!(objects("last=0badf11e:6:g:shop", None) && objects("last=0badf11e:6:h:web", None));
     assert!(objects("last=0badf11e:6:g:web", Some(100)), "that backup was not recorded");
     assert!(!objects("last=0badf11e:6:h:db", None) && !objects("last=0badf11e:4:g:web", None));
+    assert!(!objects("last=00000000:5:g:web", None) && objects("last=00000000:5:g:web", Some(200)));
     assert_eq!(catalog(&[(2020, "guest=g,serial=5")]).witness("g").unwrap(), "--tag=last=00000000:5:g:web");
 }
 
