@@ -63,7 +63,7 @@ types newer
 
 echo 'the check of an older backup does not verify the newest one'
 edit xen/backups/db 'del(.verified)'
-domu-restore --restic --check "db@$(newest db)"
+domu-restore --restic --check "db@$(newest db)" db
 equal 'when it was verified' "$(key xen/backups/db | jq .verified)" null
 
 echo 'the last snapshot of db rots'
@@ -89,3 +89,5 @@ cmp web vg/vg/web
 equal 'the volumes' "$(volumes)" vg/web
 sed -n 's/.*, type: //p' err | sh -e
 cmp newer vg/vg/db
+fails 1 sh /var/lib/domu-backup/restore-all
+says 'web: exists, and is not restored'

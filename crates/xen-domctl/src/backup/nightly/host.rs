@@ -21,7 +21,10 @@ use crate::backup::{quoted, records, to_restic};
 use crate::enrolled::rules::typed;
 
 const FILES: &str = "/etc/cluster /etc/hosts /etc/lvm/lvm.conf /etc/lvm/backup /etc/network /etc/xen";
-/// The end of the script `restore-all`, which goes on after a domain that is refused.
+/// The beginning of the script `restore-all`. domu-restore refuses a name that is taken.
+const TAKEN: &str =
+    r#"do [ ! -e "/etc/xen/$name.cfg" ] || { echo "$name: exists, and is not restored" >&2; status=1; }; done"#;
+/// The end of that script, which goes on after a domain that is refused.
 const VERDICT: &str =
     r#"do [ -e "/etc/xen/$name.cfg" ] || { echo "$name: is not restored" >&2; status=1; }; done; exit $status"#;
 
@@ -42,7 +45,10 @@ pub fn save(work: &Work<'_>, restic: &Restic<'_>, settings: &Settings) -> anyhow
             format!("{remark}{}\n", restore_line(&owner.id, (name, renamed), enrolment(name)))
         };
         let names = String::from_iter(expected.iter().map(|name| format!(" {}", quoted(name))));
-        format!("{}status=0; for name in{names}; {VERDICT}\n", String::from_iter(expected.iter().map(line)))
+        format!(
+            "status=0; for name in{names}; {TAKEN}\n{}for name in{names}; {VERDICT}\n",
+            String::from_iter(expected.iter().map(line))
+        )
     };
     let [script_file, rules_file, stamp_file, archive] =
         ["restore-all", "settings", "saved", "host.tar"].map(|name| Path::new(MEMORY).join(name));
@@ -107,16 +113,18 @@ fn restore_line(cluster: &str, (name, renamed): (&str, Option<&str>), enrolment:
     let backup = renamed.map_or_else(|| name.clone(), |guest| format!("--keep-mac {}", quoted(guest)));
     let restore = format!("domu-restore --restic --cluster {} {backup} {name}", quoted(cluster));
     let Some(enrolment) = enrolment else { return restore };
-    let then = if enrolment.state == Wanted::Stopped { "# it was stopped; this starts it:" } else { "&&" };
-    let mut words = vec![format!("{restore} {then} xen-domctl enroll {name}")];
+    let mut words = vec![format!("xen-domctl enroll {name}")];
     words.extend(typed(enrolment).unwrap_or_default().split_whitespace().map(quoted));
-    words.join(" ")
+    match (enrolment.state, words.join(" ")) {
+        (Wanted::Stopped, enroll) => format!("{restore} # it was stopped; this starts it: {enroll}"),
+        (_, enroll) => format!("{restore} && {{ {enroll} || status=1; }}"),
+    }
 }
 
 #[test]
 fn the_script_keeps_the_rules_as_text_and_starts_no_stopped_domain() {
     let up = Enrolment { class: 1, delay: 120, apart: vec!["it's$(x)".into()], ..Enrolment::default() };
-    let line = r"domu-restore --restic --cluster c1 a a && xen-domctl enroll a --apart 'it'\''s$(x)' --class 1";
+    let line = r"domu-restore --restic --cluster c1 a a && { xen-domctl enroll a --apart 'it'\''s$(x)' --class 1 || status=1; }";
     assert_eq!(restore_line("c1", ("a", None), Some(&up)), line);
     assert!(restore_line("c1", ("a", None), Some(&Enrolment { state: Wanted::Stopped, ..up })).contains(" a a # "));
 }
