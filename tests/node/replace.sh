@@ -72,11 +72,13 @@ case $old in
     witness) command='cluster-setup replace --write node3 node4' goes=node3 ;;
 esac
 [ "$meanwhile" != reboot ] || goes_off 3
+[ "$meanwhile" != pair ] || on 2 'truncate -s 1M /var/lib/scratch; echo 7 7 eth1 /var/lib/scratch >>/etc/cluster/exports'
 [ "$meanwhile" != stuck ] || on 4 ': >/run/no-repair'
 
 moves_the_disk() { : >"$tmp/machine2/disks" && on 4 'plug-disk 2' && command='cluster-setup replace --write node2 192.0.2.4:/dev/sd2'; }
 case $new:$old in
     spare:*) moves_the_disk ;;
+    copied:*) moves_the_disk && on 4 'hostnamectl hostname node2' && on 1 'tar -C /etc/cluster -c cluster.conf cluster.key' | on 4 'tar -C /etc/cluster -x' && successor=node2 ;;
     same:dead) installs 2 node2 && on 2 ': >/etc/old-kernel' ;;
 esac
 [ "$new" != same ] || command='cluster-setup replace --write node2 node2:/dev/sd2' successor=node2
@@ -142,7 +144,7 @@ for action in $(echo "$advice" | tr ',-' ' _' | sed 's/^_$//'); do
         give_up) does 1 'vg-tool lv' ;;
         kernel) does 2 'apt-get update' ;;
         rename) does 4 hostnamectl && successor=node2 ;;
-        erase) does 2 'systemctl stop' ;;
+        erase) does "$([ "$new" = copied ] && echo 4 || echo 2)" 'systemctl stop' ;;
         add) says 'cluster-setup add' && command="cluster-setup add${said#*cluster-setup add}" ;;
         off) says 'Switch it off' && switches_off 2 ;;
         boot) says 'bring it back, in node2' && comes_back 2 ;;
@@ -199,6 +201,7 @@ after=$(on 1 'cluster-conf show')
 [ "$old" != removed ] || after=$(echo "$after" | sed "/<watchdog/d; s/ post_join_delay=\"[0-9]*\"//")
 others() { echo "$1" | sed "1d; /<clusternode name=\"\(node2\|$goes\|node4\)\".*[^/]>/,/<\/clusternode>/d; /outlet-node2\|<!--\|<cman\/>/d; s/ username=\"second\"//"; }
 equal "the other nodes' settings" "$(others "$after")" "$(others "$before")"
+[ "$meanwhile" != pair ] || grep -m 1 '^node[0-9]: \|These exports' "$tmp/all.log" | grep -q ': e7.7$' || fail 'the other export is not named first'
 [ "$meanwhile" != admin ] || echo "$after" | grep -q 'username="second"' || fail "the second admin's change is lost"
 case $old:$new:$meanwhile in
     removed:*) ;;

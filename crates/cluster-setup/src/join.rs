@@ -45,6 +45,7 @@ pub fn steps(survey: &Survey, args: &Hosts, transport: Option<Transport>) -> Res
     plan.busy_host = survey.hosts[1..].iter().find(|host| host.facts.is_busy).map(|host| host.name.clone());
 
     connect(&mut plan, &hosts, survey.conf.as_ref().map_or(PORT, |conf| conf.port), transport)?;
+    routes::plan(&mut plan, &hosts, args.no_watchdog && !has_watchdog);
     // After the trials, because ssh follows the names.
     share_names(&mut plan, survey, &hosts);
     transport::prepare(&mut plan, &hosts, transport)?;
@@ -76,14 +77,13 @@ pub fn steps(survey: &Survey, args: &Hosts, transport: Option<Transport>) -> Res
     Ok((plan, conf))
 }
 
-/// Addresses and routes.
+/// Addresses, and the trials of the ways between them.
 fn connect(plan: &mut Plan, hosts: &[(&Host, &Links)], port: u16, transport: Transport) -> Result<()> {
     for (host, Links { card, address, .. }) in hosts.iter().filter(|(_, links)| links.is_unset) {
         host.shell.call(&["may_configure", card]).with_context(|| host.name.clone())?;
         let what = format!("give {card} the address {address}, in /etc/network/interfaces.d/fivenines");
         plan.step(host, what, &["set_address", card, &address.to_string()]);
     }
-    routes::plan(plan, hosts);
     trials::before_joining(plan, hosts, port, transport);
     Ok(())
 }

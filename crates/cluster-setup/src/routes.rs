@@ -71,7 +71,8 @@ pub fn follow_with_names(plan: &mut Plan, hosts: &[(&Host, &Links)]) {
 }
 
 /// Says what keeps a named witness at the storage addresses, although the way to it is another.
-pub fn plan(plan: &mut Plan, hosts: &[(&Host, &Links)]) {
+pub fn plan(plan: &mut Plan, hosts: &[(&Host, &Links)], is_without_watchdog: bool) {
+    let keep = if is_without_watchdog { " --no-watchdog" } else { "" };
     for (witness, own) in hosts.iter().filter(|(host, links)| host.is_witness && host.is_named && !links.is_altnet) {
         let name = &witness.name;
         for (host, links) in hosts {
@@ -82,7 +83,7 @@ pub fn plan(plan: &mut Plan, hosts: &[(&Host, &Links)]) {
             };
             plan.notes.push(format!(
                 "The vote of {name} depends on the storage address of {}, which may go with its link: {cure}. Then type: \
-                 cluster-setup add --write --witness {name}",
+                 cluster-setup add --write{keep} --witness {name}",
                 host.name
             ));
         }

@@ -76,6 +76,18 @@ pub fn against_devices(survey: &Survey, old: &ClusterNode, records: &Records) ->
     Ok(devices.filter(can_tell).find_map(complaint))
 }
 
+/// Whether the named machine, which has the name of `node` but has never joined, must count as new for its fence devices.
+pub fn is_another_machine(survey: &Survey, node: &ClusterNode, records: &Records) -> Result<bool> {
+    let Some(why) = against_devices(survey, node, records)? else { return Ok(false) };
+    require!(
+        !survey.named().facts.has_conf,
+        "{0}: has a copy of cluster.conf, but cannot keep the fence devices of {0} ({why}). Type there: \
+         systemctl stop fivenines.target; rm -f /etc/cluster/cluster.* /etc/cluster/exports",
+        node.name
+    );
+    Ok(true)
+}
+
 /// One card proves nothing, because it may have moved with the disk. An address that no maker has given out, such as a
 /// bridge's, changes with the installation, and counts only if there is no other.
 fn has_same_cards(former: &BTreeSet<String>, present: &str) -> bool {

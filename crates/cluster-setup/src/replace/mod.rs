@@ -78,7 +78,11 @@ fn look(survey: &mut Survey, args: &Replacement, records: &Records) -> Result<St
     // A node that has never joined is the successor that an interrupted run has put into cluster.conf.
     let is_fresh = !new.facts.has_conf && !new.facts.has_log;
     new.is_new |= new.name == *name && is_fresh && records.state_of(name) != Some(MemberState::Absent);
-    let new = new.clone();
+    let mut new = new.clone();
+    if let Some(node) = old.as_ref().filter(|node| node.name == new.name && !new.is_new && !new.facts.has_log) {
+        new.is_new = kept::is_another_machine(survey, node, records)?;
+        survey.hosts.iter_mut().filter(|host| host.is_named).for_each(|host| host.is_new = new.is_new);
+    }
     // Each of two dead nodes would wait for the other one's replacement.
     let is_dead = |name: &String| !matches!(records.state_of(name), Some(MemberState::Member | MemberState::Held));
     let nodes = survey.conf.iter().flat_map(|conf| &conf.nodes).map(|node| node.name.clone());

@@ -1,6 +1,8 @@
 //! Decides whether a node may be replaced, and how. A node that is away is replaced at once. A running member stays in the
 //! cluster until the new machine has its data, so no mirror is degraded and no vote is missing.
 
+use std::collections::BTreeSet;
+
 use anyhow::Result;
 use cluster_conf::{ClusterNode, Conf};
 use nines_cli::No;
@@ -77,6 +79,15 @@ pub fn retire(plan: &mut Plan, survey: &Survey, old: &ClusterNode, conf: &mut Co
     };
     if !host.is_witness {
         plan.step(host, "begin a maintenance, and wait until its guests have moved", &["empty_host", name]);
+    }
+    let is_moved =
+        |address: &str| host.facts.labels().any(|(at, id)| at == address && survey.old_disks.iter().any(|it| it == id));
+    let others = BTreeSet::from_iter(host.facts.exports().map(|(address, _)| address).filter(|it| !is_moved(it)));
+    if !others.is_empty() {
+        let others = Vec::from_iter(others).join(" ");
+        plan.losses.push(format!(
+            "These exports of {name} are in no clustered group, and end with it. Their data stays there: {others}"
+        ));
     }
     let groups = host.facts.groups.iter().filter(|group| group.is_clustered()).map(|group| group.vg_name.as_str());
     plan.step(host, "cluster-leave --remove, and switch its units off", &["retire", &Vec::from_iter(groups).join(" ")]);
