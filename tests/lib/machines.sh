@@ -16,11 +16,16 @@ for card in eth0 eth1; do ip -n "$(ns switch)" link add "$card" up type bridge; 
 # on NUMBER COMMAND
 on() { on-machine "$@"; }
 
-# a_machine NUMBER: it is called nodeN, and has 192.0.2.N on eth0 and 10.0.0.N on eth1. Its blank disk is /dev/sdN.
-a_machine() {
+# a_disk NUMBER: plug-disk gives it to a machine.
+a_disk() {
     truncate -s 64M "$tmp/disk$1"
     ln -s "$(losetup -f --show "$tmp/disk$1")" "$tmp/disks/$1"
     cleanup "losetup -d $(readlink "$tmp/disks/$1")"
+}
+
+# a_machine NUMBER: it is called nodeN, and has 192.0.2.N on eth0 and 10.0.0.N on eth1. Its blank disk is /dev/sdN.
+a_machine() {
+    a_disk "$1"
     mkdir "$tmp/machine$1"
     echo "$1" >"$tmp/machine$1/disks"
     echo "00005e00531$1" >"$tmp/machine$1/mac"

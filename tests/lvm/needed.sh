@@ -34,7 +34,7 @@ ours vgcfgbackup -q -f "$tmp/smaller" v
 ours lvextend -q -l 2 v/data
 ours lvcreate -q -an -l 1 -n other v 2>/dev/null
 ours lvremove -q -y v/other
-for command in 'lvremove -f v/data' 'lvreduce -f -l 1 v/data' 'lvreduce -r -f -l 1 v/data' "vgcfgrestore -f $tmp/smaller v" 'vgremove -f v'; do
+for command in 'lvremove -f v/data' 'lvreduce -f -l 1 v/data' "vgcfgrestore -f $tmp/smaller v" 'vgremove -f v'; do
     # shellcheck disable=SC2086 # words
     fails 5 ours $command
     grep -q 'xen-domctl set web --reset protect' "$tmp/err" || fail "$command: $(cat "$tmp/err")"

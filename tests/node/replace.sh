@@ -72,7 +72,10 @@ case $old in
     witness) command='cluster-setup replace --write node3 node4' goes=node3 ;;
 esac
 [ "$meanwhile" != reboot ] || goes_off 3
-[ "$meanwhile" != pair ] || on 2 'truncate -s 1M /var/lib/scratch; echo 7 7 eth1 /var/lib/scratch >>/etc/cluster/exports'
+if [ "$meanwhile" = pair ]; then
+    a_disk 9
+    on 2 'plug-disk 9; echo 7 7 eth1 /dev/disk/by-id/wwn-9 >>/etc/cluster/exports; systemctl try-reload-or-restart aoe-vblade'
+fi
 [ "$meanwhile" != stuck ] || on 4 ': >/run/no-repair'
 
 moves_the_disk() { : >"$tmp/machine2/disks" && on 4 'plug-disk 2' && command='cluster-setup replace --write node2 192.0.2.4:/dev/sd2'; }

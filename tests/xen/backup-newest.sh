@@ -63,7 +63,7 @@ types newer
 
 echo 'the check of an older backup does not verify the newest one'
 edit xen/backups/db 'del(.verified)'
-domu-restore --restic --check "db@$(newest db)" db
+domu-restore --restic --check "db@$(newest db)"
 equal 'when it was verified' "$(key xen/backups/db | jq .verified)" null
 
 echo 'the last snapshot of db rots'
