@@ -18,6 +18,7 @@ growth
 refresh
 killed
 worn_bitmap
+held_up
 END
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/guests.sh"
@@ -144,6 +145,23 @@ worn_bitmap() {
     printf '    the volume '
     takes_writes node1
     has_legs data old:node1 node2
+    heals node1
+}
+
+# A command stands still while the volume is suspended, as it does beside a slow disk.
+end_no_fault() { :; }
+held_up() {
+    fault=no_fault
+    a_fresh_volume :
+    call=$(on node1 'LD_PRELOAD=/run/volumes/calls.so vg-tool lvchange --refresh vg/data && grep -n -m 1 load /run/reaching && vg-tool lvremove -qq -y vg/data')
+    a_fresh_volume :
+    stops_before "${call%:*}" 'lvchange --refresh vg/data'
+    finds 'critical waits vg/data: .* for a vg-tool'
+    struck=$(date +%s)
+    on node1 'kill -CONT $(cat /run/command.pid)'
+    wait "$command"
+    printf '    the volume '
+    takes_writes node1
     heals node1
 }
 

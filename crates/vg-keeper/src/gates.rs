@@ -54,14 +54,16 @@ pub struct Watched {
     comparisons: Comparisons,
     pub sectors: Sectors,
     progress: Progress,
+    /// Since when each suspended mirror has been so, by its id.
+    suspended: BTreeMap<String, Duration>,
     stalls: Stalls,
     trouble: Trouble,
 }
 
 impl Watched {
     pub fn new(stalls: Stalls) -> Self {
-        let (volumes, located, groups_changed, comparisons, sectors, progress, trouble) = Default::default();
-        Self { volumes, located, groups_changed, comparisons, sectors, progress, stalls, trouble }
+        let (volumes, located, groups_changed, comparisons, sectors, progress, suspended, trouble) = Default::default();
+        Self { volumes, located, groups_changed, comparisons, sectors, progress, suspended, stalls, trouble }
     }
 
     /// Reads this host's gates and the last known superblocks of the copies behind them, by the id of the volume.
@@ -181,7 +183,15 @@ impl Watched {
             () => None,
         });
         let resyncs = self.progress.stalled(now).filter_map(|id| stall(Stalled::Resync, id, None));
-        self.stalls.tell("gates", disks.chain(resyncs));
+        // A parked volume has no legs, and waits for its guest.
+        let suspended = devices.iter().filter(|it| it.table.is_changing && !it.table.parts.is_empty());
+        self.suspended = suspended.map(|it| (it.id.clone(), *self.suspended.get(&it.id).unwrap_or(&now))).collect();
+        let disks = Vec::from_iter(disks);
+        let lasting = self.suspended.iter().filter(|(_, since)| now >= **since + STALLED);
+        let changes = lasting.filter_map(|(id, _)| stall(Stalled::Change, id, None));
+        // A disk that is waited for is the better explanation.
+        let changes = Vec::from_iter(changes.filter(|change| disks.iter().all(|it| it.volume != change.volume)));
+        self.stalls.tell("gates", disks.into_iter().chain(changes).chain(resyncs));
     }
 
     /// Reads or mends the recorded bad sectors. The cluster must just have been asked.

@@ -31,6 +31,8 @@ pub enum Stalled {
     Work,
     /// A disk has failed to flush its cache. The detail has the volumes of which no other copy has the lost writes.
     Flush,
+    /// A mirror stays suspended, because the vg-tool that changes it does not end.
+    Change,
     /// A kind that only later versions know.
     #[serde(other)]
     Other,

@@ -116,6 +116,10 @@ fn of_stall(node: &str, Stall { kind, volume, detail }: &Stall, may_abort: bool)
             let what = format!("{volume} waits on {node}, because {disk} neither ends nor fails its requests");
             Finding::critical(format!("waits {volume}"), note(what, format!("on {node}: dmesg")))
         }
+        Stalled::Change => {
+            let what = format!("{volume} waits on {node} for a vg-tool that changes it; a slow disk may hold that up");
+            Finding::critical(format!("waits {volume}"), note(what, format!("on {node}: dmesg")))
+        }
         Stalled::Resync => {
             let what = format!(
                 "the resync of {volume} on {node} stands still; vg-keeper looks for a bad sector, and begins again"
