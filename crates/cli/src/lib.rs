@@ -26,7 +26,7 @@ pub use clock::{now, rest_after};
 pub use encoding::{decode, is_utf16};
 pub use home::LOG;
 pub use lines::each_line;
-pub use log::{log, never_wait_for_stderr, set_program, warn};
+pub use log::{log, never_wait_for_stderr, set_program, warn, warn_of_stranger};
 pub use nines_proto::ctl::age;
 pub use ready::{Announcement, Ready};
 pub use spelling::did_you_mean;

@@ -2,8 +2,9 @@
 
 use std::fmt::Arguments;
 use std::os::fd::AsFd;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
@@ -44,6 +45,22 @@ pub fn log(message: Arguments<'_>) {
 /// Like [`log`], but with the priority of a warning. Use it to report that something does not work.
 pub fn warn(message: Arguments<'_>) {
     at(Priority::Warning, message);
+}
+
+/// Like [`warn`], for what anybody can cause who reaches a port. Only 20 such lines in ten minutes are logged.
+pub fn warn_of_stranger(message: Arguments<'_>) {
+    const MOST: u32 = 20;
+    const PERIOD: Duration = Duration::from_secs(600);
+    static SPENT: Mutex<Option<(Instant, u32)>> = Mutex::new(None);
+    let mut spent = SPENT.lock().unwrap_or_else(PoisonError::into_inner);
+    spent.take_if(|(since, _)| since.elapsed() >= PERIOD);
+    let (_, count) = spent.get_or_insert_with(|| (Instant::now(), 0));
+    *count = count.saturating_add(1);
+    if *count < MOST {
+        warn(message);
+    } else if *count == MOST {
+        warn(format_args!("{message}; further refused callers are not logged for ten minutes"));
+    }
 }
 
 pub fn at(priority: Priority, message: Arguments<'_>) {

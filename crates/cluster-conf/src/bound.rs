@@ -13,8 +13,10 @@ const RESET: Duration = Duration::from_millis(1000);
 const DRIFT_PPM: u32 = 1000;
 /// If both nodes of a pair want to fence each other, the node with the higher id waits this long, so that one survives.
 pub const HEAD_START: Duration = Duration::from_secs(5);
-/// A disk that does not answer for this long counts as failed.
-const STALL: Duration = Duration::from_secs(10);
+/// A disk that does not answer for this long counts as failed. Linux gives a SATA command 30 s, and then resets the link.
+pub const LONGEST_STALL: Duration = Duration::from_secs(45);
+/// A daemon that does nothing for this long counts as failed.
+const SILENCE: Duration = Duration::from_secs(10);
 /// The time that a slow fence agent needs.
 const AGENT: Duration = Duration::from_secs(10);
 /// The time that a busy host needs to start cluster-join again.
@@ -45,12 +47,12 @@ pub struct Bound {
     pub reset: Duration,
 }
 
-/// How long a host may wait for its disk before the others treat it as lost. The limit is lower in a pair: the peer
-/// gets no lease while this host does not answer, and must fence this host before its own watchdog fires.
+/// How long a node may decide nothing before the others treat it as lost: its main loop is held up, or it is one of a pair
+/// and waits for its disk. A pair's limit may be lower, because the peer must fence this host before its own watchdog fires.
 #[must_use]
-pub fn longest_stall(conf: &Conf) -> Duration {
+pub fn longest_silence(conf: &Conf) -> Duration {
     let pair = conf.watchdog.as_ref().filter(|_| conf.two_node);
-    pair.map_or(STALL, |watchdog| STALL.min((watchdog.timeout + watchdog.quorum_grace) / 4))
+    pair.map_or(SILENCE, |watchdog| SILENCE.min((watchdog.timeout + watchdog.quorum_grace) / 4))
 }
 
 impl Bound {

@@ -52,6 +52,9 @@ pub struct Hello {
     /// Whether the sender's log has such a change, so that only nodes which can follow it may read that log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_changed_grace: bool,
+    /// Whether the sender can read [`Peer::Stalled`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hears_stalls: bool,
     /// The sender's release of fivenines. `cluster-stat nodes` prints it; the engine does not compare it.
     #[serde(default = "before_numbers")]
     pub version: String,
@@ -202,6 +205,8 @@ pub enum Peer {
     LogQuery,
     /// The end of the sender's log, and whether the sender leads or follows a leader.
     Log { end: LogEnd, has_leader: bool },
+    /// The sender has waited this long for its disk. It is sent only to a node whose greeting has `hears_stalls`.
+    Stalled { ms: u64 },
 }
 
 const PING: u8 = 0;
@@ -210,6 +215,7 @@ const PONG: u8 = 2;
 const CONFIGURATION: u8 = 16;
 const LOG_QUERY: u8 = 17;
 const LOG: u8 = 18;
+const STALLED: u8 = 19;
 
 fn number(bytes: &[u8]) -> anyhow::Result<u64> {
     Ok(u64::from_le_bytes(bytes.try_into().context("a number of another length")?))
@@ -226,6 +232,11 @@ pub fn is_numbered(message: &[u8]) -> bool {
 #[must_use]
 pub fn is_ping(message: &[u8]) -> bool {
     message.first() == Some(&PING)
+}
+
+/// Whether this message is a ping, its answer, or the news of a stall. These promise nothing about the sender's disk.
+pub(crate) fn is_sign_of_life(message: &[u8]) -> bool {
+    matches!(message.first(), Some(&(PING | PONG | STALLED)))
 }
 
 impl Peer {
@@ -258,6 +269,7 @@ impl Peer {
                 bytes
             }
             Self::Configuration(text) => [&[CONFIGURATION], text.as_bytes()].concat(),
+            Self::Stalled { ms } => [&[STALLED][..], &ms.to_le_bytes()].concat(),
             Self::LogQuery => vec![LOG_QUERY],
             Self::Log { end, has_leader } => {
                 [&[LOG][..], &end.term.to_le_bytes(), &end.index.to_le_bytes(), &[u8::from(*has_leader)]].concat()
@@ -296,6 +308,7 @@ impl Peer {
                 ensure!(body.len() as u64 <= MAX_FILE, "a configuration of {} bytes", body.len());
                 Ok(Self::Configuration(String::from_utf8(body.to_vec()).context("a configuration")?))
             }
+            STALLED => Ok(Self::Stalled { ms: number(body)? }),
             LOG_QUERY if body.is_empty() => Ok(Self::LogQuery),
             LOG if body.len() == 17 && body[16] <= 1 => Ok(Self::Log {
                 end: LogEnd { term: number(&body[..8])?, index: number(&body[8..16])? },
@@ -403,9 +416,11 @@ mod tests {
         let pong = |lease| Peer::Pong { incarnation: Incarnation(7), stamp: 9, lease };
         let log = Peer::Log { end: LogEnd { term: 3, index: 5 }, has_leader: true };
         let signs = [ping(vec![]), ping(NodeId::all(&[1, 3])), pong(true), pong(false), Peer::LogQuery, log];
-        for message in
-            signs.into_iter().chain([Peer::Raft(Box::new(append(5, 3))), Peer::Configuration("<cluster/>".into())])
-        {
+        for message in signs.into_iter().chain([
+            Peer::Raft(Box::new(append(5, 3))),
+            Peer::Configuration("<cluster/>".into()),
+            Peer::Stalled { ms: 7 },
+        ]) {
             assert_eq!(decode(&message.encode().unwrap()).unwrap(), message);
         }
     }
@@ -450,6 +465,7 @@ mod tests {
             shrinks: false,
             tells_log: false,
             changes_grace: false,
+            hears_stalls: false,
             has_changed_grace: false,
             version: "1.2.3".into(),
             boot: "b".into(),

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use cluster_conf::NodeId;
 use cluster_engine::log::{decode_snapshot, encode_snapshot, recover};
-use cluster_engine::peer::Hello;
+use cluster_engine::peer::{Hello, Peer};
 use cluster_engine::state::{Command, Op, Standing, State};
 
 fn golden(name: &str) -> Vec<u8> {
@@ -62,4 +62,25 @@ fn a_change_of_the_grace_has_its_golden_bytes() {
     let state = State::decode(bytes.as_bytes()).unwrap();
     assert!(state.members[&NodeId(2)].restarts_long && state.has_changed_grace);
     assert_eq!(String::from_utf8(state.encode().unwrap()).unwrap(), bytes);
+}
+
+/// The lines are the message about a stall, a join in the log, and what a member in a snapshot and a greeting gain.
+#[test]
+fn a_stall_and_what_a_node_understands_have_their_golden_bytes() {
+    let text = String::from_utf8(golden("stalls.txt")).unwrap();
+    let [message, join, of_member, of_hello] = Vec::from_iter(text.lines())[..] else { panic!("four lines") };
+    let bytes = Peer::Stalled { ms: 0x0102_0304_0506_0708 }.encode().unwrap();
+    assert_eq!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat(), message);
+    assert!((0..bytes.len()).all(|end| Peer::decode(&bytes[..end], NodeId(1), NodeId(2)).is_err()));
+
+    let commands: Vec<Command> = serde_json::from_str(join).unwrap();
+    assert_eq!(serde_json::to_string(&commands).unwrap(), join);
+    let mut state = State::default();
+    commands.into_iter().for_each(|command| state.apply(command, &mut Vec::new()));
+    assert!(String::from_utf8(state.encode().unwrap()).unwrap().contains(of_member));
+    assert!(State::decode(&state.encode().unwrap()).unwrap().members[&NodeId(3)].changes_grace);
+
+    let former = String::from_utf8(golden("grace.txt")).unwrap();
+    let hello = former.lines().next().unwrap().replacen('{', &format!("{{{of_hello},"), 1);
+    assert!(Hello::decode(hello.as_bytes()).unwrap().hears_stalls);
 }

@@ -1,4 +1,5 @@
-//! Writes cluster.conf to disk, and looks up the addresses of its nodes. Both can be slow, so they run in a thread.
+//! Writes cluster.conf to disk, looks up the addresses of its nodes, and reads the keys. All that can be slow, so it runs
+//! in a thread.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -11,6 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 use cluster_conf::{Conf, NodeId};
+use nines_cli::log;
 use nines_proto::ctl::{Note, NoteKind};
 use nines_proto::session::Keyring;
 use nines_sys::file;
@@ -27,14 +29,22 @@ pub enum Done {
     /// The result of writing cluster.conf. `Err` says why the write failed. `Ok` means that the file is written; its
     /// text names problems with the addresses or the key, and is empty if there are none. It comes again whenever
     /// these problems change.
-    Stored { version: u32, result: Result<String, String> },
+    Stored {
+        version: u32,
+        result: Result<String, String>,
+    },
     /// The addresses of the nodes whose names could be looked up.
-    Found { conf: Box<Conf>, addresses: Vec<(NodeId, Choices)> },
+    Found {
+        conf: Box<Conf>,
+        addresses: Vec<(NodeId, Choices)>,
+    },
+    Keys(Keyring),
 }
 
 enum Job {
     Store(u32, String),
     Find(String),
+    Keys(PathBuf),
 }
 
 /// Gives the thread its jobs, and receives its results.
@@ -82,6 +92,11 @@ impl ConfFile {
     pub fn find(&self, text: String) {
         let _ = self.jobs.send(Job::Find(text));
     }
+
+    /// Reads the key file again. [`Done::Keys`] has the result, unless it cannot be read.
+    pub fn load_keys(&self, path: PathBuf) {
+        let _ = self.jobs.send(Job::Keys(path));
+    }
 }
 
 struct Writer {
@@ -121,6 +136,10 @@ impl Writer {
                     self.tell(Done::Stored { version, result: result.map(|()| wrong) });
                 }
                 Ok(Job::Find(text)) => open = look(parsed(&text)),
+                Ok(Job::Keys(path)) => match Keyring::load(&path) {
+                    Ok(keys) => self.tell(Done::Keys(keys)),
+                    Err(error) => log(format_args!("the keys stay as they are: {:#}", anyhow::Error::from(error))),
+                },
                 Err(RecvTimeoutError::Timeout) => {
                     self.is_edited.store(read().is_some_and(|now| Some(now) != in_force), Ordering::Relaxed);
                     open = look(open);
@@ -251,7 +270,7 @@ mod tests {
         let file = ConfFile::start(&directory.path().join("cluster.conf"), NodeId(1), Some(key.clone()), None).unwrap();
         let mut results = std::iter::from_fn(|| file.done.recv_timeout(3 * AGAIN).ok()).filter_map(|done| match done {
             Done::Stored { version, result } => Some((version, result.unwrap().is_empty())),
-            Done::Found { .. } => None,
+            Done::Found { .. } | Done::Keys(_) => None,
         });
         file.store(3, Conf::plain("c", vec![ClusterNode::plain(NodeId(1), "127.0.0.1")]).text);
         assert_eq!(results.next(), Some((3, false)));

@@ -13,7 +13,6 @@ use cluster_engine::engine::{Caller, Engine, Event, Now};
 use cluster_engine::log::Write;
 use nines_cli::{Exit, log};
 use nines_proto::ctl::{Call, Request};
-use nines_proto::session::Keyring;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
@@ -27,10 +26,10 @@ use crate::control::{Control, Heard};
 use crate::count::Counters;
 use crate::disk::Disk;
 use crate::ending;
-use crate::files::Files;
-use crate::net::{Net, Place, Times, Wakeup};
+use crate::net::{Net, Place, Times, Waker, Wakeup};
 use crate::seal::Hook;
 use crate::watchdog::Guard;
+use crate::writer::{Done, Job, Writer};
 
 /// How long a stopping daemon keeps running to hand the leadership over to another node.
 const HANDOVER: Duration = Duration::from_millis(500);
@@ -50,7 +49,7 @@ struct Found {
     signals: bool,
     /// The threads of the network have events from other nodes.
     net: bool,
-    /// Another thread has a result: about fence agents, the seal, leftovers, or programs that outlived their connection.
+    /// Another thread has a result: about the disk, fence agents, the seal, leftovers, or programs that outlived their connection.
     helped: bool,
     /// The thread that writes cluster.conf has written it, or has found addresses of nodes.
     file: bool,
@@ -60,7 +59,7 @@ struct Found {
 
 pub struct Daemon {
     pub engine: Engine,
-    pub files: Files,
+    pub writer: Writer,
     pub disk: Disk,
     /// A write that failed because the disk is full, and the time at which it is tried again.
     pub unwritten: Option<(Write, u64)>,
@@ -83,8 +82,9 @@ pub struct Daemon {
     pub signals: SignalFd,
     pub clock: Clock,
     pub hello_at: u64,
-    /// `wired` has changed, and the sessions still have to be opened or ended.
-    pub rewires: bool,
+    pub addresses_at: u64,
+    /// The next value of `wired`, while it is not on the disk.
+    pub next_wired: Option<Vec<NodeId>>,
     /// When to try again to listen at an address that this host could not use.
     pub moves_at: u64,
     pub agents: Agents,
@@ -96,8 +96,9 @@ pub struct Daemon {
     /// Reports the programs that still use locks of the previous run.
     pub survivors: Receiver<Vec<String>>,
     pub abandoned: Abandoned,
-    /// Wakes the main loop for the threads that run fence agents or the hook, or look for leftovers and surviving programs.
+    /// Wakes the main loop for the threads that write, run fence agents or the hook, or look for leftovers and surviving programs.
     pub helped: Wakeup,
+    pub waker: Arc<Waker>,
 }
 
 impl Daemon {
@@ -108,11 +109,13 @@ impl Daemon {
     pub fn run(&mut self) -> anyhow::Result<Exit> {
         let mut stop_by: Option<Instant> = None;
         let mut leave_by: Option<Instant> = None;
+        let mut goes_down: Option<Receiver<Option<Duration>>> = None;
         let mut now = self.now();
         loop {
             self.work(now)?;
             if let Some(deadline) = stop_by
                 && (!self.engine.is_ending() || Instant::now() >= deadline)
+                && !self.waits_for_disk(now)
             {
                 if let Some(guard) = self.watchdog.take_if(|_| !self.engine.is_sealed()) {
                     guard.hand_over();
@@ -121,8 +124,16 @@ impl Daemon {
             }
             let (mut readable, mut writable) = (Vec::new(), Vec::new());
             let found = self.wait(&mut readable, &mut writable)?;
-            if found.signals && self.told_to_stop()? && leave_by.is_none() {
-                leave_by = Some(Instant::now() + self.leaves_with_host().unwrap_or_default());
+            if found.helped {
+                self.helped.clear();
+            }
+            if found.signals && self.told_to_stop()? && goes_down.is_none() {
+                goes_down = Some(ending::find_out(Arc::clone(&self.waker)));
+            }
+            if let Some(limit) =
+                goes_down.as_ref().filter(|_| !self.waits_for_disk(now)).and_then(|it| it.try_recv().ok())
+            {
+                leave_by = Some(Instant::now() + limit.filter(|_| self.leaves_with_host()).unwrap_or_default());
             }
             self.stop |= leave_by.is_some_and(|deadline| Instant::now() >= deadline);
             if self.stop && stop_by.is_none() {
@@ -143,15 +154,13 @@ impl Daemon {
                 self.control.write(id, &mut heard);
             }
             now = self.now();
+            self.writes_done(now)?;
             self.engine.step(now, Event::Tick);
             if found.net {
                 self.wakeup.clear();
             }
             for event in self.arrivals.try_iter() {
                 self.engine.step(now, event);
-            }
-            if found.helped {
-                self.helped.clear();
             }
             for (number, end) in self.agents.ended() {
                 self.engine.step(now, Event::Fenced { number, end });
@@ -160,16 +169,9 @@ impl Daemon {
                 self.engine.step(now, Event::Sealed(result));
             }
             if let Some(found) = self.leftovers.try_iter().last() {
-                self.engine.set_leftovers(found);
-                self.net.set_hello(self.engine.hello());
-                self.net.reconnect();
+                self.engine.change_leftovers(found);
             }
-            if let Some(left) = self.survivors.try_iter().last() {
-                if left.is_empty() {
-                    self.control.forget_former();
-                }
-                self.engine.set_former_programs(left);
-            }
+            self.note_survivors()?;
             for heard in heard {
                 match heard {
                     Heard::Call { caller, call } => self.engine.step(now, Event::Call { caller, call }),
@@ -188,10 +190,27 @@ impl Daemon {
         self.engine.step(now, Event::Closed { connection });
     }
 
-    /// Checks whether the whole host shuts down, and not only this daemon. If so, tells the other nodes. If this node
-    /// leaves the cluster before the daemon ends, returns how long that may take.
-    fn leaves_with_host(&mut self) -> Option<Duration> {
-        let limit = ending::host_goes_down()?;
+    /// A daemon that ended during a stall would have no successor in time, so the host would be reset.
+    fn waits_for_disk(&self, now: Now) -> bool {
+        self.engine.is_stalled(now) && !self.engine.is_silent() && !self.disk.is_failing()
+    }
+
+    /// When the former run's last program has ended, this run greets anew. That cannot happen during a write.
+    fn note_survivors(&mut self) -> anyhow::Result<()> {
+        if self.engine.is_durable()
+            && let Some(left) = self.survivors.try_iter().last()
+        {
+            if left.is_empty() {
+                self.control.forget_former();
+            }
+            self.engine.set_former_programs(left);
+            self.perform()?;
+        }
+        Ok(())
+    }
+
+    /// Tells the other nodes that the whole host shuts down. Returns whether this node leaves before the daemon ends.
+    fn leaves_with_host(&mut self) -> bool {
         log(format_args!("this host goes down"));
         let now = self.now();
         let leaves = self.engine.host_goes_down(now);
@@ -200,7 +219,7 @@ impl Daemon {
             let call = Call { id: 0, request: Request::Leave { remove: false, force: false } };
             self.engine.step(now, Event::Call { caller, call });
         }
-        leaves.then_some(limit)
+        leaves
     }
 
     /// Reads the signals that have arrived, and loads the keys again after SIGHUP. Returns whether a signal tells the
@@ -212,15 +231,7 @@ impl Daemon {
             (stop, reload) = (stop || !hangup, reload || hangup);
         }
         if reload {
-            match Keyring::load(&self.keys) {
-                Ok(keys) => {
-                    log(format_args!("{}: read again; accepted keys: {}", self.keys.display(), keys.keys().len()));
-                    self.net.set_keys(&keys);
-                }
-                Err(error) => {
-                    log(format_args!("the keys stay as they are: {:#}", anyhow::Error::from(error)));
-                }
-            }
+            self.file.load_keys(self.keys.clone());
         }
         Ok(stop)
     }
@@ -263,64 +274,59 @@ impl Daemon {
         Ok(Found { signals, net, helped, file, accept })
     }
 
-    fn next_write(&mut self, now: Now) -> anyhow::Result<Option<Write>> {
-        match self.unwritten.take() {
-            // It is too early to try this write again. Until then, the daemon does its other work.
-            Some((write, again)) if now.ms < again => {
-                self.unwritten = Some((write, again));
-                Ok(None)
-            }
-            Some((write, _)) => Ok(Some(write)),
-            None => self.engine.turn(now),
-        }
-    }
-
-    /// Writes to the log, and returns whether the write is durable. If the disk is full, the write is tried again
-    /// later, as long as the cluster still counts this host as a member. If the daemon ended instead, the other nodes
-    /// would fence the host, and its domains would end.
-    fn write(&mut self, write: Write) -> anyhow::Result<bool> {
-        let result = self.files.write(&write);
-        let now = self.now();
-        if self.disk.written(&result, now.ms, self.engine.is_carried(now), self.times.stall) {
-            self.unwritten = Some((write, now.ms + UNWRITTEN_MS));
-            return Ok(false);
-        }
-        result?;
-        if let Some(room) = self.files.is_long() {
-            self.engine.shorten_log(usize::try_from(room)?);
-        }
-        Ok(true)
-    }
-
-    /// Does all the work that is due before the next event.
-    ///
-    /// `now` is the time at which the last events were read. It stays the same even if a write takes long. With a later
-    /// time, all other nodes would seem to have been silent during the write.
-    fn work(&mut self, now: Now) -> anyhow::Result<()> {
-        loop {
-            while let Some(write) = self.next_write(now)? {
-                self.perform()?;
-                if !self.write(write)? {
-                    break;
+    /// Tells the engine of the writes that have ended. If the disk is full, the write is tried again later, as long as the
+    /// cluster still counts this host as a member. If the daemon ended instead, the other nodes would fence the host, and
+    /// its domains would end.
+    fn writes_done(&mut self, now: Now) -> anyhow::Result<()> {
+        while let Some(done) = self.writer.next_result() {
+            match done {
+                Done::Log { room } => {
+                    self.disk.written();
+                    if let Some(room) = room {
+                        self.engine.shorten_log(usize::try_from(room)?);
+                    }
+                    self.engine.written(now)?;
                 }
-                self.engine.written(now)?;
+                Done::Failed(write, error) => {
+                    if !self.disk.failed(&error, now.ms, self.engine.write_refused(now), self.times.silence) {
+                        return Err(error);
+                    }
+                    self.unwritten = Some((write, now.ms + UNWRITTEN_MS));
+                }
+                Done::Identity(result) => {
+                    result?;
+                    self.engine.identity_written(now);
+                }
+                Done::Space(shortage) => self.disk.set_shortage(shortage),
             }
-            // An action can create a new event for the engine, so repeat until no action is left.
-            if !self.perform()? || self.unwritten.is_some() {
+            // A busy node begins its next write at once, so this may be the only moment at which all is durable.
+            self.note_survivors()?;
+            self.perform()?;
+            self.greet(now)?;
+        }
+        Ok(())
+    }
+
+    /// Does all the work that is due before the next event. `now` is the time at which the last events were read.
+    fn work(&mut self, now: Now) -> anyhow::Result<()> {
+        if let Some((write, _)) = self.unwritten.take_if(|(_, again)| now.ms >= *again) {
+            self.writer.begin(Job::Log(write));
+        }
+        // An action can create a new event for the engine, so repeat until no action is left.
+        loop {
+            let write = self.engine.turn(now)?;
+            let has_told = self.perform()?;
+            if let Some(write) = write {
+                self.writer.begin(Job::Log(write));
+            }
+            if !has_told {
                 break;
             }
         }
-        let now = self.now();
-        self.disk.look(now.ms);
-        if std::mem::take(&mut self.rewires) {
-            // The new list of nodes is on disk now. Only from now on may the greeting tell a removed node that it was
-            // removed.
-            self.net.set_hello(self.engine.hello());
-            self.rewire()?;
-        }
-        if now.ms >= self.hello_at + HELLO_MS {
-            self.hello_at = now.ms;
-            self.net.set_hello(self.engine.hello());
+        self.net.set_silent(self.engine.is_silent());
+        self.greet(now)?;
+        if now.ms >= self.addresses_at + HELLO_MS {
+            self.addresses_at = now.ms;
             self.try_other_addresses()?;
         }
         if !self.net.is_settled() && now.ms >= self.moves_at {
@@ -328,5 +334,18 @@ impl Daemon {
             self.rewire()?;
         }
         Ok(())
+    }
+
+    /// Renews the greeting and the list of sessions, once they are on the disk. Only then may a removed node learn that
+    /// it was removed.
+    fn greet(&mut self, now: Now) -> anyhow::Result<()> {
+        if !self.engine.is_durable() || self.next_wired.is_none() && now.ms < self.hello_at + HELLO_MS {
+            return Ok(());
+        }
+        self.hello_at = now.ms;
+        self.net.set_hello(self.engine.hello());
+        let Some(nodes) = self.next_wired.take() else { return Ok(()) };
+        self.wired = nodes;
+        self.rewire()
     }
 }

@@ -13,15 +13,20 @@ use nines_proto::ctl::{Note, NoteKind};
 use nix::libc::{EDQUOT, ENOSPC, EROFS};
 use nix::sys::statvfs::statvfs;
 
-/// The pause between two checks of the free space.
-const LOOK_MS: u64 = 10_000;
+/// Says that a disk is nearly full.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Shortage {
+    what: String,
+    /// The command that finds the largest users.
+    finds: &'static str,
+}
 
 #[derive(Debug)]
 pub struct Disk {
     directory: PathBuf,
-    next_look: u64,
-    /// If the disk is nearly full: a text about the shortage, and the command that finds the largest users.
-    short: Option<(String, &'static str)>,
+    /// The mount point of the disk, for the command that [`Self::notes`] suggests.
+    root: PathBuf,
+    short: Option<Shortage>,
     /// After a failed write: the error, and when the cluster last counted this host as a member. The daemon ends when
     /// that time is too long ago.
     stuck: Option<(String, u64)>,
@@ -34,45 +39,53 @@ fn short_of(free: u64, all: u64, few: u64) -> bool {
     all > 0 && free < all / 10 && free < few
 }
 
+impl Shortage {
+    /// Checks the free space on the disk of `directory`.
+    pub fn of(directory: &Path) -> Option<Self> {
+        let disk = statvfs(directory).ok()?;
+        let unit = disk.fragment_size();
+        let (free, all) = (disk.blocks_available() * unit, disk.blocks() * unit);
+        if short_of(free, all, 1 << 30) {
+            return Some(Self { what: format!("{} MiB of {} MiB are free", free >> 20, all >> 20), finds: "du -xah" });
+        }
+        let what = format!("it has room for only {} more files", disk.files_available());
+        short_of(disk.files_available(), disk.files(), 10_000).then_some(Self { what, finds: "du -x --inodes" })
+    }
+}
+
 impl Disk {
     #[must_use]
     pub fn new(directory: &Path) -> Self {
         let directory = fs::canonicalize(directory).unwrap_or_else(|_| directory.into());
-        Self { directory, next_look: 0, short: None, stuck: None, read_only: false }
+        let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
+        let own = device(&directory);
+        let root = directory.ancestors().take_while(|path| device(path) == own).last().unwrap_or(&directory).into();
+        Self { directory, root, short: None, stuck: None, read_only: false }
     }
 
-    /// Checks the free space from time to time. The main loop calls this in every turn.
-    pub fn look(&mut self, now: u64) {
-        if now < self.next_look {
-            return;
-        }
-        self.next_look = now + LOOK_MS;
-        let Ok(disk) = statvfs(&self.directory) else { return };
-        let unit = disk.fragment_size();
-        let (free, all) = (disk.blocks_available() * unit, disk.blocks() * unit);
-        let what = if short_of(free, all, 1 << 30) {
-            Some((format!("{} MiB of {} MiB are free", free >> 20, all >> 20), "du -xah"))
-        } else if short_of(disk.files_available(), disk.files(), 10_000) {
-            Some((format!("it has room for only {} more files", disk.files_available()), "du -x --inodes"))
-        } else {
-            None
-        };
-        if let Some((what, _)) = what.as_ref().filter(|_| self.short.is_none()) {
+    pub fn set_shortage(&mut self, short: Option<Shortage>) {
+        if let Some(Shortage { what, .. }) = short.as_ref().filter(|_| self.short.is_none()) {
             log(format_args!("{}: its disk is nearly full: {what}", self.directory.display()));
         }
-        self.short = what;
+        self.short = short;
     }
 
-    /// Takes the result of a write, and returns whether to retry it. `carried` says whether the cluster still counts
-    /// this host as a member. If it has not done so for the time `stall`, the daemon must exit, so that the other nodes
-    /// can fence the host.
-    pub fn written(&mut self, result: &anyhow::Result<()>, now: u64, carried: bool, stall: Duration) -> bool {
-        let Err(error) = result else {
-            if self.stuck.take().is_some() {
-                log(format_args!("{}: can be written again", self.directory.display()));
-            }
-            return false;
-        };
+    /// Whether the last write was refused.
+    #[must_use]
+    pub fn is_failing(&self) -> bool {
+        self.stuck.is_some()
+    }
+
+    /// Notes that a write has succeeded.
+    pub fn written(&mut self) {
+        if self.stuck.take().is_some() {
+            log(format_args!("{}: can be written again", self.directory.display()));
+        }
+    }
+
+    /// Returns whether to retry a write that has failed. `carried` says whether the cluster can bear that for long. If
+    /// it has not for the time `stall`, the daemon must exit, so that the other nodes can fence the host.
+    pub fn failed(&mut self, error: &anyhow::Error, now: u64, carried: bool, stall: Duration) -> bool {
         let code = error.chain().find_map(|cause| cause.downcast_ref::<io::Error>()).and_then(io::Error::raw_os_error);
         if !matches!(code, Some(ENOSPC | EDQUOT | EROFS)) {
             return false;
@@ -88,19 +101,12 @@ impl Disk {
         now < since + ms(stall)
     }
 
-    /// The mount point of the disk, for the command that [`Self::notes`] suggests.
-    fn root(&self) -> &Path {
-        let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
-        let own = device(&self.directory);
-        self.directory.ancestors().take_while(|path| device(path) == own).last().unwrap_or(&self.directory)
-    }
-
     /// What is wrong with the disk, and which command helps.
     pub fn notes(&self) -> Vec<Note> {
-        let (name, root) = (self.directory.display(), self.root().display());
+        let (name, root) = (self.directory.display(), self.root.display());
         let (what, command) = match (&self.stuck, &self.short) {
             (Some((why, _)), short) => {
-                let finds = short.as_ref().map_or("du -xah", |(_, finds)| finds);
+                let finds = short.as_ref().map_or("du -xah", |short| short.finds);
                 let command = if self.read_only {
                     format!("dmesg | tail; mount -o remount,rw {root}")
                 } else {
@@ -108,7 +114,7 @@ impl Disk {
                 };
                 (format!("this node does not vote, because its log cannot be written: {why}"), command)
             }
-            (None, Some((what, finds))) => (
+            (None, Some(Shortage { what, finds })) => (
                 format!("the disk of {name} is nearly full: {what}; cluster-join itself has reserved space"),
                 format!("{finds} {root} | sort -h | tail"),
             ),
@@ -122,8 +128,8 @@ impl Disk {
 mod tests {
     use super::*;
 
-    fn failed(code: i32) -> anyhow::Result<()> {
-        Err(anyhow::Error::from(io::Error::from_raw_os_error(code)).context("log-1"))
+    fn failed(code: i32) -> anyhow::Error {
+        anyhow::Error::from(io::Error::from_raw_os_error(code)).context("log-1")
     }
 
     #[test]
@@ -131,20 +137,21 @@ mod tests {
         let mut disk = Disk::new(Path::new("/tmp"));
         let stall = Duration::from_secs(10);
         for (now, code) in [(0, ENOSPC), (1_000_000, EDQUOT), (2_000_000, EROFS)] {
-            assert!(disk.written(&failed(code), now, true, stall));
+            assert!(disk.failed(&failed(code), now, true, stall));
         }
         assert!(disk.notes()[0].command.as_ref().unwrap().contains("remount,rw"));
         // From now on the cluster no longer counts this host as a member. The other nodes can fence it only after this
         // daemon has ended.
-        assert!(disk.written(&failed(ENOSPC), 2_009_999, false, stall));
-        assert!(!disk.written(&failed(ENOSPC), 2_010_000, false, stall));
-        assert!(!disk.written(&Ok(()), 2_010_001, false, stall));
+        assert!(disk.failed(&failed(ENOSPC), 2_009_999, false, stall));
+        assert!(!disk.failed(&failed(ENOSPC), 2_010_000, false, stall));
+        disk.written();
+        assert_eq!(disk.notes(), []);
     }
 
     #[test]
     fn a_disk_that_fails_is_not_waited_for() {
         let mut disk = Disk::new(Path::new("/tmp"));
-        assert!(!disk.written(&failed(nix::libc::EIO), 0, true, Duration::from_secs(10)));
+        assert!(!disk.failed(&failed(nix::libc::EIO), 0, true, Duration::from_secs(10)));
     }
 
     #[test]

@@ -1,13 +1,17 @@
 //! Finds out whether the whole host shuts down when this daemon is told to end.
 
-use std::fs;
 use std::mem::size_of;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
+use std::{fs, thread};
 
 use nines_sys::child;
 use nix::libc::{RUN_LVL, utmpx};
+
+use crate::net::Waker;
 
 /// sysvinit writes the new runlevel into this file of /run before it ends the processes of the old one.
 const UTMP: &str = "utmp";
@@ -42,10 +46,19 @@ fn systemd_stops() -> bool {
     matches!(child::output(&mut systemctl, 80, DEADLINE), Ok(Some((_, state))) if state.trim_ascii() == b"stopping")
 }
 
-/// If the host shuts down, returns how long the daemon may take to leave the cluster. Without systemd, a shutdown is
-/// detected by the new runlevel in the utmp file.
-pub fn host_goes_down() -> Option<Duration> {
-    goes_down(Path::new("/run"), systemd_stops)
+/// If the host shuts down, the answer is how long the daemon may take to leave the cluster. Without systemd, a shutdown is
+/// detected by the new runlevel in the utmp file. A thread asks, because systemctl comes from a disk that may stall.
+pub fn find_out(waker: Arc<Waker>) -> Receiver<Option<Duration>> {
+    let (sender, answer) = mpsc::channel();
+    let ask = move || {
+        // The daemon may have ended meanwhile.
+        let _ = sender.send(goes_down(Path::new("/run"), systemd_stops));
+        waker.wake();
+    };
+    if thread::Builder::new().name("ending".into()).spawn(ask.clone()).is_err() {
+        ask();
+    }
+    answer
 }
 
 fn goes_down(run: &Path, systemd_stops: fn() -> bool) -> Option<Duration> {

@@ -124,6 +124,11 @@ impl Files {
         Ok((files, identity, Loaded { snapshot: loaded_snapshot, log }))
     }
 
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
     /// Replaces the identity file.
     ///
     /// # Errors

@@ -24,6 +24,7 @@ mod seal;
 pub mod serve;
 mod survivors;
 mod watchdog;
+mod writer;
 
 pub use args::Args;
 

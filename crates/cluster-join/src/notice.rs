@@ -29,6 +29,13 @@ impl Notices {
         }
     }
 
+    /// Logs `text` like [`Self::say`], about a caller that has not shown the key. Such callers can have many addresses.
+    pub fn say_of_stranger(&self, address: &str, text: &str) {
+        if self.is_due(address, text, Instant::now()) {
+            nines_cli::warn_of_stranger(format_args!("{address}: {text}"));
+        }
+    }
+
     /// Whether the text is to be logged now. If so, it is remembered.
     fn is_due(&self, key: &str, text: &str, now: Instant) -> bool {
         let mut said = self.0.lock().unwrap_or_else(PoisonError::into_inner);

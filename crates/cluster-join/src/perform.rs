@@ -12,6 +12,7 @@ use crate::conffile::Done;
 use crate::daemon::Daemon;
 use crate::net::{Place, Places, Times};
 use crate::watchdog::Guard;
+use crate::writer::Job;
 
 impl Daemon {
     /// Carries out an order for the watchdog. Returns whether the engine got an event.
@@ -69,7 +70,7 @@ impl Daemon {
                     }
                 }
                 Action::Log(line) => log(format_args!("{line}")),
-                Action::Identity(identity) => self.files.save_identity(&identity)?,
+                Action::Identity(identity) => self.writer.begin(Job::Identity(identity)),
                 Action::Reconnect => {
                     self.net.set_hello(self.engine.hello());
                     self.net.reconnect();
@@ -77,17 +78,10 @@ impl Daemon {
                 Action::Fence(job) => self.agents.start(job),
                 Action::Watchdog(order) => told |= self.watchdog(order),
                 Action::Seal(call) => self.hook.start(call),
-                Action::Reset(reset) => {
-                    // The note is only for the administrator, so a failed write does not stop the daemon.
-                    if let Err(error) = self.files.save_reset(reset.as_ref()) {
-                        log(format_args!("{error:#}"));
-                    }
-                }
+                Action::Reset(reset) => self.writer.begin(Job::Reset(reset)),
                 Action::Configuration { version, text } => self.file.store(version, text),
                 Action::Find(text) => self.file.find(text),
-                Action::Wire(nodes) => {
-                    (self.wired, self.rewires) = (nodes, true);
-                }
+                Action::Wire(nodes) => self.next_wired = Some(nodes),
                 Action::Stop => self.stop = true,
                 Action::Exit(why) => {
                     if let Some(guard) = self.watchdog.take_if(|_| self.engine.is_sealed()) {
@@ -109,6 +103,10 @@ impl Daemon {
                 Done::Stored { version, result } => {
                     let now = self.now();
                     self.engine.step(now, Event::Stored { version, result });
+                }
+                Done::Keys(keys) => {
+                    log(format_args!("{}: read again; accepted keys: {}", self.keys.display(), keys.keys().len()));
+                    self.net.set_keys(&keys);
                 }
                 Done::Found { conf, addresses } => {
                     self.times = Times::of(&conf);

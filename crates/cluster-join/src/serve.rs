@@ -39,6 +39,7 @@ use crate::leftovers;
 use crate::net::{Net, Place, Places, Setup, Times, first, wake_pair};
 use crate::seal::Hook;
 use crate::survivors;
+use crate::writer::Writer;
 
 /// While the host is booting, the pause between two checks for what the daemon needs, in milliseconds.
 const AGAIN: u16 = 500;
@@ -217,11 +218,12 @@ impl Daemon {
         let setup = Setup { keys, times, hello, counters: Arc::clone(&counters), realtime, run };
         let (net, arrivals, wakeup) = Net::start(places, setup)?;
         let abandoned = Abandoned::new(Arc::clone(&waker));
-        let agents = Agents::new(waker);
+        let writer = Writer::start(files, realtime, Arc::clone(&waker)).context("no thread to write the log")?;
+        let agents = Agents::new(Arc::clone(&waker));
         agents.learn(conf);
         Ok(Self {
             engine,
-            files,
+            writer,
             disk: Disk::new(&args.state),
             unwritten: None,
             net,
@@ -233,7 +235,8 @@ impl Daemon {
             signals,
             clock,
             hello_at: now.ms,
-            rewires: false,
+            addresses_at: now.ms,
+            next_wired: None,
             moves_at: 0,
             agents,
             realtime,
@@ -243,6 +246,7 @@ impl Daemon {
             survivors,
             abandoned,
             helped,
+            waker,
             file,
             me,
             known,

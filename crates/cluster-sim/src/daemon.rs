@@ -1,7 +1,7 @@
 //! Starts, stops and kills daemons, and gives them events. As in the real daemon, a message leaves the host only when
 //! everything that it promises is on disk.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 
 use cluster_conf::{Conf, NodeId};
 use cluster_engine::engine::{Action, Engine, Event, LogLength};
@@ -13,9 +13,9 @@ use crate::check::{Consensus, Membership, Truth};
 use crate::clock::{MS, SECOND};
 use crate::host::{ClientState, Daemon, Host};
 use crate::kept::Kept;
-use crate::net::QUIET;
 use crate::seal::Seal;
 use crate::world::{Happening, World, at};
+use crate::writer::Job;
 
 /// Most clients notice within this time that their daemon has ended, and then exit. The real clvm-lock takes as long.
 const ORPHAN_TIME: u64 = 2 * SECOND;
@@ -23,6 +23,8 @@ const ORPHAN_TIME: u64 = 2 * SECOND;
 const SLOW_ORPHAN_TIME: u64 = 15 * SECOND;
 /// How long a starting daemon waits for the clients of its previous run.
 const ORPHAN_WAIT: u64 = 500 * MS;
+/// How often the greeting that is used during a write is renewed.
+const HELLO: u64 = 500 * MS;
 
 impl World {
     /// Starts the daemon, as init does.
@@ -89,6 +91,7 @@ impl World {
         let verdict = Consensus::c2_nothing_forgotten(id, &engine.probe(), &host.disk);
         let (applied, term) = (engine.probe().applied, engine.probe().term);
         host.daemon = Some(Daemon {
+            hello: (engine.hello(), time),
             engine,
             run,
             started: time,
@@ -96,9 +99,8 @@ impl World {
             timer: 0,
             stopped: false,
             inbox: Vec::new(),
-            pings: BTreeMap::new(),
-            writing: None,
-
+            writing: VecDeque::new(),
+            is_waiting: false,
             applied,
             term,
             led: false,
@@ -243,8 +245,8 @@ impl World {
         }
         host.leftovers.clear();
         if let Some(daemon) = host.daemon.as_mut() {
-            daemon.engine.set_leftovers(Vec::new());
-            self.disconnect_all(id, 20 * MS);
+            daemon.engine.change_leftovers(Vec::new());
+            self.step(id, Event::Tick);
         }
     }
 
@@ -252,9 +254,7 @@ impl World {
         let Some(daemon) = self.host(id).daemon.take() else { return };
         self.host(id).leaving = false;
         self.stop_feeding_watchdog(id);
-        if let Some(write) = daemon.writing.filter(|_| self.faults.torn_writes) {
-            self.hosts[at(id)].disk.tear(&write, &mut self.random);
-        }
+        self.interrupt(id, daemon.writing);
         self.disconnect_all(id, notice);
     }
 
@@ -295,20 +295,6 @@ impl World {
         self.work(id);
     }
 
-    pub(crate) fn written(&mut self, id: u64, run: u64) {
-        let Some(daemon) = self.host(id).daemon.as_mut().filter(|daemon| daemon.run == run) else { return };
-        let Some(write) = daemon.writing.take() else { return };
-        self.host(id).disk.write(write);
-        let Some(daemon) = self.host(id).daemon.as_mut() else { return };
-        let result = daemon.engine.written(daemon.read_at);
-        self.engine_works(id, result);
-        self.work(id);
-        // The next write may be slow too. Then the daemon still waits for the disk.
-        if self.host(id).daemon.as_ref().is_some_and(|daemon| daemon.writing.is_none()) {
-            self.resume_daemon(id, run);
-        }
-    }
-
     /// Gives an event to a node's daemon. If the daemon is stopped, the event waits until the daemon goes on.
     pub(crate) fn step(&mut self, id: u64, event: Event) {
         let (time, clock) = (self.time, self.host(id).clock);
@@ -325,7 +311,7 @@ impl World {
         self.work(id);
     }
 
-    fn engine_works(&mut self, id: u64, result: anyhow::Result<()>) {
+    pub(crate) fn engine_works(&mut self, id: u64, result: anyhow::Result<()>) {
         if let Err(error) = result {
             self.check.record(crate::check::must("engine_works", false, || format!("node {id}: {error:#}")));
         }
@@ -341,7 +327,6 @@ impl World {
                 Ok(write) => write,
                 Err(error) => return self.engine_works(id, Err(error)),
             };
-            let run = daemon.run;
             self.observe(id);
             let actions = self.host(id).daemon.as_mut().map(|daemon| daemon.engine.take_actions()).unwrap_or_default();
             if write.is_some() && self.faults.crash && self.random.one_in(400) {
@@ -349,27 +334,27 @@ impl World {
                 if self.random.one_in(2) {
                     self.perform(id, actions);
                 }
-                if let Some(daemon) = self.host(id).daemon.as_mut() {
-                    daemon.writing = write;
-                }
+                self.begin_write(id, write.map(Job::Log));
                 return self.crash(id);
             }
             self.perform(id, actions);
-            let Some(write) = write else { break };
-            if self.faults.slow_disk && self.random.one_in(60) {
-                let span = self.random.pick(&[5 * MS, 50 * MS, 500 * MS, 1500 * MS, 4 * SECOND]);
-                let Some(daemon) = self.host(id).daemon.as_mut() else { return };
-                (daemon.stopped, daemon.writing) = (true, Some(write));
-                let since = self.time;
-                self.after(QUIET, Happening::StillHere { host: id, run, since });
-                return self.after(span, Happening::Written { host: id, run });
+            self.begin_write(id, write.map(Job::Log));
+            if !self.write_next(id) {
+                break;
             }
-            self.host(id).disk.write(write);
-            let Some(daemon) = self.host(id).daemon.as_mut() else { return };
-            let result = daemon.engine.written(now);
-            self.engine_works(id, result);
+        }
+        let time = self.time;
+        let is_old = |daemon: &&mut Daemon| daemon.engine.is_durable() && time >= daemon.hello.1 + HELLO;
+        if let Some(daemon) = self.host(id).daemon.as_mut().filter(is_old) {
+            daemon.hello = (daemon.engine.hello(), time);
         }
         self.set_timer(id);
+    }
+
+    fn begin_write(&mut self, id: u64, job: Option<Job>) {
+        if let Some(daemon) = self.host(id).daemon.as_mut() {
+            daemon.writing.extend(job);
+        }
     }
 
     fn set_timer(&mut self, id: u64) {
@@ -460,18 +445,7 @@ impl World {
             match action {
                 Action::Send { to, bytes } => self.send(id, to.0, &bytes),
                 Action::Answer { connection, answer } => self.answered(id, connection, answer),
-                Action::Identity(identity) => {
-                    let boot = self.host(id).boot;
-                    self.check.fencing.note_run(NodeId(id), identity.incarnation, boot);
-                    let known = self.host(id).disk.identity.forced.epoch;
-                    let forced = &identity.forced;
-                    // If `peer` is not set, the node has not just decided to continue alone. It has lost its log, and
-                    // has learned its earlier decision from the other nodes.
-                    if forced.node == NodeId(id) && forced.peer != NodeId::NONE && forced.epoch > known {
-                        self.check_going_alone(id, forced);
-                    }
-                    self.host(id).disk.identity = identity;
-                }
+                Action::Identity(identity) => self.begin_write(id, Some(Job::Identity(identity))),
                 Action::Fence(job) => self.agents(id, job),
                 Action::Watchdog(order) => self.watchdog_order(id, order),
                 Action::Seal(call) => self.call_hook(id, call.verb),
@@ -495,7 +469,11 @@ impl World {
                     }
                 }
                 Action::Log(line) => self.trace.note(self.time, || format!("n{id}: {line}")),
-                Action::Reconnect => self.disconnect_all(id, 20 * MS),
+                Action::Reconnect => {
+                    let time = self.time;
+                    self.host(id).daemon.iter_mut().for_each(|daemon| daemon.hello = (daemon.engine.hello(), time));
+                    self.disconnect_all(id, 20 * MS);
+                }
                 Action::Exit(why) => {
                     self.trace.note(self.time, || format!("n{id} ends: {why}"));
                     self.counts.increment("nodes told to end");

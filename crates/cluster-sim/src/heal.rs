@@ -31,7 +31,7 @@ impl World {
     pub(crate) fn heal(&mut self) {
         self.kept_off.clear();
         self.end_faults();
-        let until = self.time + PATIENCE;
+        let until = self.time.max(self.stalls_end) + PATIENCE;
         let (mut settled, mut rounds) = (false, 0);
         while self.time < until && self.check.violation.is_none() {
             let next = self.time + 100 * MS;

@@ -1,9 +1,9 @@
 //! One host: its power, clocks and disk, the daemon, its clients and its domains.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use cluster_engine::engine::{Engine, Event, Now};
-use cluster_engine::log::Write;
+use cluster_engine::peer::Hello;
 use nines_proto::ctl::Mode;
 
 use crate::clock::Clock;
@@ -12,6 +12,7 @@ use crate::kept::Kept;
 use crate::programs::Program;
 use crate::seal::Seal;
 use crate::sessions::{Key, SessionCall, SessionLock};
+use crate::writer::Job;
 
 #[derive(Debug)]
 pub struct Host {
@@ -22,6 +23,8 @@ pub struct Host {
     pub on: bool,
     pub clock: Clock,
     pub disk: Disk,
+    /// No write to `disk` ends before this time.
+    pub stalled_until: u64,
     /// An old copy of `disk`.
     pub backup: Option<Disk>,
     pub daemon: Option<Daemon>,
@@ -104,11 +107,11 @@ pub struct Daemon {
     /// The daemon is stopped for a while. Its events wait in `inbox`.
     pub stopped: bool,
     pub inbox: Vec<Event>,
-    /// The last ping to each node. It is repeated while the daemon waits for its disk.
-    pub pings: BTreeMap<u64, Vec<u8>>,
-    /// A write that has not reached the disk yet.
-    pub writing: Option<Write>,
-
+    /// The writes that have not reached the disk yet, and whether the first of them is slow.
+    pub writing: VecDeque<Job>,
+    pub is_waiting: bool,
+    /// The greeting for sessions that open during a write, and when it was made.
+    pub hello: (Hello, u64),
     /// When the daemon was last checked: the last entry that it had applied, its term, and whether it was the leader.
     pub applied: u64,
     pub term: u64,

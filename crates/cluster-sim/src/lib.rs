@@ -32,6 +32,7 @@ mod sessions;
 mod steering;
 mod trace;
 mod world;
+mod writer;
 mod years;
 
 pub use check::Violation;

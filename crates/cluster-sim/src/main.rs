@@ -56,6 +56,8 @@ const EXPECTED: &[&str] = &[
     "old directories restored",
     "partitions",
     "daemon pauses",
+    "long stalls",
+    "silent nodes whose disk returned",
     "logs refused",
     "identities refused",
     "session grants",

@@ -1,12 +1,9 @@
 //! Networks and sessions. Every node sends its messages to each other node over all networks. Unlike in the real
 //! daemon, each direction has a session of its own, so that one direction can fail without the other.
 
-use std::time::Duration;
-
 use cluster_conf::NodeId;
-use cluster_conf::bound::longest_stall;
 use cluster_engine::engine::{Engine, Event};
-use cluster_engine::peer::{Peer, is_numbered, is_ping};
+use cluster_engine::peer::{Hello, Peer, is_numbered};
 
 use crate::check::Consensus;
 use crate::clock::{MS, SECOND};
@@ -14,7 +11,7 @@ use crate::host::Daemon;
 use crate::world::{Happening, World};
 
 /// The longest time without a message on a working session: half of the token timeout.
-pub(crate) const QUIET: u64 = 500 * MS;
+const QUIET: u64 = 500 * MS;
 
 /// A longer silence than this means that a message was lost or late. It is [`QUIET`] plus a margin for normal delay.
 const GAP: u64 = QUIET + 50 * MS;
@@ -72,11 +69,10 @@ impl World {
         if self.host(from).daemon.as_ref().is_some_and(|daemon| !daemon.wired.contains(&to)) {
             return;
         }
-        let engine = |world: &mut Self, id| world.host(id).daemon.as_ref().map(|daemon| daemon.engine.hello());
-        let Some(theirs) = engine(self, from) else { return };
+        let Some(theirs) = self.greeting(from) else { return };
         let stopped = self.host(to).daemon.as_ref().is_none_or(|daemon| daemon.stopped)
             || self.host(from).daemon.as_ref().is_some_and(|daemon| daemon.stopped);
-        let ours = engine(self, to);
+        let ours = self.greeting(to);
         let Some(ours) = ours.filter(|_| !stopped && !self.is_cut(way)) else {
             self.dialling.insert(way);
             let after = self.random.between(100 * MS, 300 * MS);
@@ -95,6 +91,15 @@ impl World {
         let link = self.number();
         self.links.insert(way, link);
         self.step(to, Event::PeerUp { link, ring, hello: theirs });
+    }
+
+    fn greeting(&mut self, id: u64) -> Option<Hello> {
+        let host = self.host(id);
+        let daemon = host.daemon.as_ref()?;
+        let hello = if daemon.engine.is_durable() { daemon.engine.hello() } else { daemon.hello.0.clone() };
+        let verdict = Consensus::c3_greeting_is_durable(&hello, &host.disk);
+        self.check.record(verdict);
+        Some(hello)
     }
 
     /// From now on, the node keeps sessions with `nodes` only. All others end, no matter which side opened them.
@@ -147,11 +152,6 @@ impl World {
             Ok(Peer::Pong { .. }) => self.check.fencing.note_answer(to, self.time),
             _ => {}
         }
-        if is_ping(bytes)
-            && let Some(daemon) = self.host(from).daemon.as_mut()
-        {
-            daemon.pings.insert(to, bytes.to_owned());
-        }
         let number = if self.plan.two_links && is_numbered(bytes) { self.number() } else { 0 };
         for way in self.ways(from, to) {
             let Some(link) = self.links.get(&way).copied() else { continue };
@@ -167,20 +167,6 @@ impl World {
                 self.after(delay, Happening::Packet { way, link, number, bytes: bytes.to_owned() });
             }
         }
-    }
-
-    /// Repeats the last pings of a daemon that has been blocked on its disk since `since`, to show that its host still
-    /// runs. The pings stop when the daemon has been blocked for too long.
-    pub(crate) fn still_here(&mut self, id: u64, run: u64, since: u64) {
-        if Duration::from_micros(self.time - since) >= longest_stall(&self.conf) {
-            return;
-        }
-        let waits = |daemon: &&mut Daemon| daemon.run == run && daemon.writing.is_some();
-        let Some(daemon) = self.host(id).daemon.as_mut().filter(waits) else { return };
-        for (to, bytes) in daemon.pings.clone() {
-            self.send(id, to, &bytes);
-        }
-        self.after(QUIET, Happening::StillHere { host: id, run, since });
     }
 
     /// Delivers a message. It is dropped if its session has ended, or if a copy came earlier over the other network.
@@ -238,9 +224,10 @@ impl World {
     }
 
     fn talk(&self, one: u64, other: u64) -> bool {
+        let speaks = |daemon: &Daemon| !daemon.stopped && !daemon.engine.is_silent() && !daemon.writes_identity();
         let runs = |id| {
             let host = self.hosts.iter().find(|host| host.id == id);
-            host.and_then(|host| host.daemon.as_ref()).is_some_and(|daemon| !daemon.stopped)
+            host.and_then(|host| host.daemon.as_ref()).is_some_and(speaks)
         };
         let open = |from, to| self.ways(from, to).any(|way| self.links.contains_key(&way) && !self.is_cut(way));
         runs(one) && runs(other) && open(one, other) && open(other, one)

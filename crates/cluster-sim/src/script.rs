@@ -36,6 +36,11 @@ impl World {
         self.after(ms * MS, Happening::Start { host: id, boot });
     }
 
+    /// No write to the host's disk ends in the next `ms` milliseconds.
+    pub fn stall_disk(&mut self, id: u64, ms: u64) {
+        self.host(id).stalled_until = self.time + ms * MS;
+    }
+
     /// Breaks one of the networks. No message gets through until it is mended.
     pub fn cut_network(&mut self, ring: usize) {
         let ids = self.ids();

@@ -51,13 +51,6 @@ pub(crate) enum Happening {
         host: u64,
         run: u64,
     },
-    /// A daemon has waited for its disk since `since`. Its last pings are repeated, so that the other nodes know that
-    /// its host runs.
-    StillHere {
-        host: u64,
-        run: u64,
-        since: u64,
-    },
     /// A write has reached the disk.
     Written {
         host: u64,
@@ -253,6 +246,8 @@ pub struct World {
     pub(crate) last_checked: u64,
     /// The faults are over, and clients make no new requests.
     pub(crate) healing: bool,
+    /// When the last of the slow writes ends.
+    pub(crate) stalls_end: u64,
     pub check: Check,
     pub trace: Trace,
     pub counts: Counts,
@@ -316,6 +311,7 @@ impl World {
                 leaving: false,
                 outside: conf.node(NodeId(id)).is_none(),
                 majority_at: 0,
+                stalled_until: 0,
             }
         });
         let hosts = hosts.collect();
@@ -346,6 +342,7 @@ impl World {
             conf,
             last_checked: 0,
             healing: false,
+            stalls_end: 0,
             check: Check::default(),
             trace: Trace::new(traced),
             counts: Counts::default(),
@@ -400,7 +397,6 @@ impl World {
             Happening::Down { way, link } => self.step(way.to, Event::PeerDown { link, node: NodeId(way.from) }),
             Happening::Timer { host, run } => self.timer(host, run),
             Happening::Resume { host, run } => self.resume_daemon(host, run),
-            Happening::StillHere { host, run, since } => self.still_here(host, run, since),
             Happening::Written { host, run } => self.written(host, run),
             Happening::Start { host, boot } => self.start(host, boot),
             Happening::Boot { host } => self.boot(host),

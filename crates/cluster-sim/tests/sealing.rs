@@ -176,3 +176,21 @@ fn with_a_short_grace_a_flap_an_election_and_a_slow_restart_reset_nobody() {
         expect(&world, nobody_was_reset(&world));
     }
 }
+
+#[test]
+fn an_announced_restart_has_its_time_while_the_third_node_is_off() {
+    let mut plan = Plan::with(10, 3, Faults::none());
+    let (timeout, quorum_grace) = (Duration::from_secs(10), Duration::from_secs(5));
+    plan.conf.watchdog = Some(Watchdog { device: "/dev/watchdog".into(), timeout, quorum_grace });
+    let mut world = World::scripted(plan.sealing(), true);
+    world.run_for(5000);
+    world.cut_power(3);
+    // The daemon of the second restart has never heard the third node.
+    for ms in [500, 22_000] {
+        world.ask_for_lock(1, &format!("before-{ms}"));
+        world.run_for(5000);
+        world.restart_daemon(1, ms);
+        world.run_for(ms + 8000);
+    }
+    expect(&world, world.counts.get("watchdogs armed") > 1 && nobody_was_reset(&world));
+}

@@ -36,7 +36,6 @@ impl Engine {
             self.calls.submit(now, Op::Restarts { name: self.view.name(), is_long: self.view.restarts_long() });
         }
         if self.view.leads()
-            && !self.writes.is_under_way()
             && let Some(heir) = self.view.heir()
         {
             // A leader accepts no proposals during a transfer of the leadership. So all waiting commands are proposed

@@ -3,8 +3,10 @@
 //! and carries out the actions and writes that it returns.
 //!
 //! ```text
-//! step(event)...  then  while let Some(write) = turn() { make it durable; written() }
+//! step(event)...  then  turn() may return a write;  take_actions();  when the write is durable: written(), and again
 //! ```
+//!
+//! Events go on during a write. `stall.rs` says what waits for it.
 //!
 //! Each subdirectory of this module is a part of the engine. A part reads the `View`, changes only its own fields, and
 //! returns actions. The other files of this module carry out these actions.
@@ -32,6 +34,7 @@ mod quorum;
 mod ready;
 mod restored;
 mod shorten;
+mod stall;
 mod start;
 mod status;
 mod step;
@@ -52,6 +55,7 @@ use peers::Paths;
 use quorum::Lead;
 use ready::Writes;
 use shorten::Limits;
+use stall::Stall;
 use step::Time;
 use view::View;
 use way_back::WayBack;
@@ -128,7 +132,7 @@ pub enum Action {
     },
     /// Print this message for the administrator.
     Log(String),
-    /// Write this identity to the disk durably, before any later action.
+    /// Write this identity to the disk durably, before any later write. The answer is [`Engine::identity_written`].
     Identity(Identity),
     /// End all sessions, and open new ones with the present greeting.
     Reconnect,
@@ -159,6 +163,7 @@ pub struct Engine {
     view: View,
     time: Time,
     writes: Writes,
+    stall: Stall,
     limits: Limits,
     lead: Lead,
     way_back: WayBack,
@@ -196,12 +201,6 @@ fn mix(number: u64) -> u64 {
 }
 
 impl Engine {
-    /// Changes this node's identity, and has it written to the disk. Nothing else may change `identity`.
-    fn change_identity(&mut self, change: impl FnOnce(&mut Identity)) {
-        change(&mut self.view.identity);
-        self.out.push(Action::Identity(self.view.identity.clone()));
-    }
-
     /// Opens new sessions, because the greeting that was sent in the present sessions is out of date.
     fn reconnect(&mut self) {
         self.greeting += 1;
@@ -210,11 +209,6 @@ impl Engine {
 
     fn log(&mut self, line: impl Into<String>) {
         self.out.push(Action::Log(line.into()));
-    }
-
-    /// The actions to carry out now, in this order.
-    pub fn take_actions(&mut self) -> Vec<Action> {
-        std::mem::take(&mut self.out)
     }
 
     /// The latest time for the next [`Event::Tick`]. It is one tick later than necessary, because another event usually
@@ -294,7 +288,7 @@ impl Engine {
         self.view.applied()
     }
 
-    /// The greeting that this node sends in new sessions now.
+    /// The greeting that this node sends in new sessions. It may be renewed only while [`Engine::is_durable`].
     #[must_use]
     pub fn hello(&self) -> Hello {
         let view = &self.view;
@@ -309,6 +303,7 @@ impl Engine {
             shrinks: true,
             tells_log: true,
             changes_grace: true,
+            hears_stalls: true,
             has_changed_grace: view.state.has_changed_grace,
             version: env!("CARGO_PKG_VERSION").into(),
             boot: view.boot.clone(),

@@ -37,6 +37,7 @@ impl Engine {
         if let Ok(bytes) = (Peer::Ping { incarnation, stamp, hears }).encode() {
             self.out.extend(self.view.peers.nodes().map(|to| Action::Send { to, bytes: bytes.clone() }));
         }
+        self.tell_stall(now);
     }
 
     /// Sends the configuration in force to non-members that have an older version. They may need it to find the members

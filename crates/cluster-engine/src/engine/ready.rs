@@ -1,11 +1,10 @@
 //! Writes and sends what the raft library asks for. A vote or an acknowledgement is sent only after it is durable.
 
 use cluster_conf::NodeId;
-use raft::Ready;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType, Snapshot};
 
 use super::{Action, Engine, Now};
-use crate::log::{Write, encode_batch, encode_snapshot, header};
+use crate::log::{Identity, Write, encode_batch, encode_snapshot, header};
 use crate::peer::Peer;
 use crate::state::State;
 
@@ -14,31 +13,28 @@ pub(super) struct Writes {
     /// Number of the last batch in the log file.
     batch: u64,
     in_flight: Option<InFlight>,
-    /// A change of the voters is committed, but the commit is not on this node's disk yet. Until it is, the messages in
-    /// `withheld` wait.
-    commit_due: bool,
-    withheld: Vec<Message>,
+    /// How many changes of the identity are not durable yet.
+    identities: usize,
 }
 
 /// A write that is under way. [`Engine::written`] reports its end.
 #[derive(Debug)]
 enum InFlight {
+    /// The raft library's batch `number`. `messages` may be sent when it is durable.
     Ready {
-        ready: Box<Ready>,
+        number: u64,
         messages: Vec<Message>,
+        has_new_term: bool,
     },
-    /// The write records the commit of a change of the voters. `messages` may be sent when it is durable.
-    Committed {
-        messages: Vec<Message>,
-    },
-    Shortened,
     Emptied,
+    /// Nothing follows from the end of this write.
+    Plain,
 }
 
 impl Writes {
     /// Starts with no write under way. `batch` is the last batch in the log file.
     pub(super) fn new(batch: u64) -> Self {
-        Self { batch, in_flight: None, commit_due: false, withheld: Vec::new() }
+        Self { batch, in_flight: None, identities: 0 }
     }
 
     pub(super) fn batch(&self) -> u64 {
@@ -49,9 +45,19 @@ impl Writes {
         self.in_flight.is_some()
     }
 
-    /// Starts again after the log was replaced: the file ends with `batch`, and any write under way is forgotten.
+    /// Whether the term in the raft library's store is on the disk.
+    pub(super) fn has_term(&self) -> bool {
+        !matches!(self.in_flight, Some(InFlight::Ready { has_new_term: true, .. }))
+    }
+
+    pub(super) fn has_identity(&self) -> bool {
+        self.identities == 0
+    }
+
+    /// Starts again after the log was replaced: the file ends with `batch`, and a write under way promises nothing.
     pub(super) fn restart(&mut self, batch: u64) {
-        *self = Self::new(batch);
+        self.batch = batch;
+        self.in_flight = self.in_flight.take().map(|_| InFlight::Plain);
     }
 }
 
@@ -60,12 +66,21 @@ fn changes_voters(entries: &[Entry]) -> bool {
 }
 
 impl Engine {
-    /// Returns the next write that must be durable before the engine goes on, or `None` when there is nothing left to
-    /// do until the next event. Actions that do not depend on the write are in [`Engine::take_actions`] before it.
+    /// Returns the next write to the log, or `None` when there is nothing left to do until the next event, or until the
+    /// write under way has ended. Actions that do not depend on the write are in [`Engine::take_actions`] before it.
     ///
     /// # Errors
     /// The state cannot be encoded.
     pub fn turn(&mut self, now: Now) -> anyhow::Result<Option<Write>> {
+        if self.writes.is_under_way() {
+            return self.send_during_stall(now).map(|()| None);
+        }
+        let write = self.next_write(now)?;
+        self.note_wait(now.ms);
+        Ok(write)
+    }
+
+    fn next_write(&mut self, now: Now) -> anyhow::Result<Option<Write>> {
         // Fencing starts only after all waiting messages are read, because one of them may be from the silent node.
         if self.time.ticked() {
             self.start_agents(now);
@@ -81,35 +96,27 @@ impl Engine {
                 return Ok(Some(Write::StartOver { log: header() }));
             }
             if let Some(write) = self.forced_write()? {
-                self.writes.in_flight = Some(InFlight::Shortened);
+                self.writes.in_flight = Some(InFlight::Plain);
                 return Ok(Some(write));
-            }
-            if std::mem::take(&mut self.writes.commit_due) {
-                let messages = std::mem::take(&mut self.writes.withheld);
-                self.writes.in_flight = Some(InFlight::Committed { messages });
-                return Ok(Some(self.append(&[])?));
             }
             self.propose(now);
             if let Some(write) = self.shorten()? {
-                self.writes.in_flight = Some(InFlight::Shortened);
+                self.writes.in_flight = Some(InFlight::Plain);
                 return Ok(Some(write));
             }
             if !self.view.raw.has_ready() {
-                self.provide_snapshot()?;
-                self.out.extend(self.calls.serve_watches(&self.view.state));
-                self.provide_configuration(now);
-                return Ok(None);
+                return self.provide(now).map(|()| None);
             }
             let mut ready = self.view.raw.ready();
             // The raft library lets a leader send before its own write is durable, because its term became durable when
             // it asked for votes. That is not true for a single voter, which becomes leader without asking.
             let term = self.view.raw.store().hard_state().term;
-            let new_term = ready.hs().is_some_and(|hard_state| hard_state.term != term);
+            let has_new_term = ready.hs().is_some_and(|hard_state| hard_state.term != term);
             // A change of the voters must be durable before other nodes hear of it, because a node that has lost its
             // vote then exits. If this node restarted without the change, it would wait for that vote for ever.
             let changes = changes_voters(ready.committed_entries());
             let mut messages = ready.take_messages();
-            if !new_term && !changes {
+            if !has_new_term && !changes {
                 self.send(std::mem::take(&mut messages))?;
             }
             if let Some(hard_state) = ready.hs() {
@@ -133,12 +140,21 @@ impl Engine {
             };
             self.apply(now, ready.take_committed_entries());
             messages.extend(ready.take_persisted_messages());
-            self.writes.in_flight = Some(InFlight::Ready { ready: Box::new(ready), messages });
+            self.writes.in_flight = Some(InFlight::Ready { number: ready.number(), messages, has_new_term });
+            self.view.raw.advance_append_async(ready);
             if write.is_some() {
                 return Ok(write);
             }
-            self.written(now)?;
+            self.finish_write(now)?;
         }
+    }
+
+    /// Hands the state out: to followers that need a snapshot, to watches, and as cluster.conf. No write is under way.
+    fn provide(&mut self, now: Now) -> anyhow::Result<()> {
+        self.provide_snapshot()?;
+        self.out.extend(self.calls.serve_watches(&self.view.state));
+        self.provide_configuration(now);
+        Ok(())
     }
 
     /// Tells the engine that the write which [`Engine::turn`] returned is durable.
@@ -146,29 +162,47 @@ impl Engine {
     /// # Errors
     /// A message cannot be encoded.
     pub fn written(&mut self, now: Now) -> anyhow::Result<()> {
-        let (ready, messages) = match self.writes.in_flight.take() {
-            Some(InFlight::Ready { ready, messages }) => (ready, messages),
+        let has_applied = matches!(self.writes.in_flight, Some(InFlight::Ready { .. }));
+        self.finish_write(now)?;
+        self.note_progress(now);
+        // On a busy node the next write is due already, and would always come first.
+        if has_applied && self.view.raw.has_ready() {
+            self.provide(now)?;
+        }
+        Ok(())
+    }
+
+    /// Changes this node's identity, and has it written to the disk. Nothing else may change `identity`.
+    pub(super) fn change_identity(&mut self, change: impl FnOnce(&mut Identity)) {
+        change(&mut self.view.identity);
+        self.out.push(Action::Identity(self.view.identity.clone()));
+        self.writes.identities += 1;
+        self.note_wait(self.view.peers.last_ms());
+    }
+
+    /// Tells the engine that the oldest [`Action::Identity`] is durable.
+    pub fn identity_written(&mut self, now: Now) {
+        self.writes.identities = self.writes.identities.saturating_sub(1);
+        self.note_progress(now);
+    }
+
+    /// Whether the disk has everything that [`Engine::hello`] says.
+    #[must_use]
+    pub fn is_durable(&self) -> bool {
+        !self.writes.is_under_way() && self.writes.has_identity()
+    }
+
+    fn finish_write(&mut self, now: Now) -> anyhow::Result<()> {
+        let (number, messages) = match self.writes.in_flight.take() {
+            Some(InFlight::Ready { number, messages, .. }) => (number, messages),
             Some(InFlight::Emptied) => {
                 self.change_identity(|identity| identity.start_over = false);
                 return Ok(());
             }
-            Some(InFlight::Committed { messages }) => return self.send(messages),
-            Some(InFlight::Shortened) | None => return Ok(()),
+            Some(InFlight::Plain) | None => return Ok(()),
         };
         self.send(messages)?;
-        let mut light = self.view.raw.advance(*ready);
-        if let Some(commit) = light.commit_index() {
-            let mut hard_state = self.view.raw.store().hard_state().clone();
-            hard_state.commit = commit;
-            self.view.raw.mut_store().set_hard_state(hard_state);
-        }
-        let committed = light.take_committed_entries();
-        if changes_voters(&committed) {
-            (self.writes.commit_due, self.writes.withheld) = (true, light.take_messages());
-        } else {
-            self.send(light.take_messages())?;
-        }
-        self.apply(now, committed);
+        self.view.raw.on_persist_ready(number);
         self.view.raw.advance_apply();
         self.watch_leader(now);
         self.ask_after_entries(now);
@@ -205,12 +239,5 @@ impl Engine {
         let mut log = header();
         encode_batch(self.writes.batch, self.view.raw.store().hard_state(), entries, &mut log)?;
         Ok(Write::Replace { index: snapshot.get_metadata().index, snapshot: encode_snapshot(snapshot)?, log })
-    }
-
-    /// Whether the cluster still counts this node as a member although its disk accepts no writes: a leader with a
-    /// majority still answers it.
-    #[must_use]
-    pub fn is_carried(&self, now: Now) -> bool {
-        self.leases.has_lease(now, &self.view)
     }
 }

@@ -17,6 +17,7 @@ use super::peers::{Paths, Peers};
 use super::quorum::Lead;
 use super::ready::Writes;
 use super::shorten::Limits;
+use super::stall::Stall;
 use super::step::Time;
 use super::view::View;
 use super::way_back::WayBack;
@@ -106,6 +107,7 @@ impl Engine {
         let mut engine = Self {
             time: Time::new(now),
             writes: Writes::new(batch),
+            stall: Stall::default(),
             limits: Limits::default(),
             lead: Lead::new(now),
             way_back: WayBack::default(),
@@ -152,9 +154,15 @@ impl Engine {
     }
 
     /// Sets this host's leftovers: things that only a member may have, such as active volumes. While there are any, the
-    /// cluster does not let a new boot of the host join. The caller has to greet the other nodes again.
+    /// cluster does not let a new boot of the host join.
     pub fn set_leftovers(&mut self, leftovers: Vec<String>) {
         self.view.leftovers = leftovers;
         self.greeting += 1;
+    }
+
+    /// Sets the leftovers of a running daemon, which greets the other nodes again.
+    pub fn change_leftovers(&mut self, leftovers: Vec<String>) {
+        self.view.leftovers = leftovers;
+        self.reconnect();
     }
 }

@@ -106,6 +106,7 @@ impl Engine {
             danger: view.danger_notes(now),
             notes: [
                 self.leases.notes(),
+                self.stall_notes(now),
                 view.former_notes(),
                 self.fencer.unfence_notes(view),
                 self.fencer.notes(now, view, &self.leases),

@@ -92,10 +92,9 @@ impl Engine {
             ticks += 1;
             self.time.next_tick += self.view.tick_ms();
             // Ticks drive the election timeout of the raft library. A node that is catching up gets no ticks: it must
-            // not start an election, and needs them for nothing else. There are also no ticks during a write, which can
-            // take long on a full disk. The library gets no messages then, and would conclude that the leader is
-            // silent.
-            let hears = !self.writes.is_under_way() && !self.view.identity.catching_up;
+            // not start an election, and needs them for nothing else. Nor must a node that waits for its disk, but a
+            // leader needs them for its heartbeats.
+            let hears = (self.view.leads() || !self.writes.is_under_way()) && !self.view.identity.catching_up;
             if hears && self.view.raw.tick() && !self.view.leads() {
                 self.lead.election();
             }
@@ -108,7 +107,10 @@ impl Engine {
             self.time.ticked = true;
             self.watch_peers(now);
             self.fencer.watch(now, &self.view);
-            self.watch_lease(now);
+            self.watch_stalls(now);
+            if !self.is_silent() {
+                self.watch_lease(now);
+            }
             self.watch_unfence(now);
             self.watch_early(now);
             let blocked = self.undecidable(now);
@@ -146,11 +148,12 @@ impl Engine {
                 return;
             }
             Ok(Peer::Configuration(text)) => return self.learn(now, from, &text),
+            Ok(Peer::Stalled { ms }) => return self.view.peers.note_stall(now, from, ms),
             Ok(Peer::LogQuery) => return self.out.extend(self.view.tell_log(from)),
             Ok(Peer::Log { end, has_leader }) => return self.view.peers.note_log(now, from, Told { end, has_leader }),
             // The sender does not know yet that a node of a pair went on alone. It still has to drop its old log.
             Ok(Peer::Raft(_)) if self.view.peers.epoch(from) < self.view.identity.forced.epoch => return,
-            Ok(Peer::Raft(_)) if self.writes.is_under_way() => return,
+            Ok(Peer::Raft(message)) if !self.can_take(now, &message) => return,
             Ok(Peer::Raft(_)) if self.is_outlived(from) => return,
             Ok(Peer::Raft(message)) if self.contradicts(&message) => return self.contradicted(now, from),
             Ok(Peer::Raft(message)) => *message,

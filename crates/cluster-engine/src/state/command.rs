@@ -23,6 +23,9 @@ pub enum Command {
         /// The node reported leftovers from before it joined, which only a member may have.
         #[serde(default, skip_serializing_if = "is_false")]
         unclean: bool,
+        /// This run has `changes_grace` in its greeting.
+        #[serde(default, skip_serializing_if = "is_false")]
+        changes_grace: bool,
         time: u64,
     },
     /// This run of the node is silent. It keeps its locks.

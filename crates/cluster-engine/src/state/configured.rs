@@ -383,8 +383,15 @@ mod tests {
 
     fn joined(state: &mut State, node: u64) {
         let (boot, store) = ("b".into(), format!("s{node}"));
-        let join =
-            Command::Joined { node: NodeId(node), incarnation: Incarnation(1), boot, store, unclean: false, time: 1 };
+        let join = Command::Joined {
+            node: NodeId(node),
+            incarnation: Incarnation(1),
+            boot,
+            store,
+            unclean: false,
+            changes_grace: true,
+            time: 1,
+        };
         state.apply(join, &mut Vec::new());
     }
 
@@ -450,8 +457,15 @@ mod tests {
         assert!(!state.members.contains_key(&NodeId(3)), "its log was removed");
         assert_eq!(state.configured.removed("s3").map(|removed| removed.version), Some(2));
         let (boot, store) = ("b".into(), "another".into());
-        let join =
-            Command::Joined { node: NodeId(3), incarnation: Incarnation(1), boot, store, unclean: false, time: 1 };
+        let join = Command::Joined {
+            node: NodeId(3),
+            incarnation: Incarnation(1),
+            boot,
+            store,
+            unclean: false,
+            changes_grace: true,
+            time: 1,
+        };
         state.apply(join, &mut Vec::new());
         assert!(state.members[&NodeId(3)].is_present());
     }

@@ -45,6 +45,7 @@ impl World {
             boot,
             store,
             unclean,
+            changes_grace: true,
             time: TIME,
         });
         let joined = effects.iter().any(|effect| matches!(effect, Effect::Joined { .. }));

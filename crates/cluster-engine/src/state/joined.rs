@@ -18,6 +18,7 @@ impl State {
         boot: String,
         store: String,
         unclean: bool,
+        changes_grace: bool,
         time: u64,
         decided: &mut Vec<Decided>,
         effects: &mut Vec<Effect>,
@@ -72,6 +73,7 @@ impl State {
             unfenced,
             restarts: false,
             restarts_long,
+            changes_grace,
         };
         self.members.insert(node, record);
         effects.push(Effect::Joined { node, incarnation, restarted });

@@ -45,6 +45,8 @@ pub struct MemberRecord {
     pub restarts: bool,
     /// A daemon that has ended may have left the watchdog with a longer timeout, and no later one has armed it yet.
     pub restarts_long: bool,
+    /// The run understands a change of the grace and a long restart. Not set if an older leader has let it join.
+    pub changes_grace: bool,
 }
 
 impl MemberRecord {
@@ -63,6 +65,7 @@ impl MemberRecord {
             unfenced: None,
             restarts: false,
             restarts_long: false,
+            changes_grace: false,
         }
     }
 
@@ -107,6 +110,8 @@ struct Record {
     restarts: bool,
     #[serde(default, skip_serializing_if = "is_false")]
     restarts_long: bool,
+    #[serde(default, skip_serializing_if = "is_false")]
+    changes_grace: bool,
 }
 
 impl From<Record> for MemberRecord {
@@ -130,6 +135,7 @@ impl From<Record> for MemberRecord {
             unfenced,
             restarts,
             restarts_long,
+            changes_grace,
             ..
         } = record;
         Self {
@@ -145,6 +151,7 @@ impl From<Record> for MemberRecord {
             unfenced,
             restarts,
             restarts_long,
+            changes_grace,
         }
     }
 }
@@ -164,6 +171,7 @@ impl From<MemberRecord> for Record {
             unfenced,
             restarts,
             restarts_long,
+            changes_grace,
             ..
         } = member;
         Self {
@@ -181,6 +189,7 @@ impl From<MemberRecord> for Record {
             unfenced,
             restarts,
             restarts_long,
+            changes_grace,
         }
     }
 }

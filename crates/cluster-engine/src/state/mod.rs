@@ -117,8 +117,8 @@ impl State {
     pub fn apply(&mut self, command: Command, effects: &mut Vec<Effect>) {
         let mut decided = Vec::new();
         match command {
-            Command::Joined { node, incarnation, boot, store, unclean, time } => {
-                self.joined(node, incarnation, boot, store, unclean, time, &mut decided, effects);
+            Command::Joined { node, incarnation, boot, store, unclean, changes_grace, time } => {
+                self.joined(node, incarnation, boot, store, unclean, changes_grace, time, &mut decided, effects);
             }
             Command::Lost { node, incarnation, time } => {
                 if let Some(member) = self.members.get_mut(&node)

@@ -330,7 +330,15 @@ impl World {
             let host = self.hosts.get_mut(&id).unwrap();
             let Some(engine) = &mut host.engine else { return };
             let write = engine.turn(now).unwrap();
-            for action in engine.take_actions() {
+            let mut identities = 0;
+            let mut actions = engine.take_actions();
+            // These disks are never slow.
+            while identities < actions.iter().filter(|action| matches!(action, Action::Identity(_))).count() {
+                identities += 1;
+                engine.identity_written(now);
+                actions.extend(engine.take_actions());
+            }
+            for action in actions {
                 match action {
                     Action::Send { to, bytes } => {
                         let is_query = matches!(Peer::decode(&bytes, NodeId(id), to), Ok(Peer::LogQuery));

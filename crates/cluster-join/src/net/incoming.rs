@@ -92,13 +92,13 @@ fn admit(stream: TcpStream, from: SocketAddr, ring: usize, shared: &Arc<Shared>)
     let most = if class.is_some() { PER_NODE } else { STRANGERS };
     let id = shared.next_link();
     let Ok(copy) = stream.try_clone() else {
-        return shared.notices.say(&what, "connection refused: no file descriptor is left");
+        return shared.notices.say_of_stranger(&what, "connection refused: no file descriptor is left");
     };
     let mut handshakes = locked(&shared.handshakes);
     let waiting = handshakes.0.entry(class).or_default();
     if waiting.len() >= most {
         shared.counters.add(Cause::Crowd);
-        shared.notices.say(&what, "connections closed: too many have sent no valid greeting");
+        shared.notices.say_of_stranger(&what, "connections closed: too many have sent no valid greeting");
         let Some((_, oldest)) = waiting.get(waiting.len() - most) else { return };
         let _ = oldest.shutdown(Shutdown::Both);
         if waiting.len() >= 2 * most {
@@ -111,7 +111,7 @@ fn admit(stream: TcpStream, from: SocketAddr, ring: usize, shared: &Arc<Shared>)
     let serve = move || serve(stream, from, (ring, id, class), &threads);
     if thread::Builder::new().name("peer-in".into()).spawn(serve).is_err() {
         leave(&shared.handshakes, class, id);
-        shared.notices.say(&what, "connection refused: no thread can be started");
+        shared.notices.say_of_stranger(&what, "connection refused: no thread can be started");
     }
 }
 
@@ -133,7 +133,7 @@ fn serve(stream: TcpStream, from: SocketAddr, (ring, link, class): (usize, u64, 
     let (session, hello) = match session {
         Ok(Some(session)) => session,
         Ok(None) => return,
-        Err(error) => return shared.notices.say(&from.ip().to_string(), &format!("{error:#}")),
+        Err(error) => return shared.notices.say_of_stranger(&from.ip().to_string(), &format!("{error:#}")),
     };
     let at = At { node: hello.node, ring, ours: false };
     if let Err(error) = register(session.sender, session.key, at, link, &hello, began, shared) {

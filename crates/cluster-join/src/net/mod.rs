@@ -29,16 +29,17 @@ use cluster_engine::peer::{self, Hello};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpStream};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context;
-use cluster_conf::bound::longest_stall;
+use cluster_conf::bound::longest_silence;
 use cluster_conf::{Conf, NodeId};
 use nines_proto::ctl::{Note, NoteKind};
 use nines_proto::session::Keyring;
+use nix::sys::socket::{setsockopt, sockopt};
 use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 
 use crate::count::{Cause, Counters};
@@ -48,6 +49,11 @@ use outgoing::Outlet;
 pub use place::{Addresses, Choices, Place, Places, doubled, first, look_up};
 use sessions::{Sent, Sessions};
 pub use wake::{Waker, Wakeup, pair as wake_pair};
+
+/// The type of service with the DSCP CS6, which a switch with queues for classes sends first.
+const NETWORK_CONTROL: u32 = 0xc0;
+/// `TC_PRIO_INTERACTIVE`, which this host's own queues send first.
+const INTERACTIVE: i32 = 6;
 
 /// The capacity of the main loop's event queue. When it is full, the network threads block.
 const ARRIVALS: usize = 256;
@@ -85,7 +91,9 @@ struct Shared {
     keys: Mutex<Keyring>,
     own: Mutex<Addresses>,
     token_ms: AtomicU64,
-    stall_ms: AtomicU64,
+    silence_ms: AtomicU64,
+    /// The engine wants the other nodes to take this host for dead.
+    is_silent: AtomicBool,
     realtime: bool,
     places: Mutex<Vec<Place>>,
     hello: Mutex<Hello>,
@@ -102,14 +110,14 @@ struct Shared {
 #[derive(Debug, Clone, Copy)]
 pub struct Times {
     pub token: Duration,
-    /// How long the threads keep telling the other nodes that this host runs, while the main loop waits for the disk.
-    pub stall: Duration,
+    /// How long the threads keep telling the other nodes that this host runs, while the main loop is held up.
+    pub silence: Duration,
 }
 
 impl Times {
     #[must_use]
     pub fn of(conf: &Conf) -> Self {
-        Self { token: conf.token, stall: longest_stall(conf) }
+        Self { token: conf.token, silence: longest_silence(conf) }
     }
 }
 
@@ -142,7 +150,8 @@ impl Net {
             keys: Mutex::new(setup.keys),
             own: Mutex::new([None; RINGS]),
             token_ms: AtomicU64::new(0),
-            stall_ms: AtomicU64::new(0),
+            silence_ms: AtomicU64::new(0),
+            is_silent: AtomicBool::new(false),
             realtime: setup.realtime,
             places: Mutex::default(),
             hello: Mutex::new(setup.hello),
@@ -179,7 +188,7 @@ impl Net {
         self.also.retain(|address, _| more().any(|(_, at)| at == *address));
         self.wanted = own;
         self.shared.token_ms.store(ms(times.token), Ordering::Relaxed);
-        self.shared.stall_ms.store(ms(times.stall), Ordering::Relaxed);
+        self.shared.silence_ms.store(ms(times.silence), Ordering::Relaxed);
         let before = *locked(&self.shared.own);
         for ring in 0..RINGS {
             if before[ring] != own[ring] && before[ring].is_some() && own.contains(&before[ring]) {
@@ -328,6 +337,11 @@ impl Net {
         locked(&self.shared.sessions).keep_keys(keys);
     }
 
+    /// Stops or resumes the repetition of pings.
+    pub fn set_silent(&self, is_silent: bool) {
+        self.shared.is_silent.store(is_silent, Ordering::Relaxed);
+    }
+
     /// Ends every session. New ones open after that.
     pub fn reconnect(&self) {
         locked(&self.shared.sessions).end_all();
@@ -383,6 +397,9 @@ impl Shared {
         let socket = SockRef::from(stream);
         socket.set_tcp_nodelay(true)?;
         socket.set_tcp_thin_linear_timeouts(true)?;
+        // A guest's flood must not crowd the heartbeats out. The session works without these options.
+        let _ = socket.set_tclass_v6(NETWORK_CONTROL).or_else(|_| socket.set_tos_v4(NETWORK_CONTROL));
+        let _ = setsockopt(stream, sockopt::Priority, &INTERACTIVE);
         let idle = Duration::from_secs(1);
         socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(idle).with_interval(idle).with_retries(3))?;
         socket.set_tcp_user_timeout(Some(self.token() * 2))?;

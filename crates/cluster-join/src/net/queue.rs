@@ -58,8 +58,8 @@ impl Queue {
 impl Waiting {
     /// Sends what is queued, until the other end of the queue is dropped.
     ///
-    /// The main loop sends several messages per token time, except while it is blocked on a write to the log. During
-    /// such a write, this thread repeats the last ping. That ping has an old stamp, so it extends no lease. It only
+    /// The main loop sends several messages per token time, unless it is held up, as by a slow watchdog driver or
+    /// a large snapshot. Meanwhile this thread repeats the last ping. That ping has an old stamp, so it extends no lease. It only
     /// shows that this host is still running.
     ///
     /// # Errors
@@ -75,9 +75,7 @@ impl Waiting {
                     }
                     frame
                 }
-                (Err(Timeout), Some(again)) if ms(spoke.elapsed()) < shared.stall_ms.load(Ordering::Relaxed) => {
-                    Arc::clone(again)
-                }
+                (Err(Timeout), Some(again)) if may_repeat(shared, spoke) => Arc::clone(again),
                 (Err(Timeout), _) => {
                     ping = None;
                     continue;
@@ -105,6 +103,10 @@ impl Waiting {
     pub fn count(&self) -> usize {
         self.frames.try_iter().count()
     }
+}
+
+fn may_repeat(shared: &Shared, spoke: Instant) -> bool {
+    !shared.is_silent.load(Ordering::Relaxed) && ms(spoke.elapsed()) < shared.silence_ms.load(Ordering::Relaxed)
 }
 
 /// Whether the other end has closed the connection. A write shows that too late: the first write after the close

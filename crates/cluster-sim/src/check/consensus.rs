@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use cluster_engine::engine::{Engine, Probe};
+use cluster_engine::peer::Hello;
 use cluster_engine::state::State;
 use raft::eraftpb::{Message, MessageType};
 
@@ -139,7 +140,9 @@ impl Consensus {
         // A node with a later term on disk never votes in this term again, so its vote in this term does not matter.
         let voted = |whom| disk.term > message.term || disk.term == message.term && disk.vote == whom;
         let kept = match message.get_msg_type() {
-            MessageType::MsgRequestPreVote | MessageType::MsgRequestPreVoteResponse => true,
+            MessageType::MsgRequestPreVote
+            | MessageType::MsgRequestPreVoteResponse
+            | MessageType::MsgHeartbeatResponse => true,
             MessageType::MsgRequestVoteResponse if !message.reject => voted(message.to),
             MessageType::MsgRequestVote => voted(node),
             MessageType::MsgAppendResponse if !message.reject => {
@@ -154,6 +157,16 @@ impl Consensus {
             let (term, vote, last) = (disk.term, disk.vote, disk.last);
             format!("node {node} sends {message:?} with term {term}, vote {vote}, last entry {last} on disk")
         })
+    }
+
+    /// C3: a greeting names no run, and no decision of a pair, that a crash would take back.
+    ///
+    /// # Errors
+    /// It does.
+    pub fn c3_greeting_is_durable(hello: &Hello, disk: &Disk) -> Verdict {
+        let identity = &disk.identity;
+        let is_kept = hello.incarnation <= identity.incarnation && hello.forced.0 <= identity.forced.epoch;
+        must("c3_greeting_is_durable", is_kept, || format!("{hello:?} is sent with {identity:?} on disk"))
     }
 
     /// C6: the same entries lead to the same state on every node, whether it got them one by one or in a snapshot.

@@ -41,10 +41,12 @@ impl View {
 
     /// The other nodes that are not known to understand a change of the grace, and a long restart.
     pub(crate) fn with_fixed_grace(&self, next: &Conf) -> Vec<NodeId> {
+        let is_known =
+            |node: &NodeId| self.state.has_changed_grace || self.member(*node).is_some_and(|it| it.changes_grace);
         // A node that is being added has nothing to forget, but one that is being removed may still lead.
         let is_fixed = |node: &NodeId| match self.peers.hello(*node) {
             Some(hello) => !hello.changes_grace,
-            None => next.node(*node).is_some() && !self.state.has_changed_grace,
+            None => next.node(*node).is_some() && !is_known(node),
         };
         self.conf.nodes.iter().map(|node| node.id).filter(|node| *node != self.me()).filter(is_fixed).collect()
     }

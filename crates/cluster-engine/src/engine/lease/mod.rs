@@ -25,6 +25,10 @@
 //! So the host has been reset by R + `Bound::after_lease` or E + `Bound::after_election`, whichever is later. The
 //! later time counts, because an earlier leader that has not yet heard of the new leader may grant a lease after R.
 //!
+//! None of this needs a write to have ended. Step 2 needs only that a voter never echoes to F after its vote was sent. Its
+//! term in memory is never behind that vote, and the vote is sent only when a restart would find it. A voter may echo to
+//! a leader whose term it then forgets in a crash, but it has not voted for that leader, so no proof counts on it.
+//!
 //! A host may seal itself instead, which the others cannot tell from a reset: see `seal.rs`.
 
 mod arming;

@@ -16,7 +16,8 @@ impl View {
         // The network paths are evaluated for the time of the last tick.
         let now = Now { ms: self.peers.last_ms(), unix: 0 };
         let reach = |id| self.merit(now, id);
-        let takes = |id: &NodeId| *id != self.me() && !self.away(*id) && self.let_in(*id) && self.caught_up(*id);
+        let is_fit = |id: NodeId| self.let_in(id) && self.caught_up(id) && self.can_write(now, id);
+        let takes = |id: &NodeId| *id != self.me() && !self.away(*id) && is_fit(*id);
         let (witnesses, hosts): (Vec<NodeId>, Vec<NodeId>) =
             self.voters().into_iter().filter(takes).partition(|id| self.is_witness(*id));
         let (host, witness) = (self.peers.heir(&hosts, reach), self.peers.heir(&witnesses, reach));
@@ -45,6 +46,11 @@ impl View {
         self.heir().filter(leads)
     }
 
+    /// Whether the other node's disk works, as far as this node has been told.
+    pub(crate) fn can_write(&self, now: Now, node: NodeId) -> bool {
+        self.peers.stall(now, node, self.token_ms).is_none()
+    }
+
     fn is_witness(&self, node: NodeId) -> bool {
         self.conf.node(node).is_some_and(|node| node.witness)
     }
@@ -61,7 +67,7 @@ impl View {
 
     /// Whether the log has the currently heard run of `node` as a member, and that run has made a call. The call proves
     /// that the run knows it has joined. Such a run votes again, even if it started without a log.
-    pub(super) fn let_in(&self, node: NodeId) -> bool {
+    pub(crate) fn let_in(&self, node: NodeId) -> bool {
         let member = self.member(node).filter(|member| member.is_present() && member.next_seq > 1);
         let heard = self.peers.hello(node);
         member

@@ -50,6 +50,7 @@ fn own_change(now: Now, view: &View, fencer: &Fencer) -> Option<Command> {
         boot: view.boot.clone(),
         store: view.identity.store.clone(),
         unclean: !view.leftovers.is_empty(),
+        changes_grace: true,
         time,
     })
 }
@@ -80,6 +81,7 @@ fn change(now: Now, view: &View, fencer: &Fencer, node: NodeId) -> Option<Comman
         boot: hello.boot.clone(),
         store: hello.store.clone(),
         unclean: !hello.leftovers.is_empty(),
+        changes_grace: hello.changes_grace,
         time,
     })
 }

@@ -39,6 +39,8 @@ pub(super) struct Peer {
     /// When the other node was last sent the configuration in force.
     told_conf: Option<u64>,
     log: logs::Log,
+    /// When the other node last said that it waits for its disk, and for how many milliseconds it had waited.
+    stall: Option<(u64, u64)>,
 }
 
 /// The nodes that a node hears, as it said in a ping.
@@ -198,8 +200,8 @@ impl Peers {
         token_ms * 3 / 5
     }
 
-    /// Records which nodes `node` hears. A repeated ping is ignored: a host that waits for its disk repeats its last
-    /// ping.
+    /// Records which nodes `node` hears. A repeated ping is ignored: a daemon whose main loop is held up repeats its
+    /// last ping.
     pub fn hears(&mut self, now: Now, node: NodeId, said: (Incarnation, u64), nodes: Vec<NodeId>) {
         let Some(peer) = self.others.get_mut(&node) else { return };
         if peer.hears.as_ref().is_some_and(|known| known.said >= said) {
@@ -213,6 +215,18 @@ impl Peers {
         if let Some(peer) = self.others.get_mut(&node) {
             peer.hears = Some(Hears { at: now.ms, said, nodes });
         }
+    }
+
+    pub fn note_stall(&mut self, now: Now, node: NodeId, waited_ms: u64) {
+        if let Some(peer) = self.others.get_mut(&node) {
+            peer.stall = Some((now.ms, waited_ms));
+        }
+    }
+
+    /// For how many milliseconds `node` has waited for its disk, if it has said so with its last pings.
+    pub fn stall(&self, now: Now, node: NodeId, token_ms: u64) -> Option<u64> {
+        let (at, waited_ms) = self.others.get(&node)?.stall?;
+        (now.ms < at + Self::lately(token_ms)).then_some(waited_ms)
     }
 
     /// A third node that has recently reported that it hears `node`.

@@ -1,0 +1,124 @@
+//! The thread that does all I/O on the disk of the state directory, in the order of its jobs. The main loop never waits for
+//! it, so a slow disk costs no lease.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use cluster_engine::engine::Reset;
+use cluster_engine::log::{Identity, Write};
+use nines_cli::log;
+
+use crate::disk::Shortage;
+use crate::files::Files;
+use crate::net::Waker;
+
+/// The pause between two checks of the free space.
+const LOOK: Duration = Duration::from_secs(10);
+/// How long an ending daemon waits for its last writes, such as the note about a reset.
+const LAST_WRITES: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub enum Job {
+    Log(Write),
+    Identity(Identity),
+    /// The note is only for the administrator, so this job has no answer.
+    Reset(Option<Reset>),
+}
+
+#[derive(Debug)]
+pub enum Done {
+    /// The write is durable. With `room`, the log has nearly filled that many bytes, and must be compacted.
+    Log {
+        room: Option<u64>,
+    },
+    Failed(Write, anyhow::Error),
+    Identity(anyhow::Result<()>),
+    /// The disk has become nearly full, or has room again.
+    Space(Option<Shortage>),
+}
+
+#[derive(Debug)]
+pub struct Writer {
+    /// `None` only while the writer is dropped.
+    jobs: Option<Sender<Job>>,
+    done: Receiver<Done>,
+}
+
+impl Writer {
+    /// Starts the thread. It wakes the main loop through `waker` for each result.
+    ///
+    /// # Errors
+    /// The thread cannot be made.
+    pub fn start(files: Files, realtime: bool, waker: Arc<Waker>) -> io::Result<Self> {
+        let ((jobs, inbox), (outbox, done)) = (channel(), channel());
+        thread::Builder::new().name("disk".into()).spawn(move || {
+            if realtime && let Err(error) = nines_sys::proc::run_realtime() {
+                log(format_args!("the log is written without real-time scheduling: {error}"));
+            }
+            run(files, &inbox, |done| {
+                // The send fails only if the daemon is exiting.
+                let _ = outbox.send(done);
+                waker.wake();
+            });
+        })?;
+        Ok(Self { jobs: Some(jobs), done })
+    }
+
+    pub fn begin(&self, job: Job) {
+        if let Some(jobs) = &self.jobs {
+            // The send fails only after an error that ends the daemon.
+            let _ = jobs.send(job);
+        }
+    }
+
+    pub fn next_result(&self) -> Option<Done> {
+        self.done.try_recv().ok()
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.jobs = None;
+        let deadline = Instant::now() + LAST_WRITES;
+        while self.done.recv_timeout(deadline.saturating_duration_since(Instant::now())).is_ok() {}
+    }
+}
+
+fn run(mut files: Files, inbox: &Receiver<Job>, tell: impl Fn(Done)) {
+    let (mut next_look, mut shortage) = (Instant::now(), None);
+    loop {
+        if Instant::now() >= next_look {
+            next_look = Instant::now() + LOOK;
+            let found = Shortage::of(files.directory());
+            if found != shortage {
+                shortage.clone_from(&found);
+                tell(Done::Space(found));
+            }
+        }
+        match inbox.recv_timeout(next_look.saturating_duration_since(Instant::now())) {
+            Ok(Job::Log(write)) => tell(match files.write(&write) {
+                Ok(()) => Done::Log { room: files.is_long() },
+                Err(error) => Done::Failed(write, error),
+            }),
+            Ok(Job::Identity(identity)) => {
+                let result = files.save_identity(&identity);
+                let has_failed = result.is_err();
+                tell(Done::Identity(result));
+                // The later writes rely on this one.
+                if has_failed {
+                    return;
+                }
+            }
+            Ok(Job::Reset(reset)) => {
+                if let Err(error) = files.save_reset(reset.as_ref()) {
+                    log(format_args!("{error:#}"));
+                }
+            }
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+    }
+}
