@@ -14,6 +14,8 @@ read_only
 read_only_start
 read_only_last
 slow_start
+dying
+dying_drive
 END
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/guests.sh"
@@ -172,5 +174,40 @@ slow_start() {
     on node1 'xen-domctl destroy db; xen-domctl unenroll db'
     is_removed data more
 }
+
+# dies_slowly HOST OWNER SPARE: that host's disk fails each request after 7 s. The guest db runs on OWNER.
+dies_slowly() {
+    a_volume data "$2" "$1"
+    a_volume more "$2" "$1"
+    a_volume other "$2" "$3"
+    on node1 'mkfs.ext4 -q /dev/vg/data'
+    a_guest db data more && a_guest web other
+    on node1 'set -e; xen-domctl shutdown db; xen-domctl shutdown web; cat /etc/xen/db.cfg' | on "$2" 'cat >/etc/xen/db.cfg; xen-domctl create db'
+    on node1 'cat /etc/xen/web.cfg' | on "$3" 'cat >/etc/xen/web.cfg'
+    starts() { began=$(date +%s) && on "$1" "xen-domctl create $2" 2>"$tmp/err" && echo $(($(date +%s) - began)); }
+    usual=$(starts "$3" web)
+    on "$3" 'xen-domctl shutdown web'
+    begins_to_write "$2" db
+    echo 7000 >"$(flaws "$1")/slow" && touch "$(flaws "$1")/dead"
+    has_legs data "$2" "old:$1"
+    wait_for 30 has_written db $(($(acknowledged db) + 5))
+    took=$(starts "$3" web)
+    echo "    a start on $3 took $took s, and $usual s without the dying disk"
+    [ "$took" -le $((usual + 10)) ] || fail 'the disk has held it up'
+    began=$(date +%s)
+    await "$2" 30 'xen-domctl heal db --rebuild'
+    has_legs data "$2" "$3" && has_legs more "$2" "$3"
+    echo "    both rebuilds have ended after $(($(date +%s) - began)) s"
+    has_pattern more '' "$3"
+    on "$2" 'kill $(cat /run/db.pid)'
+    await "$2" 30 "records check --upto $(acknowledged db) /run/guests/db/records && xen-domctl shutdown db"
+    on "$3" 'xen-domctl shutdown web'
+    rm "$(flaws "$1")/slow" && revive_disk "$1"
+    await node1 30 '! vg-tool pvs 2>&1 | grep -i "input/output"'
+    is_removed data more other
+}
+dying() { dies_slowly node2 node1 node3; }
+# Its errors pass the gates.
+dying_drive() { dies_slowly node1 node2 node3; }
 
 run_steps

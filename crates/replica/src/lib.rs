@@ -23,6 +23,7 @@
 
 pub mod changes;
 pub mod counters;
+pub mod dying;
 pub mod gate;
 pub mod guest_md;
 pub mod host_raid;

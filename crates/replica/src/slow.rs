@@ -10,13 +10,17 @@ use std::{fs, io};
 
 const FOLDER: &str = "/run/lvm/slow";
 /// An older file is from a vg-keeper that has ended.
-const FRESH: Duration = Duration::from_secs(15);
+pub(crate) const FRESH: Duration = Duration::from_secs(15);
 
-/// The file for the disk or partition with this folder in sysfs.
 fn file(device: &Path) -> Option<PathBuf> {
+    Some(Path::new(FOLDER).join(name(device)?))
+}
+
+/// The name of the file for the disk or partition with this folder in sysfs.
+pub(crate) fn name(device: &Path) -> Option<String> {
     let read = |name: &str| fs::read_to_string(device.join(name)).ok();
     let (numbers, sequence) = (read("dev")?, read("diskseq").or_else(|| read("../diskseq"))?);
-    Some(Path::new(FOLDER).join(format!("{}@{}", numbers.trim(), sequence.trim())))
+    Some(format!("{}@{}", numbers.trim(), sequence.trim()))
 }
 
 /// Whether any disk may be slow.

@@ -15,8 +15,8 @@ use std::fs::{self, File};
 use std::io;
 use std::ops::{Deref, DerefMut};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::FileTypeExt;
-use std::path::Path;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
 
 mod ioctl {
     nix::ioctl_read!(blkgetsize64, 0x12, 114, u64);
@@ -83,6 +83,13 @@ pub fn set_read_only(device: &File, is_read_only: bool) -> io::Result<()> {
 pub fn queue(device: &Path, name: &str) -> Option<String> {
     let read = |folder: &str| fs::read_to_string(device.join(folder).join(name)).ok();
     read("queue").or_else(|| read("../queue")).map(|text| text.trim().to_owned())
+}
+
+/// The folder in sysfs of the block device at `path`.
+#[must_use]
+pub fn sysfs_of(path: &Path) -> Option<PathBuf> {
+    let number = fs::metadata(path).ok()?.rdev();
+    Some(format!("/sys/dev/block/{}:{}", libc::major(number), libc::minor(number)).into())
 }
 
 /// Whether the kernel refuses writes to the device with this folder in sysfs.

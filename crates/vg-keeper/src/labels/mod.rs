@@ -1,5 +1,6 @@
 //! Identifies remote disks by their LVM2 labels. The driver assumes that the disk at an address is always the same.
 
+mod dying;
 pub mod reach;
 mod read;
 pub mod report;

@@ -4,7 +4,6 @@
 //! seldom and in a thread of its own. In between, the labels tell which disks work.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -18,6 +17,7 @@ use nines_proto::records::reach::{Reach, SHORT_ID};
 use nines_sys::blk;
 use nines_sys::proc::unblock_signals;
 
+use super::dying::Probes;
 use super::read::Readings;
 use crate::elsewhere::keep_following;
 use crate::trouble::Trouble;
@@ -61,6 +61,7 @@ struct Watch {
     /// The ids of the disks that vg-tool could not write. They count as failed.
     unwritable: BTreeSet<String>,
     readings: Readings,
+    probes: Probes,
     trouble: Trouble,
 }
 
@@ -75,6 +76,7 @@ pub fn watch(socket: Option<PathBuf>) -> io::Result<()> {
 
 impl Watch {
     fn look(&mut self, socket: Option<&Path>) -> Result<(), ClientError> {
+        self.probes.renew();
         let mut client = Client::connect(socket)?;
         let mut groups = BTreeMap::new();
         self.unwritable.clear();
@@ -107,8 +109,9 @@ impl Watch {
             let disks = self.devices.iter().flatten().filter(|((of, _), _)| of == group);
             let disks = Vec::from_iter(disks.filter_map(|((_, id), disk)| Some((id, disk.device.as_ref()?.to_str()?))));
             if disks.iter().any(|(id, path)| !behind.contains(id) && self.readings.is_quick(path)) {
-                let block =
-                    |path: &str| self.readings.of_slow(path).and_then(|it| Some((sysfs(path.as_ref())?, it.to_vec())));
+                let block = |path: &str| {
+                    self.readings.of_slow(path).and_then(|it| Some((blk::sysfs_of(path.as_ref())?, it.to_vec())))
+                };
                 slow.extend(disks.iter().filter_map(|(_, path)| block(path)));
             }
         }
@@ -152,7 +155,9 @@ impl Watch {
             let read = listed.iter().filter_map(|(id, disk)| {
                 let device = disk.device.as_ref()?;
                 let is_own = !device.starts_with(transport::devices());
-                if self.unwritable.contains(*id) || is_own && sysfs(device).is_some_and(|it| blk::is_read_only(&it)) {
+                if self.unwritable.contains(*id)
+                    || is_own && blk::sysfs_of(device).is_some_and(|it| blk::is_read_only(&it))
+                {
                     return None;
                 }
                 let reading = self.readings.get(device.to_str()?, false, PATIENCE)?;
@@ -179,11 +184,6 @@ impl Watch {
     }
 }
 
-fn sysfs(device: &Path) -> Option<PathBuf> {
-    let number = fs::metadata(device).ok()?.rdev();
-    Some(format!("/sys/dev/block/{}:{}", nix::libc::major(number), nix::libc::minor(number)).into())
-}
-
 fn list() -> Result<Devices, String> {
     const FIELDS: [&str; 4] = ["vg_uuid", "pv_uuid", "pv_name", "lv_uuid"];
     let mut command = Command::new("vg-tool");
@@ -196,7 +196,7 @@ fn list() -> Result<Devices, String> {
         let [group, id, name, volume] = FIELDS.map(|field| row[field].as_str().unwrap_or_default());
         let device = || fs::canonicalize(name).ok().filter(|_| name.starts_with('/'));
         let disk = disks.entry((group.replace('-', ""), id.to_owned()));
-        let model = || blk::model_and_serial(&sysfs(&device()?)?);
+        let model = || blk::model_and_serial(&blk::sysfs_of(&device()?)?);
         let disk = disk.or_insert_with(|| Disk { device: device(), model: model(), ..Disk::default() });
         disk.volumes.extend(volume.get(..SHORT_ID).map(str::to_owned));
     }

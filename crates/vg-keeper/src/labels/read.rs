@@ -10,6 +10,7 @@ use lvm2_format::identity::START;
 use lvm2_format::mda::Header;
 use lvm2_format::{Identity, Label, SECTOR, Vg};
 use nines_sys::blk::Disk;
+use replica::dying;
 
 /// A label is read again after this time.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -95,10 +96,17 @@ impl Reads {
 }
 
 fn read(path: &Path, with_group: bool) -> Option<Reading> {
+    if dying::is_noted(path) {
+        return None;
+    }
     let began = Instant::now();
     let disk = Disk::open_killable(path).ok()?;
     // A read can be empty, because the driver finds a disk before it knows the disk's size.
-    let start = disk.read(0, START).ok().filter(|start| !start.is_empty())?;
+    let start = disk
+        .read(0, START)
+        .inspect_err(|_| dying::note_failure(path, began.elapsed()))
+        .ok()
+        .filter(|start| !start.is_empty())?;
     let took = began.elapsed();
     let group = with_group.then(|| group(&disk, &Label::find(&start).ok()?));
     Some(Reading { began, took, identity: Identity::find(&start), start, group })

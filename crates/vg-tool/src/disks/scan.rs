@@ -7,12 +7,14 @@ use std::collections::HashMap;
 use std::io;
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Instant;
 
 use lvm2_format::identity::Life;
 use lvm2_format::label::{Label, LabelError};
 use lvm2_format::mda::Header;
 use lvm2_format::{Identity, Region, SECTOR, Vg};
 use nines_sys::blk::{Aligned, PAGE};
+use replica::dying;
 
 use crate::disks::dev::member::{Checks, is_inside_member};
 use crate::disks::dev::{Device, Disk, md};
@@ -123,8 +125,12 @@ impl Texts {
     /// The device cannot be opened or read, or its label is damaged.
     pub fn scan(&mut self, device: &Device) -> Result<Content, String> {
         let said = |error: io::Error| format!("WARNING: {}: {error}", device.name());
-        let disk = Disk::open(&device.path, false, false).map_err(said)?;
-        let start = disk.read(0, START).map_err(said)?;
+        if dying::is_noted(&device.path) {
+            return Err(said(io::Error::from_raw_os_error(nix::libc::EIO)));
+        }
+        let (began, disk) = (Instant::now(), Disk::open(&device.path, false, false).map_err(said)?);
+        let start =
+            disk.read(0, START).inspect_err(|_| dying::note_failure(&device.path, began.elapsed())).map_err(said)?;
         if self.checks != Checks::Off && md::is_at_start(&start) {
             return Ok(Content::Member);
         }

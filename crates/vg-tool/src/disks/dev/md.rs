@@ -50,9 +50,8 @@ pub fn is_at_end(disk: &Disk, pv: Option<u64>) -> io::Result<bool> {
     }))
 }
 
-/// Whether a partitioned disk as a whole is a member of an array. `behind` is the end of the partition in question, in
-/// bytes. The superblock at the end of the disk belongs to a later partition if the size that it records is smaller
-/// than the rest of the disk after `behind`.
+/// Whether a partitioned disk as a whole is a member of an array. Its last partition ends at the byte `behind`. A
+/// superblock before that is a part of the partition, and may have been written by a guest.
 ///
 /// # Errors
 /// The disk cannot be read.
@@ -65,12 +64,10 @@ pub fn has_whole(disk: &Disk, behind: u64) -> io::Result<bool> {
     if says(&start, 0) || start.get(4096..).is_some_and(|rest| says(rest, 4096)) {
         return Ok(true);
     }
-    for (place, magic) in places_at_end(disk.size()) {
+    for (place, magic) in places_at_end(disk.size()).filter(|(place, _)| *place >= behind) {
         let superblock = disk.read(place, 512)?;
-        let size = superblock.get(32..36).and_then(|size| size.try_into().ok()).unwrap_or_default();
-        let size = if magic == MAGIC { u32::from_le_bytes(size) } else { u32::from_be_bytes(size) };
         let is_old = place % 0x1_0000 == 0 && superblock.get(4..8) == Some(&[0; 4]) && superblock.starts_with(magic);
-        if says(&superblock, place) || (is_old && u64::from(size) * 1024 > place.saturating_sub(behind)) {
+        if says(&superblock, place) || is_old {
             return Ok(true);
         }
     }
@@ -114,13 +111,10 @@ mod tests {
             new[144..152].copy_from_slice(&sector.to_le_bytes());
             with_disk(SIZE - 8192, &new, |disk| assert_eq!(has_whole(disk, 65_536).unwrap(), whole));
         }
-        // The disk's first half is a partition, the second half may be another one.
-        let place = SIZE - 0x1_0000;
-        for (size, whole) in [(place / 1024, true), (place / 1024 - 512, false)] {
-            let mut old = vec![0; 512];
-            old[..4].copy_from_slice(MAGIC_BIG_ENDIAN);
-            old[32..36].copy_from_slice(&u32::try_from(size).unwrap().to_be_bytes());
-            with_disk(place, &old, |disk| assert_eq!(has_whole(disk, SIZE / 2).unwrap(), whole));
+        let mut old = vec![0; 512];
+        old[..4].copy_from_slice(MAGIC_BIG_ENDIAN);
+        for (behind, whole) in [(SIZE - 0x1_0000, true), (SIZE, false)] {
+            with_disk(SIZE - 0x1_0000, &old, |disk| assert_eq!(has_whole(disk, behind).unwrap(), whole));
         }
     }
 }

@@ -130,8 +130,10 @@ fn told_by_udev(conf: &Conf, data: &Path, device: &Device) -> Option<Whole> {
 #[must_use]
 pub fn is_inside_member(device: &Device) -> bool {
     let Some(sysfs) = whole_disk(&device.sysfs) else { return false };
-    let number = |file: &str| super::number(&device.sysfs.join(file)).unwrap_or_default();
-    let behind = (number("start") + number("size")).saturating_mul(512);
+    let end =
+        |partition: &Path| Some(super::number(&partition.join("start"))? + super::number(&partition.join("size"))?);
+    let ends = fs::read_dir(sysfs).into_iter().flatten().flatten().filter_map(|entry| end(&entry.path()));
+    let behind = ends.max().unwrap_or_default().saturating_mul(512);
     let name = sysfs.file_name().and_then(|name| name.to_str()).unwrap_or_default().replace('!', "/");
     // The disk and its partitions are in the same folder of /dev.
     let Ok(node) = device.path.canonicalize() else { return false };
