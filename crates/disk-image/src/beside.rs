@@ -1,6 +1,7 @@
 //! The other files in the folder of an image.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
@@ -10,12 +11,22 @@ use crate::disk::Span;
 use crate::format::Refusal;
 use crate::vmdk;
 
-/// A file that `image` names. A path or a link could lead to any file of the host.
+/// The endings of the files that a machine's export consists of.
+const ENDINGS: [&str; 13] =
+    ["vmdk", "vhd", "vhdx", "vdi", "qcow2", "qcow", "raw", "img", "iso", "gz", "mf", "cert", "nvram"];
+
+/// A file that `image` names. A path or a link could lead to any file of the host, and a name to a secret beside it.
 pub(crate) fn file(image: &Path, name: &str) -> anyhow::Result<PathBuf> {
     let (path, shown) = (image.with_file_name(name), clean(name));
     ensure!(!name.contains('/'), "names another file that is not beside it: {shown}");
     let found = fs::symlink_metadata(&path).with_context(|| format!("needs {shown} beside it"))?;
     ensure!(found.is_file(), "names {shown}, which is no plain file");
+    ensure!(!name.starts_with('.'), "names the hidden file {shown}");
+    let is_disk = path.extension().is_some_and(|ending| ENDINGS.iter().any(|known| ending.eq_ignore_ascii_case(known)));
+    ensure!(
+        is_disk || found.mode() & 0o004 != 0,
+        "names {shown}, which is private and has not the name of a disk. If it belongs to the image: chmod a+r {shown}"
+    );
     Ok(path)
 }
 
@@ -116,6 +127,23 @@ pub fn parent_in(head: &[u8]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_image_gets_no_private_file_beside_it_unless_that_is_a_disk() {
+        use std::os::unix::fs::PermissionsExt;
+        let folder = tempfile::tempdir().unwrap();
+        let cases = [
+            (".bash_history", 0o644, false),
+            ("id_rsa", 0o600, false),
+            ("a-flat.VMDK", 0o600, true),
+            ("disk1", 0o644, true),
+        ];
+        for (name, mode, is_taken) in cases {
+            fs::write(folder.path().join(name), "x").unwrap();
+            fs::set_permissions(folder.path().join(name), fs::Permissions::from_mode(mode)).unwrap();
+            assert_eq!(file(&folder.path().join("a.vmdk"), name).is_ok(), is_taken, "{name}");
+        }
+    }
 
     #[test]
     fn only_the_disks_own_snapshots_count() {
