@@ -233,11 +233,11 @@ impl Daemon {
                 let served = self.exports().into_iter().filter(|export| export.served().is_some());
                 Ok(Reply::Exports(served.map(|export| export.address.clone()).collect()))
             }
-            Call::Connect { export, boot, takes_secret, nodeid } => {
+            Call::Connect { export, boot, takes_secret, nodeid, queues } => {
                 let is_present = nodeid.is_none_or(|id| self.hosts().ids.get(&node) == Some(&id));
                 ensure!(is_present, "another machine has replaced this one as {node}");
                 let writer = Writer { export, node, its_boot: boot, own_boot: self.boot.clone() };
-                self.export(&writer.export)?.admit(self, link, writer, takes_secret)
+                self.export(&writer.export)?.admit(self, link, writer, takes_secret, queues.unwrap_or(wire::QUEUES))
             }
             Call::Has(nqn) => {
                 let mut disks = entries("/sys/block").filter_map(|folder| Note::of(&folder));

@@ -59,14 +59,18 @@ impl Hosts {
         self.others.get(node).context("is no host of cluster.conf")?.context("its name has no address")
     }
 
-    /// Lets only the other hosts reach the kernel's target.
+    /// Lets only the other hosts reach the kernel's target, and only root on this host reach theirs. The kernel's own
+    /// sockets belong to root.
     pub fn filter(&self) -> anyhow::Result<()> {
         let family = |address: &IpAddr| if address.is_ipv4() { "ip" } else { "ip6" };
         let known: String =
             self.others.values().flatten().map(|it| format!("{} saddr {it} accept; ", family(it))).collect();
+        let target = |it: &IpAddr| format!("{} daddr {it} tcp dport {PORT} meta skuid != 0 drop; ", family(it));
+        let targets: String = self.others.values().flatten().map(target).collect();
         let table = "table inet fivenines_nvme";
         let rules = format!(
             "add {table}; delete {table}; {table} {{ chain hosts {{ {known}drop; }}; \
+             chain output {{ type filter hook output priority 0; {targets}}}; \
              chain input {{ type filter hook input priority 0; {} daddr {} tcp dport {PORT} jump hosts; }}; }}",
             family(&self.address),
             self.address

@@ -18,7 +18,7 @@ use transport::nvme::{Name, Note, PORT};
 
 use crate::daemon::{Daemon, ROUND};
 use crate::log_once;
-use crate::wire::{Call, Link, PROMPT, Reply, Ticket, dial};
+use crate::wire::{Call, Link, PROMPT, QUEUES, Reply, Ticket, dial};
 
 const FABRICS: &str = "/dev/nvme-fabrics";
 /// Time between two questions for new disks, while none is missing.
@@ -74,9 +74,16 @@ fn connect(daemon: &Daemon, node: &str, export: &str) -> anyhow::Result<()> {
     let takes_secret = Path::new("/sys/module/nvme_auth").exists()
         && fs::read_to_string(FABRICS).is_ok_and(|options| options.contains("dhchap_secret"));
     let mut link = Link::to(&hosts, node)?;
-    let ticket = match link
-        .call(&Call::Connect { export: export.into(), boot: daemon.boot.clone(), takes_secret, nodeid }, DRAINS)?
-    {
+    let ticket = match link.call(
+        &Call::Connect {
+            export: export.into(),
+            boot: daemon.boot.clone(),
+            takes_secret,
+            nodeid,
+            queues: Some(queues()),
+        },
+        DRAINS,
+    )? {
         Reply::Ticket(ticket) => ticket,
         Reply::Restart(domains) => return domains.iter().try_for_each(|domain| restart(domain, node)),
         _ => bail!("unexpected answer"),
@@ -93,9 +100,12 @@ fn connect(daemon: &Daemon, node: &str, export: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn queues() -> u16 {
+    thread::available_parallelism().map_or(1, |count| u16::try_from(count.get()).unwrap_or(QUEUES)).min(QUEUES)
+}
+
 fn attach(name: &Name, ticket: &Ticket, way: &str) -> anyhow::Result<Note> {
-    // Each queue takes memory in the target, for each host and disk.
-    let queues = thread::available_parallelism().map_or(1, usize::from).min(4);
+    let queues = queues();
     let secret = ticket.secret_text().map(|secret| format!(",dhchap_secret={secret}")).unwrap_or_default();
     let options = format!(
         "transport=tcp,{way},nqn={name},hostnqn={},hostid={},nr_io_queues={queues},keep_alive_tmo={KEEP_ALIVE},ctrl_loss_tmo=0{secret}",

@@ -60,7 +60,7 @@ pub fn disk(name: &Name) -> PathBuf {
 }
 
 /// Makes a subsystem that the holder of the ticket can connect. The ticket loses its secret if this kernel has no use for it.
-pub fn open(name: &Name, ticket: &mut Ticket, disk: &Path, address: IpAddr) -> anyhow::Result<()> {
+pub fn open(name: &Name, ticket: &mut Ticket, disk: &Path, address: IpAddr, queues: u16) -> anyhow::Result<()> {
     static PORT_TURN: Mutex<()> = Mutex::new(());
     let (folder, host) = (subsystem(name), PathBuf::from(format!("{ROOT}/hosts/{}", ticket.host_name())));
     let namespace = folder.join("namespaces/1");
@@ -72,6 +72,10 @@ pub fn open(name: &Name, ticket: &mut Ticket, disk: &Path, address: IpAddr) -> a
         set(&host, "dhchap_key", secret)?;
     }
     set(&folder, "attr_model", format!("fivenines {}", name.export))?;
+    // The target admits a further queue by names that every user of the other host can read. So none is left over.
+    if folder.join("attr_qid_max").exists() {
+        set(&folder, "attr_qid_max", queues.to_string())?;
+    }
     set(&namespace, "device_path", disk.as_os_str().as_encoded_bytes())?;
     set(&namespace, "enable", "1")?;
 

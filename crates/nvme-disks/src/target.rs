@@ -148,7 +148,14 @@ impl Export {
     }
 
     /// Answers [`Call::Connect`].
-    pub fn admit(&self, daemon: &Daemon, link: &mut Link, writer: Writer, takes_secret: bool) -> anyhow::Result<Reply> {
+    pub fn admit(
+        &self,
+        daemon: &Daemon,
+        link: &mut Link,
+        writer: Writer,
+        takes_secret: bool,
+        queues: u16,
+    ) -> anyhow::Result<Reply> {
         let hosts = daemon.hosts();
         let (initiator, serial) = (writer.node.clone(), format!("{:016x}", u64::from_le_bytes(random()?)));
         let name = Name { export: self.address.clone(), target: hosts.own.clone(), initiator, serial };
@@ -169,7 +176,7 @@ impl Export {
                     state.writers.insert(writer);
                 });
             }
-            nvmet::open(&name, &mut ticket, &medium.path, hosts.address)?;
+            nvmet::open(&name, &mut ticket, &medium.path, hosts.address, queues)?;
             drop((turn, medium));
             link.send(&Reply::Ticket(ticket))?;
             ensure!(link.receive::<Call>(CONNECTS)? == Call::Connected, "the ticket was not used");

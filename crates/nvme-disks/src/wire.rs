@@ -23,6 +23,8 @@ pub(crate) const PROMPT: Duration = Duration::from_secs(3);
 const REDIAL: Duration = Duration::from_millis(500);
 /// Some calls may wait long for a disk, but only these seconds for a host that has reset.
 const SILENCE: u32 = 15;
+/// The most queues of a connection. Each takes memory in the target, for each host and disk.
+pub(crate) const QUEUES: u16 = 4;
 const LONGEST: usize = 64 << 10;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +40,9 @@ pub enum Call {
         /// The caller's id in its cluster.conf. A machine that was replaced may have the name and address of its successor.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         nodeid: Option<u64>,
+        /// How many queues the caller will use. Without this it uses up to [`QUEUES`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        queues: Option<u16>,
     },
     /// The ticket is used. The caller writes only after the answer.
     Connected,
