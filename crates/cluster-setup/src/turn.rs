@@ -14,7 +14,7 @@ const FILE: &str = "/run/cluster-setup.turn";
 
 /// The turn lasts until the result is dropped. `None`: this is not root, which the survey says next.
 pub fn take() -> Result<Option<Flock<File>>> {
-    let Ok(file) = File::create(FILE) else { return Ok(None) };
+    let Ok(file) = nines_sys::file::open_lock(FILE.as_ref()) else { return Ok(None) };
     let lock = Flock::lock(file, FlockArg::LockExclusiveNonblock).ok();
     refuse_beside(lock.is_none().then_some("this host"))?;
     Ok(lock)

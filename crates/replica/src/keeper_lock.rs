@@ -23,7 +23,7 @@ impl KeeperLock {
         let path = path();
         let open = || {
             fs::create_dir_all(path.parent().unwrap_or(&path))?;
-            File::options().write(true).create(true).truncate(false).open(&path)
+            nines_sys::file::open_lock(&path)
         };
         let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
         let file = open().map_err(named)?;

@@ -9,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use lvm2_format::Identity;
+use nines_sys::file::open_lock_directory;
 use nix::fcntl::{Flock, FlockArg};
 
 /// The folder of the notes. It is in memory, so a reboot removes the notes together with the devices.
@@ -36,7 +37,7 @@ pub fn write(uuid: &str, disks: &Disks) -> io::Result<()> {
     // This runs for each volume that is activated, so it saves system calls: nothing in memory needs a flush.
     let new = Path::new(FOLDER).join(format!(".{uuid}.{}", std::process::id()));
     let write = || fs::write(&new, text(disks));
-    write().or_else(|_| fs::create_dir_all(FOLDER).and_then(|()| write()))?;
+    write().or_else(|_| open_lock_directory(Path::new(FOLDER)).and_then(|_| write()))?;
     fs::rename(&new, path)
 }
 
@@ -45,8 +46,7 @@ pub fn write(uuid: &str, disks: &Disks) -> io::Result<()> {
 /// # Errors
 /// The folder cannot be made.
 pub fn lock() -> io::Result<Flock<File>> {
-    fs::create_dir_all(FOLDER)?;
-    Flock::lock(File::open(FOLDER)?, FlockArg::LockExclusive).map_err(|(_, errno)| errno.into())
+    Flock::lock(open_lock_directory(Path::new(FOLDER))?, FlockArg::LockExclusive).map_err(|(_, errno)| errno.into())
 }
 
 /// Marks a device that vg-tool suspends to change its extents. No other program may resume it or save its table.

@@ -1,9 +1,9 @@
-//! Files that survive a crash.
+//! Files that survive a crash, and files for locks.
 
 use std::ffi::OsString;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 /// Atomically replaces the file at `path` with the output of `write`. After a crash the file has either the whole old
@@ -34,6 +34,30 @@ pub fn replace(path: &Path, mode: u32, write: impl FnOnce(&mut File) -> io::Resu
     replaced
 }
 
+/// Opens or makes a file to lock. Only its owner may open it from now on, because whoever can read a file can lock it.
+///
+/// # Errors
+/// The file cannot be opened.
+pub fn open_lock(path: &Path) -> io::Result<File> {
+    let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
+    keep_private(&file).map(|()| file)
+}
+
+/// Opens or makes a directory to lock, in the same way.
+///
+/// # Errors
+/// The directory cannot be made.
+pub fn open_lock_directory(path: &Path) -> io::Result<File> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    let directory = File::open(path)?;
+    keep_private(&directory).map(|()| directory)
+}
+
+fn keep_private(file: &File) -> io::Result<()> {
+    let mode = file.metadata()?.mode();
+    if mode & 0o077 != 0 { file.set_permissions(Permissions::from_mode(mode & 0o700)) } else { Ok(()) }
+}
+
 /// Removes a file, if it is there.
 ///
 /// # Errors
@@ -49,7 +73,19 @@ pub fn remove(path: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
     use std::io::Write;
-    use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn a_lock_that_an_older_version_has_left_open_to_all_is_closed_and_stays_the_same_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("lock");
+        fs::write(&path, "").unwrap();
+        for (path, open) in [(&*path, open_lock as fn(&Path) -> _), (directory.path(), open_lock_directory)] {
+            fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
+            let before = fs::metadata(path).unwrap().ino();
+            let after = open(path).unwrap().metadata().unwrap();
+            assert_eq!((after.ino(), after.mode() & 0o777), (before, 0o700));
+        }
+    }
 
     #[test]
     fn a_file_is_replaced_as_a_whole_or_not_at_all() {

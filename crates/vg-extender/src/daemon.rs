@@ -1,7 +1,7 @@
 //! Waits for device-mapper's events, and keeps a thread for each space (a snapshot, or a pool's data or metadata).
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 use std::sync::{Arc, mpsc};
@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use nines_cli::{No, NotYet, Ready, log, wait_until_there};
 use nines_sys::dm::{CONTROL, Control};
+use nines_sys::file::open_lock;
 use nines_sys::poll::poll_until;
 use nines_sys::proc::{lock_memory, run_realtime, signal_fd};
 use nix::fcntl::{Flock, FlockArg};
@@ -30,7 +31,7 @@ const ROUND: Duration = Duration::from_secs(1);
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let signals = signal_fd(&[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP])?;
     let folder = Path::new(RUN);
-    let lock = fs::create_dir_all(folder).and_then(|()| File::create(folder.join("lock"))).context(RUN)?;
+    let lock = fs::create_dir_all(folder).and_then(|()| open_lock(&folder.join("lock"))).context(RUN)?;
     let Ok(_lock) = Flock::lock(lock, FlockArg::LockExclusiveNonblock) else {
         return Err(No("another vg-extender runs on this host".into()).into());
     };

@@ -26,6 +26,12 @@ pub fn login_user() -> String {
         .unwrap_or_else(|| Uid::current().to_string())
 }
 
+/// A word of a command line, up to the name of a setting such as `vncpasswd=`.
+pub fn without_password(word: &str) -> String {
+    let found = word.split_once("passw").filter(|(_, rest)| rest.contains('='));
+    found.map_or_else(|| word.into(), |(start, _)| format!("{start}passw..."))
+}
+
 /// Notes that this program's command line has changed the domain.
 pub fn typed(context: &Context, domain: &str) {
     typed_with(context, domain, "");
@@ -35,10 +41,7 @@ pub fn typed_with(context: &Context, domain: &str, remark: &str) {
     let program = env::args_os().next().unwrap_or_default();
     let mut what = Path::new(&program).file_name().unwrap_or_default().to_string_lossy().into_owned();
     for word in own_words().iter().filter(|word| *word != "--here") {
-        what += &word
-            .split_once("passw")
-            .filter(|(_, rest)| rest.contains('='))
-            .map_or(format!(" {word}"), |(start, _)| format!(" {start}passw..."));
+        what = what + " " + &without_password(word);
     }
     let by = env::var(TYPED_BY).unwrap_or_default();
     let (host, user) =

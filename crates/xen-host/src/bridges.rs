@@ -3,13 +3,13 @@
 //! Xen's script has no VLANs. So each VLAN has a bridge of its own, whose name says all about it: `xenbr0v30` is VLAN 30
 //! on the card of `xenbr0`. A host that cannot make it lacks a bridge, and never puts the guest into another network.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use nix::fcntl::{Flock, FlockArg};
 
+use crate::notes::RunDir;
 use crate::program::Program;
 
 const INTERFACES: &str = "/sys/class/net";
@@ -47,8 +47,8 @@ fn ip(words: &[&str]) -> anyhow::Result<()> {
     Program::named("ip").ask(&[&["link"], words].concat(), LIMIT).map(drop)
 }
 
-fn lock(bridge: &str) -> anyhow::Result<Flock<File>> {
-    Ok(Flock::lock(File::open(path(bridge))?, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?)
+fn lock(bridge: &str) -> anyhow::Result<impl Sized> {
+    RunDir::lock_sysfs("bridges.lock", &path(bridge))
 }
 
 /// The ports of a bridge that do not lead to guests.

@@ -8,7 +8,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
-use nines_cli::{Exit, Ready, log};
+use nines_cli::{Exit, Ready, log, warn_of_stranger};
 use nines_proto::ctl::{Client, Status};
 use nines_proto::records::keys;
 use nines_proto::session::lobby::{Lobby, SEATS};
@@ -181,13 +181,17 @@ impl Daemon {
         for (stream, peer) in callers.take(SEATS) {
             let (run, known) = (self.run.clone(), Arc::clone(&self.known));
             let started = self.lobby.enter(&stream, peer.ip()).and_then(|seat| {
-                let keep = move || {
-                    twin::keep(&run, (stream, seat), &known).unwrap_or_else(|it| log(format_args!("{peer}: {it:#}")));
+                let keep = move || match twin::greet(stream, seat) {
+                    Ok(Some(session)) => {
+                        twin::keep(&run, session, &known).unwrap_or_else(|it| log(format_args!("{peer}: {it:#}")));
+                    }
+                    Ok(None) => {}
+                    Err(error) => warn_of_stranger(format_args!("{peer}: {error:#}")),
                 };
                 thread::Builder::new().name("twin".into()).spawn(keep)
             });
             if let Err(error) = started {
-                log(format_args!("{peer}: refused: {error}"));
+                warn_of_stranger(format_args!("{peer}: refused: {error}"));
             }
         }
     }

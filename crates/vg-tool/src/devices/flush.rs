@@ -63,7 +63,7 @@ pub fn sink() -> io::Result<(u32, u32)> {
     if let Some(directory) = path.parent() {
         fs::create_dir_all(directory)?;
     }
-    let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
+    let file = nines_sys::file::open_lock(path)?;
     // Without the lock, two commands at the same time would make two loop devices.
     let file = Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, errno)| io::Error::from(errno))?;
     let blocks = Path::new("/sys/block");

@@ -2,12 +2,12 @@
 //! processor of its domain 0, and the guest takes up to four.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 
 use anyhow::{Context, bail};
-use nix::fcntl::{Flock, FlockArg};
 
 use super::frontend::{MAX_QUEUES, xenstore};
+use crate::notes::RunDir;
 
 /// The kernel parameter that limits the number of queues of this host's back ends.
 const LIMIT: &str = "/sys/module/xen_blkback/parameters/max_queues";
@@ -22,8 +22,7 @@ pub fn offer(id: u32, queues: &Queues) -> anyhow::Result<()> {
         bail!("a disk cannot have {most} queues");
     }
     // The lock keeps a concurrent migration or restore from lowering the limit that this process has raised.
-    let limit = File::open(LIMIT).context(LIMIT)?;
-    let _limit = Flock::lock(limit, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?;
+    let _limit = RunDir::lock_sysfs("queues.lock", LIMIT.as_ref())?;
     if fs::read_to_string(LIMIT).context(LIMIT)?.trim().parse::<u32>().context(LIMIT)? < most {
         fs::write(LIMIT, most.to_string()).context(LIMIT)?;
     }

@@ -76,17 +76,20 @@ struct Twin<'a> {
     share: Share,
 }
 
-/// Keeps the twin that another host asks for, until it runs or is destroyed.
-pub fn keep(run: &RunDir, (stream, seat): (TcpStream, Seat), known: &Known) -> anyhow::Result<()> {
+/// Checks that the caller has the cluster's key. `None`: it has only tried the port.
+pub fn greet(stream: TcpStream, _seat: Seat) -> anyhow::Result<Option<Session>> {
     stream.set_nodelay(true)?;
     nines_sys::tcp::end_after_silence(&stream, crate::DEAD_AFTER)?;
     stream.set_read_timeout(Some(HANDSHAKE))?;
     if !speaks(&stream)? {
-        return Ok(());
+        return Ok(None);
     }
     let keys = Keyring::load(&cluster_conf::file::key(&cluster_conf::file::path())?)?;
-    let Session { mut sender, mut receiver, .. } = Session::accept_any(stream, keys.keys(), PURPOSE, RECEIPTS)?;
-    drop(seat);
+    Ok(Some(Session::accept_any(stream, keys.keys(), PURPOSE, RECEIPTS)?))
+}
+
+/// Keeps the twin that another host asks for, until it runs or is destroyed.
+pub fn keep(run: &RunDir, Session { mut sender, mut receiver, .. }: Session, known: &Known) -> anyhow::Result<()> {
     let start: Start = serde_json::from_slice(&receiver.receive(PIECE)?.unwrap_or_default())?;
     let mut twin = match Twin::admit(run, start) {
         Ok(twin) => twin,

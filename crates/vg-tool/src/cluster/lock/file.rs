@@ -3,11 +3,14 @@
 //! that the file still exists.
 
 use std::fs::{self, File};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::io;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, lchown};
 use std::path::{Path, PathBuf};
 
+use nines_sys::file::open_lock_directory;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
+use nix::unistd::Uid;
 
 use crate::args::stop::{Context, Result, Stop};
 
@@ -32,9 +35,7 @@ impl FileLock {
     /// # Errors
     /// The directory or the file cannot be made, or the lock is not free and `wait` is false.
     pub fn take(dir: &Path, name: &str, kind: Kind, wait: bool) -> Result<Self> {
-        if !dir.exists() {
-            fs::create_dir_all(dir).at(dir.display())?;
-        }
+        claim(dir).at(dir.display())?;
         let path = dir.join(name);
         // Every command first locks the file `NAME:aux`. A writer keeps that lock while it waits, so later readers
         // cannot starve the writer.
@@ -70,6 +71,26 @@ impl FileLock {
             }
         }
     }
+}
+
+/// Makes the locking directory. Any user may have made it first in /run/lock, to keep locks there. Root then takes it over,
+/// without that user's files.
+fn claim(dir: &Path) -> io::Result<()> {
+    let is_foreign = |path: &Path| fs::symlink_metadata(path).is_ok_and(|found| found.uid() != 0);
+    let is_public = |parent: &Path| fs::metadata(parent).is_ok_and(|found| found.mode() & 0o002 != 0);
+    if is_foreign(dir) && Uid::effective().is_root() && dir.parent().is_some_and(is_public) {
+        // The sticky bit of /run/lock keeps the user from replacing it afterwards.
+        lchown(dir, Some(0), Some(0))?;
+        if fs::symlink_metadata(dir)?.is_dir() {
+            open_lock_directory(dir)?;
+            for path in fs::read_dir(dir)?.flatten().map(|entry| entry.path()).filter(|path| is_foreign(path)) {
+                fs::remove_dir_all(&path).or_else(|_| nines_sys::file::remove(&path))?;
+            }
+        } else {
+            nines_sys::file::remove(dir)?;
+        }
+    }
+    if dir.exists() { Ok(()) } else { open_lock_directory(dir).map(drop) }
 }
 
 fn is_same(lock: &File, path: &Path) -> bool {

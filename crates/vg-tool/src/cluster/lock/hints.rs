@@ -28,7 +28,7 @@ impl Hints {
         }
         // LVM2 commands do not use the hints while the file `nohints` exists. So the lock below is free soon.
         let _ = File::create(dir.join("nohints"));
-        let file = File::options().read(true).write(true).create(true).truncate(false).open(dir.join("hints"));
+        let file = nines_sys::file::open_lock(&dir.join("hints"));
         let lock = file.ok().and_then(|file| Flock::lock(file, FlockArg::LockExclusive).ok());
         let _ = fs::remove_file(dir.join("nohints"));
         if let Some(lock) = &lock {

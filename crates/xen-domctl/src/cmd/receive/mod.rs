@@ -10,7 +10,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use anyhow::{Context as _, anyhow};
-use nines_cli::{Exit, No, Ready, log};
+use nines_cli::{Exit, No, Ready, log, warn_of_stranger};
 use nines_proto::session::lobby::{Lobby, Seat, speaks};
 use nines_proto::session::{Keyring, Session};
 use nines_sys::poll::poll_until;
@@ -92,7 +92,7 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
                 // The connection may be gone already, or there is no file descriptor left. The next one may succeed.
                 Err(error) => {
                     if error.kind() != io::ErrorKind::WouldBlock {
-                        log(format_args!("{address}: {error}"));
+                        warn_of_stranger(format_args!("{address}: {error}"));
                         // Sleep to avoid a busy loop: the connection stays queued until a descriptor is free.
                         thread::sleep(REST);
                     }
@@ -100,27 +100,30 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
                 }
             };
             let Ok(seat) = lobby.enter(&stream, peer.ip()) else {
-                log(format_args!("{peer}: refused: no file descriptor is left"));
+                warn_of_stranger(format_args!("{peer}: refused: no file descriptor is left"));
                 continue;
             };
             let (keys, migrations, commands, server, stopped) = (keys(), &migrations, &commands, &server, &stopped);
             let node = node.clone();
             let handler = move || {
-                let served = keys.and_then(|keys| greet((stream, seat), peer, &keys, node)).and_then(|greeted| {
-                    let Some(greeted) = greeted else { return Ok(()) };
-                    if greeted.hello.version != remote::VERSION {
-                        return migrate_here(context, greeted, peer, migrations, stopped);
-                    }
+                let greeted = match keys.and_then(|keys| greet((stream, seat), peer, &keys, node)) {
+                    Ok(Some(greeted)) => greeted,
+                    Ok(None) => return,
+                    Err(error) => return warn_of_stranger(format_args!("{error:#}")),
+                };
+                let served = if greeted.hello.version == remote::VERSION {
                     let (slot, Greeted { session, hello, .. }) = (Slot::take(commands, MAX_COMMANDS), greeted);
                     let served = server.serve(session, &hello, slot.is_some());
                     served.with_context(|| format!("{}: a command from {peer}", hello.domain))
-                });
+                } else {
+                    migrate_here(context, greeted, peer, migrations, stopped)
+                };
                 if let Err(error) = served {
                     log(format_args!("{error:#}"));
                 }
             };
             if let Err(error) = thread::Builder::new().name("migration".into()).spawn_scoped(scope, handler) {
-                log(format_args!("{peer}: refused: {error}"));
+                warn_of_stranger(format_args!("{peer}: refused: {error}"));
             }
         }
         lobby.clear();

@@ -65,7 +65,8 @@ impl Server<'_> {
 
     fn start(&self, order: &Order, hello: &Hello) -> anyhow::Result<Job> {
         let arguments = self.arguments(&order.words, &hello.domain)?;
-        log(format_args!("for {}: {}", clean(&hello.from), clean(&order.words.join(" "))));
+        let words = Vec::from_iter(order.words.iter().map(|word| crate::history::without_password(word)));
+        log(format_args!("for {}: {}", clean(&hello.from), clean(&words.join(" "))));
         // After an upgrade the daemon's own file is deleted, and the new program has its name.
         let own = std::env::current_exe()?.to_string_lossy().trim_end_matches(" (deleted)").to_owned();
         let mut command = process::Command::new(&own);
