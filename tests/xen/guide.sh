@@ -30,6 +30,15 @@ grep 'disk xvdb .*web_xvdb' xl/devices-*
 xen-domctl set web --remove-disk xvdb
 example fivenines-guide.7 memory
 equal memory "$(cat xl/size-web)" 1024
+xen-domctl set web --add-vif bridge=lo
+example fivenines-guide.7 limit
+xen-domctl show web >shown
+for setting in 'disk-rate 50m' 'disk-iops 500'; do grep -e "--$setting" shown; done
+xen-domctl show --file web >shown
+grep 'rate=100Mb/s' shown
+grep '^cap = 50' shown
+xen-domctl set web --reset disk-rate,disk-iops rate= cap=
+! { xen-domctl show web && xen-domctl show --file web; } | grep -e --disk- -e rate= -e '^cap' || fail 'a limit has stayed'
 example fivenines-guide.7 clone
 cmp vg/vg/web vg/vg/web2
 equal files "$(find /etc/xen -type f | sort | xargs)" '/etc/xen/web.cfg /etc/xen/web2.cfg'

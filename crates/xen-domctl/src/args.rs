@@ -69,6 +69,14 @@ pub(crate) enum Command {
         #[arg(long)]
         json: bool,
     },
+    /// Measure for a second what each guest takes of disks, network and processors; the busiest disks come first
+    Load {
+        /// Only the guests on the host of this domain
+        domain: Option<String>,
+        /// Print one JSON object a line
+        #[arg(long)]
+        json: bool,
+    },
     /// Show a domain's settings, and how the running domain differs from them
     Show {
         domain: String,
@@ -444,6 +452,7 @@ impl Command {
             | Self::Reboot { domain, .. }
             | Self::Migrate { domain, kept: false, .. }
             | Self::Console { domain }
+            | Self::Load { domain: Some(domain), .. }
             | Self::Show { domain, file: false, .. }
             | Self::Snapshot { domain, remove: false, .. }
             | Self::Backup { domain, .. }

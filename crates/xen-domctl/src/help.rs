@@ -17,7 +17,7 @@ See also: man fivenines-guide";
 
 /// As in xen-domctl(8).
 const GROUPS: [(&str, &str); 7] = [
-    ("Look", "list show history explain console consoles dump-core help"),
+    ("Look", "list load show history explain console consoles dump-core help"),
     ("Start and stop", "start stop restart create shutdown reboot destroy pause unpause save restore release remove"),
     ("Protect", "enroll unenroll"),
     ("Move", "migrate balance"),

@@ -14,6 +14,8 @@
 //! pause       keeps the pause at the end of that stream short
 //! program     runs a program with a time limit
 //! scope       keeps a domain's processes out of the login session
+//! disk_limit  limits what a guest reads and writes
+//! load        counts what a guest reads, writes and sends
 //! memory      how much memory is free
 //! arrivals    reserves memory for the domains that migrate to this host
 //! processor   the processor's features
@@ -26,10 +28,12 @@ pub mod blkfront;
 pub mod boot_files;
 pub mod bridges;
 pub mod disk;
+pub mod disk_limit;
 pub mod domain;
 pub mod file;
 pub mod handshake;
 pub mod identity;
+pub mod load;
 pub mod memory;
 pub mod monitor;
 pub mod needs;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use nines_proto::records::Need;
 use nines_proto::records::history::{Event, KEEPER};
 use nines_proto::records::outages::{Hang, Why};
+use xen_host::disk_limit::Limit;
 use xen_host::memory::Memory;
 use xen_host::notes::RunDir;
 use xen_host::{arrivals, monitor, needs, standby};
@@ -15,6 +16,7 @@ use xen_plan::{Found, Here, Situation, Symptom};
 
 use crate::booting::{self, Booting};
 use crate::commands::Domctl;
+use crate::disk_limits::DiskLimits;
 use crate::listing::{self, Listed, found};
 use crate::lives::{Life, Sight};
 use crate::news::News;
@@ -55,6 +57,7 @@ pub struct Host {
     stalls: Stalls,
     probes: Probes,
     ports: Ports,
+    disk_limits: DiskLimits,
     scarcity: Scarcity,
     smart: Smart,
     trials: Trials,
@@ -64,7 +67,7 @@ pub struct Host {
 
 impl Host {
     /// `last_alive` is the last heartbeat timestamp on this host's disk, see [`Here::last_alive`].
-    pub fn new(stalls: Stalls, probes: Probes, ports: Ports, last_alive: Option<u64>) -> Self {
+    pub fn new(stalls: Stalls, probes: Probes, ports: Ports, disk_limits: DiskLimits, last_alive: Option<u64>) -> Self {
         let (booting, processors) = Default::default();
         Self {
             domains: Vec::new(),
@@ -81,6 +84,7 @@ impl Host {
             stalls,
             probes,
             ports,
+            disk_limits,
             scarcity: Scarcity::default(),
             smart: Smart::start(),
             trials: Trials::start(),
@@ -152,13 +156,15 @@ impl Host {
             guest_cpus: self.processors.guests(),
             last_alive: self.last_alive,
             failing_disks: self.smart.failing(),
-            defects: [self.scarcity.defects(), self.smart.worn(), self.trials.defects()].concat(),
+            defects: [self.scarcity.defects(), self.smart.worn(), self.trials.defects(), self.disk_limits.defects()]
+                .concat(),
             ..Here::default()
         };
         if self.awaits_xl.is_some() {
             return self.look_without_xl(situation, here);
         }
         self.look_at_guests(situation, now, &breaks.domains, &mut here);
+        self.disk_limits.want(self.domains.iter().filter_map(|listed| disk_limit(situation, listed)).collect());
         here
     }
 
@@ -247,6 +253,13 @@ impl Host {
         }
         Here { xl_fails: true, ..here }
     }
+}
+
+/// The id, the name and the limit of a domain that has one.
+fn disk_limit(situation: &Situation, listed: &Listed) -> Option<(u32, (String, Limit))> {
+    let enrolment = &situation.domains.get(&listed.name)?.value;
+    let limit = Limit { bytes: enrolment.disk_rate, requests: enrolment.disk_iops };
+    enrolment.has_disk_limit().then_some((listed.id?, (listed.name.clone(), limit)))
 }
 
 /// The free memory in MiB, as if the enrolled domains that are arriving had not begun to, and the others had arrived.

@@ -5,6 +5,7 @@ mod alive;
 mod booting;
 mod cause;
 mod commands;
+mod disk_limits;
 mod freshness;
 mod host;
 mod listing;

@@ -21,6 +21,7 @@ use xen_host::blkfront::frontend::BACK_ENDS;
 use xen_host::notes::{Mark, RunDir};
 use xen_plan::Outcome;
 
+use crate::disk_limits::DiskLimits;
 use crate::ports::Ports;
 
 /// Time between two tries to reach cluster-join.
@@ -159,6 +160,11 @@ fn wait_for_events(count: &str) -> bool {
 /// Wakes the main loop when a guest loses or regains its way to the network.
 pub fn watch_ports(news: Sender<News>) -> Ports {
     Ports::watch(move || tell(&news))
+}
+
+/// Wakes the main loop when a limit cannot be applied, or can again.
+pub fn watch_disk_limits(news: Sender<News>) -> DiskLimits {
+    DiskLimits::start(move || tell(&news))
 }
 
 /// Wakes the main loop when the clock jumps.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use nines_proto::records::outages::{LISTED, Stall, Why};
+use xen_host::load::device_behind;
 
 use crate::news::{News, tell};
 
@@ -132,10 +133,7 @@ pub fn update(stalls: &mut Vec<Stall>, time: u64, since: Option<u64>, why: Why) 
 fn disks(sys: &Path) -> Vec<Disk> {
     let read = |folder: PathBuf| {
         let domain = folder.file_name()?.to_str()?.strip_prefix("vbd-")?.split('-').next()?.parse().ok()?;
-        let device = fs::read_to_string(folder.join("physical_device")).ok()?;
-        let (major, minor) = device.trim().split_once(':')?;
-        let (major, minor) = (u32::from_str_radix(major, 16).ok()?, u32::from_str_radix(minor, 16).ok()?);
-        let stat = fs::read_to_string(sys.join(format!("dev/block/{major}:{minor}/stat"))).ok()?;
+        let stat = fs::read_to_string(sys.join("dev/block").join(device_behind(&folder)?).join("stat")).ok()?;
         let fields: Vec<u64> = stat.split_whitespace().map_while(|field| field.parse().ok()).collect();
         // Fields 0, 4 and 11 count reads, writes and discards; 8 is in flight (Linux, Documentation/block/stat.rst).
         let counted = [0, 4, 11].iter().filter_map(|at| fields.get(*at)).sum();

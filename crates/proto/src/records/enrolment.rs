@@ -65,6 +65,11 @@ pub struct Enrolment {
     /// A migration is called off if the guest would stand still for longer than this, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_pause_ms: Option<u64>,
+    /// The most bytes, and the most requests, that each disk of the guest may read in a second, and write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_rate: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_iops: Option<u32>,
     /// How many copies each of the domain's volumes should have. `None`: keep the present number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copies: Option<u8>,
@@ -85,6 +90,11 @@ pub struct Enrolment {
 }
 
 impl Enrolment {
+    #[must_use]
+    pub fn has_disk_limit(&self) -> bool {
+        self.disk_rate.is_some() || self.disk_iops.is_some()
+    }
+
     /// The host memory that the domain needs, in MiB. In addition to the guest's memory, libxl reserves 1 MiB for each
     /// vcpu and two pages for each MiB (Xen 4.17 `libxl__get_required_paging_memory`).
     #[must_use]

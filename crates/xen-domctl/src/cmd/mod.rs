@@ -17,6 +17,7 @@ pub mod explain;
 pub mod grow;
 pub mod import;
 pub mod list;
+pub mod load;
 pub mod maintenance;
 pub mod migrate;
 pub mod network;
@@ -65,6 +66,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
     let stoppable: &[Signal] = match args.command {
         // Any signal may kill these commands: they change at most one key, or order work that others finish.
         Command::List { .. }
+        | Command::Load { .. }
         | Command::Show { .. }
         | Command::History { .. }
         | Command::Start(_)
@@ -128,6 +130,7 @@ fn run(context: &Context, command: Command, is_here: bool) -> anyhow::Result<Exi
         }
         Command::List { cluster: false, domains, json } => list::local(context, &domains, json),
         Command::List { cluster: true, json, .. } => list::cluster(context, json),
+        Command::Load { domain, json } => load::load(context, domain.as_deref(), json),
         Command::Show { domain, file, json } => show::show(context, &domain, file, json),
         Command::Set(changes) => set::set(context, &changes),
         Command::Grow { domain, vdev, size, json } => grow::grow(context, &domain, vdev.as_deref(), size, json),

@@ -11,6 +11,9 @@ use xen_plan::Situation;
 
 const CLASS: u32 = 5;
 const DELAY: u64 = 120;
+const UNITS: [(&str, u32); 3] = [("g", 30), ("m", 20), ("k", 10)];
+/// Below this, one request of a guest would take seconds.
+const LEAST_RATE: u64 = 64 << 10;
 
 /// The options as they were typed.
 #[derive(Debug, Clone, clap::Args)]
@@ -36,6 +39,12 @@ pub struct Rules {
     /// Call a migration off if the guest would stand still for longer than this
     #[arg(long, value_name = "SECS", value_parser = parse_limit)]
     max_pause: Option<u64>,
+    /// Let each disk read at most this much in a second, and write as much: 50m
+    #[arg(long, value_name = "SIZE", value_parser = rate)]
+    disk_rate: Option<u64>,
+    /// Let each disk make at most this many reads in a second, and as many writes; 10 or more
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(10..=100_000_000))]
+    disk_iops: Option<u32>,
     /// Reserve no memory for a failover of this domain
     #[arg(long)]
     best_effort: bool,
@@ -65,6 +74,8 @@ enum Rule {
     Probe,
     ProbeRestart,
     MaxPause,
+    DiskRate,
+    DiskIops,
     BestEffort,
     Protect,
     Standby,
@@ -75,6 +86,21 @@ enum Rule {
 
 fn seconds_or_never(text: &str) -> Result<u64, &'static str> {
     if text == "never" { Ok(NEVER) } else { text.parse().map_err(|_| "a number of seconds, or never") }
+}
+
+/// The unit is required, because a person who types `50` means neither bytes nor, for certain, MiB.
+fn rate(text: &str) -> Result<u64, &'static str> {
+    let text = text.to_ascii_lowercase();
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let unit = unit.trim_end_matches("/s").trim_end_matches('b').trim_end_matches('i');
+    let shift = UNITS.iter().find(|(name, _)| *name == unit).map(|(_, shift)| *shift);
+    let bytes = shift.and_then(|shift| number.parse::<u32>().ok().map(|number| u64::from(number) << shift));
+    bytes.filter(|bytes| *bytes >= LEAST_RATE).ok_or("bytes a second with a unit, from 64k on, such as 50m or 1g")
+}
+
+fn with_unit(bytes: u64) -> String {
+    let (name, shift) = UNITS.into_iter().find(|(_, shift)| bytes.trailing_zeros() >= *shift).unwrap_or(UNITS[2]);
+    format!("{}{name}", bytes >> shift)
 }
 
 impl Rules {
@@ -91,6 +117,8 @@ impl Rules {
             probe: self.probe.or(base(Rule::Probe).probe),
             probe_restart: self.probe_restart.or(base(Rule::ProbeRestart).probe_restart),
             max_pause_ms: self.max_pause.or(base(Rule::MaxPause).max_pause_ms),
+            disk_rate: self.disk_rate.or(base(Rule::DiskRate).disk_rate),
+            disk_iops: self.disk_iops.or(base(Rule::DiskIops).disk_iops),
             best_effort: self.best_effort || base(Rule::BestEffort).best_effort,
             protect: self.protect || base(Rule::Protect).protect,
             standby: self.standby || base(Rule::Standby).standby,
@@ -109,7 +137,13 @@ impl Rules {
             }));
         }
         let former = situation.domains.get(name).map(|former| &former.value);
-        if self.probe_restart.is_some() && self.applied_to(former).probe.is_none() {
+        let wanted = self.applied_to(former);
+        if wanted.standby && wanted.has_disk_limit() {
+            return Err(No(format!(
+                "{name}: --standby allows no limit for its disks, which would hold up each checkpoint"
+            )));
+        }
+        if self.probe_restart.is_some() && wanted.probe.is_none() {
             return Err(No(format!("{name}: --probe-restart needs --probe ADDRESS:PORT")));
         }
         for other in self.apart.iter().flatten().filter(|other| !situation.domains.contains_key(*other)) {
@@ -132,6 +166,8 @@ pub fn typed(enrolment: &Enrolment) -> Option<String> {
         probe.map(|probe| format!("--probe {probe}")),
         probe_restart.map(|seconds| format!("--probe-restart {seconds}")),
         enrolment.max_pause_ms.map(|limit| format!("--max-pause {}", limit as f64 / 1000.0)),
+        enrolment.disk_rate.map(|bytes| format!("--disk-rate {}", with_unit(bytes))),
+        enrolment.disk_iops.map(|requests| format!("--disk-iops {requests}")),
         best_effort.then(|| "--best-effort".to_owned()),
         enrolment.protect.then(|| "--protect".to_owned()),
         enrolment.standby.then(|| "--standby".to_owned()),
@@ -158,11 +194,29 @@ mod tests {
     }
 
     #[test]
+    fn a_rate_needs_its_unit() {
+        assert_eq!(
+            ["64k", "50M", "2GiB/s", "1024mb"].map(|text| with_unit(rate(text).unwrap())),
+            ["64k", "50m", "2g", "1g"]
+        );
+        assert!(
+            ["50", "50b", "63k", "m", "-1m", "1.5m", "1t", "99999999999g", ""].iter().all(|text| rate(text).is_err())
+        );
+    }
+
+    #[test]
     fn each_option_stays_until_it_is_changed_or_reset() {
         let all = ["prefer a,b", "apart db", "class 1", "delay 7", "probe 192.0.2.1:80", "probe-restart 30"];
         let all: Vec<_> = all
             .iter()
-            .chain(&["max-pause 2.3", "best-effort", "copies 3", "rebuild-after never"])
+            .chain(&[
+                "max-pause 2.3",
+                "disk-rate 1500k",
+                "disk-iops 200",
+                "best-effort",
+                "copies 3",
+                "rebuild-after never",
+            ])
             .map(|one| format!("--{one}"))
             .collect();
         let first = after(None, &all.join(" "));

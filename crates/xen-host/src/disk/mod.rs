@@ -33,6 +33,8 @@ pub struct Disk {
     pub access: Access,
     /// The guest's name for the disk.
     pub vdev: String,
+    /// Another program than xen-blkback serves it, such as qemu.
+    pub avoids_blkback: bool,
     /// The byte range of the target (the path or name of the data) in `specification`.
     target: Range<usize>,
 }
@@ -44,12 +46,14 @@ impl Disk {
     /// xl would refuse the text, or the text makes no sense.
     pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.trim();
-        let Parameters { target, script, backend, access, shared, vdev, from_dev, .. } = Parameters::read(text)?;
+        let Parameters { target, script, backend, access, shared, vdev, from_dev, avoids_blkback, .. } =
+            Parameters::read(text)?;
         let mut disk = Self {
             specification: text.to_owned(),
             backing: Backing::Nothing,
             access,
             vdev,
+            avoids_blkback,
             target: target.clone().unwrap_or_default(),
         };
         if let Some(mode) = shared {

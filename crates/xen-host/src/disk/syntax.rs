@@ -18,6 +18,8 @@ pub struct Parameters {
     pub shared: Option<Range<usize>>,
     /// The prefix `phy:` was given: a relative path is below /dev.
     pub from_dev: bool,
+    /// The format or the type of back end rules xen-blkback out.
+    pub avoids_blkback: bool,
     format: Option<String>,
     cdrom: bool,
     /// A prefix was given. Then the format is not one of the positional parameters.
@@ -87,6 +89,10 @@ impl Parameters {
             "devtype" => self.devtype(value),
             "backendtype" if !matches!(value, "phy" | "tap" | "qdisk" | "standalone") => {
                 Err(format!("`{value}' is not a backendtype: phy, tap or qdisk"))
+            }
+            "backendtype" => {
+                self.avoids_blkback |= value != "phy";
+                Ok(())
             }
             // Accept an unknown key and let xl judge it, because other versions of xl know other parameters.
             _ if key.starts_with(|c: char| c.is_ascii_lowercase())
@@ -183,6 +189,7 @@ impl Parameters {
         if !matches!(value, "raw" | "qcow" | "qcow2" | "vhd" | "qed" | "empty") {
             return Err(format!("`{value}' is not a format: raw, qcow, qcow2, qed, vhd or empty"));
         }
+        self.avoids_blkback |= !matches!(value, "raw" | "empty");
         match &self.format {
             Some(first) if first != value => Err(format!("two formats, `{first}' and `{value}'")),
             _ => {

@@ -27,6 +27,7 @@ use xen_plan::Situation;
 use crate::cluster::Cluster;
 use crate::cluster::registry::AOE;
 use crate::context::Context;
+use crate::enrolled::differences::plain;
 use crate::enrolled::protect::keep_disk;
 use crate::enrolled::room::check_place;
 use crate::enrolled::rules::{Rules, typed};
@@ -65,6 +66,12 @@ pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<E
     // The domain is enrolled now. The checks below only print advice, so their errors are not fatal.
     let (name, mut cluster) = (&domain.name, context.cluster()?);
     warn_if_unprotected(&mut cluster, name);
+    if domain.get("bootloader").is_some_and(|loader| plain(loader).ends_with("pygrub")) {
+        log(format_args!(
+            "{name}: pygrub reads this guest's disk as root, so its owner may be able to take a host over: see SECURITY in \
+             fivenines(7)"
+        ));
+    }
     let advice = survey(context, &domain).and_then(|(surveyed, _)| advice::advise(&mut cluster, &domain, &surveyed));
     if let Err(error) = advice {
         log(format_args!("{name}: is enrolled, but nothing can be said about its mirrors: {error:#}"));
@@ -107,6 +114,12 @@ pub fn enroll_text(
     rivals::refuse(context, &mut cluster, &situation, &domain, &surveyed)?;
     check_lock(context, &situation, &domain)?;
     let former = situation.domains.get(name);
+    if rules.applied_to(former.map(|former| &former.value)).has_disk_limit()
+        && let Some(disk) = domain.disks.iter().find(|disk| disk.avoids_blkback)
+    {
+        let vdev = &disk.vdev;
+        return Err(No(format!("{name}: {vdev} can have no limit, because it is not raw with backendtype=phy")).into());
+    }
     if former.is_none() {
         limits::check(&mut cluster.client, &situation, name, &surveyed)?;
     }

@@ -6,7 +6,7 @@ use xen_host::needs::bridge_of;
 use crate::enrolled::differences::{has_parts, parts};
 
 /// In the order in which they are applied.
-pub const KEYS: [&str; 4] = ["bridge", "vlan", "mac", "mtu"];
+pub const KEYS: [&str; 5] = ["bridge", "vlan", "mac", "mtu", "rate"];
 
 /// # Errors
 /// What the value of this key has to be.
@@ -17,6 +17,14 @@ pub fn checked(key: &str, value: &str) -> Result<String, &'static str> {
     match key {
         "vlan" => within(1, 4094).ok_or("a VLAN has a number from 1 to 4094"),
         "mtu" => within(576, 65521).ok_or("an MTU is a number from 576 to 65521"),
+        "rate" => {
+            // xl's units have bits with `b`, and bytes with `B`.
+            let number = ["b/s", "B/s"].iter().find_map(|unit| value.strip_suffix(unit));
+            let number =
+                number.map(|it| it.strip_suffix(['K', 'M', 'G']).unwrap_or(it)).filter(|it| !it.starts_with('+'));
+            let is_rate = number.and_then(|it| it.parse::<u32>().ok()).is_some_and(|it| it > 0);
+            is_rate.then(|| value.into()).ok_or("a rate is written as in 100Mb/s, or 12MB/s")
+        }
         "mac" => {
             disk_image::ethernet_address(value).ok_or("not the Ethernet address of a card, such as 00:16:3e:00:00:01")
         }

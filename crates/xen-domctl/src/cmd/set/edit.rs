@@ -12,7 +12,7 @@ use crate::enrolled::rules::Rules;
 #[derive(Debug, Clone, clap::Args)]
 pub struct Changes {
     pub domain: String,
-    /// A key of the domain file, such as memory=2g or vcpus=4, or of its card: bridge, vlan, mac, mtu; KEY= takes the key out
+    /// A key of the domain file, such as memory=2g or vcpus=4, or of its card: bridge, vlan, mac, mtu, rate; KEY= takes the key out
     #[arg(value_name = "KEY=VALUE", value_parser = setting)]
     pub settings: Vec<(String, Option<Value>)>,
     /// Add a new, erased and mirrored disk: xvdb=20g
@@ -263,6 +263,7 @@ disk = [ 'phy:vg/a,xvda,w', 'phy:vg/b,xvdb,w' ]\ndisk_timeouts = [ 'xvdb=60' ]\n
             ("memory=", "needs a size"),
             ("Memory=1", "not a key"),
             ("a;b=1", "not a key"),
+            ("rate=100", "as in 100Mb/s"),
             ("vlan=4095", "1 to 4094"),
             ("mac=01:00:00:00:00:01", "not the Ethernet address"),
             ("vlan=3 --add-vif bridge=b", "one card"),

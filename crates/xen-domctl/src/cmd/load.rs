@@ -1,0 +1,117 @@
+//! `xen-domctl load`: what each guest takes of the disks, the network and the processors just now.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use nines_cli::{Exit, No, aligned, clean, log};
+use serde::{Deserialize, Serialize};
+use xen_host::load::{CARD, Counter, DISK, Device};
+
+use crate::context::Context;
+use crate::migrate::Options;
+use crate::remote::client::Host;
+
+const SAMPLE: Duration = Duration::from_secs(1);
+/// The longest answer of another host.
+const ANSWER: usize = 1 << 20;
+
+/// All numbers are for one second.
+#[derive(Debug, Serialize, Deserialize)]
+struct Load {
+    name: String,
+    host: String,
+    disk_bytes: u64,
+    disk_requests: u64,
+    network_bytes: u64,
+    /// 100 is one processor.
+    cpu_percent: u64,
+}
+
+/// With `domain`, this is its host, and the other hosts are not asked.
+pub fn load(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Result<Exit> {
+    let situation = context.cluster()?.situation()?;
+    if let Some(domain) = domain {
+        ensure!(situation.is_on(domain, &situation.node), No(format!("{}: does not run", clean(domain))));
+    }
+    // A command travels to the host of a domain.
+    let hosts = BTreeMap::from_iter(situation.held.iter().map(|(domain, holder)| (&holder.node, domain)));
+    let (mut loads, mut exit) = (Vec::new(), Exit::Ok);
+    for (host, own) in hosts.into_iter().filter(|(host, _)| domain.is_none() || **host == situation.node) {
+        match if *host == situation.node { measure(context, host) } else { ask(context, own) } {
+            Ok(found) => loads.extend(found),
+            Err(error) => {
+                log(format_args!("{host}: its guests are not listed: {error:#}"));
+                exit = Exit::No;
+            }
+        }
+    }
+    loads.sort_by_key(|load| Reverse((load.disk_bytes, load.network_bytes, load.cpu_percent)));
+    let mut out = nines_cli::stdout();
+    if json {
+        loads.iter().try_for_each(|load| writeln!(out, "{}", serde_json::to_string(load)?))?;
+    } else {
+        let heading = ["Name", "Host", "Disk MiB/s", "Requests/s", "Network MiB/s", "CPU %"].map(String::from).to_vec();
+        write!(out, "{}", aligned(&Vec::from_iter([heading].into_iter().chain(loads.iter().map(Load::row))), &[0, 1]))?;
+    }
+    Ok(exit)
+}
+
+impl Load {
+    fn row(&self) -> Vec<String> {
+        let mebibytes = |bytes: u64| format!("{:.1}", bytes as f64 / f64::from(1 << 20));
+        let (name, host) = (clean(&self.name).into_owned(), clean(&self.host).into_owned());
+        let (requests, cpu) = (self.disk_requests.to_string(), self.cpu_percent.to_string());
+        vec![name, host, mebibytes(self.disk_bytes), requests, mebibytes(self.network_bytes), cpu]
+    }
+}
+
+fn ask(context: &Context, domain: &str) -> anyhow::Result<Vec<Load>> {
+    let host = Host::of(context, domain).ok_or_else(|| No("it is not a member".into()))?;
+    ensure!(!host.member.is_before_0_6(), "that needs version 0.6.0 there");
+    let (words, mut answer) = (["load", "--json", domain].map(String::from).to_vec(), Vec::new());
+    let exit = host.run_into(host.connect(&Options::default())?, words, false, &context.signals, &mut |bytes| {
+        answer.extend(bytes);
+        ensure!(answer.len() <= ANSWER, "its answer is too long");
+        Ok(())
+    })?;
+    ensure!(exit == Exit::Code(0), "the command has failed there");
+    Ok(serde_json::Deserializer::from_slice(&answer).into_iter().collect::<Result<_, _>>()?)
+}
+
+fn measure(context: &Context, host: &str) -> anyhow::Result<Vec<Load>> {
+    let (before, began) = (counts(context)?, Instant::now());
+    thread::sleep(SAMPLE);
+    let (after, took) = (counts(context)?, began.elapsed().as_millis());
+    let load = |(guest, after): (&(u32, String), &[u64; 4])| {
+        let before = before.get(guest)?;
+        let rate = |at: usize| (u128::from(after[at].saturating_sub(before[at])) * 1000 / took).try_into().unwrap_or(0);
+        let [disk_bytes, disk_requests, network_bytes, cpu_percent] = [0, 1, 2, 3].map(rate);
+        Some(Load { name: guest.1.clone(), host: host.into(), disk_bytes, disk_requests, network_bytes, cpu_percent })
+    };
+    Ok(after.iter().filter_map(load).collect())
+}
+
+/// The counters behind the numbers of [`Load`], by each guest's id and name.
+fn counts(context: &Context) -> anyhow::Result<BTreeMap<(u32, String), [u64; 4]>> {
+    let (rows, disks, cards) = (context.xl.list()?, Device::disks(), Device::cards());
+    let guests = rows.into_iter().filter(|row| row.id != 0).map(|row| {
+        let sum = |devices: &[Device], counters: &[Counter]| {
+            let own = devices.iter().filter(|device| device.id == row.id);
+            own.flat_map(|device| counters.iter().filter_map(|counter| device.count(*counter)))
+                .fold(0, u64::saturating_add)
+        };
+        let hundredths = Duration::try_from_secs_f64(row.time).map_or(0, |time| time.as_millis() / 10);
+        let counts = [
+            sum(&disks, &DISK[..2]),
+            sum(&disks, &DISK[2..]),
+            sum(&cards, &CARD[..2]),
+            hundredths.try_into().unwrap_or(0),
+        ];
+        ((row.id, row.name), counts)
+    });
+    Ok(guests.collect())
+}

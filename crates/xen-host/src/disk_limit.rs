@@ -1,0 +1,145 @@
+//! Limits a guest's disks with `io.max` of a cgroup (Linux, `Documentation/admin-guide/cgroup-v2.rst`).
+//!
+//! The cgroup has the guest's threads of xen-blkback, and its qemu. The limit is on the device that the guest is given, so
+//! a resync below it is free. A request that the limit holds has not reached device-mapper: it is not in flight there, and
+//! no drain would wait for it. So [`lift`] comes before each suspension.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use nines_sys::file::open_lock;
+use nix::errno::Errno;
+use nix::fcntl::{FcntlArg, fcntl};
+use nix::libc;
+
+use crate::blkfront::frontend::BACK_ENDS;
+use crate::notes::RunDir;
+
+pub const CGROUPS: &str = "/sys/fs/cgroup";
+/// While this cgroup hands `io` on, systemd cannot take that controller away.
+const PARENT: &str = "/sys/fs/cgroup/fivenines";
+
+/// The bytes and the requests of a second, for reading and for writing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Limit {
+    pub bytes: Option<u64>,
+    pub requests: Option<u32>,
+}
+
+impl Limit {
+    /// As the kernel prints it.
+    fn line(self, device: &str) -> String {
+        let text = |number: Option<u64>| number.map_or_else(|| "max".into(), |number| number.to_string());
+        let (bytes, requests) = (text(self.bytes), text(self.requests.map(Into::into)));
+        format!("{device} rbps={bytes} wbps={bytes} riops={requests} wiops={requests}")
+    }
+}
+
+fn cgroup(id: u32) -> PathBuf {
+    Path::new(PARENT).join(id.to_string())
+}
+
+fn write(cgroup: &Path, file: &str, text: &str) -> anyhow::Result<()> {
+    fs::write(cgroup.join(file), text).with_context(|| cgroup.join(file).display().to_string())
+}
+
+/// Whether this host's kernel can limit a disk.
+///
+/// # Errors
+/// Why it cannot.
+pub fn check() -> anyhow::Result<()> {
+    let controllers = fs::read_to_string(Path::new(CGROUPS).join("cgroup.controllers"));
+    let controllers = controllers.map_err(|_| anyhow::anyhow!("{CGROUPS} is not cgroup version 2"))?;
+    ensure!(controllers.split_whitespace().any(|it| it == "io"), "{CGROUPS} has no controller io");
+    Ok(())
+}
+
+fn make(cgroup: &Path) -> anyhow::Result<()> {
+    for parent in [CGROUPS, PARENT].map(Path::new) {
+        fs::create_dir_all(parent).context(PARENT)?;
+        write(parent, "cgroup.subtree_control", "+io")?;
+        // qemu writes through the page cache. Without this, those writes would belong to no guest.
+        let _ = write(parent, "cgroup.subtree_control", "+memory");
+    }
+    fs::create_dir(cgroup).with_context(|| cgroup.display().to_string())
+}
+
+/// Locks the byte of the domain `id` in a file, until the result is dropped. That keeps [`apply`] and [`lift`] apart.
+fn turn(id: u32, waits: bool) -> anyhow::Result<Option<File>> {
+    let file = open_lock(&RunDir::open()?.hidden("limits.lock"))?;
+    let l_type = if waits { libc::F_RDLCK } else { libc::F_WRLCK }.try_into()?;
+    let byte = libc::flock { l_type, l_whence: 0, l_start: id.into(), l_len: 1, l_pid: 0 };
+    match fcntl(&file, if waits { FcntlArg::F_OFD_SETLKW(&byte) } else { FcntlArg::F_OFD_SETLK(&byte) }) {
+        Err(Errno::EAGAIN) => Ok(None),
+        locked => Ok(locked.map(|_| Some(file))?),
+    }
+}
+
+/// Gives each disk of the domain `id` this limit, for the requests of the `servers`. It does nothing while the limit is lifted.
+///
+/// # Errors
+/// The kernel refuses.
+pub fn apply(id: u32, limit: Limit, servers: &[u32]) -> anyhow::Result<()> {
+    let Some(_turn) = turn(id, false)? else { return Ok(()) };
+    let cgroup = cgroup(id);
+    if !cgroup.exists() {
+        make(&cgroup)?;
+    }
+    let read = |file| fs::read_to_string(cgroup.join(file)).unwrap_or_default();
+    let (limits, members) = (read("io.max"), read("cgroup.procs"));
+    let lines = devices(id).into_iter().map(|device| ("io.max", limit.line(&device), &limits));
+    let pids = servers.iter().map(|pid| ("cgroup.procs", pid.to_string(), &members));
+    for (file, line, _) in lines.chain(pids).filter(|(_, line, known)| known.lines().all(|it| it != line)) {
+        match write(&cgroup, file, &line) {
+            // The disk or the thread has just gone.
+            Err(error) if matches!(code(&error), Some(libc::ENODEV | libc::ESRCH)) => {}
+            result => result?,
+        }
+    }
+    Ok(())
+}
+
+fn code(error: &anyhow::Error) -> Option<i32> {
+    error.downcast_ref::<io::Error>()?.raw_os_error()
+}
+
+/// The numbers of the devices behind the disks of the domain `id`, as `254:7`.
+fn devices(id: u32) -> Vec<String> {
+    let prefix = format!("vbd-{id}-");
+    let own = fs::read_dir(BACK_ENDS).into_iter().flatten().flatten();
+    let own = own.filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix));
+    own.filter_map(|entry| crate::load::device_behind(&entry.path())).map(whole_disk).collect()
+}
+
+/// The kernel limits no partition, only its disk.
+fn whole_disk(device: String) -> String {
+    let folder = Path::new("/sys/dev/block").join(&device);
+    let whole = folder.join("partition").exists().then(|| fs::read_to_string(folder.join("../dev")).ok());
+    whole.flatten().map_or(device, |numbers| numbers.trim_end().into())
+}
+
+fn let_go(cgroup: &Path) -> anyhow::Result<()> {
+    let limits = fs::read_to_string(cgroup.join("io.max")).unwrap_or_default();
+    let mut devices = limits.lines().filter_map(|line| line.split(' ').next());
+    devices.try_for_each(|device| write(cgroup, "io.max", &Limit::default().line(device)))
+}
+
+/// The domain `id` has no limit until the result is dropped.
+///
+/// # Errors
+/// The kernel refuses.
+pub fn lift(id: u32) -> anyhow::Result<Option<File>> {
+    let turn = turn(id, true)?;
+    let_go(&cgroup(id)).map(|()| turn)
+}
+
+/// Ends the limits of all domains but those that `stays` names. Returns whether a cgroup is left to remove later.
+pub fn end_others(stays: impl Fn(u32) -> bool) -> bool {
+    let ids =
+        fs::read_dir(PARENT).into_iter().flatten().flatten().filter_map(|it| it.file_name().to_str()?.parse().ok());
+    // A cgroup cannot be removed until its threads have ended.
+    let end = |cgroup: &PathBuf| let_go(cgroup).is_err() || fs::remove_dir(cgroup).is_err();
+    ids.filter(|id| !stays(*id)).map(cgroup).filter(end).count() > 0
+}

@@ -1,0 +1,68 @@
+//! The counters of this host's guests in sysfs. A boot or a move resets them.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::blkfront::frontend::BACK_ENDS;
+
+/// What is counted, its file in a device's `statistics`, and the factor.
+pub type Counter = (&'static str, &'static str, u64);
+pub const DISK: [Counter; 4] = [
+    ("read_bytes", "rd_sect", 512),
+    ("written_bytes", "wr_sect", 512),
+    ("reads", "rd_req", 1),
+    ("writes", "wr_req", 1),
+];
+/// What the host's end of a card sends, the guest receives.
+pub const CARD: [Counter; 4] = [
+    ("received_bytes", "tx_bytes", 1),
+    ("sent_bytes", "rx_bytes", 1),
+    ("received_packets", "tx_packets", 1),
+    ("sent_packets", "rx_packets", 1),
+];
+
+/// A disk or a network card of the domain `id`.
+#[derive(Debug)]
+pub struct Device {
+    pub id: u32,
+    pub number: String,
+    folder: PathBuf,
+}
+
+impl Device {
+    #[must_use]
+    pub fn disks() -> Vec<Self> {
+        Self::all(BACK_ENDS, "vbd-")
+    }
+
+    #[must_use]
+    pub fn cards() -> Vec<Self> {
+        Self::all("/sys/class/net", "vif")
+    }
+
+    /// The entries such as `vbd-7-51712` and `vif7.0`. A card with another name has the device `vif-7-0`.
+    fn all(folder: &str, prefix: &str) -> Vec<Self> {
+        let device = |folder: PathBuf| {
+            let named = fs::read_link(folder.join("device")).unwrap_or_else(|_| folder.clone());
+            let numbers = named.file_name()?.to_str()?.strip_prefix(prefix)?.trim_start_matches('-');
+            let (id, number) = numbers.split_once(['-', '.'])?;
+            let (id, number) = (id.parse().ok()?, number.into());
+            Some(Self { id, number, folder })
+        };
+        fs::read_dir(folder).into_iter().flatten().flatten().filter_map(|entry| device(entry.path())).collect()
+    }
+
+    #[must_use]
+    pub fn count(&self, (_, file, factor): Counter) -> Option<u64> {
+        let text = fs::read_to_string(self.folder.join("statistics").join(file)).ok()?;
+        Some(text.trim().parse::<u64>().ok()?.saturating_mul(factor))
+    }
+}
+
+/// The numbers of the device behind the back end with this folder, as `254:7`.
+#[must_use]
+pub fn device_behind(back_end: &Path) -> Option<String> {
+    let device = fs::read_to_string(back_end.join("physical_device")).ok()?;
+    let (major, minor) = device.trim().split_once(':')?;
+    Some(format!("{}:{}", u32::from_str_radix(major, 16).ok()?, u32::from_str_radix(minor, 16).ok()?))
+}

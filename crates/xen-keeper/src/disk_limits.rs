@@ -1,0 +1,156 @@
+//! Keeps the limits of the guests' disks in force. xen-blkback makes new threads whenever a guest connects a disk, which
+//! the guest can cause at any time, and nothing reports that. So a thread looks for them while any guest has a limit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use std::{fs, thread};
+
+use nines_proto::records::Defect;
+use xen_host::disk_limit::{self, CGROUPS, Limit};
+use xen_host::program::Program;
+
+const LOOK: Duration = Duration::from_millis(500);
+/// After this many looks xl has certainly started the qemu of a domain.
+const BUILT: u32 = 512;
+const XENSTORE: Duration = Duration::from_secs(5);
+
+/// The name and the limit of each domain that has one, by its id.
+pub type Wanted = BTreeMap<u32, (String, Limit)>;
+
+#[derive(Debug)]
+pub struct DiskLimits {
+    orders: Sender<Wanted>,
+    ordered: Option<Wanted>,
+    defect: Arc<Mutex<Option<Defect>>>,
+}
+
+impl DiskLimits {
+    /// `tell` is called when the defect has changed.
+    pub fn start(tell: impl Fn() + Send + 'static) -> Self {
+        let ((orders, inbox), defect) = (mpsc::channel(), Arc::<Mutex<Option<Defect>>>::default());
+        let place = Arc::clone(&defect);
+        thread::spawn(move || {
+            keep(&inbox, |found| {
+                if std::mem::replace(&mut *place.lock().unwrap_or_else(PoisonError::into_inner), found.clone()) != found
+                {
+                    tell();
+                }
+            });
+        });
+        Self { orders, ordered: None, defect }
+    }
+
+    pub fn want(&mut self, wanted: Wanted) {
+        if self.ordered.as_ref() != Some(&wanted) && self.orders.send(wanted.clone()).is_ok() {
+            self.ordered = Some(wanted);
+        }
+    }
+
+    pub fn defects(&self) -> Vec<Defect> {
+        self.defect.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+    }
+}
+
+fn keep(orders: &Receiver<Wanted>, report: impl Fn(Option<Defect>)) {
+    let (mut servers, mut wanted, mut is_idle) = (Servers::default(), Wanted::new(), true);
+    loop {
+        match orders.recv_timeout(if is_idle { Duration::MAX } else { LOOK }) {
+            Ok(order) => wanted = order,
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+        let by_domain = if wanted.is_empty() { BTreeMap::new() } else { servers.find(&wanted) };
+        let apply = |(id, (name, limit)): (&u32, &(String, Limit))| {
+            let applied = || by_domain.get(id).map_or(Ok(()), |pids| disk_limit::apply(*id, *limit, pids));
+            Some((name.clone(), disk_limit::check().and_then(|()| applied()).err()?))
+        };
+        report(defect(&Vec::from_iter(wanted.iter().filter_map(apply))));
+        // A domain that ends waits for the requests that its limit holds.
+        let has_leftovers = disk_limit::end_others(|id| by_domain.contains_key(&id));
+        is_idle = wanted.is_empty() && !has_leftovers;
+    }
+}
+
+fn defect(failures: &[(String, anyhow::Error)]) -> Option<Defect> {
+    let (name, error) = failures.first()?;
+    let others = if failures.len() > 1 { " and others" } else { "" };
+    let is_unmounted = fs::read_dir(CGROUPS).is_ok_and(|mut entries| entries.next().is_none());
+    Some(Defect {
+        cause: "unlimited".into(),
+        what: format!("the disks of {name}{others} have no limit: {error:#}"),
+        command: if is_unmounted { format!("mount -t cgroup2 none {CGROUPS}") } else { "man xen-keeper".into() },
+    })
+}
+
+/// The processes that serve the guests' disks.
+#[derive(Default)]
+struct Servers {
+    /// For each process that has been looked at: its domain, if it is a thread of xen-blkback.
+    threads: BTreeMap<u32, Option<u32>>,
+    /// The qemu of each domain, and the number of looks so far.
+    qemus: BTreeMap<u32, (Option<u32>, u32)>,
+}
+
+impl Servers {
+    /// Their pids, by domain.
+    fn find(&mut self, wanted: &Wanted) -> BTreeMap<u32, Vec<u32>> {
+        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+        let pids: BTreeSet<u32> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+        self.threads.retain(|pid, _| pids.contains(pid));
+        for pid in &pids {
+            // A new thread of the kernel has its parent's name at first.
+            let stat = || fs::read_to_string(format!("/proc/{pid}/stat")).ok().filter(|it| !it.contains("(kthreadd)"));
+            if !self.threads.contains_key(pid)
+                && let Some(stat) = stat()
+            {
+                self.threads.insert(*pid, served_domain(&stat));
+            }
+        }
+        let mut found = BTreeMap::<u32, Vec<u32>>::new();
+        for (pid, id) in
+            self.threads.iter().filter_map(|(pid, id)| Some((*pid, id.filter(|it| wanted.contains_key(it))?)))
+        {
+            found.entry(id).or_default().push(pid);
+        }
+        self.qemus.retain(|id, _| wanted.contains_key(id));
+        for id in wanted.keys() {
+            let (qemu, looks) = self.qemus.entry(*id).or_default();
+            *looks = looks.saturating_add(1);
+            // While xl builds the domain, its qemu may not run yet. Most domains never get one.
+            if qemu.is_none() && looks.is_power_of_two() && *looks <= BUILT {
+                *qemu = qemu_of(*id);
+            }
+            // Another process may get the pid of one that has ended.
+            qemu.take_if(|pid| !pids.contains(pid));
+            qemu.iter().for_each(|pid| found.entry(*id).or_default().push(*pid));
+        }
+        found
+    }
+}
+
+/// The domain of a thread of xen-blkback, such as `7.xvda-0`, by its file `stat`. A user can give a process that name, but
+/// not the parent 2.
+fn served_domain(stat: &str) -> Option<u32> {
+    let (name, rest) = stat.split_once('(')?.1.rsplit_once(')')?;
+    name.split_once('.')?.0.parse().ok().filter(|_| rest.split_whitespace().nth(1) == Some("2"))
+}
+
+/// libxl writes this key, and the guest cannot.
+fn qemu_of(id: u32) -> Option<u32> {
+    let key = format!("/local/domain/{id}/image/device-model-pid");
+    Program::named("xenstore-read").ask(&[&key], XENSTORE).ok()?.trim().parse().ok()
+}
+
+#[test]
+fn only_the_kernels_own_threads_serve_a_domain() {
+    let stats = [
+        "9 (7.xvda-0) S 2 0",
+        "9 (12.hda-3) D 2 0",
+        "9 (7.xvda-0) S 1 9",
+        "9 (7.x) S 2 ) S 1 9",
+        "9 (vif7.0-q0) S 2 0",
+    ];
+    assert_eq!(stats.map(served_domain), [Some(7), Some(12), None, None, None]);
+}

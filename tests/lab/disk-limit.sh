@@ -1,0 +1,116 @@
+#!/bin/sh
+# The guest flood writes as fast as it can, beside the quiet guest web. A limit gives web its speed back, and follows flood
+# through a reboot, a new disk and a move. The README's cluster, with Xen.
+# shellcheck disable=SC2016 # commands for the hosts
+. "$(dirname -- "$0")/../lib/base.sh"
+. "$top/tests/lib/lab.sh"
+. "$top/tests/lib/failures.sh"
+. "$top/tests/lib/steps.sh"
+steps_are "$@" <<'END'
+setup
+flood
+limit flood
+reboot limit
+new_disk limit
+move limit
+END
+
+setup() {
+    hosts_up 2
+    cleanup clues
+    a_kept_domain
+}
+
+# latency: the median milliseconds of 60 durable writes of web, which rests for 200 between two.
+latency() {
+    first=$(reports)
+    wait_for 60 has_reports $((first + 61))
+    awk -v first="$first" 'NR > first + 1 { print $2 - at - 200 } { at = $2 }' "$tmp/client" | head -n 60 | sort -n | sed -n 30p
+}
+# written HOST [DISK]: the KiB that flood writes in a second there, measured over 15 s.
+written() {
+    on "$1" "counter=/sys/devices/vbd-\$(xl domid flood)-${2:-51728}/statistics/wr_sect"'
+        for look in 1 2; do echo $(cut -d " " -f 1 /proc/uptime) $(cat $counter); [ $look = 2 ] || sleep 15; done' |
+        awk 'NR == 2 { printf "%d\n", ($2 - sectors) / 2 / ($1 - time) } { time = $1; sectors = $2 }'
+}
+writes() { await "$1" 90 "[ \$(cat /sys/devices/vbd-\$(xl domid flood)-${2:-51728}/statistics/wr_sect) -gt 2048 ]"; }
+# keeps_limit HOST [DISK]
+keeps_limit() {
+    writes "$@"
+    rate=$(written "$@")
+    echo "    flood writes $rate KiB a second, with a limit of $limit"
+    [ "$rate" -ge $((limit * 4 / 5)) ] && [ "$rate" -le $((limit * 6 / 5)) ] || fail 'that is not within a fifth'
+}
+finding() { ask cluster-stat --check --json | jq -e ".findings[] | select(.cause == \"$1\")"; }
+has_no_finding() { ! finding "$1"; }
+
+flood() {
+    alone=$(latency)
+    a_raid flood 32 && a_raid data 32
+    on node1 'vg-tool lvcreate -n half -L 32M vg && /usr/lib/fivenines/make-guest /dev/vg/flood /dev/vg/half &&
+        mdadm --zero-superblock /dev/vg/flood && vg-tool lvremove -y vg/half && mount -t ext4 /dev/vg/flood /mnt &&
+        cat >/mnt/etc/rc && umount /mnt && vg-tool lvchange -an vg/flood vg/data' <<'END'
+#!/bin/sh
+PATH=/bin
+while :; do
+    if [ -b /dev/xvdc ]; then disk=xvdc; else disk=xvdb; fi
+    dd if=/dev/zero of=/dev/$disk bs=256k count=32 oflag=direct status=none
+done
+END
+    on node1 'cat >/root/flood; xen-domctl enroll --best-effort --prefer node1 /root/flood' <<END
+name = "flood"
+kernel = "/boot/vmlinuz-xenU"
+ramdisk = "/boot/initrd.img-xenU"
+memory = 128
+disk = [ 'phy:vg/flood,sda1,w', 'phy:vg/data,xvdb,w' ]
+root = "/dev/xvda1 rw"
+extra = "$guest_arguments"
+END
+    writes node1
+    free=$(written node1) flooded=$(latency)
+    echo "    a durable write of web takes $alone ms alone, and $flooded ms beside $free KiB a second"
+    [ "$flooded" -ge $((3 * alone)) ] || fail 'the flood is too weak to show anything'
+    equal 'the busiest guest' "$(on node2 'xen-domctl load' | tee "$tmp/load.log" | awk 'NR == 2 { print $1, $2 }')" 'flood node1'
+    cat "$tmp/load.log"
+}
+
+limit() {
+    limit=$((free / 10))
+    on node2 "xen-domctl set flood --disk-rate ${limit}k"
+    echo '    these hosts have not mounted cgroups'
+    wait_for 30 finding 'unlimited node1'
+    for host in node1 node2; do on $host "$(finding 'unlimited node1' | jq -r '.command | sub("^on node1: "; "")')"; done
+    wait_for 30 has_no_finding 'unlimited node1'
+    keeps_limit node1
+    limited=$(latency)
+    echo "    a durable write of web takes $limited ms beside that"
+    [ "$limited" -le $((alone * 3 / 2)) ] || fail 'it adds more than a half'
+    equal 'its seconds of waiting for a disk' \
+        "$(ask cluster-stat availability --json | jq 'select(.domain == "flood").away.storage // 0')" 0
+    on node1 'cluster-stat --metrics' | grep -q "disk_limit_bytes_per_second{domain=\"flood\"} $((limit << 10))" || fail 'no metric'
+}
+
+reboot() {
+    former=$(on node1 'xl domid flood')
+    on node1 'xen-domctl reboot flood'
+    await node1 60 "[ \$(xl domid flood) != $former ]"
+    keeps_limit node1
+}
+
+new_disk() {
+    on node1 'xen-domctl set flood --new-disk xvdc=32m'
+    keeps_limit node1 51744
+    disk=51744
+}
+
+move() {
+    on node1 'xen-domctl migrate flood node2'
+    keeps_limit node2 "${disk-}"
+    await node1 30 '! ls -d /sys/fs/cgroup/fivenines/*/'
+    on node2 'xen-domctl set flood --reset disk-rate'
+    rate=$(written node2 "${disk-}")
+    [ "$rate" -gt $((3 * limit)) ] || fail "without its limit it writes only $rate KiB a second"
+}
+
+run_steps
+on node1 'xen-domctl destroy flood; xen-domctl destroy web'
