@@ -6,7 +6,7 @@ describe() {
     recommends=
     case $1 in
         aoe)
-            about='export and use disks with ATA over Ethernet' needs='kmod'
+            about='export and use disks with ATA over Ethernet' needs='kmod iproute2'
             programs='aoe-cfg aoe-discover aoe-flush aoe-interfaces aoe-mkdevs aoe-mkshelf aoe-ping aoe-revalidate aoe-sancheck
                 aoe-stat aoe-vblade aoe-version aoe-warm fence_aoemask'
             scripts='aoe-boot vbladed' libraries='guard.sh words.sh' pages='fivenines.7'

@@ -18,6 +18,8 @@ waiting_gates guest
 networking guest
 restarts guest
 guard guest
+system_stall guest
+system_hang guest
 power_cut guest
 watchdog guest
 reboots guest
@@ -315,14 +317,16 @@ vec(\$set, fileno S, 1) = 1; print scalar select \$set, undef, undef, 10'"
 }
 guard() {
     find_web
+    on "$from" 'systemctl is-active aoe-guard; grep -x "storage apart" /etc/cluster/aoe-guard'
     for host in "$from" "$to"; do
         on "$host" 'truncate -s 1M /run/bait; systemd-run -q --unit bait aoe-vblade 99 0 xenbr0 /run/bait'
         equal "the guest finds a disk of $host" "$(finds_disks)" 1
-        on "$from" 'systemd-run -q --unit guard aoe-boot --guard'
-        await "$from" 30 'nft list table bridge fivenines_held'
+        on "$from" 'echo >/etc/cluster/aoe-guard'
+        await "$from" 30 'nft list table bridge fivenines_held | grep 0x88a2'
         equal 'with the guard' "$(finds_disks)" 0
         wait_for 10 answers
-        on "$from" 'systemctl stop guard; nft delete table bridge fivenines'
+        on "$from" 'echo storage apart >/etc/cluster/aoe-guard'
+        await "$from" 30 '! nft list table bridge fivenines_held | grep 0x88a2'
         on "$host" 'systemctl stop bait'
     done
 }
@@ -351,6 +355,53 @@ converts() {
     types "$from" 'xen-domctl mem-set web 160'
     types node1 "cluster-setup transport --write $wanted"
     equal 'disks over NVMe/TCP' "$(for host in node1 node2; do on $host aoe-stat; done | grep -c nvme)" "$([ "$wanted" = aoe ] && echo 0 || echo 2)"
+}
+
+# stalls DISK...: with empty caches, no request to these disks of $from ends until their servers go on.
+stalls() {
+    on "$from" 'sync; echo 3 >/proc/sys/vm/drop_caches'
+    servers=$(for disk; do pgrep -f "^nbdkit .*file=$LAB_DIR/$from/$disk.img"; done)
+    # shellcheck disable=SC2086 # a list of processes
+    kill -STOP $servers
+    began=$(date +%s)
+    # The stall of the log begins with its next entry.
+    on node3 'setsid -f xen-domctl copies web >/dev/null 2>&1'
+}
+system_stall() { under_writes stalls_twice; }
+stalls_twice() {
+    for disks in vda 'vda vdb'; do
+        # shellcheck disable=SC2086 # a list of disks
+        stalls $disks
+        # The length of the stall is the test.
+        sleep 30
+        # shellcheck disable=SC2086
+        kill -CONT $servers
+        counts_on
+        ! on "$from" 'journalctl -u cluster-join' | grep -e 'resets itself' || fail 'its lease has ended'
+        wait_for 150 is_well "$from"
+    done
+    equal 'stalls that the other host has reported' "$(on "$to" 'journalctl -u cluster-join' | grep -c "$from has waited for its system disk")" 2
+}
+
+has_lost_web() { [ "$(host_of_web)" = "$to" ]; }
+# fails_over COMMAND...: sets $took to the seconds from that command until the other host has the guest.
+fails_over() {
+    find_web
+    began=$(date +%s)
+    "$@"
+    between_looks=1 wait_for 60 has_lost_web
+    took=$(($(date +%s) - began))
+    "$LAB" wait "$from" off --timeout 1
+    "$LAB" start "$from"
+    all_is_well
+}
+cuts_power() { "$LAB" kill "$from"; }
+system_hang() {
+    fails_over cuts_power
+    usual=$took
+    fails_over stalls vda
+    echo "    the other host has the guest after $took s, and $usual s after a power cut"
+    [ "$took" -le $((usual + 50)) ] || fail 'that is more than 50 s later'
 }
 
 power_cut() {

@@ -41,11 +41,13 @@ pub struct Facts {
     pub seen: String,
     /// Guests are kept away from AoE, also after a boot.
     pub has_guard: bool,
+    /// Its guard leaves out the rules for the storage.
+    pub is_storage_apart: bool,
     /// The word in /etc/cluster/transport. Empty if there is no such file.
     transport: String,
     /// `cluster-setup transport` has begun with this host.
     pub is_converting: bool,
-    pub has_nft: bool,
+    pub can_guard: bool,
     pub has_grub: bool,
     pub grub_has_dom0_mem: bool,
 }

@@ -17,9 +17,13 @@ mark='# by cluster-setup'
 # cluster-setup adds its own name and the host's.
 say() { printf '%s\n' "$*" >&2; }
 
+# Whoever can read a file can lock it.
+private_lock() { (umask 077 && : >>"$1" && chmod 600 "$1"); }
+
 # call FUNCTION ARGUMENT...: first waits for a step that an interrupted cluster-setup has left running.
 call() {
     needs_root
+    private_lock /run/cluster-setup.lock
     exec 9>/run/cluster-setup.lock
     flock -w 300 9 || refuse 'another cluster-setup is at work'
     # These may take hours, and the programs that they run have their own locks.
@@ -56,7 +60,7 @@ await() {
 is() { if "$@" >/dev/null 2>&1; then echo true; else echo false; fi; }
 print_conf() { cluster-conf show 2>/dev/null || [ ! -e $conf ] || text $conf; }
 print_key() { base64 "$1"; }
-is_busy() { ! flock -sn /run/cluster-setup.turn true; }
+is_busy() { private_lock /run/cluster-setup.turn && ! flock -sn /run/cluster-setup.turn true; }
 # resolves NAME ADDRESS...: to one of these.
 resolves() {
     found=$(getent ahostsv4 "$1" | cut -d ' ' -f 1)
@@ -98,7 +102,8 @@ facts() {
         --argjson has_guard "$([ -e $guard_file ] && is is_guarded || echo false)" \
         --arg transport "$([ ! -e $transport_file ] || xargs <$transport_file)" \
         --argjson is_converting "$(is test -e $transport_file.changing)" \
-        --argjson has_nft "$(is command -v nft)" \
+        --argjson is_storage_apart "$(is is_storage_apart)" \
+        --argjson can_guard "$(is can_guard)" \
         --argjson has_grub "$(is command -v update-grub)" \
         --argjson grub_has_dom0_mem "$(is grep dom0_mem= /boot/grub/grub.cfg)" '$ARGS.named'
 }
@@ -250,8 +255,9 @@ keep_jumbo() {
     for to in $2; do await 60 "$to does not answer ping any more" answers "$to"; done
 }
 
+# start_guard [LINE]
 start_guard() {
-    put_lines $guard_file '# While this file exists, aoe-guard.service keeps guests away from AoE: see aoe-boot(8).'
+    put_lines $guard_file "$(printf '%s\n' '# While this file exists, aoe-guard.service runs: see aoe-boot(8).' "$@")"
     quietly systemctl enable --now aoe-guard
 }
 

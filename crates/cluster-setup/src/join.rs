@@ -68,6 +68,9 @@ pub fn steps(survey: &Survey, args: &Hosts, transport: Option<Transport>) -> Res
     storage::fill_group(&mut plan, survey, &exports, args.vg.as_deref())?;
 
     trials::note_single_links(&mut plan, &hosts);
+    for host in survey.hosts.iter().filter(|host| host.is_witness && host.is_new) {
+        plan.notes.push(format!("Root on the witness {} is root on all hosts: guard it as you guard them.", host.name));
+    }
     for (host, links) in hosts.iter().filter(|(host, links)| host.is_named && links.is_leased) {
         plan.notes.push(format!(
             "{} has {} by DHCP: have the server always give it that address.",

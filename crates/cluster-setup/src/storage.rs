@@ -17,12 +17,23 @@ pub type Exports = BTreeMap<String, String>;
 const STABLE: [&str; 7] =
     ["by-id/md-uuid-", "by-id/dm-uuid-", "by-id/wwn-", "by-id/nvme-eui.", "by-id/", "by-partuuid/", "by-path/"];
 
-/// A disk of this size gets a metadata area for 2,700 raid1 volumes. LVM's default holds 339, and no area can grow.
+/// A disk of this size gets a metadata area for at least 2,300 raid1 volumes. LVM's default holds 339, and no area can grow.
 const LARGE: u64 = 16 << 30;
 
 /// What LVM keeps in front of the extents: by default, and with that larger area.
 pub const HEAD: u64 = 1 << 20;
 pub const LARGE_HEAD: u64 = 8 << 20;
+
+/// LVM's default size of an extent.
+const EXTENT: u64 = 4 << 20;
+/// md and others keep their signatures in this last part of a disk. No guest may write there, or udev would believe it.
+const TAIL: u64 = 1 << 20;
+
+/// The head of a new physical volume. It is chosen so that the extents end before the tail.
+fn head(bytes: u64) -> u64 {
+    let (usual, other) = if bytes >= LARGE { (LARGE_HEAD, LARGE_HEAD - TAIL) } else { (HEAD, EXTENT) };
+    if bytes.saturating_sub(usual) % EXTENT < TAIL { other } else { usual }
+}
 
 fn stable_name(links: &[String]) -> Option<&String> {
     let plain = || links.iter().filter(|link| !link.contains([' ', '"', '\\']));
@@ -104,9 +115,12 @@ pub fn fill_group(plan: &mut Plan, survey: &Survey, exports: &Exports, wanted: O
     }
     for (index, (host, disk)) in new.into_iter().enumerate() {
         let verb = if index == 0 && !clustered.contains(&name) { "vgcreate" } else { "vgextend" };
-        let area = format!("{}k", (LARGE_HEAD >> 10) - 4);
-        let is_roomy = disk.bytes >= LARGE && disk.id.is_empty() && !survey.needs_all_room;
-        let size = if is_roomy { &["--metadatasize", &area][..] } else { &[] };
+        let may_choose = disk.id.is_empty() && !survey.needs_all_room;
+        let area = may_choose
+            .then(|| head(disk.bytes))
+            .filter(|head| *head != HEAD)
+            .map(|head| format!("{}k", (head >> 10) - 4));
+        let size = &Vec::from_iter(area.iter().flat_map(|area| ["--metadatasize", area]))[..];
         let call = [&["vg-tool", verb][..], size, &[name, &disk.path]].concat();
         plan.step(host, call.join(" "), &call);
     }
@@ -116,6 +130,13 @@ pub fn fill_group(plan: &mut Plan, survey: &Survey, exports: &Exports, wanted: O
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_extent_reaches_into_the_last_mebibyte() {
+        for bytes in [64 << 20, LARGE].into_iter().flat_map(|size| (size..size + 2 * EXTENT).step_by(4096)) {
+            assert!((bytes - head(bytes)) % EXTENT >= TAIL, "{bytes}");
+        }
+    }
 
     #[test]
     fn a_name_that_follows_the_disk_beats_one_that_follows_the_socket() {

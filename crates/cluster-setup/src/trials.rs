@@ -65,11 +65,11 @@ pub fn after_joining(plan: &mut Plan, hosts: &[(&Host, &Links)]) {
     }
 }
 
-/// Gives the new hosts `aoe-boot --guard` if a bridge of any host is on the storage network. That joins the guests'
-/// network to it, so then every host needs the guard.
+/// Gives the new hosts `aoe-boot --guard`. If a bridge of any host is on the storage network, that joins the guests' network
+/// to it. Then every host needs the guard's rules for the storage.
 pub fn guard(plan: &mut Plan, hosts: &[(&Host, &Links)]) -> Result<()> {
     let xen = || hosts.iter().filter(|(host, _)| !host.is_witness);
-    let mut is_needed = false;
+    let mut is_shared = false;
     for (host, links) in xen() {
         let cards = host.facts.exports().next().map_or(links.card.as_str(), |(_, cards)| cards);
         let bridges = host.shell.call(&["bridges_beside", cards]).with_context(|| host.name.clone())?;
@@ -78,20 +78,33 @@ pub fn guard(plan: &mut Plan, hosts: &[(&Host, &Links)]) -> Result<()> {
             "{}: xenbr0 is no Linux bridge, so nothing keeps its guests away from the disks: name another card",
             host.name
         );
-        is_needed |= host.facts.has_guard || !bridges.is_empty();
+        is_shared |= host.facts.has_guard && !host.facts.is_storage_apart || !bridges.is_empty();
     }
-    for (host, _) in xen().filter(|(host, _)| is_needed && !host.facts.has_guard) {
+    // The guests of a member without the guard will come to the new hosts too.
+    let is_unguarded = xen().any(|(host, _)| host.facts.has_conf && !host.facts.has_guard);
+    for (host, _) in xen().filter(|(host, _)| !host.facts.has_guard || is_shared && host.facts.is_storage_apart) {
         let Host { name, facts, .. } = host;
-        // A member's guests may use AoE on purpose.
-        if facts.has_conf {
-            plan.notes.push(format!("Guests on {name} can reach all disks: see --guard in aoe-boot(8)."));
-            continue;
+        // A member's guests may use AoE on purpose, or route for a node.
+        if facts.has_conf || !is_shared && (is_unguarded || !facts.can_guard) {
+            let (danger, line) =
+                if is_shared { ("reach all disks", "") } else { ("take a node's address", "storage apart") };
+            plan.notes.push(format!(
+                "Guests on {name} can {danger}: see --guard in aoe-boot(8), first of all if a guest routes for a node. \
+                 There: apt-get install nftables; echo {line} >/etc/cluster/aoe-guard; systemctl enable --now aoe-guard"
+            ));
+        } else if is_shared {
+            require!(
+                facts.can_guard,
+                "{name}: guests share the storage network, and need a filter: apt-get install nftables"
+            );
+            plan.step(host, "keep guests away from the disks, with aoe-guard.service", &["start_guard"]);
+        } else {
+            plan.step(
+                host,
+                "keep guests from taking a node's address, with aoe-guard.service",
+                &["start_guard", "storage apart"],
+            );
         }
-        require!(
-            facts.has_nft,
-            "{name}: guests share the storage network, and need a filter: apt-get install nftables"
-        );
-        plan.step(host, "keep guests away from the disks, with aoe-guard.service", &["start_guard"]);
     }
     Ok(())
 }

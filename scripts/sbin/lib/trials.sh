@@ -98,3 +98,5 @@ try_forwarding() {
 }
 # Whether aoe-boot --guard runs.
 is_guarded() { nft list table bridge fivenines_held >/dev/null 2>&1; }
+can_guard() { nft -c 'add table bridge fivenines' >/dev/null 2>&1; }
+is_storage_apart() { grep -qsx 'storage apart' /etc/cluster/aoe-guard; }

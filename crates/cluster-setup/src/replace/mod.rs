@@ -63,6 +63,9 @@ pub fn plan(args: &Replacement) -> Result<Plan> {
         }
         if old.is_some() && !stays {
             plan.notes.push(format!("Keep the former {name} off the networks: see \"Replacing\" in cluster-setup(8)."));
+            plan.notes.push(
+                "If it has left your hands, change the key and the passwords: see SECURITY in fivenines(7).".into(),
+            );
         }
     }
     Ok(plan)

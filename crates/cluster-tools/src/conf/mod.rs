@@ -5,6 +5,9 @@ pub(crate) mod change;
 mod check;
 mod show;
 
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::net::{IpAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -68,6 +71,9 @@ enum Subject {
     Show { version: Option<u32> },
     /// Make an earlier version the configuration again, under a new number
     Rollback { version: u32 },
+    /// Print the addresses of the nodes in cluster.conf as numbers, for `aoe-boot --guard`; status 1 if a name has none
+    #[command(hide = true)]
+    Addresses,
 }
 
 #[must_use]
@@ -102,7 +108,25 @@ fn run(args: &Args) -> anyhow::Result<Exit> {
         Subject::History => show::history(&mut connect()?, args.json),
         Subject::Show { version } => show::show(&mut connect()?, *version, args.json),
         Subject::Rollback { version } => change::rollback(&mut connect()?, *version, args.json),
+        Subject::Addresses => print_addresses(),
     }
+}
+
+fn print_addresses() -> anyhow::Result<Exit> {
+    let path = file::path();
+    let conf = cluster_conf::Conf::parse(&path.display().to_string(), &file::read(&path)?)?;
+    let names = conf.nodes.iter().flat_map(|node| [Some(&node.name), node.altname.as_ref()]).flatten();
+    let found = Vec::from_iter(names.map(|name| (name.as_str(), 0).to_socket_addrs()));
+    let exit = if found.iter().all(Result::is_ok) { Exit::Ok } else { Exit::No };
+    let mut out = nines_cli::stdout();
+    for address in BTreeSet::from_iter(found.into_iter().flatten().flatten().map(|it| it.ip().to_canonical())) {
+        match address {
+            _ if address.is_loopback() || address.is_unspecified() => {}
+            IpAddr::V4(address) => writeln!(out, "ip {:#010x}", address.to_bits())?,
+            IpAddr::V6(address) => writeln!(out, "ip6 {:#034x}", address.to_bits())?,
+        }
+    }
+    Ok(exit)
 }
 
 /// Reads a file, or standard input.
