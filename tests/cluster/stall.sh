@@ -12,6 +12,7 @@ sed -i 's|<clusternodes>|<watchdog device="/proc/self/fd/9" timeout="10" quorum_
 # shellcheck disable=SC2016 # for that script
 printf '#!/bin/sh\necho "$1" >>%s\n' "$tmp/hook.log" >"$tmp/seal"
 chmod +x "$tmp/seal"
+touch "$tmp/hook.log"
 for number in 1 2 3; do
     mkdir "$tmp/state$number"
     # A flush of this machine's disk may take long, and would be one more stall.

@@ -86,8 +86,8 @@ limit() {
     echo "    a durable write of web takes $limited ms beside that"
     [ "$limited" -le $((alone * 3 / 2)) ] || fail 'it adds more than a half'
     equal 'its seconds of waiting for a disk' \
-        "$(ask cluster-stat availability --json | jq 'select(.domain == "flood").away.storage // 0')" 0
-    on node1 'cluster-stat --metrics' | grep -q "disk_limit_bytes_per_second{domain=\"flood\"} $((limit << 10))" || fail 'no metric'
+        "$(ask cluster-stat availability --json | jq -s 'map(select(.domain == "flood").away.storage // 0) | max')" 0
+    on node1 'cluster-stat --metrics /run/metrics; cat /run/metrics' | grep -q "disk_limit_bytes_per_second{domain=\"flood\"} $((limit << 10))" || fail 'no metric'
 }
 
 reboot() {

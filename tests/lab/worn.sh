@@ -182,7 +182,8 @@ dies_slowly() {
     a_volume other "$2" "$3"
     on node1 'mkfs.ext4 -q /dev/vg/data'
     a_guest db data more && a_guest web other
-    on node1 'set -e; xen-domctl shutdown db; xen-domctl shutdown web; cat /etc/xen/db.cfg' | on "$2" 'cat >/etc/xen/db.cfg; xen-domctl create db'
+    on node1 'set -e; xen-domctl shutdown db; xen-domctl shutdown web; cat /etc/xen/db.cfg' >"$tmp/db.cfg"
+    on "$2" 'cat >/etc/xen/db.cfg; xen-domctl create db' <"$tmp/db.cfg"
     on node1 'cat /etc/xen/web.cfg' | on "$3" 'cat >/etc/xen/web.cfg'
     starts() { began=$(date +%s) && on "$1" "xen-domctl create $2" 2>"$tmp/err" && echo $(($(date +%s) - began)); }
     usual=$(starts "$3" web)

@@ -76,8 +76,11 @@ def opened(space, interface):
 # On one processor the frames stay in order.
 os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])
 sender, receiver = opened(*sys.argv[1:3]), opened(*sys.argv[3:5])
-for kind, header, body in [*frames, ("last", ALL + "020000000099" + "88b5", b"")]:
-    frame = bytes.fromhex(header) + body + f"kind:{kind}".encode().rjust(LABEL, bytes(1))
-    sender.sendto(frame, (sys.argv[2], int.from_bytes(frame[12:14], "big")))
-while (kind := receiver.recv(2000).partition(b"kind:")[2].decode(errors="replace")) != "last":
-    print(kind)
+LAST = ("last", ALL + "020000000099" + "88b5", b"")
+# One at a time, because the queue of a tap device takes turns among flows.
+for next_frame in frames:
+    for kind, header, body in [next_frame, LAST]:
+        frame = bytes.fromhex(header) + body + f"kind:{kind}".encode().rjust(LABEL, bytes(1))
+        sender.sendto(frame, (sys.argv[2], int.from_bytes(frame[12:14], "big")))
+    while (kind := receiver.recv(2000).partition(b"kind:")[2].decode(errors="replace")) != "last":
+        print(kind)
