@@ -261,6 +261,10 @@ impl World {
     }
 
     fn at_rest(&self) -> Result<(), String> {
+        // Its host may yet be fenced for it.
+        if self.time < self.stalls_end {
+            return Err("a disk still stalls".into());
+        }
         let keys = &self.check.replay.state.keys;
         let is_listed = |host: &u64| !value::<Maintenance>(keys, &keys::maintenance(&name(*host))).1.moves.is_empty();
         // No domain returns to a host where starts have failed, until an administrator has shown that the host works.
