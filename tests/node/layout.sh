@@ -1,7 +1,7 @@
 #!/bin/sh
 # node-layout prints its plan without writing, and refuses disks that hold anything. tests/lab/layout.sh has it write.
 . "$(dirname -- "$0")/../lib/base.sh"
-requires_root
+private_mounts
 requires losetup mkfs.ext4 flock
 PATH=$top/scripts/sbin:$PATH
 
@@ -39,3 +39,11 @@ refused 1 "$c: holds data of an unknown kind" --write "$a" "$c"
 mkfs.ext4 -q "$b" 8M
 refused 1 "$b: holds ext4" --write "$a" "$b"
 cmp -n 2097152 "$a" /dev/zero
+
+echo "version 0.5.0 and this one exclude each other, and a user's lock counts for nothing"
+mount -t tmpfs -o mode=1777 tmpfs /run/lock
+fails 1 flock /run/lock/node-layout node-layout --write "$a" "$b"
+grep -q 'another node-layout' "$tmp/err" || fail "$(cat "$tmp/err")"
+chown 65534 /run/lock/node-layout
+exec 8</run/lock/node-layout && flock 8
+refused 1 "$b: holds ext4" --write "$a" "$b"
