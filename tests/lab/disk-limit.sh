@@ -1,6 +1,6 @@
 #!/bin/sh
 # The guest flood writes as fast as it can, beside the quiet guest web. A limit gives web its speed back, and follows flood
-# through a reboot, a new disk and a move. The README's cluster, with Xen.
+# through a reboot, a new disk and a move. It also holds for an HVM guest's emulated disk. The README's cluster, with Xen.
 # shellcheck disable=SC2016 # commands for the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
@@ -13,6 +13,7 @@ limit flood
 reboot limit
 new_disk limit
 move limit
+emulated setup
 END
 
 setup() {
@@ -34,12 +35,13 @@ written() {
         awk 'NR == 2 { printf "%d\n", ($2 - sectors) / 2 / ($1 - time) } { time = $1; sectors = $2 }'
 }
 writes() { await "$1" 90 "[ \$(cat /sys/devices/vbd-\$(xl domid flood)-${2:-51728}/statistics/wr_sect) -gt 2048 ]"; }
+is_near() { [ $((rate >= $1 * 4 / 5 && rate <= $1 * 6 / 5)) = 1 ] || fail 'that is not within a fifth'; }
 # keeps_limit HOST [DISK]
 keeps_limit() {
     writes "$@"
     rate=$(written "$@")
     echo "    flood writes $rate KiB a second, with a limit of $limit"
-    [ "$rate" -ge $((limit * 4 / 5)) ] && [ "$rate" -le $((limit * 6 / 5)) ] || fail 'that is not within a fifth'
+    is_near "$limit"
 }
 finding() { ask cluster-stat --check --json | jq -e ".findings[] | select(.cause == \"$1\")"; }
 has_no_finding() { ! finding "$1"; }
@@ -112,5 +114,37 @@ move() {
     [ "$rate" -gt $((3 * limit)) ] || fail "without its limit it writes only $rate KiB a second"
 }
 
+# read_from_dos: the KiB that are read from that volume in a second, measured over 30 s.
+read_from_dos() {
+    on node1 'for look in 1 2; do echo $(cut -d " " -f 1 /proc/uptime) $(cat /sys/block/dm-$(dmsetup info -co minor --noheadings vg-dos)/stat)
+        [ $look = 2 ] || sleep 30; done' | awk 'NR == 2 { printf "%d\n", ($4 - sectors) / 2 / ($1 - time) } { time = $1; sectors = $4 }'
+}
+# The guest is a boot sector that reads its disk through the BIOS, 32 KiB at a time. So qemu makes each request.
+emulated() {
+    on node1 'tar -C / -x; grep -q cgroup2 /proc/mounts || mount -t cgroup2 none /sys/fs/cgroup' <"$("$top/tests/lab/image/extra" hvm)/tools.tar"
+    a_raid dos 64
+    {
+        printf '\061\300\216\330\276\024\174\264\102\315\023\146\203\006\034\174\100\353\361\0\020\0\100\0\0\0\0\020'
+        head -c 482 /dev/zero && printf '\125\252'
+    } | on node1 'dd of=/dev/vg/dos conv=fsync status=none && vg-tool lvchange -an vg/dos'
+    on node1 'cat >/root/dos; xen-domctl enroll --best-effort --prefer node1 --disk-rate 64k /root/dos' <<'END'
+name = "dos"
+type = "hvm"
+memory = 32
+disk = [ 'phy:vg/dos,hda,w' ]
+hdtype = "ahci"
+vga = "none"
+vnc = 0
+END
+    await node1 90 'grep "rbytes=[0-9]\{7\}" /sys/fs/cgroup/fivenines/$(xl domid dos)/io.stat'
+    rate=$(read_from_dos)
+    on node1 'xen-domctl set dos --reset disk-rate'
+    free=$(read_from_dos)
+    echo "    qemu reads $rate KiB a second with a limit of 64, and $free without"
+    is_near 64
+    [ "$free" -gt 192 ] || fail 'the guest is too slow to show anything'
+    on node1 'xen-domctl destroy dos'
+}
+
 run_steps
-on node1 'xen-domctl destroy flood; xen-domctl destroy web'
+on node1 'for guest in $(xen-domctl list --cluster | grep -ow -e ^flood -e ^web); do xen-domctl destroy $guest; done'
