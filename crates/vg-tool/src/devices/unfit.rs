@@ -117,8 +117,10 @@ impl Activation<'_> {
         disks(vg, part).into_iter().filter_map(|pv| Some(&self.world.pvs[devices[pv]?])).collect()
     }
 
+    /// A disk may also have turned slow during this command's scan, or while an earlier volume was started.
     pub(super) fn is_slow(&self, vg: &Vg, part: &Lv) -> bool {
-        self.disks_of(vg, part).iter().any(|disk| disk.is_slow)
+        let is_slow = |disk: &&Found| disk.is_slow || replica::slow::first_block(&disk.device.sysfs).is_some();
+        self.disks_of(vg, part).iter().any(is_slow)
     }
 
     fn recorded(&self, vg: &Vg, leg: &Leg<'_>) -> Option<Unfit> {
