@@ -79,6 +79,6 @@ case ${CASE:=leader} in
         echo "its lock is free after $took s"
         grep -q ^reset "$tmp/fed$first" || fail 'it was not reset'
         # The bound is 18 s.
-        [ "$took" -ge 45 ] && [ "$took" -le $((18 + 50)) ] || fail 'that is not 45 to 50 s later than after a power cut'
+        [ $((took >= 45 && took <= 18 + 50)) = 1 ] || fail 'that is not 45 to 50 s later than after a power cut'
         ;;
 esac
