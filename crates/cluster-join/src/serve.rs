@@ -172,7 +172,7 @@ impl Daemon {
         let clients = thread::Builder::new().name("clients".into());
         let clients = clients.spawn(move || Control::wait_for_unknown_clients(&socket, remembered));
         let clients = clients.context("no thread to wait for clients of the former run")?;
-        let (waker, helped) = wake_pair().context("socketpair")?;
+        let (waker, helped) = wake_pair().context("eventfd")?;
         let waker = Arc::new(waker);
         let survivors = survivors::watch(former.clone(), Arc::clone(&waker));
         let survivors = survivors.context("no thread to look for programs of the former run")?;

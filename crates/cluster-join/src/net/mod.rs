@@ -145,7 +145,7 @@ impl Net {
     /// An address cannot be listened on.
     pub fn start(places: Places, setup: Setup) -> anyhow::Result<(Self, Receiver<Event>, Wakeup)> {
         let (arrivals, inbox) = sync_channel(ARRIVALS);
-        let (waker, wakeup) = wake::pair().context("socketpair")?;
+        let (waker, wakeup) = wake::pair().context("eventfd")?;
         let shared = Arc::new(Shared {
             keys: Mutex::new(setup.keys),
             own: Mutex::new([None; RINGS]),
