@@ -387,20 +387,25 @@ has_lost_web() { [ "$(host_of_web)" = "$to" ]; }
 # fails_over COMMAND...: sets $took to the seconds from that command until the other host has the guest.
 fails_over() {
     find_web
-    began=$(date +%s)
+    began=$(date +%s) servers=''
     "$@"
     between_looks=1 wait_for 60 has_lost_web
     took=$(($(date +%s) - began))
-    "$LAB" wait "$from" off --timeout 1
+    echo "    $*: $to has the guest after $took s"
+    # A kernel answers without its disk. QEMU stops the processors at a reset, but exits only when its requests have ended.
+    ! "$LAB" net ping -c 1 -W 2 "192.168.100.${from#node}" >/dev/null || fail "$from still runs"
+    # shellcheck disable=SC2086 # a list of processes
+    [ -z "$servers" ] || kill -KILL $servers
+    "$LAB" wait "$from" off --timeout 10
     "$LAB" start "$from"
     all_is_well
 }
 cuts_power() { "$LAB" kill "$from"; }
 system_hang() {
+    for number in 1 2; do "$LAB" net ping -c 1 -W 5 192.168.100.$number >/dev/null; done
     fails_over cuts_power
     usual=$took
     fails_over stalls vda
-    echo "    the other host has the guest after $took s, and $usual s after a power cut"
     [ "$took" -le $((usual + 50)) ] || fail 'that is more than 50 s later'
 }
 
