@@ -229,15 +229,13 @@ impl Control {
             let line: Vec<u8> = connection.input.drain(..=seen + end).collect();
             seen = 0;
             match serde_json::from_slice::<Call>(&line) {
-                Ok(call)
-                    if takes(&call.request)
-                        && let Err(error) = self.holders.note(id, connection.pid, &connection.stream) =>
-                {
-                    let message = format!("refused, because the list of lock holders cannot be written: {error}");
-                    connection.fail(call.id, &message);
-                }
                 Ok(call) => {
                     if takes(&call.request) {
+                        if let Err(error) = self.holders.note(id, connection.pid, &connection.stream) {
+                            let why = format!("refused, because the list of lock holders cannot be written: {error}");
+                            connection.fail(call.id, &why);
+                            continue;
+                        }
                         connection.wanted = connection.wanted.saturating_add(1);
                     } else if gives_back(&call.request) {
                         connection.wanted = connection.wanted.saturating_sub(1);

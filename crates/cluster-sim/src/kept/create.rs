@@ -123,7 +123,10 @@ impl World {
                     self.undo_create(id, domain, refused("vg-tool is at work"));
                 }
             }
-            (Create::Mirrored(entry), None) if let Some((generation, _)) = self.own_lock(id, &domain) => {
+            (Create::Mirrored(entry), None) => {
+                let Some((generation, _)) = self.own_lock(id, &domain) else {
+                    return self.undo_create(id, domain, refused("its lock is gone"));
+                };
                 let singles = vec![Single { volume: "vg/root".into(), id: raid::VOLUME.into(), ..Single::default() }];
                 let value = serde_json::to_string(&Record { generation, singles, ..entry.record }).ok();
                 let request = write(keys::copies(&domain), value, entry.revision);
@@ -211,7 +214,10 @@ impl World {
 
     pub(super) fn release_goes_on(&mut self, id: u64, domain: String, stage: Release, outcome: Option<Outcome>) {
         match (stage, outcome) {
-            (Release::Enrolment(state, why), outcome) if let Some((revision, known)) = enrolment(outcome.as_ref()) => {
+            (Release::Enrolment(state, why), outcome) => {
+                let Some((revision, known)) = enrolment(outcome.as_ref()) else {
+                    return self.command_ends(id, &domain, refused("it is not enrolled"));
+                };
                 let now = Enrolment { state, why, ..known };
                 let request = write(keys::domain(&domain), serde_json::to_string(&now).ok(), revision);
                 self.ask_cluster(id, Next::Release(domain, Release::Marked), request);

@@ -47,7 +47,8 @@ impl Link {
         }
         let mut address = [0; 6];
         for (byte, from) in address.iter_mut().zip(hardware.sa_data) {
-            *byte = from.cast_unsigned();
+            // `c_char` is signed on x86-64, and unsigned on arm64.
+            [*byte] = from.to_ne_bytes();
         }
         let running = libc::c_int::from(flags) & (libc::IFF_UP | libc::IFF_RUNNING);
         Ok(Self {
