@@ -43,13 +43,14 @@ describe() {
     esac
 }
 
-# Builds the programs of all parts, and sets $BUILT to their folder. Those for tests would take as long again.
+# build_programs PARTS [TARGET]: builds their programs, and sets $BUILT to their folder. Those for tests would take as long again.
 build_programs() {
-    set --
-    for part in aoe cluster vg xen; do
+    wanted=$1 triple=${2-}
+    set -- ${triple:+--target "$triple"}
+    for part in $wanted; do
         describe "$part"
         for name in $programs; do set -- "$@" --bin "$name"; done
     done
     cargo build --release --locked --workspace --exclude nines-lab "$@"
-    BUILT=$(realpath "${CARGO_TARGET_DIR:-target}/release")
+    BUILT=$(realpath "${CARGO_TARGET_DIR:-target}/$triple/release")
 }

@@ -75,6 +75,28 @@ there "xm help >/dev/null && $remove" >"$tmp/dpkg.log" 2>&1 || fail "$(cat "$tmp
 equal 'programs and diversions' "$(originals)" "$before"
 equal 'what is left' "$(there 'ls -d /etc/cluster /etc/systemd/system/*/fivenines* /etc/systemd/system/fivenines*/* /usr/*/fivenines /etc/apt/*/*fivenines* /etc/dpkg/*/fivenines /etc/kernel/*/*fivenines /var/lib/xen-keeper/apt.conf 2>/dev/null' || :)" ''
 
+echo 'their folder is a source for apt, signed as the manual says'
+requires gpg
+mkdir -m 700 "$tmp/gnupg"
+mkdir -p "$tmp/apt/lists/partial" "$tmp/fetched"
+export GNUPGHOME="$tmp/gnupg"
+cleanup 'gpgconf --kill gpg-agent'
+gpg -q --batch --passphrase '' --quick-generate-key admin@example.com
+# The folder and the hosts' files are in $tmp.
+typed() { example_of rolling-upgrade.8 "$1" | cut -f 2- | sed "s,/srv/fivenines,$tmp/packages,g; s,/etc/apt/[a-z.]*,$tmp/apt,g" | sh -e; }
+typed sign
+typed source
+apt_get() {
+    apt-get -o Dir::Etc::SourceList="$tmp/apt/fivenines.list" -o Dir::Etc::SourceParts=- -o Dir::State::Lists="$tmp/apt/lists" \
+        -o Dir::Cache="$tmp/apt" -o APT::Sandbox::User=root -o APT::Update::Error-Mode=any "$@"
+}
+apt_get update
+(cd "$tmp/fetched" && apt_get download fivenines-xen)
+cmp "$tmp"/fetched/*.deb "$tmp"/packages/fivenines-xen_*.deb
+COMPRESSION=1 fails 0 "$top/scripts/package" --built "$BIN" --out "$tmp/packages"
+grep -q 'sign it again' "$tmp/err" || fail "$(cat "$tmp/err")"
+fails 100 apt_get update
+
 echo 'scripts/install takes back all that it has installed'
 "$top/scripts/install" DESTDIR="$tmp/layer/plain" PREFIX=/opt/x BUILT="$BIN" PARTS='cluster vg'
 grep -q '^ExecStart=/opt/x/sbin/vg-keeper$' "$tmp/layer/plain/lib/systemd/system/vg-keeper.service"
