@@ -25,7 +25,7 @@ ip -n "$(ns a)" link add only-a type bridge
 refused "no other host has the bridge only-a" "vif = ['bridge=only-a']" phy:/dev/vg/spare,xvda,w
 refused "its disk $tmp/vmlinuz may be missing on other hosts" '' "phy:$tmp/vmlinuz,xvda,w"
 # shellcheck disable=SC2016 # that is the text
-refused 'leave out `on_crash = "restart"' 'on_crash = "restart"' phy:/dev/vg/spare,xvda,w
+refused 'leave out `on_crash = "preserve"' 'on_crash = "preserve"' phy:/dev/vg/spare,xvda,w
 refused 'leave out `on_reboot = "destroy"' 'on_reboot = "destroy"' phy:/dev/vg/spare,xvda,w
 refused 'standby needs raid1 volumes, and /dev/vg/spare is none' '' phy:/dev/vg/spare,xvda,w --standby
 refused 'none that is read-only' '' phy:/dev/vg/spare,xvda,r --standby

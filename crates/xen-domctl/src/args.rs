@@ -305,9 +305,9 @@ pub(crate) enum Command {
     Receive(receive::Options),
     /// Have the cluster keep a domain running
     Enroll {
-        /// A domain file, or a NAME as for `create`
-        #[arg(value_name = "FILE|NAME")]
-        file: PathBuf,
+        /// Domain files, or NAMEs as for `create`; the options apply to each
+        #[arg(value_name = "FILE|NAME", required = true)]
+        files: Vec<PathBuf>,
         #[command(flatten)]
         rules: Rules,
     },

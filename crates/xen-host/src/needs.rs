@@ -155,13 +155,24 @@ pub fn bridge_of(vif: &str) -> Option<String> {
     }
 }
 
+/// Whether this host routes for a network card, with one of Xen's own scripts.
+#[must_use]
+pub fn is_routed(vif: &str) -> bool {
+    let default = || text_in(&fs::read(XL_CONF).unwrap_or_default(), "vif.default.script");
+    let script = vif_value(vif, "script").map(str::to_owned).or_else(default);
+    script.is_some_and(|script| matches!(script.rsplit('/').next(), Some("vif-route" | "vif-nat")))
+}
+
+fn text_in(xl_conf: &[u8], key: &str) -> Option<String> {
+    match file::parse(xl_conf).ok()?.into_iter().find(|setting| setting.key == key)?.value {
+        Value::Text(text) => Some(text),
+        _ => None,
+    }
+}
+
 /// The bridge from xl.conf(5), which xl uses if the domain file gives a vif neither a bridge nor a script.
 fn default_bridge(xl_conf: &[u8]) -> Option<String> {
-    let settings = file::parse(xl_conf).unwrap_or_default();
-    let text = |key: &str| match &settings.iter().find(|setting| setting.key == key)?.value {
-        Value::Text(text) => Some(text.clone()),
-        _ => None,
-    };
+    let text = |key| text_in(xl_conf, key);
     text("vif.default.script").is_none().then(|| text("vif.default.bridge").unwrap_or_else(|| "xenbr0".into()))
 }
 

@@ -52,6 +52,9 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
         (path, bytes)
     };
     let mut domain = notes::parse(&bytes, &path, Path::exists)?;
+    if let Some(text) = enrolled::completed(context, &domain.name, &bytes) {
+        domain = notes::parse(text.as_bytes(), &path, Path::exists)?;
+    }
     for warning in &domain.warnings {
         log(format_args!("{}:{warning}", path.display()));
     }

@@ -178,7 +178,7 @@ fn run(context: &Context, command: Command, is_here: bool) -> anyhow::Result<Exi
             let Some(_presence) = Daemon::Receive.attend(&context.signals)? else { return Ok(Exit::Ok) };
             receive::receive(context, &options)
         }
-        Command::Enroll { file, rules } => enroll::enroll(context, &file, &rules),
+        Command::Enroll { files, rules } => enroll::enroll_all(context, &files, &rules),
         Command::Unenroll { domain } => enroll::unenroll(context, &domain),
         Command::Explain { domain } => explain::explain(context, &domain),
         Command::Balance { data, dry_run, json } => balance::balance(context, data, dry_run, json),

@@ -16,7 +16,7 @@ use nines_proto::records::{self, Enrolment, Keyed, Wanted, keys};
 
 use crate::cluster::{Cluster, about};
 pub use room::{check_growth, note_growth};
-pub use starts::{admit, check_memory, file, started};
+pub use starts::{admit, check_memory, completed, file, started};
 pub use stops::{cancel, clear_ended, release_ended, stopping};
 
 impl Cluster {

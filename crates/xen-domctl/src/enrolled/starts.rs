@@ -8,6 +8,7 @@ use xen_host::{domain, memory, notes};
 
 use super::room::warn_if_crowded;
 use crate::cluster::Cluster;
+use crate::cmd::enroll::old_files::as_enrolled;
 use crate::context::Context;
 use crate::names::look_up;
 
@@ -26,9 +27,17 @@ pub fn file(context: &Context, typed: &Path) -> anyhow::Result<Option<(PathBuf, 
     Ok(Some((keys::domain(name).into(), text)))
 }
 
+/// The enrolled text of the domain `name`, if `enroll` has made it from these bytes by adding lines.
+pub fn completed(context: &Context, name: &str, bytes: &[u8]) -> Option<String> {
+    let text = decode(bytes);
+    let completed = Some(as_enrolled(&text)).filter(|completed| *completed != text)?;
+    let enrolled = context.cluster().ok()?.enrolment(name, true).ok()??;
+    (enrolled.value.file == completed).then_some(completed)
+}
+
 /// Warns if a file is not the one that its domain was enrolled with.
 fn compare(name: &str, path: &Path, enrolled: &[u8]) {
-    if notes::read_bounded(path).is_ok_and(|text| decode(&text) != decode(enrolled)) {
+    if notes::read_bounded(path).is_ok_and(|text| as_enrolled(&decode(&text)) != decode(enrolled)) {
         let path = path.display();
         log(format_args!(
             "{name}: {path} differs from the enrolled file; `xen-domctl enroll {path}' takes the new one"

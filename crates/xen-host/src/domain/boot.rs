@@ -72,6 +72,10 @@ impl<'a> Boot<'a> {
         self.text("kernel").is_ok_and(|kernel| kernel.is_some_and(|path| path.rsplit('/').next() == Some("hvmloader")))
     }
 
+    fn boots_pv_grub(&self) -> bool {
+        self.text("kernel").is_ok_and(|kernel| kernel.is_some_and(is_pv_grub))
+    }
+
     /// The values of `type` and `builder`.
     fn kind(&mut self) -> Result<(Option<&'a str>, Option<&'a str>), SyntaxError> {
         let builder = self.word("builder", &["hvm", "generic", "linux", "pv", "pvh"])?;
@@ -87,6 +91,7 @@ impl<'a> Boot<'a> {
             // xl accepts `pv` and `pvh` only as `type`, not as `builder`.
             (_, kind @ Some("pv" | "pvh")) => return Ok((kind, None)),
             (None, None) if self.has_firmware_as_kernel() => return Ok((Some("hvm"), None)),
+            (None, None) if self.boots_pv_grub() => return Ok((Some("pv"), None)),
             (None, None) => {}
             given => return Ok(given),
         }
@@ -147,7 +152,8 @@ impl<'a> Boot<'a> {
         // The kernel passes all arguments after `--` to init, so `console=` must come before that.
         let end = format!(" {line} ").find(" -- ").unwrap_or(line.len());
         let has_console = line[..end].split_ascii_whitespace().any(|word| word.starts_with("console="));
-        if !is_hvm && self.find("kernel").is_some() && !has_console {
+        // The old PV GRUB takes all of its arguments for the path of its menu.
+        if !is_hvm && self.find("kernel").is_some() && !has_console && !self.boots_pv_grub() {
             let parts = [line[..end].trim_end(), "console=hvc0", &line[end..]];
             line = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ");
         }
@@ -172,6 +178,13 @@ impl<'a> Boot<'a> {
         }
         Ok(Some(format!("{}:{}:{}", ip.unwrap_or_default(), fields.join(":"), dhcp.unwrap_or("off"))))
     }
+}
+
+/// Whether this kernel is a GRUB for PV guests, of Debian's grub-xen-host or of Xen itself. These have no entry for PVH.
+#[must_use]
+pub fn is_pv_grub(kernel: &str) -> bool {
+    let name = kernel.rsplit('/').next().unwrap_or(kernel);
+    matches!(name, "grub-x86_64-xen.bin" | "grub-i386-xen.bin") || name.starts_with("pv-grub-")
 }
 
 /// Debian's `/boot/initrd.img-SUFFIX` for `/boot/vmlinuz-SUFFIX`.

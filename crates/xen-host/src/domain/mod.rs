@@ -12,6 +12,7 @@ use std::path::Path;
 
 use nines_proto::records::Access;
 
+pub use self::boot::is_pv_grub;
 use crate::disk::Disk;
 use crate::domain::keys::known_to_xl;
 use crate::file::{Assignment, At, SyntaxError, Value};

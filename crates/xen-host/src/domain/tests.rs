@@ -224,3 +224,16 @@ fn a_guest_counts_as_linux_unless_its_file_names_another_system() {
     let lines = ["viridian = 1", "guest_os = 'Linux'", "guest_os = 'Windows'", "guest_os = 'debian'"];
     assert_eq!(lines.map(is_linux), [Some(true), Some(true), Some(false), None]);
 }
+
+#[test]
+fn a_file_without_a_type_is_pv_only_with_a_grub_for_pv() {
+    let with =
+        |kernel: &str| resolve(&format!("name='g'\nkernel='/usr/lib/{kernel}'\nextra='(hd0)/menu.lst'")).unwrap();
+    for kernel in ["grub-xen/grub-x86_64-xen.bin", "grub-xen/grub-i386-xen.bin", "xen/boot/pv-grub-x86_64.gz"] {
+        assert!(with(kernel).is_pv(), "{kernel}");
+        assert_eq!(with(kernel).text("cmdline"), Some("(hd0)/menu.lst"));
+    }
+    for kernel in ["grub-xen/grub-i386-xen_pvh.bin", "pv-grub-files/vmlinuz"] {
+        assert_eq!(with(kernel).text("type"), Some("pvh"), "{kernel}");
+    }
+}

@@ -4,11 +4,12 @@
 pub mod advice;
 mod limits;
 mod lost;
+pub mod old_files;
 pub mod rivals;
 mod trial;
 
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -50,7 +51,31 @@ pub enum Source<'a> {
     Set { from: &'a str },
 }
 
-pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<Exit> {
+/// A file that is refused does not keep the others from being enrolled.
+pub fn enroll_all(context: &Context, files: &[PathBuf], rules: &Rules) -> anyhow::Result<Exit> {
+    if let [file] = files {
+        return enroll(context, file, rules);
+    }
+    let (mut left, mut has_failed) = (Vec::new(), false);
+    for file in files {
+        if context.is_interrupted() {
+            has_failed = true;
+        } else if let Err(error) = enroll(context, file, rules) {
+            nines_cli::report(&error);
+            has_failed |= !error.is::<No>();
+        } else {
+            continue;
+        }
+        left.push(file.display().to_string());
+    }
+    if left.is_empty() {
+        return Ok(Exit::Ok);
+    }
+    log(format_args!("{} of {} files are not enrolled: {}", left.len(), files.len(), left.join(" ")));
+    Ok(if has_failed { Exit::Error } else { Exit::No })
+}
+
+fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<Exit> {
     let ((path, bytes), source) = match look_up(file) {
         Ok(path) => {
             let bytes = notes::read_bounded(&path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
@@ -60,7 +85,7 @@ pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<E
         Err(error) => (crate::enrolled::file(context, file)?.ok_or(error)?, Source::Named),
     };
     let domain = notes::parse(&bytes, &path, Path::exists)?;
-    if enroll_text(context, &path, &nines_cli::decode(&bytes), rules, source)? {
+    if enroll_text(context, &path, &old_files::as_enrolled(&nines_cli::decode(&bytes)), rules, source)? {
         crate::history::typed(context, &domain.name);
     }
     // The domain is enrolled now. The checks below only print advice, so their errors are not fatal.
@@ -179,6 +204,9 @@ pub fn enroll_text(
         log(format_args!("{name}: is enrolled with {}; --reset takes an option back", clean(&all)));
     }
     warn_of_devices(&domain);
+    if former.is_none_or(|former| former.value.why == BEING_ENROLLED) {
+        old_files::warn(&domain, text);
+    }
     Ok(former.is_none_or(|former| former.value != enrolment))
 }
 
