@@ -31,7 +31,7 @@ for format in raw 'qcow2 -c' vmdk 'vmdk -o subformat=streamOptimized' vpc 'vpc -
     imports --image "it's: a,disk" --size 16M
     cmp -n 8M disk.raw /dev/loops/shop
     has_line 'type = "pvh"'
-    has_line "disk = [ 'phy:loops/shop,xvda,w' ]"
+    has_line "disk = [ 'phy:/dev/loops/shop,xvda,w' ]"
 done
 
 echo "a vhd has the size that it states, and not that of its geometry"

@@ -13,7 +13,7 @@ ovf() { sed "$1" "$top/tests/golden/domu/shop.ovf" >shop.ovf; }
 has_both() {
     cmp -n 8M disk.raw /dev/loops/shop
     cmp -n 8M data.raw /dev/loops/shop_disk2
-    has_line "disk = [ 'phy:loops/shop,xvda,w', 'phy:loops/shop_disk2,xvdb,w' ]"
+    has_line "disk = [ 'phy:/dev/loops/shop,xvda,w', 'phy:/dev/loops/shop_disk2,xvdb,w' ]"
 }
 
 echo 'one guest with its disks, memory, processors and address'

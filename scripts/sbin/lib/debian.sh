@@ -20,7 +20,7 @@ open_template() {
 create_disk() {
     if [ -n "$raid1" ]; then
         create_mirror $((size << 20)) "$vg/$name"
-        device=/dev/$vg/$name domain_disks="'phy:$vg/$name,xvda1,w'"
+        device=/dev/$vg/$name domain_disks="'phy:/dev/$vg/$name,xvda1,w'"
         return
     fi
     create_mirror $((size << 20)) "$vg/${name}_mirror0" "$vg/${name}_mirror1"
@@ -31,7 +31,7 @@ create_disk() {
     # puts the superblock at the end, so each half is also a plain file system: see the rescue in domu-new(8).
     mdadm --quiet --create "$array" --run --level=1 --raid-devices=2 --metadata=1.0 --bitmap=internal --assume-clean \
         --homehost=any --name=root "/dev/$vg/${name}_mirror0" "/dev/$vg/${name}_mirror1"
-    device=$array domain_disks="'phy:$vg/${name}_mirror0,xvda1,w', 'phy:$vg/${name}_mirror1,xvda2,w'"
+    device=$array domain_disks="'phy:/dev/$vg/${name}_mirror0,xvda1,w', 'phy:/dev/$vg/${name}_mirror1,xvda2,w'"
 }
 
 mount_root() {

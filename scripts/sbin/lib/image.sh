@@ -50,7 +50,7 @@ create_whole_disk() {
     # Xen's emulated disks, and the partition tables in images, count in sectors of 512 bytes.
     [ "$(blockdev --getss "/dev/$vg/$1")" != 4096 ] ||
         refuse "$vg: has sectors of 4096 bytes, from which no image or installer boots: choose another group with --vg"
-    domain_disks="${domain_disks:+$domain_disks, }'phy:$vg/$1,$3,w'"
+    domain_disks="${domain_disks:+$domain_disks, }'phy:/dev/$vg/$1,$3,w'"
 }
 
 volume_of() { if [ "$1" = 1 ]; then echo "$name"; else echo "${name}_disk$1"; fi; }

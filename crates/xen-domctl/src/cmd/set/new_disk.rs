@@ -37,7 +37,7 @@ pub fn add(context: &Context, changes: &Changes, NewDisk { vdev, bytes }: &NewDi
         _ => bail!(No(format!("{name}: is in no volume group yet: use vg-tool lvcreate --erase, and --add-disk"))),
     };
     let (volume, mut changes) = (Volume { vg, lv: format!("{name}_{vdev}") }, changes.clone());
-    let typed = format!("phy:{volume},{vdev},w");
+    let typed = format!("phy:/dev/{volume},{vdev},w");
     changes.add_disk.push((typed.clone(), Disk::parse(&typed).map_err(anyhow::Error::msg)?));
     // Either the command is repeated, or it is refused because that is another disk.
     if before.domain.disks.iter().any(|disk| disk.vdev == *vdev) {
