@@ -83,9 +83,9 @@ export GNUPGHOME="$tmp/gnupg"
 cleanup 'gpgconf --kill gpg-agent'
 gpg -q --batch --passphrase '' --quick-generate-key admin@example.com
 # The folder and the hosts' files are in $tmp.
-typed() { example_of rolling-upgrade.8 "$1" | cut -f 2- | sed "s,/srv/fivenines,$tmp/packages,g; s,/etc/apt/[a-z.]*,$tmp/apt,g" | sh -e; }
-typed sign
-typed source
+example() { example_of "$1" "$2" | cut -f 2- | sed "s,/srv/fivenines,$tmp/packages,g; s,/etc/apt/[a-z.]*,$tmp/apt,g" | sh -e; }
+example rolling-upgrade.8 sign
+example rolling-upgrade.8 source
 apt_get() {
     apt-get -o Dir::Etc::SourceList="$tmp/apt/fivenines.list" -o Dir::Etc::SourceParts=- -o Dir::State::Lists="$tmp/apt/lists" \
         -o Dir::Cache="$tmp/apt" -o APT::Sandbox::User=root -o APT::Update::Error-Mode=any "$@"

@@ -10,7 +10,8 @@ if [ ! -d "$toolchain/lib/rustlib/$arm64" ]; then
         ln -s "$(rustc "+$oldest" --print sysroot)" "$toolchain"
     else
         requires micromamba
-        micromamba create -q -y -p "$toolchain" -c conda-forge --no-deps "rust=$oldest" "rust-std-$arm64=$oldest"
+        micromamba create -q -y -p "$toolchain" -c conda-forge --no-deps "rust=$oldest" "rust-std-$arm64=$oldest" \
+            "rust-std-$(uname -m)-unknown-linux-gnu=$oldest"
     fi
 fi
 export PATH="$toolchain/bin:$PATH" CARGO_TARGET_DIR="$top/target/oldest-rust"

@@ -18,7 +18,8 @@ says "1 of 4 files are not enrolled: $tmp/odd.cfg\$"
 equal 'who is warned' "$(sed -n 's/^xen-domctl: \([a-z]*\): .*\(PV guest\|is routed\).*/\1 \2/p' "$tmp/err" | xargs)" 'shop PV guest far is routed'
 advice=$(sed -n "s/.*\`\(xen-domctl set shop .*\)' makes it PVH.*/\1/p" "$tmp/err" | sed "s|/usr/lib/grub-xen|$tmp|")
 equal 'the domains' "$(at b xen-domctl list --cluster --json | jq -r .name | sort | xargs)" 'far mail shop'
-fails 2 at a xen-domctl enroll "$tmp/none.cfg" "$tmp/odd.cfg"
+echo "name = (" >"$tmp/broken.cfg"
+fails 2 at a xen-domctl enroll "$tmp/broken.cfg" "$tmp/odd.cfg"
 
 echo 'the stored text says outright what is meant, and the second time changes and says nothing'
 before=$(stored mail && stored shop)
