@@ -129,7 +129,10 @@ impl Rounds {
         self.paces.retain(now, |id| gates.contains_key(id));
         for (id, Seen { gate, .. }) in gates.iter() {
             let copy = known.copy(id);
-            if copy.is_some_and(|copy| copy.state.is_slow()) {
+            let mut legs = known.mirrors_with(id).flat_map(|stored| &stored.mirror.legs);
+            if copy.is_some_and(|copy| copy.state.is_slow())
+                || legs.any(|leg| leg.copy.id == *id && leg.rests_until.is_some())
+            {
                 self.paces.dropped(now, id);
             }
             if gate.failed || self.paces.is_due(now, id) {
@@ -138,7 +141,11 @@ impl Rounds {
             }
         }
         for (id, seen) in gates {
-            seen.slow = self.paces.pause(id, known.partners(id).map(|partner| partner.id.as_str()));
+            let partners = known.partners(id).map(|partner| partner.id.as_str());
+            seen.slow = match known.copy(id).is_some_and(|copy| copy.state.is_stale()) {
+                true => self.paces.pause_of_resync(id, partners),
+                false => self.paces.pause(id, partners),
+            };
         }
     }
 

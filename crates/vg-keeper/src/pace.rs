@@ -10,11 +10,15 @@ const SAMPLE: Duration = Duration::from_secs(5);
 /// A copy is slow if its requests have taken over [`SLOW`] milliseconds on average in each sample of this time.
 const WINDOW: Duration = Duration::from_secs(60);
 const SLOW: u64 = 1000;
+/// The requests of a resync wait for each other, so a copy that is being filled is slow only from so many milliseconds on, in
+/// each of so many samples. An outage of its link shows in just one.
+const STARVES: (u64, usize) = (5000, 3);
 /// A slow copy is dropped only if another copy is this many times faster. Otherwise the cause is the guest's load.
 const FASTER: u64 = 20;
 /// Seconds until a slow copy is tried again. The pause doubles each time, at most [`DOUBLINGS`] times.
 const PAUSE: u64 = 120;
 const DOUBLINGS: u32 = 9;
+pub const LONGEST_PAUSE: u64 = PAUSE << DOUBLINGS;
 /// The pause is short again when a copy has not been slow for this long.
 const FORGIVEN: Duration = Duration::from_secs(2 * 86_400);
 
@@ -30,6 +34,8 @@ pub struct Paces {
 struct Pace {
     /// The counters at the start of each sample, the oldest first.
     samples: VecDeque<(Duration, Load)>,
+    /// The counters of the last samples, also during a resync.
+    latest: VecDeque<Load>,
     /// When a request last ended, or none was under way.
     moved: (Duration, u64),
     noted: Duration,
@@ -40,9 +46,13 @@ impl Paces {
     /// its disk's speed. Nor does the time while the disk `is_copying`: in a resync or a move.
     pub fn note(&mut self, now: Duration, id: &str, load: Option<Load>, is_copying: bool) {
         let Some(load) = load else { return drop(self.gates.remove(id)) };
-        let new = || Pace { samples: VecDeque::new(), moved: (now, load.ended), noted: now };
-        let Pace { samples, moved, noted } = self.gates.entry(id.to_owned()).or_insert_with(new);
+        let new = || Pace { samples: VecDeque::new(), latest: VecDeque::new(), moved: (now, load.ended), noted: now };
+        let Pace { samples, latest, moved, noted } = self.gates.entry(id.to_owned()).or_insert_with(new);
         *noted = now;
+        if latest.back().is_none_or(|last| last.ended != load.ended) {
+            latest.push_back(load);
+            latest.drain(..latest.len().saturating_sub(STARVES.1 + 1));
+        }
         if load.under_way == 0 || load.ended != moved.1 {
             *moved = (now, load.ended);
         }
@@ -79,12 +89,25 @@ impl Paces {
     pub fn pause<'a>(&self, id: &str, mut others: impl Iterator<Item = &'a str>) -> Option<u64> {
         let own = self.gates.get(id).filter(|pace| pace.is_slow())?.mean()?;
         let is_faster = |other: &str| self.gates.get(other).and_then(Pace::mean).is_some_and(|it| it <= own / FASTER);
-        others.any(is_faster).then(|| PAUSE << self.drops.get(id).map_or(0, |(times, _)| DOUBLINGS.min(*times)))
+        others.any(is_faster).then(|| self.next_pause(id))
+    }
+
+    /// As [`Self::pause`], for a copy that is being filled from one of `others`. A guest's write waits behind that resync.
+    #[must_use]
+    pub fn pause_of_resync<'a>(&self, id: &str, mut others: impl Iterator<Item = &'a str>) -> Option<u64> {
+        let own = self.gates.get(id).filter(|pace| pace.starves())?.latest_mean()?;
+        let is_faster =
+            |other: &str| self.gates.get(other).and_then(Pace::latest_mean).is_some_and(|it| it <= own / FASTER);
+        others.any(is_faster).then(|| self.next_pause(id))
+    }
+
+    fn next_pause(&self, id: &str) -> u64 {
+        PAUSE << self.drops.get(id).map_or(0, |(times, _)| DOUBLINGS.min(*times))
     }
 
     /// Notes that the record lists the copy as slow.
     pub fn dropped(&mut self, now: Duration, id: &str) {
-        if self.gates.remove(id).is_some_and(|pace| pace.is_slow()) {
+        if self.gates.remove(id).is_some_and(|pace| pace.is_slow() || pace.starves()) {
             let (times, last) = self.drops.entry(id.to_owned()).or_default();
             (*times, *last) = (times.saturating_add(1), now);
         }
@@ -96,6 +119,15 @@ impl Pace {
     fn mean(&self) -> Option<u64> {
         let ((from, first), (to, last)) = (self.samples.front()?, self.samples.back()?);
         mean(first, last).filter(|_| *to >= *from + WINDOW)
+    }
+
+    fn latest_mean(&self) -> Option<u64> {
+        mean(self.latest.front()?, self.latest.back()?)
+    }
+
+    fn starves(&self) -> bool {
+        let means = self.latest.iter().zip(self.latest.iter().skip(1)).filter_map(|(from, to)| mean(from, to));
+        means.filter(|millis| *millis > STARVES.0).count() == STARVES.1
     }
 
     fn is_slow(&self) -> bool {
@@ -138,6 +170,24 @@ mod tests {
         let hiccup = |second| [if second == 30 { 100_000 } else { 5 }, 5];
         assert_eq!(after(&mut Paces::default(), 60, hiccup, false), None);
         assert_eq!(after(&mut Paces::default(), 80, |_| [5000, 5], true), None);
+    }
+
+    #[test]
+    fn a_resync_is_too_slow_if_its_requests_wait_for_seconds_again_and_again() {
+        let pause = |millis: &[[u64; 2]]| {
+            let (mut paces, mut loads) = (Paces::default(), [Load::default(); 2]);
+            for (millis, turn) in [[0, 0]].iter().chain(millis).zip(0..) {
+                for ((id, load), millis) in ["a", "b"].into_iter().zip(&mut loads).zip(millis) {
+                    (load.ended, load.millis) = (load.ended + 1, load.millis + millis);
+                    paces.note(SAMPLE * turn, id, Some(*load), true);
+                }
+            }
+            paces.pause_of_resync("a", ["b"].into_iter())
+        };
+        assert_eq!(pause(&[[5, 5], [6000, 5], [9000, 5], [12_000, 5]]), Some(120));
+        assert_eq!(pause(&[[3000, 5]; 9]), None, "a busy disk");
+        assert_eq!(pause(&[[5, 5], [90_000, 5], [5, 5]]), None, "an outage");
+        assert_eq!(pause(&[[9000, 1000]; 9]), None, "a busy host");
     }
 
     #[test]

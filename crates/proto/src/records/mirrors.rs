@@ -36,6 +36,9 @@ pub struct Leg {
     /// This stale leg is slow, or its host is in maintenance. So the leg is not used even if its disk answers.
     #[serde(default)]
     pub rests: bool,
+    /// The leg's resync has held its guest up, so it rests until this time, in seconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rests_until: Option<u64>,
     /// Some of the leg's data is on another disk than its bitmap. md flushes only the bitmap's disk before it clears a
     /// bit, so nothing names the writes that the other disk's cache can lose.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -72,6 +75,7 @@ impl Leg {
         self.copy.mark(State::in_sync_if(current), now, why);
         self.rebuild &= !current;
         self.rests &= !current;
+        self.rests_until.take_if(|_| current);
         self.copy.lost_cache &= !current;
     }
 }

@@ -9,6 +9,7 @@ use replica::host_raid::Health;
 use crate::Gates;
 use crate::decide::Seen;
 use crate::known::Known;
+use crate::pace::LONGEST_PAUSE;
 
 const FAILED: &str = "its disk failed";
 
@@ -25,6 +26,8 @@ pub struct Table {
     pub is_idle: bool,
     /// The resync has ended, and only a new table lets its bits expire, see [`replica::host_raid::WHOLE`].
     pub keeps_bits: bool,
+    /// A request of the guest is under way beside a resync.
+    pub is_awaited: bool,
     /// How far a resync or a scrub has come, in the kernel's unit.
     pub position: u64,
 }
@@ -101,7 +104,7 @@ pub fn decide(facts: &LegFacts<'_>, quorate: bool) -> Option<Step> {
     let lost = mirror.legs.iter().filter(is_old).filter(is_lost);
     let log = mirror.log.iter().filter(|log| facts.is_broken(log));
     let holds = |id: &&String| gates.get(*id).is_some_and(|seen| seen.gate.holds);
-    if let Some(step) = facts.note_failed_resync() {
+    if let Some(step) = facts.note_failed_resync().or_else(|| facts.note_slow_resync()) {
         return Some(step);
     }
     let going: Vec<_> = lost.flat_map(Leg::parts).chain(log).filter(holds).cloned().collect();
@@ -169,6 +172,20 @@ impl LegFacts<'_> {
         Some(Step::Record(next, why))
     }
 
+    /// Lets a stale leg rest if the guest waits behind its slow resync.
+    fn note_slow_resync(&self) -> Option<Step> {
+        let mut legs = self.mirror.legs.iter().enumerate();
+        let (index, pause) = legs.find_map(|(index, leg)| {
+            let is_due = self.table.is_awaited && leg.copy.state.is_stale() && leg.rests_until.is_none();
+            Some((index, self.gates.get(&leg.copy.id)?.slow.filter(|_| is_due && self.has_truth())?))
+        })?;
+        let mut next = self.mirror.clone();
+        let leg = &mut next.legs[index];
+        (leg.rests, leg.rests_until) = (true, Some(self.now.saturating_add(pause)));
+        let why = format!("puts the resync of {} off for {pause} s: {SLOW}", leg.copy.volume);
+        Some(Step::Record(next, why))
+    }
+
     fn health(&self, id: &str) -> Option<Health> {
         self.table.parts.get(id).copied().filter(|_| !self.table.is_changing)
     }
@@ -189,7 +206,7 @@ impl LegFacts<'_> {
         if leg.copy.state == State::Replaced {
             return Some(REPLACED);
         }
-        if leg.copy.state.is_slow() {
+        if leg.copy.state.is_slow() || leg.rests_until.is_some() {
             return Some(SLOW);
         }
         self.known.vacated.contains(&leg.copy.home).then_some("its host is in maintenance")
@@ -290,7 +307,7 @@ impl LegFacts<'_> {
     /// Records the hosts of the legs, and the resync progress of the stale legs.
     fn follow(&self) -> Option<Step> {
         let (mut next, mut why) = (self.mirror.clone(), "notes where its legs are".to_owned());
-        for (Leg { copy, rests, .. }, leg) in next.legs.iter_mut().zip(&self.mirror.legs) {
+        for (Leg { copy, rests, rests_until, .. }, leg) in next.legs.iter_mut().zip(&self.mirror.legs) {
             if let Some(seen) = self.gates.get(&copy.id) {
                 copy.size = seen.gate.size;
                 copy.home = seen.home.clone().unwrap_or_else(|| copy.home.clone());
@@ -303,7 +320,11 @@ impl LegFacts<'_> {
                 copy.end_rest(self.now);
                 why = format!("tries {} again", copy.volume);
             }
-            *rests = self.rests(copy);
+            // A clock that was set back ends the rest too.
+            if rests_until.take_if(|until| !(1..=LONGEST_PAUSE).contains(&until.saturating_sub(self.now))).is_some() {
+                why = format!("tries {} again", copy.volume);
+            }
+            *rests = self.rests(copy) || rests_until.is_some();
             // The kernel shows a stopped resync as finished. The record keeps how far it has come.
             if self.table.has_stopped() {
                 continue;

@@ -200,6 +200,25 @@ fn a_slow_leg_rests_before_it_is_tried_again() {
 }
 
 #[test]
+fn a_slow_resync_is_given_up_only_if_the_guest_waits_for_it() {
+    for state in [State::Stale, State::Incomplete] {
+        let mut case = Case::new();
+        case.mirror.legs[1].copy.state = state;
+        case.set("b", Health::Resyncing(5));
+        case.steps();
+        case.gates.get_mut("b").unwrap().slow = Some(120);
+        assert_eq!(case.steps(), [""; 0]);
+        case.table.is_awaited = true;
+        assert_eq!(case.steps(), ["puts the resync of b off for 120 s: its disk is slow", "let go b b-meta", "Reload"]);
+        case.remove("b");
+        assert!(!case.steps().contains(&"Heal".into()));
+        assert_eq!((case.mirror.legs[1].copy.state, case.mirror.legs[1].rests), (state, true));
+        case.mirror.legs[1].rests_until = Some(9);
+        assert_eq!(case.steps(), ["tries b again", "Heal"]);
+    }
+}
+
+#[test]
 fn a_stopped_resync_begins_again_in_full_when_its_source_has_no_bad_sector() {
     let mut case = Case::new();
     case.mirror.legs[1].copy.state = State::Stale;
