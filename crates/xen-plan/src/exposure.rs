@@ -14,6 +14,8 @@ pub struct Exposure {
 /// What the domain would lack.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Gap {
+    /// The cluster has no other node yet.
+    Alone,
     Majority,
     /// The domain's own host works, but has no majority. Its watchdog ends the guest, or a mirror cannot drop its copy.
     Stall,
@@ -43,6 +45,7 @@ impl fmt::Display for Exposure {
             write!(f, "if {lost} {}, ", if self.gap == Gap::Power { "loses its power" } else { "fails" })?;
         }
         match &self.gap {
+            Gap::Alone => write!(f, "there is no second host yet for {domain}"),
             Gap::Majority => write!(f, "no majority is left to restart {domain}"),
             Gap::Stall => write!(f, "the other hosts have no majority, which stops {domain}"),
             Gap::Fencing => write!(f, "a person must confirm that it is off, to restart {domain}"),

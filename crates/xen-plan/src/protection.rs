@@ -48,6 +48,12 @@ impl Situation {
                 None => drop(self.domains.remove(&name)),
             }
         }
+        if self.is_alone() {
+            let alone =
+                |domain: &String| Exposure { domain: domain.clone(), lost: Some(self.node.clone()), gap: Gap::Alone };
+            all.extend(self.kept().map(|(domain, _)| alone(domain)));
+            return all;
+        }
         self.plan.value = Plan::default();
         for lost in self.nodes.keys().filter(|name| self.is_member(name)) {
             for (domain, enrolment) in self.kept() {
@@ -64,6 +70,12 @@ impl Situation {
             all.extend(after.stranded(&placed, lost));
         }
         all
+    }
+
+    /// Whether cluster.conf has only this node. Then no memory is kept free, and no volume can be mirrored.
+    #[must_use]
+    pub fn is_alone(&self) -> bool {
+        self.nodes.len() == 1
     }
 
     /// The domains that should run and must be restarted after a failure. Best-effort domains are left out.

@@ -86,15 +86,17 @@ pub fn make(context: &Context, making: &Making, step: &Step) -> anyhow::Result<E
             let (hosts, is_raid1) = (hosts(&Pv::all(context)?, group, &named), volumes.len() == 1);
             let (count, cure) = (hosts.len(), "see vg-tool pvs, or name them with --disks");
             ensure!(count > 0, "{group}: has no disk for new volumes: see vg-tool pvs");
+            // The volume gets its second leg from the second host, because of what `enroll` stores.
+            let awaits_leg = is_raid1 && count == 1 && context.cluster()?.situation()?.is_alone();
             ensure!(
-                count > 1,
+                count > 1 || awaits_leg,
                 No(format!("{group}: a mirror needs the disks of 2 hosts, and there are those of 1: {cure}"))
             );
             let disks = hosts.into_iter().map(|host| if is_raid1 { named.clone() } else { host.disks });
             let all = volumes.iter().cloned().zip(disks).map(|(volume, disks)| New {
                 volume,
                 bytes: *bytes,
-                is_raid1,
+                is_raid1: is_raid1 && !awaits_leg,
                 disks,
             });
             making.create(context, &Vec::from_iter(all))?;

@@ -128,6 +128,11 @@ impl Rules {
         }
     }
 
+    /// These options, with two copies unless they name a number.
+    pub fn with_mirrors(&self) -> Self {
+        Self { copies: self.copies.or(Some(2)), ..self.clone() }
+    }
+
     /// Checks only the names on this command line. A name from an earlier enrolment may be that of a removed host.
     pub fn check(&self, name: &str, situation: &Situation) -> Result<(), No> {
         if let Some(node) = self.prefer.iter().flatten().find(|node| !situation.nodes.contains_key(*node)) {

@@ -11,7 +11,7 @@ use crate::stat::survey::Survey;
 pub fn of_copies(survey: &Survey) -> Vec<Finding> {
     let warning = |cause: &str, what: String| Finding::warning(cause, Note::new(NoteKind::Domain, what));
     let (rebuilds, domains, mut findings) = (survey.situation.rebuilds(survey.now, None), survey.domains(), Vec::new());
-    for rebuild in rebuilds.iter().filter(|rebuild| rebuild.lost.is_none()) {
+    for rebuild in rebuilds.iter().filter(|rebuild| rebuild.lost.is_none() && !survey.situation.is_alone()) {
         let Rebuild { domain, volume, outlook, .. } = rebuild;
         findings.push(warning("degraded", format!("{domain} is to have one more copy of {volume}; {outlook}")));
     }

@@ -17,8 +17,16 @@ const BACKUP_OVERDUE: u64 = 2 * 86_400;
 
 pub fn of_protection(survey: &Survey) -> Vec<Finding> {
     let situation = &survey.situation;
-    let failovers = [of_failovers(situation), of_homes(situation)].concat();
+    let failovers = [of_one_host(situation), of_failovers(situation), of_homes(situation)].concat();
     [failovers, of_scrubs(situation, survey.now), of_backups(survey), of_reports(situation), of_limits(survey)].concat()
+}
+
+/// A single node that only hands out locks needs no second one.
+fn of_one_host(situation: &Situation) -> Vec<Finding> {
+    let is_for_guests = !situation.domains.is_empty() || situation.nodes.values().any(|node| node.report.is_some());
+    let what = format!("nothing is redundant yet: {} is the only host", situation.node);
+    let note = Note::new(NoteKind::Domain, what).with("cluster-setup add --write HOST:DISK --witness HOST");
+    Vec::from_iter((situation.is_alone() && is_for_guests).then(|| Finding::warning("one-host", note)))
 }
 
 /// An older keeper knows no limits, so it cannot report that it applies none.
@@ -74,8 +82,8 @@ fn of_failovers(situation: &Situation) -> Vec<Finding> {
         let (domain, lost) = (&exposure.domain, exposure.lost.as_deref());
         let cause = match (&exposure.gap, lost) {
             (Gap::Volume(_), _) => format!("cannot-start {domain}"),
-            // Other findings say that the domain does not run, or that its mirror is degraded.
-            (_, None) => continue,
+            // Other findings say that the domain does not run, that there is one host, or that its mirror is degraded.
+            (_, None) | (Gap::Alone, _) => continue,
             (Gap::Data(volume), _) if is_degraded(situation, domain, volume) == Some(true) => continue,
             (Gap::Data(_), Some(host)) => format!("no-mirror {host}"),
             (Gap::UnknownHome(_), _) => "home-unknown".to_owned(),

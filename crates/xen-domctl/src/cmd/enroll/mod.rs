@@ -139,6 +139,10 @@ pub fn enroll_text(
     rivals::refuse(context, &mut cluster, &situation, &domain, &surveyed)?;
     check_lock(context, &situation, &domain)?;
     let former = situation.domains.get(name);
+    // So the keeper mirrors the volumes when a second host comes.
+    let awaits_mirrors = situation.is_alone() && former.is_none() && surveyed.iter().any(|disk| !disk.on.mirrored);
+    let rules =
+        &if awaits_mirrors && shared(&domain, &surveyed).is_none() { rules.with_mirrors() } else { rules.clone() };
     if rules.applied_to(former.map(|former| &former.value)).has_disk_limit()
         && let Some(disk) = domain.disks.iter().find(|disk| disk.avoids_blkback)
     {
@@ -239,10 +243,14 @@ fn survey(context: &Context, domain: &Domain) -> anyhow::Result<(Vec<Surveyed>, 
     })
 }
 
+/// A plain volume that other domains may use too.
+fn shared<'a>(domain: &Domain, surveyed: &'a [Surveyed]) -> Option<&'a Surveyed> {
+    surveyed.iter().find(|disk| domain.disks[disk.disk].access != Access::Write && !disk.on.mirrored)
+}
+
 /// Refuses `--copies` for a domain that shares a volume. A volume that its host mirrors is active on one host only.
 fn check_copies(domain: &Domain, surveyed: &[Surveyed], enrolment: &Enrolment) -> Result<(), No> {
-    let is_shared = |disk: &&Surveyed| domain.disks[disk.disk].access != Access::Write && !disk.on.mirrored;
-    match surveyed.iter().find(is_shared).filter(|_| enrolment.copies.is_some_and(|copies| copies > 1)) {
+    match shared(domain, surveyed).filter(|_| enrolment.copies.is_some_and(|copies| copies > 1)) {
         None => Ok(()),
         Some(Surveyed { on, .. }) => Err(No(format!(
             "{}: --copies would mirror {}, which other hosts may use too; use vg-tool lvconvert -m for the other volumes",
