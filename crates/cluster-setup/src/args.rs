@@ -10,6 +10,7 @@ After an interruption, type the same command again.
 
 Examples:
   cluster-setup create --write --network eth1 node1:/dev/sdb node2:/dev/sdb
+  cluster-setup create --write --network eth1 --vg vg0 node1:/dev/sdb
   cluster-setup alerts --write admin@example.com
   cluster-setup add --write node3:/dev/sdb
   cluster-setup add --write --witness tiny
@@ -41,7 +42,7 @@ pub struct Args {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Make a cluster of this host and others, with a volume group on their blank disks
+    /// Make a cluster of this host, alone or with others, on blank disks or on its own volume group
     #[command(mut_arg("network", |network| network.required(true)))]
     Create {
         /// The cluster's name, at most 15 characters
@@ -77,7 +78,7 @@ pub enum Command {
 pub enum Transport {
     /// ATA over Ethernet: needs one Ethernet segment, and jumbo frames to be fast
     Aoe,
-    /// NVMe/TCP: for SSDs, fast links and rented servers
+    /// NVMe/TCP: for SSDs, fast links and the private VLAN of rented servers
     Nvme,
 }
 
@@ -98,7 +99,8 @@ pub struct Hosts {
     /// The card of the private storage network; it gets an address if it has none
     #[arg(long, value_name = "INTERFACE", value_parser = name)]
     pub network: Option<String>,
-    /// The volume group [default: the only clustered one, or a new one called vg]
+    /// The volume group [default: the only clustered one, or a new one called vg]; `create' takes over
+    /// this host's group of that name, with its volumes
     #[arg(long, value_name = "GROUP", value_parser = name)]
     pub vg: Option<String>,
     /// Do not use Xen's watchdog for fencing

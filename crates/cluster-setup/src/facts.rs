@@ -118,7 +118,7 @@ impl Pv {
     }
 }
 
-/// A disk that is blank, that an earlier run has exported, or that is in one of the cluster's groups.
+/// A disk that is blank, that an earlier run has exported, that is in one of the cluster's groups, or that is taken over.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Disk {
     pub path: String,
@@ -128,6 +128,8 @@ pub struct Disk {
     pub address: String,
     /// Empty unless it is in a volume group.
     pub group: String,
+    /// Its group is to be taken over, and is not clustered yet.
+    pub is_local: bool,
     /// The size of its sectors in bytes, and how to give it 512.
     pub sector: u32,
     pub how_to_format: String,
@@ -143,5 +145,26 @@ impl Disk {
     /// Whether it has the cluster's data, and its host does not export it.
     pub fn is_kept(&self) -> bool {
         self.address.is_empty() && !self.group.is_empty()
+    }
+}
+
+/// A segment of a volume that users see.
+#[derive(Debug, Deserialize)]
+pub struct Volume {
+    pub lv_full_name: String,
+    lv_attr: String,
+    pub segtype: String,
+}
+
+impl Volume {
+    /// Why xen-keeper cannot give it a copy on another host.
+    pub fn against_mirror(&self) -> Option<String> {
+        match (self.lv_attr.chars().next(), self.segtype.as_str()) {
+            (Some('o' | 'O'), _) => Some("has snapshots".into()),
+            (Some('s' | 'S'), _) => Some("is a snapshot".into()),
+            (_, "linear") => None,
+            (_, "raid1") => Some("has all its legs on one host: move one with vg-tool pvmove".into()),
+            (_, kind) => Some(format!("is of the type {kind}")),
+        }
     }
 }

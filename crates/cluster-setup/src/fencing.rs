@@ -98,6 +98,9 @@ pub fn verdict(conf: &Conf) -> Vec<String> {
 
 /// Says whether guests fail over without a person, or what is missing for that.
 fn failover(conf: &Conf) -> String {
+    if conf.nodes.len() == 1 {
+        return "Nothing is redundant yet. The guests get their mirrors with: cluster-setup add HOST:DISK --witness HOST".into();
+    }
     let has_third = conf.voters().len() >= 3;
     let witness = "a third vote (cluster-setup add --witness HOST)";
     if !has_third && !conf.two_node {

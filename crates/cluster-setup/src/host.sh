@@ -133,13 +133,15 @@ table_lines() {
 }
 without_export() { table_lines | awk -v address="$1" '$1 != address' | cut -d ' ' -f 3-; }
 
-# disk_facts DISK [KNOWN]: refuses the disk unless it is blank, an earlier run has found it blank and exported it, or it is the
-# cluster's. KNOWN has a line with the id and the group of each of those.
+# disk_facts DISK KNOWN OWN-GROUP: refuses the disk unless it is blank, an earlier run has found it blank and exported it, it is
+# in the local group OWN-GROUP, or it is the cluster's. KNOWN has a line with the id and the group of each of those.
 disk_facts() {
     [ -b "$1" ] || die "$1: not a block device: see lsblk"
     needs_own "$1"
     disk=$(realpath "$1") known_disks=${2-} id=$(id_of "$1")
     group=$(echo "$known_disks" | awk -v id="$id" '$1 == id { print $2 }')
+    is_local=false
+    if [ -z "$group" ] && [ -n "${3-}" ] && [ "$(local_group_of "$disk")" = "$3" ]; then group=$3 is_local=true; fi
     address=$(table_lines | while read -r address path line; do
         [ "$(realpath -m -- "$path")" = "$disk" ] || continue
         # The disk may have got the name of a dead one.
@@ -154,19 +156,26 @@ disk_facts() {
         [!:]* | :e*:) ;;
         :e*:LVM2_member) group=$(vg-tool pvs --nolocking --noheadings -o vg_name "$disk" | xargs) ;;
         *)
-            needs_blank "$1"
+            own=$(local_group_of "$disk")
+            needs_blank "$1" ${own:+"To keep them, begin the cluster on that host, with create --vg $own."}
             [ "$bytes" -ge 16777216 ] || refuse "$1: is smaller than 16 MiB"
             ;;
     esac
     { find -L /dev/disk -samefile "$disk" 2>/dev/null || :; } |
         jq -Rn --arg path "$disk" --arg address "$address" --arg group "$group" --arg how_to_format "$(how_to_format)" \
-            --arg id "$id" --argjson bytes "$(blockdev --getsize64 "$disk")" \
+            --arg id "$id" --argjson is_local $is_local --argjson bytes "$(blockdev --getsize64 "$disk")" \
             --argjson sector "$(blockdev --getss "$disk")" '$ARGS.named + {links: [inputs]}'
 }
 
 # Most disks with sectors of 4096 bytes can be given smaller ones.
 how_to_format() {
+    if [ "$(lsblk -dnro TYPE "$disk")" = crypt ]; then
+        echo 'cryptsetup has chosen them. To change them: cryptsetup reencrypt --sector-size 512 on the device below, if that has 512.'
+        return
+    fi
     whole=$(lsblk -nrpso NAME "$disk" | tail -n 1)
+    held=$(groups_on "$whole")
+    [ -z "$held" ] || { echo "To change them would erase $held, so use --transport nvme." && return; }
     case $whole in
         /dev/nvme*) command="nvme format --block-size=512 $whole (in nvme-cli)" ;;
         *) command="sg_format --format --size=512 $whole (SAS, in sg3-utils), or hdparm --set-sector-size 512 $whole (SATA)" ;;
@@ -216,6 +225,7 @@ try_receivers() {
 }
 
 configures() { grep -qsx "auto $1" $card_file; }
+has_no_mtu() { configures "$1" && ! grep -q '^ *mtu ' $card_file; }
 # may_configure CARD: refuses unless an address for the card would come back at each boot.
 may_configure() {
     if ! command -v ifquery >/dev/null || ! grep -Eqs '^source.* (/etc/network/)?interfaces\.d/?\*?$' /etc/network/interfaces; then

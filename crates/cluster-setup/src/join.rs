@@ -14,7 +14,7 @@ use crate::network::{self, Links};
 use crate::plan::Plan;
 use crate::survey::{Host, Survey};
 use crate::xml::{WATCHDOG, Xml};
-use crate::{etc_hosts, fencing, routes, storage, transport, trials};
+use crate::{etc_hosts, fencing, guests, routes, storage, take_over, transport, trials};
 
 /// The cluster's port, unless cluster.conf names another.
 const PORT: u16 = 5405;
@@ -44,6 +44,15 @@ pub fn steps(survey: &Survey, args: &Hosts, transport: Option<Transport>) -> Res
     let mut plan = Plan::default();
     plan.busy_host = survey.hosts[1..].iter().find(|host| host.facts.is_busy).map(|host| host.name.clone());
 
+    for host in survey.hosts.iter().filter(|host| host.is_named && host.facts.guests > 0) {
+        if !host.facts.has_conf || host.disks.iter().any(|disk| disk.is_local) {
+            let name = &host.name;
+            plan.obstacles
+                .push(format!("{name} runs guests that no cluster lock protects. Type there: xl shutdown -a -w."));
+        }
+    }
+    take_over::check(&mut plan, survey)?;
+    guests::name_unprotected(&mut plan, survey)?;
     connect(&mut plan, &hosts, survey.conf.as_ref().map_or(PORT, |conf| conf.port), transport)?;
     routes::plan(&mut plan, &hosts, args.no_watchdog && !has_watchdog);
     // After the trials, because ssh follows the names.
@@ -58,12 +67,13 @@ pub fn steps(survey: &Survey, args: &Hosts, transport: Option<Transport>) -> Res
     for host in survey.xen_hosts().filter(|host| (adds_watchdog || has_watchdog) && !host.facts.has_watchdog) {
         plan.step(host, format!("load Xen's watchdog as {WATCHDOG}, now and at each boot"), &["load_watchdog"]);
     }
-    let mut exports = storage::export(&mut plan, &hosts, args.network.as_deref())?;
+    let (mut exports, held_back) = storage::export(&mut plan, &hosts, args.network.as_deref())?;
     exports.retain(|address, _| !survey.is_dead(address) && !survey.dropped.contains(address));
     survey.dropped.iter().for_each(|address| plan.drop_export(survey.named(), address));
     let mut conf = start(&mut plan, survey, &hosts)?;
     // Only when the third vote counts: with two, the watchdog would reset the survivor of a failure too.
     fencing::plan_watchdog(&mut plan, survey, &links, &mut conf, adds_watchdog)?;
+    take_over::plan(&mut plan, survey, &held_back, &exports);
     trials::after_joining(&mut plan, &hosts);
     storage::fill_group(&mut plan, survey, &exports, args.vg.as_deref())?;
 
@@ -147,7 +157,7 @@ fn prepare(plan: &mut Plan, host: &Host) {
         plan.notes.push(format!("{name} has no bridge xenbr0: make one, or name yours with domu-new --bridge."));
     }
     // When xendomains stops, it saves all guests.
-    if facts.has_xendomains && facts.guests == 0 {
+    if facts.has_xendomains && (facts.guests == 0 || !facts.has_conf) {
         plan.step(host, "switch xendomains off", &["switch_off", "xendomains"]);
     }
     if facts.xen("xen_commandline").is_some_and(|line| line.contains("dom0_mem=")) {
@@ -166,7 +176,7 @@ fn prepare(plan: &mut Plan, host: &Host) {
 }
 
 /// The memory for domain 0. More memory means more guests, each with its back ends and perhaps a qemu.
-fn dom0_mib(total: u64) -> u64 {
+pub fn dom0_mib(total: u64) -> u64 {
     (total / 16).next_multiple_of(256).clamp(2048, 8192).min(total / 2)
 }
 
@@ -199,6 +209,13 @@ fn start(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) -> Result<
         return Ok(conf);
     };
     routes::move_members(plan, hosts, &mut conf)?;
+    for (host, links) in hosts.iter().filter(|(host, _)| host.is_alone) {
+        if let Some(second) = links.second.filter(|_| conf.nodes[0].altname.is_none()) {
+            plan.update(host, &mut conf, &format!("the second link of {}", host.name), |xml| {
+                xml.set_altname(&host.name, second)
+            })?;
+        }
+    }
     start_together(plan, &conf, &survey.hosts.iter().filter(|host| host.is_named && !host.is_new).collect::<Vec<_>>());
     // One at a time, because a majority of new nodes could form a second cluster.
     for &(host, links) in hosts.iter().filter(|(host, _)| host.is_new) {
@@ -215,6 +232,13 @@ fn start(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) -> Result<
         };
         plan.update(survey.local(), &mut conf, &what, |xml| add(xml, (host, links)))?;
         start_together(plan, &conf, &[host]);
+    }
+    // Only now, because with this setting the new host could form a cluster by itself.
+    let has_come =
+        survey.replaced.is_none() && survey.leaving.is_none() && survey.hosts[1..].iter().any(Host::is_fresh);
+    let is_pair = conf.nodes.len() == 2 && conf.voters().len() == 2 && conf.nodes.iter().all(|node| !node.witness);
+    if has_come && is_pair && !conf.two_node && conf.watchdog.is_none() && survey.local().facts.has_joined {
+        plan.update(survey.local(), &mut conf, "two_node", Xml::make_pair)?;
     }
     Ok(conf)
 }

@@ -124,15 +124,18 @@ pub fn links(survey: &Survey, network: Option<&str>) -> Result<Vec<Links>> {
     };
     let mut others = addresses(local).map(|(_, address)| address).filter(|address| !address.is_beside(subnet));
     let second = match &known {
-        Some(links) => others.find(|address| Some(address.ip) == links.second),
+        Some(links) if links.second.is_some() || !local.is_alone => {
+            others.find(|address| Some(address.ip) == links.second)
+        }
         // The bridges of Docker and libvirt have the same address on every host, and lead nowhere.
-        None => others.find(|&own| {
+        _ => others.filter(|_| survey.hosts.len() > 1).find(|&own| {
             survey.xen_hosts().skip(1).all(|host| beside(host, own).is_some_and(|(_, theirs)| theirs.ip != own.ip))
         }),
     };
     let mut all: Vec<Links> = Vec::new();
     for host in &survey.hosts {
         let links = match configured(survey, host, Some(card))? {
+            Some(links) if host.is_alone => Links { second: second.map(|address| address.ip), ..links },
             Some(links) => links,
             None => {
                 let office = second.filter(|_| host.is_witness).and_then(|it| Links::find(host, |ip| it.has(ip), None));
@@ -207,7 +210,11 @@ fn choose(host: &Host, card: &str, subnet: Address, second: Option<Ipv4Addr>) ->
         return Ok(Links::on(card, address, second));
     }
     let is_ours = subnet.bits == OWN_SUBNET.bits && subnet.is_beside(OWN_SUBNET);
-    require!(is_ours, "needs a static address in the storage network, beside {subnet}");
+    require!(
+        is_ours,
+        "needs a static address in the storage network, beside {subnet}. For rented servers, order a private VLAN, and \
+         name its card with --network"
+    );
     let found = find_card(host, card)?;
     if let Some(master) = &found.master {
         let why = format!("{card} is in use, as a port of {master}: name {master}, with a static address on each host");

@@ -33,6 +33,8 @@ pub struct Plan {
     conf: Option<String>,
     /// What the steps take away. It is said before the first one.
     pub losses: Vec<String>,
+    /// What the administrator has to change at the beginning of an outage. Only `--write` is refused for it.
+    pub obstacles: Vec<String>,
     /// What the administrator should know at the end.
     pub notes: Vec<String>,
     /// Another host on which a cluster-setup has its turn.
@@ -118,6 +120,7 @@ impl Plan {
             // A reader that has ended, such as head, must not end the work half way with the exit status 0.
             if write { Ok(()) } else { Ok(printed?) }
         };
+        require!(!write || self.obstacles.is_empty(), "{}", self.obstacles.join(" "));
         for loss in &self.losses {
             print(json!({"note": loss}), loss)?;
         }
@@ -138,6 +141,10 @@ impl Plan {
         }
         for note in &self.notes {
             print(json!({"note": note}), note)?;
+        }
+        for obstacle in &self.obstacles {
+            let note = format!("Before --write: {obstacle}");
+            print(json!({"note": note}), &note)?;
         }
         let end = match (self.steps.is_empty(), write) {
             (true, _) => "There is nothing to do.",

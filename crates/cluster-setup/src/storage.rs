@@ -13,6 +13,19 @@ use crate::survey::{Host, Survey};
 /// The host of each AoE address.
 pub type Exports = BTreeMap<String, String>;
 
+/// A new line of /etc/cluster/exports.
+pub struct Export {
+    address: String,
+    line: String,
+}
+
+impl Export {
+    pub fn plan(&self, plan: &mut Plan, host: &Host) {
+        let Self { address, line } = self;
+        plan.step(host, format!("add to /etc/cluster/exports: {line}"), &["add_export", address, line]);
+    }
+}
+
 /// Links in /dev/disk that do not depend on the order in which disks are found, the best first.
 const STABLE: [&str; 7] =
     ["by-id/md-uuid-", "by-id/dm-uuid-", "by-id/wwn-", "by-id/nvme-eui.", "by-id/", "by-partuuid/", "by-path/"];
@@ -41,8 +54,9 @@ fn stable_name(links: &[String]) -> Option<&String> {
 }
 
 /// Gives each new disk a line in its host's table: the node's id is the slot, and the shelf is the first free one.
-pub fn export(plan: &mut Plan, hosts: &[(&Host, &Links)], network: Option<&str>) -> Result<Exports> {
-    let mut exports = Exports::new();
+/// The exports of a group that is not clustered yet are returned instead: lvm2 on the other hosts would activate it.
+pub fn export(plan: &mut Plan, hosts: &[(&Host, &Links)], network: Option<&str>) -> Result<(Exports, Vec<Export>)> {
+    let (mut exports, mut held_back) = (Exports::new(), Vec::new());
     for (host, _) in hosts {
         for (address, _) in host.facts.exports() {
             let other = exports.entry(address.clone()).or_insert(host.name.clone());
@@ -77,10 +91,11 @@ pub fn export(plan: &mut Plan, hosts: &[(&Host, &Links)], network: Option<&str>)
             let address = former.or_else(free).context("no AoE address is free")?;
             let line = format!("{} {cards} {name}", address.trim_start_matches('e').replace('.', " "));
             exports.insert(address.clone(), host.name.clone());
-            plan.step(host, format!("add to /etc/cluster/exports: {line}"), &["add_export", &address, &line]);
+            let export = Export { address, line };
+            if disk.is_local { held_back.push(export) } else { export.plan(plan, host) }
         }
     }
-    Ok(exports)
+    Ok((exports, held_back))
 }
 
 /// Puts the disks into the group. Each host adds its own, so that no AoE address can lead to a stranger's disk.
@@ -100,18 +115,26 @@ pub fn fill_group(plan: &mut Plan, survey: &Survey, exports: &Exports, wanted: O
         return Ok(());
     }
     let clustered = survey.local().facts.groups.iter().filter(|group| group.is_clustered());
-    let clustered: Vec<&str> = clustered.map(|group| group.vg_name.as_str()).collect();
+    let taken = survey.disks_of_own_group().find(|disk| disk.is_local).map(|disk| disk.group.as_str());
+    let clustered: Vec<&str> = clustered.map(|group| group.vg_name.as_str()).chain(taken).collect();
     require!(wanted.is_some() || clustered.len() < 2, "choose among {} with --vg", clustered.join(", "));
     let name = wanted.or(clustered.first().copied()).unwrap_or("vg");
     for host in survey.xen_hosts() {
         let is_foreign = |is_clustered: bool| !is_clustered || survey.conf.is_none();
         let clashes = host.facts.groups.iter().any(|group| group.vg_name == name && is_foreign(group.is_clustered()));
-        require!(!clashes, "{}: has a volume group {name} of its own: choose another name with --vg", host.name);
+        let cure = match clustered.contains(&name) {
+            true => format!("vgrename {name} NEW there, and in its fstab and GRUB if they name it"),
+            false => "choose another name with --vg, or name that group's disks to have them taken over".into(),
+        };
+        let is_taken = taken.is_some() && host.id == survey.local().id;
+        require!(!clashes || is_taken, "{}: has a volume group {name} of its own: {cure}", host.name);
         let list = |own: bool| {
             let found = exports.iter().filter(|(_, owner)| (**owner == host.name) == own);
             found.map(|(address, _)| address.as_str()).collect::<Vec<_>>().join(" ")
         };
-        plan.step(host, format!("wait until it sees {}", list(false)), &["await_disks", &list(true), &list(false)]);
+        let (own, others) = (list(true), list(false));
+        let what = if others.is_empty() { format!("serves {own}") } else { format!("sees {others}") };
+        plan.step(host, format!("wait until it {what}"), &["await_disks", &own, &others]);
     }
     for (index, (host, disk)) in new.into_iter().enumerate() {
         let verb = if index == 0 && !clustered.contains(&name) { "vgcreate" } else { "vgextend" };
@@ -123,6 +146,10 @@ pub fn fill_group(plan: &mut Plan, survey: &Survey, exports: &Exports, wanted: O
         let size = &Vec::from_iter(area.iter().flat_map(|area| ["--metadatasize", area]))[..];
         let call = [&["vg-tool", verb][..], size, &[name, &disk.path]].concat();
         plan.step(host, call.join(" "), &call);
+    }
+    // A host with a past may have a filter in lvm.conf that takes only its own disks.
+    if survey.xen_hosts().count() > 1 && (survey.local().is_alone || taken.is_some()) {
+        plan.step(survey.local(), format!("wait until it reads all disks of {name}"), &["await_whole", name]);
     }
     Ok(())
 }

@@ -25,11 +25,21 @@ pub struct Host {
     pub is_new: bool,
     /// It is on the command line.
     pub is_named: bool,
+    /// cluster.conf has no other node.
+    pub is_alone: bool,
     /// The disks on the command line.
     pub disks: Vec<Disk>,
 }
 
 impl Host {
+    /// Whether it has no disk in a group yet. Unlike [`Self::is_new`], that still holds after an interruption.
+    pub fn is_fresh(&self) -> bool {
+        let exported = self.disks.iter().filter(|disk| !disk.address.is_empty()).count();
+        !self.disks.is_empty()
+            && self.disks.iter().all(|disk| disk.group.is_empty())
+            && self.facts.exports().count() == exported
+    }
+
     /// It and its disks as a command line names them.
     pub fn as_named(&self) -> String {
         let target = if let Shell::Ssh(target) = &self.shell { target } else { &self.name };
@@ -49,6 +59,8 @@ pub struct Survey {
     pub hosts: Vec<Host>,
     /// The cluster's disks, as this host sees them. Only read if disks are named.
     pub pvs: Vec<Pv>,
+    /// For `create`: the group of `--vg`, which this host's disks may hold already.
+    pub own_group: Option<String>,
     /// For `replace`: the node whose place the new one takes at once, and whether its fence devices go.
     pub replaced: Option<ClusterNode>,
     pub drops_devices: bool,
@@ -65,8 +77,9 @@ pub struct Survey {
 }
 
 pub fn for_create(name: &str, hosts: &Hosts) -> Result<Survey> {
-    require!(hosts.hosts.len() >= 2, "a mirror needs two hosts with a disk each");
+    require!(!hosts.hosts.is_empty(), "name this host with its disk, such as node1:/dev/sdb");
     let mut survey = Survey::of_this_host()?;
+    survey.own_group.clone_from(&hosts.vg);
     let is_first_run = survey.conf.is_none();
     require!(is_first_run || survey.cluster == name, "this host is in the cluster {}: use `add'", survey.cluster);
     name.clone_into(&mut survey.cluster);
@@ -115,6 +128,11 @@ impl Survey {
         labels.any(|(own, id)| own == address && self.pvs.iter().any(|pv| pv.id == id && pv.is_missing()))
     }
 
+    /// The named disks of this host that are in [`Self::own_group`].
+    pub fn disks_of_own_group(&self) -> impl Iterator<Item = &Disk> {
+        self.local().disks.iter().filter(|disk| self.own_group.as_ref() == Some(&disk.group))
+    }
+
     /// All hosts but the witnesses.
     pub fn xen_hosts(&self) -> impl Iterator<Item = &Host> {
         self.hosts.iter().filter(|host| !host.is_witness)
@@ -147,7 +165,12 @@ impl Survey {
             }
         }
         require!(!self.local().is_witness, "this host is a witness: run this on a host with a disk");
-        if self.hosts.iter().flat_map(|host| &host.disks).any(Disk::is_kept) {
+        require!(
+            witness.is_none() || self.xen_hosts().count() > 1 || !is_new_cluster && !self.local().is_alone,
+            "one host would stop with its witness: leave out --witness, and add it with the second host"
+        );
+        let kept = self.hosts.iter().flat_map(|host| &host.disks).filter(|disk| disk.is_kept()).count();
+        if kept > self.disks_of_own_group().filter(|disk| disk.is_kept()).count() {
             crate::replace::adopt(self)?;
         }
         self.visit_members()?;
@@ -202,6 +225,7 @@ impl Survey {
         let key = facts.key.clone();
         let is_local = [name, &facts.hostname, facts.short_name()].contains(&target.as_str())
             || facts.cards.iter().flat_map(|card| card.addresses()).any(|address| address.ip.to_string() == *target);
+        let own_group = self.own_group.clone().filter(|_| is_local).unwrap_or_default();
         let host = if is_local { &mut self.hosts[0] } else { self.visit(Shell::Ssh(target.clone()))? };
         require!(!host.is_named, "is named twice: put commas between its disks");
         let role = if host.is_witness { "a witness" } else { "a host" };
@@ -209,7 +233,7 @@ impl Survey {
         (host.is_named, host.is_witness) = (true, disks.is_empty());
         check_fit(host, &key)?;
         for path in disks {
-            let disk: Disk = ask(&host.shell, &["disk_facts", path, &known])?;
+            let disk: Disk = ask(&host.shell, &["disk_facts", path, &known, &own_group])?;
             require!(host.disks.iter().all(|other| other.path != disk.path), "{path}: is named twice");
             host.disks.push(disk);
         }
@@ -227,6 +251,7 @@ impl Survey {
         let mut host = Host { name, shell, facts, ..Host::default() };
         if let Some(node) = self.conf.as_ref().and_then(|conf| conf.find(&host.name).ok()) {
             (host.name, host.id, host.is_witness) = (node.name.clone(), node.id.0, node.witness);
+            host.is_alone = self.conf.as_ref().is_some_and(|conf| conf.nodes.len() == 1);
         } else {
             let known = self.conf.iter().flat_map(|conf| &conf.nodes).map(|node| node.id.0);
             let last = known.chain(self.hosts.iter().map(|host| host.id)).max().unwrap_or(0);
@@ -248,7 +273,6 @@ fn check_fit(Host { facts, is_new, is_witness, .. }: &Host, key: &str) -> Result
         "is or was in another cluster. If that is over, type there: systemctl stop fivenines.target; \
          rm -rf /etc/cluster/cluster.* /etc/cluster/exports /var/lib/cluster /var/lib/aoe-vblade"
     );
-    require!(facts.has_conf || facts.guests == 0, "runs guests that no cluster lock protects: shut them down first");
     require!(*is_witness || facts.has_keeper, "xen-keeper is not enabled: apt-get install ./fivenines-*.deb");
     let has_xen = facts.xen("xen_commandline").is_some();
     require!(*is_witness || has_xen, "does not run Xen: apt-get install xen-system-amd64; reboot");

@@ -36,6 +36,11 @@ pub fn prepare(plan: &mut Plan, hosts: &[(&Host, &Links)], transport: Transport)
             );
         }
         match transport {
+            // The MTU is settled when there is a second host.
+            Transport::Aoe if hosts.len() == 1 && !host.facts.connects_nvme() => {}
+            Transport::Aoe if host.is_alone => {
+                plan.step(host, "suit AoE's window to the MTU", &["choose_aoe", &links.card]);
+            }
             _ if host.facts.has_conf => {}
             Transport::Aoe => plan.step(host, "suit AoE's window to the MTU", &["choose_aoe", &links.card]),
             Transport::Nvme => {

@@ -34,30 +34,32 @@ pub fn before_joining(plan: &mut Plan, hosts: &[(&Host, &Links)], port: u16, tra
             plan.step(host, format!("try full-size packets and the ports to {}", names.join(", ")), &call);
         }
     }
-    let new = || hosts.iter().filter(|(host, _)| tries_jumbo && host.is_new);
+    let new = || hosts.iter().filter(|(host, links)| tries_jumbo && has_no_mtu_yet(host, links));
     new().for_each(|(host, links)| plan.step(host, "allow jumbo frames", &["allow_jumbo", &links.card]));
     let all = Vec::from_iter(hosts.iter().map(|(_, links)| links.address.ip.to_string())).join(" ");
     new().for_each(|(host, it)| plan.step(host, "keep them if they reach all nodes", &["keep_jumbo", &it.card, &all]));
 }
 
+/// A single host has nobody to try jumbo frames with, so it does that when others come.
+fn has_no_mtu_yet(host: &Host, links: &Links) -> bool {
+    host.is_new || host.is_alone && host.shell.call(&["has_no_mtu", &links.card]).is_ok()
+}
+
 /// Whether all members have jumbo frames, and the cards of all new hosts are ours to configure.
 fn may_try_jumbo(hosts: &[(&Host, &Links)]) -> bool {
     let is_ours = |host: &Host, links: &Links| links.is_unset || host.shell.call(&["configures", &links.card]).is_ok();
-    hosts
-        .iter()
-        .all(|(host, links)| if host.is_new { links.mtu >= 1500 && is_ours(host, links) } else { links.mtu == 9000 })
+    let may = |host, links: &Links| match has_no_mtu_yet(host, links) {
+        true => links.mtu >= 1500 && is_ours(host, links),
+        false => links.mtu == 9000,
+    };
+    hosts.len() > 1 && hosts.iter().all(|(host, links)| may(host, links))
 }
 
 /// Connects to the daemons, because a firewall that rejects looks like a port without a daemon until then.
 pub fn after_joining(plan: &mut Plan, hosts: &[(&Host, &Links)]) {
-    // After an interruption such a host is no longer new, but none of its disks is in a group.
-    let is_fresh = |Host { disks, facts, .. }: &Host| {
-        let exported = disks.iter().filter(|disk| !disk.address.is_empty()).count();
-        !disks.is_empty() && disks.iter().all(|disk| disk.group.is_empty()) && facts.exports().count() == exported
-    };
     let xen = || hosts.iter().filter(|(host, _)| !host.is_witness);
     for (host, _) in xen() {
-        let others = xen().filter(|(other, _)| other.id != host.id && (is_fresh(host) || is_fresh(other)));
+        let others = xen().filter(|(other, _)| other.id != host.id && (host.is_fresh() || other.is_fresh()));
         let addresses: Vec<String> = others.map(|(_, links)| links.address.ip.to_string()).collect();
         if !addresses.is_empty() {
             plan.step(host, "try the port for migrations", &["try_receivers", &addresses.join(" ")]);
@@ -111,7 +113,7 @@ pub fn guard(plan: &mut Plan, hosts: &[(&Host, &Links)]) -> Result<()> {
 
 /// Says which of the named hosts lose all other nodes with one cable or one switch.
 pub fn note_single_links(plan: &mut Plan, hosts: &[(&Host, &Links)]) {
-    for (host, links) in hosts.iter().filter(|(host, _)| host.is_named) {
+    for (host, links) in hosts.iter().filter(|(host, _)| hosts.len() > 1 && (host.is_named || host.is_alone)) {
         let name = &host.name;
         let has_second = |card: &&Card| card.addresses().any(|address| Some(address.ip) == links.second);
         match host.facts.cards.iter().find(has_second) {

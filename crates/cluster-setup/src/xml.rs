@@ -56,9 +56,7 @@ impl Xml {
         let more = [has_ids.then_some(("nodeid", id.as_str())), is_witness.then_some(("witness", "1"))];
         let node = [("clusternodes", None), ("clusternode", Some(name))];
         self.set(&node, &more.into_iter().flatten().collect::<Vec<_>>())?;
-        if let Some(altname) = altname {
-            self.set(&[node[0], node[1], ("altname", Some(&altname.to_string()))], &[])?;
-        }
+        altname.into_iter().try_for_each(|altname| self.set_altname(name, altname))?;
         for name in ["two_node", "expected_votes"] {
             if let Some(range) =
                 self.look(&[("cman", None)], |cman| Some(cman.attribute_node(name)?.range()))?.flatten()
@@ -67,6 +65,13 @@ impl Xml {
             }
         }
         Ok(())
+    }
+
+    pub fn set_altname(&mut self, node: &str, altname: Ipv4Addr) -> Result<()> {
+        self.ensure(
+            &[("clusternodes", None), ("clusternode", Some(node)), ("altname", Some(&altname.to_string()))],
+            &[],
+        )
     }
 
     fn remove(&mut self, path: Path<'_>) -> Result<()> {
@@ -90,7 +95,12 @@ impl Xml {
     }
 
     pub fn make_pair(&mut self) -> Result<()> {
-        self.set(&[("cman", None)], &[("two_node", "1"), ("expected_votes", "1")])
+        // A cluster that was made by hand may have its port and its key here.
+        let cman = [("cman", None)];
+        self.ensure(&cman, &[])?;
+        let start = self.look(&cman, |cman| cman.range().start)?.context("<cman> has no place")?;
+        self.0.insert_str(start + "<cman".len(), " two_node=\"1\" expected_votes=\"1\"");
+        Ok(())
     }
 
     /// A starting cluster must wait for its hosts longer than the grace, also when that is raised for a pair.

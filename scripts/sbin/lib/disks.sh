@@ -23,7 +23,23 @@ is_clusters() {
     if [ -n "${known_disks+set}" ]; then echo "$known_disks" | grep -qF -- "$label"; else head -c 1048576 "$1" | grep -aq '"CLUSTERED"'; fi
 }
 
-# needs_blank DISK: refuses the block device unless it is blank and unused. Sets $disk to its real path, and $bytes.
+# local_group_of DISK: prints the name of its volume group, unless that is clustered.
+local_group_of() { vg-tool pvs --nolocking --noheadings -o vg_name,vg_attr "$1" 2>/dev/null | awk 'NF == 2 && $2 !~ /c$/ { print $1 }'; }
+
+# groups_on DISK: names the volume groups on it or in its parts, with their volumes.
+groups_on() {
+    for part in $(lsblk -nrpo NAME "$1"); do
+        [ -z "$(id_of "$part")" ] || vg-tool pvs --nolocking --noheadings -o vg_name "$part" 2>/dev/null || echo '?'
+    done | sort -u | while read -r held_group; do
+        case $held_group in
+            '') ;;
+            '?') echo 'a volume group that vg-tool cannot list' ;;
+            *) echo "the volume group $held_group ($(vg-tool lvs --nolocking --noheadings -o lv_name "$held_group" | xargs | sed 's/^$/no volumes/'))" ;;
+        esac
+    done | paste -sd , | sed 's/,/, and /g'
+}
+
+# needs_blank DISK [ADVICE-FOR-VOLUMES]: refuses the block device unless it is blank and unused. Sets $disk to its real path, and $bytes.
 needs_blank() {
     disk=$(realpath "$1")
     needs_own "$1"
@@ -39,8 +55,11 @@ END
     # aoe-vblade locks a disk that it exports. Wait a second, because udev also locks a disk briefly.
     flock -w 1 "$disk" true || refuse "$1: is in use by a program"
     holds=$(signatures "$disk")
+    held=$(groups_on "$disk")
+    [ -z "$held" ] || holds=$held
+    [ "$holds" != crypto_LUKS ] || refuse "$1: is encrypted: open it, and name its device in /dev/mapper. To destroy it: wipefs -a $disk"
     [ -n "$holds" ] || [ "$listed" = "0 $bytes " ] || refuse "$1: has partitions or is in use: see lsblk $disk"
     [ -n "$holds" ] || cmp -s -n 1048576 "$disk" /dev/zero || holds='data of an unknown kind'
     [ -z "$holds" ] ||
-        refuse "$1: holds $holds. To destroy what is on it: wipefs -a $disk && dd if=/dev/zero of=$disk bs=1M count=1"
+        refuse "$1: holds $holds. ${2:+$2 }To destroy what is on it: wipefs -a $disk && dd if=/dev/zero of=$disk bs=1M count=1"
 }

@@ -1,0 +1,92 @@
+//! Names the guests of a single host that will not be protected although another host comes.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use nines_proto::records::{Enrolment, Need};
+use serde::Deserialize;
+
+use crate::facts::Volume;
+use crate::join::dom0_mib;
+use crate::plan::Plan;
+use crate::survey::{Host, Survey, ask};
+
+#[derive(Deserialize)]
+struct Guest {
+    name: String,
+    /// The guest mirrors volumes itself.
+    has_halves: bool,
+    #[serde(flatten)]
+    enrolment: Enrolment,
+}
+
+pub fn name_unprotected(plan: &mut Plan, survey: &Survey) -> Result<()> {
+    let (local, others) = (survey.local(), Vec::from_iter(survey.xen_hosts().skip(1)));
+    if !local.is_alone || others.is_empty() {
+        return Ok(());
+    }
+    let guests: Vec<Guest> = ask(&local.shell, &["enrolment_facts"])?;
+    let volumes: Vec<Volume> = if guests.is_empty() { Vec::new() } else { ask(&local.shell, &["volume_facts"])? };
+    for Guest { name, has_halves, enrolment } in &guests {
+        let own = volumes.iter().filter(|volume| enrolment.volumes.contains(&volume.lv_full_name));
+        let own = own.filter(|_| enrolment.copies != Some(1));
+        let mut causes = Vec::from_iter(own.filter_map(|volume| {
+            let unwanted =
+                || enrolment.copies.is_none().then(|| "is not to have two copies: see enroll --copies".into());
+            Some(format!("{} {}", volume.lv_full_name, volume.against_mirror().or_else(unwanted)?))
+        }));
+        causes.dedup();
+        for need in enrolment.needs.iter().filter(|need| others.iter().all(|host| lacks(host, need))) {
+            causes.push(format!("{} lacks the {} {}", others[0].name, need.what, need.name));
+        }
+        causes.extend(
+            has_halves.then(|| "both halves of its own mirror are on one host: move one with vg-tool pvmove".into()),
+        );
+        causes.extend(enrolment.devices.then(|| format!("it uses devices of {}", local.name)));
+        if !causes.is_empty() {
+            plan.losses.push(format!("{name} will not be protected: {}.", causes.join("; ")));
+        }
+    }
+    let shortages = shortages(survey, &others, &guests, &volumes)?;
+    plan.losses.extend(shortages.iter().map(|what| format!("Not all guests will be protected: {what}.")));
+    Ok(())
+}
+
+fn shortages(survey: &Survey, others: &[&Host], guests: &[Guest], volumes: &[Volume]) -> Result<Vec<String>> {
+    let (local, mut all) = (survey.local(), Vec::new());
+    if guests.is_empty() {
+        return Ok(all);
+    }
+    let wanted: u64 = guests.iter().filter(|it| !it.enrolment.best_effort).map(|it| it.enrolment.memory).sum();
+    let memory = |host: &&Host| host.facts.xen("total_memory")?.parse().ok().map(|total| total - dom0_mib(total));
+    let free = others.iter().map(memory).sum::<Option<u64>>().filter(|free| *free < wanted);
+    all.extend(free.map(|free| format!("they have {wanted} MiB of memory, and the new hosts {free} for guests")));
+
+    let used = survey.pvs.iter().map(|pv| pv.used).sum::<u64>() >> 20;
+    let room = others.iter().flat_map(|host| &host.disks).map(|disk| disk.bytes).sum::<u64>() >> 20;
+    all.extend((room < used).then(|| format!("the volumes have {used} MiB, and the new disks {room}")));
+
+    let is_linear =
+        |name: &&String| volumes.iter().any(|it| it.lv_full_name == **name && it.against_mirror().is_none());
+    let mirrored = guests.iter().filter(|it| it.enrolment.copies > Some(1)).flat_map(|it| &it.enrolment.volumes);
+    let groups = Vec::from_iter(mirrored.filter(is_linear).filter_map(|name| Some(name.split_once('/')?.0)));
+    for (group, free) in ask::<BTreeMap<String, usize>>(&local.shell, &["free_extents"])? {
+        let needed = groups.iter().filter(|it| **it == group).count();
+        if free < needed && local.disks.is_empty() {
+            all.push(format!("their mirrors need {needed} free extents on {}, and {group} has {free}", local.name));
+        }
+    }
+    Ok(all)
+}
+
+fn lacks(host: &Host, Need { kind, name, .. }: &Need) -> bool {
+    match kind.as_str() {
+        "file" | "disk" => host.shell.call(&["test", "-e", name]).is_err(),
+        // A host makes the bridge of a VLAN itself, such as xenbr0v30 from xenbr0.
+        "bridge" => {
+            let untagged = name.rsplit_once('v').filter(|(_, id)| id.parse::<u16>().is_ok()).map(|(bridge, _)| bridge);
+            host.facts.cards.iter().all(|card| card.ifname != *name && Some(card.ifname.as_str()) != untagged)
+        }
+        _ => false,
+    }
+}

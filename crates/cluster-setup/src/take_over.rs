@@ -1,0 +1,87 @@
+//! `create --vg`: makes this host's own volume group the cluster's, in place.
+//!
+//! One write of the metadata decides. Before it, lvm2 and xl can start the guests, and after it the cluster can.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result};
+use serde::Deserialize;
+
+use crate::facts::{Disk, Volume};
+use crate::plan::Plan;
+use crate::require;
+use crate::storage::{Export, Exports};
+use crate::survey::{Survey, ask};
+
+/// The types of volumes that vg-tool activates.
+const KNOWN: [&str; 8] = ["linear", "striped", "raid1", "mirror", "thin", "thin-pool", "zero", "error"];
+
+#[derive(Deserialize)]
+struct Group {
+    /// The real paths of its disks, or `[unknown]`.
+    disks: Vec<String>,
+    free_extents: u64,
+    volumes: Vec<Volume>,
+    /// A sentence for each use of a volume by the host itself, and for each part or setting that vg-tool cannot work with.
+    uses: Vec<String>,
+    has_root: bool,
+}
+
+fn local_group(survey: &Survey) -> Option<&str> {
+    survey.disks_of_own_group().find(|disk| disk.is_local).map(|disk| disk.group.as_str())
+}
+
+/// Names all that stands in the way, now or when a second host comes.
+pub fn check(plan: &mut Plan, survey: &Survey) -> Result<()> {
+    let (Some(name), host) = (local_group(survey), survey.local()) else { return Ok(()) };
+    let group: Group = ask(&host.shell, &["group_facts", name]).with_context(|| host.name.clone())?;
+    require!(
+        !group.has_root,
+        "{name} has the root of {}, which would need a quorum to boot: use another disk",
+        host.name
+    );
+    require!(group.disks.iter().all(|path| path.starts_with('/')), "{name} lacks a disk: see pvs");
+    let is_named = |path: &String| host.disks.iter().any(|disk| disk.path == *path);
+    require!(group.disks.iter().all(is_named), "name all disks of {name}: {}:{}", host.name, group.disks.join(","));
+
+    plan.obstacles.extend(group.uses);
+    let (mut said, mut linear) = (BTreeSet::new(), 0);
+    for volume @ Volume { lv_full_name, segtype, .. } in &group.volumes {
+        let is_first = said.insert((lv_full_name, segtype));
+        match volume.against_mirror() {
+            _ if !is_first || segtype == "thin-pool" => {}
+            _ if !KNOWN.contains(&segtype.as_str()) => plan.obstacles.push(format!(
+                "{lv_full_name} is of the type {segtype}, which vg-tool cannot activate: convert or remove it with lvm2."
+            )),
+            Some(why) => plan.notes.push(format!("{lv_full_name} will get no mirror, because it {why}.")),
+            None => linear += 1,
+        }
+    }
+    if group.free_extents < linear && host.disks.iter().all(|disk| disk.is_local) {
+        plan.notes.push(format!(
+            "Mirrors for all volumes need {linear} free extents on {}, and {name} has {}: shrink a volume, or add a disk.",
+            host.name, group.free_extents
+        ));
+    }
+    Ok(())
+}
+
+/// The steps after this host has become a member. `held_back` are the exports of the group's disks.
+pub fn plan(plan: &mut Plan, survey: &Survey, held_back: &[Export], exports: &Exports) {
+    let host = survey.local();
+    if let Some(name) = local_group(survey) {
+        plan.step(host, format!("deactivate the volumes of {name}, and make it clustered"), &["take_over", name]);
+    }
+    held_back.iter().for_each(|export| export.plan(plan, host));
+    // An interrupted run may have got as far as the group or the exports.
+    let is_served = |disk: &Disk| !disk.address.is_empty() && host.shell.call(&["is_served", &disk.address]).is_ok();
+    if survey.disks_of_own_group().all(is_served) {
+        return;
+    }
+    let own = exports.iter().filter(|(_, owner)| **owner == host.name);
+    let addresses = Vec::from_iter(own.map(|(address, _)| address.as_str())).join(" ");
+    plan.step(host, format!("serve {addresses}"), &["serve", &addresses]);
+    let copies = if survey.xen_hosts().count() > 1 { " --copies 2" } else { "" };
+    plan.notes
+        .push(format!("To start the guests that {} has had: xen-domctl enroll{copies} /etc/xen/*.cfg", host.name));
+}
