@@ -1,6 +1,7 @@
 #!/bin/sh
 # The guest flood writes as fast as it can, beside the quiet guest web. A limit gives web its speed back, and follows flood
 # through a reboot, a new disk and a move. It also holds for an HVM guest's emulated disk. The README's cluster, with Xen.
+# In steps: see tests/lib/steps.sh.
 # shellcheck disable=SC2016 # commands for the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"

@@ -14,6 +14,7 @@ read_only
 read_only_start
 read_only_last
 slow_start
+slow_resync
 dying
 dying_drive
 END
@@ -173,6 +174,28 @@ slow_start() {
     wait_for 60 is_well
     on node1 'xen-domctl destroy db; xen-domctl unenroll db'
     is_removed data more
+}
+
+# The disk turns slow while it is being filled. Each write of the guest would wait behind all requests of the resync.
+slow_resync() {
+    a_volume data node1 node2
+    on node1 'mkfs.ext4 -q /dev/vg/data'
+    a_guest db data
+    begins_to_write node1 db
+    resyncs_take 100
+    vg lvchange -y --rebuild "$(disk node2)" vg/data
+    await node1 30 'grep "is [0-9]*% filled" /run/vg-keeper.log | tail -n 1 | grep data_rimage'
+    echo 1500 >"$(flaws node2)/slow"
+    began=$(date +%s)
+    wait_for 30 has_written db $(($(acknowledged db) + 50))
+    echo "    the guest has its speed again after $(($(date +%s) - began)) s"
+    on node1 'grep "puts the resync of vg/data_rimage_1 off" /run/vg-keeper.log'
+    rm "$(flaws node2)/slow"
+    resyncs_take 200000
+    has_legs data node1 node2
+    on node1 'kill $(cat /run/db.pid)'
+    await node1 30 "records check --upto $(acknowledged db) /run/guests/db/records && xen-domctl shutdown db"
+    is_removed data
 }
 
 # dies_slowly HOST OWNER SPARE: that host's disk fails each request after 7 s. The guest db runs on OWNER.
