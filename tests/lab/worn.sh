@@ -176,7 +176,7 @@ slow_start() {
     is_removed data more
 }
 
-# The disk turns slow while it is being filled. Each write of the guest would wait behind all requests of the resync.
+# The disk turns slow while it is being filled. Each write of the guest would wait for dozens of its requests.
 slow_resync() {
     a_volume data node1 node2
     on node1 'mkfs.ext4 -q /dev/vg/data'

@@ -115,7 +115,7 @@ impl Watched {
             };
             all.insert(seen.gate.id.clone(), seen);
         }
-        keeper.pace(now, &mut all, |gate| Load::of(control, gate));
+        keeper.pace(now, &mut all, |gate| Load::of(control, gate), |id| Load::of_writes(control, id));
         self.comparisons.look(&keeper.view.known.domains, &mut all)?;
         Ok(all)
     }

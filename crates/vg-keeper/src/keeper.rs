@@ -123,10 +123,25 @@ impl Rounds {
         is_blamed
     }
 
-    /// Notes the counters of the gates, and finds the copies that are too slow, see [`Seen::slow`].
-    pub fn pace(&mut self, now: Duration, gates: &mut Gates, load: impl Fn(&Gate) -> Option<Load>) {
+    /// Notes the counters of the gates, and finds the copies that are too slow, see [`Seen::slow`]. `writes` reads the counters
+    /// of a mirrored volume, by its id.
+    pub fn pace(
+        &mut self,
+        now: Duration,
+        gates: &mut Gates,
+        load: impl Fn(&Gate) -> Option<Load>,
+        writes: impl Fn(&str) -> Option<Load>,
+    ) {
         let known = &self.view.known;
-        self.paces.retain(now, |id| gates.contains_key(id));
+        let is_stale = |id: &&String| known.copy(id).is_some_and(|copy| copy.state.is_stale());
+        let mirrors = gates.keys().filter(is_stale).flat_map(|id| known.mirrors_with(id));
+        let degraded = BTreeSet::from_iter(mirrors.map(|stored| stored.id.as_str()));
+        self.paces.retain(now, |id| gates.contains_key(id) || degraded.contains(id));
+        for id in degraded {
+            if self.paces.is_due(now, id) {
+                self.paces.note(now, id, writes(id), true);
+            }
+        }
         for (id, Seen { gate, .. }) in gates.iter() {
             let copy = known.copy(id);
             let mut legs = known.mirrors_with(id).flat_map(|stored| &stored.mirror.legs);
@@ -143,7 +158,10 @@ impl Rounds {
         for (id, seen) in gates {
             let partners = known.partners(id).map(|partner| partner.id.as_str());
             seen.slow = match known.copy(id).is_some_and(|copy| copy.state.is_stale()) {
-                true => self.paces.pause_of_resync(id, partners),
+                true => {
+                    let is_held_up = known.mirrors_with(id).any(|stored| self.paces.is_held_up(now, &stored.id));
+                    self.paces.pause_of_resync(id, partners).filter(|_| is_held_up)
+                }
                 false => self.paces.pause(id, partners),
             };
         }

@@ -22,6 +22,14 @@ impl Load {
         Self::of_numbers((device.major, device.minor))
     }
 
+    /// The writes of a volume. Those that md holds back count only there, and not in the device with the legs.
+    pub(crate) fn of_writes(control: &Control, id: &str) -> Option<Self> {
+        let device = control.status(By::Uuid(&format!("LVM-{id}"))).ok()??;
+        let folder = PathBuf::from(format!("/sys/dev/block/{}:{}", device.major, device.minor));
+        let (all, flying) = (numbers_in(&folder.join("stat"))?, numbers_in(&folder.join("inflight"))?);
+        Some(Self { ended: *all.get(4)?, millis: *all.get(7)?, under_way: *flying.get(1)? })
+    }
+
     /// The requests that a gate has sent to its disk.
     pub(crate) fn behind(gate: &Gate) -> Option<Self> {
         Self::read(&gate.behind_in_sysfs())
@@ -32,11 +40,14 @@ impl Load {
     }
 
     fn read(device: &Path) -> Option<Self> {
-        let text = fs::read_to_string(device.join("stat")).ok()?;
-        let numbers: Vec<u64> = text.split_whitespace().map_while(|word| word.parse().ok()).collect();
+        let numbers = numbers_in(&device.join("stat"))?;
         let [reads, _, _, reading, writes, _, _, writing, under_way, ..] = numbers[..] else { return None };
         Some(Self { ended: reads.wrapping_add(writes), millis: reading.wrapping_add(writing), under_way })
     }
+}
+
+fn numbers_in(file: &Path) -> Option<Vec<u64>> {
+    Some(fs::read_to_string(file).ok()?.split_whitespace().map_while(|word| word.parse().ok()).collect())
 }
 
 /// Whether a write has gone into the gate, and has not ended yet.

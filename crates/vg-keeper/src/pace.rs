@@ -10,9 +10,10 @@ const SAMPLE: Duration = Duration::from_secs(5);
 /// A copy is slow if its requests have taken over [`SLOW`] milliseconds on average in each sample of this time.
 const WINDOW: Duration = Duration::from_secs(60);
 const SLOW: u64 = 1000;
-/// The requests of a resync wait for each other, so a copy that is being filled is slow only from so many milliseconds on, in
-/// each of so many samples. An outage of its link shows in just one.
-const STARVES: (u64, usize) = (5000, 3);
+/// A copy that is being filled is slow after so many samples in which requests have ended. An outage of its link shows in just one.
+const SLOW_SAMPLES: usize = 3;
+/// A resync may keep a sound disk that busy. So the copy is dropped only if a write of the guest takes this long too.
+const HELD_UP: Duration = Duration::from_secs(10);
 /// A slow copy is dropped only if another copy is this many times faster. Otherwise the cause is the guest's load.
 const FASTER: u64 = 20;
 /// Seconds until a slow copy is tried again. The pause doubles each time, at most [`DOUBLINGS`] times.
@@ -51,7 +52,7 @@ impl Paces {
         *noted = now;
         if latest.back().is_none_or(|last| last.ended != load.ended) {
             latest.push_back(load);
-            latest.drain(..latest.len().saturating_sub(STARVES.1 + 1));
+            latest.drain(..latest.len().saturating_sub(SLOW_SAMPLES + 1));
         }
         if load.under_way == 0 || load.ended != moved.1 {
             *moved = (now, load.ended);
@@ -92,13 +93,21 @@ impl Paces {
         others.any(is_faster).then(|| self.next_pause(id))
     }
 
-    /// As [`Self::pause`], for a copy that is being filled from one of `others`. A guest's write waits behind that resync.
+    /// As [`Self::pause`], for a copy that is being filled from one of `others`. In a resync md writes its superblocks and bitmaps
+    /// again and again, page by page, and the guest's writes wait for all of those.
     #[must_use]
     pub fn pause_of_resync<'a>(&self, id: &str, mut others: impl Iterator<Item = &'a str>) -> Option<u64> {
-        let own = self.gates.get(id).filter(|pace| pace.starves())?.latest_mean()?;
+        let own = self.gates.get(id).filter(|pace| pace.fills_slowly())?.latest_mean()?;
         let is_faster =
             |other: &str| self.gates.get(other).and_then(Pace::latest_mean).is_some_and(|it| it <= own / FASTER);
         others.any(is_faster).then(|| self.next_pause(id))
+    }
+
+    /// Whether the last requests of this device have taken, or are taking, too long for a guest.
+    #[must_use]
+    pub fn is_held_up(&self, now: Duration, id: &str) -> bool {
+        let last = self.gates.get(id).and_then(|pace| mean(pace.latest.iter().nth_back(1)?, pace.latest.back()?));
+        self.stands_still(now, id).max(Duration::from_millis(last.unwrap_or(0))) >= HELD_UP
     }
 
     fn next_pause(&self, id: &str) -> u64 {
@@ -107,7 +116,7 @@ impl Paces {
 
     /// Notes that the record lists the copy as slow.
     pub fn dropped(&mut self, now: Duration, id: &str) {
-        if self.gates.remove(id).is_some_and(|pace| pace.is_slow() || pace.starves()) {
+        if self.gates.remove(id).is_some_and(|pace| pace.is_slow() || pace.fills_slowly()) {
             let (times, last) = self.drops.entry(id.to_owned()).or_default();
             (*times, *last) = (times.saturating_add(1), now);
         }
@@ -125,9 +134,9 @@ impl Pace {
         mean(self.latest.front()?, self.latest.back()?)
     }
 
-    fn starves(&self) -> bool {
+    fn fills_slowly(&self) -> bool {
         let means = self.latest.iter().zip(self.latest.iter().skip(1)).filter_map(|(from, to)| mean(from, to));
-        means.filter(|millis| *millis > STARVES.0).count() == STARVES.1
+        means.filter(|millis| *millis > SLOW).count() == SLOW_SAMPLES
     }
 
     fn is_slow(&self) -> bool {
@@ -173,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_resync_is_too_slow_if_its_requests_wait_for_seconds_again_and_again() {
+    fn a_resync_is_slow_if_its_requests_take_over_a_second_again_and_again() {
         let pause = |millis: &[[u64; 2]]| {
             let (mut paces, mut loads) = (Paces::default(), [Load::default(); 2]);
             for (millis, turn) in [[0, 0]].iter().chain(millis).zip(0..) {
@@ -184,10 +193,22 @@ mod tests {
             }
             paces.pause_of_resync("a", ["b"].into_iter())
         };
-        assert_eq!(pause(&[[5, 5], [6000, 5], [9000, 5], [12_000, 5]]), Some(120));
-        assert_eq!(pause(&[[3000, 5]; 9]), None, "a busy disk");
+        assert_eq!(pause(&[[5, 5], [1500, 5], [2000, 5], [1500, 5]]), Some(120));
+        assert_eq!(pause(&[[900, 5]; 9]), None, "a busy disk");
         assert_eq!(pause(&[[5, 5], [90_000, 5], [5, 5]]), None, "an outage");
         assert_eq!(pause(&[[9000, 1000]; 9]), None, "a busy host");
+    }
+
+    #[test]
+    fn a_guest_is_held_up_by_a_write_of_ten_seconds() {
+        let mut paces = Paces::default();
+        let looks = [(0, 0, 0), (5, 2, 4000), (10, 2, 4000), (15, 2, 4000), (20, 3, 19_000), (25, 9, 20_000)];
+        let looks = looks.map(|(second, ended, millis)| {
+            let now = Duration::from_secs(second);
+            paces.note(now, "a", Some(Load { ended, millis, under_way: 1 }), true);
+            paces.is_held_up(now, "a")
+        });
+        assert_eq!(looks, [false, false, false, true, true, false]);
     }
 
     #[test]

@@ -26,8 +26,6 @@ pub struct Table {
     pub is_idle: bool,
     /// The resync has ended, and only a new table lets its bits expire, see [`replica::host_raid::WHOLE`].
     pub keeps_bits: bool,
-    /// A request of the guest is under way beside a resync.
-    pub is_awaited: bool,
     /// How far a resync or a scrub has come, in the kernel's unit.
     pub position: u64,
 }
@@ -176,7 +174,7 @@ impl LegFacts<'_> {
     fn note_slow_resync(&self) -> Option<Step> {
         let mut legs = self.mirror.legs.iter().enumerate();
         let (index, pause) = legs.find_map(|(index, leg)| {
-            let is_due = self.table.is_awaited && leg.copy.state.is_stale() && leg.rests_until.is_none();
+            let is_due = leg.copy.state.is_stale() && leg.rests_until.is_none();
             Some((index, self.gates.get(&leg.copy.id)?.slow.filter(|_| is_due && self.has_truth())?))
         })?;
         let mut next = self.mirror.clone();

@@ -8,7 +8,6 @@ use replica::host_raid::{LEGS, Top};
 
 use super::decide::Table;
 use crate::known::View;
-use crate::load::Load;
 
 pub struct Device {
     pub id: String,
@@ -56,13 +55,7 @@ impl Volumes {
             let parts = top.parts.iter().filter_map(|(numbers, it)| Some(((*ids.get(numbers)?).to_owned(), *it)));
             let (parts, is_idle) = (parts.collect(), top.action == "idle");
             let (is_raid, keeps_bits) = (top.is_raid, is_idle && top.keeps_bits());
-            // A write that waits for the resync's barrier is counted only in the volume's own device, above the legs.
-            let load = || {
-                let own = control.status(By::Uuid(&format!("LVM-{id}"))).ok()??;
-                Load::of_numbers((own.major, own.minor))
-            };
-            let is_awaited = !is_idle && load().is_some_and(|load| load.under_way > 0);
-            let table = Table { parts, is_raid, is_changing, is_idle, keeps_bits, is_awaited, position: top.synced.0 };
+            let table = Table { parts, is_raid, is_changing, is_idle, keeps_bits, position: top.synced.0 };
             volumes.mirrored.push(Device { id: id.to_owned(), path, numbers: (legs.major, legs.minor), table });
         }
         volumes

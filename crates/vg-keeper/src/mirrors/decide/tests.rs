@@ -200,15 +200,13 @@ fn a_slow_leg_rests_before_it_is_tried_again() {
 }
 
 #[test]
-fn a_slow_resync_is_given_up_only_if_the_guest_waits_for_it() {
+fn a_slow_resync_is_put_off() {
     for state in [State::Stale, State::Incomplete] {
         let mut case = Case::new();
         case.mirror.legs[1].copy.state = state;
         case.set("b", Health::Resyncing(5));
         case.steps();
         case.gates.get_mut("b").unwrap().slow = Some(120);
-        assert_eq!(case.steps(), [""; 0]);
-        case.table.is_awaited = true;
         assert_eq!(case.steps(), ["puts the resync of b off for 120 s: its disk is slow", "let go b b-meta", "Reload"]);
         case.remove("b");
         assert!(!case.steps().contains(&"Heal".into()));
