@@ -122,7 +122,9 @@ read_from_dos() {
 }
 # The guest is a boot sector that reads its disk through the BIOS, 32 KiB at a time. So qemu makes each request.
 emulated() {
-    on node1 'tar -C / -x; grep -q cgroup2 /proc/mounts || mount -t cgroup2 none /sys/fs/cgroup' <"$("$top/tests/lab/image/extra" hvm)/tools.tar"
+    for host in node1 node2; do
+        on $host 'tar -C / -x; grep -q cgroup2 /proc/mounts || mount -t cgroup2 none /sys/fs/cgroup' <"$("$top/tests/lab/image/extra" hvm)/tools.tar"
+    done
     a_raid dos 64
     {
         printf '\061\300\216\330\276\024\174\264\102\315\023\146\203\006\034\174\100\353\361\0\020\0\100\0\0\0\0\020'
