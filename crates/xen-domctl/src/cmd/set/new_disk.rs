@@ -29,7 +29,7 @@ pub fn add(context: &Context, changes: &Changes, NewDisk { vdev, bytes }: &NewDi
     let (name, mut cluster) = (&changes.domain, context.cluster()?);
     cluster.catch_up()?;
     let before = enrolled(&mut cluster, name)?;
-    let is_raid1 = !cluster.situation()?.is_alone();
+    let awaits_leg = before.enrolment.iter().any(|it| it.copies.is_some()) && cluster.situation()?.is_alone();
     drop(cluster);
     let own = before.enrolment.iter().flat_map(|it| &it.volumes).find_map(|volume| Some(volume.split_once('/')?.0));
     let vg = match (own, &groups(&Pv::all(context)?, Pv::is_clustered)[..]) {
@@ -46,7 +46,7 @@ pub fn add(context: &Context, changes: &Changes, NewDisk { vdev, bytes }: &NewDi
             .inspect(|_| log(format_args!("{name}: has {vdev} already; xen-domctl grow changes its size")));
     }
     let (making, full_name) = (Making::of(name)?, volume.to_string());
-    let made = making.create(context, &[New { volume, bytes: *bytes, is_raid1, disks: Vec::new() }]);
+    let made = making.create(context, &[New { volume, bytes: *bytes, is_raid1: !awaits_leg, disks: Vec::new() }]);
     let done = made.and_then(|()| making.deactivate(context)).and_then(|()| change(context, &changes));
     // In doubt the volume stays.
     let enrolment = context.cluster().ok().and_then(|mut cluster| cluster.enrolment(name, false).ok()?);
