@@ -117,17 +117,18 @@ move() {
 
 # read_from_dos: the KiB that are read from that volume in a second, measured over 30 s.
 read_from_dos() {
-    on node1 'for look in 1 2; do echo $(cut -d " " -f 1 /proc/uptime) $(cat /sys/block/dm-$(dmsetup info -co minor --noheadings vg-dos)/stat)
+    "$LAB" exec --timeout 90 node1 sh -c 'for look in 1 2; do echo $(cut -d " " -f 1 /proc/uptime) $(cat /sys/block/dm-$(dmsetup info -co minor --noheadings vg-dos)/stat)
         [ $look = 2 ] || sleep 30; done' | awk 'NR == 2 { printf "%d\n", ($4 - sectors) / 2 / ($1 - time) } { time = $1; sectors = $4 }'
 }
-# The guest is a boot sector that reads its disk through the BIOS, 32 KiB at a time. So qemu makes each request.
+# The guest is a boot sector that reads its disk through the BIOS, 32 KiB at each tick of the timer. So qemu makes each
+# request. One that never halts has frozen the emulated host.
 emulated() {
     for host in node1 node2; do
         on $host 'tar -C / -x; grep -q cgroup2 /proc/mounts || mount -t cgroup2 none /sys/fs/cgroup' <"$("$top/tests/lab/image/extra" hvm)/tools.tar"
     done
     a_raid dos 64
     {
-        printf '\061\300\216\330\276\024\174\264\102\315\023\146\203\006\034\174\100\353\361\0\020\0\100\0\0\0\0\020'
+        printf '\061\300\216\330\276\024\174\264\102\315\023\146\203\006\034\174\100\364\353\360\020\0\100\0\0\0\0\020'
         head -c 482 /dev/zero && printf '\125\252'
     } | on node1 'dd of=/dev/vg/dos conv=fsync status=none && vg-tool lvchange -an vg/dos'
     on node1 'cat >/root/dos; xen-domctl enroll --best-effort --prefer node1 --disk-rate 64k /root/dos' <<'END'
