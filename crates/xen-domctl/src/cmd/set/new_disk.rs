@@ -29,7 +29,9 @@ pub fn add(context: &Context, changes: &Changes, NewDisk { vdev, bytes }: &NewDi
     let (name, mut cluster) = (&changes.domain, context.cluster()?);
     cluster.catch_up()?;
     let before = enrolled(&mut cluster, name)?;
-    let awaits_leg = before.enrolment.iter().any(|it| it.copies.is_some()) && cluster.situation()?.is_alone();
+    // A single host that was set up by hand has best-effort guests, and their new disks are mirrored within it.
+    let awaits_leg =
+        before.enrolment.iter().any(|it| it.copies.is_some() && !it.best_effort) && cluster.situation()?.is_alone();
     drop(cluster);
     let own = before.enrolment.iter().flat_map(|it| &it.volumes).find_map(|volume| Some(volume.split_once('/')?.0));
     let vg = match (own, &groups(&Pv::all(context)?, Pv::is_clustered)[..]) {
