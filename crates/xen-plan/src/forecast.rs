@@ -163,7 +163,8 @@ impl Situation {
     fn forecast(&self, next: &Self) -> Forecast {
         let mut forecast = Forecast { ends_majority: self.quorate && !next.quorate, ..Forecast::default() };
         if next.quorate {
-            forecast.risks = next.clone().exposures().difference(&self.clone().exposures()).cloned().collect();
+            forecast.risks =
+                next.clone().exposures_in_detail().difference(&self.clone().exposures_in_detail()).cloned().collect();
         }
         forecast
     }

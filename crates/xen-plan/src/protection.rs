@@ -32,7 +32,15 @@ impl Situation {
 
     /// All ways in which a domain would stay down, now or after the loss of one host. Best-effort domains do not count.
     #[must_use]
-    pub fn exposures(mut self) -> BTreeSet<Exposure> {
+    pub fn exposures(self) -> BTreeSet<Exposure> {
+        let only = self.is_alone().then(|| self.node.clone());
+        // The loss of the only host takes everything, which is one reason and not many.
+        let sum_up =
+            |it: Exposure| if only.is_some() && it.lost == only { Exposure { gap: Gap::Alone, ..it } } else { it };
+        self.exposures_in_detail().into_iter().map(sum_up).collect()
+    }
+
+    pub(crate) fn exposures_in_detail(mut self) -> BTreeSet<Exposure> {
         for keyed in self.domains.values_mut() {
             // Placement does not need the text of the domain file. Drop it, because the situation is cloned below.
             keyed.value.file = String::new();
@@ -47,12 +55,6 @@ impl Situation {
                 Some(node) => drop(self.held.insert(name, Holder { node: node.clone(), since: 0, moving: false })),
                 None => drop(self.domains.remove(&name)),
             }
-        }
-        if self.is_alone() {
-            let alone =
-                |domain: &String| Exposure { domain: domain.clone(), lost: Some(self.node.clone()), gap: Gap::Alone };
-            all.extend(self.kept().map(|(domain, _)| alone(domain)));
-            return all;
         }
         self.plan.value = Plan::default();
         for lost in self.nodes.keys().filter(|name| self.is_member(name)) {

@@ -3,6 +3,7 @@
 
 pub mod differences;
 pub mod hangs;
+pub mod old_files;
 pub mod protect;
 pub mod room;
 pub mod rules;

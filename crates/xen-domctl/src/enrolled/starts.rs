@@ -6,9 +6,9 @@ use nines_cli::{No, decode, log};
 use nines_proto::records::{Wanted, keys};
 use xen_host::{domain, memory, notes};
 
+use super::old_files::as_enrolled;
 use super::room::warn_if_crowded;
 use crate::cluster::Cluster;
-use crate::cmd::enroll::old_files::as_enrolled;
 use crate::context::Context;
 use crate::names::look_up;
 

@@ -4,7 +4,6 @@
 pub mod advice;
 mod limits;
 mod lost;
-pub mod old_files;
 pub mod rivals;
 mod trial;
 
@@ -29,6 +28,7 @@ use crate::cluster::Cluster;
 use crate::cluster::registry::AOE;
 use crate::context::Context;
 use crate::enrolled::differences::plain;
+use crate::enrolled::old_files;
 use crate::enrolled::protect::keep_disk;
 use crate::enrolled::room::check_place;
 use crate::enrolled::rules::{Rules, typed};
