@@ -174,7 +174,7 @@ impl LegFacts<'_> {
     fn note_slow_resync(&self) -> Option<Step> {
         let mut legs = self.mirror.legs.iter().enumerate();
         let (index, pause) = legs.find_map(|(index, leg)| {
-            let is_due = leg.copy.state.is_stale() && leg.rests_until.is_none();
+            let is_due = leg.copy.state.is_stale() && !leg.rests;
             Some((index, self.gates.get(&leg.copy.id)?.slow.filter(|_| is_due && self.has_truth())?))
         })?;
         let mut next = self.mirror.clone();
