@@ -10,7 +10,7 @@ const SAMPLE: Duration = Duration::from_secs(5);
 /// A copy is slow if its requests have taken over [`SLOW`] milliseconds on average in each sample of this time.
 const WINDOW: Duration = Duration::from_secs(60);
 const SLOW: u64 = 1000;
-/// A copy that is being filled is slow after so many samples in which requests have ended. An outage of its link shows in just one.
+/// A resync counts as slow when this many samples in a row are slow. One would not do: a short outage of the link makes one.
 const SLOW_SAMPLES: usize = 3;
 /// A resync may keep a sound disk that busy. So the copy is dropped only if a write of the guest takes this long too.
 const HELD_UP: Duration = Duration::from_secs(10);
