@@ -96,13 +96,11 @@ impl World {
                 let request = Request::Get { key: keys::copies(&domain), stale: false };
                 self.ask_cluster(id, Next::Create(domain, Create::Record), request);
             }
-            (Create::Lock, Some(Outcome::Error(failure)))
-                if let Some((_, offer)) = failure
-                    .holders
-                    .first()
-                    .filter(|holder| holder.node == super::name(id))
-                    .and_then(|it| it.offered_to.clone()) =>
-            {
+            (Create::Lock, Some(Outcome::Error(failure))) => {
+                let own = failure.holders.first().filter(|holder| holder.node == super::name(id));
+                let Some((_, offer)) = own.and_then(|it| it.offered_to.clone()) else {
+                    return self.command_ends(id, &domain, refused("it is elsewhere"));
+                };
                 let request = Request::Retract { resource: lock(&domain), offer };
                 self.ask_cluster(id, Next::Create(domain, Create::Retraction), request);
             }
