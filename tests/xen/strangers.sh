@@ -26,15 +26,17 @@ grep -q 'set web vncpassw\.\.\.$' "$tmp"/receive-a-*.log || fail "$(cat "$tmp"/r
 echo 'callers from 250 addresses leave twenty lines'
 for port in 5405 8002; do
     in_ns a python3 - $port <<'END'
-import socket, sys
+import errno, socket, sys
 for host in range(2, 252):
     with socket.create_connection(("10.77.0.1", int(sys.argv[1])), 20, (f"127.0.0.{host}", 0)) as caller:
         caller.sendall(b"\0\3bad")
-        caller.shutdown(socket.SHUT_WR)
         try:
+            caller.shutdown(socket.SHUT_WR)
             caller.recv(100)
-        except ConnectionResetError:
-            pass
+        except OSError as error:
+            # The daemon hangs up with bytes unread, before either call.
+            if error.errno not in (errno.ECONNRESET, errno.ENOTCONN):
+                raise
 END
 done
 for log in "$tmp/join-a.log" "$tmp"/receive-a-*.log; do
