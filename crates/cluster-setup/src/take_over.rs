@@ -13,9 +13,6 @@ use crate::require;
 use crate::storage::{Export, Exports};
 use crate::survey::{Survey, ask};
 
-/// The types of volumes that vg-tool activates.
-const KNOWN: [&str; 8] = ["linear", "striped", "raid1", "mirror", "thin", "thin-pool", "zero", "error"];
-
 #[derive(Deserialize)]
 struct Group {
     /// The real paths of its disks, or `[unknown]`.
@@ -37,7 +34,8 @@ pub fn check(plan: &mut Plan, survey: &Survey) -> Result<()> {
     let group: Group = ask(&host.shell, &["group_facts", name]).with_context(|| host.name.clone())?;
     require!(
         !group.has_root,
-        "{name} has the root of {}, which would need a quorum to boot: use another disk",
+        "{name} has the root of {}, which would need a quorum to boot: name a new logical volume of it as the disk, \
+         without --vg; see \"Move in\" in fivenines-guide(7)",
         host.name
     );
     require!(group.disks.iter().all(|path| path.starts_with('/')), "{name} lacks a disk: see pvs");
@@ -50,9 +48,6 @@ pub fn check(plan: &mut Plan, survey: &Survey) -> Result<()> {
         let is_first = said.insert((lv_full_name, segtype));
         match volume.against_mirror() {
             _ if !is_first || segtype == "thin-pool" => {}
-            _ if !KNOWN.contains(&segtype.as_str()) => plan.obstacles.push(format!(
-                "{lv_full_name} is of the type {segtype}, which vg-tool cannot activate: convert or remove it with lvm2."
-            )),
             Some(why) => plan.notes.push(format!("{lv_full_name} will get no mirror, because it {why}.")),
             None => linear += 1,
         }

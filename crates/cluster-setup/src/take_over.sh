@@ -27,15 +27,14 @@ uses_of() {
     done
 }
 
-# oddities_of GROUP: prints a sentence for each hidden part or setting that vg-tool cannot activate or change.
+# oddities_of GROUP: prints a sentence for each volume or setting that vg-tool cannot activate or change.
 oddities_of() {
     report vgs -o vg_attr "$1" | jq -r --arg name "$1" '.[].vg_attr | select(startswith("wz-") | not) |
         "\($name) is read-only, exported or not resizeable: change that with lvm2."'
-    report lvs -a --segments -o lv_name,segtype,origin "$1" | jq -r --arg name "$1" '
-        map(select(.segtype == "thin").lv_name) as $thin | .[] | .origin as $origin |
-        if (.lv_name | startswith("[")) and (.segtype | IN("linear", "striped") | not) then "\(.lv_name) is of the type \(.segtype)"
-        elif .segtype == "thin" and $origin != "" and ($thin | index($origin) | not) then "\(.lv_name) has an external origin"
-        else empty end | "In \($name), \(.), which vg-tool cannot activate: end or convert that with lvm2."'
+    # A mirror can have snapshots once its group is clustered.
+    vg-tool vgchange -v --test -K -ay "$1" 2>&1 | sed -n '/type mirror with snapshots/d
+        s/^ *Logical volume \(.*\) does not map;.*/\1 cannot activate: end, convert or remove it with lvm2./p
+        s/^ *Not activating \(.*\) since it does not pass.*/The volume_list of lvm.conf keeps \1 from being activated: change it./p'
 }
 
 # group_facts GROUP

@@ -70,7 +70,12 @@ pub fn switch(session: &Session, opened: &mut Opened, lv: &Lv, wanted: Option<Lv
         }
     }
     if is_dry {
-        return Ok(());
+        // cluster-setup asks so, before it takes a group over.
+        return if session.is_test && !pool_part::is_one(&opened.vg(), lv) {
+            mappable(&opened.vg(), lv)
+        } else {
+            Ok(())
+        };
     }
     if pool_part::is_one(&opened.vg(), lv) {
         return pool_part::on(&mut opened.activation(session)?, lv);
