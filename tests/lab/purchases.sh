@@ -120,7 +120,7 @@ on_all 'ip address flush dev eth0; ip link del eth1; ip link add xenbr0 address 
     ip link set eth0 master xenbr0; ip address add 192.0.2.$n/24 dev xenbr0'
 disks='node4:/dev/sd4 node5:/dev/sd5 node6:/dev/sd6'
 on node5 ': >/run/is-volume'
-refused "create --network xenbr0 $disks" 'node5: /dev/sd5: is a logical volume'
+refused "create --network xenbr0 $disks" 'node5: /dev/sd5: is no volume of a local group'
 on node5 'mv /run/is-volume /run/old-kernel'
 refused "create --network xenbr0 $disks" 'apt-get install linux-image-amd64'
 on node5 'rm /run/old-kernel'

@@ -130,6 +130,8 @@ pub struct Disk {
     pub group: String,
     /// Its group is to be taken over, and is not clustered yet.
     pub is_local: bool,
+    /// Empty unless it is a logical volume: the local group that it is a volume of.
+    pub outer_group: String,
     /// The size of its sectors in bytes, and how to give it 512.
     pub sector: u32,
     pub how_to_format: String,

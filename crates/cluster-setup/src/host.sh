@@ -73,6 +73,14 @@ is_voter() {
         select(.name == $me) | .state == "member" and ((.role // "voter") == "voter" or .votes == 0 or $is_large)'
 }
 
+guest_states() { xl list 2>/dev/null | awk 'NR > 2 { print $(NF - 1) }'; }
+has_no_remains() { ! guest_states | grep '[sd]'; }
+# `xl shutdown -w' returns while the domains still exist, and have their disks open.
+count_guests() {
+    [ -e $conf ] || (await 60 '' has_no_remains) 2>/dev/null || :
+    guest_states | wc -l
+}
+
 # facts KEY-FILE
 facts() {
     command -v cluster-join >/dev/null || refuse 'the packages are missing: apt-get install ./fivenines-*.deb'
@@ -86,7 +94,7 @@ facts() {
         --arg exports "$([ ! -e $table ] || exports $table)" \
         --arg labels "$(grep -sH . $labels/e*.pv)" \
         --arg xl_info "$(xl info 2>/dev/null)" \
-        --argjson guests "$(xl list 2>/dev/null | tail -n +3 | wc -l)" \
+        --argjson guests "$(count_guests)" \
         --argjson groups "$(vg-tool vgs --nolocking --reportformat json -o vg_name,vg_attr 2>/dev/null | jq -s '.[0].report[0].vg // []')" \
         --argjson has_conf "$(is test -e $conf)" \
         --argjson is_conf_public "$(is test -n "$(find -L $conf -perm -o=r 2>/dev/null)")" \
@@ -148,9 +156,8 @@ disk_facts() {
         [ ! -e "$labels/$address.pv" ] || grep -qxF "$id" "$labels/$address.pv" || continue
         case $group:$line in [!:]* | *"$mark") echo "$address" ;; esac
     done)
-    # If vg-tool looked into volumes, it would find the groups that guests keep on their disks.
-    [ "$(lsblk -dnro TYPE "$disk")" != lvm ] || vg-tool lvmconfig devices/scan_lvs 2>/dev/null | grep -q '=1$' ||
-        refuse "$1: is a logical volume, which vg-tool does not use as a disk: name a partition or a whole disk"
+    outer=''
+    [ "$(lsblk -dnro TYPE "$disk")" != lvm ] || vg-tool lvmconfig devices/scan_lvs 2>/dev/null | grep -q '=1$' || needs_plain_volume "$1"
     holds=$(signatures "$disk")
     case $group:$address:$holds in
         [!:]* | :e*:) ;;
@@ -163,8 +170,24 @@ disk_facts() {
     esac
     { find -L /dev/disk -samefile "$disk" 2>/dev/null || :; } |
         jq -Rn --arg path "$disk" --arg address "$address" --arg group "$group" --arg how_to_format "$(how_to_format)" \
-            --arg id "$id" --argjson is_local $is_local --argjson bytes "$(blockdev --getsize64 "$disk")" \
+            --arg id "$id" --arg outer_group "$outer" --argjson is_local $is_local --argjson bytes "$(blockdev --getsize64 "$disk")" \
             --argjson sector "$(blockdev --getss "$disk")" '$ARGS.named + {links: [inputs]}'
+}
+
+# needs_plain_volume DISK: sets $outer to its group. Each boot must bring the volume back, and no write to it may need more room.
+needs_plain_volume() {
+    ! cluster-join --version | grep -q ' 0\.[1-5]\.' || refuse "$1: is a logical volume, which needs version 0.6.0: upgrade that host"
+    read -r outer outer_attr attr automatic <<END
+$(vg-tool lvs --nolocking --noheadings -o vg_name,vg_attr,lv_attr,autoactivation "$(lsblk -dnrpo NAME "$disk")" 2>/dev/null)
+END
+    case $outer_attr in '' | *[cs]) refuse "$1: is no volume of a local group of this host" ;; esac
+    # An exported volume may have got a snapshot since.
+    case $address:$attr:$automatic in
+        e*) ;;
+        :[-rR]????????-:enabled) needs lvm lvm2 ;;
+        :[-rR]*) refuse "$1: no boot would activate it: lvchange -kn $1; lvchange --setautoactivation y $1" ;;
+        *) refuse "$1: is thin, cached, a snapshot or an origin: name a plain logical volume" ;;
+    esac
 }
 
 # Most disks with sectors of 4096 bytes can be given smaller ones.

@@ -49,7 +49,8 @@ fn head(bytes: u64) -> u64 {
 }
 
 fn stable_name(links: &[String]) -> Option<&String> {
-    let plain = || links.iter().filter(|link| !link.contains([' ', '"', '\\']));
+    // That link names what is on the disk, and only while lvm2 is installed.
+    let plain = || links.iter().filter(|link| !link.contains([' ', '"', '\\']) && !link.contains("/lvm-pv-uuid-"));
     STABLE.iter().find_map(|kind| plain().filter(|link| link.starts_with(&format!("/dev/disk/{kind}"))).min())
 }
 
@@ -76,6 +77,13 @@ pub fn export(plan: &mut Plan, hosts: &[(&Host, &Links)], network: Option<&str>)
             plan.step(host, format!("export on {cards} in place of {gone}"), &["change_card", &gone, &cards]);
         }
         for disk in host.disks.iter().filter(|disk| disk.address.is_empty()) {
+            if !disk.outer_group.is_empty() {
+                plan.notes.push(format!(
+                    "On {}, the guests share their disk with the rest of {}. If the system is there, busy guests slow \
+                     the cluster's changes, and one dead disk takes both.",
+                    host.name, disk.outer_group
+                ));
+            }
             let nameless =
                 || No(format!("{}: {}: has no lasting name in /dev/disk: use a partition of it", host.name, disk.path));
             let name = stable_name(&disk.links).ok_or_else(nameless)?;
@@ -170,6 +178,7 @@ mod tests {
         let links =
             ["by-diskseq/3", "by-path/pci-1", "by-id/ata-X", "by-id/wwn-0x5"].map(|link| format!("/dev/disk/{link}"));
         assert_eq!(stable_name(&links[..1]), None);
+        assert_eq!(stable_name(&["/dev/disk/by-id/lvm-pv-uuid-ReB1AO".into()]), None);
         for last in 1..links.len() {
             assert_eq!(stable_name(&links[..=last]), Some(&links[last]));
         }

@@ -5,15 +5,20 @@ use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use nines_sys::poll::Polling;
 
 use super::member::{self, Whole, cannot_use};
 use super::volumes::Volumes;
-use super::{Device, Filter, line, names, number};
+use super::{Device, Filter, exported, line, names, number};
 use crate::args::conf::Conf;
 use crate::args::stop::{Result, Stop};
 
 /// The default of `devices/pv_min_size`, in KiB. Smaller devices are never looked at.
 const MIN_SIZE: u64 = 2048;
+/// How long an exported disk may be suspended. The command that would resume it scans too, so this has to end.
+const RESUMES: Duration = Duration::from_secs(10);
 /// How deep below /dev links to devices are looked for.
 const ALIAS_DEPTH: usize = 4;
 
@@ -24,7 +29,12 @@ pub fn candidates(conf: &Conf, filter: &Filter) -> Vec<Device> {
     let scan_lvs = conf.flag("devices", "scan_lvs", false);
     let (scanned, wwids, links) = (Scanned::of(conf), member::wwids(conf), OnceCell::new());
     let volumes = if scan_lvs { Volumes::default() } else { Volumes::list() };
-    let usable = listed(&dev_dir, &volumes).into_iter().filter_map(|device| usable(device, &dev_dir, scan_lvs));
+    let exported = exported::paths().iter().filter_map(|path| numbers(path)).collect::<HashSet<_>>();
+    let listed = listed(&dev_dir, |numbers| volumes.has(numbers) && !exported.contains(&numbers));
+    let usable = listed.into_iter().filter_map(|device| {
+        let is_exported = exported.contains(&(device.major, device.minor));
+        usable(device, &dev_dir, scan_lvs, is_exported)
+    });
     let wanted = usable.filter_map(|mut device| {
         let (name, own) = (device.name(), (device.major, device.minor));
         if !filter.surely_accepts(&name) || numbers(&device.path) != Some(own) {
@@ -62,11 +72,11 @@ fn min_size(conf: &Conf) -> u64 {
 ///
 /// /proc/partitions would be cheaper. But it is read a page at a time, and skips a disk if another one goes away
 /// between two pages.
-fn listed(dev_dir: &Path, volumes: &Volumes) -> Vec<Device> {
+fn listed(dev_dir: &Path, is_left_out: impl Fn((u32, u32)) -> bool) -> Vec<Device> {
     let all = Path::new("/sys/dev/block");
     let read = |numbers: String| {
         let (major, minor) = numbers.split_once(':')?;
-        let (major, minor) = Some((major.parse().ok()?, minor.parse().ok()?)).filter(|it| !volumes.has(*it))?;
+        let (major, minor) = Some((major.parse().ok()?, minor.parse().ok()?)).filter(|it| !is_left_out(*it))?;
         let sysfs = Path::new("/sys").join(fs::read_link(all.join(&numbers)).ok()?.strip_prefix("../..").ok()?);
         let remote = transport::Disk::of(&sysfs);
         let name = match &remote {
@@ -111,17 +121,25 @@ fn numbers(path: &Path) -> Option<(u32, u32)> {
 
 /// The device under its usual name, if LVM2 scans its kind. It skips RAM disks, CDs and suspended devices, and skips
 /// logical volumes unless `devices/scan_lvs` is set.
-fn usable(mut device: Device, dev_dir: &Path, scan_lvs: bool) -> Option<Device> {
+///
+/// A volume that this host exports is scanned too. An exported disk is waited for if it is suspended, as while it grows,
+/// because its copies would go stale if it were missing then.
+fn usable(mut device: Device, dev_dir: &Path, scan_lvs: bool, is_exported: bool) -> Option<Device> {
     match device.sysfs.file_name()?.to_str()?.trim_end_matches(|c: char| c.is_ascii_digit()) {
         "ram" | "sr" | "fd" | "zram" => return None,
         "dm-" => {}
         _ => return Some(device),
     }
     // A uuid with a suffix after the two ids names an internal layer, which is never used as a disk.
-    if line(&device.sysfs.join("dm/uuid"))?.strip_prefix("LVM-").is_some_and(|ids| !scan_lvs || ids.len() > 64)
-        || number(&device.sysfs.join("dm/suspended")) == Some(1)
+    if line(&device.sysfs.join("dm/uuid"))?
+        .strip_prefix("LVM-")
+        .is_some_and(|ids| !(scan_lvs || is_exported) || ids.len() > 64)
     {
         return None;
+    }
+    let resume = Polling::new(RESUMES, Duration::from_millis(20));
+    while number(&device.sysfs.join("dm/suspended")) == Some(1) {
+        (is_exported && resume.again()).then_some(())?;
     }
     device.path = dev_dir.join("mapper").join(line(&device.sysfs.join("dm/name"))?);
     Some(device)

@@ -1,6 +1,7 @@
 //! Finds block devices, decides which may be physical volumes, and reads and writes them without any cache.
 
 mod devices_file;
+mod exported;
 mod filter;
 pub mod foreign;
 mod list;
