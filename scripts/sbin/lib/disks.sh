@@ -34,7 +34,7 @@ groups_on() {
         case $held_group in
             '') ;;
             '?') echo 'a volume group that vg-tool cannot list' ;;
-            *) echo "the volume group $held_group ($(vg-tool lvs --nolocking --noheadings -o lv_name "$held_group" | xargs | sed 's/^$/no volumes/'))" ;;
+            *) echo "the volume group $held_group ($(vg-tool lvs --nolocking --noheadings -o lv_name "$held_group" 2>/dev/null | xargs | sed 's/^$/no volumes/'))" ;;
         esac
     done | paste -sd , | sed 's/,/, and /g'
 }
@@ -57,9 +57,11 @@ END
     holds=$(signatures "$disk")
     held=$(groups_on "$disk")
     [ -z "$held" ] || holds=$held
-    [ "$holds" != crypto_LUKS ] || refuse "$1: is encrypted: open it, and name its device in /dev/mapper. To destroy it: wipefs -a $disk"
+    [ "$holds" != crypto_LUKS ] || refuse "$1: is encrypted: open it with cryptsetup, and name its device in /dev/mapper"
     [ -n "$holds" ] || [ "$listed" = "0 $bytes " ] || refuse "$1: has partitions or is in use: see lsblk $disk"
     [ -n "$holds" ] || cmp -s -n 1048576 "$disk" /dev/zero || holds='data of an unknown kind'
+    # The number in /dev/dm-N may be another volume's by the time that this is typed.
+    case $disk in /dev/dm-*) named=$(lsblk -dnrpo NAME "$disk") ;; *) named=$disk ;; esac
     [ -z "$holds" ] ||
-        refuse "$1: holds $holds. ${2:+$2 }To destroy what is on it: wipefs -a $disk && dd if=/dev/zero of=$disk bs=1M count=1"
+        refuse "$1: holds $holds. ${2:+$2 }To destroy what is on it: wipefs -a $named && dd if=/dev/zero of=$named bs=1M count=1"
 }
