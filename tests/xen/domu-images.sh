@@ -10,6 +10,9 @@ mkdir -p files/boot/grub files/EFI/BOOT
 echo 'linux /boot/vmlinuz-6 ro' >files/boot/grub/grub.cfg
 a_disk
 refused 'has no boot loader' --image disk.raw
+echo 'kernel /boot/vmlinuz-6 root=/dev/xvda2' >files/boot/grub/menu.lst
+a_disk
+refused 'menu.lst for pygrub' --image disk.raw
 echo loader >files/EFI/BOOT/BOOTX64.EFI
 a_disk
 [ -e /usr/share/fivenines/OvmfXen.fd ] || refused 'UEFI needs --firmware' --image disk.raw

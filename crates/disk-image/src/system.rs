@@ -23,6 +23,8 @@ const SEED_READERS: [&str; 5] = [
     "/usr/bin/cloud-init",
     "/etc/tiny-cloud.conf",
 ];
+/// The menus of GRUB 1, which pygrub reads and GRUB for PVH does not.
+const OLD_MENUS: [&str; 2] = ["/boot/grub/menu.lst", "/grub/menu.lst"];
 /// With this file cloud-init does nothing. Ubuntu's installer leaves it.
 const SWITCHED_OFF: &str = "/etc/cloud/cloud-init.disabled";
 
@@ -60,6 +62,11 @@ impl System {
         ensure!(Instant::now() < until, "the disk's file systems were not read after {} s", LIMIT.as_secs());
         let needs_uefi = boot.is_none() && find(boot::UEFI_LOADER).is_some();
         ensure!(!needs_uefi, "the machine is described with a BIOS, but its disk boots only with UEFI");
+        ensure!(
+            boot.is_some() || OLD_MENUS.into_iter().find_map(find).is_none(),
+            "the disk has only a menu.lst for pygrub, as from xen-tools: copy it to a volume and enroll its own domain \
+             file, see \"Move in\" in fivenines-guide(7)"
+        );
         let boot = boot.context(
             "the disk has no boot loader in its first sector or at EFI/BOOT/BOOTX64.EFI, and no menu for GRUB",
         )?;
