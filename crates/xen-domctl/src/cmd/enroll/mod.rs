@@ -97,6 +97,13 @@ fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<Exit>
              fivenines(7)"
         ));
     }
+    // The warning above has said that a single host has no mirrors.
+    let awaits_mirrors = |situation: Situation| {
+        situation.is_alone() && situation.domains.get(name).is_some_and(|it| it.value.copies > Some(1))
+    };
+    if cluster.situation().is_ok_and(awaits_mirrors) {
+        return Ok(Exit::Ok);
+    }
     let advice = survey(context, &domain).and_then(|(surveyed, _)| advice::advise(&mut cluster, &domain, &surveyed));
     if let Err(error) = advice {
         log(format_args!("{name}: is enrolled, but nothing can be said about its mirrors: {error:#}"));
