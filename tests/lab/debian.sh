@@ -31,17 +31,8 @@ new_witness guest
 conversion guest
 bond conversion
 END
+. "$top/tests/lib/stock-hosts.sh"
 
-# These hosts run udevd.
-on() { "$LAB" exec ${evidence:+--timeout 20} "$1" env -u DM_DISABLE_UDEV PATH=/usr/local/sbin:/usr/sbin:/usr/bin sh -ec "$2"; }
-# types NODE COMMANDS
-types() {
-    echo "$2" | sed "s/^/$1# /"
-    on "$1" "cd; $2" </dev/null
-}
-# Each look takes seconds from a host.
-between_looks=10
-is_well() { on "$1" 'cluster-stat --check'; }
 answers() { "$LAB" net ping -c 1 -W 5 192.0.2.10; }
 host_of_web() { on node3 'xen-domctl list --cluster --json' | jq -r 'select(.name == "web").host'; }
 # Xen's console takes keys only from a terminal.
@@ -71,46 +62,16 @@ comes_back() {
     all_is_well
 }
 
-# on_all FUNCTION
-on_all() {
-    "$1" node1 &
-    first=$!
-    "$1" node2 &
-    "$1" node3
-    wait $!
-    wait "$first"
-}
-
-# What the README takes for granted: names, a bridge and a blank disk.
-prepares() {
-    has_started "$1"
-    on "$1" "hostnamectl hostname $1
-        for n in 1 2 3; do echo 192.168.100.\$n node\$n; done | sed 's/.* $1/127.0.1.1 $1/' >>/etc/hosts
-        cat >/etc/network/interfaces.d/lab; ifup -a
-        mdadm --quiet --create /dev/md3 --run --force --level 1 --raid-devices 1 --homehost any --name 3 /dev/vdb" <<END
-auto xenbr0
-iface xenbr0 inet static
-    address 192.168.100.${1#node}/24
-    bridge_ports eth0
-    bridge_fd 0
-END
-}
+# The README's blank disk.
+makes_array() { on "$1" 'mdadm --quiet --create /dev/md3 --run --force --level 1 --raid-devices 1 --homehost any --name 3 /dev/vdb'; }
 setup() {
     requires_root
-    system=$("$top/tests/lab/image/extra" system)
-    hosts_up 3 --system "$system" --mem 1536 --disk 3G --disk 2500M
-    cleanup '[ "$status" = 0 ] || for host in node1 node2; do on $host "cluster-stat; journalctl -n 60 || :"; done'
-    "$LAB" net ip address add 192.0.2.254/24 dev public
-    on_all prepares
+    stock_hosts_up "$("$top/tests/lab/image/extra" system)" 2500M
+    on_all makes_array
 }
 
-installs() {
-    tar -C "$tmp/packages" -c . | on "$1" 'tar -C /root -x --no-overwrite-dir'
-    types "$1" "$(readme_block 'apt-get -y install')" >"$tmp/$1.log" 2>&1 || fail "$(cat "$tmp/$1.log")"
-}
 packages() {
-    COMPRESSION=1 "$top/scripts/package" --from "file://$top" --built "$lab_bin" --out "$tmp/packages" >/dev/null 2>&1
-    on_all installs
+    installs_packages
     # A spare PC, for new_witness.
     on node3 sync
     cp --sparse=always "$LAB_DIR/node3/vda.img" "$tmp/spare.img"
@@ -135,12 +96,6 @@ END
     types node1 "$(readme_block 'cluster-setup create' | head -n 1)" 2>&1 | tee "$tmp/again.log"
     grep -q 'Reboot node2' "$tmp/again.log" || fail 'no word of a reboot'
     on node2 'rm /usr/local/sbin/xl; grep -m 1 "multiboot.*xen.* dom0_mem=.*,max:" /boot/grub/grub.cfg'
-}
-
-# Emulated hosts on a busy machine answer late.
-allows_for_emulation() {
-    on node1 'cluster-conf show' | sed '1 { s/config_version="[0-9]*"/config_version="9"/; s|>.*|><totem token="5000"/>| }' |
-        on node1 'cluster-conf update -'
 }
 
 guest() {

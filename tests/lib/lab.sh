@@ -107,6 +107,12 @@ a_cluster() {
     done
 }
 
+# allows_for_emulation: for a cluster that cluster-setup has made. Emulated hosts on a busy machine answer late.
+allows_for_emulation() {
+    on node1 'cluster-conf show' | sed '1 { s/config_version="[0-9]*"/config_version="9"/; s|>.*|><totem token="5000"/>| }' |
+        on node1 'cluster-conf update -'
+}
+
 # a_power_switch: all hosts hang on it. It takes a second.
 a_power_switch() {
     mkfifo "$tmp/ready"

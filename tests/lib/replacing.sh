@@ -36,15 +36,14 @@ programs() {
     printf '%s\n' 'KERNEL=="watchdog0", SYMLINK+="watchdog-xen"' >"$tmp/root/usr/lib/udev/rules.d/60-lab.rules"
     tar -C "$tmp/root" --exclude ./usr/share -cf "$tmp/root.tar" .
     jobs=
-    for host in node1 node2 node3 node4; do installs $host & jobs="$jobs $!"; done
+    for host in $("$LAB" status | cut -f 1); do installs "$host" & jobs="$jobs $!"; done
     for job in $jobs; do wait "$job"; done
     on node3 'ip link set eth1 name unused'
 }
 
 cluster() {
     types 'cluster-setup create --write --transport nvme --network eth1 node1:/dev/vdb node2:/dev/vdb --witness node3'
-    # Emulated hosts on a busy machine answer late.
-    on node1 'cluster-conf show' | sed '1 { s/config_version="[0-9]*"/config_version="9"/; s|>.*|><totem token="5000"/>| }' | on node1 'cluster-conf update -'
+    allows_for_emulation
     on node1 'for name in db resting; do vg-tool lvcreate -qq -y --erase -m 1 -n $name -L 16M vg; mkfs.ext4 -q /dev/vg/$name; done
         vg-tool vgchange -qq -an vg
         printf "%s\n" "name=\"db\"" "kernel=\"/etc/fstab\"" memory=64 "disk=[\"phy:vg/db,xvda,w\"]" >/etc/xen/db.cfg

@@ -13,6 +13,8 @@ from lab_disks import SECTOR, Device, Image, Leg, Section, Span, Unknown, id_of,
 
 CHUNK = 4 << 20
 MIRRORS = "xen/mirrors/"
+# Prints a host's devices whose bytes are not at the start of an image: loop devices, arrays, and exported LUKS devices and volumes.
+STACKED = """awk '$4 ~ /^(loop|md)/ { print "/dev/" $4 }' /proc/partitions; grep -os '/dev/disk/by-id/dm-[^ ]*' /etc/cluster/exports || :"""
 # The ids of the legs in sync, by the id of the group followed by that of the volume.
 Record = dict[str, list[str]]
 
@@ -94,10 +96,14 @@ class Lab:
         """The newest metadata of each."""
         return {id_of(it): it for it in sorted((pv.group for pv in self.pvs if pv.group), key=lambda it: it["seqno"])}
 
+    def lacks_a_disk(self) -> bool:
+        named = {id_of(pv) for group in self.groups().values() for pv in group["physical_volumes"].values()}
+        return bool(named - {pv.id for pv in self.pvs})
+
     def add_devices(self) -> None:
         for host in self.hosts:
-            for name in self.on(host, "awk '$4 ~ /^(loop|md)/ { print $4 }' /proc/partitions").decode().split():
-                if pv := pv_on(Device(host, f"/dev/{name}", self.on)):
+            for path in self.on(host, STACKED).decode().split():
+                if pv := pv_on(Device(host, path, self.on)):
                     self.pvs.append(pv)
 
     def flush(self, legs: list[Leg]) -> None:
@@ -154,7 +160,7 @@ def is_equal(lab: Lab, group: Section, volume: str, record: Record | None, range
 def are_equal(lab: Lab, names: list[str], ranges: dict[str, list[Span]]) -> bool:
     record = lab.record()
     needed = {key[:32] for key, legs in (record or {}).items() if len(legs) > 1}
-    if needed - set(lab.groups()):
+    if needed - set(lab.groups()) or needed and lab.lacks_a_disk():
         lab.add_devices()
     if (lost := needed - set(lab.groups())) and not names:
         raise Unknown(f"legs of the group {min(lost)} count as in sync, and no disk has that group")

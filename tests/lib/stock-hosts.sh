@@ -1,0 +1,53 @@
+# Sourced after lab.sh by the tests on three stock Debian hosts with systemd and Xen, which get our packages.
+# shellcheck shell=sh disable=SC2154,SC2016,SC2034 # variables of the other libraries; commands for the hosts
+
+# These hosts run udevd.
+on() { "$LAB" exec ${evidence:+--timeout 20} "$1" env -u DM_DISABLE_UDEV PATH=/usr/local/sbin:/usr/sbin:/usr/bin sh -ec "$2"; }
+# types NODE COMMANDS
+types() {
+    echo "$2" | sed "s/^/$1# /"
+    on "$1" "cd; $2" </dev/null
+}
+# Each look takes seconds from a host.
+between_looks=10
+is_well() { on "$1" 'cluster-stat --check'; }
+
+# on_all FUNCTION
+on_all() {
+    "$1" node1 &
+    first=$!
+    "$1" node2 &
+    "$1" node3
+    wait $!
+    wait "$first"
+}
+
+# What the README takes for granted: names and a bridge.
+prepares() {
+    has_started "$1"
+    on "$1" "hostnamectl hostname $1
+        for n in 1 2 3; do echo 192.168.100.\$n node\$n; done | sed 's/.* $1/127.0.1.1 $1/' >>/etc/hosts
+        cat >/etc/network/interfaces.d/lab; ifup -a" <<END
+auto xenbr0
+iface xenbr0 inet static
+    address 192.168.100.${1#node}/24
+    bridge_ports eth0
+    bridge_fd 0
+END
+}
+# stock_hosts_up SYSTEM DISK-SIZE
+stock_hosts_up() {
+    hosts_up 3 --system "$1" --mem 1536 --disk 3G --disk "$2"
+    cleanup '[ "$status" = 0 ] || for host in node1 node2; do on $host "cluster-stat; journalctl -n 60 || :"; done'
+    "$LAB" net ip address add 192.0.2.254/24 dev public
+    on_all prepares
+}
+
+installs() {
+    tar -C "$tmp/packages" -c . | on "$1" 'tar -C /root -x --no-overwrite-dir'
+    types "$1" "$(readme_block 'apt-get -y install')" >"$tmp/$1.log" 2>&1 || fail "$(cat "$tmp/$1.log")"
+}
+installs_packages() {
+    COMPRESSION=1 "$top/scripts/package" --from "file://$top" --built "$lab_bin" --out "$tmp/packages" >/dev/null 2>&1
+    on_all installs
+}
