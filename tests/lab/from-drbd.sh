@@ -58,7 +58,9 @@ move_in() {
     allows_for_emulation
     on node1 'vg-tool lvchange -aey vg0/db vg0/thin; blkid -p /dev/vg0/db | grep ext4; mount -r /dev/vg0/thin /mnt; grep kept /mnt/note; umount /mnt'
     equal 'the file system' "$(bytes node1 /dev/vg0/db)" "$(cat "$tmp/bytes")"
-    on node1 'vg-tool vgchange -an vg0'
+    echo '    the way out works from one host too'
+    example fivenines-guide.7 out-group ''
+    on node1 'vgchange -q -ay vg0; blkid -p /dev/vg0/db | grep ext4; vgchange -q -an vg0; vg-tool vgchange -cy vg0'
     ! types 'xen-domctl enroll /etc/xen/db.cfg' || fail 'a disk of DRBD is taken'
     types 'sed -i s,drbd:db,phy:/dev/vg0/db, /etc/xen/db.cfg; xen-domctl enroll /etc/xen/*.cfg'
     await node1 60 'test -e /run/guests/db/data'
