@@ -53,7 +53,8 @@ move_in() {
     plan | grep 'keeps vg0/db from being activated'
     on node1 'rm /etc/lvm/lvmlocal.conf'
     example fivenines-guide.7 drbd ''
-    ! plan | grep 'Before --write' || fail 'something is still in the way'
+    plan >"$tmp/said"
+    ! grep 'Before --write' "$tmp/said" || fail 'something is still in the way'
     example fivenines-guide.7 move-in '/create/!d; s/sdb/vdb/'
     allows_for_emulation
     on node1 'vg-tool lvchange -aey vg0/db vg0/thin; blkid -p /dev/vg0/db | grep ext4; mount -r /dev/vg0/thin /mnt; grep kept /mnt/note; umount /mnt'
