@@ -145,8 +145,7 @@ impl Rounds {
         for (id, Seen { gate, .. }) in gates.iter() {
             let copy = known.copy(id);
             let mut legs = known.mirrors_with(id).flat_map(|stored| &stored.mirror.legs);
-            if copy.is_some_and(|copy| copy.state.is_slow())
-                || legs.any(|leg| leg.copy.id == *id && leg.rests_until.is_some())
+            if copy.is_some_and(|copy| copy.state.is_slow()) || legs.any(|leg| leg.copy.id == *id && leg.rest.is_some())
             {
                 self.paces.dropped(now, id);
             }

@@ -19,7 +19,6 @@ const FASTER: u64 = 20;
 /// Seconds until a slow copy is tried again. The pause doubles each time, at most [`DOUBLINGS`] times.
 const PAUSE: u64 = 120;
 const DOUBLINGS: u32 = 9;
-pub const LONGEST_PAUSE: u64 = PAUSE << DOUBLINGS;
 /// The pause is short again when a copy has not been slow for this long.
 const FORGIVEN: Duration = Duration::from_secs(2 * 86_400);
 

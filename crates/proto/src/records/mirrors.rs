@@ -2,6 +2,8 @@
 //! exclusive lock changes the key: vg-tool whenever it loads a table, and vg-keeper in between. Others only give up a leg
 //! whose disk was replaced or has lost writes.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Map;
 
@@ -36,9 +38,9 @@ pub struct Leg {
     /// This stale leg is slow, or its host is in maintenance. So the leg is not used even if its disk answers.
     #[serde(default)]
     pub rests: bool,
-    /// The leg's resync has held its guest up, so it rests until this time, in seconds since 1970.
+    /// The leg's resync has held its guest up, so it rests from `start` until `end`, in seconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rests_until: Option<u64>,
+    pub rest: Option<Range<u64>>,
     /// Some of the leg's data is on another disk than its bitmap. md flushes only the bitmap's disk before it clears a
     /// bit, so nothing names the writes that the other disk's cache can lose.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -75,7 +77,7 @@ impl Leg {
         self.copy.mark(State::in_sync_if(current), now, why);
         self.rebuild &= !current;
         self.rests &= !current;
-        self.rests_until.take_if(|_| current);
+        self.rest.take_if(|_| current);
         self.copy.lost_cache &= !current;
     }
 }

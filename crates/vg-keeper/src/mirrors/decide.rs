@@ -9,7 +9,6 @@ use replica::host_raid::Health;
 use crate::Gates;
 use crate::decide::Seen;
 use crate::known::Known;
-use crate::pace::LONGEST_PAUSE;
 
 const FAILED: &str = "its disk failed";
 
@@ -179,7 +178,7 @@ impl LegFacts<'_> {
         })?;
         let mut next = self.mirror.clone();
         let leg = &mut next.legs[index];
-        (leg.rests, leg.rests_until) = (true, Some(self.now.saturating_add(pause)));
+        (leg.rests, leg.rest) = (true, Some(self.now..self.now.saturating_add(pause)));
         let why = format!("puts the resync of {} off for {pause} s: {SLOW}", leg.copy.volume);
         Some(Step::Record(next, why))
     }
@@ -204,7 +203,7 @@ impl LegFacts<'_> {
         if leg.copy.state == State::Replaced {
             return Some(REPLACED);
         }
-        if leg.copy.state.is_slow() || leg.rests_until.is_some() {
+        if leg.copy.state.is_slow() || leg.rest.is_some() {
             return Some(SLOW);
         }
         self.known.vacated.contains(&leg.copy.home).then_some("its host is in maintenance")
@@ -305,7 +304,7 @@ impl LegFacts<'_> {
     /// Records the hosts of the legs, and the resync progress of the stale legs.
     fn follow(&self) -> Option<Step> {
         let (mut next, mut why) = (self.mirror.clone(), "notes where its legs are".to_owned());
-        for (Leg { copy, rests, rests_until, .. }, leg) in next.legs.iter_mut().zip(&self.mirror.legs) {
+        for (Leg { copy, rests, rest, .. }, leg) in next.legs.iter_mut().zip(&self.mirror.legs) {
             if let Some(seen) = self.gates.get(&copy.id) {
                 copy.size = seen.gate.size;
                 copy.home = seen.home.clone().unwrap_or_else(|| copy.home.clone());
@@ -318,11 +317,11 @@ impl LegFacts<'_> {
                 copy.end_rest(self.now);
                 why = format!("tries {} again", copy.volume);
             }
-            // A clock that was set back ends the rest too.
-            if rests_until.take_if(|until| !(1..=LONGEST_PAUSE).contains(&until.saturating_sub(self.now))).is_some() {
+            // A clock that was set back ends the rest too, and so does a new host whose clock is behind.
+            if rest.take_if(|rest| !rest.contains(&self.now)).is_some() {
                 why = format!("tries {} again", copy.volume);
             }
-            *rests = self.rests(copy) || rests_until.is_some();
+            *rests = self.rests(copy) || rest.is_some();
             // The kernel shows a stopped resync as finished. The record keeps how far it has come.
             if self.table.has_stopped() {
                 continue;

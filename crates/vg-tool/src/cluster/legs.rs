@@ -330,7 +330,7 @@ pub fn replace(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, homes: &[(String, Stri
     record.choose(&stays, None)?;
     for leg in &mut record.mirror.legs {
         let Some(home) = home(leg) else { continue };
-        (leg.rebuild, leg.rests, leg.rests_until) = (true, false, None);
+        (leg.rebuild, leg.rests, leg.rest) = (true, false, None);
         leg.copy.rebuild_on(home, now());
     }
     record.mirror.log_is_old = true;

@@ -201,7 +201,8 @@ fn a_slow_leg_rests_before_it_is_tried_again() {
 
 #[test]
 fn a_slow_resync_is_put_off() {
-    for state in [State::Stale, State::Incomplete] {
+    // The time is 9: one rest is over, and the other has begun by a clock that was ahead.
+    for (state, rest) in [(State::Stale, 0..9), (State::Incomplete, 10..130)] {
         let mut case = Case::new();
         case.mirror.legs[1].copy.state = state;
         case.set("b", Health::Resyncing(5));
@@ -211,7 +212,7 @@ fn a_slow_resync_is_put_off() {
         case.remove("b");
         assert!(!case.steps().contains(&"Heal".into()));
         assert_eq!((case.mirror.legs[1].copy.state, case.mirror.legs[1].rests), (state, true));
-        case.mirror.legs[1].rests_until = Some(9);
+        case.mirror.legs[1].rest = Some(rest);
         assert_eq!(case.steps(), ["tries b again", "Heal"]);
     }
 }
