@@ -1,6 +1,6 @@
 #!/bin/sh
 # The programs are separate: they share libraries, never each other, and only the protocol crate names the cluster's keys.
-# In vg-tool and xen-domctl no import leads upwards.
+# In vg-tool, vg-keeper and xen-domctl no import leads upwards.
 # shellcheck disable=SC2016 # a line to look for
 . "$(dirname -- "$0")/../lib/base.sh"
 cd "$top"
@@ -32,18 +32,25 @@ done
 equal 'uses of a transport past the seam' \
     "$(grep -rlE 'aoe_driver|proto::aoe|transport::nvme|new\("aoe-' crates/vg-* crates/xen-* crates/replica crates/cluster-dlm)" ''
 
-# vg-tool's folders are floors, from the bottom up. A path that leaves its floor begins with crate.
-floors=
-for floor in args disks cluster devices changes reports commands; do
-    floors=${floors:+$floors|}$floor
-    equal "imports upwards from $floor" "$(find "crates/vg-tool/src/$floor" -name '*.rs' -exec awk -v floors="$floors" '
-        /^ *\/\// { next }
-        { gsub("crate::(" floors ")(::|;)", "") }
-        /crate::|super::super/ || /super::/ && FILENAME ~ /src\/[a-z]+\/mod.rs$/ { print FILENAME ":" FNR }' {} +)" ''
-done
-for file in crates/vg-tool/src/*; do
-    basename "$file" | grep -qxE "lib.rs|main.rs|$floors" || fail "$file is on no floor"
-done
+# has_floors CRATE FLOORS...: its folders are these floors, from the bottom up. A path that leaves its floor begins with crate.
+has_floors() {
+    crate=$1 floors=
+    shift
+    for floor; do
+        floors=${floors:+$floors|}$floor
+        equal "imports upwards from $floor in $crate" "$(find "crates/$crate/src/$floor"* -name '*.rs' -exec awk -v floors="$floors" '
+            /^ *\/\// { next }
+            { gsub("crate::(" floors ")(::|;)", "") }
+            /crate::|super::super/ || /super::/ && FILENAME ~ /src\/[a-z]+\/mod.rs$/ { print FILENAME ":" FNR }' {} +)" ''
+    done
+    for file in "crates/$crate"/src/*; do
+        basename "$file" .rs | grep -qxE "lib|main|$floors" || fail "$file is on no floor"
+    done
+}
+has_floors vg-tool args disks cluster devices changes reports commands
+has_floors vg-keeper log_once decide cluster watch act daemon
+equal "clocks, files, threads and kernel calls in vg-keeper's decisions" \
+    "$(grep -rnE '\b(fs|thread|process|nines_sys)(::|[;,}])|\b(Instant|SystemTime|Client)\b' crates/vg-keeper/src/decide)" ''
 
 # xen-domctl's floors are named in its lib.rs. imports_of MODULES: the files of other modules that use them.
 imports_of() {

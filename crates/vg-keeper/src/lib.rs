@@ -2,73 +2,22 @@
 //! only then does the guest get the error. When the disk is back, vg-keeper has it attached to the guest again, and
 //! records the copy as in sync once the guest has resynced it.
 //!
-//! ```text
-//! look        reads each copy, and its guest's superblock       (a thread for each copy)
-//! decide      gates, copies and records in, steps out           (no clock, disk or cluster)
-//! guest_md    the part of that for a guest's own mirror
-//! keeper      what is remembered from one round to the next     (no clock, disk or cluster)
-//! known       the records, and which domains are on this host   (no clock, disk or cluster)
-//! silence     when nobody waits for a silent disk any longer    (no clock, disk or cluster)
-//! pace        when a copy is too slow, or a driver hangs        (no clock, disk or cluster)
-//! load        the kernel's counters of requests
-//! sectors     writes bad sectors again from another copy        (threads)
-//! flushes     has the copies on a disk overwritten that has lost its cache  (a thread)
-//! kernel_log  the errors that only the kernel's log tells of
-//! stalls      tells the cluster what stands still               (a thread)
-//! disks       keeps remote disks warm, and fails the dead ones     (a thread)
-//! deny        has this host's targets ignore fenced hosts   (a thread)
-//! elsewhere   reloads volumes that other hosts have extended    (a thread)
-//! groups      has vg-tool move data, and update returned disks  (a thread)
-//! orders      runs vg-tool for commands on other hosts          (a thread)
-//! cluster     reads and writes the records through cluster-join
-//! mirrors     the same for the volumes that this host mirrors
-//! revive      gets back a disk that the driver has given up
-//! refusing    keeps the table of a volume until its disks are back
-//! labels      knows these disks from others, and reports those     (threads)
-//! throttle    slows resyncs down while guests write
-//! trouble     logs an error that keeps coming back only once
-//! gates       collects what is known about each gate, for a round
-//! daemon      the loop around them
-//! ```
+//! The folders are floors, from the bottom up: `decide`, `cluster`, `watch`, `act` and `daemon`. None imports a later one.
 #![forbid(unsafe_code)]
 
+mod act;
 mod cluster;
 mod daemon;
 pub mod decide;
-mod deny;
-mod disks;
-mod elsewhere;
-mod events;
-mod flushes;
-mod gates;
-mod groups;
-mod guest_md;
-mod keeper;
-mod kernel_log;
-pub mod known;
-mod labels;
-mod load;
-mod look;
-mod mirrors;
-mod orders;
-mod pace;
-mod refusing;
-mod revive;
-mod sectors;
-pub mod silence;
-mod stalls;
-mod throttle;
-mod trouble;
+mod log_once;
+mod watch;
 
 use std::path::PathBuf;
 
+pub use act::bad_sectors::failed_read;
 use clap::Parser;
-pub use keeper::{Gates, Rounds};
-pub use kernel_log::Failure;
-pub use load::Load;
-pub use mirrors::decide as legs;
 use nines_cli::{Exit, No};
-pub use sectors::failed_read;
+pub use watch::kernel_log::Failure;
 
 /// Keep the copies of this host's domains, and record which ones are current.
 ///
@@ -94,6 +43,6 @@ pub fn main(args: &Args) -> anyhow::Result<Exit> {
     let Some(_keeper) = replica::KeeperLock::take()? else {
         return Err(No("another vg-keeper runs on this host".into()).into());
     };
-    daemon::run(args)?;
+    daemon::run(args.socket.as_deref(), args.ready_fd)?;
     Ok(Exit::Ok)
 }

@@ -8,10 +8,10 @@ use std::time::Duration;
 use md_format::Superblock;
 use nines_proto::records::copies::{Copy, Entry, Record, State};
 use replica::gate::Gate;
-use vg_keeper::decide::{Domain, Seen, Step};
-use vg_keeper::known::Known;
-use vg_keeper::silence::{Silent, is_cut_off};
-use vg_keeper::{Gates, Rounds};
+use vg_keeper::decide::cluster_view::Known;
+use vg_keeper::decide::gates::{Domain, Seen, Step};
+use vg_keeper::decide::rounds::{Gates, Rounds};
+use vg_keeper::decide::silent_disks::{Silent, is_cut_off};
 
 /// With `aoe_deadsecs=8` the driver gives a disk up after this many seconds.
 const DRIVER: u64 = 9;

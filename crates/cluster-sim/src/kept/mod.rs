@@ -64,7 +64,7 @@ pub struct Kept {
     last_read: Option<(Status, Situation)>,
     /// The domains for which the present run of xen-keeper has started a command.
     orders: BTreeSet<String>,
-    vg_keeper: ::vg_keeper::Rounds,
+    vg_keeper: ::vg_keeper::decide::rounds::Rounds,
     /// Domains that vg-keeper has paused.
     paused: BTreeMap<String, bool>,
     /// What vg-keeper last read from each copy, and when.

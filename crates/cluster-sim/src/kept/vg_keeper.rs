@@ -6,9 +6,9 @@ use nines_proto::records::copies::{Entry, Record};
 use nines_proto::records::keys;
 use nines_proto::records::mirrors::Mirror;
 use replica::gate::Gate;
-use vg_keeper::Gates;
-use vg_keeper::decide::{Seen, Step};
-use vg_keeper::known::Known;
+use vg_keeper::decide::cluster_view::Known;
+use vg_keeper::decide::gates::{Seen, Step};
+use vg_keeper::decide::rounds::Gates;
 
 use super::calls::write;
 use super::mirror::Volume;
@@ -46,7 +46,7 @@ impl World {
     pub(super) fn vg_keeper_begins(&mut self, id: u64) {
         if self.faults.crash && self.extra_random.one_in(100) {
             self.trace.note(self.time, || format!("n{id}: vg-keeper starts again"));
-            self.host(id).kept.vg_keeper = vg_keeper::Rounds::default();
+            self.host(id).kept.vg_keeper = vg_keeper::decide::rounds::Rounds::default();
         }
         self.unpark(id);
         self.hold_legs(id);

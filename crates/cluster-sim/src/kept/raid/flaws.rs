@@ -2,7 +2,7 @@
 
 use nines_proto::records::mirrors::Mirror;
 use replica::host_raid::Plan;
-use vg_keeper::Gates;
+use vg_keeper::decide::rounds::Gates;
 
 use super::kernel::{Disk, REGIONS, State};
 use super::{LEGS, VOLUME};

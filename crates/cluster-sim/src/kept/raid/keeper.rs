@@ -1,10 +1,10 @@
-//! Simulates vg-keeper's steps for the host-mirrored volume, in the order of `vg-keeper/src/mirrors/mod.rs`.
+//! Simulates vg-keeper's steps for the host-mirrored volume, in the order of `vg-keeper/src/act/mirrors/mod.rs`.
 
 use nines_proto::ctl::{Outcome, Value};
 use nines_proto::records::copies::SLOW;
 use nines_proto::records::mirrors::{Mirror, Stored};
-use vg_keeper::Gates;
-use vg_keeper::legs::{LegFacts, Step, Table, decide};
+use vg_keeper::decide::legs::{LegFacts, Step, Table, decide};
+use vg_keeper::decide::rounds::Gates;
 
 use super::vg_tool::put;
 use super::{DOMAIN, LEGS, VOLUME};

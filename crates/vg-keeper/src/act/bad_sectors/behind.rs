@@ -1,0 +1,35 @@
+//! The device behind a gate, for threads that outlive a round. Its volume may be deactivated at any time, and the next
+//! activation of any volume then gets the same device number. So the device is opened and identified for each request.
+
+use std::io;
+
+use md_format::Medium;
+use nines_sys::blk::Disk;
+use replica::gate::Gate;
+
+use crate::watch::io_counters::exists;
+
+pub struct Behind<'a>(pub &'a Gate);
+
+impl Behind<'_> {
+    /// Writes past the gate, and makes that durable.
+    pub fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let disk = self.identify(Disk::open(&self.0.device(), true, false)?)?;
+        disk.write(offset, bytes).and_then(|()| disk.sync())
+    }
+
+    /// An open device keeps its number, so the check must come after the opening.
+    fn identify(&self, disk: Disk) -> io::Result<Disk> {
+        if exists(self.0) { Ok(disk) } else { Err(io::ErrorKind::NotFound.into()) }
+    }
+}
+
+impl Medium for Behind<'_> {
+    fn size(&self) -> u64 {
+        self.0.size
+    }
+
+    fn read(&self, offset: u64, length: u64) -> io::Result<Vec<u8>> {
+        self.identify(Disk::open_killable(&self.0.device())?)?.read(offset, length)
+    }
+}

@@ -1,0 +1,52 @@
+//! The idle gate of a volume that has become a mirror while it was in use. After one error of the mirror it would fail all
+//! requests. A medium error passes the gate of its leg, so no rescue sees that coming.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::thread::{self, JoinHandle};
+
+use nines_sys::dm::{By, Control};
+use replica::gate::{Gate, HOLDS};
+
+use super::pass::{is_passing, pass};
+use crate::decide::slow_copies::Load;
+
+/// The passes that are under way, or due, by the id of the gate.
+#[derive(Debug, Default)]
+pub struct IdleGates(BTreeMap<String, Option<JoinHandle<io::Result<()>>>>);
+
+impl IdleGates {
+    /// Has the gates of mirrors with only one copy queue, and gives each request that waits there the mirror's own answer.
+    pub fn tend(&mut self, control: &Control, gates: Vec<Gate>, has_one_copy: impl Fn(&str) -> bool) -> io::Result<()> {
+        let (ended, running): (BTreeMap<_, _>, _) = std::mem::take(&mut self.0)
+            .into_iter()
+            .partition(|(_, it)| it.as_ref().is_none_or(JoinHandle::is_finished));
+        self.0 = running;
+        for gate in gates {
+            if self.0.contains_key(&gate.id) || is_passing(&gate) {
+                continue;
+            }
+            // Only vg-tool ends the queueing again: it may be about to make the volume linear, and the gate a real one.
+            if !gate.holds && has_one_copy(&gate.id) {
+                control.message(By::Uuid(&format!("LVM-{}", gate.id)), HOLDS)?;
+            }
+            if !gate.failed || !gate.has_failed(control) {
+                continue;
+            }
+            if !gate.holds {
+                gate.open(control)?;
+                continue;
+            }
+            // A pass would wait for the requests in the mirror, and keep their leg's rescue out meanwhile.
+            let (id, is_empty) = (gate.id.clone(), Load::behind(&gate).is_none_or(|load| load.under_way == 0));
+            let start =
+                || thread::Builder::new().name("idle".into()).spawn(move || pass(&Control::open()?, &gate, None));
+            self.0.insert(id, is_empty.then(start).transpose()?);
+        }
+        ended.into_values().flatten().try_for_each(|thread| thread.join().unwrap_or(Ok(())))
+    }
+
+    pub fn is_busy(&self) -> bool {
+        !self.0.is_empty()
+    }
+}

@@ -1,0 +1,297 @@
+//! Bad sectors. A gate cannot tell one from a lost disk, so each failure of a disk that still answers is examined.
+//!
+//! ```text
+//! rescue   writes a bad sector again from another copy                 (a thread for each gate)
+//! locate   finds the read that has failed
+//! pass     lets that one read fail, if no copy has its bytes
+//! scan     reads what a resync has stopped at, and recorded sectors    (a thread for each gate)
+//! reported finds those that have passed the gate, in the kernel's log
+//! trace    finds them when the log is too full
+//! idle     keeps such a one from failing other requests, in a volume that was converted
+//! behind   reads and writes past a gate
+//! ```
+
+mod behind;
+mod idle;
+mod locate;
+mod pass;
+mod reported;
+mod rescue;
+mod scan;
+mod trace;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use nines_cli::log;
+use nines_proto::records::copies::Copy;
+use nines_proto::records::unreadable::{MOST_PAGES, Searched, Unreadable};
+use nines_sys::dm::Control;
+use replica::gate::Gate;
+use replica::host_raid::LEGS;
+
+use crate::act::error_table::volume;
+use crate::cluster::Cluster;
+use crate::decide::cluster_view::Known;
+use crate::decide::rounds::Gates;
+use crate::watch::kernel_log::KernelLog;
+use idle::IdleGates;
+pub use pass::finish_earlier;
+use reported::Reported;
+use rescue::{Others, Outcome, Rescue};
+use scan::Scans;
+use trace::Trace;
+pub use trace::failed_read;
+
+/// A rescue that takes longer is called off, so that the guest can go on with another copy.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Recorded sectors are read again after this time, because the guest may have overwritten them.
+const AGAIN: Duration = Duration::from_secs(600);
+/// A copy that needs more than [`MOST_PAGES`] pages written again within this time counts as failed.
+const WORN: Duration = Duration::from_secs(86_400);
+
+#[derive(Debug, Default)]
+pub struct Sectors {
+    /// The rescues that are under way, by the id of the gate.
+    rescues: BTreeMap<String, Running>,
+    pub scans: Scans,
+    idle: IdleGates,
+    kernel: KernelLog,
+    trace: Trace,
+    /// The ranges that the kernel has reported while a scan of their volume ran, by the id of the gate.
+    reported: BTreeMap<String, Vec<Range<u64>>>,
+    /// How many pages of each copy were written again, and since when.
+    mended: BTreeMap<String, (usize, Instant)>,
+    /// For each gate with recorded sectors: these, whether it had another copy, and when they were last read.
+    reread: BTreeMap<String, (Unreadable, bool, Instant)>,
+    /// What the cluster has yet to record, with the id of each gate.
+    unrecorded: Vec<(String, Searched)>,
+}
+
+#[derive(Debug)]
+struct Running {
+    thread: JoinHandle<io::Result<Outcome>>,
+    began: Instant,
+    is_called_off: Arc<AtomicBool>,
+    /// The gates that count as failed because of this one.
+    above: Vec<String>,
+}
+
+impl Sectors {
+    /// Has the kernel trace failed reads from now on.
+    pub fn begin_trace(&mut self) {
+        match Trace::begin() {
+            Ok(trace) => self.trace = trace,
+            Err(error) => {
+                log(format_args!("cannot trace failed reads, so only the kernel's log tells of them: {error}"));
+            }
+        }
+    }
+
+    /// Begins to examine a gate that has failed. `suspects` are the ranges of bytes to read, if they are known.
+    pub fn rescue(
+        &mut self,
+        control: &Control,
+        (known, gates): (&Known, &Gates),
+        gate: &Gate,
+        suspects: Option<Vec<Range<u64>>>,
+    ) -> io::Result<()> {
+        if self.rescues.contains_key(&gate.id) {
+            return Ok(());
+        }
+        let (others, above) = (others(known, gates, &gate.id), gate.above());
+        self.mended.retain(|_, (_, since)| since.elapsed() < WORN);
+        if others != Others::None && self.mended.get(&gate.id).is_some_and(|(pages, _)| *pages >= MOST_PAGES) {
+            return gate.open(control);
+        }
+        let idle = Gate::idle(control)?.into_iter().find(|idle| above.contains(&idle.id));
+        let is_called_off = Arc::<AtomicBool>::default();
+        let rescue = Rescue { gate: gate.clone(), others, suspects, idle, is_called_off: Arc::clone(&is_called_off) };
+        let thread = thread::Builder::new().name("rescue".into()).spawn(move || rescue.run())?;
+        self.rescues.insert(gate.id.clone(), Running { thread, began: Instant::now(), is_called_off, above });
+        Ok(())
+    }
+
+    /// Reads the places at which the kernel has reported a bad sector of a last copy, so that they are recorded.
+    pub fn follow_kernel(&mut self, control: &Control, known: &Known, gates: &Gates) -> io::Result<()> {
+        let mut news = Vec::from_iter(self.kernel.news().iter().filter_map(|line| Reported::of(line)));
+        news.extend(self.trace.news().into_iter().map(Reported::on_any_disk));
+        let mut earlier = std::mem::take(&mut self.reported);
+        let has_any = !news.is_empty() || !earlier.is_empty();
+        for (id, seen) in gates.iter().filter(|(id, _)| has_any && others(known, gates, id) == Others::None) {
+            // These reads are reported too.
+            let found = self.unrecorded.iter().filter(|(of, _)| of == id).map(|(_, searched)| &searched.pages);
+            let found = Vec::from_iter(found.chain(known.unreadable.get(volume_id(id)).map(|it| &it.pages)).flatten());
+            let ranges = news.iter().filter_map(|reported| reported.behind(control, &seen.gate));
+            let ranges = ranges.chain(earlier.remove(id).unwrap_or_default());
+            let mut ranges = Vec::from_iter(ranges.filter(|range| !found.iter().any(|page| range.contains(page))));
+            ranges.sort_by_key(|range| range.start);
+            ranges.dedup();
+            ranges.truncate(MOST_PAGES);
+            if ranges.is_empty() || found.len() >= MOST_PAGES || seen.gate.failed || self.scans.has_given_up(id) {
+                continue;
+            }
+            if self.scans.has(id) {
+                self.reported.insert(id.clone(), ranges);
+            } else {
+                self.scans.start(&seen.gate, ranges)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// See [`IdleGates::tend`].
+    pub fn tend_idle(&mut self, control: &Control, known: &Known, has_mirrors: bool) -> io::Result<()> {
+        let has_one_copy = |id: &str| {
+            let legs = known.mirrors.iter().filter(|stored| stored.id == id).flat_map(|stored| &stored.mirror.legs);
+            legs.filter(|leg| leg.copy.is_in_sync()).count() == 1
+        };
+        self.idle.tend(control, if has_mirrors { Gate::idle(control)? } else { Vec::new() }, has_one_copy)
+    }
+
+    /// Whether a rescue opens and closes this gate now. It counts as closed meanwhile.
+    pub fn has_gate(&self, id: &str) -> bool {
+        self.rescues.contains_key(id)
+    }
+
+    /// Whether it is still open whether the disk behind this gate has failed.
+    pub fn is_undecided(&self, id: &str) -> bool {
+        let mut rescues = self.rescues.iter().filter(|(_, rescue)| !rescue.is_called_off.load(Relaxed));
+        rescues.any(|(own, rescue)| own == id || rescue.above.iter().any(|above| above == id))
+    }
+
+    pub fn is_busy(&self) -> bool {
+        !self.rescues.is_empty() || !self.unrecorded.is_empty() || self.idle.is_busy()
+    }
+
+    /// Calls off the rescues that take too long, and those whose gates `must_stay_closed`.
+    pub fn call_off(&self, must_stay_closed: impl Fn(&str) -> bool) {
+        let due = self.rescues.iter().filter(|(id, rescue)| rescue.began.elapsed() >= PATIENCE || must_stay_closed(id));
+        due.for_each(|(_, rescue)| rescue.is_called_off.store(true, Relaxed));
+    }
+
+    /// Fails a copy. Its rescue is called off first, which would otherwise open the gate again.
+    pub fn fail(&self, control: &Control, gate: &Gate) -> io::Result<()> {
+        self.call_off(|id| id == gate.id);
+        gate.fail(control)
+    }
+
+    /// Calls all rescues off, and waits for those that let a read fail. Their gates do not queue meanwhile.
+    pub fn end(&self) {
+        self.call_off(|_| true);
+        if !self.rescues.is_empty() || self.idle.is_busy() {
+            thread::sleep(pass::MOMENT);
+            rescue::wait_until(PATIENCE, pass::is_finished);
+        }
+    }
+
+    /// Logs the results of the threads that have ended. Returns the ids of the gates whose disks have not failed after all.
+    pub fn collect(&mut self, control: &Control) -> Vec<String> {
+        self.unrecorded.extend(self.scans.collect());
+        let ended: Vec<_> =
+            self.rescues.iter().filter(|(_, it)| it.thread.is_finished()).map(|it| it.0.clone()).collect();
+        let mut sound = Vec::new();
+        for (id, Running { thread, above, .. }) in ended.iter().filter_map(|id| self.rescues.remove_entry(id)) {
+            let name = volume(control, &format!("LVM-{id}")).unwrap_or_else(|| id.clone());
+            let Outcome { searched, mended, is_explained } = match thread.join() {
+                Ok(Ok(outcome)) => outcome,
+                Ok(Err(error)) if error.kind() != io::ErrorKind::Interrupted => {
+                    log(format_args!("{name}: {error}"));
+                    continue;
+                }
+                Ok(Err(_)) | Err(_) => continue,
+            };
+            for page in &mended {
+                log(format_args!("{name}: had a bad sector at byte {page}, which is written again from another copy"));
+                self.mended.entry(id.clone()).or_insert_with(|| (0, Instant::now())).0 += 1;
+            }
+            if let Some(page) = searched.pages.first() {
+                log(format_args!("{name}: has a bad sector at byte {page}, and no copy in sync has its data"));
+            }
+            if is_explained {
+                sound.extend(above.into_iter().chain([id.clone()]));
+            }
+            // Without quorum a guest may meet the same sector again and again.
+            if !searched.ranges.is_empty() && !self.unrecorded.contains(&(id.clone(), searched.clone())) {
+                self.unrecorded.push((id, searched));
+            }
+        }
+        sound
+    }
+
+    /// Writes what was found to the cluster. Returns whether anything was written.
+    pub fn record(&mut self, control: &Control, cluster: &mut Cluster) -> bool {
+        let before = self.unrecorded.len();
+        while let Some((id, searched)) = self.unrecorded.first() {
+            let name = volume(control, &format!("LVM-{id}"));
+            match name.map_or(Ok(false), |name| cluster.unreadable((volume_id(id), &name), searched)) {
+                // vg-tool may have written these pages since they were read, and taken them out of the record.
+                Ok(true) => drop(self.reread.remove(id)),
+                Ok(false) => {}
+                Err(_) => break,
+            }
+            self.unrecorded.remove(0);
+        }
+        self.unrecorded.len() < before
+    }
+
+    /// Reads the recorded sectors of this host's volumes again when that is due, and mends them if another copy can.
+    /// `known` must be fresh: once a domain's lock is offered, another host may write to its volumes.
+    pub fn reread(&mut self, control: &Control, known: &Known, gates: &Gates) -> io::Result<()> {
+        self.reread.retain(|id, _| gates.contains_key(id) && known.unreadable.contains_key(volume_id(id)));
+        if !known.leaving.is_empty() {
+            return Ok(());
+        }
+        // An origin has a second gate below its own. The lower one has the extents.
+        let is_lowest = |id: &String| !gates.contains_key(&format!("{id}{LEGS}"));
+        for (id, seen) in gates.iter().filter(|(id, seen)| is_lowest(id) && seen.gate.holds && !seen.gate.failed) {
+            let Some(record) = known.unreadable.get(volume_id(id)) else { continue };
+            let has_other = matches!(others(known, gates, id), Others::Legs(_) | Others::Halves(_));
+            let is_fresh = |(former, had_other, read): &(Unreadable, bool, Instant)| {
+                former == record && *had_other == has_other && read.elapsed() < AGAIN
+            };
+            // A search that is under way may cover other places, or have read these before they were written.
+            if self.reread.get(id).is_some_and(is_fresh) || self.scans.has(id) || self.has_gate(id) {
+                continue;
+            }
+            self.reread.insert(id.clone(), (record.clone(), has_other, Instant::now()));
+            if has_other {
+                self.rescue(control, (known, gates), &seen.gate, Some(record.ranges()))?;
+            } else {
+                self.scans.start(&seen.gate, record.ranges())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The id of the volume that a gate belongs to. The gates below a snapshot or a pool have a suffix.
+fn volume_id(gate: &str) -> &str {
+    gate.split('-').next().unwrap_or(gate)
+}
+
+/// The other copies in sync of the data behind the gate `id`.
+fn others(known: &Known, gates: &Gates, id: &str) -> Others {
+    let id = id.strip_suffix(LEGS).unwrap_or(id);
+    let gate = |copy: &Copy| gates.get(&copy.id).filter(|seen| seen.gate.holds);
+    if let Some(stored) = known.mirrors_with(id).next() {
+        let leg = stored.mirror.legs.iter().find(|leg| leg.parts().any(|part| part == id));
+        let others = leg.into_iter().flat_map(|leg| known.partners(&leg.copy.id));
+        return match (leg, others.filter_map(|copy| Some(gate(copy)?.gate.clone())).collect::<Vec<_>>()) {
+            (Some(_), others) if others.is_empty() => Others::None,
+            (Some(leg), others) if leg.copy.id == id => Others::Legs(others),
+            _ => Others::Spare,
+        };
+    }
+    let halves = known.partners(id).filter_map(gate);
+    // Where md lists bad blocks, a half can be read but does not have the guest's data.
+    let whole = halves.filter(|seen| seen.superblock.as_ref().is_some_and(|it| !it.lacks_data()));
+    Some(whole.map(|seen| seen.gate.clone()).collect::<Vec<_>>())
+        .filter(|it| !it.is_empty())
+        .map_or(Others::None, Others::Halves)
+}

@@ -1,0 +1,80 @@
+//! The bad sectors that disks report as such. A medium error passes every gate (Linux, `blk_path_error`). A mirror then
+//! mends the sector itself, but for a last copy the guest gets the error, and only the kernel's log and its trace tell.
+
+use std::fs;
+use std::ops::Range;
+use std::path::Path;
+
+use nines_sys::dm::{By, Control, Target};
+use replica::gate::{BEHIND, Gate};
+
+use crate::watch::kernel_log::{Failure, Request};
+
+/// The log names only the first sector of a request, which has at most this many bytes.
+const REQUEST: u64 = 4 << 20;
+
+/// A read that has failed.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Reported {
+    /// The whole disk's name in sysfs. `None`: it may be any disk. To read a sound one there costs little.
+    disk: Option<String>,
+    sector: u64,
+}
+
+impl Reported {
+    /// The read that this line of the kernel's log tells of, if its error has passed the gates.
+    pub fn of(line: &str) -> Option<Self> {
+        match Failure::parse(line)? {
+            Failure { device, request: Request::Read(sector), passes: true } => {
+                Some(Self { disk: Some(device), sector })
+            }
+            _ => None,
+        }
+    }
+
+    pub const fn on_any_disk(sector: u64) -> Self {
+        Self { disk: None, sector }
+    }
+
+    /// The bytes of the gate's volume in which the bad sector lies. `None`: it is not in a linear part of that volume.
+    pub(super) fn behind(&self, control: &Control, gate: &Gate) -> Option<Range<u64>> {
+        let table = control.table(By::Uuid(&format!("LVM-{}{BEHIND}", gate.id)), false).ok()?;
+        let within = |Target { start, length, params, .. }: &Target| {
+            let mut words = params.split(' ');
+            let sector = self.on(&Path::new("/sys/dev/block").join(words.next()?))?;
+            Some(start + sector.checked_sub(words.next()?.parse().ok()?).filter(|sector| sector < length)?)
+        };
+        table.iter().find_map(within).map(|sector| sector * 512..sector * 512 + REQUEST)
+    }
+
+    /// The number of the sector on the device with this folder in sysfs: the disk, a partition, or an md mirror of these.
+    fn on(&self, folder: &Path) -> Option<u64> {
+        let number = |file: &Path| fs::read_to_string(file).ok()?.trim().parse().ok();
+        let folder = fs::canonicalize(folder).ok()?;
+        if let Some(start) = number(&folder.join("start")) {
+            return self.on(folder.parent()?)?.checked_sub(start);
+        }
+        let member = |member: &Path| self.on(&member.join("block"))?.checked_sub(number(&member.join("offset"))?);
+        let in_array = || transport::folder::entries(folder.join("md")).find_map(|entry| member(&entry));
+        in_array().or_else(|| self.disk.as_ref().is_none_or(|disk| folder.ends_with(disk)).then_some(self.sector))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sector_is_followed_through_a_partition_and_a_mirror() {
+        let root = tempfile::tempdir().unwrap();
+        let path = |name: &str| root.path().join(name);
+        for (folder, file, text) in [("sda/sda3", "start", "1000\n"), ("md3/md/dev-sda3", "offset", "200\n")] {
+            fs::create_dir_all(path(folder)).unwrap();
+            fs::write(path(folder).join(file), text).unwrap();
+        }
+        std::os::unix::fs::symlink(path("sda/sda3"), path("md3/md/dev-sda3/block")).unwrap();
+        let on_array = |disk: &str, sector| Reported { disk: Some(disk.into()), sector }.on(&path("md3"));
+        assert_eq!([on_array("sda", 1234), on_array("sda", 1100), on_array("sdb", 1234)], [Some(34), None, None]);
+        assert_eq!(Reported::on_any_disk(1234).on(&path("md3")), Some(34));
+    }
+}

@@ -1,0 +1,150 @@
+//! Watches the remote disks that domains use or may need, and fails a disk when [`Silent::is_dead`] says so.
+//!
+//! This has its own thread, because the main loop may block for seconds on xl or on a quorum read.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use nines_cli::log;
+use nines_proto::ctl::{Client, ClientError};
+use nines_proto::records::BACKUP_SNAPSHOT;
+use nines_proto::records::keys;
+use nines_sys::dm::{By, Control};
+use replica::gate::BEHIND;
+use transport::{Disk, Watch, folder};
+
+use crate::act::reconnect::{holders, is_shielded};
+use crate::decide::cluster_view::Known;
+use crate::decide::silent_disks::Silent;
+use crate::log_once::Trouble;
+
+/// Time between two looks at the disks. The kernel sends no event when a request is late.
+const LOOK: Duration = Duration::from_millis(250);
+/// Time between two searches for new disks.
+const SEARCH: Duration = Duration::from_secs(3);
+
+/// Starts the thread. It ends with the process.
+///
+/// # Errors
+/// The system allows no more threads.
+pub fn start(socket: Option<PathBuf>) -> io::Result<Targets> {
+    let targets = Targets::default();
+    let mut disks = Disks { socket, disks: BTreeMap::new(), targets: targets.clone(), trouble: Trouble::default() };
+    thread::Builder::new().name("disks".into()).spawn(move || disks.run())?;
+    Ok(targets)
+}
+
+/// The owner and the folder of each remote disk, by its name. They are kept here because a failed disk is removed.
+#[derive(Clone, Default)]
+pub struct Targets(Arc<Mutex<BTreeMap<String, (String, PathBuf)>>>);
+
+impl Targets {
+    fn note(&self, disks: &[Disk]) {
+        let owned = disks.iter().filter_map(|disk| Some((disk.name.clone(), (disk.owner()?, disk.folder.clone()))));
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(owned);
+    }
+
+    /// The owner of each disk, and whether the disk is up.
+    pub fn states(&self) -> Vec<(String, bool)> {
+        let disks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        disks.values().map(|(owner, disk)| (owner.clone(), !folder::is_down(&folder::present(disk)))).collect()
+    }
+}
+
+struct Disks {
+    socket: Option<PathBuf>,
+    /// The watched disks, by name, such as `e0.1`.
+    disks: BTreeMap<String, (Disk, Box<dyn Watch>)>,
+    targets: Targets,
+    trouble: Trouble,
+}
+
+impl Disks {
+    fn run(&mut self) {
+        loop {
+            self.search();
+            let next = Instant::now() + SEARCH;
+            while Instant::now() < next {
+                thread::sleep(if self.disks.is_empty() { SEARCH } else { LOOK });
+                self.fail_dead();
+            }
+        }
+    }
+
+    /// Begins to watch the disks behind gates, and all disks that the cluster's hosts export. Even a host without
+    /// domains must know when those fail, because it may have to start domains in a failover.
+    fn search(&mut self) {
+        if self.disks.values().any(|(disk, _)| disk.is_down()) {
+            transport::discover();
+        }
+        let mut new = Disk::all();
+        new.retain(|disk| folder::present(&disk.folder) == disk.folder);
+        self.targets.note(&new);
+        new.retain(|disk| !self.disks.get_mut(&disk.name).is_some_and(|(_, watch)| watch.covers(disk)));
+        if new.is_empty() {
+            return;
+        }
+        let known = self.hosts().unwrap_or_default();
+        let is_known = |disk: &Disk| disk.owner().is_some_and(|owner| known.owners.contains_key(&owner));
+        let has_gate = |disk: &Disk| users(disk).iter().any(|uuid| uuid.ends_with(BEHIND));
+        for disk in new.into_iter().filter(|disk| is_known(disk) || has_gate(disk)) {
+            match disk.watch() {
+                Ok(watch) => drop(self.disks.insert(disk.name.clone(), (disk, watch))),
+                Err(error) => self.trouble.report("", &format!("{error}: a lost host may stop guests for 15 seconds")),
+            }
+        }
+    }
+
+    fn fail_dead(&mut self) {
+        let silence = |(disk, watch): &mut (Disk, Box<dyn Watch>)| {
+            Some((Silent { time: watch.silence()?, owner: disk.owner()?, is_exposed: is_exposed(disk) }, disk.clone()))
+        };
+        let silent: Vec<_> = self.disks.values_mut().filter_map(silence).collect();
+        if silent.is_empty() {
+            return;
+        }
+        // Ignore the error: the main loop already logs when cluster-join does not answer.
+        let Ok(known) = self.hosts() else { return };
+        let dead: Vec<_> = silent.iter().filter(|(silent, _)| silent.is_dead(&known)).map(|(_, disk)| disk).collect();
+        if dead.is_empty() {
+            return;
+        }
+        let names = Vec::from_iter(dead.iter().map(|disk| disk.name.as_str())).join(" ");
+        match transport::fail(&dead) {
+            Ok(()) => {
+                self.trouble = Trouble::default();
+                log(format_args!("{names}: given up, because its host is lost"));
+            }
+            Err(error) => self.trouble.report("", &format!("{names}: not given up yet: {error}")),
+        }
+    }
+
+    fn hosts(&self) -> Result<Known, ClientError> {
+        let mut client = Client::connect(self.socket.as_deref())?;
+        let status = client.status()?;
+        let (_, reports) = client.keys(&keys::host(""), true)?;
+        Ok(Known::read(&status, &reports, &[]).0)
+    }
+}
+
+fn users(disk: &Disk) -> Vec<String> {
+    holders(&disk.folder).unwrap_or_default()
+}
+
+/// Whether something uses the disk without a gate, and so would get I/O errors if the disk were failed.
+fn is_exposed(disk: &Disk) -> bool {
+    let users = users(disk);
+    if users.is_empty() {
+        return disk.is_in_use();
+    }
+    !Control::open()
+        .is_ok_and(|control| users.iter().all(|uuid| is_shielded(&control, uuid) || is_of_backup(&control, uuid)))
+}
+
+/// Errors of this device cost only a backup's snapshot (Linux, `drivers/md/dm-snap.c`, `pending_complete`).
+fn is_of_backup(control: &Control, uuid: &str) -> bool {
+    matches!(control.status(By::Uuid(uuid)), Ok(Some(device)) if device.name.ends_with(&format!("{BACKUP_SNAPSHOT}-cow")))
+}

@@ -1,0 +1,104 @@
+//! Makes this host's targets ignore a fenced host until it rejoins. The fenced host's last writes may still be
+//! queued in a target or in the network, and a host that was wrongly confirmed as off would keep writing. A cluster key
+//! (see [`nines_proto::records::denials`]) tells the other hosts when the denial is in force.
+//!
+//! Only exports with volumes of domains are denied, because the fenced host may need other exports to boot.
+
+mod targets;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use nines_proto::ctl::{Client, ClientError};
+use nines_proto::records::copies;
+use nines_proto::records::copies::Entry;
+use nines_proto::records::denials::{self, Denials};
+use nines_proto::records::keys;
+use transport::target::Target;
+
+use crate::cluster::keep_following;
+use crate::decide::cluster_view::Known;
+use crate::log_once::Trouble;
+use targets::{Targets, Wanted};
+
+/// Time between two checks of the targets if no member changes. A target that restarts may have lost its denials.
+const CHECK: Duration = Duration::from_secs(15);
+/// Time between two tries while a target or cluster-join does not answer, or there is no majority.
+const AGAIN: Duration = Duration::from_secs(1);
+
+/// Starts the thread. It ends with the process.
+///
+/// # Errors
+/// The system allows no more threads.
+pub fn start(socket: Option<PathBuf>) -> io::Result<()> {
+    let mut denier = Denier { socket, targets: Targets::read(), trouble: Trouble::default() };
+    keep_following("deny", AGAIN, move || denier.follow())
+}
+
+struct Denier {
+    socket: Option<PathBuf>,
+    targets: Targets,
+    trouble: Trouble,
+}
+
+impl Denier {
+    /// Follows the cluster's audit log, and updates the targets after a fencing or join. Returns only with an error.
+    fn follow(&mut self) -> Result<(), ClientError> {
+        let mut client = Client::connect(self.socket.as_deref())?;
+        let (mut record, mut done, mut next) = (0, None, Instant::now());
+        loop {
+            let status = client.status()?;
+            // Without a majority, a host that looks fenced may have joined again.
+            if !status.quorate {
+                done = None;
+            } else if done != Some(denials::due(&status)) || Instant::now() >= next {
+                (done, next) = (self.check()?, Instant::now() + CHECK);
+            }
+            let wait = if done.is_some() { next.saturating_duration_since(Instant::now()) } else { AGAIN };
+            match client.log(record, true, Some(wait)) {
+                Ok(records) => record = records.last().map_or(record, |last| last.number),
+                Err(ClientError::Slow { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Updates the targets and the key. Returns the denied hosts, or `None` if a target has not answered.
+    fn check(&mut self) -> Result<Option<BTreeMap<String, u64>>, ClientError> {
+        let mut client = Client::connect(self.socket.as_deref())?;
+        // This is a quorum read, so the status that is read next is up to date too.
+        let (_, entries) = client.keys(keys::DENIALS, false)?;
+        let status = client.status()?;
+        let (key, due) = (keys::denials(&status.node), denials::due(&status));
+        let entry = entries.iter().find(|entry| entry.key == key);
+        let all = Target::all().unwrap_or_default();
+        if all.is_empty() && entry.is_none() {
+            return Ok(Some(due));
+        }
+        let former: Option<Denials> = entry.and_then(|entry| serde_json::from_str(&entry.value).ok());
+        let mut next = former.clone().unwrap_or_default();
+        let mut wanted = Wanted { is_new: next.hosts != due || next.only.is_some(), ..Wanted::default() };
+        if !due.is_empty() {
+            let (_, entries) = client.keys(keys::XEN, true)?;
+            wanted.hosts = Known::read(&status, &entries, &[]).0.owners;
+            wanted.hosts.retain(|_, host| due.contains_key(host));
+            let exports = |entry: Entry| -> BTreeSet<_> {
+                entry.record.places().flat_map(|(_, _, exports)| exports).cloned().collect()
+            };
+            wanted.exports = copies::with_legs(&entries).0.into_iter().flat_map(exports).collect();
+        }
+        let (done, trouble) = self.targets.adjust(&all, &wanted);
+        let trouble = trouble.join("; ");
+        if wanted.is_new {
+            // If a disk hangs, publish the exports that are done, so that domains can start on this host's other disks.
+            (next.hosts, next.only) = (due.clone(), (!trouble.is_empty()).then_some(done));
+        }
+        self.trouble.report("", &trouble);
+        if former.as_ref() != Some(&next) {
+            client.replace(&key, serde_json::to_string(&next).ok(), entry.map_or(0, |entry| entry.revision))?;
+        }
+        Ok(trouble.is_empty().then_some(due))
+    }
+}

@@ -1,0 +1,53 @@
+//! Reloads the tables of volumes that are active here, when vg-tool has extended them on another host.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use nines_cli::clean;
+use nines_proto::ctl::{Client, ClientError, LockState};
+use nines_proto::records::keys;
+
+use crate::act::vg_tool::refresh;
+use crate::cluster::keep_following;
+use crate::log_once::Trouble;
+
+/// Time between two tries while cluster-join does not answer, there is no majority, or vg-tool fails.
+const AGAIN: Duration = Duration::from_secs(3);
+
+/// Starts the thread. It ends with the process.
+///
+/// # Errors
+/// The system allows no more threads.
+pub fn start(socket: Option<PathBuf>) -> io::Result<()> {
+    let mut trouble = Trouble::default();
+    keep_following("grown-volumes", AGAIN, move || follow(socket.as_deref(), &mut trouble))
+}
+
+/// Reloads each volume that a cluster key reports as extended, until an error occurs. `trouble` is the last one logged.
+fn follow(socket: Option<&Path>, trouble: &mut Trouble) -> Result<(), ClientError> {
+    let mut client = Client::connect(socket)?;
+    let node = client.status()?.node;
+    let prefix = keys::grown(&node);
+    loop {
+        let (revision, entries) = client.keys(&prefix, false)?;
+        let mut failures = Vec::new();
+        for entry in entries {
+            let is_lock = |lock: &LockState| entry.key.strip_prefix(&prefix) == Some(&lock.resource);
+            let mut holders = client.locks()?.into_iter().filter(is_lock).flat_map(|lock| lock.granted);
+            // Only a volume that is active here needs a reload. Any other gets the new size when it is activated.
+            if holders.any(|holder| holder.node == node)
+                && let Err(why) = refresh(&[format!("/dev/{}", entry.value)], false).1
+            {
+                failures.push(format!("{}: has grown, and does not get its new table: {why}", clean(&entry.value)));
+                continue;
+            }
+            client.replace(&entry.key, None, entry.revision)?;
+        }
+        trouble.report("", &failures.join("; "));
+        if !failures.is_empty() {
+            return Ok(());
+        }
+        client.watch(&prefix, revision, None)?;
+    }
+}

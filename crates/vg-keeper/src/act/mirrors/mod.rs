@@ -1,0 +1,208 @@
+//! Does what [`decide`] says about the volumes that this host mirrors (see `replica::host_raid`).
+
+mod alone;
+mod refresh;
+
+use std::collections::BTreeMap;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use nines_cli::{log, now};
+use nines_sys::dm::Control;
+use replica::host_raid::{Health, RESYNCS, Top};
+
+use crate::act::bad_sectors::Sectors;
+use crate::cluster::Cluster;
+use crate::decide::cluster_view::View;
+use crate::decide::legs::{LegFacts, Step, decide};
+use crate::decide::rounds::{Gates, Rounds};
+use crate::decide::slow_copies::Load;
+use crate::watch::mirror_tables::{Device, Volumes};
+pub use refresh::Refreshes;
+
+/// How long a leg must look in sync before that is recorded.
+const STEADY: Duration = Duration::from_millis(900);
+/// How long a volume may be suspended before vg-keeper assumes that vg-tool was killed.
+const SUSPENDED: Duration = Duration::from_secs(3);
+/// How long writes may wait for vg-tool after a leg or log was failed. Then vg-keeper reloads the table itself.
+const HELD: Duration = Duration::from_secs(10);
+/// No batch of short resyncs begins while this many run, because each queues its requests in front of the guests'.
+const ALL_RESYNCS: usize = 2 * RESYNCS;
+
+#[derive(Debug, Default)]
+pub struct Mirrors {
+    /// For each volume's id: the revision of its record, the step that is due, and since when the step has been due.
+    due: BTreeMap<String, (u64, Step, Instant)>,
+    /// The threads of [`alone::go_on`], by the id of the volume.
+    swaps: BTreeMap<String, JoinHandle<()>>,
+    /// No turn for a long resync was free at the last look.
+    is_full: bool,
+}
+
+/// Blocks the I/O of each volume from which the kernel has dropped a leg, until the loss is recorded.
+pub fn hold(control: &Control, keeper: &mut Rounds, gates: &Gates, devices: &[Device]) {
+    for id in keeper.hold(devices.iter().map(|device| (device.id.as_str(), &device.table)), gates) {
+        let path = devices.iter().find(|device| device.table.parts.contains_key(&id)).map_or(&id, |it| &it.path);
+        match gates[&id].gate.close(control) {
+            Ok(()) => log(format_args!("{path}: stands still until the loss of a leg is recorded")),
+            Err(error) => log(format_args!("gate of {id}: {error}")),
+        }
+    }
+}
+
+fn running_resyncs(devices: &[Device]) -> usize {
+    devices.iter().filter(|device| device.table.is_resyncing() && !device.table.has_stopped()).count()
+}
+
+/// How many more long resyncs this host may begin. vg-tool keeps to that too, and only it knows whether a resync by the
+/// bitmap is long.
+fn free_turns(devices: &[Device]) -> usize {
+    RESYNCS.saturating_sub(running_resyncs(devices))
+}
+
+/// The step for each volume that has a part on this host, with the volume's index in `known.mirrors`, and whether it is
+/// known to begin a long resync.
+fn steps<'a>(
+    devices: &'a [Device],
+    view: &View,
+    gates: &Gates,
+    refreshes: &Refreshes,
+) -> Vec<(usize, &'a Device, Step, bool)> {
+    let known = &view.known;
+    let indexes: BTreeMap<_, _> = known.mirrors.iter().enumerate().map(|(index, stored)| (&stored.id, index)).collect();
+    let running = running_resyncs(devices);
+    let step = |device: &'a Device| {
+        let index = *indexes.get(&device.id)?;
+        let mirror = Some(&known.mirrors[index].mirror).filter(|it| it.parts().any(|id| gates.contains_key(id)))?;
+        let facts = LegFacts { mirror, gates, table: &device.table, known, now: now() };
+        let is_long = facts.needs_full_resync() || refreshes.waits_for_turn(&device.path);
+        match decide(&facts, view.quorate)? {
+            // The guest runs, and the new table only frees devices. That waits for a failover, which needs the same lock.
+            Step::Reload if facts.goes_on_degraded() => {
+                (!known.awaits_starts || !facts.has_just_lost_host()).then_some((index, device, Step::Heal, false))
+            }
+            Step::Heal if running >= if is_long { RESYNCS } else { ALL_RESYNCS } => None,
+            step => Some((index, device, step, is_long)),
+        }
+    };
+    devices.iter().filter_map(step).collect()
+}
+
+/// Whether a request of the volume waits in the gate of a leg.
+fn has_waiting_request(device: &Device, gates: &Gates) -> bool {
+    let is_closed = |id: &String| gates.get(id).is_some_and(|seen| seen.gate.is_waiting());
+    device.table.parts.keys().any(is_closed) && Load::of_numbers(device.numbers).is_some_and(|load| load.under_way > 0)
+}
+
+/// Fails the gates of these parts of a volume. Returns whether that has succeeded for any.
+fn fail(control: &Control, sectors: &Sectors, (gates, device): (&Gates, &Device), ids: &[String]) -> bool {
+    // If md has dropped a leg since the table was read, these may be all that it has left. The next round sees that.
+    let dead = |health: &&Health| **health == Health::Dead;
+    let before = device.table.parts.values().filter(dead).count();
+    if Top::of(control, &device.id).is_some_and(|top| top.parts.values().filter(dead).count() > before) {
+        return false;
+    }
+    let fail = |id: &&String| {
+        sectors.fail(control, &gates[*id].gate).inspect_err(|error| log(format_args!("gate of {id}: {error}"))).is_ok()
+    };
+    ids.iter().filter(fail).count() > 0
+}
+
+impl Mirrors {
+    /// Whether no step is due for any mirrored volume, according to the cached cluster state.
+    pub fn can_rest(volumes: &Volumes, view: &View, gates: &Gates, refreshes: &Refreshes) -> bool {
+        let is_due =
+            |(_, device, step, _): &(usize, &Device, Step, bool)| *step != Step::Heal || refreshes.is_due(&device.path);
+        !steps(&volumes.mirrored, view, gates, refreshes).iter().any(is_due)
+            && volumes.unconverted(view).next().is_none()
+    }
+
+    /// Whether a volume has waited for its refresh at the last look.
+    pub fn has_healing_left(&self) -> bool {
+        self.due.values().any(|(_, step, _)| *step == Step::Heal)
+    }
+
+    /// Whether the next round must not be put off: a guest waits for a table, or nothing else would end a resync or begin
+    /// the next one. The end of a refresh brings a round anyway.
+    pub fn is_pressing(&self, refreshes: &Refreshes) -> bool {
+        let is_due = |is_it: fn(&Step) -> bool| self.due.values().any(|(_, step, _)| is_it(step));
+        is_due(|step| *step == Step::Reload)
+            || !refreshes.is_running() && (self.is_full || is_due(|step| matches!(step, Step::Confirm(..))))
+    }
+
+    /// Has the volumes that wait for a turn tried at once, if one has come free.
+    pub fn note_turns(&mut self, volumes: &Volumes, refreshes: &mut Refreshes) {
+        let is_full = free_turns(&volumes.mirrored) == 0;
+        if std::mem::replace(&mut self.is_full, is_full) && !is_full {
+            refreshes.forget_pauses();
+        }
+    }
+
+    /// Performs the steps that are due for the mirrored volumes. Returns whether more steps may be due at once.
+    pub fn keep(
+        &mut self,
+        (control, cluster, refreshes, sectors): (&Control, &mut Cluster, &mut Refreshes, &Sectors),
+        view: &mut View,
+        (gates, volumes): (&Gates, &Volumes),
+    ) -> bool {
+        let (former, mut done) = (std::mem::take(&mut self.due), false);
+        volumes.unconverted(view).for_each(|path| refreshes.hurry(path));
+        let (mut steps, mut healing) = (steps(&volumes.mirrored, view, gates, refreshes), Vec::new());
+        let turns = free_turns(&volumes.mirrored);
+        // Each record waits for the disks of a majority. A guest that begins to write meanwhile is the next one.
+        while !steps.is_empty() {
+            let next = steps.iter().position(|(_, device, ..)| has_waiting_request(device, gates)).unwrap_or(0);
+            let (index, device @ Device { path, table, .. }, step, is_long) = steps.remove(next);
+            let stored = &mut view.known.mirrors[index];
+            let is_same = |(revision, due, _): &&(u64, Step, Instant)| {
+                *revision == stored.revision && std::mem::discriminant(due) == std::mem::discriminant(&step)
+            };
+            let since = former.get(&stored.id).filter(is_same).map_or_else(Instant::now, |(.., since)| *since);
+            self.due.insert(stored.id.clone(), (stored.revision, step.clone(), since));
+            let passes_errors = |id: &String| gates.get(id).is_some_and(|seen| !seen.gate.holds);
+            match step {
+                Step::Confirm(..) if since.elapsed() < STEADY => {}
+                Step::Record(mirror, why) | Step::Confirm(mirror, why) => match cluster.mirror(stored, mirror) {
+                    Ok(()) => {
+                        log(format_args!("{path}: {why}"));
+                        done = true;
+                        let (known, mirror) = (&view.known, &view.known.mirrors[index].mirror);
+                        if let Some(Step::Fail(ids)) =
+                            decide(&LegFacts { mirror, gates, table, known, now: now() }, true)
+                        {
+                            fail(control, sectors, (gates, device), &ids);
+                        }
+                    }
+                    Err(error) => {
+                        log(format_args!("{path}: its record is not changed: {error}"));
+                        // The cluster may still have applied the write. So drop the cached legs: none is known to be
+                        // stale until the record is read again.
+                        stored.mirror.legs.clear();
+                    }
+                },
+                Step::Fail(ids) => done |= fail(control, sectors, (gates, device), &ids),
+                Step::Reload if self.swaps.get(&stored.id).is_some_and(|swap| !swap.is_finished()) => {}
+                Step::Reload if stored.mirror.parts().any(passes_errors) && since.elapsed() >= HELD => {
+                    match alone::go_on(control, cluster, stored, gates) {
+                        Ok(Some((leg, swap))) => {
+                            self.swaps.insert(stored.id.clone(), swap);
+                            log(format_args!("{path}: goes on with {leg} alone, without waiting for vg-tool"));
+                        }
+                        Ok(None) => {}
+                        Err(error) => log(format_args!("{path}: its writes still wait: {error:#}")),
+                    }
+                    refreshes.hurry(path);
+                }
+                Step::Reload if stored.mirror.parts().any(passes_errors) || since.elapsed() >= SUSPENDED => {
+                    refreshes.hurry(path);
+                }
+                Step::Reload => {}
+                Step::Heal if table.is_raid => healing.push((path.clone(), is_long)),
+                // vg-tool counts only the resyncs of raid1, so another volume has a run of its own.
+                Step::Heal => refreshes.in_turn(vec![(path.clone(), is_long)], turns),
+            }
+        }
+        refreshes.in_turn(healing, turns);
+        done
+    }
+}

@@ -1,0 +1,129 @@
+//! Runs `vg-tool lvchange --refresh` in threads, because it reads all disks and may wait for a lock.
+
+use std::collections::BTreeMap;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use replica::host_raid::WAITS;
+
+use crate::act::vg_tool::refresh;
+use crate::log_once::Trouble;
+
+/// Time between two runs of vg-tool for a volume with blocked I/O.
+const HURRY: Duration = Duration::from_secs(1);
+/// Retry delay while a disk is missing. It grows with each run, up to a minute, and is reset after two idle minutes.
+const PAUSE: Duration = Duration::from_secs(2);
+const LONGEST: Duration = Duration::from_secs(60);
+/// One run of vg-tool gets at most this many volumes. It reads the disks only once, but a start waits for all of them.
+const BATCH: usize = 8;
+
+#[derive(Debug, Default)]
+pub struct Refreshes {
+    /// The runs for each volume, by its path.
+    runs: BTreeMap<String, Runs>,
+    /// The threads that run vg-tool, with the paths that each has got.
+    threads: Vec<(Vec<String>, JoinHandle<Answer>)>,
+}
+
+/// What [`refresh`] returns.
+type Answer = (String, Result<(), String>);
+
+#[derive(Debug)]
+struct Runs {
+    is_running: bool,
+    /// When the last run began, or was seen to have ended.
+    ended: Instant,
+    count: u32,
+    /// The last run has left a leg out, because its resync is long.
+    waits: bool,
+    trouble: Trouble,
+}
+
+impl Refreshes {
+    /// Joins the threads whose vg-tool has ended, and logs new errors. Returns whether any has ended.
+    pub fn collect(&mut self) -> bool {
+        let ended = Vec::from_iter(self.threads.extract_if(.., |(_, thread)| thread.is_finished()));
+        let any = !ended.is_empty();
+        for (paths, thread) in ended {
+            let (said, mut error) = thread.join().map(|(said, result)| (said, result.err())).unwrap_or_default();
+            for (path, runs) in self.runs.iter_mut().filter(|(path, _)| paths.contains(path)) {
+                let leg = format!(" {}_rimage_", path.trim_start_matches("/dev/"));
+                runs.waits = said.lines().any(|line| line.contains(&leg) && line.contains(WAITS));
+                runs.trouble.report(&format!("{}: ", paths.join(" ")), &error.take().unwrap_or_default());
+                (runs.ended, runs.is_running) = (Instant::now(), false);
+            }
+        }
+        self.runs.retain(|_, runs| runs.is_running || runs.ended.elapsed() < LONGEST * 2);
+        any
+    }
+
+    pub fn is_running(&self) -> bool {
+        !self.threads.is_empty()
+    }
+
+    /// Whether [`collect`](Self::collect) would find a run that has ended.
+    pub fn has_ended(&self) -> bool {
+        self.threads.iter().any(|(_, thread)| thread.is_finished())
+    }
+
+    /// Ends the pauses between the runs, because these can do more now.
+    pub fn forget_pauses(&mut self) {
+        self.runs.values_mut().for_each(|runs| runs.count = 0);
+    }
+
+    pub fn waits_for_turn(&self, path: &str) -> bool {
+        self.runs.get(path).is_some_and(|runs| runs.waits)
+    }
+
+    /// Whether [`in_turn`](Self::in_turn) would start a run.
+    pub fn is_due(&self, path: &str) -> bool {
+        let is_rested = |runs: &Runs| !runs.is_running && runs.ended.elapsed() >= (PAUSE * runs.count).min(LONGEST);
+        // A run that hangs in the kernel must not keep the other volumes from healing.
+        let hangs = |path: &String| self.runs.get(path).is_none_or(|runs| runs.ended.elapsed() >= LONGEST * 2);
+        self.threads.iter().flat_map(|(paths, _)| paths).all(hangs) && self.runs.get(path).is_none_or(is_rested)
+    }
+
+    /// Starts one vg-tool for the first of these volumes, unless it is running for any volume. It leaves out those for
+    /// which it has recently finished. Those that were tried least come first. Each has a flag for a long resync, of
+    /// which `turns` may begin.
+    pub fn in_turn(&mut self, mut due: Vec<(String, bool)>, mut turns: usize) {
+        due.retain(|(path, _)| self.is_due(path));
+        due.sort_by_key(|(path, _)| self.runs.get(path).map(|runs| runs.count));
+        due.retain(|(_, is_long)| turns.checked_sub(usize::from(*is_long)).inspect(|left| turns = *left).is_some());
+        let paths = Vec::from_iter(due.into_iter().take(BATCH).map(|(path, _)| path));
+        if !paths.is_empty() {
+            self.start(paths, false);
+        }
+    }
+
+    /// Starts vg-tool for a volume with blocked I/O, without waiting for other volumes.
+    pub fn hurry(&mut self, path: &str) {
+        self.start_soon(path, false);
+    }
+
+    /// The same for a parked volume, which becomes active.
+    pub fn unpark(&mut self, path: &str) {
+        self.start_soon(path, true);
+    }
+
+    fn start_soon(&mut self, path: &str, unparks: bool) {
+        if self.runs.get(path).is_none_or(|runs| !runs.is_running && runs.ended.elapsed() >= HURRY) {
+            self.start(vec![path.to_owned()], unparks);
+        }
+    }
+
+    fn start(&mut self, paths: Vec<String>, unparks: bool) {
+        for path in &paths {
+            let new = || Runs {
+                is_running: false,
+                ended: Instant::now(),
+                count: 0,
+                waits: false,
+                trouble: Trouble::default(),
+            };
+            let runs = self.runs.entry(path.clone()).or_insert_with(new);
+            (runs.is_running, runs.ended, runs.count) = (true, Instant::now(), runs.count.saturating_add(1));
+        }
+        self.threads.push((paths.clone(), thread::spawn(move || refresh(&paths, unparks))));
+    }
+}

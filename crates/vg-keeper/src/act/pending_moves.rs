@@ -1,0 +1,103 @@
+//! Runs vg-tool to finish pending work in clustered volume groups. vg-tool continues the `pvmove` of volumes that are
+//! active on this host or on none, resyncs the new legs of inactive volumes, and writes the newest metadata to disks that
+//! have come back.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use nines_cli::clean;
+use nines_proto::ctl::{Client, ClientError};
+use nines_proto::records::groups::Group;
+use nines_proto::records::keys::{GROUPS, MIRRORS};
+use nines_proto::records::mirrors::{Leg, Stored};
+use nines_proto::records::stalls::{Stall, Stalled};
+use replica::mapped;
+
+use crate::act::vg_tool::vg_tool;
+use crate::cluster::keep_following;
+use crate::cluster::stalls::Stalls;
+use crate::decide::failing_moves::Failures;
+use crate::log_once::Trouble;
+use crate::watch::labels::reach;
+
+/// Polling interval while any group has pending work.
+const LOOK: Duration = Duration::from_secs(1);
+/// Time between two runs of vg-tool while another host moves data, or a move fails.
+const MOVING: Duration = Duration::from_secs(5);
+/// Time between two runs of vg-tool that go on with rebuilds, or look for a disk with old metadata.
+/// Each activation also looks for that disk.
+const BEHIND: Duration = Duration::from_secs(20);
+
+/// The runs of vg-tool for one group.
+#[derive(Debug, Default)]
+struct Runs {
+    thread: Option<JoinHandle<Result<(), String>>>,
+    ended: Option<Instant>,
+    trouble: Trouble,
+    failures: Failures,
+}
+
+/// Starts the thread, and another that reports which disks of the groups this host reads. They end with the process.
+///
+/// # Errors
+/// The system allows no more threads.
+pub fn start(socket: Option<PathBuf>, stalls: Stalls) -> io::Result<()> {
+    reach::watch(socket.clone())?;
+    let mut runs = BTreeMap::new();
+    keep_following("groups", LOOK, move || follow(socket.as_deref(), &mut runs, &stalls))
+}
+
+fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>, stalls: &Stalls) -> Result<(), ClientError> {
+    let mut client = Client::connect(socket)?;
+    loop {
+        let (revision, entries) = client.keys(GROUPS, true)?;
+        runs.retain(|key, _| entries.iter().any(|entry| entry.key == *key));
+        let (mut is_unfinished, mut failing) = (false, Vec::new());
+        // A rebuild changes the group after the record of its volume, so the watch below does not miss it.
+        let mirrors = client.keys(MIRRORS, true)?.1;
+        let mirrors = mirrors.iter().filter_map(|entry| Stored::read(entry)?.ok());
+        let is_new = |leg: &Leg| leg.meta.is_some() && leg.copy.state.is_incomplete();
+        let unfilled: Vec<_> = mirrors.filter(|stored| stored.mirror.legs.iter().any(is_new)).collect();
+        for entry in entries {
+            let is_filling = unfilled.iter().any(|stored| stored.id.starts_with(&entry.key[GROUPS.len()..]));
+            let Ok(group) = serde_json::from_str::<Group>(&entry.value) else { continue };
+            let runs = runs.entry(entry.key.clone()).or_default();
+            if let Some(error) = runs.failures.look(&group, is_filling) {
+                failing.push(Stall { kind: Stalled::Work, volume: group.name.clone(), detail: error.into() });
+            }
+            let pause = match () {
+                // A vg-tool has suspended a volume and may have been killed. A guest waits, so poll often.
+                () if mapped::held().iter().any(|uuid| uuid.contains(&entry.key[GROUPS.len()..])) => LOOK,
+                () if group.moves > 0 => MOVING,
+                () if is_filling || group.rebuilds > 0 || group.erasing > 0 || !group.behind.is_empty() => BEHIND,
+                () if !group.unwritable.is_empty() => BEHIND,
+                () => continue,
+            };
+            runs.keep(group, is_filling, pause);
+            is_unfinished = true;
+        }
+        stalls.tell("groups", failing);
+        match client.watch(GROUPS, revision, is_unfinished.then_some(LOOK)) {
+            Ok(_) | Err(ClientError::Slow { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+impl Runs {
+    /// Starts vg-tool for the group, unless the last run is still going on or has ended less than `pause` ago.
+    fn keep(&mut self, group: Group, is_filling: bool, pause: Duration) {
+        if let Some(thread) = self.thread.take_if(|thread| thread.is_finished()) {
+            let trouble = thread.join().ok().and_then(Result::err).unwrap_or_default();
+            self.trouble.report(&format!("{}: ", clean(&group.name)), &trouble);
+            self.failures.note(&group, is_filling, &trouble);
+            self.ended = Some(Instant::now());
+        }
+        if self.thread.is_none() && self.ended.is_none_or(|ended| ended.elapsed() >= pause) {
+            self.thread = Some(thread::spawn(move || vg_tool(&["vgchange", "--poll", "y", "--", &group.name])));
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! The connection to cluster-join. It is made when it is needed, and made again after it broke.
+
+pub mod stalls;
+
+use std::path::{Path, PathBuf};
+use std::{io, thread};
+
+use nines_cli::log;
+use nines_proto::ctl::{Client, ClientError, MemberState};
+use nines_proto::records::copies::Record;
+use nines_proto::records::keys;
+use nines_proto::records::mirrors::{Mirror, Stored};
+use nines_proto::records::unreadable::{Searched, Unreadable};
+
+use crate::decide::cluster_view::{Known, View};
+use crate::log_once::Trouble;
+
+#[derive(Debug)]
+pub struct Cluster {
+    socket: Option<PathBuf>,
+    client: Option<Client>,
+    trouble: Trouble,
+    /// What the cluster was like at the last read.
+    mark: Option<Mark>,
+}
+
+/// Whether there is quorum, the state of each member, and the revision of the keys.
+type Mark = (bool, Vec<MemberState>, u64);
+
+fn mark(client: &mut Client) -> Result<Mark, ClientError> {
+    let status = client.status()?;
+    Ok((status.quorate, status.members.iter().map(|it| it.state).collect(), client.get(keys::PLAN, true)?.0))
+}
+
+impl Cluster {
+    #[must_use]
+    pub fn new(socket: Option<PathBuf>) -> Self {
+        Self { socket, client: None, trouble: Trouble::default(), mark: None }
+    }
+
+    /// Reads the cluster's present state, and whether it has quorum. `None`: cluster-join does not answer.
+    pub fn read(&mut self) -> Option<(Known, bool)> {
+        let (mark, news, trouble) = match self.with(|client| Ok((mark(client)?, read(client)?))) {
+            Ok((mark, (known, quorate, broken))) => (Some(mark), Some((known, quorate)), broken.join("; ")),
+            Err(error) => (None, None, error.to_string()),
+        };
+        self.mark = mark;
+        self.trouble.report("", &trouble);
+        news
+    }
+
+    /// Whether a key or a member has changed since the last read. The cost does not depend on the number of guests.
+    pub fn has_changed(&mut self) -> bool {
+        self.with(mark).ok() != self.mark
+    }
+
+    /// Writes a domain's record. Returns whether the cluster has accepted it.
+    pub fn record(&mut self, view: &mut View, domain: &str, record: &Record) -> bool {
+        let Some(mut entry) = view.entry(domain).cloned() else { return false };
+        match self.with(|client| entry.put(client, record.clone())) {
+            Ok(()) => {
+                view.recorded(entry);
+                true
+            }
+            Err(error) => {
+                log(format_args!("{domain}: its record is not changed: {error}"));
+                view.doubt(domain, record);
+                false
+            }
+        }
+    }
+
+    /// Writes the record of a mirrored volume.
+    pub fn mirror(&mut self, stored: &mut Stored, mirror: Mirror) -> Result<(), ClientError> {
+        self.with(|client| stored.put(client, Some(mirror)))
+    }
+
+    /// Records what a search for bad sectors has found. `volume` is the volume's id and name. Returns whether the record has changed.
+    pub fn unreadable(&mut self, volume: (&str, &str), searched: &Searched) -> Result<bool, ClientError> {
+        self.with(|client| {
+            let (_, before) = Unreadable::get(client, volume.0)?;
+            Unreadable::note(client, volume, searched)?;
+            Ok(Unreadable::get(client, volume.0)?.1 != before)
+        })
+    }
+
+    fn with<T>(&mut self, ask: impl FnOnce(&mut Client) -> Result<T, ClientError>) -> Result<T, ClientError> {
+        let mut client = match self.client.take() {
+            Some(client) => client,
+            None => Client::connect(self.socket.as_deref())?,
+        };
+        let answer = ask(&mut client);
+        // Reuse the connection only after an answer or a refusal. After another error, a late answer could be mistaken
+        // for the answer to the next request.
+        if matches!(answer, Ok(_) | Err(ClientError::Refused(_))) {
+            self.client = Some(client);
+        }
+        answer
+    }
+}
+
+/// Gives this host's key with this prefix a value, or deletes it.
+pub fn publish(socket: Option<&Path>, prefix: &str, value: Option<String>) -> Result<(), ClientError> {
+    let mut client = Client::connect(socket)?;
+    let key = format!("{prefix}{}", client.status()?.node);
+    let (_, entry) = client.get(&key, false)?;
+    if value.as_ref() != entry.as_ref().map(|entry| &entry.value) {
+        client.replace(&key, value, entry.map_or(0, |entry| entry.revision))?;
+    }
+    Ok(())
+}
+
+/// Reads the cluster's state. Also returns whether there is quorum, and an error message for each record that cannot be
+/// parsed. Without quorum, the state is this host's local copy, which may be out of date.
+///
+/// [`Client::snapshot`] is not enough here, because it reads only the local copy. So this function reads the status
+/// first, and then does a quorum read of the keys if the status says that there is quorum.
+fn read(client: &mut Client) -> Result<(Known, bool, Vec<String>), ClientError> {
+    let status = client.status()?;
+    let (_, mut entries) = client.keys(keys::XEN, !status.quorate)?;
+    entries.extend(client.keys(keys::GROUPS, true)?.1);
+    let locks = client.locks()?;
+    let (known, broken) = Known::read(&status, &entries, &locks);
+    Ok((known, status.quorate, broken))
+}
+
+/// Starts a thread that calls `follow` again and again, with a pause in between.
+///
+/// # Errors
+/// The system allows no more threads.
+pub fn keep_following(
+    name: &str,
+    pause: Duration,
+    mut follow: impl FnMut() -> Result<(), ClientError> + Send + 'static,
+) -> io::Result<()> {
+    let run = move || {
+        loop {
+            // Ignore the error: the main loop already logs when cluster-join does not answer.
+            let _ = follow();
+            thread::sleep(pause);
+        }
+    };
+    thread::Builder::new().name(name.into()).spawn(run).map(drop)
+}

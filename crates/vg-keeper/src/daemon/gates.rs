@@ -1,0 +1,217 @@
+//! Collects what is known about this host's gates for one round, and does what needs no decision: it searches for bad
+//! sectors, and tells what stands still.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::Duration;
+
+use nines_cli::log;
+use nines_proto::records::mirrors::whole_name;
+use nines_proto::records::stalls::{Stall, Stalled};
+use nines_sys::dm::Control;
+use replica::gate::Gate;
+
+use crate::act::bad_sectors::Sectors;
+use crate::act::dead_disks::Targets;
+use crate::act::error_table::volume;
+use crate::act::reconnect::{exports, targets};
+use crate::cluster::stalls::Stalls;
+use crate::decide::cluster_view::Known;
+use crate::decide::gates::Seen;
+use crate::decide::legs::LegFacts;
+use crate::decide::rounds::{Gates, Rounds};
+use crate::decide::silent_disks::is_cut_off;
+use crate::decide::slow_copies::Load;
+use crate::decide::stalled_resyncs::Progress;
+use crate::log_once::Trouble;
+use crate::watch::guest_md::Comparisons;
+use crate::watch::mirror_tables::Device;
+use crate::watch::test_reads::Reader;
+
+/// A disk is reported when its guest has waited this long. Most guests that can run degraded do so sooner.
+const STALLED: Duration = Duration::from_secs(30);
+/// The disks of all volumes are looked up again after this time, because a disk may have got another owner.
+const LOCATE: Duration = Duration::from_secs(30);
+/// vg-tool changes a volume's table within this time after its group.
+const TABLES_FOLLOW: Duration = Duration::from_secs(5);
+
+struct Volume {
+    path: (u32, u32),
+    /// `None`: the gate is below a pool or a snapshot, or in front of a part whose death would change nothing: a leg's
+    /// metadata, a stale leg or a last one.
+    reader: Option<Reader>,
+    /// The targets of the volume's disks, see [`targets`].
+    disks: Vec<Option<String>>,
+    exports: BTreeSet<String>,
+}
+
+pub struct Watched {
+    /// The volumes behind this host's gates, by their ids.
+    volumes: BTreeMap<String, Volume>,
+    /// When the disks of all volumes were last looked up.
+    located: Duration,
+    /// The last revision of the groups, and when it was first seen.
+    groups_changed: (u64, Duration),
+    comparisons: Comparisons,
+    pub sectors: Sectors,
+    progress: Progress,
+    /// Since when each suspended mirror has been so, by its id.
+    suspended: BTreeMap<String, Duration>,
+    stalls: Stalls,
+    trouble: Trouble,
+}
+
+impl Watched {
+    pub fn new(stalls: Stalls) -> Self {
+        let (volumes, located, groups_changed, comparisons, sectors, progress, suspended, trouble) = Default::default();
+        Self { volumes, located, groups_changed, comparisons, sectors, progress, suspended, stalls, trouble }
+    }
+
+    /// Reads this host's gates and the last known superblocks of the copies behind them, by the id of the volume.
+    pub fn look(
+        &mut self,
+        control: &Control,
+        now: Duration,
+        keeper: &mut Rounds,
+        targets: &Targets,
+    ) -> io::Result<Gates> {
+        // Collect before the gates are read, so that what a rescue has done to its gate is over when that is believed.
+        self.sectors.collect(control).iter().for_each(|id| keeper.explained(id));
+        let mut gates = Gate::all(control)?;
+        let ids = BTreeMap::from_iter(gates.iter().map(|gate| (gate.path, &gate.id)));
+        self.volumes.retain(|id, volume| ids.get(&volume.path) == Some(&id));
+        if gates.iter().any(|gate| !self.volumes.contains_key(&gate.id)) {
+            // A new copy was attached. The cached superblocks of the other halves may be older than that, and could
+            // contradict the new copy's superblock. So drop the cache and read all of them again.
+            self.volumes.retain(|_, volume| volume.reader.as_ref().is_none_or(|reader| reader.is_leg));
+            keeper.forget_news();
+        }
+        for gate in &mut gates {
+            self.watch(gate, keeper)?;
+            let is_dead = self.volumes[&gate.id].reader.as_ref().is_some_and(Reader::take_death);
+            if self.sectors.has_gate(&gate.id) {
+                (gate.failed, gate.holds) = (true, gate.holds || self.sectors.is_undecided(&gate.id));
+            } else if is_dead && !gate.failed && keeper.can_do_without(&gate.id) {
+                gate.failed = gate.close(control).is_ok();
+            }
+        }
+        let is_cut_off = gates.iter().any(|gate| gate.failed) && is_cut_off(&keeper.view.known, &targets.states());
+        keeper.note_cut_off(now, is_cut_off);
+        let (needless, mut all) = (Gate::needless(&gates), Gates::new());
+        for gate in gates {
+            let volume = &self.volumes[&gate.id];
+            let (superblock, is_blank) = volume.reader.as_ref().map(Reader::latest).unwrap_or_default();
+            let home = keeper.view.known.home(&volume.disks).map(str::to_owned);
+            let seen = Seen {
+                superblock,
+                is_blank,
+                tried: keeper.was_tried(now, &gate, home.as_deref()) && !self.sectors.is_undecided(&gate.id),
+                is_needless: needless.contains(&gate.id),
+                failing: keeper.failing(now, &gate),
+                is_searched: self.sectors.scans.is_done(&gate) && !self.sectors.is_busy(),
+                home,
+                exports: volume.exports.clone(),
+                gate,
+                ..Seen::default()
+            };
+            all.insert(seen.gate.id.clone(), seen);
+        }
+        keeper.pace(now, &mut all, |gate| Load::of(control, gate), |id| Load::of_writes(control, id));
+        self.comparisons.look(&keeper.view.known.domains, &mut all)?;
+        Ok(all)
+    }
+
+    /// Gives the gate's volume the reader that it needs.
+    fn watch(&mut self, gate: &Gate, keeper: &Rounds) -> io::Result<()> {
+        let known = &keeper.view.known;
+        let is_part = known.mirrors_with(&gate.id).next().is_some();
+        let is_read = !gate.is_below() && (!is_part || keeper.can_do_without(&gate.id));
+        let new = || Volume { path: gate.path, reader: None, disks: Vec::new(), exports: BTreeSet::new() };
+        let reader = &mut self.volumes.entry(gate.id.clone()).or_insert_with(new).reader;
+        reader.take_if(|reader| !is_read || reader.is_leg != is_part);
+        if is_read && reader.is_none() {
+            *reader = Some(Reader::start(gate.device(), is_part)?);
+        }
+        Ok(())
+    }
+
+    /// Opens a gate whose disk is back.
+    pub fn open(&self, control: &Control, gate: &Gate) -> io::Result<()> {
+        if let Some(reader) = self.volumes.get(&gate.id).and_then(|volume| volume.reader.as_ref()) {
+            reader.forget_failures();
+        }
+        gate.open(control)
+    }
+
+    /// Looks up the disks of new volumes. And those of all, if one may have moved, or that was long ago.
+    pub fn locate(&mut self, control: &Control, now: Duration, known: &Known) {
+        if self.groups_changed.0 != known.groups_changed || !known.moving.is_empty() {
+            self.groups_changed = (known.groups_changed, now);
+        }
+        let is_due = self.located < self.groups_changed.1 + TABLES_FOLLOW || now >= self.located + LOCATE;
+        self.located = if is_due { now } else { self.located };
+        for (id, volume) in self.volumes.iter_mut().filter(|(_, volume)| is_due || volume.disks.is_empty()) {
+            // While its disk is away, a volume's table names no disk.
+            if let Some(disks) = targets(control, id).ok().filter(|disks| !disks.is_empty()) {
+                (volume.disks, volume.exports) = (disks, exports(control, id).unwrap_or_default());
+            }
+        }
+    }
+
+    /// Goes on with the searches for bad sectors, and tells what stands still. An error is logged, and the next round
+    /// tries again.
+    pub fn tend(&mut self, control: &Control, now: Duration, keeper: &Rounds, (gates, devices): (&Gates, &[Device])) {
+        let known = &keeper.view.known;
+        let awaits_source = |Device { id, table, .. }: &Device| {
+            let facts = |mirror| LegFacts { mirror, gates, table, known, now: 0 };
+            !known.unreadable.is_empty()
+                && known.mirrors.iter().any(|it| it.id == *id && facts(&it.mirror).awaits_source())
+        };
+        self.progress
+            .note(now, devices.iter().map(|device| (device.id.as_str(), &device.table, awaits_source(device))));
+        let tended = self.sectors.tend_idle(control, known, !devices.is_empty());
+        let tended = tended.and_then(|()| self.search(now, keeper, gates));
+        let tended = tended.and_then(|()| self.sectors.follow_kernel(control, known, gates));
+        self.trouble.report("bad sectors: ", &tended.err().map(|error| error.to_string()).unwrap_or_default());
+
+        let stall = |kind, id: &str, detail: Option<&String>| {
+            let volume = whole_name(&volume(control, &format!("LVM-{id}"))?).to_owned();
+            Some(Stall { kind, volume, detail: detail.cloned().unwrap_or_default() })
+        };
+        let disks = gates.iter().filter(|(_, seen)| seen.gate.holds).filter_map(|(id, seen)| match () {
+            () if seen.failing >= STALLED.as_secs() => stall(Stalled::Gate, id, seen.home.as_ref()),
+            () if keeper.stands_still(now, id) >= STALLED => stall(Stalled::Driver, id, seen.home.as_ref()),
+            () => None,
+        });
+        let resyncs = self.progress.stalled(now).filter_map(|id| stall(Stalled::Resync, id, None));
+        // A parked volume has no legs, and waits for its guest.
+        let suspended = devices.iter().filter(|it| it.table.is_changing && !it.table.parts.is_empty());
+        self.suspended = suspended.map(|it| (it.id.clone(), *self.suspended.get(&it.id).unwrap_or(&now))).collect();
+        let disks = Vec::from_iter(disks);
+        let lasting = self.suspended.iter().filter(|(_, since)| now >= **since + STALLED);
+        let changes = lasting.filter_map(|(id, _)| stall(Stalled::Change, id, None));
+        // A disk that is waited for is the better explanation.
+        let changes = Vec::from_iter(changes.filter(|change| disks.iter().all(|it| it.volume != change.volume)));
+        self.stalls.tell("gates", disks.into_iter().chain(changes).chain(resyncs));
+    }
+
+    /// Reads or mends the recorded bad sectors. The cluster must just have been asked.
+    pub fn reread(&mut self, control: &Control, keeper: &Rounds, gates: &Gates) {
+        if keeper.view.quorate
+            && let Err(error) = self.sectors.reread(control, &keeper.view.known, gates)
+        {
+            log(format_args!("bad sectors: {error}"));
+        }
+    }
+
+    fn search(&mut self, now: Duration, keeper: &Rounds, gates: &Gates) -> io::Result<()> {
+        let (known, mut sources) = (&keeper.view.known, BTreeMap::new());
+        for id in self.progress.stopped(now) {
+            let mirrors = known.mirrors.iter().filter(|stored| stored.id == id);
+            let legs = mirrors.flat_map(|stored| &stored.mirror.legs).map(|leg| &leg.copy);
+            let reached = legs.clone().filter_map(|leg| leg.percent()).min().unwrap_or(0);
+            sources.extend(legs.filter(|leg| leg.is_in_sync()).map(|leg| (leg.id.clone(), reached)));
+        }
+        self.sectors.scans.follow(&sources, known, gates)
+    }
+}

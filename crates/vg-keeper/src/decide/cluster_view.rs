@@ -1,0 +1,295 @@
+//! vg-keeper's cache of the cluster state: this host's domains, their copies, and which records may be out of date.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::OnceLock;
+
+use nines_proto::ctl::{KeyEntry, LockState, MemberState, Status};
+use nines_proto::records::copies::{Copy, Entry, Record, State};
+use nines_proto::records::domain_lock;
+use nines_proto::records::groups::{Group, group_of};
+use nines_proto::records::keys;
+use nines_proto::records::mirrors::Stored;
+use nines_proto::records::unreadable::Unreadable;
+use nines_proto::records::{Enrolment, Plan, Wanted, hosts_by_owner, vacated};
+
+use crate::decide::gates::Domain;
+
+/// The part of the cluster state that vg-keeper needs.
+#[derive(Debug, Default)]
+pub struct Known {
+    /// This host's domains.
+    pub domains: Vec<Domain>,
+    /// The domains of this host that are migrating away: their lock is offered to another host.
+    pub leaving: BTreeSet<String>,
+    /// The records of all host-mirrored volumes, no matter on which host they are active.
+    pub mirrors: Vec<Stored>,
+    /// Hosts in maintenance that run no domain any more.
+    pub vacated: BTreeSet<String>,
+    /// Hosts that were fenced and have not joined again.
+    pub fenced: BTreeSet<String>,
+    /// Hosts that are silent and not fenced.
+    pub lost: BTreeSet<String>,
+    /// Hosts that have joined and answer.
+    pub members: BTreeSet<String>,
+    /// This host's name.
+    pub node: String,
+    /// The host for each owner of a remote disk.
+    pub owners: BTreeMap<String, String>,
+    /// The recorded bad sectors, by the id of the volume.
+    pub unreadable: BTreeMap<String, Unreadable>,
+    /// The hosts whose disks a resync reads or writes.
+    pub copying: BTreeSet<String>,
+    /// The ids of the groups in which vg-tool copies data.
+    pub moving: BTreeSet<String>,
+    /// The revision of the last change of any group.
+    pub groups_changed: u64,
+    /// A failover is under way, or will be when a lost host is fenced.
+    pub awaits_starts: bool,
+    /// For the id of each part, the indexes of its `mirrors`. Each round asks for every gate several times. The index is
+    /// made at the first question, and stays right because vg-keeper adds no part to a record.
+    pub parts: OnceLock<HashMap<String, Vec<usize>>>,
+}
+
+impl Known {
+    /// Picks out what vg-keeper needs. `entries` are the keys that begin with [`nines_proto::records::keys::XEN`]. Also
+    /// returns an error message for each record that cannot be understood.
+    ///
+    /// The locks must have been read last, so that they are at least as new as the records. Otherwise this host could
+    /// treat a domain that has just migrated away as its own, and overwrite the record that the destination has
+    /// written.
+    #[must_use]
+    pub fn read(status: &Status, entries: &[KeyEntry], locks: &[LockState]) -> (Self, Vec<String>) {
+        let own = own(locks, &status.node);
+        let (mut domains, mut broken, mut copying) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let locked: BTreeSet<_> = locks.iter().filter_map(domain_lock::held).map(|(domain, _)| domain).collect();
+        for entry in entries.iter().filter(|entry| entry.key.starts_with(keys::COPIES)) {
+            match Entry::read(entry) {
+                Ok(entry) => {
+                    if locked.contains(entry.domain.as_str()) {
+                        copying.extend(resyncing_hosts(entry.record.copies.iter()));
+                    }
+                    let generation = own.get(entry.domain.as_str()).copied();
+                    domains.extend(generation.map(|generation| Domain { entry, generation }));
+                }
+                Err(why) => broken.push(why),
+            }
+        }
+        let mirrors = entries.iter().filter_map(Stored::read);
+        let mirrors: Vec<_> = mirrors.filter_map(|stored| stored.map_err(|why| broken.push(why)).ok()).collect();
+        let granted: BTreeSet<_> = locks.iter().filter(|it| !it.granted.is_empty()).map(|it| &*it.resource).collect();
+        let active = mirrors.iter().filter(|stored| granted.contains(&*stored.id));
+        copying.extend(active.flat_map(|stored| resyncing_hosts(stored.mirror.legs.iter().map(|leg| &leg.copy))));
+        let is_moving = |entry: &&KeyEntry| serde_json::from_str::<Group>(&entry.value).is_ok_and(|it| it.is_copying());
+        let groups = entries.iter().filter(|entry| entry.key.starts_with(keys::GROUPS)).filter(is_moving);
+        let moving = groups.map(|entry| entry.key[keys::GROUPS.len()..].to_owned()).collect();
+        let held = locks.iter().filter_map(domain_lock::held);
+        let leaving = held.filter(|(_, holder)| holder.offered_to.is_some() && holder.node == status.node);
+        let leaving = leaving.map(|(domain, _)| domain.to_owned()).collect();
+        let hosts = |state| status.members.iter().filter(|it| it.state == state).map(|it| it.name.clone()).collect();
+        let [fenced, lost, members] = [MemberState::Fenced, MemberState::Lost, MemberState::Member].map(hosts);
+        let (vacated, owners) = (vacated(status, entries, locks), hosts_by_owner(status, entries));
+        let (node, unreadable) = (status.node.clone(), Unreadable::all(entries));
+        let groups = entries.iter().filter(|entry| entry.key.starts_with(keys::GROUPS));
+        let known = Self {
+            groups_changed: groups.map(|entry| entry.revision).max().unwrap_or(0),
+            awaits_starts: awaits_starts(&node, entries, locks, &lost),
+            domains,
+            leaving,
+            mirrors,
+            vacated,
+            fenced,
+            lost,
+            members,
+            node,
+            owners,
+            unreadable,
+            copying,
+            moving,
+            parts: OnceLock::new(),
+        };
+        (known, broken)
+    }
+
+    /// The half or the leg with this id.
+    #[must_use]
+    pub fn copy(&self, id: &str) -> Option<&Copy> {
+        let legs = self.mirrors_with(id).flat_map(|stored| &stored.mirror.legs).map(|leg| &leg.copy);
+        self.domains.iter().flat_map(|domain| &domain.entry.record.copies).chain(legs).find(|copy| copy.id == id)
+    }
+
+    /// Whether this part's disk may have lost writes that the mirror believes in, so that its gate must stay closed until
+    /// it has left the mirror. A stale leg counts as written, and is replaced after a crash, only once it has progress.
+    #[must_use]
+    pub fn must_leave(&self, id: &str) -> bool {
+        let mut mirrors = self.mirrors_with(id).map(|stored| &stored.mirror).filter(|mirror| mirror.has_current());
+        let leg = mirrors.find_map(|mirror| mirror.legs.iter().find(|leg| leg.parts().any(|part| part == id)));
+        leg.is_some_and(|leg| !leg.copy.is_in_sync() && leg.copy.fill.is_none())
+            || self.copy(id).is_some_and(|copy| copy.state == State::Replaced)
+    }
+
+    /// The other copies in sync of the same data.
+    pub fn partners<'a>(&'a self, id: &'a str) -> impl Iterator<Item = &'a Copy> {
+        let halves = self.domains.iter().map(|domain| &domain.entry.record);
+        let halves = halves.filter_map(move |record| Some(record.partners(record.copy(id)?))).flatten();
+        let mirrors =
+            self.mirrors_with(id).filter(move |stored| stored.mirror.legs.iter().any(|leg| leg.copy.id == id));
+        let legs = mirrors.flat_map(|stored| &stored.mirror.legs).map(|leg| &leg.copy);
+        halves.chain(legs.filter(move |leg| leg.is_in_sync() && leg.id != id))
+    }
+
+    /// Whether a resync or a move may keep the disks of this copy busy. A scrub gives way to guests, and can last for days.
+    #[must_use]
+    pub fn is_copying(&self, copy: &Copy) -> bool {
+        self.copying.contains(&copy.home) || self.moving.contains(group_of(&copy.id))
+    }
+
+    /// Whether the volume `id` belongs to a domain of this host that is not about to leave.
+    #[must_use]
+    pub fn is_needed(&self, id: &str) -> bool {
+        self.domains.iter().any(|domain| domain.entry.record.has(id) && !self.leaving.contains(&domain.entry.domain))
+    }
+
+    /// The records of the host-mirrored volumes that contain the sub-volume `id` (a leg, its metadata, or the log).
+    pub fn mirrors_with<'a>(&'a self, id: &str) -> impl Iterator<Item = &'a Stored> {
+        let index = self.parts.get_or_init(|| {
+            let mut index = HashMap::<_, Vec<_>>::new();
+            for (at, stored) in self.mirrors.iter().enumerate() {
+                stored.mirror.parts().for_each(|part| index.entry(part.clone()).or_default().push(at));
+            }
+            index
+        });
+        let mirrors = index.get(id).into_iter().flatten().filter_map(|at| self.mirrors.get(*at));
+        mirrors.filter(move |stored| stored.mirror.parts().any(|part| part == id))
+    }
+
+    /// Whether the host is lost or fenced.
+    #[must_use]
+    pub fn is_away(&self, host: &str) -> bool {
+        self.lost.contains(host) || self.fenced.contains(host)
+    }
+
+    /// The host that has all these disks. Each disk is given as the Ethernet address of its target, or as `None` if
+    /// this host has it. The name is empty if the disks are in several hosts. `None`: nothing is known yet.
+    #[must_use]
+    pub fn home<'a>(&'a self, disks: &'a [Option<String>]) -> Option<&'a str> {
+        let home = |disk: &'a Option<String>| match disk {
+            None => &self.node,
+            // If no host of the cluster has this address, the address itself stands for the unknown host.
+            Some(owner) => self.owners.get(owner).unwrap_or(owner),
+        };
+        let first = home(disks.first()?);
+        let name = if disks.iter().all(|disk| home(disk) == first) { first.as_str() } else { "" };
+        disks.iter().all(|disk| !home(disk).is_empty()).then_some(name)
+    }
+}
+
+fn awaits_starts(node: &str, entries: &[KeyEntry], locks: &[LockState], lost: &BTreeSet<String>) -> bool {
+    let held = locks.iter().filter_map(domain_lock::held).filter(|(_, holder)| !lost.contains(&holder.node));
+    let running = BTreeSet::from_iter(held.map(|(domain, _)| domain));
+    entries.iter().any(|KeyEntry { key, value, .. }| match key.strip_prefix(keys::DOMAIN) {
+        Some(name) => {
+            !running.contains(name) && serde_json::from_str::<Enrolment>(value).is_ok_and(|it| it.state == Wanted::Up)
+        }
+        None => {
+            key == keys::PLAN
+                && serde_json::from_str::<Plan>(value).is_ok_and(|it| it.starts.values().any(|it| it == node))
+        }
+    })
+}
+
+/// The hosts of these copies, if one of them is being resynced.
+fn resyncing_hosts<'a>(copies: impl Iterator<Item = &'a Copy> + Clone) -> impl Iterator<Item = String> {
+    let is_resyncing = copies.clone().any(|copy| copy.fill.is_some() || copy.state.is_settling());
+    copies.filter(move |_| is_resyncing).map(|copy| copy.home.clone())
+}
+
+/// The domains whose locks the host `node` holds, with the generation of each lock.
+fn own<'a>(locks: &'a [LockState], node: &str) -> BTreeMap<&'a str, u64> {
+    let held = locks.iter().filter_map(domain_lock::held).filter(|(_, holder)| holder.node == node);
+    held.map(|(domain, holder)| (domain, holder.generation)).collect()
+}
+
+/// The last known state of the cluster, and the records that may have changed since.
+#[derive(Debug, Default)]
+pub struct View {
+    /// The state that was last read with quorum.
+    pub known: Known,
+    /// Domains whose cached record may be out of date. The cluster's record may list fewer in-sync copies than the
+    /// cached record, but never additional ones.
+    pub unsure: Vec<Domain>,
+    pub quorate: bool,
+}
+
+impl View {
+    /// Stores a newly read state. Without quorum, the previous state stays, and no record can be written.
+    pub fn learn(&mut self, known: Known, quorate: bool) {
+        if quorate {
+            (self.known, self.unsure) = (known, Vec::new());
+        } else {
+            let is_new = |new: &Domain| {
+                let mut all = self.known.domains.iter().chain(&self.unsure);
+                all.all(|old| old.entry.domain != new.entry.domain)
+            };
+            let new: Vec<_> = known.domains.into_iter().filter(is_new).collect();
+            self.unsure.extend(new);
+        }
+        self.quorate = quorate;
+    }
+
+    /// The record of one of this host's domains.
+    #[must_use]
+    pub fn entry(&self, domain: &str) -> Option<&Entry> {
+        self.known.domains.iter().map(|known| &known.entry).find(|entry| entry.domain == domain)
+    }
+
+    /// Notes that the cluster has accepted this record.
+    pub fn recorded(&mut self, entry: Entry) {
+        if let Some(known) = self.known.domains.iter_mut().find(|known| known.entry.domain == entry.domain) {
+            known.entry = entry;
+        }
+    }
+
+    /// Notes that a write of this record has failed. The cluster may still have applied it, if the answer was lost.
+    pub fn doubt(&mut self, domain: &str, record: &Record) {
+        let position = self.known.domains.iter().position(|known| known.entry.domain == domain);
+        let Some(mut known) = position.map(|position| self.known.domains.remove(position)) else { return };
+        for copy in &mut known.entry.record.copies {
+            if let Some(new) = record.copy(&copy.id).filter(|new| new.is_in_sync()) {
+                copy.state = new.state;
+            }
+        }
+        self.unsure.push(known);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nines_proto::ctl::{LockHolder, Mode};
+
+    #[test]
+    fn a_volume_is_at_home_where_all_its_disks_are() {
+        let owner = |number: u32| Some(format!("52540005020{number}"));
+        let owners = BTreeMap::from([(owner(1).unwrap(), "n2".to_owned()), (owner(2).unwrap(), "n2".to_owned())]);
+        let known = Known { node: "n1".into(), owners, ..Known::default() };
+        assert_eq!(known.home(&[None]), Some("n1"));
+        assert_eq!(known.home(&[owner(1), owner(2)]), Some("n2"));
+        assert_eq!(known.home(&[owner(3)]), owner(3).as_deref(), "a host that is no member");
+        for several in [[None, owner(1)], [owner(1), owner(3)]] {
+            assert_eq!(known.home(&several), Some(""), "{several:?}");
+        }
+        assert_eq!(known.home(&[]), None);
+        assert_eq!(Known::default().home(&[None]), None);
+    }
+
+    #[test]
+    fn a_domain_is_here_only_if_its_lock_belongs_to_this_host_and_not_to_a_program() {
+        let lock = |domain: &str, node: &str, sticky: bool| {
+            let (node, mode, session, note) = (node.to_owned(), Mode::Ex, None, String::new());
+            let holder = LockHolder { node, mode, generation: 4, since: 0, sticky, session, offered_to: None, note };
+            LockState { resource: domain_lock::resource(domain), granted: vec![holder], waiting: Vec::new() }
+        };
+        let locks = [lock("web", "n1", true), lock("db", "n2", true), lock("taken-by-clvm-lock", "n1", false)];
+        assert_eq!(own(&locks, "n1"), BTreeMap::from([("web", 4)]));
+    }
+}

@@ -1,0 +1,135 @@
+//! Decides what to do about this host's gates (dm-multipath devices that queue a volume's failed I/O) and the mirror
+//! halves behind them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use md_format::Superblock;
+use nines_proto::records::copies::{Copy, Entry, Record};
+use replica::gate::Gate;
+
+use crate::decide::guest_md::pausing::{could_boot_alone, pauses};
+use crate::decide::guest_md::{change, has_working_partner, is_away, resync};
+
+/// A gate, and what is known about the copy behind it.
+#[derive(Debug, Clone, Default)]
+pub struct Seen {
+    pub gate: Gate,
+    /// What the copy's superblock says. `None`: it could not be read lately.
+    pub superblock: Option<Superblock>,
+    /// The copy is readable, but has no superblock.
+    pub is_blank: bool,
+    /// The disk has had its chance to come back, so the guest may run degraded. See [`crate::decide::rounds::Rounds::was_tried`].
+    pub tried: bool,
+    /// The gate is below a pool or snapshot, and no gate above it queues I/O any more. See [`Gate::needless`].
+    pub is_needless: bool,
+    /// For how many seconds the disk has been failing.
+    pub failing: u64,
+    /// The host that has the copy on its disks, if that is known.
+    pub home: Option<String>,
+    /// The addresses of the copy's disks, as far as this host reaches them over AoE.
+    pub exports: BTreeSet<String>,
+    /// Since the domain last started, a comparison has found all data of this copy equal to that of an in-sync copy.
+    pub was_equal: bool,
+    /// The copy slows its guest down, while another copy is fast: the seconds for which to do without it.
+    pub slow: Option<u64>,
+    /// The copy is the source of a resync that has stopped, and its bad sectors are known by now.
+    pub is_searched: bool,
+}
+
+/// A domain of this host.
+#[derive(Debug, Clone)]
+pub struct Domain {
+    pub entry: Entry,
+    /// The generation (grant number) of this host's lock on the domain.
+    pub generation: u64,
+}
+
+#[derive(Debug)]
+pub struct CopyFacts<'a> {
+    /// This host's gates, by the id of the volume.
+    pub gates: &'a BTreeMap<String, Seen>,
+    pub domains: &'a [Domain],
+    /// Domains whose cached record may be out of date. The cluster's record may list fewer in-sync copies than the
+    /// cached record, but never additional ones.
+    pub unsure: &'a [Domain],
+    /// Whether the cluster has quorum. Without quorum nothing can be recorded.
+    pub quorate: bool,
+    /// The domains that vg-keeper has paused, each with whether xl has confirmed the pause.
+    pub paused: &'a BTreeMap<String, bool>,
+    /// Hosts in maintenance that run no domain any more. Their disks are about to be switched off.
+    pub vacated: &'a BTreeSet<String>,
+    /// Seconds since 1970.
+    pub now: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    /// Write the domain's record. The steps that depend on the new record are decided after the write.
+    Record { domain: String, record: Record, why: String },
+    /// Let the guest see the errors of a copy that is recorded as stale, or of an unmirrored volume after its timeout.
+    Fail { id: String },
+    /// Try to reconnect the failed disks of these volumes. Their guests have seen no error yet.
+    Revive { ids: Vec<String> },
+    /// Attach the domain's stale copies to the guest again, so that it resyncs them.
+    Heal { domain: String },
+    /// Pause the domain, for this reason.
+    Pause { domain: String, why: &'static str },
+    /// Resume the paused domain.
+    Resume { domain: String },
+}
+
+/// Decides the next steps. For each domain there is at most one new record, because the steps after it depend on
+/// whether it could be written.
+#[must_use]
+pub fn decide(facts: &CopyFacts<'_>) -> Vec<Step> {
+    let CopyFacts { gates, domains, quorate, vacated, .. } = facts;
+    // Pauses come first, because a guest keeps writing until it is paused.
+    let (mut steps, mut ids) = (pauses(facts), Vec::new());
+    let owner = |id: &str| domains.iter().find_map(|domain| Some((domain, domain.entry.record.copy(id)?)));
+    for (id, seen) in gates.iter().filter(|(_, seen)| seen.gate.failed && seen.gate.holds) {
+        match owner(id) {
+            Some((_, copy)) if !copy.is_in_sync() => steps.push(Step::Fail { id: id.clone() }),
+            Some((domain, copy)) if *quorate && seen.tried && has_working_partner(gates, domain, copy) => {}
+            None if seen.is_needless || has_timed_out(domains, seen) => steps.push(Step::Fail { id: id.clone() }),
+            // Try to reconnect the disk, because the network may work again. There is no other choice if this is the
+            // last in-sync copy, or if the copy's loss cannot be recorded now.
+            _ => ids.push(id.clone()),
+        }
+    }
+    // Fail stale copies on a host in maintenance before its disks are switched off, so that the guest does not have to
+    // wait for a silent disk. Also fail a stale copy that is slow, needs a full resync, or could be booted from.
+    let rests = |copy: &Copy| vacated.contains(&copy.home) || copy.state.is_slow();
+    let goes = |id: &str| {
+        let old = owner(id).filter(|(_, copy)| !copy.is_in_sync());
+        old.is_some_and(|(domain, copy)| rests(copy) || copy.overwrite || could_boot_alone(gates, domain, copy))
+    };
+    let passing = gates.iter().filter(|(_, seen)| seen.gate.holds && !seen.gate.failed);
+    steps.extend(passing.filter(|(id, _)| goes(id)).map(|(id, _)| Step::Fail { id: id.clone() }));
+    if !ids.is_empty() {
+        ids.sort();
+        steps.push(Step::Revive { ids });
+    }
+    if *quorate {
+        let busy = resync::busy(facts);
+        for domain in *domains {
+            let changed = change(facts, domain);
+            let is_old = |copy: &Copy| !rests(copy) && is_away(gates, domain, copy);
+            let has_old = || domain.entry.record.copies.iter().any(is_old);
+            if let Some((record, why)) = changed {
+                steps.push(Step::Record { domain: domain.entry.domain.clone(), record, why });
+            } else if resync::has_room(&busy, domain) && has_old() {
+                steps.push(Step::Heal { domain: domain.entry.domain.clone() });
+            }
+        }
+    }
+    steps
+}
+
+/// Whether this volume has no mirror, and its guest has waited as long as the domain file allows.
+fn has_timed_out(domains: &[Domain], seen: &Seen) -> bool {
+    let mut singles = domains.iter().flat_map(|domain| &domain.entry.record.singles);
+    singles.any(|single| single.id == seen.gate.id && single.timeout.is_some_and(|timeout| seen.failing >= timeout))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,145 @@
+//! The halves of mirrors that guests keep with their own md: which of them are in sync, by their superblocks.
+
+pub mod pausing;
+pub mod resync;
+
+use std::collections::BTreeMap;
+
+use md_format::Superblock;
+use nines_proto::records::copies::{Copy, DROPPED, Record, SLOW, State};
+
+use crate::decide::gates::{CopyFacts, Domain, Seen};
+
+/// Returns the domain's updated record and the reason for the change. `None`: the present record is still correct.
+pub fn change(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, String)> {
+    let CopyFacts { gates, now, vacated, .. } = facts;
+    let record = &domain.entry.record;
+    // Whether the guest has dropped an unreadable copy. It has if the other copies' superblocks show that one copy is
+    // missing, and all of those other copies are still active.
+    let has_dropped = |copy: &Copy| {
+        let is_other_lost = || record.partners(copy).any(|partner| is_lost(gates, domain, partner));
+        has_dropped_one(gates, domain, &copy.array) == Some(true) && !is_other_lost()
+    };
+    for copy in &record.copies {
+        let volume = &copy.volume;
+        if copy.has_rested(*now) {
+            let mut record = record.clone();
+            record.copies.iter_mut().filter(|own| own.id == copy.id).for_each(|own| own.end_rest(*now));
+            return Some((record, format!("tries {volume} again")));
+        }
+        let Some(seen) = gates.get(&copy.id) else { continue };
+        if copy.is_in_sync() {
+            // The gate may have failed a copy that the record lists as in sync. This happens if the answer to an
+            // earlier change of the record was lost.
+            let (state, why) = if seen.gate.failed && (seen.tried || !seen.gate.holds) {
+                (State::Stale, "its disk failed")
+            } else if is_lost(gates, domain, copy) || superblock(gates, copy).is_none() && has_dropped(copy) {
+                (State::Dropped, DROPPED)
+            } else if seen.is_blank {
+                (State::Stale, "it has no md superblock")
+            } else if superblock(gates, copy).is_some_and(Superblock::lags) {
+                (State::Stale, "the guest uses write-behind for it")
+            } else if vacated.contains(&copy.home) {
+                (State::Stale, "its host is in maintenance")
+            } else if let Some(pause) = seen.slow {
+                (State::Slow { until: now.saturating_add(pause) }, SLOW)
+            } else {
+                continue;
+            };
+            if has_working_partner(gates, domain, copy)
+                && let Ok(record) = record.without(&copy.id, state, *now, why)
+            {
+                // md rewrites an erased superblock from memory, which hides the damage. So force a full resync.
+                let record = if seen.is_blank { record.with_spoiled(&copy.id, *now, why) } else { record };
+                return Some((record, format!("goes on without {volume}: {why}")));
+            }
+        } else if !vacated.contains(&copy.home) && !copy.state.is_slow() && resync::is_done(facts, domain, copy) {
+            return Some((record.with_whole(&copy.id, *now), format!("{volume} is a current copy again")));
+        }
+    }
+    let mut now = Record { generation: domain.generation, ..record.clone() };
+    let copies = now.copies.iter_mut().map(|copy| (&copy.id, &mut copy.home, &mut copy.exports, &mut copy.size));
+    let singles = now.singles.iter_mut().map(|it| (&it.id, &mut it.home, &mut it.exports, &mut it.size));
+    for (id, home, exports, size) in copies.chain(singles) {
+        let Some(seen) = gates.get(id) else { continue };
+        *size = seen.gate.size;
+        if let Some(seen) = &seen.home {
+            home.clone_from(seen);
+        }
+        // A host sees no addresses for its local disks. In that case keep the recorded addresses.
+        if !seen.exports.is_empty() {
+            exports.clone_from(&seen.exports);
+        }
+    }
+    // After a migration, writing the new generation also keeps the source host's vg-keeper from changing the record.
+    let why = if now.generation == record.generation { "notes where its copies are" } else { "is on this host now" };
+    if now != *record {
+        return Some((now, why.to_owned()));
+    }
+    now.copies = record.copies.iter().map(|copy| resync::follow(facts, domain, copy)).collect();
+    let changed = now.copies.iter().find(|copy| !record.copies.contains(copy))?;
+    let idle = if changed.attached.is_some() { "attached" } else { "not being filled" };
+    let idle = if changed.state == State::Blank {
+        "without a superblock"
+    } else if changed.is_in_sync() {
+        "a member again"
+    } else {
+        idle
+    };
+    let why = format!("{} is {}", changed.volume, changed.progress().unwrap_or_else(|| idle.into()));
+    Some((now, why))
+}
+
+fn superblock<'a>(gates: &'a BTreeMap<String, Seen>, copy: &Copy) -> Option<&'a Superblock> {
+    gates.get(&copy.id).filter(|seen| !seen.gate.failed)?.superblock.as_ref()
+}
+
+/// Whether requests of the guest reach this copy.
+fn is_open(gates: &BTreeMap<String, Seen>, copy: &Copy) -> bool {
+    gates.get(&copy.id).is_some_and(|seen| seen.gate.holds && !seen.gate.failed)
+}
+
+/// Whether the guest can write to another in-sync copy of the same data.
+pub fn has_working_partner(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
+    let holds = |partner: &Copy| gates.get(&partner.id).is_some_and(|seen| seen.gate.holds);
+    domain.entry.record.partners(copy).any(|partner| holds(partner) && superblock(gates, partner).is_some())
+}
+
+/// Whether the guest's md uses fewer copies of this array than the record lists as in sync. md can drop a copy without
+/// an I/O error, for instance when the guest boots while a disk is silent. `None`: unknown, because some copies are
+/// unreadable now. md records a loss only on the remaining copies, and they may be the unreadable ones.
+fn has_dropped_one(gates: &BTreeMap<String, Seen>, domain: &Domain, array: &str) -> Option<bool> {
+    let copies = domain.entry.record.copies.iter();
+    let current: Vec<_> = copies.filter(|copy| copy.is_in_sync() && copy.array == array).collect();
+    if current.len() < 2 {
+        return Some(false);
+    }
+    let members: Vec<_> = current.iter().filter_map(|copy| superblock(gates, copy)).collect();
+    let has_dropped = members.iter().any(|member| member.active() < current.len())
+        || current.iter().any(|copy| is_lost(gates, domain, copy));
+    (has_dropped || members.len() == current.len()).then_some(has_dropped)
+}
+
+/// Whether the guest's md has dropped this copy or is still resyncing it, while another in-sync copy has all data.
+fn is_lost(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
+    let Some(own) = superblock(gates, copy) else { return false };
+    let mut partners = domain.entry.record.partners(copy).filter_map(|partner| superblock(gates, partner));
+    partners.any(|partner| {
+        (!partner.counts(own) || own.lacks_data_of(partner)) && own.counts(partner) && !partner.lacks_data_of(own)
+    })
+}
+
+/// Whether the superblocks of this copy and of all in-sync copies say that this copy has all data.
+fn is_whole(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
+    let holds = gates.get(&copy.id).is_some_and(|seen| seen.gate.holds);
+    let Some(own) = superblock(gates, copy).filter(|own| holds && !own.lags() && !copy.overwrite) else { return false };
+    let partners: Vec<_> = domain.entry.record.partners(copy).collect();
+    let equals = |partner: &Superblock| partner.equals(own);
+    !partners.is_empty() && partners.iter().all(|partner| superblock(gates, partner).is_some_and(equals))
+}
+
+/// Whether the copy is stale, and its disk has to be attached to the guest again before the guest can resync it.
+pub fn is_away(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
+    let attached = gates.get(&copy.id).is_some_and(|seen| seen.gate.holds);
+    !copy.is_in_sync() && !attached && has_working_partner(gates, domain, copy)
+}

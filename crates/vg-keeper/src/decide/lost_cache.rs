@@ -1,0 +1,148 @@
+//! Decides what a failed flush means for the copies on its disk.
+//!
+//! No bitmap is sure to name the lost writes, because md clears a bit after the next flush that succeeds. So a copy is
+//! overwritten in full, if another one can be its source.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use nines_proto::records::copies::{Copy, Entry, Record};
+use nines_proto::records::mirrors::{Mirror, Stored, whole_name};
+
+const WHY: &str = "its disk has failed to flush";
+
+/// The copies and volumes that get writes, by id. A copy has the time of its last change of state, if its bitmap keeps the
+/// lost writes once it is dropped.
+pub type Written = BTreeMap<String, Option<u64>>;
+
+#[derive(Debug, Default)]
+pub struct Loss {
+    /// The volumes on the disk that are active on this host.
+    pub ids: BTreeSet<String>,
+    /// The disk's addresses, by which the records of other hosts' volumes name it.
+    pub exports: BTreeSet<String>,
+    pub members: BTreeSet<String>,
+    /// See [`Self::written_now`].
+    pub written: Written,
+}
+
+impl Loss {
+    /// The copies on the disk that are in sync or being resynced, and the domains' volumes there.
+    pub fn written_now(&self, mirrors: &[&Stored], domains: &[&Entry]) -> Written {
+        let legs = mirrors.iter().flat_map(|stored| &stored.mirror.legs).map(|leg| (&leg.copy, leg.split));
+        let halves = domains.iter().flat_map(|entry| &entry.record.copies).map(|copy| (copy, false));
+        let copies = legs.chain(halves).filter(|(copy, _)| self.has(&copy.id, &copy.exports) && is_written(copy));
+        // A split leg's bits are cleared by the flushes of another disk, and a resync may end without a drop.
+        let copies = copies.map(|(it, is_split)| (it.id.clone(), (it.is_in_sync() && !is_split).then_some(it.since)));
+        let singles = domains.iter().flat_map(|entry| &entry.record.singles).filter(|it| self.has(&it.id, &it.exports));
+        singles.map(|single| (single.id.clone(), None)).chain(copies).collect()
+    }
+
+    /// The next record of a mirrored volume, and its name if no other leg has the writes.
+    pub fn of_mirror(&self, mirror: &Mirror, now: u64) -> (Mirror, Vec<String>) {
+        let (spoiled, lost) = self.sort(&Vec::from_iter(mirror.legs.iter().map(|leg| &leg.copy)));
+        let mut next = mirror.after_distrusting(&spoiled, now).unwrap_or_else(|_| mirror.clone());
+        next.legs.iter_mut().filter(|leg| spoiled.contains(&leg.copy.id)).for_each(|leg| leg.copy.why = WHY.into());
+        (next, lost)
+    }
+
+    /// The same for a guest's own mirrors, and for its volumes that are not `mirrored` by the host either.
+    pub fn of_domain(&self, record: &Record, mirrored: &BTreeSet<String>, now: u64) -> (Record, Vec<String>) {
+        let (spoiled, mut lost) = self.sort(&Vec::from_iter(&record.copies));
+        let singles =
+            record.singles.iter().filter(|it| !mirrored.contains(&it.id) && self.written.contains_key(&it.id));
+        lost.extend(singles.map(|single| single.volume.clone()));
+        (spoiled.iter().fold(record.clone(), |next, id| next.with_spoiled(id, now, WHY)), lost)
+    }
+
+    fn has(&self, id: &str, exports: &BTreeSet<String>) -> bool {
+        self.ids.contains(id) || !exports.is_disjoint(&self.exports)
+    }
+
+    /// The ids of the copies to overwrite, and the names of the volumes that have no source for that.
+    fn sort(&self, copies: &[&Copy]) -> (Vec<String>, Vec<String>) {
+        let is_source = |it: &Copy| {
+            it.is_in_sync()
+                && !self.has(&it.id, &it.exports)
+                && !self.written.contains_key(&it.id)
+                && self.members.contains(&it.home)
+        };
+        let can_go =
+            |copy: &&&Copy| !copy.is_in_sync() || copies.iter().any(|it| it.array == copy.array && is_source(it));
+        let has_stayed = |copy: &Copy, since: u64| is_written(copy) && copy.since == since;
+        let is_hit =
+            |copy: &&&Copy| self.written.get(&copy.id).is_some_and(|it| it.is_none_or(|since| has_stayed(copy, since)));
+        let (spoiled, last): (Vec<&Copy>, Vec<&Copy>) = copies.iter().filter(is_hit).partition(can_go);
+        (
+            spoiled.iter().map(|it| it.id.clone()).collect(),
+            last.iter().map(|it| whole_name(&it.volume).into()).collect(),
+        )
+    }
+}
+
+fn is_written(copy: &Copy) -> bool {
+    copy.is_in_sync() || copy.progress().is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use nines_proto::records::copies::Resync;
+    use nines_proto::records::copies::State::{self, InSync, Replaced, Stale};
+    use nines_proto::records::mirrors::Leg;
+
+    use super::*;
+
+    fn mirror(own: State, other: State, home: &str) -> Stored {
+        let leg = |(id, state, home): (&str, State, &str)| {
+            let (volume, exports) = (format!("vg/db_rimage_{id}"), [format!("e0.{id}")].into());
+            Leg {
+                copy: Copy { id: id.into(), volume, state, home: home.into(), exports, ..Copy::default() },
+                ..Leg::default()
+            }
+        };
+        let legs = [("1", own, "n1"), ("2", other, home)].map(leg).into();
+        Stored { mirror: Mirror { legs, ..Mirror::default() }, ..Stored::default() }
+    }
+
+    /// The state of the leg on the disk, and the volumes that have lost writes.
+    fn after(at_failure: &Stored, at_return: &Stored) -> (State, Vec<String>) {
+        let members = ["n1", "n2"].map(String::from).into();
+        let mut loss = Loss { exports: ["e0.1".into()].into(), members, ..Loss::default() };
+        loss.written = loss.written_now(&[at_failure], &[]);
+        let (next, lost) = loss.of_mirror(&at_return.mirror, 9);
+        assert_eq!(next.legs[1], at_return.mirror.legs[1]);
+        (next.legs[0].copy.state, lost)
+    }
+
+    #[test]
+    fn a_leg_is_overwritten_unless_it_is_the_last_in_reach() {
+        for (stored, wanted) in [
+            (mirror(InSync, InSync, "n2"), (Replaced, vec![])),
+            (mirror(Stale, InSync, "n2"), (Stale, vec![])),
+            (mirror(InSync, Stale, "n2"), (InSync, vec!["vg/db".to_owned()])),
+            (mirror(InSync, InSync, "away"), (InSync, vec!["vg/db".to_owned()])),
+        ] {
+            assert_eq!(after(&stored, &stored), wanted);
+        }
+    }
+
+    #[test]
+    fn a_leg_that_was_dropped_while_its_disk_was_dead_keeps_its_bitmap() {
+        let (before, mut later) = (mirror(InSync, InSync, "n2"), mirror(InSync, InSync, "n2"));
+        for is_in_sync in [false, true] {
+            later.mirror.legs[0].mark(is_in_sync, 5, "");
+            assert_eq!(after(&before, &later), (State::in_sync_if(is_in_sync), vec![]));
+        }
+    }
+
+    #[test]
+    fn no_bitmap_covers_a_split_leg_or_one_that_was_being_filled() {
+        let (mut split, mut filled) = (mirror(InSync, InSync, "n2"), mirror(Stale, InSync, "n2"));
+        split.mirror.legs[0].split = true;
+        filled.mirror.legs[0].copy.fill = Some(Resync::default());
+        for (before, is_in_sync) in [(split, false), (filled, true)] {
+            let mut later = before.clone();
+            later.mirror.legs[0].mark(is_in_sync, 5, "");
+            assert_eq!(after(&before, &later), (Replaced, vec![]));
+        }
+    }
+}

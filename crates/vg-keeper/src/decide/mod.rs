@@ -1,0 +1,13 @@
+//! What is to be done, from what was seen. Nothing here uses a clock, a disk or the cluster, so the simulator runs it too.
+//! [`rounds`] is the centre: it keeps the state between two rounds, and asks the others.
+
+pub mod cluster_view;
+pub(crate) mod failing_moves;
+pub mod gates;
+pub(crate) mod guest_md;
+pub mod legs;
+pub(crate) mod lost_cache;
+pub mod rounds;
+pub mod silent_disks;
+pub mod slow_copies;
+pub(crate) mod stalled_resyncs;

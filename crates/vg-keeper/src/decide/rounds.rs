@@ -1,0 +1,427 @@
+//! The state that vg-keeper keeps from one round to the next, and the steps that are due. Its times count from the start of vg-keeper.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use replica::gate::Gate;
+
+use crate::decide::cluster_view::{Known, View};
+use crate::decide::gates::{CopyFacts, Seen, Step, decide};
+use crate::decide::legs::Table;
+use crate::decide::slow_copies::Load;
+use crate::decide::slow_copies::Paces;
+
+/// The cluster's keys and locks are read at least this often, and always before something is done.
+const READ: Duration = Duration::from_secs(30);
+/// How often keys and locks are read while a copy is stale, because the copy's host may return.
+const READ_SOON: Duration = Duration::from_secs(2);
+/// Time between two attempts to reconnect a failed disk.
+const AGAIN: Duration = Duration::from_secs(3);
+/// Time between two runs of `xen-domctl heal` for a domain. It doubles after each failure, up to 64 seconds.
+const HEAL: Duration = Duration::from_secs(2);
+/// After quorum returns, silent disks get this much time to come back before a guest continues without them.
+const SETTLE: Duration = Duration::from_secs(10);
+/// After a long loss of quorum they get half its length, up to this time: the ports of a switch come up one by one.
+const RETURN: Duration = Duration::from_secs(60);
+/// Extra time for the disks of all other hosts to come back if they fail together. With the driver's own timeout,
+/// that makes 30 seconds. Dropping these disks would leave every mirror of this host with one disk.
+const CUT_OFF: Duration = Duration::from_secs(21);
+/// Failures of a disk within this time count as one outage. A bad sector fails a gate again each time the gate opens.
+const RELAPSE: Duration = Duration::from_secs(10);
+/// If a disk fails again within this time after an attempt to reconnect it, the guest runs degraded at once.
+const STEADY: Duration = Duration::from_secs(60);
+
+/// The gates of this host, by the id of the volume.
+pub type Gates = BTreeMap<String, Seen>;
+
+#[derive(Debug, Default)]
+pub struct Rounds {
+    pub view: View,
+    /// The end of the grace period after a network outage. Until then no guest runs degraded because of a silent disk,
+    /// since the disk may come back too.
+    settled: Duration,
+    /// The end of the same grace period for the disks of a lost host. This period is short if quorum was lost only
+    /// briefly, as in an election.
+    settled_for_lost: Duration,
+    /// For each host whose disk has appeared within the grace period: until when its gates may take to open.
+    returning: BTreeMap<String, Duration>,
+    /// When quorum was lost. `None`: the cluster has quorum.
+    alone: Option<Duration>,
+    /// Whether the disks of all other hosts were down at the last look.
+    is_cut_off: bool,
+    /// The closed gates whose disks were out of reach during a network outage.
+    unreached: BTreeSet<String>,
+    /// When the cluster was last asked. `None`: it has to be asked in the next round.
+    read: Option<Duration>,
+    /// When the cluster was last found unchanged since then.
+    unchanged: Duration,
+    /// A disk has appeared since the last attempt to reconnect one.
+    has_new_disk: bool,
+    /// When vg-keeper last tried to reconnect a disk (by the id of its volume) or to heal a domain (by its name).
+    tried: BTreeMap<String, Duration>,
+    /// When each failing disk was first and last seen to have failed, by the id of its volume.
+    failing: BTreeMap<String, (Duration, Duration)>,
+    /// The domain for which `xen-domctl heal` is running.
+    healing: Option<String>,
+    /// For each domain whose healing failed: the error, and the number of failures since a host last returned.
+    ailments: BTreeMap<String, (String, u32)>,
+    /// The legs whose I/O stays blocked until the loss of another leg is recorded, see [`Rounds::hold`].
+    held: BTreeSet<String>,
+    paces: Paces,
+}
+
+impl Rounds {
+    /// Whether the guest may stop waiting for the disk behind this gate, and run degraded (see [`Seen::tried`]). `home`
+    /// is the disk's host. If that host is fenced, this is true at once, because the host serves no disks until it has
+    /// booted. Otherwise two things are needed: the grace period after a network outage is over, also for a disk that has
+    /// just used it to come back, and either the host is lost or vg-keeper has recently tried to reconnect the disk.
+    pub fn was_tried(&mut self, now: Duration, gate: &Gate, home: Option<&str>) -> bool {
+        if !gate.failed && self.tried.get(&gate.id).is_some_and(|tried| now >= *tried + STEADY) {
+            self.tried.remove(&gate.id);
+        }
+        let (known, home) = (&self.view.known, home.unwrap_or_default());
+        let is_late = known.lost.contains(home) && now >= self.settled_for_lost
+            || self.tried.contains_key(&gate.id) && now >= self.settled;
+        known.fenced.contains(home) || is_late && self.returning.get(home).is_none_or(|until| now >= *until)
+    }
+
+    /// For how many seconds the disk behind this gate has been failing.
+    pub fn failing(&mut self, now: Duration, gate: &Gate) -> u64 {
+        if !gate.failed {
+            self.unreached.remove(&gate.id);
+        }
+        if gate.failed {
+            self.failing.entry(gate.id.clone()).or_insert((now, now)).1 = now;
+        } else if self.failing.get(&gate.id).is_some_and(|(_, last)| now >= *last + RELAPSE) {
+            self.failing.remove(&gate.id);
+        }
+        self.failing.get(&gate.id).map_or(0, |(first, last)| last.saturating_sub(*first).as_secs())
+    }
+
+    /// Notes that a bad sector explains the failure of this gate, so its next failure is a new one.
+    pub fn explained(&mut self, id: &str) {
+        self.tried.remove(id);
+        self.failing.remove(id);
+    }
+
+    /// Notes that an attempt has not found the disk behind this gate.
+    pub fn missed(&mut self, id: &str) {
+        if !self.view.quorate || self.is_cut_off {
+            self.unreached.insert(id.to_owned());
+        }
+    }
+
+    /// Whether a network outage explains the failure of this gate, whose disk is back. Its guest then need not wait for a
+    /// search for bad sectors. This is true only once, because a bad sector fails the gate again. That failure is a new
+    /// one, so the sector is searched for before the copy may be dropped.
+    pub fn blames_outage(&mut self, id: &str) -> bool {
+        let is_blamed = self.unreached.remove(id);
+        if is_blamed {
+            self.tried.remove(id);
+        }
+        is_blamed
+    }
+
+    /// Notes the counters of the gates, and finds the copies that are too slow, see [`Seen::slow`]. `writes` reads the counters
+    /// of a mirrored volume, by its id.
+    pub fn pace(
+        &mut self,
+        now: Duration,
+        gates: &mut Gates,
+        load: impl Fn(&Gate) -> Option<Load>,
+        writes: impl Fn(&str) -> Option<Load>,
+    ) {
+        let known = &self.view.known;
+        let is_stale = |id: &&String| known.copy(id).is_some_and(|copy| copy.state.is_stale());
+        let mirrors = gates.keys().filter(is_stale).flat_map(|id| known.mirrors_with(id));
+        let degraded = BTreeSet::from_iter(mirrors.map(|stored| stored.id.as_str()));
+        self.paces.retain(now, |id| gates.contains_key(id) || degraded.contains(id));
+        for id in degraded {
+            if self.paces.is_due(now, id) {
+                self.paces.note(now, id, writes(id), true);
+            }
+        }
+        for (id, Seen { gate, .. }) in gates.iter() {
+            let copy = known.copy(id);
+            let mut legs = known.mirrors_with(id).flat_map(|stored| &stored.mirror.legs);
+            if copy.is_some_and(|copy| copy.state.is_slow()) || legs.any(|leg| leg.copy.id == *id && leg.rest.is_some())
+            {
+                self.paces.dropped(now, id);
+            }
+            if gate.failed || self.paces.is_due(now, id) {
+                let is_copying = copy.is_some_and(|copy| known.is_copying(copy));
+                self.paces.note(now, id, Some(gate).filter(|gate| !gate.failed).and_then(&load), is_copying);
+            }
+        }
+        for (id, seen) in gates {
+            let partners = known.partners(id).map(|partner| partner.id.as_str());
+            seen.slow = match known.copy(id).is_some_and(|copy| copy.state.is_stale()) {
+                true => {
+                    let is_held_up = known.mirrors_with(id).any(|stored| self.paces.is_held_up(now, &stored.id));
+                    self.paces.pause_of_resync(id, partners).filter(|_| is_held_up)
+                }
+                false => self.paces.pause(id, partners),
+            };
+        }
+    }
+
+    /// For how long the disk behind this open gate has not finished any of its requests.
+    #[must_use]
+    pub fn stands_still(&self, now: Duration, id: &str) -> Duration {
+        self.paces.stands_still(now, id)
+    }
+
+    /// Whether the gate must stay closed until the loss of another leg is recorded.
+    #[must_use]
+    pub fn is_held(&self, id: &str) -> bool {
+        self.held.contains(id)
+    }
+
+    /// Whether a gate whose disk is dead should be closed although no request has failed in it. From then on the copy is
+    /// dropped like one that a guest writes to. Without another copy that would gain nothing.
+    #[must_use]
+    pub fn can_do_without(&self, id: &str) -> bool {
+        let known = &self.view.known;
+        known.copy(id).is_some_and(|copy| copy.is_in_sync()) && known.partners(id).next().is_some()
+    }
+
+    /// Notes whether the disks of all other hosts are down, see [`crate::decide::silent_disks::is_cut_off`].
+    pub fn note_cut_off(&mut self, now: Duration, is_cut_off: bool) {
+        if is_cut_off && !self.is_cut_off {
+            self.settled = self.settled.max(now + CUT_OFF);
+        }
+        self.is_cut_off = is_cut_off;
+    }
+
+    /// Notes which gates must block I/O until the loss of a leg is recorded (see [`Table::waiting`]), and returns those
+    /// that are still open. `tables` are the mirrored volumes of this host, with their ids.
+    pub fn hold<'a>(&mut self, tables: impl Iterator<Item = (&'a str, &'a Table)>, gates: &Gates) -> Vec<String> {
+        // Skip a volume that has no record in the cluster: no leg is listed as in sync, so there is no loss to record.
+        let is_known = self.read.is_some() && self.view.quorate;
+        let is_lost = |id: &str| is_known && self.view.known.mirrors.iter().all(|stored| stored.id != id);
+        let tables =
+            tables.filter(|(id, table)| table.waiting(gates, &self.view.known).next().is_some() && !is_lost(id));
+        self.held = tables.flat_map(|(_, table)| table.waiting(gates, &self.view.known)).cloned().collect();
+        self.held.iter().filter(|id| gates.get(*id).is_some_and(|seen| !seen.gate.failed)).cloned().collect()
+    }
+
+    /// Whether this round can end here: nothing is due, and the cluster was asked not long ago. Otherwise the cluster
+    /// is asked before anything is done.
+    #[must_use]
+    pub fn can_rest(&self, now: Duration, unix: u64, gates: &Gates, paused: &BTreeMap<String, bool>) -> bool {
+        // Poll the cluster in every round while a domain is paused or has I/O queued in a gate: it may be waiting for
+        // quorum. Also poll while a gate belongs to no known domain: in an incoming migration, xen-domctl makes the
+        // gates before this host has the domain's lock.
+        let known = &self.view.known;
+        let has_owner = |id: &String| {
+            gates[id].gate.is_below()
+                || known.mirrors_with(id).next().is_some()
+                || known.domains.iter().any(|of| of.entry.record.has(id))
+        };
+        let is_waiting = |seen: &Seen| seen.gate.is_waiting();
+        let is_calm = paused.is_empty() && gates.keys().all(has_owner) && !gates.values().any(is_waiting);
+        let is_fresh = |read: Duration| {
+            now < read + READ && (now < read.max(self.unchanged) + READ_SOON || !self.is_degraded(gates))
+        };
+        is_calm && self.read.is_some_and(is_fresh) && self.steps(now, unix, gates, paused).is_empty()
+    }
+
+    /// Whether a copy of this host's volumes is stale.
+    #[must_use]
+    pub fn is_degraded(&self, gates: &Gates) -> bool {
+        let known = &self.view.known;
+        let here = known.mirrors.iter().filter(|stored| stored.mirror.parts().any(|id| gates.contains_key(id)));
+        let legs = here.flat_map(|stored| &stored.mirror.legs).map(|leg| &leg.copy);
+        let copies = known.domains.iter().flat_map(|domain| &domain.entry.record.copies);
+        copies.chain(legs).any(|copy| !copy.is_in_sync())
+    }
+
+    /// Notes that no key and no member has changed since the cluster was last asked.
+    pub fn note_unchanged(&mut self, now: Duration) {
+        self.unchanged = now;
+    }
+
+    /// Notes that a disk of this `owner` has appeared, so that guests need not wait for the next regular attempt to
+    /// reconnect it.
+    pub fn note_new_disk(&mut self, now: Duration, owner: Option<&str>) {
+        self.has_new_disk = true;
+        if let Some(host) = owner.and_then(|owner| self.view.known.owners.get(owner)).filter(|_| now < self.settled) {
+            self.returning.insert(host.clone(), now + SETTLE);
+        }
+    }
+
+    /// Makes the next round ask the cluster again, because the cached state may be out of date.
+    pub fn forget_news(&mut self) {
+        self.read = None;
+    }
+
+    /// Stores the cluster's state, and whether the cluster has quorum. `None`: cluster-join did not answer.
+    pub fn learn(&mut self, now: Duration, news: Option<(Known, bool)>) {
+        match news {
+            Some((known, quorate)) => {
+                let before = &self.view.known;
+                let has_returned = before.lost.union(&before.fenced).any(|host| !known.is_away(host));
+                if quorate && has_returned {
+                    self.ailments.values_mut().for_each(|(_, failures)| *failures = 0);
+                }
+                self.view.learn(known, quorate);
+            }
+            None => self.view.quorate = false,
+        }
+        self.read = Some(now);
+        self.alone = (!self.view.quorate).then(|| self.alone.unwrap_or(now));
+        if let Some(since) = self.alone {
+            self.settled_for_lost = now + RETURN.min(now.saturating_sub(since) / 2);
+            self.settled = self.settled.max(now + SETTLE).max(self.settled_for_lost);
+        }
+    }
+
+    /// The steps that are due now. `unix` is in seconds since 1970.
+    #[must_use]
+    pub fn steps(&self, now: Duration, unix: u64, gates: &Gates, paused: &BTreeMap<String, bool>) -> Vec<Step> {
+        let View { known: Known { domains, vacated, .. }, unsure, quorate } = &self.view;
+        let mut steps = decide(&CopyFacts { gates, domains, unsure, quorate: *quorate, paused, vacated, now: unix });
+        let is_due = |name: &str, pause| self.tried.get(name).is_none_or(|tried| now >= *tried + pause);
+        steps.retain_mut(|step| match step {
+            Step::Heal { .. } if self.healing.is_some() => false,
+            Step::Heal { domain } => {
+                let failures = self.ailments.get(domain).map_or(0, |(_, failures)| *failures);
+                is_due(domain, HEAL * (1 << failures.min(5))) && self.is_worth_healing(domain, gates)
+            }
+            Step::Revive { ids } => {
+                ids.retain(|id| !self.held.contains(id));
+                // The first attempt may find a disk that is back, but whose label is not read yet.
+                let until = |id: &String| self.returning.get(gates[id].home.as_ref()?);
+                let is_back = |id: &String| self.unreached.contains(id) && until(id).is_some_and(|until| now < *until);
+                ids.iter().any(|id| self.has_new_disk || is_back(id) || is_due(id, AGAIN))
+            }
+            Step::Record { .. } | Step::Fail { .. } | Step::Pause { .. } | Step::Resume { .. } => true,
+        });
+        // Only the first `Heal` step of this list runs, and a guest can make it take long. For fairness, the domain
+        // that has waited longest comes first.
+        steps.sort_by_key(|step| if let Step::Heal { domain } = step { Some(self.tried.get(domain)) } else { None });
+        steps
+    }
+
+    /// Whether a stale copy of the domain may be reachable again, or still has a gate. Healing detaches a copy with a
+    /// gate from the guest, and only then can the driver use its disk again.
+    fn is_worth_healing(&self, domain: &str, gates: &Gates) -> bool {
+        let mut copies = self.view.entry(domain).into_iter().flat_map(|entry| &entry.record.copies);
+        copies.any(|copy| !copy.is_in_sync() && (gates.contains_key(&copy.id) || !self.view.known.is_away(&copy.home)))
+    }
+
+    /// Notes that vg-keeper has just tried to reconnect the disks of these volumes.
+    pub fn revived(&mut self, now: Duration, ids: &[String]) {
+        self.has_new_disk = false;
+        self.tried.extend(ids.iter().map(|id| (id.clone(), now)));
+    }
+
+    /// Notes that `xen-domctl heal` starts for the domain. Returns false if one is running already: only one may run.
+    pub fn heals(&mut self, now: Duration, domain: &str) -> bool {
+        if self.healing.is_some() {
+            return false;
+        }
+        self.tried.insert(domain.to_owned(), now);
+        self.healing = Some(domain.to_owned());
+        true
+    }
+
+    /// Notes that `xen-domctl heal` has ended, with the error `ailment` if it failed. Returns whether the error is new.
+    pub fn healed(&mut self, ailment: Option<&str>) -> bool {
+        self.read = None;
+        let Some(domain) = self.healing.take() else { return false };
+        match ailment {
+            Some(ailment) => {
+                let (former, failures) = self.ailments.entry(domain).or_default();
+                *failures = failures.saturating_add(1);
+                std::mem::replace(former, ailment.to_owned()) != ailment
+            }
+            None => {
+                self.ailments.remove(&domain);
+                false
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_that_fails_again_at_once_has_been_failing_all_along() {
+        let mut keeper = Rounds::default();
+        let looks = [(5, true), (8, false), (9, true), (30, false), (31, true)];
+        let failing = looks
+            .map(|(second, failed)| keeper.failing(Duration::from_secs(second), &Gate { failed, ..Gate::default() }));
+        assert_eq!(failing, [0, 0, 4, 0, 0]);
+    }
+
+    #[test]
+    fn after_the_reboot_of_a_switch_the_last_disk_gets_a_minute() {
+        let gate = Gate { id: "m1".into(), failed: true, ..Gate::default() };
+        let (mut keeper, at) = (Rounds::default(), Duration::from_secs);
+        [0, 180].into_iter().for_each(|second| keeper.learn(at(second), None));
+        keeper.view.known.lost.insert("n2".into());
+        keeper.revived(at(181), &["m1".to_owned()]);
+        assert_eq!([239, 240].map(|second| keeper.was_tried(at(second), &gate, Some("n2"))), [false, true]);
+    }
+
+    #[test]
+    fn a_disk_that_is_back_just_in_time_gets_the_time_to_open_its_gates() {
+        let gate = Gate { id: "m1".into(), failed: true, ..Gate::default() };
+        let (mut keeper, at) = (Rounds::default(), Duration::from_secs);
+        [0, 75].into_iter().for_each(|second| keeper.learn(at(second), None));
+        keeper.revived(at(75), &["m1".to_owned()]);
+        keeper.view.known.owners.insert("owner".into(), "n2".into());
+        keeper.note_new_disk(at(112), Some("owner"));
+        assert_eq!(["n2", "n3"].map(|home| keeper.was_tried(at(121), &gate, Some(home))), [false, true]);
+        keeper.note_new_disk(at(121), Some("owner"));
+        assert!(keeper.was_tried(at(122), &gate, Some("n2")), "a disk that comes and goes gets no more");
+    }
+
+    #[test]
+    fn only_a_disk_that_was_missed_in_an_outage_is_not_searched_for_bad_sectors() {
+        let mut keeper = Rounds::default();
+        keeper.learn(Duration::ZERO, None);
+        ["m1", "m2"].into_iter().for_each(|id| keeper.missed(id));
+        keeper.learn(SETTLE, Some((Known::default(), true)));
+        assert_eq!(["m0", "m1", "m1"].map(|id| keeper.blames_outage(id)), [false, true, false]);
+
+        keeper.failing(SETTLE, &Gate { id: "m2".into(), ..Gate::default() });
+        assert!(!keeper.blames_outage("m2"), "its gate was open in between");
+        keeper.missed("m1");
+        assert!(!keeper.blames_outage("m1"), "a bad sector can make a disk too slow to be found");
+        keeper.note_cut_off(SETTLE, true);
+        keeper.missed("m1");
+        assert!(keeper.blames_outage("m1"));
+    }
+
+    #[test]
+    fn a_gate_that_opened_without_a_search_gets_one_before_its_copy_is_dropped() {
+        let gate = Gate { id: "m1".into(), failed: true, ..Gate::default() };
+        let (mut keeper, ids) = (Rounds::default(), ["m1".to_owned()]);
+        keeper.learn(Duration::ZERO, None);
+        keeper.missed("m1");
+        keeper.learn(SETTLE, Some((Known::default(), true)));
+        let mut is_dropped_after_an_attempt = || {
+            keeper.revived(RETURN, &ids);
+            keeper.blames_outage("m1");
+            keeper.was_tried(RETURN, &gate, Some("n2"))
+        };
+        assert_eq!([is_dropped_after_an_attempt(), is_dropped_after_an_attempt()], [false, true]);
+    }
+
+    #[test]
+    fn a_disk_gets_time_to_come_back_unless_its_host_was_fenced() {
+        let gate = Gate { size: 0, id: "m1".into(), path: (253, 1), failed: true, holds: true };
+        let (mut keeper, soon) = (Rounds::default(), Duration::from_secs(1));
+        assert!(!keeper.was_tried(soon, &gate, Some("n2")));
+        keeper.learn(soon, None);
+        keeper.revived(soon, &["m1".to_owned()]);
+        assert!(!keeper.was_tried(SETTLE, &gate, Some("n2")));
+        assert!(keeper.was_tried(soon + SETTLE, &gate, Some("n2")));
+        keeper.view.known.fenced.insert("n3".into());
+        assert!(keeper.was_tried(soon, &gate, Some("n3")) && !keeper.was_tried(soon, &gate, None));
+    }
+}

@@ -1,0 +1,240 @@
+//! Decides when a copy is too slow to keep, and when a disk's driver hangs.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// The requests of a gate are averaged over this time.
+const SAMPLE: Duration = Duration::from_secs(5);
+/// A copy is slow if its requests have taken over [`SLOW`] milliseconds on average in each sample of this time.
+const WINDOW: Duration = Duration::from_secs(60);
+const SLOW: u64 = 1000;
+/// A resync counts as slow when this many samples in a row are slow. One would not do: a short outage of the link makes one.
+const SLOW_SAMPLES: usize = 3;
+/// A resync may keep a sound disk that busy. So the copy is dropped only if a write of the guest takes this long too.
+const HELD_UP: Duration = Duration::from_secs(10);
+/// A slow copy is dropped only if another copy is this many times faster. Otherwise the cause is the guest's load.
+const FASTER: u64 = 20;
+/// Seconds until a slow copy is tried again. The pause doubles each time, at most [`DOUBLINGS`] times.
+const PAUSE: u64 = 120;
+const DOUBLINGS: u32 = 9;
+/// The pause is short again when a copy has not been slow for this long.
+const FORGIVEN: Duration = Duration::from_secs(2 * 86_400);
+
+/// The counters of a device.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Load {
+    /// The reads and writes that have ended, and the milliseconds that they have taken together.
+    pub ended: u64,
+    pub millis: u64,
+    pub under_way: u64,
+}
+
+/// The history of this host's gates, by the id of the volume.
+#[derive(Debug, Default)]
+pub struct Paces {
+    gates: BTreeMap<String, Pace>,
+    /// How often each copy was dropped for being slow, and when last.
+    drops: BTreeMap<String, (u32, Duration)>,
+}
+
+#[derive(Debug)]
+struct Pace {
+    /// The counters at the start of each sample, the oldest first.
+    samples: VecDeque<(Duration, Load)>,
+    /// The counters of the last samples, also during a resync.
+    latest: VecDeque<Load>,
+    /// When a request last ended, or none was under way.
+    moved: (Duration, u64),
+    noted: Duration,
+}
+
+impl Paces {
+    /// Notes the counters of a gate. `None`: the gate is closed, and the time that requests wait in it says nothing about
+    /// its disk's speed. Nor does the time while the disk `is_copying`: in a resync or a move.
+    pub fn note(&mut self, now: Duration, id: &str, load: Option<Load>, is_copying: bool) {
+        let Some(load) = load else { return drop(self.gates.remove(id)) };
+        let new = || Pace { samples: VecDeque::new(), latest: VecDeque::new(), moved: (now, load.ended), noted: now };
+        let Pace { samples, latest, moved, noted } = self.gates.entry(id.to_owned()).or_insert_with(new);
+        *noted = now;
+        if latest.back().is_none_or(|last| last.ended != load.ended) {
+            latest.push_back(load);
+            latest.drain(..latest.len().saturating_sub(SLOW_SAMPLES + 1));
+        }
+        if load.under_way == 0 || load.ended != moved.1 {
+            *moved = (now, load.ended);
+        }
+        if is_copying {
+            samples.clear();
+        } else if samples.back().is_none_or(|(time, _)| now >= *time + SAMPLE) {
+            samples.push_back((now, load));
+            while samples.get(1).is_some_and(|(time, _)| now >= *time + WINDOW) {
+                samples.pop_front();
+            }
+        }
+    }
+
+    /// Whether it is time to read the counters of this gate again.
+    #[must_use]
+    pub fn is_due(&self, now: Duration, id: &str) -> bool {
+        self.gates.get(id).is_none_or(|pace| now >= pace.noted + SAMPLE)
+    }
+
+    /// Forgets the gates that are gone.
+    pub fn retain(&mut self, now: Duration, exists: impl Fn(&str) -> bool) {
+        self.gates.retain(|id, _| exists(id));
+        self.drops.retain(|_, (_, last)| now < *last + FORGIVEN);
+    }
+
+    /// For how long the gate has had requests under way, of which none has ended.
+    #[must_use]
+    pub fn stands_still(&self, now: Duration, id: &str) -> Duration {
+        self.gates.get(id).map_or(Duration::ZERO, |pace| now.saturating_sub(pace.moved.0))
+    }
+
+    /// If the copy `id` is slow and one of the copies `others` is much faster: the seconds for which to do without it.
+    #[must_use]
+    pub fn pause<'a>(&self, id: &str, mut others: impl Iterator<Item = &'a str>) -> Option<u64> {
+        let own = self.gates.get(id).filter(|pace| pace.is_slow())?.mean()?;
+        let is_faster = |other: &str| self.gates.get(other).and_then(Pace::mean).is_some_and(|it| it <= own / FASTER);
+        others.any(is_faster).then(|| self.next_pause(id))
+    }
+
+    /// As [`Self::pause`], for a copy that is being filled from one of `others`. In a resync md writes its superblocks and bitmaps
+    /// again and again, page by page, and the guest's writes wait for all of those.
+    #[must_use]
+    pub fn pause_of_resync<'a>(&self, id: &str, mut others: impl Iterator<Item = &'a str>) -> Option<u64> {
+        let own = self.gates.get(id).filter(|pace| pace.fills_slowly())?.latest_mean()?;
+        let is_faster =
+            |other: &str| self.gates.get(other).and_then(Pace::latest_mean).is_some_and(|it| it <= own / FASTER);
+        others.any(is_faster).then(|| self.next_pause(id))
+    }
+
+    /// Whether the last requests of this device have taken, or are taking, too long for a guest.
+    #[must_use]
+    pub fn is_held_up(&self, now: Duration, id: &str) -> bool {
+        let last = self.gates.get(id).and_then(|pace| mean(pace.latest.iter().nth_back(1)?, pace.latest.back()?));
+        self.stands_still(now, id).max(Duration::from_millis(last.unwrap_or(0))) >= HELD_UP
+    }
+
+    fn next_pause(&self, id: &str) -> u64 {
+        PAUSE << self.drops.get(id).map_or(0, |(times, _)| DOUBLINGS.min(*times))
+    }
+
+    /// Notes that the record lists the copy as slow.
+    pub fn dropped(&mut self, now: Duration, id: &str) {
+        if self.gates.remove(id).is_some_and(|pace| pace.is_slow() || pace.fills_slowly()) {
+            let (times, last) = self.drops.entry(id.to_owned()).or_default();
+            (*times, *last) = (times.saturating_add(1), now);
+        }
+    }
+}
+
+impl Pace {
+    /// The average milliseconds of a request in the whole window. `None`: none has ended, or the window is not full.
+    fn mean(&self) -> Option<u64> {
+        let ((from, first), (to, last)) = (self.samples.front()?, self.samples.back()?);
+        mean(first, last).filter(|_| *to >= *from + WINDOW)
+    }
+
+    fn latest_mean(&self) -> Option<u64> {
+        mean(self.latest.front()?, self.latest.back()?)
+    }
+
+    fn fills_slowly(&self) -> bool {
+        let means = self.latest.iter().zip(self.latest.iter().skip(1)).filter_map(|(from, to)| mean(from, to));
+        means.filter(|millis| *millis > SLOW).count() == SLOW_SAMPLES
+    }
+
+    fn is_slow(&self) -> bool {
+        let pairs = || self.samples.iter().zip(self.samples.iter().skip(1)).map(|((_, from), (_, to))| (from, to));
+        let busy = pairs().filter(|(from, to)| to.under_way > 0 || to.ended != from.ended).count();
+        2 * busy >= self.samples.len() && pairs().filter_map(|(from, to)| mean(from, to)).all(|millis| millis > SLOW)
+    }
+}
+
+/// The kernel's milliseconds have 32 bits, and wrap.
+fn mean(from: &Load, to: &Load) -> Option<u64> {
+    (to.millis.wrapping_sub(from.millis) & u64::from(u32::MAX)).checked_div(to.ended.wrapping_sub(from.ended))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each second both copies finish one request, after so many milliseconds. Returns the pause of the first copy.
+    fn after(paces: &mut Paces, seconds: u64, millis: impl Fn(u64) -> [u64; 2], is_copying: bool) -> Option<u64> {
+        let mut loads = [Load::default(); 2];
+        for second in 0..=seconds {
+            for ((id, load), millis) in ["a", "b"].into_iter().zip(&mut loads).zip(millis(second)) {
+                (load.ended, load.millis) = (load.ended + 1, load.millis + millis);
+                paces.note(Duration::from_secs(second), id, Some(*load), is_copying && second == 30);
+            }
+        }
+        paces.pause("a", ["b"].into_iter())
+    }
+
+    #[test]
+    fn a_copy_is_slow_after_a_minute_of_slow_requests_beside_a_fast_copy() {
+        let pause = |seconds, millis: [u64; 2]| after(&mut Paces::default(), seconds, |_| millis, false);
+        assert_eq!(pause(60, [1200, 60]), Some(120));
+        assert_eq!([pause(55, [1200, 60]), pause(600, [900, 1]), pause(600, [1200, 61])], [None; 3]);
+    }
+
+    #[test]
+    fn a_hiccup_or_a_resync_makes_no_copy_slow() {
+        let hiccup = |second| [if second == 30 { 100_000 } else { 5 }, 5];
+        assert_eq!(after(&mut Paces::default(), 60, hiccup, false), None);
+        assert_eq!(after(&mut Paces::default(), 80, |_| [5000, 5], true), None);
+    }
+
+    #[test]
+    fn a_resync_is_slow_if_its_requests_take_over_a_second_again_and_again() {
+        let pause = |millis: &[[u64; 2]]| {
+            let (mut paces, mut loads) = (Paces::default(), [Load::default(); 2]);
+            for (millis, turn) in [[0, 0]].iter().chain(millis).zip(0..) {
+                for ((id, load), millis) in ["a", "b"].into_iter().zip(&mut loads).zip(millis) {
+                    (load.ended, load.millis) = (load.ended + 1, load.millis + millis);
+                    paces.note(SAMPLE * turn, id, Some(*load), true);
+                }
+            }
+            paces.pause_of_resync("a", ["b"].into_iter())
+        };
+        assert_eq!(pause(&[[5, 5], [1500, 5], [2000, 5], [1500, 5]]), Some(120));
+        assert_eq!(pause(&[[900, 5]; 9]), None, "a busy disk");
+        assert_eq!(pause(&[[5, 5], [90_000, 5], [5, 5]]), None, "an outage");
+        assert_eq!(pause(&[[9000, 1000]; 9]), None, "a busy host");
+    }
+
+    #[test]
+    fn a_guest_is_held_up_by_a_write_of_ten_seconds() {
+        let mut paces = Paces::default();
+        let looks = [(0, 0, 0), (5, 2, 4000), (10, 2, 4000), (15, 2, 4000), (20, 3, 19_000), (25, 9, 20_000)];
+        let looks = looks.map(|(second, ended, millis)| {
+            let now = Duration::from_secs(second);
+            paces.note(now, "a", Some(Load { ended, millis, under_way: 1 }), true);
+            paces.is_held_up(now, "a")
+        });
+        assert_eq!(looks, [false, false, false, true, true, false]);
+    }
+
+    #[test]
+    fn the_pause_doubles_each_time() {
+        let mut paces = Paces::default();
+        let pauses = [(); 3].map(|()| {
+            let pause = after(&mut paces, 60, |_| [5000, 5], false);
+            ["a", "a", "b"].into_iter().for_each(|id| paces.dropped(Duration::ZERO, id));
+            pause
+        });
+        assert_eq!(pauses, [120, 240, 480].map(Some));
+    }
+
+    #[test]
+    fn a_driver_hangs_while_requests_are_under_way_and_none_ends() {
+        let mut paces = Paces::default();
+        let looks = [(0, 7, 0), (10, 7, 0), (11, 7, 1), (50, 7, 2), (51, 8, 1)].map(|(second, ended, under_way)| {
+            paces.note(Duration::from_secs(second), "a", Some(Load { ended, millis: 0, under_way }), false);
+            paces.stands_still(Duration::from_secs(second), "a").as_secs()
+        });
+        assert_eq!(looks, [0, 0, 1, 40, 0]);
+    }
+}

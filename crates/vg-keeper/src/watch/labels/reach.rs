@@ -1,0 +1,204 @@
+//! Reports which disks of the clustered groups this host can read, see [`nines_proto::records::reach`].
+//!
+//! vg-tool finds the disks, because only it knows lvm.conf. It reads every disk and waits for a silent one, so it runs
+//! seldom and in a thread of its own. In between, the labels tell which disks work.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+use std::{fs, io, thread};
+
+use nines_proto::ctl::{Client, ClientError};
+use nines_proto::records::groups::Group;
+use nines_proto::records::keys;
+use nines_proto::records::reach::{Reach, SHORT_ID};
+use nines_sys::blk;
+use nines_sys::proc::unblock_signals;
+
+use super::dying::Probes;
+use super::read::Readings;
+use crate::cluster::keep_following;
+use crate::log_once::Trouble;
+
+/// Time between two reads of a label. vg-tool waits twice as long and more for a new report.
+const LOOK: Duration = Duration::from_secs(2);
+/// How long one look waits for a label, or for a search.
+const PATIENCE: Duration = Duration::from_millis(500);
+/// A disk that has not answered for this long cannot be read.
+const SILENT: Duration = Duration::from_secs(10);
+/// Time between two searches while a disk is missing.
+const SEARCH: Duration = Duration::from_secs(10);
+/// A report names at most this many lost volumes, so that it fits into its key. The others follow as these are rebuilt.
+const MOST_LOST: usize = 800;
+const MOST_MODELS: usize = 16;
+
+#[derive(Default)]
+struct Disk {
+    /// `None`: the disk is missing.
+    device: Option<PathBuf>,
+    model: Option<String>,
+    /// The short ids of the volumes and legs on it.
+    volumes: BTreeSet<String>,
+}
+
+/// The disks, by the ids of their group and of themselves.
+type Devices = BTreeMap<(String, String), Disk>;
+/// The size of each group, and the disks that lack its newest metadata.
+type Groups = BTreeMap<String, (u64, Vec<String>)>;
+/// What calls for a new search when it changes: the groups, and the remote disks.
+type Mark = (Groups, BTreeSet<String>);
+
+#[derive(Default)]
+struct Watch {
+    /// `None`: no search has ended yet.
+    devices: Option<Devices>,
+    search: Option<Receiver<Result<Devices, String>>>,
+    searched: Option<(Mark, Instant)>,
+    /// All disks of the groups worked at the last look.
+    is_whole: bool,
+    /// The ids of the disks that vg-tool could not write. They count as failed.
+    unwritable: BTreeSet<String>,
+    readings: Readings,
+    probes: Probes,
+    trouble: Trouble,
+}
+
+/// Starts the thread. It ends with the process.
+///
+/// # Errors
+/// The system allows no more threads.
+pub fn watch(socket: Option<PathBuf>) -> io::Result<()> {
+    let mut watch = Watch::default();
+    keep_following("reach", LOOK, move || watch.look(socket.as_deref()))
+}
+
+impl Watch {
+    fn look(&mut self, socket: Option<&Path>) -> Result<(), ClientError> {
+        self.probes.renew();
+        let mut client = Client::connect(socket)?;
+        let mut groups = BTreeMap::new();
+        self.unwritable.clear();
+        for entry in client.keys(keys::GROUPS, true)?.1 {
+            let Group { size, behind, unwritable, .. } = serde_json::from_str(&entry.value).unwrap_or_default();
+            self.unwritable.extend(unwritable);
+            groups.insert(entry.key[keys::GROUPS.len()..].to_owned(), (size, behind));
+        }
+        let remote = transport::Disk::all().into_iter().map(|disk| disk.name);
+        self.search((groups.clone(), remote.collect()));
+        if self.devices.is_none() {
+            return Ok(());
+        }
+        let key = keys::reach(&client.status()?.node);
+        let (_, entry) = client.get(&key, true)?;
+        let former: Reach = entry.as_ref().and_then(|it| serde_json::from_str(&it.value).ok()).unwrap_or_default();
+        let reach = self.read(groups.keys(), &former);
+        self.note_slow(&groups);
+        if reach != former {
+            let value = serde_json::to_string(&reach).ok().filter(|_| !groups.is_empty());
+            client.replace(&key, value, entry.map_or(0, |entry| entry.revision))?;
+        }
+        Ok(())
+    }
+
+    /// Notes the slow disks of each group whose newest metadata is on a quick one too. A failure costs starts only time.
+    fn note_slow(&self, groups: &Groups) {
+        let mut slow = BTreeMap::new();
+        for (group, (_, behind)) in groups {
+            let disks = self.devices.iter().flatten().filter(|((of, _), _)| of == group);
+            let disks = Vec::from_iter(disks.filter_map(|((_, id), disk)| Some((id, disk.device.as_ref()?.to_str()?))));
+            if disks.iter().any(|(id, path)| !behind.contains(id) && self.readings.is_quick(path)) {
+                let block = |path: &str| {
+                    self.readings.of_slow(path).and_then(|it| Some((blk::sysfs_of(path.as_ref())?, it.to_vec())))
+                };
+                slow.extend(disks.iter().filter_map(|(_, path)| block(path)));
+            }
+        }
+        let _ = replica::slow::note(&slow);
+    }
+
+    /// Begins a search if one is due, and takes the result of one that has ended.
+    fn search(&mut self, mark: Mark) {
+        let is_fresh = |(then, at): &(Mark, Instant)| *then == mark && (self.is_whole || at.elapsed() < SEARCH);
+        if self.search.is_none() && !mark.0.is_empty() && !self.searched.as_ref().is_some_and(is_fresh) {
+            let (done, answer) = mpsc::channel();
+            let thread = thread::Builder::new().name("search".into()).spawn(move || done.send(list()).is_ok());
+            (self.search, self.searched) = (thread.ok().map(|_| answer), Some((mark, Instant::now())));
+        }
+        let result = match self.search.as_ref().map(|answer| answer.recv_timeout(PATIENCE)) {
+            None | Some(Err(RecvTimeoutError::Timeout)) => return,
+            Some(answer) => answer.unwrap_or_else(|error| Err(error.to_string())),
+        };
+        self.search = None;
+        self.trouble.report("vg-tool pvs: ", result.as_ref().err().map_or("", String::as_str));
+        let Ok(mut found) = result else {
+            self.searched = None;
+            return;
+        };
+        let former = self.devices.take().unwrap_or_default();
+        // A missing disk most likely returns at the same place.
+        for (ids, disk) in found.iter_mut().filter(|(_, disk)| disk.device.is_none()) {
+            disk.device = former.get(ids).and_then(|disk| disk.device.clone());
+        }
+        self.devices = Some(found);
+    }
+
+    /// Reads the labels. Returns the report that follows `former`.
+    fn read<'a>(&mut self, groups: impl Iterator<Item = &'a String>, former: &Reach) -> Reach {
+        let (mut reach, mut is_whole) = (Reach::default(), true);
+        let mut room = MOST_LOST;
+        for group in groups {
+            let listed: BTreeMap<_, _> = (self.devices.iter().flatten())
+                .filter_map(|((of, id), disk)| (of == group).then_some((id, disk)))
+                .collect();
+            let read = listed.iter().filter_map(|(id, disk)| {
+                let device = disk.device.as_ref()?;
+                let is_own = !device.starts_with(transport::devices());
+                if self.unwritable.contains(*id)
+                    || is_own && blk::sysfs_of(device).is_some_and(|it| blk::is_read_only(&it))
+                {
+                    return None;
+                }
+                let reading = self.readings.get(device.to_str()?, false, PATIENCE)?;
+                let works = reading.began.elapsed() < SILENT && reading.identity?.id.to_string() == **id;
+                works.then(|| ((*id).clone(), is_own))
+            });
+            let former = former.groups.get(group).cloned().unwrap_or_default();
+            let mut disks = former.next(read);
+            disks.failed.retain(|id| listed.is_empty() || listed.contains_key(id));
+            let failed = disks.failed.iter().filter_map(|id| listed.get(id));
+            disks.lost = failed.flat_map(|disk| &disk.volumes).take(room).cloned().collect();
+            room -= disks.lost.len();
+            for id in disks.failed.iter().chain(&disks.own).take(MOST_MODELS) {
+                // Another disk may have the device of a failed one by now.
+                let present = listed.get(id).filter(|_| disks.own.contains(id)).and_then(|disk| disk.model.as_ref());
+                disks.models.extend(present.or(former.models.get(id)).map(|model| (id.clone(), model.clone())));
+            }
+            disks.date(&former, nines_cli::now());
+            is_whole &= !listed.is_empty() && disks.own.len() + disks.remote.len() == listed.len();
+            reach.groups.insert(group.clone(), disks);
+        }
+        self.is_whole = is_whole;
+        reach
+    }
+}
+
+fn list() -> Result<Devices, String> {
+    const FIELDS: [&str; 4] = ["vg_uuid", "pv_uuid", "pv_name", "lv_uuid"];
+    let mut command = Command::new("vg-tool");
+    command.args(["pvs", "--nolocking", "--segments", "--reportformat", "json", "-o", &FIELDS.join(",")]);
+    let output = unblock_signals(command.stdin(Stdio::null())).output().map_err(|error| error.to_string())?;
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout)
+        .map_err(|_| String::from_utf8_lossy(&output.stderr).lines().last().unwrap_or("no report").trim().to_owned())?;
+    let mut disks = Devices::new();
+    for row in report["report"][0]["pvseg"].as_array().into_iter().flatten() {
+        let [group, id, name, volume] = FIELDS.map(|field| row[field].as_str().unwrap_or_default());
+        let device = || fs::canonicalize(name).ok().filter(|_| name.starts_with('/'));
+        let disk = disks.entry((group.replace('-', ""), id.to_owned()));
+        let model = || blk::model_and_serial(&blk::sysfs_of(&device()?)?);
+        let disk = disk.or_insert_with(|| Disk { device: device(), model: model(), ..Disk::default() });
+        disk.volumes.extend(volume.get(..SHORT_ID).map(str::to_owned));
+    }
+    Ok(disks)
+}
