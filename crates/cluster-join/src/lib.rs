@@ -21,6 +21,7 @@ mod notice;
 mod perform;
 mod reserve;
 mod seal;
+mod seal_filter;
 pub mod serve;
 mod survivors;
 mod watchdog;
@@ -32,6 +33,10 @@ use std::process::ExitCode;
 
 #[must_use]
 pub fn main() -> ExitCode {
+    if std::env::args_os().nth(1).is_some_and(|word| word == seal_filter::VERB) {
+        let args = Vec::from_iter(std::env::args_os().skip(2).map(|word| word.to_string_lossy().into_owned()));
+        return nines_cli::run("cluster-join", || seal_filter::main(&args));
+    }
     nines_cli::never_wait_for_stderr();
     nines_cli::run_parsed("cluster-join", |args: Args| serve::serve(&args))
 }
