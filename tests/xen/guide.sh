@@ -19,6 +19,12 @@ fails 2 xen-domctl set web --new-disk xvdb=4m
 rm xl/fail-block-attach
 fails 1 xen-domctl set web --new-disk xvda1=4m
 fails 2 xen-domctl set web --new-disk xvdb=4
+for vdev in xvdB xvdb0 xvda; do
+    fails 1 xen-domctl set web --new-disk $vdev=4m
+    grep "named .$vdev'\|both xvda1 and $vdev" "$tmp/err"
+    fails 2 xen-domctl set web --add-disk "phy:/dev/null,$vdev,r"
+    grep "named .$vdev'\|both xvda1 and $vdev" "$tmp/err"
+done
 equal volumes "$(volumes)" vg/web
 # While such a volume is active, its path leads to a file, which no domain may be enrolled with.
 for _ in 1 2; do

@@ -28,6 +28,8 @@ pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Resul
     if running.domain.disks.iter().any(|own| own.vdev == disk.vdev) {
         return Err(No(format!("{name}: has a disk {} already", disk.vdev)).into());
     }
+    let others = running.domain.disks.iter().map(|own| &*own.vdev);
+    xen_host::disk::vdev::check_beside(&disk.vdev, others).map_err(|why| No(format!("{name}: {why}")))?;
     let mut new = alone(&running.domain, disk);
     let surveyed = context.vg_tool.survey(&new)?;
     use_own_names(&mut new, &surveyed);

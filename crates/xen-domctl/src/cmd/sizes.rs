@@ -32,7 +32,9 @@ pub fn mebibytes(text: &str) -> Result<u32, String> {
         _ => None,
     };
     let size = || u32::try_from(number.parse::<u64>().ok()?.checked_mul(1 << shift?)? >> 20).ok();
-    size().filter(|size| *size > 0).ok_or_else(|| "a size is at least 1 MiB, such as 512 or 512m or 2g".into())
+    size()
+        .filter(|size| *size > 0)
+        .ok_or_else(|| "a size is a whole number, and at least 1 MiB: 512, 1536m or 2g".into())
 }
 
 pub fn mem_set(context: &Context, typed: &str, size: u32) -> anyhow::Result<Exit> {

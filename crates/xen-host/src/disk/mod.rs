@@ -3,6 +3,7 @@
 mod syntax;
 #[cfg(test)]
 mod tests;
+pub mod vdev;
 
 use std::ops::Range;
 use std::path::{Component, Path, PathBuf};

@@ -9,6 +9,7 @@ use anyhow::{Context as _, bail, ensure};
 use nines_cli::{No, clean, log};
 use nines_sys::child::Running;
 use nix::sys::memfd::{MFdFlags, memfd_create};
+use xen_host::disk::vdev;
 use xen_host::domain::Domain;
 
 use crate::context::Context;
@@ -25,6 +26,9 @@ pub fn check(context: &Context, domain: &Domain) -> anyhow::Result<()> {
         domain.is_pv() || domain.number("vcpus").max(domain.number("maxvcpus")) <= Some(MOST_PROCESSORS),
         No(format!("{name}: Xen gives a guest at most {MOST_PROCESSORS} processors"))
     );
+    for disk in &domain.disks {
+        vdev::check(&disk.vdev).map_err(|why| No(format!("{name}: {}", clean(&why))))?;
+    }
     match objection(context, &domain.to_xl()) {
         Ok(None) => {}
         Ok(Some(why)) if matches!(objection(context, SOUND), Ok(None)) => {

@@ -131,7 +131,12 @@ impl Changes {
             match disks.iter().filter_map(|disk| Disk::parse(disk).ok()).find(|disk| disk.vdev == *vdev) {
                 Some(old) if (&old.backing, old.access) == (&new.backing, new.access) => {}
                 Some(old) => bail!("{vdev} is {} already; --remove-disk takes it away", old.specification),
-                None => disks.push(typed.clone()),
+                None => {
+                    let others = Vec::from_iter(disks.iter().filter_map(|disk| Disk::parse(disk).ok()));
+                    xen_host::disk::vdev::check_beside(vdev, others.iter().map(|it| &*it.vdev))
+                        .map_err(anyhow::Error::msg)?;
+                    disks.push(typed.clone());
+                }
             }
         }
         for new in &self.add_vif {
