@@ -53,7 +53,12 @@ zsh_completes() {
 fish_completes() {
     HOME=$tmp fish -c 'source $argv[1]; complete -C "$argv[2]"' -- "$tmp/root/usr/share/fish/vendor_completions.d/$1.fish" "$*" | cut -f 1
 }
+printf '#!/bin/sh\njq -nc %s\n' "'{name: (\"web\", \"w\$(false)\")}'" | install -D /dev/stdin "$tmp/names/xen-domctl"
+printf '#!/bin/sh\njq -nc %s\n' "'{name: \"node2\"}'" | install /dev/stdin "$tmp/names/cluster-stat"
+offered() { (PATH=$tmp/names:$PATH && cd "$tmp/names" && "${shell}_completes" "$@"); }
 for shell in bash zsh fish; do
+    equal "guests and hosts in $shell" "$(offered xen-domctl stop w), $(offered xen-domctl migrate web no), $(offered domu-backup we)" 'web, node2, web'
+    equal "another verb's option in $shell" "$(offered xen-domctl --volu)$(offered xen-domctl stop --volu), $(offered xen-domctl remove --volu)" ', --volumes'
     equal "completions of $shell" "$(${shell}_completes xen-domctl mig), $(${shell}_completes vg-tool lvcreate --mirrorl)" 'migrate, --mirrorlog'
     equal "a script's completions" "$(${shell}_completes domu-new --own)" --own-kernel
     equal "those of another name of a program" "$(${shell}_completes node-drain --en)" --end
