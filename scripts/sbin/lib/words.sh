@@ -54,6 +54,10 @@ read_options() {
         option=${1%%=*}
         option=${option#--}
         case $1 in
+            --version)
+                aoe-vblade --version | sed "s/^[^ ]*/$program/"
+                exit
+                ;;
             -h | --help)
                 sed -n '2,/^set/s/^# \{0,1\}//p' "$0"
                 exit

@@ -28,7 +28,7 @@ The domain is not started, because the guest has its old IP address. If anything
 
 /// Write a domain's file and its volumes, as they are at one moment, to a file, a pipe or restic
 #[derive(Debug, clap::Parser)]
-#[command(name = "domu-backup", after_help = BACKUP, args_override_self = true)]
+#[command(name = "domu-backup", version, after_help = BACKUP, args_override_self = true)]
 pub struct Backup {
     /// The domain
     #[arg(required_unless_present = "all")]
@@ -58,7 +58,7 @@ pub struct Options {
 
 /// Make a new domain from a backup of domu-backup, or check a backup
 #[derive(Debug, clap::Parser)]
-#[command(name = "domu-restore", after_help = RESTORE, args_override_self = true)]
+#[command(name = "domu-restore", version, after_help = RESTORE, args_override_self = true)]
 pub struct Restore {
     /// The backup, or - for standard input
     #[arg(value_name = "FILE", required_unless_present = "list")]
