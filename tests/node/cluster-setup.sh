@@ -83,7 +83,7 @@ on node1 'timeout 120 rolling-upgrade true node3'
 
 echo 'a webhook, also from the witness'
 for n in 1 2 3; do
-    on node$n 'cd /usr/bin; rm -f curl; printf "#!/bin/sh\ncat - /dev/fd/3 >>/run/posted\n" >curl; chmod +x curl; ln -sf true cron'
+    on node$n 'cd /usr/bin; rm -f curl; printf "#!/bin/sh\ncat - /dev/fd/3 >>/run/posted; printf 200\n" >curl; chmod +x curl; ln -sf true cron'
 done
 on node1 'echo "https://chat.example.com/a?b=[1]" | cluster-setup alerts --write -'
 for n in 1 2 3; do on node$n "grep 'a test of the alerts from node$n' /run/posted && grep -Fx 'url = \"https://chat.example.com/a?b=[1]\"' /run/posted"; done

@@ -11,15 +11,19 @@ const WEBHOOK: &str = include_str!("../../../scripts/dist/examples/webhook");
 
 pub fn plan(survey: &Survey, to: &str) -> Result<Plan> {
     let to = if to == "-" { std::io::stdin().lines().next().transpose()?.unwrap_or_default() } else { to.into() };
-    let to = to.trim();
+    // A line of a former webhook has quotes.
+    let to = to.trim().trim_matches(['\'', '"']);
     let is_url = to.starts_with("https://") || to.starts_with("http://");
     // mail(1) takes some other addresses for files or commands.
     let is_allowed =
-        |it: char| it.is_ascii_alphanumeric() || "@._+-=".contains(it) || is_url && ":/?&%~#,;!$*()[]".contains(it);
+        |it: char| it.is_ascii_alphanumeric() || "@._+-=".contains(it) || is_url && ":/?&%~#,;!$*()[]{}".contains(it);
     require!(
-        to.starts_with(char::is_alphanumeric) && to.chars().all(is_allowed),
-        "name a mail address, or a URL that begins with https://"
+        to.starts_with(char::is_alphanumeric) && (is_url || to.chars().all(is_allowed)),
+        "name a mail address, or a URL that begins with https://. For several addresses, name a mail alias"
     );
+    if let Some(odd) = to.chars().find(|it| !is_allowed(*it)) {
+        require!(!is_url, "the URL contains {odd:?}: write that with a percent sign, such as %20 for a space");
+    }
     let (name, text, sender, package) =
         if is_url { ("webhook", WEBHOOK, "curl", "curl") } else { ("mail", MAIL, "mail", "bsd-mailx") };
     let lines =
@@ -29,11 +33,24 @@ pub fn plan(survey: &Survey, to: &str) -> Result<Plan> {
         if host.is_witness {
             plan.step(host, "have cron look for alerts, in /etc/cron.d/fivenines-alerts", &["put_alerts_job"]);
         }
-        let call = ["put_alerts", name, &text, sender, package, &survey.cluster, &host.name];
+        let call =
+            ["put_alerts", name, &text, sender, package, &survey.cluster, &host.name, ntfy_server(to).unwrap_or("")];
         plan.step(host, format!("send a test, and write /etc/cluster/notify.d/{name}"), &call);
     }
     plan.notes.push(format!("See that {} tests arrive, one from each host.", survey.hosts.len()));
+    if ["hc-ping.com/", "/ping/", "/api/push/"].iter().any(|part| to.contains(part)) {
+        plan.notes.push(
+            "A dead man's switch takes each alert for a sign of life: see \"Alerts\" in cluster-setup(8).".into(),
+        );
+    }
     Ok(plan)
+}
+
+/// The server, if the URL has the form of a topic of ntfy. Only the server can say whether it is one.
+fn ntfy_server(url: &str) -> Option<&str> {
+    let (server, topic) = url.split_once("?auth=").map_or(url, |(path, _)| path).rsplit_once('/')?;
+    let is_topic = !topic.is_empty() && topic.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
+    (is_topic && server.matches('/').count() == 2).then_some(server)
 }
 
 /// A last line for the commands that bring hosts.

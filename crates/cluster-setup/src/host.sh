@@ -360,12 +360,19 @@ await_disks() {
     for name in $2; do await 60 "does not see $name: $hint" is_seen "$name"; done
 }
 
-# put_alerts NAME TEXT SENDER PACKAGE CLUSTER NODE: the test comes first, so that a mistake replaces no program that works.
+# put_alerts NAME TEXT SENDER PACKAGE CLUSTER NODE [SERVER]: the test comes first, so that a mistake replaces no program that
+# works. Its padding makes it as large as the largest alert. SERVER is asked whether it is ntfy.
 put_alerts() {
     needs "$3" "$4"
-    put 700 "/etc/cluster/notify.d/.$1" "$2"
+    text=$2
+    if [ -n "${7-}" ] && printf 'url = "%s/v1/health"\n' "$7" | curl -s --max-time 10 --config - | grep -q '^{"healthy":'; then
+        text="$(printf %s "$text" | sed 's/^service=$/&ntfy/')
+"
+    fi
+    put 700 "/etc/cluster/notify.d/.$1" "$text"
     jq -nc --arg cluster "$5" --arg node "$6" '{time: (now | floor), scope: "host", before: "ok", $cluster, $node, level: "ok",
-        summary: "a test of the alerts from \($node)", findings: []}' | timeout 30 "/etc/cluster/notify.d/.$1" ||
+        summary: "a test of the alerts from \($node)", findings: []} | .report = .summary | .padding = " " * 3600' |
+        timeout 30 "/etc/cluster/notify.d/.$1" ||
         { rm "/etc/cluster/notify.d/.$1" && refuse 'the test could not be sent'; }
     mv "/etc/cluster/notify.d/.$1" "/etc/cluster/notify.d/$1"
     sync /etc/cluster/notify.d
