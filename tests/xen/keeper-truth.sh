@@ -1,5 +1,5 @@
 #!/bin/sh
-# A broken rule of placement, a seal, a crash and a reboot loop are all told, or counted.
+# A broken rule of placement, a seal, a pause, a crash and a reboot loop are all told, or counted.
 # Slow.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/cluster.sh"
@@ -35,6 +35,15 @@ wait_for 20 away '.network >= 13'
 equal 'from when a power cut would count' "$(cat "$tmp/h2/lib/alive")" "$alive"
 : >"$tmp/2.sealed"
 on 3 script -qec cluster-stat /dev/null | grep -E 'ns2 .* [1-9][0-9]*s  up'
+
+echo 'a pause'
+on 1 xen-domctl pause ns1
+wait_for 15 finding 'down ns1'
+on 3 xen-domctl list --cluster | grep '^ns1 .*paused'
+fails 1 on 3 xen-domctl start ns1
+grep 'is paused on' "$tmp/err"
+on 1 sh -c "$(finding 'down ns1')"
+wait_for 10 on 3 cluster-stat --check
 
 echo 'a crash'
 ends ns1 3

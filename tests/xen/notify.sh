@@ -15,7 +15,7 @@ program() { printf '#!/bin/sh\n%s\n' "$2" >"$tmp/$1" && chmod +x "$tmp/$1"; }
 # As with Exim, a child delivers the mail when its sender has ended.
 program bin/mail "text=\$(cat); { tail -s 0.05 --pid \$PPID -f /dev/null; printf 'subject %s to %s\\n%s\\n' \"\$2\" \"\$3\" \"\$text\"; } >>'$tmp/mails' &"
 # A secret on curl's command line makes it fail.
-program bin/curl "! echo \"\$*\" | grep SECRET && [ ! -e '$tmp/offline' ] && cat >>'$tmp/events'"
+program bin/curl "! echo \"\$*\" | grep SECRET && [ ! -e '$tmp/offline' ] && cat >>'$tmp/events' && printf 200"
 program notify.d/old.dpkg-old "touch '$tmp/leftover'"
 cp "$examples/mail" "$examples/webhook" "$tmp/notify.d/"
 : >"$tmp/events"
@@ -79,6 +79,8 @@ wait_for 20 has_event "cluster .*>warning away $net.3.*"
 checks 1 "WARNING - .*$net.3"
 on 1 cluster-stat >/dev/null
 wait_for 5 grep "^subject .* warning: .*$net.3.* to root\$" "$tmp/mails"
+grep "^    - if $net.. fails, " "$tmp/mails"
+on 1 script -qec cluster-stat /dev/null | grep '^healthy  no: 1 thing to look at'
 on 1 cluster-stat --notify
 on 2 cluster-stat --notify
 equal 'events about it' "$(events | grep -c ">warning away $net.3")" 1
@@ -89,11 +91,15 @@ echo 'a program that fails is run again, and only that one'
 power_on 3
 is_pending() { [ "$(told | jq -c '[.level, .pending]')" = '["ok",["webhook"]]' ]; }
 wait_for 20 is_pending
+is_undelivered() { on 2 cluster-stat --check | grep 'an alert has not been delivered, because .*/webhook fails'; }
+wait_for 10 is_undelivered
+on 2 cluster-stat --metrics - | grep -x 'fivenines_alerts_undelivered 1'
 mails=$(cat "$tmp/mails")
 rm "$tmp/offline"
 ctl 1 "$(told | jq -c '{ id: 1, op: "put", key: "xen/told", value: (.time -= 300 | tojson) }')" >"$tmp/out"
 wait_for 20 has_event 'cluster warning>ok '
 equal 'the mails' "$(cat "$tmp/mails")" "$mails"
+wait_for 10 on 2 cluster-stat --check
 
 echo 'the rules know only metrics that there are'
 on 1 cluster-stat --metrics - >"$tmp/metrics"

@@ -80,7 +80,11 @@ fn defect(failures: &[(String, anyhow::Error)]) -> Option<Defect> {
     Some(Defect {
         cause: "unlimited".into(),
         what: format!("the disks of {name}{others} have no limit: {error:#}"),
-        command: if is_unmounted { format!("mount -t cgroup2 none {CGROUPS}") } else { "man xen-keeper".into() },
+        command: if is_unmounted {
+            format!("mount -t cgroup2 none {CGROUPS}")
+        } else {
+            "journalctl -u xen-keeper".into()
+        },
     })
 }
 

@@ -10,7 +10,7 @@ use nines_proto::records::history::{Event, KEEPER};
 use nines_proto::records::outages::{Hang, Why};
 use xen_host::disk_limit::Limit;
 use xen_host::memory::Memory;
-use xen_host::notes::RunDir;
+use xen_host::notes::{Mark, RunDir};
 use xen_host::{arrivals, monitor, needs, standby};
 use xen_plan::{Found, Here, Situation, Symptom};
 
@@ -130,7 +130,7 @@ impl Host {
         self.domains.iter().filter(|listed| !listed.runs()).map(|listed| listed.name.as_str())
     }
 
-    /// Whether a guest has stopped answering its probe. It must be polled: no event reports that it is paused.
+    /// Whether a guest is paused, or has stopped answering its probe. It must be polled: no event reports a pause, or its end.
     pub fn has_silent(&self) -> bool {
         self.has_silent
     }
@@ -184,6 +184,16 @@ impl Host {
             life.asked = situation.is_asked_to_end(name).then(|| life.asked.unwrap_or(time));
             let is_deaf = life.asked.is_some_and(|asked| time >= asked + SHUTDOWN);
             symptom = symptom.or((is_deaf && listed.runs()).then_some(Symptom { hang: Hang::Deaf, restartable: None }));
+            let is_paused = listed.runs() && !listed.is_built();
+            if situation.wanted(name).is_some()
+                && (is_paused || RunDir::from_env().marked(name, Mark::Paused).is_some())
+            {
+                self.has_silent = true;
+                // A migration slows its guest down by pauses, and other commands build or save it.
+                if is_paused && !RunDir::from_env().is_guarded(name) {
+                    symptom = symptom.or(Some(Symptom { hang: Hang::Paused, restartable: None }));
+                }
+            }
             let mut stalls = probes.get(name).map(|answers| answers.stalls.clone()).unwrap_or_default();
             // A silence that begins with the shutdown is planned, and no symptom.
             let planned = stalls.last_mut().filter(|it| !is_deaf && life.asked.is_some_and(|asked| it.from >= asked));

@@ -10,8 +10,17 @@ impl Situation {
     /// Whether the guest ignores `stop` or `restart`.
     #[must_use]
     pub fn is_deaf(&self, domain: &str) -> bool {
-        let hang = || self.report(&self.held.get(domain)?.node)?.hung.get(domain);
-        self.is_asked_to_end(domain) && hang() == Some(&Hang::Deaf)
+        self.is_asked_to_end(domain) && self.reported_hang(domain) == Some(Hang::Deaf)
+    }
+
+    /// Whether the guest should run, and has been paused for a while.
+    #[must_use]
+    pub fn is_paused(&self, domain: &str) -> bool {
+        self.reported_hang(domain) == Some(Hang::Paused)
+    }
+
+    fn reported_hang(&self, domain: &str) -> Option<Hang> {
+        self.report(&self.held.get(domain)?.node)?.hung.get(domain).copied()
     }
 
     /// If the domain hangs: where and how, and the command that helps.
@@ -41,6 +50,7 @@ impl Situation {
             }
             Hang::Unseen => ("xl does not answer, so it may be down", format!("ssh {host} xl list")),
             Hang::Starting => ("its start stands still, perhaps for a slow disk", format!("ssh {host} dmesg")),
+            Hang::Paused => ("it does not run until it is unpaused", format!("xen-domctl unpause {domain}")),
             Hang::Other => ("a later version of xen-keeper knows why", format!("ssh {host} cluster-stat")),
         };
         Some((format!("on {host}: {how}"), command))

@@ -146,6 +146,15 @@ impl Situation {
                 group.hosts.entry(hosts.get(&host).cloned().unwrap_or(host)).or_default().add(space);
             }
         }
+        // vg-keeper records an AoE address if the disk's host has not reported its NICs yet.
+        let copies = situation.copies.values_mut().flatten().map(|copy| &mut copy.home);
+        for home in copies.chain(situation.singles.values_mut().flatten().map(|single| &mut single.home)) {
+            if !situation.nodes.contains_key(home)
+                && let Some(host) = hosts.get(home)
+            {
+                home.clone_from(host);
+            }
+        }
         let behind = |id: &str| situation.groups.get(id).map(|group| group.behind.clone()).unwrap_or_default();
         situation.reach = Views::all(status, entries, behind);
         for (domain, holder) in locks.iter().filter_map(held) {
@@ -318,7 +327,7 @@ impl Situation {
                 ("lost", format!("with {}; it starts elsewhere once that host is fenced", holder.node))
             }
             (Some(holder), Wanted::Up) => match self.hang(name) {
-                Some((how, _)) => ("hangs", how),
+                Some((how, _)) => (if self.is_paused(name) { "paused" } else { "hangs" }, how),
                 None => ("up", format!("on {}", holder.node)),
             },
             (Some(holder), _) if self.is_asked_to_end(name) => {

@@ -105,7 +105,7 @@ fn service(situation: &Situation, domain: &str) -> Service {
         "starts" => (111, "starting"),
         "lost" => (118, "recovering"),
         "stopped" => (119, "disabled"),
-        "given-up" | "hangs" => (114, "failed"),
+        "given-up" | "hangs" | "paused" => (114, "failed"),
         _ => (110, "stopped"),
     };
     let owner = holder.map(|holder| &holder.node).or_else(|| situation.plan.value.starts.get(domain));

@@ -1,49 +1,19 @@
-//! Makes the overview of many guests fit a terminal when something is wrong: the cause is named once, and guests that fare
-//! alike share a line. Output to a pipe or a file, and JSON, have everything.
+//! Makes the tables of many guests fit a terminal when something is wrong: guests that fare alike share a line. Output to a
+//! pipe or a file, and JSON, have everything.
 
 use std::collections::BTreeMap;
 
 use nines_cli::{aligned, clean};
 use nines_proto::ctl::Note;
 
-use super::check::Finding;
+use super::causes::FEW;
 use super::survey::Survey;
 
 /// With this many guests everything is shown.
 const FEW_GUESTS: usize = 6;
-/// This many findings or guests of one kind are shown each on its own.
-const FEW: usize = 2;
 
 pub fn is_due(survey: &Survey, notes: &[Note]) -> bool {
     !notes.is_empty() && survey.domains().len() > FEW_GUESTS
-}
-
-/// The notes on domains, with one for many findings of a kind.
-pub fn notes(survey: &Survey) -> Vec<Note> {
-    let mut kinds: Vec<Vec<Finding>> = Vec::new();
-    let kind = |it: &Finding| {
-        let (word, subject) = it.cause.split_once(' ').unwrap_or((&it.cause, ""));
-        (word.to_owned(), (word == "down").then(|| survey.situation.standing(subject).0), it.absent_host.clone())
-    };
-    for finding in survey.findings_on_domains() {
-        match kinds.iter_mut().find(|alike| kind(&alike[0]) == kind(&finding)) {
-            Some(alike) => alike.push(finding),
-            None => kinds.push(vec![finding]),
-        }
-    }
-    let fold = |mut alike: Vec<Finding>| -> Vec<Note> {
-        let count = alike.len();
-        if count <= FEW {
-            return alike.into_iter().map(|finding| finding.note).collect();
-        }
-        let Finding { note, absent_host, .. } = alike.swap_remove(0);
-        let what = match absent_host {
-            Some(host) => format!("{count} copies are old, because {host} is away. For one: {}", note.what),
-            None => format!("{}. There are {} more like this", note.what, count - 1),
-        };
-        vec![Note { what, ..note }]
-    };
-    kinds.into_iter().flat_map(fold).collect()
 }
 
 /// The guests by host, copies and state, and the resyncs that run.

@@ -48,15 +48,16 @@ pub fn text(survey: &Survey, is_terminal: bool) -> String {
 }
 
 /// Names the period if it is shorter, because the ledger has only sums of the earlier outages.
-fn downtime(ledger: &Ledger, since: u64, now: u64) -> String {
+pub fn downtime(ledger: &Ledger, since: u64, now: u64) -> String {
     let share = ledger.share(since, now);
     let lost = age(share.lost(), 0);
     if share.from > since.max(ledger.from) { format!("{lost} in {}", age(now, share.from)) } else { lost }
 }
 
 /// A table of the stale mirror copies. It is empty if there are none.
-pub fn old_copies(survey: &Survey) -> String {
-    let mut rows = vec![["  old copy", "for", "resync"].map(str::to_owned).to_vec()];
+pub fn old_copies(survey: &Survey, is_terminal: bool) -> String {
+    let mut rows =
+        vec![[if is_terminal { "  stale copy" } else { "  old copy" }, "for", "resync"].map(str::to_owned).to_vec()];
     for copy in survey.old_copies() {
         let progress = copy.progress().unwrap_or_else(|| "-".into());
         rows.push(vec![format!("  {}", clean(&copy.volume)), age(survey.now, copy.since), progress]);

@@ -30,6 +30,7 @@ pub fn text(survey: Option<&Survey>) -> String {
 fn of_cluster(out: &mut Metrics, survey: &Survey) {
     let status = &survey.status;
     let level = check::all(survey).first().map_or(0, |worst| worst.level as u64);
+    let undelivered = survey.alerts.iter().filter(|it| it.cause.starts_with(check::UNDELIVERED)).count();
     for (name, help, value) in [
         ("check", "The exit status of cluster-stat --check.", level),
         ("time_seconds", "When these metrics were taken, in seconds since 1970.", survey.now),
@@ -37,6 +38,7 @@ fn of_cluster(out: &mut Metrics, survey: &Survey) {
         ("votes", "Votes of the members.", status.votes.into()),
         ("votes_needed", "Votes that make a majority.", status.votes_needed.into()),
         ("notes", "Things to look at: see cluster-stat.", survey.notes.len() as u64),
+        ("alerts_undelivered", "Alert programs that have failed to deliver the last alert.", undelivered as u64),
         ("dangers", "Things that put data in danger: see cluster-stat.", status.danger.len() as u64),
     ] {
         out.family(name, help);

@@ -2,6 +2,7 @@
 
 mod availability;
 mod brief;
+mod causes;
 mod changes;
 mod check;
 pub(crate) mod cman;

@@ -6,6 +6,8 @@ use cluster_conf::fence::is_a_person;
 use nines_cli::{age, clean};
 use nines_proto::ctl::{Fences, LinkState, Member, MemberState, Note, NoteKind, Role, Status, utc};
 
+use super::causes::{self, Cause};
+
 /// A node that has been away for more seconds is not just rebooting.
 const REBOOT: u64 = 900;
 
@@ -84,21 +86,24 @@ pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
     notes
 }
 
-/// The cluster on one screen. With `is_narrow`, the table has no dates.
-pub fn text(status: &Status, fences: &Fences, notes: &[Note], (now, is_narrow): (u64, bool)) -> String {
+/// What is wrong, in the form for the one who reads the overview.
+#[derive(Clone, Copy)]
+pub enum Problems<'a> {
+    Pipe(&'a [Note]),
+    /// A terminal also gets a table without dates.
+    Terminal(&'a [Cause]),
+}
+
+/// The cluster on one screen.
+pub fn text(status: &Status, fences: &Fences, problems: Problems<'_>, now: u64) -> String {
     let mut out = String::new();
     // Writing to a string does not fail.
-    let _ = write_all(&mut out, status, fences, notes, (now, is_narrow));
+    let _ = write_head(&mut out, status, problems)
+        .and_then(|()| write_nodes(&mut out, status, fences, now, matches!(problems, Problems::Terminal(_))));
     out
 }
 
-fn write_all(
-    out: &mut String,
-    status: &Status,
-    fences: &Fences,
-    notes: &[Note],
-    (now, is_narrow): (u64, bool),
-) -> std::fmt::Result {
+fn write_head(out: &mut String, status: &Status, problems: Problems<'_>) -> std::fmt::Result {
     for note in &status.danger {
         writeln!(out, "DANGER   {}", clean(&note.what))?;
         if let Some(command) = &note.command {
@@ -107,30 +112,48 @@ fn write_all(
     }
     let (cluster, node) = (clean(&status.cluster), clean(&status.node));
     writeln!(out, "cluster  {cluster} (config {}), seen from {node}", status.config_version)?;
-    match (status.quorate, notes.len()) {
-        (true, 0) if !status.danger.is_empty() => writeln!(out, "well     no: data is in danger")?,
-        (true, 0) => writeln!(out, "well     yes")?,
-        (true, 1) => writeln!(out, "well     no: 1 thing to look at")?,
-        (true, count) => writeln!(out, "well     no: {count} things to look at")?,
-        (false, _) => writeln!(out, "well     no: nothing is granted")?,
+    let mut reason = status.reason.clone();
+    let (label, count, without_quorum) = match problems {
+        Problems::Pipe(notes) => ("well", notes.len(), "nothing is granted"),
+        Problems::Terminal(causes) => {
+            for cause in causes {
+                reason = reason.map(|reason| reason.replace(&cause.note.what, "see below"));
+            }
+            ("healthy", causes.len(), "without quorum, no guest can start or move")
+        }
+    };
+    match (status.quorate, count) {
+        (true, 0) if !status.danger.is_empty() => writeln!(out, "{label:9}no: data is in danger")?,
+        (true, 0) => writeln!(out, "{label:9}yes")?,
+        (true, 1) => writeln!(out, "{label:9}no: 1 thing to look at")?,
+        (true, count) => writeln!(out, "{label:9}no: {count} things to look at")?,
+        (false, _) => writeln!(out, "{label:9}no: {without_quorum}")?,
     }
-    match &status.reason {
+    match &reason {
         None if status.quorate => writeln!(out, "quorate  yes")?,
         reason => writeln!(out, "quorate  no: {}", clean(reason.as_deref().unwrap_or("no reason given")))?,
     }
     writeln!(out, "votes    {} of {}, {} needed", status.votes, status.votes_expected, status.votes_needed)?;
     let leader = status.leader.as_deref().unwrap_or("-");
     writeln!(out, "leader   {} (term {}, entry {})", clean(leader), status.term, status.applied)?;
-    if !notes.is_empty() {
+    if count > 0 {
         writeln!(out, "\nto look at")?;
-        for note in notes {
-            writeln!(out, "  {}", clean(&note.what))?;
-            if let Some(command) = &note.command {
-                writeln!(out, "      # {}", clean(command))?;
+    }
+    match problems {
+        Problems::Terminal(causes) => out.push_str(&causes::text(causes)),
+        Problems::Pipe(notes) => {
+            for note in notes {
+                writeln!(out, "  {}", clean(&note.what))?;
+                if let Some(command) = &note.command {
+                    writeln!(out, "      # {}", clean(command))?;
+                }
             }
         }
     }
-    writeln!(out)?;
+    writeln!(out)
+}
+
+fn write_nodes(out: &mut String, status: &Status, fences: &Fences, now: u64, is_narrow: bool) -> std::fmt::Result {
     let width = status.members.iter().map(|member| clean(&member.name).chars().count()).max().unwrap_or(0).max(4);
     writeln!(out, "  id  {:width$}  state   role     votes  run  links  fencing      since", "node")?;
     for member in &status.members {

@@ -7,6 +7,7 @@ use nines_proto::ctl::{AuditRecord, Client, Fences, Note, NoteKind, Status};
 use nines_proto::records::copies;
 use nines_proto::records::copies::Copy;
 use nines_proto::records::copies::State;
+use nines_proto::records::history::Event;
 use nines_proto::records::{self, Backup, Keyed, Repository, Told, Wanted, keys, room};
 use xen_host::presence::Daemon;
 use xen_plan::Situation;
@@ -41,8 +42,12 @@ pub struct Survey {
     pub backups: BTreeMap<String, Backup>,
     pub repository: Repository,
     pub told: Keyed<Told>,
+    /// Findings about the alerts themselves.
+    pub alerts: Vec<Finding>,
     /// The last records of the audit log, the newest first.
     pub log: Vec<AuditRecord>,
+    /// What has happened to the guests, the oldest first.
+    pub history: Vec<Event>,
 }
 
 impl Survey {
@@ -59,10 +64,11 @@ impl Survey {
             survey.log.drain(..surplus);
         }
         survey.log.reverse();
+        survey.history = Event::all(client)?;
         Ok(survey)
     }
 
-    /// Reads everything but the audit log.
+    /// Reads everything but the audit log and the history.
     pub fn without_log(client: &mut Client, now: u64) -> anyhow::Result<Self> {
         let mut survey = Self::of_domains(client, now)?;
         survey.fences = client.fences().unwrap_or_default();
@@ -90,7 +96,9 @@ impl Survey {
         let repository = entries.iter().find(|entry| entry.key == keys::REPOSITORY);
         let repository = repository.and_then(|entry| serde_json::from_str(&entry.value).ok()).unwrap_or_default();
         let needed_keys = room::needed(client, status.fill)?;
-        let survey = Self { repository, needed_keys, keeper_has_ended: Daemon::Keeper.has_ended(), ..Self::default() };
+        let alerts = check::of_alerts([&told.value, &check::own_record(client.socket())], now);
+        let survey =
+            Self { alerts, repository, needed_keys, keeper_has_ended: Daemon::Keeper.has_ended(), ..Self::default() };
         Ok(Self { now, status, situation, copies, absent, wrong_disks, disks, backups, told, ..survey })
     }
 
@@ -164,6 +172,7 @@ impl Survey {
         notes.extend(check::of_protection(self));
         notes.extend(check::of_guests(self));
         notes.extend(check::of_keys(self));
+        notes.extend(self.alerts.iter().cloned());
         notes
     }
 }

@@ -9,6 +9,7 @@ use nines_proto::ctl::{
 use nines_testkit::locks;
 use proptest::prelude::*;
 
+use super::screen::Problems;
 use super::*;
 
 pub const NOW: u64 = 1_795_368_001;
@@ -72,7 +73,7 @@ pub fn pending() -> Fences {
 }
 
 fn shown(status: &Status, fences: &Fences) -> String {
-    screen::text(status, fences, &screen::notes(status, fences, NOW), (NOW, false))
+    screen::text(status, fences, Problems::Pipe(&screen::notes(status, fences, NOW)), NOW)
 }
 
 #[test]
@@ -126,7 +127,7 @@ fn a_problem_with_a_note_of_the_daemon_gets_no_second_note() {
     let notes = screen::notes(&status, &Fences::default(), NOW);
     let texts: Vec<&str> = notes.iter().map(|note| note.what.as_str()).collect();
     assert_eq!(texts, ["it waits for its fencing", "xen3.san is lost"]);
-    let text = screen::text(&status, &Fences::default(), &notes, (NOW, false));
+    let text = screen::text(&status, &Fences::default(), Problems::Pipe(&notes), NOW);
     assert!(text.contains("\nwell     no: nothing is granted\nquorate  no: 1 of 3 votes, 2 needed: xen2"), "{text}");
     assert!(text.contains("\nleader   - (term 7, entry 812)\n"), "{text}");
 }
@@ -141,10 +142,11 @@ fn a_terminal_gets_80_columns_and_each_command_once() {
     status.notes = vec![Note::new(NoteKind::Lost, what).about("xen2.san").with(command)];
     let mut fences = pending();
     (fences.pending[0].node, fences.pending[0].operation) = ("xen2.san".into(), 1 << 52 | 2);
-    let (status, notes) = narrow::without_repeats(&status, &screen::notes(&status, &fences, NOW));
+    let survey = survey::Survey { status, fences, now: NOW, ..Default::default() };
+    let causes = causes::of(&survey, &check::overview(&survey), false);
     let wanted = "\
 cluster  build (config 3), seen from xen1.san
-well     no: nothing is granted
+healthy  no: without quorum, no guest can start or move
 quorate  no: 1 of 2 votes: see below
 votes    1 of 3, 2 needed
 leader   - (term 7, entry 812)
@@ -159,7 +161,10 @@ to look at
    2  xen2.san  lost    voter        1   45      -  asked #2     3h12m
    3  xen3.san  left    voter        1   46      -  tested       3h12m
 ";
-    assert_eq!(narrow::wrapped(&screen::text(&status, &fences, &notes, (NOW, true))), wanted);
+    assert_eq!(
+        narrow::wrapped(&screen::text(&survey.status, &survey.fences, Problems::Terminal(&causes), NOW)),
+        wanted
+    );
 }
 
 #[test]

@@ -1,12 +1,14 @@
 //! Builds one view of the cluster: queries the daemon, and formats its answers.
 
 use cluster_conf::fence::is_a_person;
+use nines_cli::trade_words;
 use nines_proto::ctl::{Client, Fences, Member, Status};
 use serde::Serialize;
 
 use super::picture::Picture;
+use super::screen::Problems;
 use super::survey::Survey;
-use super::{availability, brief, changes, cman, domains, narrow, screen, tables};
+use super::{availability, brief, causes, changes, check, cman, domains, narrow, screen, tables};
 
 /// What the command line asks to see.
 #[derive(Debug, Clone, PartialEq)]
@@ -41,33 +43,7 @@ pub enum View {
 /// Queries the daemon, and builds the view. `now` is the time in seconds since 1970.
 pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Picture> {
     Ok(match view {
-        View::Screen { is_narrow } => {
-            let status = client.status()?;
-            // If the fencings cannot be read, the rest is shown without them.
-            let fences = client.fences().unwrap_or_default();
-            let mut notes = screen::notes(&status, &fences, now);
-            let mut survey = Survey::of_domains(client, now).ok();
-            survey.iter_mut().for_each(|survey| survey.situation.learn_fencing(&fences, is_a_person));
-            let of_hosts = notes.clone();
-            notes.extend(survey.iter().flat_map(Survey::notes_on_domains));
-            let crowd = survey.as_ref().filter(|survey| *is_narrow && brief::is_due(survey, &notes));
-            let mut text = if *is_narrow {
-                let shown = crowd.map_or_else(|| notes.clone(), |survey| [of_hosts, brief::notes(survey)].concat());
-                let (status, notes) = narrow::without_repeats(&status, &shown);
-                narrow::wrapped(&screen::text(&status, &fences, &notes, (now, true)))
-            } else {
-                screen::text(&status, &fences, &notes, (now, false))
-            };
-            let mut facts = changes::of_status(&status, &notes);
-            if let Some(survey) = &survey {
-                let whole =
-                    || domains::text(survey, *is_narrow) + &domains::old_copies(survey) + &domains::backups(survey);
-                let tables = crowd.map_or_else(whole, brief::tables);
-                text += &if *is_narrow { narrow::wrapped(&tables) } else { tables };
-                facts.extend(domains::facts(survey));
-            }
-            Picture { good: is_good(&status), text, facts, json: objects([&Status { notes, ..status }])? }
-        }
+        View::Screen { is_narrow } => overview(client, *is_narrow, now)?,
         View::Status => {
             let (status, locks) = (client.status()?, client.locks()?);
             let conf = cman::conf(client);
@@ -127,6 +103,29 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
             availability::picture(&Survey::of_domains(client, now)?.situation, *since, *failures, now)
         }
     })
+}
+
+fn overview(client: &mut Client, is_terminal: bool, now: u64) -> anyhow::Result<Picture> {
+    let (status, fences) = (client.status()?, fences(client));
+    // If the keys cannot be read, the rest is shown without them.
+    let mut survey = Survey { status, fences, now, ..Survey::of_domains(client, now).unwrap_or_default() };
+    survey.situation.learn_fencing(&survey.fences, is_a_person);
+    let Survey { status, fences, .. } = &survey;
+    let notes = [screen::notes(status, fences, now), survey.notes_on_domains()].concat();
+    let tables = |is_terminal| {
+        domains::text(&survey, is_terminal) + &domains::old_copies(&survey, is_terminal) + &domains::backups(&survey)
+    };
+    let text = if is_terminal {
+        let is_crowded = brief::is_due(&survey, &notes);
+        let causes = causes::of(&survey, &check::overview(&survey), is_crowded);
+        let tables = if is_crowded { brief::tables(&survey) } else { tables(true) };
+        narrow::wrapped(&(screen::text(status, fences, Problems::Terminal(&causes), now) + &trade_words(&tables)))
+    } else {
+        screen::text(status, fences, Problems::Pipe(&notes), now) + &tables(false)
+    };
+    let mut facts = changes::of_status(status, &notes);
+    facts.extend(domains::facts(&survey));
+    Ok(Picture { good: is_good(status), text, facts, json: objects([&Status { notes, ..survey.status }])? })
 }
 
 /// Whether the cluster is quorate and no data is in danger.

@@ -87,6 +87,12 @@ impl Client {
         named.unwrap_or_else(|| PathBuf::from(SOCKET))
     }
 
+    /// The socket to which this client is connected.
+    #[must_use]
+    pub fn socket(&self) -> &Path {
+        &self.path
+    }
+
     /// Connects to the socket of [`Client::path`].
     ///
     /// # Errors

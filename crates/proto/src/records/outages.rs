@@ -73,6 +73,8 @@ pub enum Hang {
     Loops,
     /// The guest does not obey `stop` or `restart`.
     Deaf,
+    /// The guest should run, and somebody has paused it.
+    Paused,
     /// A later version knows this kind of hang.
     #[serde(other)]
     Other,

@@ -1,7 +1,7 @@
 //! The key `xen/told`: the last event for which `cluster-stat --notify` has run an administrator's programs. The key
 //! makes sure that only one host sends the notification for each change.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
@@ -40,6 +40,9 @@ pub struct Told {
     /// The names of the programs that have not succeeded yet.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub pending: BTreeSet<String>,
+    /// The last error of each pending program.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub failed: BTreeMap<String, String>,
     /// Fields that only later versions know. They are written back unchanged.
     #[serde(flatten)]
     pub other: Map<String, serde_json::Value>,

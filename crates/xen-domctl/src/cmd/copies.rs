@@ -1,8 +1,8 @@
 //! `xen-domctl copies`: shows which mirror copies of each domain are in sync.
 
-use std::io::Write;
+use std::io::{IsTerminal, Write, stdout};
 
-use nines_cli::{Exit, clean, log};
+use nines_cli::{Exit, clean, log, trade_words};
 use nines_proto::ctl::utc;
 use nines_proto::records::copies::entries;
 use nines_proto::records::keys;
@@ -30,15 +30,14 @@ pub fn show(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Resu
                 });
                 writeln!(out, "{line}")?;
             } else {
-                let state = copy.state.word();
                 let progress = copy.progress().map(|progress| format!("; {progress}")).unwrap_or_default();
-                writeln!(
-                    out,
-                    "{name:<32} {:<32} {state:<7} {:<23} {}{progress}",
-                    copy.volume,
-                    utc(copy.since),
-                    clean(&copy.why)
-                )?;
+                let why = format!("{}{progress}", clean(&copy.why));
+                let (state, why) = if stdout().is_terminal() {
+                    (if copy.is_in_sync() { "in sync" } else { "stale" }, trade_words(&why))
+                } else {
+                    (copy.state.word(), why)
+                };
+                writeln!(out, "{name:<32} {:<32} {state:<7} {:<23} {why}", copy.volume, utc(copy.since))?;
             }
         }
     }

@@ -173,6 +173,9 @@ fn watch(
                 format!("starts on {}", holder.node)
             }
             Some(holder) if word == "up" => return Ok(Some(holder.node.clone())),
+            Some(holder) if word == "paused" => {
+                bail!(No(format!("{name}: is paused on {}: type xen-domctl unpause {name}", holder.node)))
+            }
             Some(_) => {
                 is_refused = word == "hangs" && !is_planned;
                 format!("{word} {why}")

@@ -160,7 +160,9 @@ fn hung(view: View<'_>, hangs: &Hangs, domain: &str) -> Option<Seen> {
     let from = view.here.time.saturating_sub(age.as_secs());
     match hang {
         Hang::Suspended => Some(Seen::Down(from, Why::Crash)),
-        Hang::ShutDown | Hang::Unseen | Hang::Offline | Hang::Other => Some(Seen::Down(from, Why::Unknown)),
+        Hang::ShutDown | Hang::Unseen | Hang::Offline | Hang::Paused | Hang::Other => {
+            Some(Seen::Down(from, Why::Unknown))
+        }
         // A failed probe and a loop are counted as stalls, and the others as a domain that has ended.
         Hang::Silent | Hang::Loops | Hang::Deaf | Hang::Dying | Hang::Starting => None,
     }

@@ -13,6 +13,8 @@ use super::{Decision, View};
 const LASTING: Duration = Duration::from_secs(10);
 /// Replaces [`LASTING`] for the symptoms that every reboot has.
 const REBOOT: Duration = Duration::from_secs(60);
+/// Replaces [`LASTING`] for a pause, because xl also lists a domain as paused while it builds it.
+const BUILDING: Duration = Duration::from_secs(20);
 /// A start that takes longer stands still.
 const START: Duration = Duration::from_secs(60);
 /// At most this many hangs are published, because the size of a key is limited.
@@ -81,7 +83,12 @@ impl Hangs {
     pub fn of(&self, domain: &str, now: Duration) -> Option<(Hang, Duration)> {
         let case = self.cases.get(domain)?;
         let (hang, age) = (case.symptom.hang, now.saturating_sub(case.since));
-        (age >= if matches!(hang, Hang::Silent | Hang::ShutDown) { REBOOT } else { LASTING }).then_some((hang, age))
+        let lasting = match hang {
+            Hang::Silent | Hang::ShutDown => REBOOT,
+            Hang::Paused => BUILDING,
+            _ => LASTING,
+        };
+        (age >= lasting).then_some((hang, age))
     }
 
     pub fn published(&self, now: Duration) -> BTreeMap<String, Hang> {
@@ -118,6 +125,7 @@ fn counts(view: View<'_>, ended: &Ended, domain: &str, hang: Hang) -> bool {
         | Hang::Offline
         | Hang::Loops
         | Hang::Deaf
+        | Hang::Paused
         | Hang::Other => false,
     };
     !is_explained && view.is_here(domain) && view.situation.stays_saved(domain).is_none()
@@ -136,6 +144,7 @@ fn restart_after(view: View<'_>, domain: &str, hang: Hang) -> Option<Duration> {
         | Hang::Offline
         | Hang::Loops
         | Hang::Deaf
+        | Hang::Paused
         | Hang::Other => None,
     }
 }

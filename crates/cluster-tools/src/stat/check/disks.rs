@@ -88,9 +88,10 @@ fn of_sectors(
     let (others, rebuilt): (Vec<&Copy>, Vec<_>) = others.iter().partition(|leg| leg.has_had_all());
     let is_away = |group: &Group| group.rebuilds > 0 && group.behind.iter().any(|id| !group.unwritable.contains(id));
     let note = if let Some(Copy { volume, home, .. }) = others.iter().find(|leg| situation.is_away(leg)) {
-        note(format!("; {volume} may have it, so bring its disk in {home} back")).with("man fivenines-trouble")
+        note(format!("; {volume} may have it, so bring its disk in {home} back")).with("vg-tool pvs -o +pv_host")
     } else if let Some(leg) = rebuilt.iter().find(|leg| situation.groups.get(group_of(&leg.id)).is_some_and(is_away)) {
-        note(format!("; the disk that {} had before its rebuild may have it", leg.volume)).with("man fivenines-trouble")
+        note(format!("; the disk that {} had before its rebuild may have it", leg.volume))
+            .with("vg-tool pvs -o +pv_host")
     } else {
         let stale = others.iter().filter(|leg| !leg.is_in_sync()).max_by_key(|leg| leg.since);
         note(

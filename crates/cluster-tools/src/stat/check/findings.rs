@@ -50,6 +50,15 @@ pub fn all(survey: &Survey) -> Vec<Finding> {
     findings
 }
 
+/// The findings that the overview and the page have no other place for, the worst first.
+pub fn overview(survey: &Survey) -> Vec<Finding> {
+    let mut findings = of_hosts(survey);
+    findings.retain(|finding| !["danger", "no-quorum"].contains(&finding.cause.as_str()));
+    findings.extend(survey.findings_on_domains());
+    findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
+    findings
+}
+
 fn of_hosts(survey: &Survey) -> Vec<Finding> {
     let status = &survey.status;
     let mut findings: Vec<_> = status.danger.iter().map(|it| Finding::critical("danger", it.clone()).local()).collect();
@@ -122,7 +131,8 @@ pub fn of_hangs(survey: &Survey) -> Vec<Finding> {
     }
     for domain in situation.held.keys() {
         if let Some((how, command)) = situation.hang(domain) {
-            let note = Note::new(NoteKind::Domain, format!("{domain} hangs {how}")).with(command);
+            let verb = if situation.is_paused(domain) { "is paused" } else { "hangs" };
+            let note = Note::new(NoteKind::Domain, format!("{domain} {verb} {how}")).with(command);
             findings.push(Finding::critical(format!("down {domain}"), note));
         }
     }
@@ -130,11 +140,12 @@ pub fn of_hangs(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn of_keys(survey: &Survey) -> Option<Finding> {
-    let note = |what: String| Note::new(NoteKind::Domain, what).with("man fivenines-trouble");
+    let note = |what: String| Note::new(NoteKind::Domain, what).with("xen-domctl remove --volumes UNUSED-GUEST");
     let finding = match (survey.status.fill.map_or(0, Fill::percent), survey.needed_keys) {
         (stored @ room::DANGER.., _) => Some(Finding::critical(
             "keys-full",
-            note(format!("the cluster's keys are {stored} % full, so a failover may not be recorded")),
+            note(format!("the cluster's keys are {stored} % full, so a failover may not be recorded"))
+                .with("systemctl status xen-keeper"),
         )),
         (_, needed) => {
             let (needed, most) = (needed?, room::NO_NEW_GUESTS);

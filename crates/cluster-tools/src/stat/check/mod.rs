@@ -1,5 +1,6 @@
 //! `--check` and `--notify`: one verdict on the cluster's health, for a monitoring system and for alert programs.
 
+mod alerts;
 mod copies;
 mod disks;
 mod findings;
@@ -16,18 +17,27 @@ use nines_proto::records::{Keyed, Level, Told};
 use nix::errno::Errno;
 use serde::Serialize;
 
+use super::causes;
 use super::survey::Survey;
+pub use alerts::{UNDELIVERED, of_alerts};
 pub use copies::of_copies;
 pub use disks::of_disks;
-pub use findings::{Finding, all, of_hangs, of_keys};
+pub use findings::{Finding, all, of_hangs, of_keys, overview};
 pub use guests::of_guests;
-pub use notify::notify;
+pub use notify::{notify, own_record};
 pub use protection::{of_protection, of_readiness};
 
 /// How many findings the summary line names.
 const NAMED: usize = 3;
 /// The exit status UNKNOWN of a Nagios plugin: the state could not be determined.
 pub const UNKNOWN: u8 = 3;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Purpose {
+    Check,
+    /// Leaves out the findings about the alerts.
+    Alert,
+}
 
 #[derive(Debug, Default, Serialize)]
 pub struct Verdict {
@@ -38,6 +48,9 @@ pub struct Verdict {
     summary: String,
     /// The findings, the most severe first.
     findings: Vec<Finding>,
+    /// The findings by their causes, for an alert.
+    #[serde(skip)]
+    report: String,
     /// Nagios's performance data.
     #[serde(skip)]
     figures: String,
@@ -49,15 +62,20 @@ pub struct Verdict {
 impl Verdict {
     /// # Errors
     /// This user may not use the control socket. A daemon that does not answer is a finding, not an error.
-    fn take(socket: Option<&Path>) -> anyhow::Result<Self> {
+    fn take(socket: Option<&Path>, purpose: Purpose) -> anyhow::Result<Self> {
         let client = Client::connect(socket).map_err(anyhow::Error::from);
         Ok(match client.and_then(|mut client| Survey::without_log(&mut client, nines_cli::now())) {
             Err(error) if format!("{error:#}").contains(Errno::EACCES.desc()) => return Err(error),
+            Ok(survey) if purpose == Purpose::Alert => Self::of(&Survey { alerts: Vec::new(), ..survey }),
             Ok(survey) => Self::of(&survey),
             Err(error) => {
                 let note = Note::new(NoteKind::Other, format!("{error:#}"));
                 let node = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
-                Self { node, ..Self::default() }.with(vec![Finding::critical("no-daemon", note).local()], "")
+                Self { node, ..Self::default() }.with(
+                    vec![Finding::critical("no-daemon", note).local()],
+                    "",
+                    &Survey::default(),
+                )
             }
         })
     }
@@ -74,15 +92,18 @@ impl Verdict {
             told: status.quorate.then(|| survey.told.clone()),
             ..Self::default()
         };
-        verdict.with(all(survey), &format!("{votes} of {expected} votes, {up} of {enrolled} domains up"))
+        verdict.with(all(survey), &format!("{votes} of {expected} votes, {up} of {enrolled} domains up"), survey)
     }
 
     /// Adds the findings, and sets the level and the summary. `otherwise` is the summary if there is no finding.
-    fn with(self, findings: Vec<Finding>, otherwise: &str) -> Self {
+    fn with(self, findings: Vec<Finding>, otherwise: &str, survey: &Survey) -> Self {
         let mut named: Vec<_> = findings.iter().take(NAMED).map(|finding| finding.note.what.clone()).collect();
         named.extend((findings.len() > NAMED).then(|| format!("and {} more", findings.len() - NAMED)));
         let summary = if named.is_empty() { otherwise.into() } else { clean(&named.join("; ")).to_string() };
-        Self { level: findings.first().map_or(Level::Ok, |worst| worst.level), summary, findings, ..self }
+        let text = causes::text(&causes::of(survey, &findings, true));
+        let report =
+            if findings.is_empty() { summary.clone() } else { format!("seen from {}\n{text}", clean(&self.node)) };
+        Self { level: findings.first().map_or(Level::Ok, |worst| worst.level), summary, report, findings, ..self }
     }
 
     fn line(&self) -> String {
@@ -93,7 +114,7 @@ impl Verdict {
 
 /// Prints the verdict, and returns the exit status of a Nagios plugin.
 pub fn check(socket: Option<&Path>, is_json: bool) -> anyhow::Result<Exit> {
-    let (line, code) = match Verdict::take(socket) {
+    let (line, code) = match Verdict::take(socket, Purpose::Check) {
         Ok(verdict) if is_json => (serde_json::to_string(&verdict)?, verdict.level as u8),
         Ok(verdict) => (verdict.line(), verdict.level as u8),
         Err(error) => {

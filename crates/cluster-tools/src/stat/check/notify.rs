@@ -21,7 +21,7 @@ use nines_sys::child::Running;
 use nines_sys::file::replace;
 use serde::Serialize;
 
-use super::{Finding, Verdict};
+use super::{Finding, Purpose, Verdict};
 
 /// How long a change must last to be reported. This hides the intermediate steps of an election or a failover.
 const SETTLING: Duration = Duration::from_secs(5);
@@ -31,6 +31,8 @@ const MOST_WAITS: usize = 6;
 const LIMIT: Duration = Duration::from_secs(30);
 /// After this many seconds, the programs that have not succeeded are run again.
 const AGAIN: u64 = 300;
+/// The characters of an error that are recorded, because the size of a key is limited.
+const LONGEST_ERROR: usize = 200;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -46,6 +48,8 @@ struct Event<'a> {
     scope: Scope,
     /// The level of the scope's previous event.
     before: Level,
+    /// The findings as text for a person.
+    report: &'a str,
     #[serde(flatten)]
     verdict: &'a Verdict,
 }
@@ -54,22 +58,22 @@ struct Event<'a> {
 pub fn notify(socket: Option<&Path>) -> anyhow::Result<Exit> {
     let folder = cluster_conf::file::notify_folder();
     let programs = programs(&folder).with_context(|| folder.display().to_string())?;
-    let file = Client::path(socket).with_extension("told");
-    let own = || fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+    let path = Client::path(socket);
+    let file = own_file(&path);
     let due = |verdict: &Verdict| {
         let shared = verdict.told.as_ref().and_then(|told| next(verdict, Scope::Cluster, &told.value, &programs));
-        (shared, next(verdict, Scope::Host, &own(), &programs))
+        (shared, next(verdict, Scope::Host, &own_record(&path), &programs))
     };
     if programs.is_empty() {
         return Ok(Exit::Ok);
     }
-    let mut verdict = Verdict::take(socket)?;
+    let mut verdict = Verdict::take(socket, Purpose::Alert)?;
     for _ in 0..MOST_WAITS {
         if due(&verdict) == (None, None) {
             return Ok(Exit::Ok);
         }
         thread::sleep(SETTLING);
-        let former = std::mem::replace(&mut verdict, Verdict::take(socket)?);
+        let former = std::mem::replace(&mut verdict, Verdict::take(socket, Purpose::Alert)?);
         if mark(former.findings.iter()) == mark(verdict.findings.iter()) {
             break;
         }
@@ -100,8 +104,17 @@ pub fn notify(socket: Option<&Path>) -> anyhow::Result<Exit> {
     Ok(if is_told { Exit::Ok } else { Exit::No })
 }
 
+fn own_file(socket: &Path) -> PathBuf {
+    socket.with_extension("told")
+}
+
+/// The last alert about this host's local findings.
+pub fn own_record(socket: &Path) -> Told {
+    fs::read(own_file(socket)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+}
+
 /// The names of the programs in the folder. As in run-parts(8), names with a dot or a tilde are skipped.
-fn programs(folder: &Path) -> std::io::Result<BTreeSet<String>> {
+pub fn programs(folder: &Path) -> std::io::Result<BTreeSet<String>> {
     let is_program =
         |path: &PathBuf| fs::metadata(path).is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
     let paths = fs::read_dir(folder)?.flatten().map(|entry| entry.path()).filter(is_program);
@@ -120,18 +133,14 @@ fn next(verdict: &Verdict, scope: Scope, former: &Told, programs: &BTreeSet<Stri
     let findings = || verdict.findings.iter().filter(|finding| finding.is_local == (scope == Scope::Host));
     let mark = mark(findings());
     let level = findings().map(|finding| finding.level).max().unwrap_or_default();
+    // A host of 0.5.0 that delivers the alert leaves the errors in the record.
+    let mut former = former.clone();
+    former.failed.retain(|name, _| former.pending.contains(name));
     if mark != former.mark {
-        return Some(Told {
-            mark,
-            level,
-            before: former.level,
-            time: now(),
-            pending: programs.clone(),
-            ..former.clone()
-        });
+        return Some(Told { mark, level, before: former.level, time: now(), pending: programs.clone(), ..former });
     }
     let is_late = now().abs_diff(former.time) >= AGAIN && !former.pending.is_disjoint(programs);
-    is_late.then(|| Told { time: now(), pending: &former.pending & programs, ..former.clone() })
+    is_late.then(|| Told { time: now(), pending: &former.pending & programs, ..former })
 }
 
 /// Runs the pending programs, unless `record` returns false. The event is first recorded with all programs pending, so
@@ -146,13 +155,16 @@ fn tell(
     if !record(&told)? {
         return Ok(true);
     }
-    let event = serde_json::to_string(&Event { time: told.time, scope, before: told.before, verdict })? + "\n";
-    told.pending.retain(|name| {
-        let failure = run(&folder.join(name), &event).err();
-        failure
-            .inspect(|why| log(format_args!("{}: {why:#}; it is tried again", folder.join(name).display())))
-            .is_some()
-    });
+    let event = Event { time: told.time, scope, before: told.before, report: &verdict.report, verdict };
+    let event = serde_json::to_string(&event)? + "\n";
+    told.failed.clear();
+    for name in &told.pending {
+        if let Err(why) = run(&folder.join(name), &event) {
+            log(format_args!("{}: {why:#}; it is tried again", folder.join(name).display()));
+            told.failed.insert(name.clone(), format!("{why:#}").chars().take(LONGEST_ERROR).collect());
+        }
+    }
+    told.pending.retain(|name| told.failed.contains_key(name));
     record(&told)?;
     Ok(told.pending.is_empty())
 }

@@ -100,8 +100,18 @@ fn of_failovers(situation: &Situation) -> Vec<Finding> {
         let first = all.first()?;
         let others = all.iter().map(|it| &it.domain).collect::<BTreeSet<_>>().len() - 1;
         let more = if others == 0 { String::new() } else { format!(" and {others} more") };
+        let note = Note::new(NoteKind::Domain, format!("{first}{more}"));
         let command = match &first.gap {
-            Gap::Majority | Gap::Stall | Gap::Fencing | Gap::Power => "man cluster-setup".to_owned(),
+            // The finding about the absent voter has the command.
+            Gap::Majority | Gap::Stall if situation.voters.iter().any(|voter| !situation.is_member(voter)) => {
+                return Some(Finding::warning(cause, note));
+            }
+            Gap::Fencing | Gap::Power if situation.voters.len() > 2 => {
+                format!("cluster-setup fence --write {} AGENT NAME=VALUE...", first.lost.as_ref()?)
+            }
+            Gap::Majority | Gap::Stall | Gap::Fencing | Gap::Power => {
+                "cluster-setup add --write --witness HOST".to_owned()
+            }
             Gap::Data(volume) if is_degraded(situation, &first.domain, volume).is_some() => {
                 format!("vg-tool pvmove -n {volume} ITS-DISK DISK-OF-ANOTHER-HOST")
             }
@@ -109,7 +119,7 @@ fn of_failovers(situation: &Situation) -> Vec<Finding> {
             Gap::UnknownHome(_) => "vg-tool pvs -o +pv_host".to_owned(),
             _ => format!("xen-domctl explain {}", first.domain),
         };
-        Some(Finding::warning(cause, Note::new(NoteKind::Domain, format!("{first}{more}")).with(command)))
+        Some(Finding::warning(cause, note.with(command)))
     };
     groups.into_iter().filter_map(finding).collect()
 }
@@ -130,8 +140,11 @@ fn of_scrubs(situation: &Situation, now: u64) -> Vec<Finding> {
         if let Some(last) = last.filter(|last| last.unexplained > 0) {
             let what = format!("the last scrub of {domain} found {} KiB that differ", last.unexplained.div_ceil(1024));
             // Only a person can choose the right copy, so the advice is never the repair itself.
-            let command = if last.volumes().is_empty() { "man fivenines-trouble" } else { &format!("{scrub} --last") };
-            warn("scrub-differs", what, command);
+            warn(
+                "scrub-differs",
+                what,
+                &if last.volumes().is_empty() { scrub.clone() } else { format!("{scrub} --last") },
+            );
         }
         for volume in last.iter().flat_map(|last| &last.unreadable) {
             warn("scrub-unreadable", format!("the last scrub of {domain} could not read all of {volume}"), &scrub);
@@ -162,7 +175,7 @@ fn of_backups(survey: &Survey) -> Vec<Finding> {
     if repository.damaged.is_some() {
         findings.push(Finding::critical(
             "backup-damaged",
-            note("the repository of backups is damaged".into(), "man domu-backup"),
+            note("the repository of backups is damaged".into(), "journalctl -u domu-backup"),
         ));
     } else if let Some(last) = last.filter(|last| !is_recent(*last)) {
         let what = format!("the repository of backups was not verified for {}", age(survey.now, last));

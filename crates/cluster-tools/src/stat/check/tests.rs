@@ -99,6 +99,32 @@ fn mirror(copies: [(&str, bool); 2]) -> (String, serde_json::Value) {
 }
 
 #[test]
+fn an_alert_has_a_dead_host_once_with_all_that_follows() {
+    let copies = [mirror([("xen3.san", true), ("xen2.san", false)])];
+    let mut survey = changed(|status| (status.votes, status.members[1].state) = (2, Fenced), &copies);
+    survey.copies = survey.situation.copies.clone();
+    survey.backups.insert("web".into(), nines_proto::records::Backup { expected: Some(0), ..Default::default() });
+    let verdict = Verdict::of(&survey);
+    let starts = verdict.report.lines().map(|line| line.chars().take(32).collect::<String>());
+    assert_eq!(Vec::from_iter(starts), [""; 0], "{}", verdict.report);
+}
+
+#[test]
+fn a_copy_at_an_address_is_on_the_host_that_reports_that_address() {
+    let copies = mirror([("xen3.san", true), ("020000000002", true)]);
+    let report = (keys::host("xen2.san"), json!({"room": 1024, "macs": ["020000000002"]}));
+    let status = status([Member; 2], true);
+    let entry = |(key, value): (String, serde_json::Value)| KeyEntry {
+        key,
+        value: value.to_string(),
+        revision: 1,
+        owner: None,
+    };
+    let situation = Situation::read(&status, &[copies, report].map(entry), &[]);
+    assert_eq!(situation.copies["web"][1].home, "xen2.san");
+}
+
+#[test]
 fn a_pair_needs_a_fence_device_that_has_power_of_its_own() {
     assert_eq!(causes(&changed(|_| (), &[])), [""; 0], "with three votes the watchdog is enough");
     let mut survey = changed(a_pair, &[]);

@@ -41,7 +41,7 @@ fn day(ledger: &Ledger, day: u64, now: u64) -> Day {
         _ if share.seconds == 0 => ("none", "nothing is known".into()),
         0 if share.away.contains_key(&Why::Planned) => ("planned", "planned".into()),
         0 => ("good", "no outage".into()),
-        _ => (if lost > LONG { "bad" } else { "short" }, format!("away for {} ({away})", age(lost, 0))),
+        _ => (if lost > LONG { "bad" } else { "short" }, format!("down for {} ({away})", age(lost, 0))),
     };
     Day { class, what }
 }
@@ -60,6 +60,6 @@ mod tests {
         let classes: Vec<_> =
             html.split("<i class=").skip(1).map(|part| part.split(" title").next().unwrap()).collect();
         assert_eq!(classes, ["none style=flex:20", "good style=flex:6", "short style=flex:1", "good style=flex:3"]);
-        assert!(html.contains(": away for 42s (host)\""), "{html}");
+        assert!(html.contains(": down for 42s (host)\""), "{html}");
     }
 }

@@ -1,39 +1,45 @@
 //! The cluster as one HTML page that needs nothing else: no script, no other file, no network.
 
 mod days;
+mod events;
 pub mod markup;
 
-use nines_cli::age;
-use nines_proto::ctl::{AuditRecord, Member, MemberState, Note, Status, utc};
+use nines_cli::{age, trade_words};
+use nines_proto::ctl::{Member, MemberState, Note, Status, utc};
 use nines_proto::records::copies::State;
 use xen_plan::Board;
 
 use super::availability::percent;
+use super::causes::{self, Cause};
+use super::check;
+use super::domains::downtime;
 use super::screen::state;
 use super::survey::Survey;
 use markup::Markup;
 
 const DAY: u64 = 86_400;
+const PERCENT_AFTER: u64 = 7 * DAY;
 const STYLE: &str = include_str!("style.css");
 
 /// The page about the cluster.
 pub fn html(survey: &Survey) -> String {
     let Survey { status, now, .. } = survey;
-    let (class, verdict) = verdict(status, &survey.notes);
+    let causes = causes::of(survey, &check::overview(survey), true);
+    let (class, verdict) = verdict(status, causes.len());
     let mut page = begin(&status.cluster, &verdict);
     page.add("<header><h1>").text(&status.cluster).add("</h1><p class=\"verdict ").add(class).add("\">");
     page.text(&verdict).add("</p><p class=facts>").text(votes(status));
     page.add(" Seen from ").text(&status.node).add(" at <time>").text(utc(*now)).add("</time>.</p></header>\n<main>\n");
-    notes(&mut page, survey);
+    notes(&mut page, &status.danger, &causes);
     domains(&mut page, survey);
     hosts(&mut page, survey);
-    log(&mut page, &survey.log);
+    events::add(&mut page, survey);
     end(page)
 }
 
 /// The page that is written while cluster-join does not answer. `why` says what is wrong.
 pub fn trouble(why: &str, now: u64) -> String {
-    let verdict = "This host does not know";
+    let verdict = "No answer from cluster-join";
     let mut page = begin("cluster", verdict);
     page.add("<header><h1>Cluster</h1><p class=\"verdict bad\">").text(verdict).add("</p><p class=facts>").text(why);
     page.add(" At <time>").text(utc(now)).add("</time>.</p></header>\n<main>\n");
@@ -60,11 +66,11 @@ fn end(mut page: Markup) -> String {
     page.finish()
 }
 
-fn verdict(status: &Status, notes: &[Note]) -> (&'static str, String) {
-    match notes.len() {
+fn verdict(status: &Status, causes: usize) -> (&'static str, String) {
+    match causes {
         _ if !status.danger.is_empty() => ("bad", "Data is in danger".into()),
-        _ if !status.quorate => ("bad", "Nothing is granted".into()),
-        0 => ("good", "All is well".into()),
+        _ if !status.quorate => ("bad", "No quorum".into()),
+        0 => ("good", "Healthy".into()),
         1 => ("warn", "1 thing to look at".into()),
         count => ("warn", format!("{count} things to look at")),
     }
@@ -79,16 +85,27 @@ fn votes(status: &Status) -> String {
     }
 }
 
-fn notes(page: &mut Markup, survey: &Survey) {
-    let all: Vec<_> = survey.status.danger.iter().chain(&survey.notes).collect();
-    if all.is_empty() {
+fn notes(page: &mut Markup, dangers: &[Note], causes: &[Cause]) {
+    if dangers.is_empty() && causes.is_empty() {
         return;
     }
-    page.add("<section><h2>To look at</h2><ul class=notes>\n");
-    for note in all {
-        page.add("<li>").text(&note.what);
+    let begin = |page: &mut Markup, note: &Note| {
+        page.add("<li>").text(trade_words(&note.what));
         if let Some(command) = &note.command {
             page.add("<code># ").text(command).add("</code>");
+        }
+    };
+    page.add("<section><h2>To look at</h2><ul class=notes>\n");
+    let dangers = dangers.iter().map(|note| (note, &[][..]));
+    for (note, effects) in dangers.chain(causes.iter().map(|cause| (&cause.note, &cause.effects[..]))) {
+        begin(page, note);
+        if !effects.is_empty() {
+            page.add("<ul>");
+            for effect in effects {
+                begin(page, effect);
+                page.add("</li>");
+            }
+            page.add("</ul>");
         }
         page.add("</li>\n");
     }
@@ -96,7 +113,7 @@ fn notes(page: &mut Markup, survey: &Survey) {
 }
 
 fn domains(page: &mut Markup, survey: &Survey) {
-    page.add("<section><h2>Domains</h2>\n");
+    page.add("<section><h2>Guests</h2>\n");
     let names = survey.domains();
     if names.is_empty() {
         page.add("<p class=empty>None runs. <code>xen-domctl enroll NAME</code> has the cluster keep one running.</p>");
@@ -138,20 +155,34 @@ fn domain(page: &mut Markup, survey: &Survey, name: &str) {
     for copy in survey.copies.get(name).into_iter().flatten() {
         let (class, what) = match copy.state {
             State::InSync | State::Blank => ("good", String::new()),
-            State::Settling { .. } => ("warn", " is being filled".into()),
+            State::Settling { .. } => ("warn", " is being resynced".into()),
             State::Stale | State::Dropped | State::Slow { .. } | State::Incomplete | State::Replaced => (
                 "warn",
-                format!(" old for {}: {}", age(survey.now, copy.since), copy.progress().as_ref().unwrap_or(&copy.why)),
+                format!(
+                    " stale for {}: {}",
+                    age(survey.now, copy.since),
+                    copy.progress().as_ref().unwrap_or(&copy.why)
+                ),
             ),
         };
-        page.add("<span class=").add(class).add(">").text(&copy.volume).text(what).add("</span> ");
+        page.add("<span class=").add(class).add(">").text(&copy.volume).text(trade_words(&what)).add("</span> ");
     }
     page.add("</p>");
     if let Some(ledger) = ledger {
         days::add(page, &ledger.value, survey.now);
-        let share = ledger.value.share(survey.now.saturating_sub(days::DAYS * DAY), survey.now);
-        let availability = share.availability().map_or_else(|| "-".into(), percent);
-        page.add("<p class=nines>").text(availability).add("</p>");
+        let since = survey.now.saturating_sub(days::DAYS * DAY);
+        let share = ledger.value.share(since, survey.now);
+        page.add("<p class=nines>");
+        // A percentage says little about a young guest.
+        if let Some(availability) = share.availability().filter(|_| share.seconds >= PERCENT_AFTER) {
+            page.text(percent(availability)).add("<br>");
+        }
+        let down = if share.lost() == 0 {
+            "no outage".into()
+        } else {
+            format!("down {}", downtime(&ledger.value, since, survey.now))
+        };
+        page.add("<small>").text(down).add("</small></p>");
     }
     page.add("</li>\n");
 }
@@ -189,31 +220,13 @@ fn host(page: &mut Markup, survey: &Survey, member: &Member, board: &Board<'_>) 
     if let Some(report) = node.and_then(|node| node.report.as_ref()).filter(|_| member.state == MemberState::Member) {
         let (room, free) = (report.value.room, board.free(&member.name));
         page.add("<p class=memory><progress max=").number(room.max(1)).add(" value=").number(room.saturating_sub(free));
-        page.add("></progress> ").text(format_args!("{free} of {room} MiB are free for domains")).add("</p>");
+        page.add("></progress> ").text(format_args!("{free} of {room} MiB are free for guests")).add("</p>");
     }
     page.add("<p class=guests>");
     for (domain, _) in situation.held.iter().filter(|(_, holder)| holder.node == member.name) {
         page.add("<span>").text(domain).add("</span> ");
     }
     page.add("</p></li>\n");
-}
-
-fn log(page: &mut Markup, records: &[AuditRecord]) {
-    page.add("<section><h2>What happened</h2><ol class=log>\n");
-    for AuditRecord { time, kind, subject, who, why, .. } in records {
-        let class = match kind.as_str() {
-            "joined" | "recovered" | "released" => "good",
-            "lost" | "fence-asked" | "fenced" | "fence-failed" | "held" | "forced" => "bad",
-            _ => "off",
-        };
-        page.add("<li><time>").text(utc(*time)).add("</time> <b class=").add(class).add(">").text(kind).add("</b> ");
-        page.add("<span>").text(subject);
-        if !why.is_empty() {
-            page.add(": ").text(why);
-        }
-        page.add(" <small>").text(who).add("</small></span></li>\n");
-    }
-    page.add("</ol></section>\n");
 }
 
 #[cfg(test)]

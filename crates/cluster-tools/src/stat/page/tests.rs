@@ -1,6 +1,7 @@
-use nines_proto::ctl::KeyEntry;
+use nines_proto::ctl::{AuditRecord, KeyEntry};
 use nines_proto::records::copies::Entry;
 use nines_proto::records::copies::Resync;
+use nines_proto::records::history::{Event, KEEPER};
 use nines_proto::records::outages::{Ledger, Why};
 use nines_testkit::locks::{held, holder};
 use serde_json::json;
@@ -56,6 +57,18 @@ fn survey() -> Survey {
             record(8, "lost", "silent for 1 s"),
             record(7, "joined", ""),
         ],
+        history: [
+            ("web", "ada", "xen-domctl set web extra=secret"),
+            ("shop", KEEPER, "has started after the loss of its host"),
+        ]
+        .map(|(domain, user, what)| Event {
+            time: NOW - 9,
+            domain: domain.into(),
+            host: "xen2.san".into(),
+            user: user.into(),
+            what: what.into(),
+        })
+        .into(),
         status,
         fences,
         ..Survey::default()
@@ -67,24 +80,25 @@ fn survey() -> Survey {
 #[test]
 fn the_page_shows_domains_with_their_hosts_copies_and_outages() {
     let page = html(&survey());
-    if let Some(file) = std::env::var_os("PAGE") {
-        std::fs::write(file, &page).unwrap();
-    }
     for wanted in [
         "<p class=\"verdict warn\">3 things to look at</p>",
         "<code># cluster-fence --ack xen3.san</code>",
         "<li>&lt;b&gt; does not run: it has ended by itself",
-        "<li>web has an old copy, vg/web1, for 10m00s: its disk failed; no rebuild: no other host has a disk</li>",
+        "<li>web has a stale copy, vg/web1, for 10m00s: its disk failed; no rebuild: no other host has a disk</li>",
         "<b>web</b> <span>on xen1.san</span>",
-        "<span class=warn>vg/web1 old for 10m00s: its disk failed</span>",
-        ": away for 42s (host)\"",
+        "<span class=warn>vg/web1 stale for 10m00s: its disk failed</span>",
+        ": down for 42s (host)\"",
         "<b>db</b> <span>lost: with xen3.san; it starts elsewhere once that host is fenced</span>",
         "<b>scratch</b> <span>on xen2.san, not enrolled</span>",
         "<b>old</b> <span>stopped: a person has stopped it; xen-domctl start old starts it</span>",
         "<b>&lt;b&gt;</b> <span>given-up: it has ended by itself",
         "<p class=link>link to 10.0.0.2:5405 is up</p>",
-        "3579 of 4096 MiB are free for domains",
-        "<b class=bad>lost</b> <span>xen3.san: silent for 1 s",
+        "3579 of 4096 MiB are free for guests",
+        "<b class=bad>xen3.san</b> <span>has stopped answering<",
+        "<b class=warn>shop</b> <span>on xen2.san: has started after the loss of its host<",
+        "<b class=off>web</b> <span>xen-domctl set, by ada on xen2.san<",
+        "<p class=nines>99.9358 %<br><small>down 15m42s<",
+        "<p class=nines><small>no outage<",
     ] {
         assert!(page.contains(wanted), "{wanted}\n{page}");
     }
@@ -116,7 +130,7 @@ fn a_domain_that_could_not_fail_over_is_a_thing_to_look_at() {
 #[test]
 fn a_host_without_an_answer_says_so_on_its_page() {
     let page = trouble("cluster-join <does not answer>.", NOW);
-    assert!(page.contains("This host does not know") && page.contains("&lt;does not answer&gt;"), "{page}");
+    assert!(page.contains("No answer from cluster-join") && page.contains("&lt;does not answer&gt;"), "{page}");
 }
 
 #[test]
@@ -124,9 +138,9 @@ fn the_page_the_overview_and_the_metrics_show_how_far_a_copy_is_resynced() {
     let mut survey = survey();
     let fill = Resync { percent: Some(40), noted: NOW, began: NOW - 120, from: 0 };
     survey.copies.get_mut("web").unwrap()[1].fill = Some(fill);
-    assert!(html(&survey).contains(">vg/web1 old for 10m00s: 40% filled, 3m00s left<"));
+    assert!(html(&survey).contains(">vg/web1 stale for 10m00s: 40% resynced, 3m00s left<"));
     assert_eq!(
-        crate::stat::domains::old_copies(&survey),
+        crate::stat::domains::old_copies(&survey, false),
         "\n  old copy     for  resync\n  vg/web1   10m00s  40% filled, 3m00s left\n"
     );
     let metrics = crate::stat::metrics::text(Some(&survey));

@@ -1,0 +1,42 @@
+//! Findings about the alerts themselves. No alert tells of them, because each failure would then cause the next alert.
+
+use std::fs;
+
+use nines_proto::ctl::{Note, NoteKind};
+use nines_proto::records::Told;
+
+use super::Finding;
+use super::notify::programs;
+
+/// The CRC32 of the webhooks of the versions 0.4.0 and 0.5.0, without the line that has the URL.
+const OLD_WEBHOOKS: [u32; 2] = [0x60c3_99f4, 0x1b3f_eb3f];
+/// A program that is pending for this many seconds has failed, although a host of 0.5.0 does not say so.
+const OVERDUE: u64 = 120;
+pub const UNDELIVERED: &str = "undelivered";
+
+/// `records` are those of the cluster's alerts and of this host's own.
+pub fn of_alerts(records: [&Told; 2], now: u64) -> Vec<Finding> {
+    let folder = cluster_conf::file::notify_folder();
+    let failure = |name: &String| {
+        let mut pending = records.iter().filter(|told| told.pending.contains(name));
+        let unknown = |told: &Told| (now.abs_diff(told.time) >= OVERDUE).then_some("no reason is known");
+        let why = pending.find_map(|told| told.failed.get(name).map(String::as_str).or(unknown(told)))?;
+        let what = format!("an alert has not been delivered, because {} fails: {why}", folder.join(name).display());
+        let address = if name == "mail" { "ADDRESS" } else { "URL" };
+        let command = match name.as_str() {
+            "mail" | "webhook" => format!("cluster-setup alerts --write {address}"),
+            _ => format!("cluster-stat --check --json | {}", folder.join(name).display()),
+        };
+        Some(Finding::warning(format!("{UNDELIVERED} {name}"), Note::new(NoteKind::Other, what).with(command)))
+    };
+    let mut findings = Vec::from_iter(programs(&folder).unwrap_or_default().iter().filter_map(failure));
+    let webhook = folder.join("webhook");
+    let text = fs::read_to_string(&webhook).unwrap_or_default();
+    let code = String::from_iter(text.split_inclusive('\n').filter(|line| !line.starts_with("to=")));
+    if OLD_WEBHOOKS.contains(&crc32fast::hash(code.as_bytes())) {
+        let what = "this host's webhook is that of an earlier version, which can lose an alert unnoticed";
+        let command = format!("sed -n s/^to=//p {} | cluster-setup alerts --write -", webhook.display());
+        findings.push(Finding::warning("old-webhook", Note::new(NoteKind::Other, what).with(command)));
+    }
+    findings
+}

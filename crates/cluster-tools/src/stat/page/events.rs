@@ -1,0 +1,59 @@
+//! "What happened" on the HTML page: the hosts' events from the audit log, and the guests' from their history.
+
+use nines_proto::ctl::{AuditRecord, utc};
+use nines_proto::records::history::{Event, KEEPER};
+
+use super::markup::Markup;
+use crate::stat::survey::Survey;
+
+const MOST: usize = 40;
+
+struct Line<'a> {
+    time: u64,
+    class: &'static str,
+    subject: &'a str,
+    what: String,
+}
+
+pub fn add(page: &mut Markup, survey: &Survey) {
+    let guests = survey.history.iter().rev().map(of_guest);
+    let mut lines = Vec::from_iter(guests.chain(survey.log.iter().filter_map(of_host)));
+    lines.sort_by_key(|line| std::cmp::Reverse(line.time));
+    page.add("<section><h2>What happened</h2><ol class=log>\n");
+    for Line { time, class, subject, what } in lines.into_iter().take(MOST) {
+        page.add("<li><time>").text(utc(time)).add("</time> <b class=").add(class).add(">").text(subject);
+        page.add("</b> <span>").text(what).add("</span></li>\n");
+    }
+    page.add("</ol><p class=legend>For more: <code>cluster-stat log</code> and <code>xen-domctl history</code></p></section>\n");
+}
+
+fn of_guest(Event { time, domain, host, user, what }: &Event) -> Line<'_> {
+    let (class, what) = match user.as_str() {
+        KEEPER if what.starts_with("has moved") => ("off", format!("{what}, from {host}")),
+        KEEPER => ("warn", format!("on {host}: {what}")),
+        // Whoever may see the page need not see the settings that were typed.
+        _ => ("off", format!("{}, by {user} on {host}", Vec::from_iter(what.split(' ').take(2)).join(" "))),
+    };
+    Line { time: *time, class, subject: domain, what }
+}
+
+/// `None`: the record is a step of the cluster's own work.
+fn of_host(AuditRecord { time, kind, subject, why, .. }: &AuditRecord) -> Option<Line<'_>> {
+    let (class, what) = match kind.as_str() {
+        "joined" => ("good", "has joined the cluster".into()),
+        "recovered" => ("good", "answers again".into()),
+        "released" => ("good", "may join again".into()),
+        "lost" => ("bad", "has stopped answering".into()),
+        "fenced" => ("bad", "is fenced, so its guests can start elsewhere".into()),
+        "fence-failed" => ("bad", format!("could not be fenced: {why}")),
+        "held" => ("bad", "is kept out of the cluster".into()),
+        "forced" => ("bad", format!("a majority was forced: {why}")),
+        "left" => ("off", "has left the cluster".into()),
+        "added" | "removed" => ("off", format!("was {kind}")),
+        "configured" => {
+            return Some(Line { time: *time, class: "off", subject: "cluster.conf", what: "has changed".into() });
+        }
+        _ => return None,
+    };
+    Some(Line { time: *time, class, subject, what })
+}
