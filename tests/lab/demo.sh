@@ -11,7 +11,7 @@ export LAB_DIR
     fail "scripts/demo ended with status $ended"
 }
 cat "$tmp/demo"
-held=$(grep -cE ' held( \(.*\))?$' "$tmp/demo")
-equal "steps that held, the total included" "$held" 11
+held=$(grep -cE ' ok( \(.*\))?$' "$tmp/demo")
+equal "steps that have worked, the total included" "$held" 11
 grep -qE 'pause [0-9.]+ s' "$tmp/demo" || fail "no pause was measured"
 grep -qE 'writes after [0-9.]+ s' "$tmp/demo" || fail "the domain did not come back"
