@@ -14,9 +14,11 @@ move_in packages
 new_guest move_in
 second_host move_in
 power_cut second_host
+page power_cut
 move_out power_cut
 END
 . "$top/tests/lib/stock-hosts.sh"
+. "$top/tests/lib/browser.sh"
 # example PAGE NAME HOST [SED-SCRIPT]
 example() { types "$3" "$(example_of "$1" "$2" | cut -f 2- | sed "s/sdb/vdb/; ${4-}")"; }
 
@@ -85,6 +87,8 @@ move_in() {
     example fivenines-guide.7 move-in node1 '/create/!d; s/--write//' >"$tmp/said"
     grep 'Before --write: node1 runs guests' "$tmp/said" || fail "$(cat "$tmp/said")"
     both_run 1
+    # As for an older guest. The other one becomes PVH.
+    on node1 "echo \"type = 'pv'\" >>/etc/xen/web.cfg"
     amount=$(written) began=$(date +%s)
     example fivenines-guide.7 move-in node1
     allows_for_emulation
@@ -128,7 +132,20 @@ power_cut() {
     "$LAB" kill node1
     both_run 3
     equal 'their hosts' "$(hosts_of_guests node2)" 'mail:node2 web:node2'
+    equal 'their types' "$(on node2 'xl list -l mail; xl list -l web' | jq -r '.[].config.c_info.type' | xargs)" 'pvh pv'
     note moved
+}
+
+# The README's picture is a copy of target/status-page/1100.png.
+page() {
+    requires chromium
+    pictures=$top/target/status-page
+    mkdir -p "$pictures"
+    await node2 60 "[ \$(cluster-stat --html - | grep -c 'on node2: has started after the loss of its host') = 2 ]"
+    on node2 'cluster-stat --html -' >"$pictures/page.html"
+    grep -q '>1 thing to look at<' "$pictures/page.html" || fail "$(grep -A 9 'To look at' "$pictures/page.html")"
+    ! grep 'incarnation\|[0-9] %' "$pictures/page.html" || fail 'the page has words or figures that say nothing'
+    for width in 1100 390; do photographs "$pictures/page.html" $width; done
 }
 
 move_out() {
