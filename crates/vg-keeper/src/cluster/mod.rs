@@ -3,6 +3,7 @@
 pub mod stalls;
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{io, thread};
 
 use nines_cli::log;
