@@ -57,9 +57,9 @@ silence 4
 refused "e7.4: does not answer either: name it as well if it is dead" e7.3
 target 4
 device e7.4 up "0 2"
-refused "e7.4: has requests under way that do not end" e7.3
+refused "e7.4: has requests that hang" e7.3
 device e7.4 up "0 0"
-refused "e7.3: not failed by the driver in the time given" --timeout 1.5 e7.3
+refused "e7.3: the aoe driver has not failed this device before the timeout" --timeout 1.5 e7.3
 rm "$parameter"
 fails 1 dead e7.3
 grep -q "aoe_deadsecs: No such file" "$tmp/err" || fail "no driver: $(cat "$tmp/err")"
@@ -158,7 +158,7 @@ ended
 is_low || fail "nobody was left to put it back, yet it is $(cat "$parameter")"
 equal "the note" "$(cat "$note")" 180
 in_ns client aoe-flush 2>"$tmp/err"
-equal "put right" "$(cat "$tmp/err")" "aoe-flush: aoe_deadsecs: put back to 180, as it was before a run that was killed"
+equal "put right" "$(cat "$tmp/err")" "aoe-flush: aoe_deadsecs: restored to 180; an aoe-flush that was killed had left it changed"
 is_back 180 || fail "not put right: $(cat "$parameter")"
 # An administrator has changed the parameter since then, so the noted value no longer counts.
 echo 180 >"$note"

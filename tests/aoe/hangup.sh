@@ -60,7 +60,7 @@ closed
 if [ -z "${ORIGINAL-}" ]; then
     truncate -s 2M "$tmp/disk"
     kill -HUP "$pid"
-    wait_for 10 grep -q "e7.3: 4096 sectors now" "$tmp/log"
+    wait_for 10 grep -q "e7.3: the disk now has 4096 sectors" "$tmp/log"
 fi
 running "$pid" || fail "ended in spite of nohup: $(cat "$tmp/log")"
 end "$pid"
@@ -69,11 +69,11 @@ end "$pid"
 # A SIGHUP from the shell's own kill counts as sent by somebody.
 truncate -s 1M "$tmp/disk"
 in_terminal "$bash" "$run &" "truncate -s 3M $tmp/disk; kill -HUP %1"
-wait_for 10 grep -q "e7.3: 6144 sectors now" "$tmp/log"
+wait_for 10 grep -q "e7.3: the disk now has 6144 sectors" "$tmp/log"
 running "$pid" || fail "ended by kill -HUP: $(cat "$tmp/log")"
 closed
 wait_for 10 gone
-grep -q "the terminal is gone: ending" "$tmp/log" || fail "$(cat "$tmp/log")"
+grep -q "exiting, because the terminal was closed" "$tmp/log" || fail "$(cat "$tmp/log")"
 
 # A login shell with huponexit ends its jobs when it exits. The terminal is still there at that moment.
 in_terminal "$bash -l" "shopt -s huponexit; $run &" "exit"
@@ -86,5 +86,5 @@ in_terminal "$bash" "$run & disown"
 closed
 truncate -s 2M "$tmp/disk"
 kill -HUP "$pid"
-wait_for 10 grep -q "e7.3: 4096 sectors now" "$tmp/log"
+wait_for 10 grep -q "e7.3: the disk now has 4096 sectors" "$tmp/log"
 end "$pid"

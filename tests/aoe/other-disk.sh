@@ -64,7 +64,7 @@ wait_for 10 grep -q 'served after 20 seconds of silence' "$tmp/log"
 is_silent
 ended
 fails 1 in_ns target aoe-vblade --state "$tmp/state" 7 3 eth1 "$tmp/blank"
-grep -q "blank has no PV, but the address had PV $ours: .* --replaces $ours" "$tmp/err" || fail "$(cat "$tmp/err")"
+grep -q "blank has no PV, but this AoE address had PV $ours: .* --replaces $ours" "$tmp/err" || fail "$(cat "$tmp/err")"
 
 echo 'under init a single export stays to say so, and ends at SIGHUP'
 start init.log ip netns exec "$(ns target)" unshare -pf --kill-child sh -c '"$@"; echo ended' - \

@@ -90,7 +90,7 @@ everything() {
     grep -q '"config": "64617461"' "$tmp/state/e7.3.json" || fail "$1: nothing kept: $(cat "$tmp/log")"
     truncate -s 2M "$disk"
     kill -HUP "$pid"
-    wait_for 10 logged "e7.3: 4096 sectors now"
+    wait_for 10 logged "e7.3: the disk now has 4096 sectors"
     equal "$1: told over the control socket" "$(control '{"request":"deny","mac":"02:00:00:00:00:09"}')" '{"answer":"done"}'
     grep -q '02:00:00:00:00:09' "$tmp/state/e7.3.json" || fail "$1: not kept: $(cat "$tmp/log")"
     kill -USR1 "$pid"

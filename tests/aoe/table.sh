@@ -57,7 +57,7 @@ equal "answers" "$(sort -u "$tmp/answers")" 41000040
 wait_for 10 grep -q "e7.3: served now" "$tmp/log"
 wait_for 10 grep -q "e7.2: served now" "$tmp/log"
 equal "exports" "$(exported)" "e7.1 4096 eth1,eth2;e7.2 2048 eth1;e7.3 2048 eth1;"
-grep -q "e7.1: 4096 sectors now" "$tmp/log" || fail "$(cat "$tmp/log")"
+grep -q "e7.1: the disk now has 4096 sectors" "$tmp/log" || fail "$(cat "$tmp/log")"
 equal "on eth2" "$(who eth2)" "e7.1 "
 equal "writable now" "$(write eth1 02 05 a)" 41000040
 
@@ -104,7 +104,7 @@ reload away
 
 # An export whose interface is missing is served when the interface is there.
 echo "7 6 eth1,eth3 $tmp/d" >>"$tmp/exports"
-reload grep -q "e7.6: not served: eth3: No such device; served as soon as it is there" "$tmp/log"
+reload grep -q "e7.6: not served: eth3: No such device; the export starts as soon as that is available" "$tmp/log"
 equal "not by one of its interfaces alone" "$(who eth1)" "e7.1 e7.3 "
 ip link add name eth3 netns "$(ns target)" type veth peer name eth3 netns "$(ns client)"
 wait_for 10 grep -q "e7.6: served now" "$tmp/log"

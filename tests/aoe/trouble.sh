@@ -64,7 +64,7 @@ at=$(grep setsockopt "$tmp/trace" | sed -n '/PACKET_RX_RING/=' | head -n 1)
 start_target "$disk" io_uring strace -f -qq -o "$tmp/trace" -e trace=setsockopt -e "inject=setsockopt:error=ENOMEM:when=$at+"
 equal "a write" "$(write 0300 c)" 41000040
 equal "read back" "$(read_back 03 0300)" 40000040cc
-grep -q "eth1: no memory to share with the kernel: .*Cannot allocate memory" "$tmp/log" || fail "$(cat "$tmp/log")"
+grep -q "eth1: cannot set up a receive ring: .*Cannot allocate memory" "$tmp/log" || fail "$(cat "$tmp/log")"
 ended
 
 # The signal comes while a write is under way; its answer comes all the same.

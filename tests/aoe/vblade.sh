@@ -78,7 +78,7 @@ grep -q "aoe-vblade: shelf .70000': not a number from 0 to 65534" "$tmp/err" || 
 refused "$usage" x 3 eth1 "$tmp/disk"
 refused "$usage" 7 255 eth1 "$tmp/disk"
 refused "$usage" -m zz 7 3 eth1 "$tmp/disk"
-grep -q "aoe-vblade: -m: .zz' is not an Ethernet address" "$tmp/err" || fail "$(cat "$tmp/err")"
+grep -q "aoe-vblade: -m: .zz' is not a MAC address" "$tmp/err" || fail "$(cat "$tmp/err")"
 refused "$usage" -l 5x 7 3 eth1 "$tmp/disk"
 refused "Length 5000 too big - exceeds size of file!" -l 5000 7 3 eth1 "$tmp/disk"
 refused "$tmp/none: open: No such file or directory" 7 3 eth1 "$tmp/none"

@@ -77,7 +77,7 @@ impl Other {
         if silent >= WORRY {
             Some(format!("{name}: does not answer either: name it as well if it is dead, or wait until it answers"))
         } else if stuck >= WORRY {
-            Some(format!("{name}: has requests under way that do not end: the driver would fail it as well"))
+            Some(format!("{name}: has requests that hang, so the aoe driver would fail this device too"))
         } else {
             None
         }
@@ -114,7 +114,8 @@ pub fn fail(names: &[String], known: &[Device], timeout: Duration) -> anyhow::Re
     let signals = Signals::hold()?;
     // Block Ctrl-Z, because `aoe_deadsecs` would stay low while the process is stopped.
     let _ = pthread_sigmask(SigmaskHow::SIG_BLOCK, Some(&[Signal::SIGTSTP].into_iter().collect()), None);
-    let addressed = |name: &str| sysfs::address(name).ok_or_else(|| anyhow::anyhow!("{name}: not a shelf and a slot"));
+    let addressed =
+        |name: &str| sysfs::address(name).ok_or_else(|| anyhow::anyhow!("{name}: not an AoE device name such as e0.1"));
     let mut dead = Vec::new();
     for name in &names {
         dead.push(((*name).clone(), addressed(name)?));
@@ -235,7 +236,10 @@ impl Run {
             }
             if Instant::now() >= deadline {
                 let left = self.dead.iter().find(|(name, _)| sysfs::is_up(name)).map(|(name, _)| name.as_str());
-                break End::No(format!("{}: not failed by the driver in the time given", left.unwrap_or_default()));
+                break End::No(format!(
+                    "{}: the aoe driver has not failed this device before the timeout",
+                    left.unwrap_or_default()
+                ));
             }
         };
         lowered.put_back()?;
@@ -320,7 +324,7 @@ mod tests {
         assert!(busy.is_healthy(ms(1099)) && !busy.is_healthy(ms(1100)));
         assert_eq!(busy.trouble(start, ms(1700)), None);
         busy.update_load(Load { under_way: 9, ended: 11 }, ms(1750));
-        assert!(busy.trouble(start, ms(1800)).unwrap().contains("do not end"));
+        assert!(busy.trouble(start, ms(1800)).unwrap().contains("requests that hang"));
         busy.update_load(Load { under_way: 0, ended: 20 }, ms(1801));
         assert_eq!(busy.trouble(start, ms(1900)), None);
     }

@@ -96,7 +96,7 @@ impl Note {
         // If the value is not `LOWERED`, somebody has set it since the killed run. Leave it unchanged then.
         if current()? == LOWERED {
             set(old)?;
-            log(format_args!("aoe_deadsecs: put back to {old}, as it was before a run that was killed"));
+            log(format_args!("aoe_deadsecs: restored to {old}; an aoe-flush that was killed had left it changed"));
         }
         self.write("")
     }
@@ -163,7 +163,7 @@ impl Drop for Lowered {
         if !self.is_back
             && let Err(error) = self.try_put_back()
         {
-            log(format_args!("aoe_deadsecs: not put back to {}: {error:#}", self.old));
+            log(format_args!("aoe_deadsecs: cannot restore the value {}: {error:#}", self.old));
         }
     }
 }
@@ -179,7 +179,11 @@ pub fn lock_by(until: Instant, mut interrupted: impl FnMut() -> bool) -> anyhow:
             note.put_right()?;
             return Ok(Some(note));
         }
-        anyhow::ensure!(Instant::now() < until, "{}: another run has it", paths::run().join(NOTE).display());
+        anyhow::ensure!(
+            Instant::now() < until,
+            "{}: locked by another aoe-flush --dead",
+            paths::run().join(NOTE).display()
+        );
         if interrupted() {
             return Ok(None);
         }

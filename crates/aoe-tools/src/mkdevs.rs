@@ -86,7 +86,7 @@ pub fn shelf(arguments: &[OsString]) -> anyhow::Result<Exit> {
     }
     let partitions = number("n_partitions", 16)?;
     let text = shelf.to_string_lossy();
-    let shelf = text.parse().with_context(|| format!("shelf address `{text}'"))?;
+    let shelf = text.parse().with_context(|| format!("invalid shelf address `{text}'"))?;
     make_shelf(Path::new(directory), shelf, partitions)?;
     Ok(Exit::Ok)
 }

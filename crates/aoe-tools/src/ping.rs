@@ -204,7 +204,7 @@ impl Conversation {
 
     fn show_smart(&self, out: &mut impl Write, smart: &Smart, answer: &Answer) -> anyhow::Result<Exit> {
         let Ok((registers, data)) = Registers::parse(answer.argument()) else {
-            log(format_args!("{}: the answer is not one of a disk", self.address));
+            log(format_args!("{}: the target's answer is not an ATA response", self.address));
             return Ok(Exit::No);
         };
         if registers.command_status & status::ERROR != 0 {

@@ -153,7 +153,7 @@ impl Warmer {
             } else if !waiting {
                 (waiting, self.logged) = (true, None);
                 let state = sysfs::state(&self.name);
-                let state = if state.is_empty() { "not there" } else { &state };
+                let state = if state.is_empty() { "no such device" } else { &state };
                 log(format_args!("{}: {state}: waiting until it is up", self.name));
             }
             // Close a device that is down: the driver revives it only after its last user has closed it. A device that

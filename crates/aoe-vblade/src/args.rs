@@ -204,7 +204,7 @@ impl Given {
                 let length = sectors(value).filter(|length| *length > 0);
                 self.length = Some(length.ok_or_else(|| refuse("a number of sectors above 0"))?);
             }
-            "disk-id" if value.is_empty() => return Err(wrong("--disk-id `': not a name")),
+            "disk-id" if value.is_empty() => return Err(wrong("--disk-id: the name is empty")),
             "disk-id" => self.disk_id = Some(value.to_owned()),
             "replaces" => {
                 self.replaces = Some(value.parse().map_err(|bad| wrong(format!("--replaces `{value}': {bad}")))?);
@@ -217,7 +217,8 @@ impl Given {
                 });
             }
             "ready-fd" => {
-                let number = value.parse().map_err(|_| wrong(format!("--ready-fd `{value}': not a descriptor")))?;
+                let number =
+                    value.parse().map_err(|_| wrong(format!("--ready-fd `{value}': not a file descriptor")))?;
                 self.process.ready_fd = Some(number);
             }
             // The only other option is -m.
@@ -250,7 +251,7 @@ impl Given {
         let mut interfaces: Vec<String> = Vec::new();
         for name in names.split(',') {
             if name.is_empty() || interfaces.iter().any(|known| known == name) {
-                return Err(wrong(format!("netif `{names}': not a list of interfaces, each once")));
+                return Err(wrong(format!("netif `{names}': not a list of different interfaces, such as eth1,eth2")));
             }
             interfaces.push(name.to_owned());
         }

@@ -48,7 +48,7 @@ impl Control {
     fn bind(path: &Path) -> anyhow::Result<Self> {
         match fs::symlink_metadata(path) {
             Ok(found) if !found.file_type().is_socket() => bail!("exists and is not a socket"),
-            Ok(_) if UnixStream::connect(path).is_ok() => bail!("another target listens there"),
+            Ok(_) if UnixStream::connect(path).is_ok() => bail!("another target already listens on this socket"),
             // The socket is stale: it was left by a target that was killed.
             Ok(_) => fs::remove_file(path)?,
             Err(error) if error.kind() == ErrorKind::NotFound => {}

@@ -173,7 +173,7 @@ impl Interface {
             Ok(ring) => self.ring = Some(ring),
             Err(error) => {
                 log(format_args!(
-                    "{}: no memory to share with the kernel: {error}; frames are received more slowly",
+                    "{}: cannot set up a receive ring: {error}; frames are received more slowly",
                     self.name
                 ));
             }
@@ -225,8 +225,11 @@ impl Interface {
         let Some(link) = self.link else { return };
         self.ring_frames = RING_FRAMES.1;
         match self.new_ring(link.mtu) {
-            Ok(()) => log(format_args!("{}: frames came too fast; now {} can wait", self.name, self.ring_frames)),
-            Err(error) => log(format_args!("{}: no room for more frames: {error}", self.name)),
+            Ok(()) => log(format_args!(
+                "{}: frames arrived too fast; the receive ring now holds {} frames",
+                self.name, self.ring_frames
+            )),
+            Err(error) => log(format_args!("{}: cannot enlarge the receive ring: {error}", self.name)),
         }
     }
 

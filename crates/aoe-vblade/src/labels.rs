@@ -34,8 +34,8 @@ const SILENCE: Duration = Duration::from_secs(20);
 /// The disk to be served is not the physical volume that this address had before.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{path} has {found}, but the address had PV {expected}: name the right disk, best in /dev/disk/by-id; if that is gone \
-     for good, begin the line with --replaces {expected}",
+    "{path} has {found}, but this AoE address had PV {expected}: name the right disk, best in /dev/disk/by-id; if that \
+     is gone for good, begin the line with --replaces {expected}",
     path = .0.path,
     found = .0.found.as_ref().map_or_else(|| "no PV".into(), |found| format!("PV {found}")),
     expected = .0.expected
@@ -110,7 +110,7 @@ impl Labels {
     pub fn check(&mut self, options: &ExportOptions, disk: &Head, now: Instant) -> anyhow::Result<()> {
         let (address, path) = (options.address, options.opening.path.display().to_string());
         let Some(expected) = self.memory.recall(address)? else { return Ok(()) };
-        let found = disk.identity().with_context(|| format!("{path}: its label"))?;
+        let found = disk.identity().with_context(|| format!("{path}: cannot read the LVM label"))?;
         if expected.is(found) {
             return Ok(());
         }
@@ -161,7 +161,8 @@ impl Memory {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             read => read.map_err(anyhow::Error::from).and_then(|text| Ok(text.trim_end().parse()?)),
         };
-        read.map(Some).with_context(|| format!("remove it to start afresh: {}", file.display()))
+        read.map(Some)
+            .with_context(|| format!("cannot read this state file; remove it to start afresh: {}", file.display()))
     }
 
     fn follow(&self, asked: &Receiver<Sender<()>>) {

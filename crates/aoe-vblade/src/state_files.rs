@@ -19,7 +19,7 @@ use crate::target::{Kept, Target, Unfit};
 /// The file of the hosts that are denied every export.
 const EVERY_EXPORT: &str = "every.json";
 /// What an administrator can do about an invalid file.
-const AFRESH: &str = "remove it to start afresh";
+const AFRESH: &str = "cannot use this state file; remove it to start afresh";
 
 /// The folder that `--state` names.
 #[derive(Debug, Clone)]
@@ -210,7 +210,7 @@ mod tests {
         for length in 0..whole.len() {
             fs::write(&file, &whole[..length]).unwrap();
             let error = format!("{:#}", files.restore(&mut target(&[]), &[]).unwrap_err());
-            assert!(error.starts_with("remove it to start afresh"), "{error}");
+            assert!(error.starts_with("cannot use this state file; remove it to start afresh"), "{error}");
         }
         for bad in ["{\"given\":[],\"kept\":{\"config\":\"0\"}}", "{\"given\":[],\"kept\":{\"denied\":[\"x\"]}}"] {
             fs::write(&file, bad).unwrap();
@@ -218,7 +218,10 @@ mod tests {
             assert_eq!(fs::read_to_string(&file).unwrap(), bad);
         }
         fs::write(folder.path().join("every.json"), "{\"denied\":{\"xen3\":[]}}").unwrap();
-        assert!(format!("{:#}", files.denied().unwrap_err()).starts_with("remove it to start afresh"));
+        assert!(
+            format!("{:#}", files.denied().unwrap_err())
+                .starts_with("cannot use this state file; remove it to start afresh")
+        );
         assert!(StateFolder::open(&file).is_err() && StateFolder::open(&folder.path().join("no/such")).is_err());
     }
 }

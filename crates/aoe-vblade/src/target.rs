@@ -52,7 +52,7 @@ pub struct Settings {
 
 /// The mask list is too long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("{given} addresses, at most {most} fit an answer at this MTU")]
+#[error("{given} MAC addresses, but at most {most} fit into a frame at this MTU")]
 pub struct MaskTooLong {
     /// The number of addresses that the list would have.
     pub given: usize,

@@ -12,7 +12,7 @@ use nix::poll::{PollFd, PollFlags};
 
 /// Nobody reads standard output any more. A program with this error exits with status 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("nobody reads standard output")]
+#[error("standard output was closed by its reader")]
 pub struct StdoutClosed;
 
 impl From<StdoutClosed> for io::Error {

@@ -39,7 +39,10 @@ fn answer(daemon: &Daemon, request: Request) -> anyhow::Result<Answer> {
         Request::Exports => return Ok(describe(daemon)),
         Request::Deny { export, mac: node } => {
             let exports = meant(export)?;
-            ensure!(exports.is_empty() || node.parse::<Mac>().is_err(), "NVMe/TCP knows a host by its node's name");
+            ensure!(
+                exports.is_empty() || node.parse::<Mac>().is_err(),
+                "with NVMe/TCP, name a host by its node name, not by a MAC address"
+            );
             daemon.change(|state| state.denied.extend(exports.iter().map(|it| (it.address.clone(), node.clone()))));
             exports.iter().try_for_each(|export| export.close(|name| name.initiator == node))?;
         }
@@ -55,7 +58,7 @@ fn answer(daemon: &Daemon, request: Request) -> anyhow::Result<Answer> {
                 None => meant(export)?.iter().try_for_each(|export| export.settle(daemon).map(drop))?,
             }
         }
-        Request::Statistics { .. } | Request::Mask { .. } => bail!("that is only for AoE"),
+        Request::Statistics { .. } | Request::Mask { .. } => bail!("statistics and mask lists exist only for AoE"),
     }
     Ok(Answer::Done)
 }

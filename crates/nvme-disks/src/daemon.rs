@@ -59,8 +59,8 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let hosts = Hosts::read(None)?;
     Keyring::load(&hosts.key)?;
     // The port also keeps a second daemon away.
-    let callers =
-        wire::listen((hosts.address, wire::PORT).into()).with_context(|| format!("TCP port {}", wire::PORT))?;
+    let callers = wire::listen((hosts.address, wire::PORT).into())
+        .with_context(|| format!("cannot listen on TCP port {}", wire::PORT))?;
     nvmet::load()?;
     let state = State::read()?;
     let daemon: &'static Daemon = Box::leak(Box::new(Daemon {
@@ -119,7 +119,7 @@ impl Daemon {
         let before = state.clone();
         change(state);
         if *state != before || !trouble.is_empty() {
-            log_once(trouble, "a reboot would lose the state", state.save());
+            log_once(trouble, "cannot save the state file, so a reboot would lose it", state.save());
         }
     }
 
@@ -128,7 +128,7 @@ impl Daemon {
         let choice = fs::read_to_string(table.with_file_name("transport")).unwrap_or_default();
         let lines = if choice.lines().any(|line| line.trim() == "nvme") { table::read(table) } else { Ok(Vec::new()) };
         let lines = lines.unwrap_or_else(|error| {
-            log(format_args!("the exports stay as they are: {error:#}"));
+            log(format_args!("cannot read the table, so the exports stay as they are: {error:#}"));
             let served = nvmet::all().into_iter().map(|it| table::Line {
                 path: nvmet::disk(&it),
                 export: it.export,
@@ -162,7 +162,11 @@ impl Daemon {
         loop {
             let hosts = self.hosts();
             if filtered.as_ref().is_none_or(|(then, at)| *then != hosts || at.elapsed() >= FILTER) {
-                log_once(&mut troubles[0], "anybody can reach the kernel's target", hosts.filter());
+                log_once(
+                    &mut troubles[0],
+                    "cannot set the packet filter, so any machine can reach the NVMe/TCP port",
+                    hosts.filter(),
+                );
                 filtered = Some((Arc::clone(&hosts), Instant::now()));
             }
             for node in hosts.others.keys() {
@@ -175,7 +179,7 @@ impl Daemon {
             thread::sleep(LOOK);
             self.change(|_| ());
             let read = Hosts::read(Some(&hosts)).map(|hosts| *locked(&self.hosts) = Arc::new(hosts));
-            log_once(&mut troubles[1], "the hosts stay as they are", read);
+            log_once(&mut troubles[1], "cannot update the list of hosts from cluster.conf", read);
         }
     }
 
@@ -220,7 +224,7 @@ impl Daemon {
         let reply = link.receive(PROMPT).and_then(|call| {
             ensure!(
                 hosts.address_of(&node).is_ok_and(|it| it == from),
-                "its cluster.conf has no host {node} at {from}"
+                "the exporting host's cluster.conf has no host {node} at {from}"
             );
             self.reply(&mut link, node, call)
         });
@@ -244,7 +248,7 @@ impl Daemon {
                 Ok(if disks.any(|it| it.name.to_string() == nqn && it.is_live()) { Reply::Yes } else { Reply::No })
             }
             Call::Settle(export) => self.export(&export)?.settle(self).map(|_| Reply::Yes),
-            Call::Connected => bail!("no ticket was given"),
+            Call::Connected => bail!("protocol error: a host reports a connection that it has not asked for"),
         }
     }
 

@@ -35,12 +35,13 @@ impl Devices {
     pub fn add(&self, note: Note) -> anyhow::Result<()> {
         limit_requests(&note)?;
         let (mut open, node) = (locked(&self.0), transport::devices().join(&note.name.export));
-        let (number, new) = (number(&note).context("odd device numbers")?, transport::devices().join(".new"));
+        let (number, new) =
+            (number(&note).context("cannot read the NVMe disk's device number")?, transport::devices().join(".new"));
         fs::create_dir_all(transport::devices())?;
         let _ = fs::remove_file(&new);
         mknod(&new, SFlag::S_IFBLK, Mode::S_IRUSR | Mode::S_IWUSR, number).context("mknod")?;
         let file = File::open(&new)?;
-        anyhow::ensure!(note.is_live(), "the connection has broken at once");
+        anyhow::ensure!(note.is_live(), "the NVMe/TCP connection broke right after it was made");
         fs::rename(&new, node)?;
         fs::create_dir_all(note.folder())?;
         fs::write(note.folder().join("dev"), &note.numbers)?;

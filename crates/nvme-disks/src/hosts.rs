@@ -56,7 +56,7 @@ impl Hosts {
     }
 
     pub fn address_of(&self, node: &str) -> anyhow::Result<IpAddr> {
-        self.others.get(node).context("is no host of cluster.conf")?.context("its name has no address")
+        self.others.get(node).context("no such host in cluster.conf")?.context("the host's name does not resolve")
     }
 
     /// Lets only the other hosts reach the kernel's target, and only root on this host reach theirs. The kernel's own
@@ -75,8 +75,9 @@ impl Hosts {
             family(&self.address),
             self.address
         );
-        let output =
-            unblock_signals(Command::new("nft").arg(rules)).output().context("nft: apt-get install nftables")?;
+        let output = unblock_signals(Command::new("nft").arg(rules))
+            .output()
+            .context("cannot run nft (apt-get install nftables)")?;
         ensure!(
             output.status.success(),
             "nft: {}",

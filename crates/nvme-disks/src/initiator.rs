@@ -66,7 +66,7 @@ pub fn follow(daemon: &'static Daemon, node: &str) {
 }
 
 fn connect(daemon: &Daemon, node: &str, export: &str) -> anyhow::Result<()> {
-    aoe_driver::sysfs::address(export).context("is no address")?;
+    aoe_driver::sysfs::address(export).context("not an export's address such as e0.1")?;
     ensure!(!aoe_driver::paths::device(export).exists(), "the aoe driver still has this address: see aoe-flush(8)");
     let hosts = daemon.hosts();
     // Linux 6.1 lists the option even if it was built without it.
@@ -86,10 +86,11 @@ fn connect(daemon: &Daemon, node: &str, export: &str) -> anyhow::Result<()> {
     )? {
         Reply::Ticket(ticket) => ticket,
         Reply::Restart(domains) => return domains.iter().try_for_each(|domain| restart(domain, node)),
-        _ => bail!("unexpected answer"),
+        _ => bail!("unexpected answer from the exporting host"),
     };
-    let name =
-        Name::parse(&ticket.nqn).filter(|name| name.export == export && name.target == node).context("odd NQN")?;
+    let name = Name::parse(&ticket.nqn)
+        .filter(|name| name.export == export && name.target == node)
+        .context("the exporting host has sent an invalid NQN")?;
     // The kernel would wait for minutes at a firewall, and make no other connection meanwhile.
     dial(&hosts, node, PORT)?;
     let way = format!("traddr={},trsvcid={PORT},host_traddr={}", hosts.address_of(node)?, hosts.address);
@@ -124,14 +125,20 @@ fn attach(name: &Name, ticket: &Ticket, way: &str) -> anyhow::Result<Note> {
         {
             return Ok(note);
         }
-        ensure!(scan.again(), "the kernel has made no disk: see dmesg");
+        ensure!(scan.again(), "connected, but the kernel has created no block device: see dmesg");
     }
 }
 
 fn restart(domain: &str, node: &str) -> anyhow::Result<()> {
-    log(format_args!("{}: is ended, because {node} has crashed with the only copy of its last writes", clean(domain)));
+    log(format_args!(
+        "{}: destroying this guest, because {node} has crashed with the only copy of its last writes",
+        clean(domain)
+    ));
     let ended = output(Command::new("xen-domctl").args(["destroy", "--again", "--", domain]), 0, DRAINS)
         .context("xen-domctl")?;
-    ensure!(ended.is_some_and(|(status, _)| status.success()), "waits for: xen-domctl destroy --again {domain}");
+    ensure!(
+        ended.is_some_and(|(status, _)| status.success()),
+        "cannot connect until this succeeds: xen-domctl destroy --again {domain}"
+    );
     Ok(())
 }

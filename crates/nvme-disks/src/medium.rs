@@ -31,9 +31,9 @@ pub struct Medium {
 /// Checks that the kernel's target can serve this file. Returns its device number.
 pub fn check(path: &Path) -> anyhow::Result<u64> {
     let metadata = fs::metadata(path)?;
-    ensure!(metadata.file_type().is_block_device(), "is no block device: give it one with losetup");
+    ensure!(metadata.file_type().is_block_device(), "is not a block device: put a loop device over it with losetup");
     let has_partitions = entries(sysfs(metadata.rdev())).any(|part| part.join("partition").exists());
-    ensure!(!has_partitions, "has partitions: give each of them a line of its own");
+    ensure!(!has_partitions, "has partitions: export each partition on a line of its own");
     if let Some(how) = blk::in_use(metadata.rdev(), false)? {
         bail!("is {how}");
     }
@@ -60,7 +60,8 @@ impl Medium {
         let path = fs::canonicalize(&line.path)?;
         let number = check(&path)?;
         let lock = Flock::lock(File::open(&path)?, FlockArg::LockExclusiveNonblock);
-        let lock = lock.map_err(|_| anyhow!("is locked: aoe-vblade, or another line, may export it"))?;
+        let lock =
+            lock.map_err(|_| anyhow!("is locked: aoe-vblade, or another line of the table, may export it already"))?;
         // udev ignores a disk with an exclusive lock. A shared one keeps aoe-vblade away too.
         lock.relock(FlockArg::LockShared)?;
         let label_file = Path::new(FOLDER).join(format!("{}.pv", line.export));
@@ -95,7 +96,9 @@ impl Medium {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.map_err(anyhow::Error::from).and_then(|text| Ok(text.trim_end().parse()?)),
         };
-        read.map(Some).with_context(|| format!("remove it to start afresh: {}", self.label_file.display()))
+        read.map(Some).with_context(|| {
+            format!("cannot read this state file; remove it to start afresh: {}", self.label_file.display())
+        })
     }
 
     /// A disk usually gets its label while it is served.

@@ -88,7 +88,8 @@ pub fn open(name: &Name, ticket: &mut Ticket, disk: &Path, address: IpAddr, queu
         set(&port, "addr_traddr", address.to_string())?;
         set(&port, "addr_trsvcid", PORT.to_string())?;
     }
-    symlink(&folder, port.join(format!("subsystems/{name}"))).with_context(|| format!("TCP port {PORT} of {address}"))
+    symlink(&folder, port.join(format!("subsystems/{name}")))
+        .with_context(|| format!("cannot export on TCP port {PORT} of {address}"))
 }
 
 /// Whether the ticket is still good. Its holder sends no write until then.

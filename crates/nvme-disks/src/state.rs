@@ -50,7 +50,12 @@ impl State {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.and_then(|bytes| Ok(Some(serde_json::from_slice(&bytes)?))),
         };
-        read.with_context(|| format!("remove it to start afresh, and then scrub all guests: {}", path().display()))
+        read.with_context(|| {
+            format!(
+                "cannot read this state file; remove it to start afresh, and then scrub all guests: {}",
+                path().display()
+            )
+        })
     }
 
     pub fn save(&self) -> anyhow::Result<()> {

@@ -45,9 +45,10 @@ fn line(text: &str) -> anyhow::Result<Option<Line>> {
     if let Some(option) = rest.iter().find(|word| word.starts_with('-')) {
         bail!("{option} is only for AoE: remove it, or leave this disk to an aoe-vblade with a table of its own");
     }
-    let [shelf, slot, _, path] = rest else { bail!("not `shelf slot netif filename'") };
+    let [shelf, slot, _, path] = rest else { bail!("expected `shelf slot netif filename'") };
     let address = aoe_driver::sysfs::address(&format!("e{shelf}.{slot}"));
-    let export = address.context("the shelf is a number up to 65534, and the slot one up to 254")?.to_string();
+    let export =
+        address.context("the shelf must be a number up to 65534, and the slot a number up to 254")?.to_string();
     Ok(Some(Line { export, path: path.into(), replaces: replaces.map(str::parse).transpose()? }))
 }
 

@@ -159,7 +159,10 @@ impl Export {
         let hosts = daemon.hosts();
         let (initiator, serial) = (writer.node.clone(), format!("{:016x}", u64::from_le_bytes(random()?)));
         let name = Name { export: self.address.clone(), target: hosts.own.clone(), initiator, serial };
-        ensure!(Name::parse(&name.to_string()).is_some(), "the nodes' names are too long for NVMe, or have odd signs");
+        ensure!(
+            Name::parse(&name.to_string()).is_some(),
+            "the nodes' names are too long for NVMe, or have invalid characters"
+        );
         self.close(|former| former.initiator == writer.node)?;
         if let Some(domains) = self.settle(daemon)?.remove(&writer.node) {
             return Ok(Reply::Restart(domains));
@@ -179,7 +182,10 @@ impl Export {
             nvmet::open(&name, &mut ticket, &medium.path, hosts.address, queues)?;
             drop((turn, medium));
             link.send(&Reply::Ticket(ticket))?;
-            ensure!(link.receive::<Call>(CONNECTS)? == Call::Connected, "the ticket was not used");
+            ensure!(
+                link.receive::<Call>(CONNECTS)? == Call::Connected,
+                "the other host has not made the NVMe/TCP connection that it asked for"
+            );
             let _turn = locked(&self.turn);
             ensure!(nvmet::is_served(&name), "the connection was closed meanwhile");
             Ok(nvmet::end_offer(&name)?)
@@ -195,7 +201,10 @@ fn is_unbroken(daemon: &Daemon, name: &Name) -> bool {
             Ok(reply) => return reply == Reply::Yes,
             Err(_) if patience.again() => {}
             Err(error) => {
-                log(format_args!("{}: loses its connections: {error:#}", name.initiator));
+                log(format_args!(
+                    "{}: cannot be reached, so its NVMe/TCP connections are closed: {error:#}",
+                    name.initiator
+                ));
                 // So the other exports need not wait for it too. Each drains its own when it settles.
                 nvmet::all().iter().filter(|it| it.initiator == name.initiator).for_each(|it| drop(nvmet::cut(it)));
                 break;

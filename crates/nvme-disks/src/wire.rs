@@ -105,7 +105,7 @@ pub(crate) struct Link(pub Session);
 /// Connects a port of another host, from this host's address in the cluster.
 pub(crate) fn dial(hosts: &Hosts, node: &str, port: u16) -> anyhow::Result<TcpStream> {
     let to = SocketAddr::new(hosts.address_of(node)?, port);
-    prepare(connect(hosts.address, to).with_context(|| format!("TCP port {port}"))?)
+    prepare(connect(hosts.address, to).with_context(|| format!("cannot connect to TCP port {port}"))?)
 }
 
 fn connect(from: IpAddr, to: SocketAddr) -> io::Result<TcpStream> {
@@ -140,11 +140,11 @@ pub(crate) fn prepare(stream: TcpStream) -> anyhow::Result<TcpStream> {
 
 impl Link {
     pub fn to(hosts: &Hosts, node: &str) -> anyhow::Result<Self> {
-        let mut refusal = anyhow!("no key");
+        let mut refusal = anyhow!("no cluster key is loaded");
         for key in Keyring::load(&hosts.key)?.keys() {
             match Session::connect(dial(hosts, node, PORT)?, key, PURPOSE, hosts.own.as_bytes()) {
                 Ok(session) => {
-                    ensure!(session.hello == node.as_bytes(), "another node answers at its address");
+                    ensure!(session.hello == node.as_bytes(), "another node answers at this node's address");
                     return Ok(Self(session));
                 }
                 Err(error) => refusal = error.into(),
@@ -159,8 +159,8 @@ impl Link {
 
     pub fn receive<T: DeserializeOwned>(&mut self, limit: Duration) -> anyhow::Result<T> {
         self.0.receiver.stream().set_read_timeout(Some(limit))?;
-        let message = self.0.receiver.receive(LONGEST).context("no answer")?;
-        Ok(serde_json::from_slice(&message.context("it has hung up")?)?)
+        let message = self.0.receiver.receive(LONGEST).context("no answer from the other host")?;
+        Ok(serde_json::from_slice(&message.context("the other host has closed the connection")?)?)
     }
 
     pub fn call(&mut self, call: &Call, limit: Duration) -> anyhow::Result<Reply> {

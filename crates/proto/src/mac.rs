@@ -20,7 +20,7 @@ impl Mac {
 
 /// The text is not twelve hexadecimal digits in pairs, with or without colons.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}' is not an Ethernet address such as 00:16:3e:00:00:0a")]
+#[error("`{0}' is not a MAC address such as 00:16:3e:00:00:0a")]
 pub struct BadMac(pub String);
 
 impl FromStr for Mac {

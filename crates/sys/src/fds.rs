@@ -38,7 +38,8 @@ pub fn receive<const N: usize>(stream: &UnixStream) -> io::Result<[OwnedFd; N]> 
         }
     }
     let count = fds.len();
-    let other = || io::Error::new(io::ErrorKind::InvalidData, format!("{count} descriptors instead of {N}"));
+    let other =
+        || io::Error::new(io::ErrorKind::InvalidData, format!("received {count} file descriptors instead of {N}"));
     fds.try_into().map_err(|_| other())
 }
 

@@ -59,7 +59,7 @@ impl Local {
         let name = &self.export.export;
         while Instant::now() < until {
             let Some(export) = list_exports(&mut client)?.into_iter().find(|export| export.export == *name) else {
-                return Ok(State::Failed("it is not exported any more".into()));
+                return Ok(State::Failed("the disk is not exported any more".into()));
             };
             let list: Vec<Mac> = export.mask.iter().filter_map(|mac| mac.parse().ok()).collect();
             let edit = match goal.step(&list, FIRMWARE) {

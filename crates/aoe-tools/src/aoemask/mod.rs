@@ -77,12 +77,12 @@ fn run(options: &Options) -> anyhow::Result<ExitCode> {
     };
     if options.action == Action::Off {
         if let Some(own) = options.victims.iter().find(is_own) {
-            bail!("mac: {own} is this host's address: a host cannot take away its own access");
+            bail!("mac: {own} is this host's MAC address: a host cannot take away its own access");
         }
         thread::sleep(options.delay);
     }
     let mut tag = [0; 4];
-    getrandom::fill(&mut tag).map_err(|error| anyhow::anyhow!("random numbers: {error}"))?;
+    getrandom::fill(&mut tag).map_err(|error| anyhow::anyhow!("cannot get random numbers: {error}"))?;
     let until = Instant::now() + options.timeout;
     // Use a quarter of the timeout, so that a hung local target leaves time for the other targets.
     let exports = local::exports(Path::new(FOLDER), options.timeout / 4);

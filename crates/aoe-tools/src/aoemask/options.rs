@@ -30,10 +30,10 @@ struct Raw {
     /// Network interfaces to the targets
     #[arg(short, long, value_name = "IF,...")]
     interface: Option<String>,
-    /// Targets, each with its interface if it is not at all of them
+    /// AoE targets, such as 7.3; write 7.3@eth1 for one that only eth1 reaches
     #[arg(short = 'n', long, value_name = "SHELF.SLOT[@IF],...")]
     plug: Option<String>,
-    /// The host's Ethernet addresses
+    /// The host's MAC addresses
     #[arg(short, long, value_name = "MAC,...")]
     mac: Option<String>,
     /// Fail after this many seconds [default: 10]
@@ -167,7 +167,7 @@ impl Options {
             ensure!(!plugs.is_empty(), "plug: missing: name the targets, such as 7.3");
         }
         if matches!(action, Action::Off | Action::On | Action::Status) {
-            ensure!(!victims.is_empty(), "mac: missing: name the Ethernet addresses of the host");
+            ensure!(!victims.is_empty(), "mac: missing: name the MAC addresses of the host");
         }
         Ok(self)
     }
@@ -201,7 +201,7 @@ fn parse_plug(text: &str) -> anyhow::Result<Plug> {
 
 fn parse_mac(text: &str) -> anyhow::Result<Mac> {
     let mac: Mac = text.parse()?;
-    ensure!(mac.0[0] & 1 == 0 && mac.0 != [0; 6], "{mac} is not the address of a host");
+    ensure!(mac.0[0] & 1 == 0 && mac.0 != [0; 6], "{mac} is not the MAC address of a single host");
     Ok(mac)
 }
 
@@ -241,9 +241,9 @@ mod tests {
             ("plug=", "plug: missing: name the targets, such as 7.3"),
             ("plug=7", "plug: `7' is not a target such as 7.3 or 7.3@eth1"),
             ("plug=65535.255", "plug: `65535.255' is not a target such as 7.3 or 7.3@eth1"),
-            ("mac=", "mac: missing: name the Ethernet addresses of the host"),
-            ("mac=ff:ff:ff:ff:ff:ff", "mac: ff:ff:ff:ff:ff:ff is not the address of a host"),
-            ("mac=x", "mac: `x' is not an Ethernet address such as 00:16:3e:00:00:0a"),
+            ("mac=", "mac: missing: name the MAC addresses of the host"),
+            ("mac=ff:ff:ff:ff:ff:ff", "mac: ff:ff:ff:ff:ff:ff is not the MAC address of a single host"),
+            ("mac=x", "mac: `x' is not a MAC address such as 00:16:3e:00:00:0a"),
             ("timeout=soon", "timeout: `soon' is not a number of seconds from 0 to 3600"),
         ] {
             assert_eq!(lines(&format!("{COMPLETE}{change}\n")), Err(wanted.to_owned()));

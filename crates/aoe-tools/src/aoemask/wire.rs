@@ -92,7 +92,11 @@ fn parse(answer: &Answer) -> Option<Reply> {
     }
     let content = if let Some(error) = answer.refusal() {
         let unknown = error == Code::UnrecognizedCommand as u8;
-        Content::Refused(if unknown { "it has no mask lists".into() } else { format!("AoE error {error}") })
+        Content::Refused(if unknown {
+            "the target does not support mask lists".into()
+        } else {
+            format!("AoE error {error}")
+        })
     } else {
         match header.command {
             Command::Config => Content::Firmware(Config::parse(argument).ok()?.firmware),
@@ -100,7 +104,7 @@ fn parse(answer: &Answer) -> Option<Reply> {
                 let mask = Mask::parse(argument).ok()?;
                 match mask.error {
                     0 => Content::List(mask.directives().ok()?.map(|directive| directive.mac).collect()),
-                    2 => Content::Refused("it cannot add or delete addresses".into()),
+                    2 => Content::Refused("the target cannot add or delete MAC addresses".into()),
                     3 => Content::Refused("its mask list is full".into()),
                     other => Content::Refused(format!("mask error {other}")),
                 }

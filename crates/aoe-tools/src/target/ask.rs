@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) fn statistics(socket: &Path) -> anyhow::Result<Report> {
     let mut client = Client::connect(socket, TIMEOUT)?;
     let Answer::Exports { exports: known, .. } = client.ask(&Request::Exports)? else {
-        bail!("unexpected answer");
+        bail!("unexpected answer on the target's control socket");
     };
     let (mut exports, mut interfaces) = (Vec::new(), Vec::new());
     for export in known {
@@ -27,7 +27,7 @@ pub(super) fn statistics(socket: &Path) -> anyhow::Result<Report> {
             }
             // The export has been removed in the meantime.
             Answer::Error { .. } => {}
-            _ => bail!("unexpected answer"),
+            _ => bail!("unexpected answer on the target's control socket"),
         }
     }
     Ok(Report { socket: socket.to_owned(), exports, interfaces })

@@ -43,7 +43,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     if sockets.is_empty() {
         sockets = client::sockets(Path::new(FOLDER))?;
         if sockets.is_empty() {
-            log(format_args!("{FOLDER}: no target listens there; start it with --control {FOLDER}/NAME.sock"));
+            log(format_args!("{FOLDER}: no aoe-vblade listens there; start it with --control {FOLDER}/NAME.sock"));
             return Ok(Exit::No);
         }
     }

@@ -17,7 +17,7 @@ again.
                    have it
   -s               O_SYNC: timestamps durable too
   -r               read only
-  -m mac[,mac...]  serve these Ethernet addresses only
+  -m mac[,mac...]  serve these MAC addresses only
   --fixed-mask     refuse changes of the -m list that come over the network
   --exclusive      open a block device O_EXCL: not even device-mapper of this host
                    can use it then
@@ -32,7 +32,7 @@ again.
   --control PATH   listen on this socket, for fence_aoemask, aoe-stat and others
   --state DIR      keep the mask list, the reservation, the config string, the
                    denied hosts and each address's physical volume over a restart
-  --no-sandbox     keep all rights that the process has
+  --no-sandbox     do not drop privileges
   --ready-fd N     write a newline to descriptor N when serving
   --help           print this
   --version        print the version

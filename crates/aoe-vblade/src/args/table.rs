@@ -52,11 +52,11 @@ fn parse(text: &str) -> anyhow::Result<Vec<ExportOptions>> {
 fn export(words: Vec<OsString>) -> anyhow::Result<ExportOptions> {
     let mut given = Given::default();
     let described = |Wrong(message): Wrong| {
-        anyhow::Error::msg(message.unwrap_or_else(|| "not `shelf slot netif filename' and options".into()))
+        anyhow::Error::msg(message.unwrap_or_else(|| "expected `shelf slot netif filename' and options".into()))
     };
     let other = given.take(words).map_err(described)?;
     if other.is_some() || given.config.is_some() || given.process != super::Process::default() {
-        bail!("an option of the whole program: move it from the table to the command line");
+        bail!("has an option that applies to all exports: move that option from the table to the command line");
     }
     given.export().map_err(described)
 }
@@ -104,9 +104,10 @@ mod tests {
 
     #[test]
     fn a_wrong_line_is_named() {
-        const WHOLE: &str = "line 1: an option of the whole program: move it from the table to the command line";
+        const WHOLE: &str =
+            "line 1: has an option that applies to all exports: move that option from the table to the command line";
         let table = [
-            ("7 3 eth1", "line 1: not `shelf slot netif filename' and options"),
+            ("7 3 eth1", "line 1: expected `shelf slot netif filename' and options"),
             ("\n7 x eth1 f", "line 2: slot `x': not a number from 0 to 254"),
             ("7 3 eth1 f\n7 3 eth2 g", "line 2: e7.3 is exported by line 1 already"),
             ("7 3 eth1 f --control /c", WHOLE),

@@ -75,7 +75,7 @@ fn a_number_with_a_typing_error_is_refused() {
     }
     assert_eq!(
         refusal("-m 02:00:00:00:00:01,zz 7 3 eth1 f").unwrap(),
-        "-m: `zz' is not an Ethernet address such as 00:16:3e:00:00:0a"
+        "-m: `zz' is not a MAC address such as 00:16:3e:00:00:0a"
     );
 }
 
@@ -94,7 +94,7 @@ fn unknown_options_are_named_as_getopt_names_them() {
 fn several_interfaces_are_a_list() {
     assert_eq!(options("7 3 eth1,eth2 f").interfaces, ["eth1", "eth2"]);
     for names in ["eth1,", ",eth1", "eth1,eth1", ","] {
-        let message = format!("netif `{names}': not a list of interfaces, each once");
+        let message = format!("netif `{names}': not a list of different interfaces, such as eth1,eth2");
         assert_eq!(refusal(&format!("7 3 {names} f")), Some(message));
     }
 }

@@ -38,7 +38,9 @@ fn requests_are_lines_and_each_is_answered() {
     let mut lines = BufReader::new(client).lines().map(Result::unwrap);
     assert_eq!(lines.next().unwrap(), "{\"answer\":\"done\"}");
     assert!(lines.next().unwrap().contains("second"));
-    assert!(format!("{:#}", Control::open(&path).unwrap_err()).ends_with("another target listens there"));
+    assert!(
+        format!("{:#}", Control::open(&path).unwrap_err()).ends_with("another target already listens on this socket")
+    );
     drop(control);
     assert!(!path.exists());
 }

@@ -128,7 +128,7 @@ impl FramePool {
 
 fn frames(count: usize, length: usize) -> anyhow::Result<Frames> {
     // Allocate one extra sector, so that a frame that is slightly too long is not truncated.
-    Frames::new(count, ata::DATA, length + 512).context("memory for frames")
+    Frames::new(count, ata::DATA, length + 512).context("cannot allocate memory for frames")
 }
 
 /// Starts the engine `kind`. `None`: io_uring, or threads if the kernel refuses io_uring.

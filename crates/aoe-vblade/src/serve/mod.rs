@@ -288,7 +288,9 @@ impl Server {
     }
 
     fn end_with_terminal(&mut self) {
-        log(format_args!("the terminal is gone: ending; to keep the target running, start it with nohup or from init"));
+        log(format_args!(
+            "exiting, because the terminal was closed; to keep the target running, start it with nohup or from init"
+        ));
         self.ending = true;
     }
 

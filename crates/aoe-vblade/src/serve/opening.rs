@@ -150,7 +150,7 @@ impl Server {
                 return error;
             }
             self.arrivals.add_missing(options.clone(), Instant::now());
-            anyhow!("{error:#}; served as soon as it is there")
+            anyhow!("{error:#}; the export starts as soon as that is available")
         })
     }
 
@@ -191,7 +191,7 @@ impl Server {
             if let Some(link) = interface.link()
                 && sectors_per_frame(link.mtu) == 0
             {
-                log(format_args!("{}: no sector fits a frame at MTU {}", interface.name(), link.mtu));
+                log(format_args!("{}: MTU {} is too small for a frame with one sector", interface.name(), link.mtu));
             }
         }
         if options.opening.write_back {

@@ -52,7 +52,7 @@ impl Server {
             match export.measure_again().with_context(|| address.to_string()) {
                 Ok(false) => {}
                 Ok(true) => {
-                    log(format_args!("{address}: {} sectors now", export.medium().sectors));
+                    log(format_args!("{address}: the disk now has {} sectors", export.medium().sectors));
                     for interface in export.interfaces().to_vec() {
                         self.advertise_on(interface);
                     }

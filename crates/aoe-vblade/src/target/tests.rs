@@ -644,7 +644,7 @@ fn invalid_state_is_refused_and_changes_nothing() {
         (Kept { reserved: vec![mac.clone(); 256], ..Kept::default() }, "reserved: 256 entries, at most 255"),
         (
             Kept { denied: vec![mac.clone(), "x".into()], ..Kept::default() },
-            "denied: `x' is not an Ethernet address such as 00:16:3e:00:00:0a",
+            "denied: `x' is not a MAC address such as 00:16:3e:00:00:0a",
         ),
     ] {
         assert_eq!(target.restore(&kept).unwrap_err().to_string(), wanted);

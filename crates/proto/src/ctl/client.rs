@@ -157,7 +157,7 @@ impl Client {
             // The error's own text, "Broken pipe", does not say who has closed the connection.
             (io::ErrorKind::BrokenPipe, _) => ClientError::Broken {
                 path,
-                source: io::Error::new(io::ErrorKind::ConnectionReset, "cluster-join has closed it"),
+                source: io::Error::new(io::ErrorKind::ConnectionReset, "cluster-join has closed the socket"),
             },
             _ => ClientError::Broken { path, source },
         }
@@ -222,7 +222,8 @@ impl Client {
     }
 
     fn unexpected(&self, value: &Value) -> ClientError {
-        let source = io::Error::new(io::ErrorKind::InvalidData, format!("unexpected answer: {value:?}"));
+        let source =
+            io::Error::new(io::ErrorKind::InvalidData, format!("unexpected answer from cluster-join: {value:?}"));
         ClientError::Broken { path: self.path.clone(), source }
     }
 }

@@ -75,7 +75,7 @@ pub enum Refusal {
     Key,
     #[error("the peer does not speak this protocol: is another program using this port?")]
     Malformed,
-    #[error("the peer has repeated a greeting that somebody recorded")]
+    #[error("the peer has replayed a recorded greeting")]
     Replayed,
     #[error("session: a message was changed, lost or repeated on its way")]
     Record,
@@ -219,10 +219,10 @@ impl Receiver {
             let plain = plain.map_err(|_| Refusal::Record)?;
             self.nonce += 1;
             let Some((more, chunk)) = self.plain[..plain].split_first() else {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "a session message without its first byte"));
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "malformed message from the peer: it is empty"));
             };
             if message.len() + chunk.len() > limit {
-                let error = format!("a session message of more than {limit} bytes");
+                let error = format!("the peer has sent a message of more than {limit} bytes");
                 return Err(io::Error::new(io::ErrorKind::InvalidData, error));
             }
             message.extend_from_slice(chunk);
@@ -230,7 +230,7 @@ impl Receiver {
                 LAST => return Ok(true),
                 MORE if !chunk.is_empty() => {}
                 other => {
-                    let error = format!("a session message that starts with {other:#04x}");
+                    let error = format!("malformed message from the peer: it starts with {other:#04x}");
                     return Err(io::Error::new(io::ErrorKind::InvalidData, error));
                 }
             }
@@ -255,7 +255,7 @@ fn handshake(key: &Key, purpose: &str, initiator: bool) -> io::Result<HandshakeS
 
 fn write_hello(stream: &mut impl Write, noise: &mut HandshakeState, hello: &[u8]) -> io::Result<()> {
     if hello.len() > MAX_HELLO {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "a greeting of more than 4096 bytes"));
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "the greeting is longer than 4096 bytes"));
     }
     let mut wire = vec![0; MAX_HELLO + 128];
     let length = noise.write_message(hello, &mut wire[2..]).map_err(noise_error)?;

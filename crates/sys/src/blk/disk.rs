@@ -86,7 +86,7 @@ impl Disk {
     pub fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let end = offset + bytes.len() as u64;
         if end > self.size {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "a write past the end of the device"));
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "cannot write past the end of the device"));
         }
         let start = offset / self.block * self.block;
         let stop = end.next_multiple_of(self.block);

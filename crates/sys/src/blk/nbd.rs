@@ -53,11 +53,11 @@ pub fn attach(socket: &UnixStream, size: u64, block: u32) -> io::Result<String> 
         // That call returns only at the end. The size shows that it has begun.
         while super::size(&device)? != size {
             if thread.is_finished() {
-                return Err(io::Error::other(format!("{path}: does not start")));
+                return Err(io::Error::other(format!("{path}: this NBD device does not start")));
             }
             thread::sleep(Duration::from_millis(1));
         }
         return Ok(path);
     }
-    Err(io::Error::other("no device is free: load the module with a larger nbds_max"))
+    Err(io::Error::other("no NBD device is free: load the module nbd with a larger nbds_max"))
 }

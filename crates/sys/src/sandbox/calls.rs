@@ -116,7 +116,7 @@ const DISKS: [u64; 3] = [0x8008_1272, 0x1268, 0x127b];
 type Rules = Vec<(c_long, Vec<SeccompRule>)>;
 
 pub(super) fn seal(more: bool) -> Result<(), String> {
-    let arch = std::env::consts::ARCH.try_into().map_err(|_| "not for this processor".to_owned())?;
+    let arch = std::env::consts::ARCH.try_into().map_err(|_| "not supported on this CPU architecture".to_owned())?;
     let refused = SeccompAction::Errno(errno(libc::EPERM));
     let filter = rules(more).and_then(|rules| {
         SeccompFilter::new(rules.into_iter().collect(), refused, SeccompAction::Allow, arch)?.try_into()
