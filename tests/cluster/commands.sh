@@ -42,7 +42,7 @@ sed 's/config_version="2"/config_version="3"/; s/nodeid="2"/nodeid="1"/' "$tmp/2
 fails 1 at 1 cluster-conf update "$tmp/bad"
 grep -q "bad:[0-9]*:[0-9]*: error: .$net.2' has the nodeid 1" "$tmp/err" || fail "$(cat "$tmp/err")"
 fails 1 at 1 cluster-conf update "$tmp/cluster.conf"
-grep -q 'config_version 1, and the cluster has 1: make it 2' "$tmp/err" || fail "$(cat "$tmp/err")"
+grep -q 'config_version is 1, but the cluster has 1: set it to 2' "$tmp/err" || fail "$(cat "$tmp/err")"
 
 # When an update is answered, it is on every disk, and the answer has a line for each node.
 at 2 cluster-conf update "$tmp/2.new" >"$tmp/out" 2>"$tmp/err" || fail "$(cat "$tmp/out" "$tmp/err")"
@@ -60,7 +60,7 @@ fails 1 at 1 cluster-conf diff 2
 fails 1 at 1 cluster-conf diff 1 3
 fails 1 at 1 cluster-conf rollback 3
 fails 1 at 1 cluster-conf show 7
-grep -q 'version 7 is not kept; there are 1, 2, 3' "$tmp/err" || fail "$(cat "$tmp/err")"
+grep -q 'version 7 is not kept; the stored versions are 1, 2, 3' "$tmp/err" || fail "$(cat "$tmp/err")"
 at 1 cluster-stat log --kind configured >"$tmp/out"
 equal 'records' "$(wc -l <"$tmp/out")" 3
 at 1 cluster-stat log --since 1h --json | python3 -c 'import json, sys

@@ -113,8 +113,8 @@ wait_for 15 sh -c "grep -q 'is not fenced (operation 2, attempt 2)' '$tmp/join1.
 [ ! -e "$tmp/granted" ] || fail 'the lock was granted although no agent succeeded'
 run=$(fences "fences['pending'][0]['incarnation']")
 ack() { ctl 1 '{"id":1,"op":"fence-ack","node":"'"$net.3"'","operation":'"$1"',"incarnation":'"$2"'}'; }
-ack 1 "$run" | grep -q 'operation 1 for incarnation .* does not wait' || fail 'another operation was acknowledged'
-ack 2 $((run - 1)) | grep -q 'does not wait' || fail 'another incarnation was acknowledged'
+ack 1 "$run" | grep -q 'the pending fencing is .*, not 1 for ' || fail 'another operation was acknowledged'
+ack 2 $((run - 1)) | grep -q 'the pending fencing is' || fail 'another incarnation was acknowledged'
 [ ! -e "$tmp/granted" ] || fail 'a wrong acknowledgement frees the lock'
 ack 2 "$run" | grep -q '"fenced":{"operation":2}' || fail 'the acknowledgement was refused'
 wait_for 10 test -s "$tmp/granted"
@@ -160,6 +160,6 @@ wait_for 20 grep -q '^reset' "$tmp/fed3"
 kill -CONT "$(daemon 1)" "$(daemon 2)"
 grep -q 'no lease: ' "$tmp/state3/reset" || fail 'nothing on disk tells of the reset'
 enter 3 third3
-grep -q 'a former run announced that this host would be reset by .*no lease: ' "$tmp/join3.log" ||
+grep -q 'the previous cluster-join announced that this host would be reset by .*no lease: ' "$tmp/join3.log" ||
     fail 'the new run does not tell of the reset'
 wait_for 20 lock 3 -n other -- true

@@ -79,7 +79,7 @@ echo "$plugged" >"$tmp/room/3.power"
 # A host in use is not switched off for a test, and no host does that to itself.
 ctl 3 '{"id":1,"op":"lock","resource":"disk","mode":"EX","sticky":true}' >"$tmp/out"
 fails 1 fence test "$net.3" --really --yes
-grep -q 'it holds locks: stop what runs there' "$tmp/err" || fail "$(cat "$tmp/err")"
+grep -q 'the node holds locks: stop what runs there' "$tmp/err" || fail "$(cat "$tmp/err")"
 ctl 3 '{"id":1,"op":"unlock","resource":"disk","sticky":true}' >"$tmp/out"
 fails 1 fence test "$net.1" --really --yes
 grep -q 'a host does not switch itself off' "$tmp/err" || fail "$(cat "$tmp/err")"

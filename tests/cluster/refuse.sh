@@ -26,7 +26,7 @@ start wrong.log cluster-join --conf "$tmp/cluster.conf" --node "$net.2" --state 
     --key "$tmp/other"
 wrong=$pid
 wait_for 10 grep -q 'the peer does not hold this cluster.s key' "$tmp/join1.log"
-wait_for 10 grep -q "node $net.1: .*no session" "$tmp/wrong.log"
+wait_for 10 grep -q "node $net.1: .*the handshake failed" "$tmp/wrong.log"
 fails 1 stat 1
 kill "$wrong"
 wait "$wrong" || fail 'a daemon told to stop exited with an error'
@@ -47,9 +47,9 @@ for number in 1 2 3 4 5; do lock 1 -n "r$number" -- true; done
 
 # A second daemon on the same state, and on the same socket.
 fails 2 joins "socket=$tmp/second.sock"
-grep -q 'another cluster-join uses it' "$tmp/err" || fail "$(cat "$tmp/err")"
+grep -q 'another cluster-join uses this directory' "$tmp/err" || fail "$(cat "$tmp/err")"
 fails 2 joins "state=$tmp/second"
-grep -q 'another daemon answers there' "$tmp/err" || fail "$(cat "$tmp/err")"
+grep -q 'another cluster-join already listens' "$tmp/err" || fail "$(cat "$tmp/err")"
 
 # The control socket answers garbage, hangs up on a line without end, and goes on serving others.
 ctl 1 'garbage' '{"id":3,"op":"dance"}' '{"id":4,"op":"lock","resource":"","mode":"EX"}' \
@@ -119,7 +119,7 @@ for sector in 512 "$last"; do
     cp "$tmp/good" "$logfile"
     printf '\377' | dd of="$logfile" bs=1 seek=$((sector + 22)) conv=notrunc 2>/dev/null
     fails 2 joins
-    grep -q "log-[0-9a-f]*: damaged: empty $tmp/state2 and .*: byte $sector: a sector that was written and has changed since" "$tmp/err" ||
+    grep -q "log-[0-9a-f]*: damaged: empty $tmp/state2 and .*: byte $sector: a sector is corrupt" "$tmp/err" ||
         fail "$(cat "$tmp/err")"
 done
 
@@ -130,6 +130,6 @@ rm -rf "$tmp/state2"
 join 1
 join 2
 wait_for 20 grep -q 'no vote before it has caught up' "$tmp/join2.log"
-wait_for 20 grep -q 'caught up: this node votes again' "$tmp/join2.log"
+wait_for 20 grep -q 'caught up with the cluster.s log: this node votes again' "$tmp/join2.log"
 quorate 1 2
 lock 2 -w 60 r1 -- true || fail 'no lock on a node that lost its state and caught up'

@@ -48,7 +48,7 @@ for number in 1 2 3; do work "$number"; done
 cp "$tmp/new" "$tmp/keys1/key.next"
 chmod 644 "$tmp/keys1/key.next"
 kill -HUP "$(daemon 1)"
-wait_for 10 grep -q 'the keys stay as they are: .*key.next: mode 0644 lets others read' "$tmp/join1.log"
+wait_for 10 grep -q 'the previous keys stay in use: .*key.next: mode 0644 lets others read' "$tmp/join1.log"
 rm "$tmp/keys1/key.next"
 
 for number in 1 2 3; do

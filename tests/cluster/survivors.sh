@@ -28,7 +28,7 @@ writes() { grep -q "$1" "$tmp/writers" 2>/dev/null; }
 next() {
     lock 1 -w 60 data -- "$tmp/write" "$tmp" next || fail "after $1: $(cat "$tmp/join2.log")"
     [ ! -e "$tmp/overlap" ] || fail "two hosts wrote at once after $1"
-    grep -q 'acts on a lost lock: killed' "$tmp/join2.log" || fail "$(cat "$tmp/join2.log")"
+    grep -q 'its cluster lock is lost: killed' "$tmp/join2.log" || fail "$(cat "$tmp/join2.log")"
     wait_for 30 three
 }
 

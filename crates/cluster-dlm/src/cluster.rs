@@ -84,7 +84,7 @@ impl Identity {
 
 fn node_id(member: &Member) -> anyhow::Result<u32> {
     let id = i32::try_from(member.id).map(i32::unsigned_abs);
-    id.with_context(|| format!("{}: the kernel takes no nodeid above {}", member.name, i32::MAX))
+    id.with_context(|| format!("{}: the kernel's DLM accepts no nodeid above {}", member.name, i32::MAX))
 }
 
 /// The connections to cluster-join. They are unusable after an error.

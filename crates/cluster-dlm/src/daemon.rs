@@ -48,7 +48,7 @@ pub fn run(args: &Args, presence: &Presence) -> anyhow::Result<()> {
         poll_until(&mut fds, pause.map(|pause| Instant::now() + pause)).context("poll")?;
     }
     for space in lockspaces() {
-        log(format_args!("{space}: stands still until cluster-dlm runs again"));
+        log(format_args!("{space}: this lockspace is blocked until cluster-dlm runs again"));
     }
     Ok(())
 }
@@ -149,9 +149,10 @@ impl Daemon<'_> {
             Action::Release { space } => {
                 let waited_for = self.waits.remove(space).unwrap_or_else(|| "cluster-join".into());
                 let (error, what) = match kernel.spaces[space].phase {
-                    _ if !name::is_name(space) => {
-                        (Some(Errno::EINVAL), "refused: use only letters, digits and +-.:_".into())
-                    }
+                    _ if !name::is_name(space) => (
+                        Some(Errno::EINVAL),
+                        "refused: a lockspace's name may have only letters, digits and +-.:_".into(),
+                    ),
                     Phase::Overdue => {
                         (Some(Errno::ETIMEDOUT), format!("refused: has waited too long for {waited_for}"))
                     }

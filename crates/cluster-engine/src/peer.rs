@@ -98,14 +98,14 @@ impl Hello {
     /// # Errors
     /// `bytes` are not a greeting.
     pub fn decode(bytes: &[u8]) -> anyhow::Result<Self> {
-        let hello: Self = serde_json::from_slice(bytes).context("a greeting that cannot be read")?;
+        let hello: Self = serde_json::from_slice(bytes).context("malformed greeting")?;
         let fits = |text: &String| text.len() <= MAX_LEFTOVER && !text.chars().any(char::is_control);
         let lists = [&hello.leftovers, &hello.outliving];
         ensure!(
             lists.into_iter().all(|list| list.len() <= MAX_LEFTOVERS && list.iter().all(fits)),
-            "a greeting with left-over things that are no such list"
+            "malformed greeting: invalid list of leftovers"
         );
-        ensure!(fits(&hello.version), "a greeting with a version that is none");
+        ensure!(fits(&hello.version), "malformed greeting: invalid version");
         Ok(hello)
     }
 
@@ -218,7 +218,7 @@ const LOG: u8 = 18;
 const STALLED: u8 = 19;
 
 fn number(bytes: &[u8]) -> anyhow::Result<u64> {
-    Ok(u64::from_le_bytes(bytes.try_into().context("a number of another length")?))
+    Ok(u64::from_le_bytes(bytes.try_into().context("malformed message: a number has the wrong length")?))
 }
 
 /// Whether the receiver drops a second copy of this message that arrives over another link. Pings and their answers are
@@ -283,7 +283,7 @@ impl Peer {
     /// # Errors
     /// `bytes` are no message, or one that no node of this version sends.
     pub fn decode(bytes: &[u8], from: NodeId, to: NodeId) -> anyhow::Result<Self> {
-        let (kind, body) = bytes.split_first().context("an empty message")?;
+        let (kind, body) = bytes.split_first().context("malformed message: it is empty")?;
         match *kind {
             PING if body.len() % 8 == 0 && (16..=16 + 8 * MAX_HEARD).contains(&body.len()) => {
                 let hears = body[16..].chunks(8).map(number).collect::<anyhow::Result<Vec<u64>>>()?;
@@ -298,15 +298,17 @@ impl Peer {
                 stamp: number(&body[8..16])?,
                 lease: body[16] == 1,
             }),
-            PING | PONG => bail!("a sign of life of {} bytes", body.len()),
+            PING | PONG => bail!("malformed heartbeat of {} bytes", body.len()),
             RAFT => {
-                let message = Message::parse_from_bytes(body).context("a consensus message that cannot be read")?;
+                let message = Message::parse_from_bytes(body).context("malformed Raft message")?;
                 check(&message, from, to)?;
                 Ok(Self::Raft(Box::new(message)))
             }
             CONFIGURATION => {
-                ensure!(body.len() as u64 <= MAX_FILE, "a configuration of {} bytes", body.len());
-                Ok(Self::Configuration(String::from_utf8(body.to_vec()).context("a configuration")?))
+                ensure!(body.len() as u64 <= MAX_FILE, "the received cluster.conf is too large: {} bytes", body.len());
+                Ok(Self::Configuration(
+                    String::from_utf8(body.to_vec()).context("the received cluster.conf is not UTF-8")?,
+                ))
             }
             STALLED => Ok(Self::Stalled { ms: number(body)? }),
             LOG_QUERY if body.is_empty() => Ok(Self::LogQuery),
@@ -314,8 +316,8 @@ impl Peer {
                 end: LogEnd { term: number(&body[..8])?, index: number(&body[8..16])? },
                 has_leader: body[16] == 1,
             }),
-            LOG_QUERY | LOG => bail!("a message about a log of {} bytes", body.len()),
-            kind => bail!("a message of the unknown kind {kind:#04x}"),
+            LOG_QUERY | LOG => bail!("malformed log status message of {} bytes", body.len()),
+            kind => bail!("message of unknown type {kind:#04x}"),
         }
     }
 }
@@ -323,10 +325,10 @@ impl Peer {
 fn check(message: &Message, from: NodeId, to: NodeId) -> anyhow::Result<()> {
     use MessageType as T;
     let way = (NodeId(message.from), NodeId(message.to));
-    ensure!(way == (from, to), "a message from node {} to node {}", way.0, way.1);
+    ensure!(way == (from, to), "misaddressed Raft message, from node {} to node {}", way.0, way.1);
     let kind = message.get_msg_type();
     match kind {
-        T::MsgPropose => ensure!(!message.entries.is_empty(), "a proposal of nothing"),
+        T::MsgPropose => ensure!(!message.entries.is_empty(), "malformed Raft message: empty proposal"),
         T::MsgAppend
         | T::MsgAppendResponse
         | T::MsgRequestVote
@@ -337,25 +339,28 @@ fn check(message: &Message, from: NodeId, to: NodeId) -> anyhow::Result<()> {
         | T::MsgTransferLeader
         | T::MsgTimeoutNow
         | T::MsgRequestPreVote
-        | T::MsgRequestPreVoteResponse => ensure!(message.term > 0, "a {kind:?} without a term"),
-        _ => bail!("a {kind:?}, which no node sends"),
+        | T::MsgRequestPreVoteResponse => ensure!(message.term > 0, "malformed Raft message: {kind:?} without a term"),
+        _ => bail!("Raft message of unexpected type {kind:?}"),
     }
     for entry in &message.entries {
         match entry.get_entry_type() {
             EntryType::EntryNormal => {}
             EntryType::EntryConfChangeV2 if kind == T::MsgAppend => change(&entry.data)?,
-            _ => bail!("an entry that changes the nodes"),
+            _ => bail!("malformed Raft message: unexpected change of the voters"),
         }
     }
     if kind == T::MsgAppend {
-        let follows = message.entries.iter().zip(message.index.checked_add(1).context("an index without end")?..);
+        let follows = message
+            .entries
+            .iter()
+            .zip(message.index.checked_add(1).context("malformed Raft message: the index overflows")?..);
         let mut follows = follows.map(|(entry, index)| entry.index == index && entry.term <= message.term);
-        ensure!(follows.all(|fits| fits), "entries that do not follow each other");
+        ensure!(follows.all(|fits| fits), "malformed Raft message: entries are out of sequence");
     }
     if kind == T::MsgSnapshot {
         let metadata = message.get_snapshot().get_metadata();
-        ensure!(metadata.index > 0 && metadata.term > 0, "a snapshot of nothing");
-        ensure!(plausible(metadata.get_conf_state()), "a snapshot with voters that cannot be");
+        ensure!(metadata.index > 0 && metadata.term > 0, "malformed Raft message: empty snapshot");
+        ensure!(plausible(metadata.get_conf_state()), "malformed Raft message: snapshot with invalid voters");
     }
     Ok(())
 }
@@ -363,9 +368,10 @@ fn check(message: &Message, from: NodeId, to: NodeId) -> anyhow::Result<()> {
 /// Checks a change of the voters: it names only a few nodes, each with an id. An empty change completes a two-step
 /// change (joint consensus).
 fn change(data: &[u8]) -> anyhow::Result<()> {
-    let change = ConfChangeV2::parse_from_bytes(data).context("a change of the voters that cannot be read")?;
+    let change =
+        ConfChangeV2::parse_from_bytes(data).context("malformed Raft message: unreadable change of the voters")?;
     let few = change.changes.len() <= 2 * MAX_NODES && change.changes.iter().all(|one| one.node_id != 0);
-    ensure!(few, "a change of the voters that cannot be");
+    ensure!(few, "malformed Raft message: invalid change of the voters");
     Ok(())
 }
 
@@ -429,19 +435,22 @@ mod tests {
     fn messages_of_others_and_impossible_ones_are_refused() {
         let encoded = |message: Message| Peer::Raft(Box::new(message)).encode().unwrap();
         let refused = |bytes: &[u8]| decode(bytes).unwrap_err().to_string();
-        assert_eq!(refused(&encoded(Message { from: 3, ..append(1, 1) })), "a message from node 3 to node 2");
+        assert_eq!(
+            refused(&encoded(Message { from: 3, ..append(1, 1) })),
+            "misaddressed Raft message, from node 3 to node 2"
+        );
         let mut gap = append(5, 3);
         gap.mut_entries()[1].index = 9;
-        assert_eq!(refused(&encoded(gap)), "entries that do not follow each other");
+        assert_eq!(refused(&encoded(gap)), "malformed Raft message: entries are out of sequence");
         let mut change = append(5, 1);
         change.mut_entries()[0].set_entry_type(EntryType::EntryConfChange);
-        assert_eq!(refused(&encoded(change)), "an entry that changes the nodes");
+        assert_eq!(refused(&encoded(change)), "malformed Raft message: unexpected change of the voters");
         let mut local = append(5, 1);
         local.set_msg_type(MessageType::MsgHup);
-        assert_eq!(refused(&encoded(local)), "a MsgHup, which no node sends");
-        assert_eq!(refused(&[]), "an empty message");
-        assert_eq!(refused(&[LOG, 1]), "a message about a log of 1 bytes");
-        assert_eq!(refused(&[7]), "a message of the unknown kind 0x07");
+        assert_eq!(refused(&encoded(local)), "Raft message of unexpected type MsgHup");
+        assert_eq!(refused(&[]), "malformed message: it is empty");
+        assert_eq!(refused(&[LOG, 1]), "malformed log status message of 1 bytes");
+        assert_eq!(refused(&[7]), "message of unknown type 0x07");
     }
 
     #[test]

@@ -94,7 +94,9 @@ impl Args {
             tasks.push(Task::Fence { node: node.clone(), why: self.why.clone().unwrap_or_default() });
         }
         if self.ack.len() > 1 && (!self.i_am_the_newest || self.operation.or(self.incarnation).is_some()) {
-            anyhow::bail!("several --ack go with --i-am-the-newest, and without --operation and --incarnation");
+            anyhow::bail!(
+                "several --ack need --i-am-the-newest, and cannot be combined with --operation or --incarnation"
+            );
         }
         if !self.ack.is_empty() {
             tasks.push(Task::Acknowledge { nodes: self.ack.clone() });
@@ -103,7 +105,7 @@ impl Args {
         // clap does not check `requires` if the required option would conflict with another one.
         let names_a_fencing = self.operation.is_some() || self.incarnation.is_some() || self.i_am_the_newest;
         if names_a_fencing && self.ack.is_empty() {
-            anyhow::bail!("--operation, --incarnation and --i-am-the-newest go with --ack");
+            anyhow::bail!("--operation, --incarnation and --i-am-the-newest need --ack");
         }
         let only = tasks.pop().filter(|_| tasks.is_empty());
         only.ok_or_else(|| anyhow::anyhow!("name one node, or one of list, history, test and unfence: see --help"))

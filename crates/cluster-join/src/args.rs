@@ -37,7 +37,8 @@ pub struct Args {
     /// The directory of programs that look for leftovers, such as running domains [default: /etc/cluster/leftovers.d]
     #[arg(long, value_name = "DIR", default_value = "/etc/cluster/leftovers.d", hide_default_value = true)]
     pub leftovers: PathBuf,
-    /// The program that cuts this host off from the world, in place of a reset by its watchdog [default: /etc/cluster/seal]
+    /// The program that seals this host (blocks its network traffic) instead of a watchdog reset
+    /// [default: /etc/cluster/seal]
     #[arg(long, value_name = "FILE", default_value = "/etc/cluster/seal", hide_default_value = true)]
     pub seal: PathBuf,
     /// Write a newline to this descriptor when ready

@@ -138,7 +138,10 @@ impl Writer {
                 Ok(Job::Find(text)) => open = look(parsed(&text)),
                 Ok(Job::Keys(path)) => match Keyring::load(&path) {
                     Ok(keys) => self.tell(Done::Keys(keys)),
-                    Err(error) => log(format_args!("the keys stay as they are: {:#}", anyhow::Error::from(error))),
+                    Err(error) => log(format_args!(
+                        "cannot read the key file again, so the previous keys stay in use: {:#}",
+                        anyhow::Error::from(error)
+                    )),
                 },
                 Err(RecvTimeoutError::Timeout) => {
                     self.is_edited.store(read().is_some_and(|now| Some(now) != in_force), Ordering::Relaxed);

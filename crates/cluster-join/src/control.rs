@@ -95,7 +95,7 @@ impl Control {
         match fs::symlink_metadata(path) {
             Ok(metadata) if !metadata.file_type().is_socket() => bail!("{name}: exists and is not a socket"),
             Ok(_) => match UnixStream::connect(path) {
-                Ok(_) => bail!("{name}: another daemon answers there"),
+                Ok(_) => bail!("{name}: another cluster-join already listens on this socket"),
                 Err(error) if error.kind() == ErrorKind::ConnectionRefused => {
                     fs::remove_file(path).with_context(|| format!("{name}"))?;
                 }
@@ -136,7 +136,7 @@ impl Control {
             Err((file, Errno::EWOULDBLOCK)) => file,
             Err((_, errno)) => return Err(errno).with_context(|| format!("{}", path.display())),
         };
-        nines_cli::log(format_args!("waiting until the clients of the previous run have ended"));
+        nines_cli::log(format_args!("waiting until the clients of the previous cluster-join have ended"));
         let (gone, waiting) = std::sync::mpsc::channel();
         std::thread::Builder::new().name("clients".into()).spawn(move || {
             // The send fails after the timeout `FORMER_CLIENTS`, which does no harm. The file is unlocked again at
@@ -145,7 +145,9 @@ impl Control {
         })?;
         if waiting.recv_timeout(FORMER_CLIENTS).is_err() {
             let seconds = FORMER_CLIENTS.as_secs_f32();
-            nines_cli::log(format_args!("some of these clients still run after {seconds} seconds: going on"));
+            nines_cli::log(format_args!(
+                "some clients of the previous cluster-join still run after {seconds} seconds: starting anyway"
+            ));
         }
         Ok(())
     }
@@ -244,7 +246,7 @@ impl Control {
                     let caller = Caller { connection: id, may_steer: connection.may_steer, who };
                     heard.push(Heard::Call { caller, call });
                 }
-                Err(error) => connection.fail(0, &format!("not a call: {error}")),
+                Err(error) => connection.fail(0, &format!("malformed request: {error}")),
             }
         }
         // A call with a configuration can be longer than `MAX_CALL`. Read-only clients never need to send one.

@@ -259,7 +259,8 @@ fn claim(directory: &Path) -> anyhow::Result<Flock<File>> {
             Err((file, Errno::EWOULDBLOCK)) if polling.again() => file,
             Err((_, errno)) => {
                 let error = std::io::Error::from(errno);
-                return Err(error).with_context(|| format!("{}: another cluster-join uses it", directory.display()));
+                return Err(error)
+                    .with_context(|| format!("{}: another cluster-join uses this directory", directory.display()));
             }
         };
     }
@@ -361,7 +362,7 @@ mod tests {
         let changed = identity.replace("\"incarnation\": 2", "\"incarnation\": 1");
         assert_ne!(changed, identity);
         refused("identity", changed.as_bytes(), "its last line is not the checksum of the others");
-        refused(&log_name(1), b"", "byte 0: not a log of this program and version");
+        refused(&log_name(1), b"", "byte 0: not a log file of this version of cluster-join");
         let snapshot = decode_snapshot(b"").unwrap_err().to_string();
         refused(&snapshot_name(7), b"", &snapshot);
         Files::open(directory, &wanted).unwrap();

@@ -156,7 +156,7 @@ impl Daemon {
         let wanted = Identity::new(conf, me, format!("{:016x}{:016x}", random()?, random()?));
         let (files, identity, loaded) = Files::open(&args.state, &wanted)?;
         if let Some(reset) = files.former_reset()? {
-            log(format_args!("a former run announced that this host would be reset by {reset}"));
+            log(format_args!("the previous cluster-join announced that this host would be reset by {reset}"));
         }
         // The slow steps run in parallel: the previous run may have left an armed watchdog, which nobody feeds until
         // the daemon has started.
@@ -165,19 +165,19 @@ impl Daemon {
         let former = holders::read(&socket).with_context(|| format!("{}", holders::file(&socket).display()))?;
         if UnixStream::connect(&socket).is_ok() {
             // Another daemon is running, so this daemon must not touch its clients.
-            bail!("{}: another daemon answers there", socket.display());
+            bail!("{}: another cluster-join already listens on this socket", socket.display());
         }
         let remembered = former.is_some();
         let former = former.unwrap_or_default();
         let clients = thread::Builder::new().name("clients".into());
         let clients = clients.spawn(move || Control::wait_for_unknown_clients(&socket, remembered));
-        let clients = clients.context("no thread to wait for clients of the former run")?;
+        let clients = clients.context("cannot start the thread that waits for earlier clients")?;
         let (waker, helped) = wake_pair().context("eventfd")?;
         let waker = Arc::new(waker);
         let survivors = survivors::watch(former.clone(), Arc::clone(&waker));
-        let survivors = survivors.context("no thread to look for programs of the former run")?;
+        let survivors = survivors.context("cannot start the thread that watches earlier lock holders")?;
         let leftovers = leftovers::watch(args.leftovers.clone(), Arc::clone(&waker));
-        let leftovers = leftovers.context("no thread to look for what is left over")?;
+        let leftovers = leftovers.context("cannot start the thread that runs the leftovers.d programs")?;
         let (places, wrong) = Places::known(conf, me)?;
         for what in wrong {
             log(format_args!("{what}"));
@@ -185,7 +185,7 @@ impl Daemon {
         let found = leftovers::known_soon(&leftovers, begun);
         match clients.join() {
             Ok(result) => result?,
-            Err(_) => bail!("the thread that waits for clients of the former run has died"),
+            Err(_) => bail!("the thread that waits for clients of the previous cluster-join has died"),
         }
         let survived = survivors::left_soon(&survivors, begun);
         let boot = match &args.boot {
@@ -218,7 +218,8 @@ impl Daemon {
         let setup = Setup { keys, times, hello, counters: Arc::clone(&counters), realtime, run };
         let (net, arrivals, wakeup) = Net::start(places, setup)?;
         let abandoned = Abandoned::new(Arc::clone(&waker));
-        let writer = Writer::start(files, realtime, Arc::clone(&waker)).context("no thread to write the log")?;
+        let writer = Writer::start(files, realtime, Arc::clone(&waker))
+            .context("cannot start the thread that writes the cluster's log")?;
         let agents = Agents::new(Arc::clone(&waker));
         agents.learn(conf);
         Ok(Self {

@@ -143,7 +143,10 @@ pub fn watch(mut holders: Vec<Holder>, waker: Arc<Waker>) -> io::Result<Receiver
                     if killed.insert((process.pid, process.start)) {
                         let how =
                             result.map_or_else(|error| format!("cannot be killed: {error}"), |()| "killed".into());
-                        log(format_args!("pid {} ({}) acts on a lost lock: {how}", process.pid, process.name));
+                        log(format_args!(
+                            "pid {} ({}) still runs, although its cluster lock is lost: {how}",
+                            process.pid, process.name
+                        ));
                     }
                 }
             }

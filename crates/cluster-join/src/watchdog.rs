@@ -135,8 +135,8 @@ impl Guard {
         // Check for `nowayout` first, because opening the device arms the watchdog.
         ensure!(
             !device::is_endless(path),
-            "{name}: it cannot be disarmed, so it would reset this host even without locks: load its module with \
-             nowayout=0"
+            "{name}: this watchdog cannot be disarmed, so it would reset this host even without locks: load its module \
+             with nowayout=0"
         );
         let file = open(path).with_context(|| name.clone())?;
         let hungry = match prepare(&file, timeout) {
@@ -165,7 +165,7 @@ impl Guard {
                 }
                 feed(file, &path, hungry / 4, clock, &orders)
             })
-            .context("no thread for the watchdog")?;
+            .context("cannot start the thread that feeds the watchdog")?;
         Ok(Self { shared, clock, thread })
     }
 
@@ -204,8 +204,8 @@ impl Guard {
     /// Writing the `V` fails. The watchdog stays armed, and will reset this host.
     pub fn disarm(self) -> anyhow::Result<()> {
         match self.end(End::Disarm) {
-            Ok(result) => result.context("disarming it"),
-            Err(_) => anyhow::bail!("the thread that feeds it has died"),
+            Ok(result) => result.context("cannot write to the watchdog device"),
+            Err(_) => anyhow::bail!("the thread that feeds the watchdog has died"),
         }
     }
 }
@@ -257,7 +257,10 @@ fn feed(file: File, path: &Path, period: Duration, clock: Clock, shared: &Shared
             if let Err(error) = &fed
                 && well
             {
-                nines_cli::log(format_args!("{}: cannot be fed, and may reset this host: {error}", path.display()));
+                nines_cli::log(format_args!(
+                    "{}: this watchdog cannot be fed, and may reset this host: {error}",
+                    path.display()
+                ));
             }
             well = fed.is_ok();
             orders = shared.orders();

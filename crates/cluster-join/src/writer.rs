@@ -56,7 +56,7 @@ impl Writer {
         let ((jobs, inbox), (outbox, done)) = (channel(), channel());
         thread::Builder::new().name("disk".into()).spawn(move || {
             if realtime && let Err(error) = nines_sys::proc::run_realtime() {
-                log(format_args!("the log is written without real-time scheduling: {error}"));
+                log(format_args!("the cluster's log is written without real-time scheduling: {error}"));
             }
             run(files, &inbox, |done| {
                 // The send fails only if the daemon is exiting.

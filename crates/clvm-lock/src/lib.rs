@@ -90,7 +90,7 @@ fn give_back(args: &Run, client: &mut Client, value: Option<&str>) {
     match given {
         Ok(()) if args.verbose => log(format_args!("{}: given back", args.resource)),
         Ok(()) => {}
-        Err(error) => log(format_args!("{}: give back: {error}", args.resource)),
+        Err(error) => log(format_args!("{}: cannot release the lock: {error}", args.resource)),
     }
 }
 

@@ -119,7 +119,7 @@ pub fn run(command: &mut Command, lock: &impl AsFd, signals: &SignalFd) -> anyho
             }
         }
         // Check for the command's exit first: a lock that is lost at the same moment does not count as lost.
-        if let Some(status) = child.try_wait().context("wait for the command")? {
+        if let Some(status) = child.try_wait().context("cannot wait for the command")? {
             if lost {
                 signal_to(&child, Signal::SIGKILL);
             }

@@ -33,7 +33,7 @@ impl Events {
             setsockopt(&fd, sockopt::RcvBufForce, &BUFFER)?;
             bind(fd.as_raw_fd(), &NetlinkAddr::new(0, GROUP)).map(|()| Self(fd))
         };
-        open().context("the kernel's events")
+        open().context("cannot open the socket for the kernel's uevents")
     }
 
     /// # Errors
@@ -43,7 +43,7 @@ impl Events {
         loop {
             let length = match recv(self.0.as_raw_fd(), &mut buffer, MsgFlags::empty()) {
                 Err(Errno::EAGAIN) => return Ok(news),
-                other => other.context("the kernel's events")?,
+                other => other.context("cannot read the kernel's uevents")?,
             };
             // An event begins with ACTION@PATH and a zero byte.
             let head = buffer[..length].split(|byte| *byte == 0).next().unwrap_or_default();

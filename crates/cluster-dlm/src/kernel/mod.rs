@@ -32,7 +32,8 @@ const GONE: u32 = u32::MAX;
 pub(crate) fn open() -> anyhow::Result<File> {
     if !Path::new(SYSFS).exists() {
         let mut modprobe = Command::new("modprobe");
-        let status = nines_sys::proc::unblock_signals(modprobe.arg("dlm")).status().context("modprobe dlm")?;
+        let status =
+            nines_sys::proc::unblock_signals(modprobe.arg("dlm")).status().context("cannot run modprobe dlm")?;
         if !status.success() {
             bail!("modprobe dlm: {status}: this host needs a kernel with CONFIG_DLM");
         }

@@ -46,7 +46,7 @@ pub fn serve(socket: Option<PathBuf>) -> anyhow::Result<()> {
             thread::sleep(AGAIN);
         }
     };
-    thread::Builder::new().name("posix".into()).spawn(run).map(drop).context("a thread for POSIX locks")
+    thread::Builder::new().name("posix".into()).spawn(run).map(drop).context("cannot start the thread for POSIX locks")
 }
 
 struct Server {

@@ -25,7 +25,10 @@ impl Engine {
                 Ok(commands) => commands,
                 Err(error) => {
                     // Every other node skips this entry too, so the states stay equal.
-                    let line = format!("entry {} is not a change this version knows: {error}", entry.index);
+                    let line = format!(
+                        "entry {} of the cluster's log is unknown to this version of fivenines: {error}",
+                        entry.index
+                    );
                     self.log(line);
                     continue;
                 }
@@ -109,7 +112,7 @@ impl Engine {
             self.calls.new_leader();
             if self.view.identity.catching_up {
                 self.change_identity(|identity| identity.catching_up = false);
-                self.log("caught up: this node votes again");
+                self.log("caught up with the cluster's log: this node votes again");
             }
         }
     }

@@ -32,7 +32,9 @@ impl Engine {
         let conf = match Conf::parse("cluster.conf", text) {
             Ok(conf) => conf,
             // Another version of this program accepted this configuration. This node keeps its present one.
-            Err(error) => return self.log(format!("configuration {version} is not understood here: {error}")),
+            Err(error) => {
+                return self.log(format!("this host cannot parse version {version} of cluster.conf: {error}"));
+            }
         };
         if version != self.view.conf.version || self.view.was_admitted {
             self.log(format!("configuration {version} is in force"));
@@ -67,8 +69,10 @@ impl Engine {
             Ok(conf) if conf.name == self.view.conf.name => conf,
             Ok(_) => return,
             Err(error) => {
-                let line =
-                    format!("node {}: its configuration is not understood here: {error}", self.view.conf.name_of(from));
+                let line = format!(
+                    "node {}: this host cannot parse that node's cluster.conf: {error}",
+                    self.view.conf.name_of(from)
+                );
                 return self.log(line);
             }
         };

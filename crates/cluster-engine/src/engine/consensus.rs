@@ -75,7 +75,10 @@ impl Engine {
     pub(super) fn change_voters(&mut self, now: Now, entry: &Entry) {
         let Ok(change) = ConfChangeV2::parse_from_bytes(&entry.data) else {
             // Every node gets the same error here, so all nodes skip the entry.
-            return self.log(format!("entry {} is not a change of voters this version knows", entry.index));
+            return self.log(format!(
+                "entry {} of the cluster's log changes the voters in a way that this version does not know",
+                entry.index
+            ));
         };
         let me = self.view.me();
         let takes_my_vote = change
@@ -102,7 +105,9 @@ impl Engine {
                     self.log(line);
                 }
             }
-            Err(error) => self.log(format!("entry {}: the voters stay: {error}", entry.index)),
+            Err(error) => {
+                self.log(format!("entry {} of the cluster's log: cannot change the voters: {error}", entry.index))
+            }
         }
         if let Ok(command) = serde_json::from_slice::<Command>(&change.context)
             && matches!(command, Command::Voters { .. })

@@ -29,16 +29,18 @@ impl View {
             _ => None,
         };
         if boot.is_some_and(|boot| self.state.is_fenced_boot(node, boot)) {
-            return Some("this boot of it was fenced, and what still runs there would write again: reboot it");
+            return Some(
+                "the node was fenced and has not rebooted since, so its programs would write again: reboot it",
+            );
         }
         // If the node is heard with a new boot id, the boot that was to be fenced is over.
         let waits = self.state.fencing.pending(node).is_some();
         let same = |boot: &String| self.member(node).is_none_or(|member| member.boot == *boot);
         match boot {
             _ if !devices => None,
-            None if waits => Some("it waits to be fenced"),
-            Some(boot) if waits && same(boot) => Some("it waits to be fenced"),
-            None => Some("it is not heard, so nobody knows what runs there: start cluster-join on it"),
+            None if waits => Some("the node waits to be fenced"),
+            Some(boot) if waits && same(boot) => Some("the node waits to be fenced"),
+            None => Some("the node does not answer, so nobody knows what runs there: start cluster-join on it"),
             Some(_) => None,
         }
     }
@@ -102,7 +104,7 @@ impl Engine {
             return reply;
         }
         if let Some(by) = self.view.heard_by(now, node) {
-            return Err((ErrorKind::Invalid, format!("{name}: {by} hears it: it is not off")));
+            return Err((ErrorKind::Invalid, format!("{name} is not off: {by} still hears it")));
         }
         self.can_decide(now, name)?;
         let (operation, incarnation, newest) = said;
@@ -114,7 +116,7 @@ impl Engine {
         // operation. So an operation number that is not assigned yet is refused here: the administrator cannot have
         // read it anywhere.
         if operation > self.view.state.fencing.last() {
-            return Err((ErrorKind::Unknown, format!("{name}: no operation {operation} is known here")));
+            return Err((ErrorKind::Unknown, format!("{name}: this host knows no fencing operation {operation}")));
         }
         let op = Op::FenceAck { node, name: name.to_owned(), operation, incarnation, who: self.view.who(caller) };
         Ok(self.calls.submit_call(now, caller.connection, id, op))

@@ -99,7 +99,7 @@ impl Engine {
             ));
             self.reconnect();
         } else if !waits && self.view.former.run.take().is_some() {
-            self.log("the programs of the former run are gone: what they held is given back");
+            self.log("the clients of the previous cluster-join have ended: their locks are released");
             self.reconnect();
         }
         self.view.former.programs = programs;

@@ -26,7 +26,7 @@ impl Engine {
         self.watch_quorum(now);
         self.watch_links(now);
         if let Some(heir) = self.paths.due(now, &self.view) {
-            self.log(format!("node {} has better paths: it is to lead", self.view.conf.name_of(heir)));
+            self.log(format!("node {} reaches more nodes, so it becomes the leader", self.view.conf.name_of(heir)));
             self.transfer_leader(heir);
         }
     }
@@ -72,7 +72,7 @@ impl Engine {
             if up {
                 self.log(format!("node {name}: link {address} is back"));
             } else {
-                self.log(format!("node {name}: link {address} is lost; the other one carries on"));
+                self.log(format!("node {name}: link {address} is lost; the node's other link still works"));
             }
         }
     }

@@ -88,7 +88,8 @@ impl Engine {
         }
         loop {
             if self.old_copies.take_own() && !self.begin_anew(now) {
-                self.out.push(Action::Exit("this node cannot begin with an empty log".into()));
+                self.out
+                    .push(Action::Exit("this node's log is outdated, and cannot be replaced with an empty one".into()));
             }
             if self.view.identity.start_over {
                 self.writes.batch = 0;

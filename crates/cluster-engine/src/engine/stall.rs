@@ -172,7 +172,8 @@ impl Engine {
         if !std::mem::replace(&mut self.stall.has_logged_silence, is_silent) && is_silent {
             let seconds = self.limit_ms() / 1000;
             self.log(format!(
-                "no write has ended for {seconds} s: this node falls silent, so that the others fence it"
+                "no write to the system disk has completed for {seconds} s: this node falls silent, so that the \
+                 others fence it"
             ));
         }
     }

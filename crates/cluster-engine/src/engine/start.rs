@@ -73,7 +73,10 @@ impl Engine {
         let mut state = State::default();
         let mut applied = 0;
         if let Some(snapshot) = &loaded.snapshot {
-            anyhow::ensure!(plausible(snapshot.get_metadata().get_conf_state()), "the snapshot has impossible voters");
+            anyhow::ensure!(
+                plausible(snapshot.get_metadata().get_conf_state()),
+                "the snapshot of the cluster's log has an invalid list of voters"
+            );
             conf_state = snapshot.get_metadata().get_conf_state().clone();
             applied = snapshot.get_metadata().index;
             state = State::decode(snapshot.get_data())?;

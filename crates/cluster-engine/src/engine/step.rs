@@ -219,8 +219,10 @@ impl Engine {
             MessageType::MsgSnapshot => {
                 let snapshot = message.get_snapshot();
                 if State::decode(snapshot.get_data()).is_err() {
-                    let line =
-                        format!("node {}: a snapshot of another cluster", self.view.conf.name_of(NodeId(message.from)));
+                    let line = format!(
+                        "node {}: its snapshot of the cluster's log cannot be read, and is ignored",
+                        self.view.conf.name_of(NodeId(message.from))
+                    );
                     self.log(line);
                     return None;
                 }

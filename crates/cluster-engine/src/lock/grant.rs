@@ -68,7 +68,8 @@ impl Table {
             return Some(Err(Refusal::new(ErrorKind::Invalid, message)));
         }
         if let Some(wait) = resource.waiting.iter().find(|wait| wait.owner == *owner) {
-            let mut refusal = Refusal::new(ErrorKind::Busy, format!("{name}: the same owner waits for it already"));
+            let mut refusal =
+                Refusal::new(ErrorKind::Busy, format!("{name}: the same owner already waits for this lock"));
             refusal.holders.push(wait.holder());
             return Some(Err(refusal));
         }
@@ -78,7 +79,7 @@ impl Table {
         let refusal = if full {
             Some(Refusal::new(
                 ErrorKind::Busy,
-                format!("{name}: the cluster has {MAX_LOCKS} locks, the most there can be"),
+                format!("{name}: the cluster has reached its limit of {MAX_LOCKS} locks"),
             ))
         } else if !grantable && asked.now_or_never {
             let holders = resource.in_the_way(owner, mode);
@@ -137,7 +138,10 @@ impl Table {
             (grant.seq, grant.before) = (0, None);
         }
         if resource.converting.iter().any(|wait| wait.owner == *owner) {
-            return Some(Err(Refusal::new(ErrorKind::Busy, format!("{name}: a conversion of it is under way"))));
+            return Some(Err(Refusal::new(
+                ErrorKind::Busy,
+                format!("{name}: the lock's mode is already being converted"),
+            )));
         }
         let down = held.is_down_conversion_to(mode);
         if let Some(value) = asked.value {
@@ -297,7 +301,7 @@ impl Table {
                 self.forget(&owner, name);
             }
             for seq in gone {
-                let message = format!("{name}: this host was out of the cluster while it waited");
+                let message = format!("{name}: this host dropped out of the cluster while it waited for the lock");
                 let result = Err(Refusal::new(ErrorKind::Inquorate, message));
                 decided.push(Decided { call: CallId { node, seq }, result });
             }
@@ -325,7 +329,8 @@ impl Table {
             self.forget(owner, name);
         }
         for seq in refused {
-            let refusal = Refusal::new(ErrorKind::NotHeld, format!("{name}: given back while the call waited"));
+            let refusal =
+                Refusal::new(ErrorKind::NotHeld, format!("{name}: the lock was released while this request waited"));
             decided.push(Decided { call: CallId { node: owner.node, seq }, result: Err(refusal) });
         }
     }

@@ -83,7 +83,11 @@ pub fn encode(number: u64, hard_state: &HardState, entries: &[Entry], out: &mut 
     for entry in entries {
         put(&mut payload, entry)?;
     }
-    anyhow::ensure!(payload.len() <= MAX_BATCH, "a batch of {} bytes for the log", payload.len());
+    anyhow::ensure!(
+        payload.len() <= MAX_BATCH,
+        "a write of {} bytes is too large for the cluster's log",
+        payload.len()
+    );
     let length = u32::try_from(payload.len())?;
     out.reserve(payload.len().div_ceil(DATA) * SECTOR);
     for (at, data) in payload.chunks(DATA).enumerate() {
@@ -115,7 +119,7 @@ fn put(out: &mut Vec<u8>, message: &impl Message) -> anyhow::Result<()> {
 /// [`Damage`], with the offset of the first sector or batch that cannot be right.
 pub fn recover(bytes: &[u8]) -> Result<Recovered, Damage> {
     if !bytes.starts_with(&HEADER) {
-        return Err(Damage { offset: 0, what: "not a log of this program and version" });
+        return Err(Damage { offset: 0, what: "not a log file of this version of cluster-join" });
     }
     let mut recovered = Recovered { length: HEADER.len(), ..Recovered::default() };
     while recovered.length < bytes.len() {
@@ -175,9 +179,9 @@ fn unfinished(bytes: &[u8], number: u64) -> Result<(), (usize, &'static str)> {
         let what = match sector(bytes) {
             _ if bytes.len() < SECTOR || bytes.iter().all(|byte| *byte == 0) => continue,
             Some(sector) if (sector.number, sector.at) == (number, place) => continue,
-            Some(sector) if sector.number > number => "a batch that is there behind one that is not whole",
-            Some(_) => "a sector that belongs elsewhere",
-            None => "a sector that was written and has changed since",
+            Some(sector) if sector.number > number => "an incomplete write is followed by a later one",
+            Some(_) => "a sector is in the wrong place",
+            None => "a sector is corrupt",
         };
         return Err((place * SECTOR, what));
     }
@@ -187,18 +191,19 @@ fn unfinished(bytes: &[u8], number: u64) -> Result<(), (usize, &'static str)> {
 fn take(payload: &[u8], recovered: &mut Recovered) -> Result<(), &'static str> {
     let mut payload = payload;
     let hard_state = part(&mut payload)?;
-    recovered.hard_state = HardState::parse_from_bytes(hard_state).map_err(|_| "a hard state that does not parse")?;
+    recovered.hard_state =
+        HardState::parse_from_bytes(hard_state).map_err(|_| "the stored term and vote cannot be parsed")?;
     while !payload.is_empty() {
         let entry = part(&mut payload)?;
-        let entry = Entry::parse_from_bytes(entry).map_err(|_| "an entry that does not parse")?;
+        let entry = Entry::parse_from_bytes(entry).map_err(|_| "an entry cannot be parsed")?;
         if let Some(first) = recovered.entries.first().map(|first| first.index) {
-            let keep = entry.index.checked_sub(first).ok_or("an entry from before the log's beginning")?;
+            let keep = entry.index.checked_sub(first).ok_or("an entry is older than the start of the log")?;
             recovered.entries.truncate(usize::try_from(keep).unwrap_or(usize::MAX));
         }
         if let Some(last) = recovered.entries.last()
             && (last.index.checked_add(1) != Some(entry.index) || entry.term < last.term)
         {
-            return Err("an entry that does not follow the one before it");
+            return Err("an entry is out of sequence");
         }
         recovered.entries.push(entry);
     }
@@ -206,7 +211,7 @@ fn take(payload: &[u8], recovered: &mut Recovered) -> Result<(), &'static str> {
 }
 
 fn part<'a>(payload: &mut &'a [u8]) -> Result<&'a [u8], &'static str> {
-    let what = "a batch whose parts do not add up";
+    let what = "a batch of entries has the wrong length";
     let (length, rest) = payload.split_first_chunk::<4>().ok_or(what)?;
     let length = u32::from_le_bytes(*length) as usize;
     let (part, rest) = rest.split_at_checked(length).ok_or(what)?;

@@ -81,7 +81,7 @@ impl Identity {
         let length = bytes.len().saturating_sub(last_line(b"").len());
         let (text, sum) = bytes.split_at(length);
         ensure!(sum == last_line(text).as_bytes(), "its last line is not the checksum of the others");
-        serde_json::from_slice(text).context("not an identity of this program and version")
+        serde_json::from_slice(text).context("not an identity file of this version of cluster-join")
     }
 
     /// The identity of a node that begins with an empty log called `store`.

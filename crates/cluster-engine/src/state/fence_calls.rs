@@ -27,13 +27,13 @@ impl State {
             Op::FenceTested { node, tested } => Ok(self.fence_tested(node, tested)),
             Op::Unfence { node, name, after: Some(after), .. } if self.fencing.fenced_since(node, after) => {
                 let message =
-                    format!("{name}: a fencing began while its unfence devices were asked: see that, and ask again");
+                    format!("{name}: a fencing began during the unfencing: see cluster-fence list, and try again");
                 Err(Refusal::new(ErrorKind::Changed, message))
             }
             Op::Unfence { node, name, devices: Some(boot), .. }
                 if self.members.get(&node).is_some_and(|member| member.is_present() && member.boot != boot) =>
             {
-                let message = format!("{name}: it has booted anew since its unfence devices were asked: ask again");
+                let message = format!("{name}: the node has rebooted during the unfencing: try again");
                 Err(Refusal::new(ErrorKind::Changed, message))
             }
             Op::Unfence { node, name, who, devices, .. } => {
@@ -78,17 +78,20 @@ impl State {
         let refusal = if self.configured.lacks(node) {
             // The node was removed after the call was made. It has no fence devices any more, and no name that an
             // administrator could use to acknowledge the fencing.
-            refuse(ErrorKind::Unknown, "the configuration has it no more".into())
+            refuse(ErrorKind::Unknown, "the node is no longer in cluster.conf".into())
         } else if node == call.node || !others {
             refuse(ErrorKind::Invalid, "a host does not fence itself: ask on another member".into())
         } else if record.is_some_and(|member| member.is_fenced()) {
-            refuse(ErrorKind::Invalid, "it is fenced, and has not come back since".into())
+            refuse(ErrorKind::Invalid, "the node is already fenced, and has not come back since".into())
         } else if let Some(pending) = self.fencing.pending.get_mut(&node) {
             if pending.waiting.len() < MAX_WAITING {
                 pending.waiting.push(call);
                 return;
             }
-            refuse(ErrorKind::Busy, format!("{MAX_WAITING} calls wait for operation {} already", pending.number))
+            refuse(
+                ErrorKind::Busy,
+                format!("too many requests: {MAX_WAITING} already wait for fencing operation {}", pending.number),
+            )
         } else {
             let incarnation = record.map_or(Incarnation::NONE, |member| member.incarnation);
             self.begin_fence(Wanted { node, name, incarnation, who, why, time }, vec![call], results);
@@ -114,16 +117,16 @@ impl State {
     ) -> Result<Value, Refusal> {
         let unknown = |message: String| Err(Refusal::new(ErrorKind::Unknown, format!("{name}: {message}")));
         let Some(pending) = self.fencing.pending(node) else {
-            return unknown("no fencing of it waits".into());
+            return unknown("no fencing of this node is pending".into());
         };
         if pending.number != operation || pending.incarnation != incarnation {
             let (number, run) = (pending.number, pending.incarnation);
             return unknown(format!(
-                "operation {operation} for incarnation {incarnation} does not wait, operation {number} for incarnation {run} does"
+                "the pending fencing is operation {number} for incarnation {run}, not {operation} for {incarnation}"
             ));
         }
         if self.members.get(&node).is_some_and(|member| member.is_present()) {
-            return Err(Refusal::new(ErrorKind::Invalid, format!("{name}: it is a member: it is not off")));
+            return Err(Refusal::new(ErrorKind::Invalid, format!("{name} is not off: it is a member of the cluster")));
         }
         let end = FenceEnd::Acknowledged { who: who.to_owned() };
         self.confirm(node, end, who, &format!("{who} says that it is off"), time, results);
@@ -137,13 +140,13 @@ impl State {
     fn fence_test(&mut self, node: NodeId, name: &str, who: &str, time: u64) -> Result<Value, Refusal> {
         let refuse = |kind, why: &str| Err(Refusal::new(kind, format!("{name}: {why}")));
         if self.configured.lacks(node) {
-            return refuse(ErrorKind::Unknown, "the configuration has it no more");
+            return refuse(ErrorKind::Unknown, "the node is no longer in cluster.conf");
         }
         if self.fencing.pending(node).is_some() {
-            return refuse(ErrorKind::Busy, "it waits to be fenced");
+            return refuse(ErrorKind::Busy, "the node waits to be fenced");
         }
         if self.protected(node) {
-            return refuse(ErrorKind::Invalid, "it holds locks: stop what runs there before it is power-cycled");
+            return refuse(ErrorKind::Invalid, "the node holds locks: stop what runs there before it is power-cycled");
         }
         self.audit.record(time, "fence-test", name, who, "it is switched off and on to see that its devices do it");
         Ok(Value::Done {})
@@ -189,7 +192,10 @@ impl State {
         results: &mut Results<'_>,
     ) -> Result<Value, Refusal> {
         if !armed && self.holds_anything(node) {
-            return Err(Refusal::new(ErrorKind::Busy, format!("{name}: it holds something and stays armed")));
+            return Err(Refusal::new(
+                ErrorKind::Busy,
+                format!("{name}: the node holds locks or keys, so its watchdog stays armed"),
+            ));
         }
         let Some(member) = self.members.get_mut(&node) else { return Ok(Value::Done {}) };
         // A daemon that has announced its end may be using the longer grace already.

@@ -154,11 +154,12 @@ impl Keys {
         let former = self.entries.get(key).map(|entry| key.len() + entry.value.len());
         let bytes = self.bytes - former.unwrap_or_default() + key.len() + value.len();
         if former.is_none() && self.entries.len() >= MAX_KEYS {
-            let message = format!("{key}: the cluster has {MAX_KEYS} keys, the most there can be: delete some");
+            let message = format!("{key}: the cluster has reached its limit of {MAX_KEYS} keys: delete some");
             return Err(Refusal::new(ErrorKind::Busy, message));
         }
         if bytes > MAX_TOTAL {
-            let message = format!("{key}: with it all keys and values would have {bytes} bytes: at most {MAX_TOTAL}");
+            let message =
+                format!("{key}: the cluster's key store would grow to {bytes} bytes, and the limit is {MAX_TOTAL}");
             return Err(Refusal::new(ErrorKind::Busy, message));
         }
         self.disown(key);

@@ -226,7 +226,7 @@ impl State {
                 locks.unlock(&resource, &owner(connection, session), value.as_deref(), time, decided)
             }
             Op::Offer { resource, to } if to == id.node => {
-                let message = format!("{resource}: offered to the host that holds it");
+                let message = format!("{resource}: the lock cannot be offered to the host that holds it");
                 Err(Refusal::new(ErrorKind::Invalid, message))
             }
             Op::Configure { conf } => self.configure(*conf, time, None, decided, effects),

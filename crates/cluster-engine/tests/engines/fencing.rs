@@ -181,7 +181,7 @@ fn an_acknowledgement_is_refused_while_any_member_hears_the_node() {
     world.cut(leader, victim);
     world.run(700);
     let refusal = world.call(leader, request).unwrap_err().message;
-    assert_eq!(refusal, format!("n{victim}: n{other} hears it: it is not off"));
+    assert_eq!(refusal, format!("n{victim} is not off: n{other} still hears it"));
     world.isolate(victim);
     world.within(3000, |world| world.engine(leader).state().fencing.pending(NodeId(victim)).is_some());
     world.run(1500);
@@ -414,7 +414,7 @@ fn a_node_is_switched_off_for_a_test_by_a_majority_and_on_record_first() {
     // A node that holds something is not switched off for a test.
     world.call(victim, lock(true)).unwrap();
     let refusal = world.call(other, test()).unwrap_err();
-    assert!(refusal.message.contains("it holds locks") && world.jobs_of(other).is_empty(), "{refusal:?}");
+    assert!(refusal.message.contains("the node holds locks") && world.jobs_of(other).is_empty(), "{refusal:?}");
 }
 
 #[test]

@@ -221,11 +221,11 @@ fn what_cannot_be_a_successor_is_refused() {
     assert_eq!(refused(plain(1, &[1, 2])).kind, ErrorKind::Changed);
     let bad = refused("<cluster name=\"w\"".into());
     assert!(bad.message.starts_with("cluster.conf:1:"), "{}", bad.message);
-    assert!(refused(plain(2, &[1, 2]).replace("\"w\"", "\"x\"")).message.contains("is of cluster `x'"));
+    assert!(refused(plain(2, &[1, 2]).replace("\"w\"", "\"x\"")).message.contains("is for cluster `x'"));
     assert!(
         refused(plain(2, &[1, 2]).replace("\"n2\"", "\"other\"")).message.contains("a new node takes a new nodeid")
     );
-    assert!(refused(plain(2, &[7, 8])).message.contains("none of its voters is a member now"));
+    assert!(refused(plain(2, &[7, 8])).message.contains("no voter of the new configuration is a member now"));
     world.call(3, lock("r", false)).unwrap();
     let failure = world.update(1, plain(2, &[1, 2])).unwrap_err();
     assert!(failure.message.contains("n3, which holds the lock r"), "{}", failure.message);
@@ -358,7 +358,7 @@ fn the_only_voter_hands_its_vote_to_a_node_that_has_joined() {
     let handed = |version| text(version, &[1, 2], "", |id| if id == 1 { "votes=\"0\">".into() } else { ">".into() });
     // With that file and an empty log, node 2 would form a cluster of its own where it cannot reach node 1.
     let refusal = world.update(1, handed(2)).unwrap_err();
-    assert!(refusal.message.contains("none of its voters is a member now"), "{}", refusal.message);
+    assert!(refusal.message.contains("no voter of the new configuration is a member now"), "{}", refusal.message);
     add(&mut world, 2, &[1, 2], 2);
     world.quorate(&[1, 2]);
     world.update(1, handed(3)).unwrap();

@@ -120,7 +120,7 @@ fn the_other_of_a_pair_is_not_off_while_a_third_host_hears_it() {
     let (id, job) = world.jobs.pop().unwrap();
     world.step(id, Event::Fenced { number: job.number, end: End::Failed { what: "no route".into() } });
     world.wait(3);
-    assert_eq!(give_up(&mut world, 1, &[2]).unwrap_err().message, "n2: n3 hears it: it is not off");
+    assert_eq!(give_up(&mut world, 1, &[2]).unwrap_err().message, "n2 is not off: n3 still hears it");
     assert!(!commands(&mut world, 1).iter().any(|command| command.contains("--ack")));
 }
 

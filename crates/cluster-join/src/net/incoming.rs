@@ -179,7 +179,7 @@ fn register(
         sender.close();
     };
     let started = thread::Builder::new().name("peer-out".into()).spawn(send);
-    started.map(drop).context("no thread to send").inspect_err(|_| {
+    started.map(drop).context("cannot start the thread that sends to this node").inspect_err(|_| {
         locked(&shared.sessions).ended(at, link);
     })
 }

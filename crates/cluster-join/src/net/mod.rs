@@ -205,7 +205,7 @@ impl Net {
             let later = own[1].is_some() || before[ring].is_some();
             let listening = own[ring].map(|address| {
                 let listening = Listening::start(address, ring, later, &self.shared);
-                listening.with_context(|| format!("listen on {address}"))
+                listening.with_context(|| format!("cannot listen on {address}"))
             });
             match listening.transpose() {
                 Ok(listening) => self.listening[ring] = listening,

@@ -177,7 +177,7 @@ impl Outgoing {
                 Err(failed) => return Err(failed),
             }
         }
-        Err(first.context("no key")?)
+        Err(first.context("no cluster key is loaded")?)
     }
 
     fn dial_with(&self, key: &Key, began: u64) -> Result<Opened, Failed> {
@@ -185,7 +185,7 @@ impl Outgoing {
         let address = self.address;
         let stream = self.connect().map_err(|error| Failed {
             why: if error.kind() == io::ErrorKind::ConnectionRefused { Why::NotListening } else { Why::Silent },
-            error: anyhow::Error::new(error).context(format!("connect to {address}")),
+            error: anyhow::Error::new(error).context(format!("cannot connect to {address}")),
         })?;
         shared.tune(&stream).context("socket")?;
         let ours = shared.hello();
@@ -197,7 +197,7 @@ impl Outgoing {
                 _ => Why::Mute,
             },
             error: anyhow::Error::new(error).context(format!(
-                "{address}: no session: do both nodes have the same key, and does cluster-join listen there?"
+                "{address}: the handshake failed: do both nodes have the same key, and does cluster-join listen there?"
             )),
         })?;
         self.opened(session, &ours, began).map_err(Failed::from)
@@ -216,7 +216,7 @@ impl Outgoing {
             bail!("{address}: refused: it {conflict}");
         }
         let name = self.shared.name(theirs.node);
-        ensure!(theirs.node == self.at.node, "{address}: refused: {name} answers there");
+        ensure!(theirs.node == self.at.node, "{address}: refused: this address belongs to another node, {name}");
         let stream = session.sender.stream().try_clone()?;
         let link = self.shared.next_link();
         let (queue, waiting) = queue();

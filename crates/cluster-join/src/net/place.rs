@@ -91,10 +91,13 @@ impl Places {
         for node in others().cloned() {
             let (sender, conf) = (sender.clone(), conf.clone());
             let look = move || drop(sender.send((node.id, look_up(&conf, me, &node))));
-            thread::Builder::new().name("name".into()).spawn(look).context("no thread to look up a name")?;
+            thread::Builder::new()
+                .name("name".into())
+                .spawn(look)
+                .context("cannot start a thread to look up a node's name")?;
         }
         drop(sender);
-        let node = conf.node(me).context("this node is not in it")?;
+        let node = conf.node(me).context("this node is not in cluster.conf")?;
         let (own, is_altnet) = (node.resolve(conf.port)?, node.altnet);
         let until = Instant::now() + PATIENCE;
         let next = || found.recv_timeout(until.saturating_duration_since(Instant::now())).ok();

@@ -83,7 +83,7 @@ impl Waiting {
                 (Err(Disconnected), _) => return Ok(()),
             };
             if has_ended(sender.stream())? {
-                return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "it has closed the session"));
+                return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the node has closed the session"));
             }
             sender.send(&frame)?;
         }

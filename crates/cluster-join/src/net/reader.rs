@@ -30,8 +30,10 @@ pub fn read_all(mut receiver: Receiver, at: At, link: u64, hello: Hello, from: I
                     return;
                 }
             }
-            Ok(None) => break "it has closed the session".to_owned(),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => break "no message for too long".to_owned(),
+            Ok(None) => break "the node has closed the session".to_owned(),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                break "timed out waiting for a message from the node".to_owned();
+            }
             Err(error) => {
                 if Refusal::of(&error).is_some() {
                     shared.counters.add(Cause::Record);

@@ -79,7 +79,7 @@ impl Sessions {
         ensure!(began == self.ended, "this node's state or key has just changed: connecting again");
         let later = self.with(at.node).find(|(_, other)| other.incarnation > new.incarnation);
         if let Some((_, later)) = later {
-            anyhow::bail!("refused: a later run of this node ({}) is connected", later.incarnation);
+            anyhow::bail!("refused: a newer incarnation of that node ({}) is already connected", later.incarnation);
         }
         self.open.retain(|other, session| {
             let over = *other == at || other.node == at.node && session.incarnation < new.incarnation;
@@ -272,6 +272,6 @@ mod tests {
         sessions.opened(THEIRS, session(2, 2, b"new").0, &keys(), 0).unwrap();
         assert!(!sessions.fresh(OURS, 1, 9, 1) && sessions.fresh(THEIRS, 2, 9, 1));
         let refused = sessions.opened(OURS, session(3, 1, b"new").0, &keys(), 0).unwrap_err();
-        assert!(refused.to_string().contains("a later run"));
+        assert!(refused.to_string().contains("a newer incarnation"));
     }
 }

@@ -39,7 +39,7 @@ fn read_newer(client: &mut Client, file: &Path, agents: bool) -> anyhow::Result<
     let status = client.status()?;
     if version <= status.config_version {
         bail!(No(format!(
-            "{}: config_version {version}, and the cluster has {}: make it {}",
+            "{}: config_version is {version}, but the cluster has {}: set it to {}",
             file.display(),
             status.config_version,
             status.config_version + 1
@@ -52,9 +52,11 @@ pub fn rollback(client: &mut Client, version: u32, json: bool) -> anyhow::Result
     let (_, text) = with_text(client.conf(Some(version))?)?;
     let now = client.status()?.config_version;
     if version == now {
-        bail!(No(format!("version {version} is the configuration")));
+        bail!(No(format!("version {version} is the configuration already")));
     }
-    let Some(next) = now.checked_add(1) else { bail!("version {now} is the last number there is") };
+    let Some(next) = now.checked_add(1) else {
+        bail!("config_version {now} is the highest possible, and cannot be raised")
+    };
     let text = cluster_conf::edit::with_version(&text, next)?;
     validate(Path::new(&format!("version {version}")), &text, false)?;
     commit(client, &text, json)

@@ -135,6 +135,8 @@ fn read(path: &Path) -> anyhow::Result<String> {
 }
 
 fn with_text(entry: ConfEntry) -> anyhow::Result<(ConfEntry, String)> {
-    let text = entry.text.clone().with_context(|| format!("version {}: cluster-join sent no text", entry.version))?;
+    let text = entry.text.clone().with_context(|| {
+        format!("version {}: cluster-join has not sent this version of cluster.conf", entry.version)
+    })?;
     Ok((entry, text))
 }

@@ -35,10 +35,10 @@ impl Calls {
         }
         let waiting = self.waiting.values().filter(|call| call.connection == connection).count();
         if waiting + self.watches.of(connection) >= MAX_PER_CONNECTION {
-            return busy(format!("{MAX_PER_CONNECTION} calls of this connection wait already"));
+            return busy(format!("too many requests: {MAX_PER_CONNECTION} are already waiting on this connection"));
         }
         if self.unapplied.len() >= MAX_UNAPPLIED || self.unapplied_bytes >= MAX_UNAPPLIED_BYTES {
-            return busy(format!("{} calls of this host wait already", self.unapplied.len()));
+            return busy(format!("too many requests: {} are already waiting on this host", self.unapplied.len()));
         }
         Ok(())
     }
@@ -52,6 +52,9 @@ impl Calls {
         if waiting.len() < MAX_WAITING || waiting.contains(&connection) {
             return Ok(());
         }
-        Err((ErrorKind::Busy, format!("{name}: {MAX_WAITING} programs of this host wait already")))
+        Err((
+            ErrorKind::Busy,
+            format!("{name}: too many requests: {MAX_WAITING} programs of this host are already waiting"),
+        ))
     }
 }

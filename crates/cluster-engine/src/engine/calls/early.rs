@@ -57,7 +57,10 @@ impl Calls {
         let name = subject(&call.request).unwrap_or_default();
         self.has_room(view, caller.connection, name)?;
         if self.early.0.len() >= MAX_EARLY {
-            return Err((ErrorKind::Busy, format!("{name}: {MAX_EARLY} calls of this host wait already")));
+            return Err((
+                ErrorKind::Busy,
+                format!("{name}: too many requests: {MAX_EARLY} are already waiting on this host"),
+            ));
         }
         let until = match &call.request {
             Request::Lock { wait_ms: Some(wait), .. } => Some(now.ms.saturating_add(*wait)),

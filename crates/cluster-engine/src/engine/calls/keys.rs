@@ -59,7 +59,7 @@ impl Wants {
         let keys = &state.keys;
         let Some(behind) = keys.events(*after) else {
             let message =
-                format!("{prefix}: the changes behind revision {after} are no longer kept: list the keys anew");
+                format!("{prefix}: the changes after revision {after} are no longer kept: list the keys again");
             return Some(Err((ErrorKind::Gone, message)));
         };
         let (mut revision, mut bytes, mut events) = (keys.revision(), 0, Vec::<KeyEvent>::new());
@@ -143,7 +143,8 @@ impl Calls {
         let name = watch.wants.name();
         self.has_room(view, watch.connection, name)?;
         if self.watches.list.len() >= MAX_WATCHES {
-            let message = format!("{name}: {MAX_WATCHES} calls of this host wait for a change already");
+            let message =
+                format!("{name}: too many requests: {MAX_WATCHES} are already waiting for a change on this host");
             return Err((ErrorKind::Busy, message));
         }
         self.watches.list.push(watch);
@@ -180,7 +181,7 @@ impl View {
         // In the answer, each entry takes about 80 bytes more than its key and value.
         let long: usize = keys.list(prefix).map(|(key, of)| key.len() + of.value.len() + 80).sum();
         if long > MAX_LINE {
-            let message = format!("{prefix}: more than fits into an answer: ask for a longer prefix");
+            let message = format!("{prefix}: too many keys for one answer: ask for a longer prefix");
             return Err((ErrorKind::Invalid, message));
         }
         let entries = keys.list(prefix).map(|(key, of)| self.key_entry(key, of)).collect();

@@ -61,10 +61,10 @@ pub(crate) fn invalid(request: &Request) -> Option<String> {
             Some(format!("`{key}' is not a key: 1 to {MAX_KEY} bytes, no blanks"))
         }
         Request::Keys { prefix, .. } | Request::Watch { prefix, .. } if is_no_key(prefix) => {
-            Some(format!("`{prefix}' begins no key: up to {MAX_KEY} bytes, no blanks"))
+            Some(format!("`{prefix}' is not a valid key prefix: up to {MAX_KEY} bytes, no blanks"))
         }
         Request::Put { key, value, .. } if value.len() > MAX_VALUE => {
-            Some(format!("{key}: a value of {} bytes: at most {MAX_VALUE}", value.len()))
+            Some(format!("{key}: the value has {} bytes, and the limit is {MAX_VALUE}", value.len()))
         }
         _ => invalid_lock(request),
     }

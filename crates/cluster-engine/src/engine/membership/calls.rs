@@ -51,7 +51,7 @@ impl View {
         let found = configured.history().find(|conf| conf.version == version);
         let kept: Vec<String> = configured.history().map(|conf| conf.version.to_string()).collect();
         found.map(|conf| entry(conf, true)).ok_or_else(|| {
-            (ErrorKind::Unknown, format!("version {version} is not kept; there are {}", kept.join(", ")))
+            (ErrorKind::Unknown, format!("version {version} is not kept; the stored versions are {}", kept.join(", ")))
         })
     }
 
@@ -68,11 +68,14 @@ impl View {
         self.may_configure()?;
         let invalid = |what: String| (ErrorKind::Invalid, what);
         if text.len() as u64 > cluster_conf::MAX_FILE {
-            return Err(invalid(format!("more than {} bytes", cluster_conf::MAX_FILE)));
+            return Err(invalid(format!("the file has more than {} bytes", cluster_conf::MAX_FILE)));
         }
         let conf = Conf::parse("cluster.conf", text).map_err(|error| invalid(error.to_string()))?;
         if conf.name != self.conf.name {
-            return Err(invalid(format!("is of cluster `{}', this is `{}'", conf.name, self.conf.name)));
+            return Err(invalid(format!(
+                "the file is for cluster `{}', but this cluster is `{}'",
+                conf.name, self.conf.name
+            )));
         }
         if let Some(reason) = blocked {
             return Err((ErrorKind::Inquorate, format!("not quorate: {reason}")));
@@ -154,7 +157,7 @@ impl View {
         self.may_configure()?;
         if let Some(reason) = blocked {
             let message = format!(
-                "not quorate, so nobody can be told: {reason}; to stop all the same, end cluster-join: if this host \
+                "not quorate, so no node can be told: {reason}; to stop all the same, end cluster-join: if this host \
                  holds locks, it is then fenced or reset, with its domains"
             );
             return Err((ErrorKind::Inquorate, message));
@@ -185,7 +188,10 @@ impl View {
         let member = |id: &NodeId| self.is_member(*id);
         let names: Vec<String> = conf.voters().into_iter().map(|id| conf.name_of(id)).collect();
         (!conf.voters().iter().any(member)).then(|| {
-            format!("none of its voters is a member now: start cluster-join on one of {} first", names.join(", "))
+            format!(
+                "no voter of the new configuration is a member now: start cluster-join on one of {} first",
+                names.join(", ")
+            )
         })
     }
 }

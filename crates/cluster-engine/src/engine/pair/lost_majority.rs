@@ -57,7 +57,7 @@ impl Pair {
         if incarnation != known {
             return Some(Err((
                 ErrorKind::Changed,
-                format!("{name}'s last run that the log knows is {known}, not {incarnation}"),
+                format!("the last known incarnation of {name} is {known}, not {incarnation}"),
             )));
         }
         if let Some(refusal) = view.refuse_as_newest(now) {

@@ -179,16 +179,16 @@ impl Pair {
         let known = view.committed_run(peer);
         let may_be_behind = self.met != Some((peer, known)) || view.may_be_outvoted();
         let refusal = if view.present(now, peer) {
-            Some((ErrorKind::Busy, format!("{name} is heard: it is not off")))
+            Some((ErrorKind::Busy, format!("{name} is not off: this host still hears it")))
         } else if let Some(by) = view.heard_by(now, peer) {
-            Some((ErrorKind::Busy, format!("{name}: {by} hears it: it is not off")))
+            Some((ErrorKind::Busy, format!("{name} is not off: {by} still hears it")))
         } else if view.identity.catching_up || view.applied() == 0 || !view.state.members.contains_key(&view.me()) {
             Some((ErrorKind::Invalid, format!("this node's log is empty: only {name} has what the cluster decided")))
         } else if incarnation != known {
-            let message = format!("{name}'s last run that the log knows is {known}, not {incarnation}");
+            let message = format!("the last known incarnation of {name} is {known}, not {incarnation}");
             Some((ErrorKind::Changed, message))
         } else if operation != view.pair_operation() && !newest {
-            Some((ErrorKind::Unknown, format!("{name}: no operation {operation} is pending")))
+            Some((ErrorKind::Unknown, format!("{name}: no fencing operation {operation} is pending")))
         } else if may_be_behind && newest {
             view.refuse_as_newest(now)
         } else if may_be_behind {

@@ -77,7 +77,7 @@ fn the_key_space_has_an_end_in_number_and_in_bytes() {
     assert_eq!(full, MAX_TOTAL / (value.len() + 4));
     assert!(keys.fill().bytes <= MAX_TOTAL);
     let refused = keys.put("one more", value.clone(), None, None).unwrap_err();
-    assert!(refused.message.contains("at most 4194304"), "{}", refused.message);
+    assert!(refused.message.contains("the limit is 4194304"), "{}", refused.message);
     keys.delete("0000", None).unwrap();
     keys.put("one more", value, None, None).unwrap();
 }
