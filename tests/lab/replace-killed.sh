@@ -71,14 +71,14 @@ echo 'a dead host'
 on node1 'vg-tool lvremove vg/data'
 ends node2
 dies 3
-says 2 'in the place of NEW' 'replace --write node2 NEW:/dev/NEW'
+says 2 'NEW is a placeholder' 'replace --write node2 NEW:/dev/NEW'
 replaces 'replace --write node2 node5:/dev/sd4'
 equal 'the group, and the votes' "$(group node5) $(votes)" 'vg wz--nc 2 node1=1 node4=4 node5=6'
 
 echo 'a dead disk'
 wait_for 30 on node5 'test -s /var/lib/aoe-vblade/e0.6.pv'
 on node5 'systemctl stop aoe-vblade' && dies 4
-says 1 'is no old disk that can be read' 'replace --write node5:/dev/sd4 /dev/sd5'
+says 1 'is not a readable disk of the cluster' 'replace --write node5:/dev/sd4 /dev/sd5'
 replaces "$(advice 'cluster-setup replace')"
 equal 'the group, and the exports' "$(group node1) $(exported node5)" 'vg wz--nc 2 1 6 sd5'
 

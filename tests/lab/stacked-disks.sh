@@ -49,9 +49,9 @@ volume() {
         printf "%s\n" "name=\"web\"" "kernel=\"/etc/fstab\"" memory=64 "disk=[\"phy:/dev/vg0/web-disk,xvda2,w\",\"phy:/dev/vg0/web-swap,xvda1,w\"]" >/etc/xen/web.cfg
         lvcreate -q -T -L 4M vg0/pool -V 32M -n thin; lvcreate -q -K -ky -n skipped -L 32M vg0'
     refused /dev/vg0/thin 'name a plain logical volume'
-    refused /dev/vg0/skipped 'no boot would activate it'
+    refused /dev/vg0/skipped 'would not be activated at boot'
     on node1 'lvchange -q -kn vg0/skipped; lvchange -q --setautoactivation n vg0/skipped'
-    refused /dev/vg0/skipped 'no boot would activate it'
+    refused /dev/vg0/skipped 'would not be activated at boot'
     refused /dev/vg0/web-disk 'holds ext4.* wipefs -a /dev/mapper/vg0-web--disk '
     on node1 'lvremove -q -y vg0/pool vg0/skipped'
     example fivenines-guide.7 volume-disk s/100G/96M/ | tee "$tmp/said"

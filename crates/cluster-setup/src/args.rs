@@ -9,14 +9,18 @@ Run it as root on one of the hosts. Without --write it only prints what it would
 After an interruption, type the same command again.
 
 Examples:
-  cluster-setup create --write --network eth1 node1:/dev/sdb node2:/dev/sdb
-  cluster-setup create --write --network eth1 --vg vg0 node1:/dev/sdb
+  cluster-setup create --write --transport nvme --network eth1 node1:/dev/sdb node2:/dev/sdb --witness node3
   cluster-setup alerts --write admin@example.com
-  cluster-setup add --write node3:/dev/sdb
-  cluster-setup add --write --witness tiny
+  cluster-setup add --write node4:/dev/sdb
   cluster-setup replace --write node2 /dev/sdc
-  cluster-setup transport --write nvme
-  cluster-setup fence --write node2 ipmilan ip=192.0.2.102 lanplus=1 username=admin --password-file secret";
+  cluster-setup fence --write node2 ipmilan ip=192.0.2.102 lanplus=1 username=admin --password-file secret
+
+Begin with one host and its volume group vg0, and add the others later:
+  cluster-setup create --write --transport nvme --network eth1 --vg vg0 node1:/dev/sdb
+  cluster-setup add --write node2:/dev/sdb --witness node3
+
+Move a cluster from AoE to NVMe/TCP:
+  cluster-setup transport --write nvme";
 
 const REPLACEMENTS: &str = "\
 Examples:
@@ -30,7 +34,7 @@ Examples:
 #[derive(Debug, Parser)]
 #[command(name = "cluster-setup", version, after_help = EXAMPLES)]
 pub struct Args {
-    /// Do it
+    /// Make the changes; without it, only print the steps
     #[arg(long, global = true)]
     pub write: bool,
     /// Print one JSON object a line
@@ -48,7 +52,7 @@ pub enum Command {
         /// The cluster's name, at most 15 characters
         #[arg(long, default_value = "xen", value_parser = name)]
         name: String,
-        /// What carries the disks between the hosts [default: aoe]
+        /// The protocol with which the hosts share their disks [default: aoe]
         #[arg(long)]
         transport: Option<Transport>,
         #[command(flatten)]
@@ -90,13 +94,13 @@ impl std::fmt::Display for Transport {
 
 #[derive(Debug, clap::Args)]
 pub struct Hosts {
-    /// A host as ssh finds it, and its blank disks
+    /// A host's ssh name or address, and its blank disks
     #[arg(value_name = "HOST:DISK[,DISK...]", value_parser = host, required_unless_present = "witness")]
     pub hosts: Vec<Named>,
     /// A machine that only votes; it needs neither Xen nor a disk
     #[arg(long, value_name = "HOST", value_parser = name)]
     pub witness: Option<String>,
-    /// The card of the private storage network; it gets an address if it has none
+    /// The NIC of the private storage network; it gets an address if it has none
     #[arg(long, value_name = "INTERFACE", value_parser = name)]
     pub network: Option<String>,
     /// The volume group [default: the only clustered one, or a new one called vg]; `create' takes over
@@ -113,10 +117,10 @@ pub struct Replacement {
     /// The old node, and perhaps one of its disks: by its path, or by the id that cluster-stat names
     #[arg(value_name = "NODE[:DISK]", value_parser = old)]
     pub old: Named,
-    /// The new machine as ssh finds it, and its disks; or only new disks of the same host
+    /// The new machine's ssh name or address, and its disks; or only new disks of the same host
     #[arg(value_name = "HOST[:DISK,...] | DISK,...", value_parser = new)]
     pub new: Named,
-    /// The new machine's card of the storage network, if its name differs from this host's
+    /// The new machine's NIC on the storage network, if its name differs from this host's
     #[arg(long, value_name = "INTERFACE", value_parser = name)]
     pub network: Option<String>,
     /// Only the disks of this volume group
@@ -150,7 +154,9 @@ pub struct Named {
 pub fn name(text: &str) -> Result<String, &'static str> {
     let is_plain = text.starts_with(|first: char| first.is_ascii_alphanumeric())
         && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
-    is_plain.then(|| text.to_owned()).ok_or("a name begins with a letter or digit, and has only those and . _ -")
+    is_plain
+        .then(|| text.to_owned())
+        .ok_or("a name must begin with a letter or digit, and may contain only letters, digits and . _ -")
 }
 
 fn host(text: &str) -> Result<Named, &'static str> {
@@ -170,7 +176,7 @@ fn old(text: &str) -> Result<Named, &'static str> {
 fn new(text: &str) -> Result<Named, &'static str> {
     match text {
         _ if text.split([':', '/']).any(|word| word == "NEW") => {
-            Err("put the new machine or disk in the place of NEW: see lsblk there")
+            Err("NEW is a placeholder: name the new machine or disk; lsblk lists a host's disks")
         }
         _ if text.starts_with('/') => Ok(Named { target: String::new(), ..host(&format!("same:{text}"))? }),
         _ if text.contains(':') => host(text),
@@ -180,8 +186,8 @@ fn new(text: &str) -> Result<Named, &'static str> {
 
 fn option(text: &str) -> Result<(String, String), &'static str> {
     match text.split_once('=') {
-        None => Err("an option has a name and a value, such as lanplus=1"),
-        Some(("name" | "agent", _)) => Err("cluster-setup sets that itself"),
+        None => Err("write an option as NAME=VALUE, such as lanplus=1"),
+        Some(("name" | "agent", _)) => Err("cluster-setup sets the options `name' and `agent' itself"),
         Some((key, value)) => Ok((name(key)?, value.to_owned())),
     }
 }

@@ -130,7 +130,7 @@ fn failover(conf: &Conf) -> String {
 
 /// Plans the command `fence`. The device is tested first, also in a dry run, because the test switches nothing.
 pub fn plan_device(survey: &Survey, args: &args::Device) -> Result<Plan> {
-    let mut conf = survey.conf.clone().context("there is no cluster")?;
+    let mut conf = survey.conf.clone().context("this host is in no cluster")?;
     let node =
         conf.find(&args.node).ok().with_context(|| format!("{}: no such node: see cluster-stat nodes", args.node))?;
     require!(!node.witness, "{}: is a witness, which is never fenced", node.name);
@@ -183,7 +183,7 @@ fn device_of(args: &args::Device, node: &str) -> Result<Device> {
 
 fn read_password(path: &Path) -> Result<String> {
     let line = BufReader::new(File::open(path)?.take(MAX_PASSWORD + 1)).lines().next().transpose()?.unwrap_or_default();
-    ensure!((1..=MAX_PASSWORD).contains(&(line.len() as u64)), "a password has 1 to {MAX_PASSWORD} bytes");
+    ensure!((1..=MAX_PASSWORD).contains(&(line.len() as u64)), "the password must have 1 to {MAX_PASSWORD} bytes");
     Ok(line)
 }
 

@@ -185,7 +185,7 @@ END
     case $address:$attr:$automatic in
         e*) ;;
         :[-rR]????????-:enabled) needs lvm lvm2 ;;
-        :[-rR]*) refuse "$1: no boot would activate it: lvchange -kn $1; lvchange --setautoactivation y $1" ;;
+        :[-rR]*) refuse "$1: would not be activated at boot. Type: lvchange -kn $1; lvchange --setautoactivation y $1" ;;
         *) refuse "$1: is thin, cached, a snapshot or an origin: name a plain logical volume" ;;
     esac
 }
@@ -262,8 +262,8 @@ may_configure() {
 ask_device() {
     needs "$1" fence-agents
     said=$(printf %s "$2" | timeout 60 "$1" 2>&1) || case $? in
-        2) refuse 'the device says that the power is off, so it belongs to another machine' ;;
-        124) refuse 'the device has not answered in a minute' ;;
+        2) refuse 'the fence device says that the power is off, so it belongs to another machine' ;;
+        124) refuse 'the fence device has not answered in a minute' ;;
         *) refuse "$1: $said" ;;
     esac
 }
@@ -305,7 +305,7 @@ update_conf() { printf %s "$1" | cluster-conf update - >&2 || [ "$(cluster-conf 
 record_test() { cluster-fence test -- "$1" >&2; }
 make_key() { [ -e "$1" ] || put 600 "$1" '' head -c 64 /dev/urandom; }
 put_key() {
-    [ ! -e "$1" ] || refuse "$1: has appeared meanwhile"
+    [ ! -e "$1" ] || refuse "$1: another program has just created this key file"
     put 600 "$1" "$2" base64 -d
 }
 
@@ -317,7 +317,7 @@ set_dom0_mem() {
     put_lines /etc/default/grub.d/fivenines.cfg "GRUB_CMDLINE_XEN=\"\$GRUB_CMDLINE_XEN $1\""
     quietly update-grub
     sync
-    grep -q dom0_mem= /boot/grub/grub.cfg || die "update-grub has left it out: give Xen the option $1 yourself"
+    grep -q dom0_mem= /boot/grub/grub.cfg || die "update-grub has not put dom0_mem into grub.cfg: give Xen the option $1 yourself"
 }
 
 # Most boards have a watchdog too, and /dev/watchdog is the one whose driver was loaded first.
@@ -373,7 +373,7 @@ put_alerts() {
     jq -nc --arg cluster "$5" --arg node "$6" '{time: (now | floor), scope: "host", before: "ok", $cluster, $node, level: "ok",
         summary: "a test of the alerts from \($node)", findings: []} | .report = .summary | .padding = " " * 3600' |
         timeout 30 "/etc/cluster/notify.d/.$1" ||
-        { rm "/etc/cluster/notify.d/.$1" && refuse 'the test could not be sent'; }
+        { rm "/etc/cluster/notify.d/.$1" && refuse 'the test alert could not be sent'; }
     mv "/etc/cluster/notify.d/.$1" "/etc/cluster/notify.d/$1"
     sync /etc/cluster/notify.d
 }

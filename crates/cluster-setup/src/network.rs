@@ -175,7 +175,7 @@ fn beside(host: &Host, subnet: Address) -> Option<(&Card, Address)> {
 fn find_card<'a>(host: &'a Host, name: &str) -> Result<&'a Card> {
     let names: Vec<&str> = host.facts.cards.iter().map(|card| card.ifname.as_str()).collect();
     let card = host.facts.cards.iter().find(|card| card.ifname == name);
-    card.with_context(|| format!("has no card {name}, but {}: name one with --network", names.join(", ")))
+    card.with_context(|| format!("has no NIC {name}, only {}: name one with --network", names.join(", ")))
 }
 
 /// The links of a host that is in cluster.conf already. A named one gets an address of ours back on `card`.
@@ -196,7 +196,7 @@ fn configured(survey: &Survey, host: &Host, card: Option<&str>) -> Result<Option
 /// The links of a witness outside the storage network. It needs no AoE, so a route to `target` is enough.
 fn routed(host: &Host, target: Ipv4Addr, second: Option<Ipv4Addr>) -> Result<Links> {
     let source = host.shell.call(&["source_for", &target.to_string()])?;
-    let lacks = || No(format!("needs a card on the storage network, or a route to {target}: see cluster-setup(8)"));
+    let lacks = || No(format!("needs a NIC on the storage network, or a route to {target}: see cluster-setup(8)"));
     Ok(Links::find(host, |ip| ip.to_string() == source.trim(), second).ok_or_else(lacks)?)
 }
 
@@ -212,8 +212,8 @@ fn choose(host: &Host, card: &str, subnet: Address, second: Option<Ipv4Addr>) ->
     let is_ours = subnet.bits == OWN_SUBNET.bits && subnet.is_beside(OWN_SUBNET);
     require!(
         is_ours,
-        "needs a static address in the storage network, beside {subnet}. For rented servers, order a private VLAN, and \
-         name its card with --network"
+        "needs a static address in the storage network, the subnet of {subnet}. For rented servers, order a private \
+         VLAN, and name its NIC with --network"
     );
     let found = find_card(host, card)?;
     if let Some(master) = &found.master {
@@ -221,8 +221,8 @@ fn choose(host: &Host, card: &str, subnet: Address, second: Option<Ipv4Addr>) ->
         return Err(No(why).into());
     }
     let is_free = found.addr_info.iter().all(|info| info.scope == "link");
-    require!(is_free, "{card} is in use: name a free card, or give each host a static address in one subnet");
-    let address = own_address(host.id).with_context(|| format!("needs a static address beside {subnet}"))?;
+    require!(is_free, "{card} is in use: name a free NIC, or give each host a static address in one subnet");
+    let address = own_address(host.id).with_context(|| format!("needs a static address in the subnet of {subnet}"))?;
     Ok(Links { is_unset: true, ..Links::on(found, address, second) })
 }
 
@@ -268,8 +268,8 @@ mod tests {
             (["eth1=10.0.0.1/24", "eth1=10.0.0.1/24"], "n2: another host has 10.0.0.1"),
             (["eth1=10.0.0.1/24/dhcp", "eth1"], "n1: eth1 is in use"),
             (["eth1 b=10.1.1.1/8", "eth1"], "n1: 10.1.1.1/8 on b overlaps"),
-            (["eth1", "eno1 eno2"], "n2: has no card eth1, but eno1, eno2"),
-            (["eth1", "witness eno1=192.0.2.9/24"], "n2: has no card eth1, but eno1"),
+            (["eth1", "eno1 eno2"], "n2: has no NIC eth1, only eno1, eno2"),
+            (["eth1", "witness eno1=192.0.2.9/24"], "n2: has no NIC eth1, only eno1"),
             (["eth1 b=192.0.2.1/24", "witness eno1=192.0.2.9/24/dhcp"], "eno1 192.0.2.9/24 None"),
         ] {
             assert!(chosen(hosts).contains(wanted), "{hosts:?}: {}", chosen(hosts));

@@ -84,8 +84,9 @@ pub fn export(plan: &mut Plan, hosts: &[(&Host, &Links)], network: Option<&str>)
                     host.name, disk.outer_group
                 ));
             }
-            let nameless =
-                || No(format!("{}: {}: has no lasting name in /dev/disk: use a partition of it", host.name, disk.path));
+            let nameless = || {
+                No(format!("{}: {}: has no persistent name in /dev/disk: use a partition of it", host.name, disk.path))
+            };
             let name = stable_name(&disk.links).ok_or_else(nameless)?;
             // A retired host, or a stranger, may serve an address that no member has.
             let is_known = |Host { facts, .. }: &Host, address: &str| {
@@ -125,7 +126,11 @@ pub fn fill_group(plan: &mut Plan, survey: &Survey, exports: &Exports, wanted: O
     let clustered = survey.local().facts.groups.iter().filter(|group| group.is_clustered());
     let taken = survey.disks_of_own_group().find(|disk| disk.is_local).map(|disk| disk.group.as_str());
     let clustered: Vec<&str> = clustered.map(|group| group.vg_name.as_str()).chain(taken).collect();
-    require!(wanted.is_some() || clustered.len() < 2, "choose among {} with --vg", clustered.join(", "));
+    require!(
+        wanted.is_some() || clustered.len() < 2,
+        "the cluster has several volume groups: choose among {} with --vg",
+        clustered.join(", ")
+    );
     let name = wanted.or(clustered.first().copied()).unwrap_or("vg");
     for host in survey.xen_hosts() {
         let is_foreign = |is_clustered: bool| !is_clustered || survey.conf.is_none();

@@ -104,7 +104,8 @@ pub fn members() -> Result<Survey> {
 }
 
 pub fn ask<T: DeserializeOwned>(shell: &Shell, words: &[&str]) -> Result<T> {
-    serde_json::from_str(&shell.call(words)?).context("its answer is not understood: root's .bashrc must print nothing")
+    serde_json::from_str(&shell.call(words)?)
+        .context("cannot parse the host's answer: root's .bashrc must print nothing")
 }
 
 impl Survey {
@@ -167,7 +168,8 @@ impl Survey {
         require!(!self.local().is_witness, "this host is a witness: run this on a host with a disk");
         require!(
             witness.is_none() || self.xen_hosts().count() > 1 || !is_new_cluster && !self.local().is_alone,
-            "one host would stop with its witness: leave out --witness, and add it with the second host"
+            "a single host would stop whenever its witness is down: leave out --witness, \
+             and add it with the second host"
         );
         let kept = self.hosts.iter().flat_map(|host| &host.disks).filter(|disk| disk.is_kept()).count();
         if kept > self.disks_of_own_group().filter(|disk| disk.is_kept()).count() {
@@ -202,7 +204,7 @@ impl Survey {
                     true => error.context(format!("all nodes must be up: {}", node.name)),
                     false => anyhow!("all nodes must be up: {}: {error:#}. If it is dead for good: {way}", node.name),
                 })?;
-                require!(host.name == node.name, "{}: {} answers there", node.name, host.name);
+                require!(host.name == node.name, "{}: ssh to this name reaches another host, {}", node.name, host.name);
             }
         }
         Ok(())
@@ -229,7 +231,7 @@ impl Survey {
         let host = if is_local { &mut self.hosts[0] } else { self.visit(Shell::Ssh(target.clone()))? };
         require!(!host.is_named, "is named twice: put commas between its disks");
         let role = if host.is_witness { "a witness" } else { "a host" };
-        require!(host.is_new || host.is_witness == disks.is_empty(), "is in the cluster as {role}");
+        require!(host.is_new || host.is_witness == disks.is_empty(), "is in the cluster as {role} already");
         (host.is_named, host.is_witness) = (true, disks.is_empty());
         check_fit(host, &key)?;
         for path in disks {
@@ -270,7 +272,7 @@ fn check_fit(Host { facts, is_new, is_witness, .. }: &Host, key: &str) -> Result
     let is_foreign = !facts.key.is_empty() && facts.key != key || *is_new && (facts.has_conf || facts.has_log);
     require!(
         !is_foreign,
-        "is or was in another cluster. If that is over, type there: systemctl stop fivenines.target; \
+        "is or was in another cluster. If that one is not needed, type there: systemctl stop fivenines.target; \
          rm -rf /etc/cluster/cluster.* /etc/cluster/exports /var/lib/cluster /var/lib/aoe-vblade"
     );
     require!(*is_witness || facts.has_keeper, "xen-keeper is not enabled: apt-get install ./fivenines-*.deb");

@@ -34,11 +34,14 @@ pub fn check(plan: &mut Plan, survey: &Survey) -> Result<()> {
     let group: Group = ask(&host.shell, &["group_facts", name]).with_context(|| host.name.clone())?;
     require!(
         !group.has_root,
-        "{name} has the root of {}, which would need a quorum to boot: name a new logical volume of it as the disk, \
-         without --vg; see \"Move in\" in fivenines-guide(7)",
+        "{name} holds the root file system of {}, which would need a quorum to boot: name a new logical volume \
+         of it as the disk, without --vg; see \"Move in\" in fivenines-guide(7)",
         host.name
     );
-    require!(group.disks.iter().all(|path| path.starts_with('/')), "{name} lacks a disk: see pvs");
+    require!(
+        group.disks.iter().all(|path| path.starts_with('/')),
+        "a disk of the volume group {name} is missing: see pvs"
+    );
     let is_named = |path: &String| host.disks.iter().any(|disk| disk.path == *path);
     require!(group.disks.iter().all(is_named), "name all disks of {name}: {}:{}", host.name, group.disks.join(","));
 

@@ -97,7 +97,8 @@ fn begin_nvme(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) -> Re
         host.shell.call(&["may_use_nvme"]).with_context(|| name.clone())?;
         require!(
             host.facts.exports().all(|(_, cards)| cards == card),
-            "{name}: NVMe/TCP would use only {card}, which has the node's address: export on that card alone, and bond several"
+            "{name}: NVMe/TCP would use only {card}, which has the node's address: export on that NIC alone; \
+             to use several NICs, bond them"
         );
         let others = hosts.iter().filter(|(other, _)| other.id != host.id);
         let ways = Vec::from_iter(others.map(|(_, theirs)| format!("{} {} - - nvme", address.ip, theirs.address.ip)));

@@ -98,7 +98,7 @@ impl Xml {
         // A cluster that was made by hand may have its port and its key here.
         let cman = [("cman", None)];
         self.ensure(&cman, &[])?;
-        let start = self.look(&cman, |cman| cman.range().start)?.context("<cman> has no place")?;
+        let start = self.look(&cman, |cman| cman.range().start)?.context("cannot find <cman> in cluster.conf")?;
         self.0.insert_str(start + "<cman".len(), " two_node=\"1\" expected_votes=\"1\"");
         Ok(())
     }
@@ -128,7 +128,7 @@ impl Xml {
     }
 
     fn look<T>(&self, path: Path<'_>, read: impl FnOnce(Node<'_, '_>) -> T) -> Result<Option<T>> {
-        let document = Document::parse(&self.0).context("the new cluster.conf")?;
+        let document = Document::parse(&self.0).context("cannot parse the new cluster.conf")?;
         let found = path.iter().try_fold(document.root_element(), |parent, (tag, name)| {
             parent
                 .children()
@@ -144,7 +144,7 @@ impl Xml {
 
     /// Adds the element with its parents, or replaces it.
     fn set(&mut self, path: Path<'_>, attributes: &[(&str, &str)]) -> Result<()> {
-        let ((tag, name), parent) = path.split_last().context("the root cannot be replaced")?;
+        let ((tag, name), parent) = path.split_last().context("cannot replace the root element of cluster.conf")?;
         let attributes = name.map(|name| ("name", name)).into_iter().chain(attributes.iter().copied());
         let attributes: String = attributes.map(|(name, value)| format!(" {name}=\"{}\"", escaped(value))).collect();
         let element = format!("<{tag}{attributes}/>");
@@ -154,7 +154,7 @@ impl Xml {
         }
         self.ensure(parent, &[])?;
         let found = self.look(parent, |parent| (parent.range().end, parent.tag_name().name().to_owned()))?;
-        let (end, parent_tag) = found.with_context(|| format!("<{tag}> has no place"))?;
+        let (end, parent_tag) = found.with_context(|| format!("cannot find where <{tag}> belongs in cluster.conf"))?;
         let (close, open) = match self.0[..end].strip_suffix("/>") {
             Some(before) => (before.len(), ">"),
             None => (self.0[..end].rfind('<').unwrap_or(end), ""),

@@ -182,7 +182,8 @@ fn id_of(host: &Host, disk: &str) -> Result<String> {
     let (name, new) = (&host.name, Vec::from_iter(host.disks.iter().map(|disk| disk.path.as_str())).join(","));
     require!(
         id.len() >= SHORT_ID && host.disks.iter().all(|disk| !disk.id.starts_with(&id)),
-        "{name}: {disk}: is no old disk that can be read. This replaces the dead ones: cluster-setup replace --write {name} {new}"
+        "{name}: {disk}: is not a readable disk of the cluster. To replace the host's dead disks: \
+         cluster-setup replace --write {name} {new}"
     );
     Ok(id)
 }

@@ -21,7 +21,8 @@ pub fn check(survey: &Survey, old: &str, parting: &[&Pv], all: &[Pv], records: &
         let own: Vec<Pv> = ask(&host.shell, &["pv_facts"])?;
         require!(
             own.iter().all(|pv| pv.is_missing() || missing.iter().all(|it| it.id != pv.id)),
-            "a disk works in {old}, but this host does not see it: mend its export or the storage network, see cluster-stat"
+            "a disk works in {old}, but this host does not see it: repair its export or the storage network, \
+             see cluster-stat"
         );
     }
     let still_serves = is_away && !readable.is_empty();

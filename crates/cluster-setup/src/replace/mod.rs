@@ -99,7 +99,7 @@ fn look(survey: &mut Survey, args: &Replacement, records: &Records) -> Result<St
             let has_left_disks = survey.pvs.iter().any(|pv| records.host_of(&pv.id) == Some(name.as_str()));
             require!(
                 !new.is_new && (has_begun || has_left_disks && !new.disks.iter().any(Disk::is_kept)),
-                "{name}: no such node: see cluster-stat nodes. To replace none: cluster-setup add --write {}{}",
+                "{name}: no such node: see cluster-stat nodes. To add a node instead: cluster-setup add --write {}{}",
                 if new.is_witness { "--witness " } else { "" },
                 new.as_named()
             );

@@ -42,18 +42,19 @@ pub fn choose_way(survey: &mut Survey, old: &ClusterNode, args: &Replacement, re
             new.name != *name,
             "{name} still runs, so the new machine needs another name: hostnamectl hostname NAME"
         );
-        require!(survey.local().name != *name, "this host goes last: type this command on another one");
+        require!(survey.local().name != *name, "a host cannot replace itself: type this command on another host");
         if let Some(other) = survey.skipped.first() {
             let why = format!(
-                "{name} still runs, and goes only while all nodes are up: wait for {other}, or replace it first"
+                "{name} still runs, and can be removed only while all nodes are up: wait for {other}, \
+                 or replace it first"
             );
             return Err(No(why).into());
         }
     } else if records.has_locks(name) {
         // There is nothing to acknowledge while the cluster still waits for the node.
         let way = match records.is_being_fenced(name) {
-            true => format!("type if you are sure that it is off: cluster-fence --ack {name}"),
-            false => format!("have that begin now: cluster-fence {name}"),
+            true => format!("if you are sure that it is off, type: cluster-fence --ack {name}"),
+            false => format!("fence it now: cluster-fence {name}"),
         };
         return Err(No(format!("{name} has locks, and is not fenced yet. Wait for that, or {way}")).into());
     }

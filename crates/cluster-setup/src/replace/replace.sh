@@ -75,8 +75,8 @@ await_unneeded() {
     needs_missing "$3"
     left=$(volumes_on "$1") readable=$(of_disks "$1" '.path | select(startswith("/"))' | head -n 1)
     left=$(echo "$left" | sort -u | xargs)
-    [ -z "$left" ] || [ -z "$readable" ] || refuse "the mirrors are whole, but these have none: $left. Move them: vg-tool pvmove $readable $2"
-    [ -z "$left" ] || refuse "these are still on the old disk: $left"
+    [ -z "$left" ] || [ -z "$readable" ] || refuse "all mirrors are rebuilt, but these volumes have no mirror: $left. Move them: vg-tool pvmove $readable $2"
+    [ -z "$left" ] || refuse "these volumes are still on the old disk: $left"
 }
 
 # remove_missing VG IDS SPENT-IDS: vg-tool takes all missing disks out at once, also the empty one of a host that reboots.
@@ -123,7 +123,7 @@ Move these guests, or stop them. The host stays in maintenance."
 # retire GROUPS: cluster-leave names what keeps the host, such as a volume that is mounted there.
 retire() {
     [ -z "$1" ] || vg-tool vgchange -an $1 >/dev/null 2>&1 || :
-    cluster-leave --remove --wait >&2 || refuse 'it stays a node'
+    cluster-leave --remove --wait >&2 || refuse 'cluster-leave has failed, so this host is still a node'
     systemctl disable --now fivenines.target
 }
 
