@@ -21,7 +21,7 @@ if is_raid; then
     shows_progress() { copies_of web | grep -q "$(half "$other").*% filled"; }
     wait_for 20 shows_progress
 else
-    await "$other" 20 "vg-tool lvs 2>&1 | grep -q '$(half "$other") is an old copy.*% filled'"
+    await "$other" 20 "vg-tool lvs 2>&1 | grep -q '$(half "$other") is a stale copy.*% filled'"
 fi
 fails 1 ask xen-domctl maintenance "$here" on
 runs_on

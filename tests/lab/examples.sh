@@ -136,6 +136,6 @@ stop node2 second
 on node1 'aoe-flush --dead e2.1'
 fails 1 on node1 'xen-domctl create web-00'
 fails 5 on node1 'vg-tool vgreduce --removemissing --force vg'
-! grep "misses disks" "$tmp/err" || fail "the vote has refused, not the guard of the last copy"
+! grep "cannot reach disks" "$tmp/err" || fail "the vote has refused, not the guard of the last copy"
 example fivenines-trouble.7 stale 's| web$| web-00|'
 equal 'the guest' "$(on node1 'cat /run/guests/web-00/note')" degraded

@@ -83,7 +83,7 @@ on node1 "vg-tool lvchange -aey $m1 && vg-tool lvcreate -s -L 4M -n then $m1 && 
 on node1 "vg-tool lvchange -aey --accept-stale restore $m1 && dd if=/run/half of=/dev/$m1 bs=1M oflag=direct"
 equal 'current copies' "$(copies node2 web)" "$m1 "
 on node1 "vg-tool lvchange -an $m1"
-refused 'the only current one' "lvremove $m1"
+refused 'the only one in sync' "lvremove $m1"
 on node1 'xen-domctl create web'
 is_whole web
 are_equal web

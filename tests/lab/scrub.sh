@@ -119,7 +119,7 @@ bad_source() {
     vg lvchange -y --rebuild /dev/vdc vg/db
     fails 5 vg lvchange -y --repair-from db_rimage_0 vg/db
     on node1 'kill -CONT $(cat /run/vg-keeper.pid)'
-    says 'is not current'
+    says 'is not in sync'
     has_legs db node1 node2
     has_pattern db '' node1 node2
 }

@@ -189,7 +189,7 @@ slow_resync() {
     began=$(date +%s)
     wait_for 30 has_written db $(($(acknowledged db) + 50))
     echo "    the guest has its speed again after $(($(date +%s) - began)) s"
-    on node1 'grep "puts the resync of vg/data_rimage_1 off" /run/vg-keeper.log'
+    on node1 'grep "postpones the resync of vg/data_rimage_1 for" /run/vg-keeper.log'
     rm "$(flaws node2)/slow"
     resyncs_take 200000
     has_legs data node1 node2

@@ -38,7 +38,7 @@ print(json.dumps(dict(id=1, op="put", key="xen/copies/web", value=json.dumps(dic
     "$(on 1 lvs --noheadings -o vg_uuid,lv_uuid v/two | tr -d ' -')" >"$tmp/put"
 ctl 1 "$(cat "$tmp/put")" >"$tmp/out"
 equal "default columns" "$(on 1 lvs v 2>"$tmp/err")" "$plain"
-equal "warning" "$(cat "$tmp/err")" '  WARNING: v/two is an old copy of domain web since 1970-01-01 00:01:00 UTC: 40% filled.'
+equal "warning" "$(cat "$tmp/err")" '  WARNING: v/two is a stale copy of domain web since 1970-01-01 00:01:00 UTC: 40% filled.'
 equal "copies" "$(on 1 lvs --noheadings --separator , -o name,copy_state,copy_since,copy_filled v 2>&1)" '  one,,,
   two,old,1970-01-01 00:01:00 UTC,40'
 ctl 1 '{"id":1,"op":"delete","key":"xen/copies/web"}' >"$tmp/out"

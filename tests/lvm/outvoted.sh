@@ -28,7 +28,7 @@ cut_at() {
     strace -qq -o "$tmp/trace" -P "$a" -P "$b" -e trace=pread64 vg-tool vgs v >/dev/null 2>&1
     fails 5 strace -qq -o "$tmp/trace" -P "$a" -P "$b" -e inject="pwrite64:error=EIO:when=$1+" \
         -e inject="pread64:error=EIO:when=$((2 * $(wc -l <"$tmp/trace") + 1))+" vg-tool lvcreate -an -l 1 -n cut v "$c"
-    says 'this host misses disks that work on'
+    says 'this host cannot reach disks that work on'
 }
 cut_at 1
 equal 'the volumes' "$(field lvs -o lv_name v)" raid
@@ -36,7 +36,7 @@ equal 'the volumes' "$(field lvs -o lv_name v)" raid
 cut_at 5
 says 'has changed on its disks nevertheless'
 sees 3 "$c"
-denied 'this host misses disks' vgchange --poll y v
+denied 'this host cannot reach disks' vgchange --poll y v
 for node in 2 1; do reaches $node "$a" "$b"; done
 can_start
 equal 'the volumes' "$(field lvs -o lv_name v)" raid
@@ -46,10 +46,10 @@ can_start
 echo 'the odd one out changes nothing, not even by force, and can still start'
 reaches 3 "$c"
 reaches 1 "$a" "$b"
-at 3 denied "misses disks that work on $net.1, $net.2" lvcreate -an -l 1 -n odd v
+at 3 denied "cannot reach disks that work on $net.1, $net.2" lvcreate -an -l 1 -n odd v
 says "change the group on $net.1"
-denied 'this host misses disks' vgck --updatemetadata --yes v
-denied 'this host misses disks' vgck --updatemetadata --accept-stale --yes v
+denied 'this host cannot reach disks' vgck --updatemetadata --yes v
+denied 'this host cannot reach disks' vgck --updatemetadata --accept-stale --yes v
 can_start
 
 echo 'the healthy hosts go on, and the odd one is not told to undo that'
@@ -63,7 +63,7 @@ echo 'a host that misses one disk does not take it from the others'
 for node in 1 2; do reaches $node "$a" "$b" "$c"; done
 can_start
 sees 3 "$a" "$c"
-denied 'this host misses disks' lvconvert -y --repair v/raid
+denied 'this host cannot reach disks' lvconvert -y --repair v/raid
 
 echo 'a dead host has no vote'
 reaches 3 "$c"

@@ -49,7 +49,7 @@ lock="$tmp/lock/R_$(ours lvs --noheadings -o vg_uuid,lv_uuid v/x | tr -d ' -')"
 for words in 'lvchange -aey' 'lvchange --gate' 'lvchange -an' 'lvextend -r -l +1'; do
     # shellcheck disable=SC2086 # words on purpose
     fails 5 flock "$lock" vg-tool $words --driverloaded n v/x
-    grep -q 'resizes the file system on v/x' "$tmp/err" || fail "$words: $(cat "$tmp/err")"
+    grep -q 'is resizing the file system on v/x' "$tmp/err" || fail "$words: $(cat "$tmp/err")"
 done
 # The file that a killed command leaves does not count.
 ours lvchange -aey v/x

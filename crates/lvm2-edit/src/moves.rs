@@ -186,7 +186,8 @@ fn destination(vg: &Vg, leaving: Leaving<'_>, places: Places<'_>, is_anywhere: b
 /// # Errors
 /// The group has no such reserve.
 pub fn advance_move(old: &Vg, reserve: &str, count: u32) -> Result<Vg, Refusal> {
-    let going = Move::of(old, find(old, reserve)?).ok_or_else(|| Refusal::unfit(old, reserve, "is not a move"))?;
+    let going =
+        Move::of(old, find(old, reserve)?).ok_or_else(|| Refusal::unfit(old, reserve, "is not a volume of pvmove"))?;
     let (mut vg, Range { start, end }) = (old.clone(), going.left);
     let count = count.min(end - start);
     let reserved = runs(old, going.reserve).unwrap_or_default();

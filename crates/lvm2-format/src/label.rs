@@ -65,7 +65,7 @@ pub enum LabelError {
     Checksum { stored: u32, computed: u32 },
     #[error("the label's {0} does not fit its sector")]
     Overrun(&'static str),
-    #[error("the label's physical volume id has characters no id has")]
+    #[error("the label's physical volume id has invalid characters")]
     BadId,
     #[error("the label names no data area")]
     NoDataArea,

@@ -56,13 +56,13 @@ pub enum MdaError {
     Short,
     #[error("the metadata area header's checksum is {computed:#010x}, stored is {stored:#010x}")]
     Checksum { stored: u32, computed: u32 },
-    #[error("the metadata area header has another magic")]
+    #[error("the metadata area header has the wrong magic number")]
     Magic,
-    #[error("metadata area version {0}, this is version 1")]
+    #[error("the metadata area has version {0}, and only version 1 is supported")]
     Version(u32),
     #[error("the metadata area header at {found} says it belongs at {stored}")]
     Place { found: u64, stored: u64 },
-    #[error("a metadata area of {0} bytes")]
+    #[error("invalid metadata area size of {0} bytes")]
     Size(u64),
     #[error("metadata text at {offset} of {size} bytes does not fit an area of {area}")]
     Text { offset: u64, size: u64, area: u64 },

@@ -13,9 +13,9 @@ const RESERVED_PARTS: [&str; 17] = [
 /// Why a text is not a valid name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadName {
-    #[error("a name is empty")]
+    #[error("the name is empty")]
     Empty,
-    #[error("a name longer than {MAX_NAME} characters")]
+    #[error("the name is longer than {MAX_NAME} characters")]
     TooLong,
     #[error("`{0}' begins with a hyphen")]
     Hyphen(String),

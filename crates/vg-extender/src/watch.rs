@@ -78,7 +78,7 @@ impl Watch {
                 State::Filling(look) => self.filling(&name, look),
                 State::Merging => self.merging(&name),
                 State::Lost => {
-                    self.report(&name, "is lost: it was full, or a disk has failed");
+                    self.report(&name, "is lost: it ran full, or a disk has failed");
                     SLOW
                 }
                 State::Changing => (changing_since.insert(since).elapsed() / 16).clamp(SOON, SLOW),
@@ -121,7 +121,7 @@ impl Watch {
                 self.report(name, "cannot be extended, and may run full: its group has no free space");
             }
             Some(Trouble::HeldTooLong) => {
-                self.report(name, "was not extended in time, and may run full: its writers go on");
+                self.report(name, "was not extended in time, and may run full: writes to it are no longer held back");
             }
             None => self.trouble = "",
         }

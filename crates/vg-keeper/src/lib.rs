@@ -19,7 +19,7 @@ use clap::Parser;
 use nines_cli::{Exit, No};
 pub use watch::kernel_log::Failure;
 
-/// Keep the copies of this host's domains, and record which ones are current.
+/// Watch the mirrors of this host's guests, and record which copies are in sync.
 ///
 /// Runs in the foreground; start it from inittab or systemd on every host that runs domains. From then on xen-domctl
 /// puts gates in front of volumes that a guest mirrors.

@@ -70,7 +70,7 @@ impl<'a> Lexer<'a> {
         match self.peek() {
             Some(b'"') => self.double_quoted(),
             Some(b'\'') => self.single_quoted().map(Cow::Borrowed),
-            Some(b'=' | b'{' | b'}') => Err(self.error(format!("`{}' where a name belongs", &self.rest()[..1]))),
+            Some(b'=' | b'{' | b'}') => Err(self.error(format!("`{}' where a name was expected", &self.rest()[..1]))),
             Some(_) => Ok(Cow::Borrowed(self.word(false))),
             None => Err(self.error("a name is missing")),
         }
@@ -84,7 +84,7 @@ impl<'a> Lexer<'a> {
             Some(b'\'') => self.single_quoted().map(|text| Value::Text(text.into())),
             Some(b'0'..=b'9' | b'+' | b'-' | b'.') => self.plain_number().map_or_else(|| self.number(), Ok),
             Some(byte @ (b'{' | b'}' | b'=')) => {
-                Err(self.error(format!("`{}' where a value belongs", char::from(byte))))
+                Err(self.error(format!("`{}' where a value was expected", char::from(byte))))
             }
             None | Some(b'[' | b']' | b',') => Err(self.error("a value is missing")),
             Some(_) => Ok(Value::Text(self.word(true).into())),
@@ -140,7 +140,7 @@ impl<'a> Lexer<'a> {
 
     fn single_quoted(&mut self) -> Result<&'a str, TextError> {
         let inner = &self.rest()[1..];
-        let length = inner.find('\'').ok_or_else(|| self.error("a string without its end"))?;
+        let length = inner.find('\'').ok_or_else(|| self.error("a string has no closing quote"))?;
         self.at += length + 2;
         Ok(&inner[..length])
     }
@@ -164,7 +164,7 @@ impl<'a> Lexer<'a> {
         let mut end = 0;
         loop {
             match bytes.get(end) {
-                None => return Err(self.error("a string without its end")),
+                None => return Err(self.error("a string has no closing quote")),
                 Some(b'"') => break,
                 Some(b'\\') => end += 2,
                 Some(_) => end += 1,

@@ -50,7 +50,7 @@ pub fn parse(text: &str) -> Result<Section<'_>, TextError> {
 /// Reads what follows a key.
 pub(crate) fn node<'a>(lexer: &mut Lexer<'a>, key: Cow<'a, str>, depth: usize) -> Result<Node<'a>, TextError> {
     if depth > MAX_DEPTH {
-        return Err(lexer.error(format!("sections more than {MAX_DEPTH} deep")));
+        return Err(lexer.error(format!("sections are nested more than {MAX_DEPTH} deep")));
     }
     if lexer.take(b'=') {
         let value = value(lexer)?;
@@ -67,7 +67,7 @@ pub(crate) fn section<'a>(lexer: &mut Lexer<'a>, name: &str, depth: usize) -> Re
     let mut nodes = Vec::new();
     while !lexer.take(b'}') {
         if lexer.peek().is_none() {
-            return Err(lexer.error(format!("section `{}' without its end", clip(name))));
+            return Err(lexer.error(format!("section `{}' has no closing brace", clip(name))));
         }
         let key = lexer.key()?;
         nodes.push(node(lexer, key, depth + 1)?);
@@ -84,7 +84,7 @@ fn list<'a>(lexer: &mut Lexer<'a>) -> Result<Value<'a>, TextError> {
     let mut list = Vec::with_capacity(if lexer.peek() == Some(b']') { 0 } else { 4 });
     while !lexer.take(b']') {
         match lexer.peek() {
-            None => return Err(lexer.error("a list without its end")),
+            None => return Err(lexer.error("a list has no closing bracket")),
             Some(b'[' | b',') => return Err(lexer.error("a list inside a list, or a comma too many")),
             Some(_) => list.push(lexer.scalar()?),
         }

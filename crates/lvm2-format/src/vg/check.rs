@@ -14,7 +14,7 @@ pub enum Invalid {
     Twice(String),
     #[error("two objects have the id {0}")]
     SameId(crate::Id),
-    #[error("extents of {0} sectors")]
+    #[error("invalid extent size of {0} sectors")]
     ExtentSize(u64),
     #[error("{0} is larger than any device")]
     Overflow(String),

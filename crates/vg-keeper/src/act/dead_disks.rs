@@ -116,9 +116,11 @@ impl Disks {
         match transport::fail(&dead) {
             Ok(()) => {
                 self.trouble = Trouble::default();
-                log(format_args!("{names}: given up, because its host is lost"));
+                log(format_args!("{names}: failed on purpose, because the host that exports it is lost"));
             }
-            Err(error) => self.trouble.report("", &format!("{names}: not given up yet: {error}")),
+            Err(error) => self
+                .trouble
+                .report("", &format!("{names}: its host is lost, but the disk cannot be failed yet: {error}")),
         }
     }
 

@@ -39,7 +39,7 @@ fn follow(socket: Option<&Path>, trouble: &mut Trouble) -> Result<(), ClientErro
             if holders.any(|holder| holder.node == node)
                 && let Err(why) = refresh(&[format!("/dev/{}", entry.value)], false).1
             {
-                failures.push(format!("{}: has grown, and does not get its new table: {why}", clean(&entry.value)));
+                failures.push(format!("{}: has grown, but its device cannot be resized: {why}", clean(&entry.value)));
                 continue;
             }
             client.replace(&entry.key, None, entry.revision)?;

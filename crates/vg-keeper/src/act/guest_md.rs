@@ -74,7 +74,7 @@ impl Pauses {
 fn xl(domain: &str, paused: bool) -> io::Result<()> {
     let run = |arguments: &[&str]| {
         let ended = output(&mut Xl::from_env().program.command(arguments), OUTPUT, LIMIT)?;
-        let ended = ended.ok_or_else(|| io::Error::other(format!("xl {}: takes too long", arguments.join(" "))));
+        let ended = ended.ok_or_else(|| io::Error::other(format!("xl {}: timed out", arguments.join(" "))));
         ended.map(|(status, output)| status.success().then(|| String::from_utf8_lossy(&output).into_owned()))
     };
     set(run, &RunDir::from_env().path_of(domain, Mark::Paused), domain, paused)

@@ -64,7 +64,7 @@ impl Cluster {
                 true
             }
             Err(error) => {
-                log(format_args!("{domain}: its record is not changed: {error}"));
+                log(format_args!("{domain}: cannot record the state of its copies in the cluster: {error}"));
                 view.doubt(domain, record);
                 false
             }

@@ -172,7 +172,8 @@ impl Watched {
         let tended = self.sectors.tend_idle(control, known, !devices.is_empty());
         let tended = tended.and_then(|()| self.search(now, keeper, gates));
         let tended = tended.and_then(|()| self.sectors.follow_kernel(control, known, gates));
-        self.trouble.report("bad sectors: ", &tended.err().map(|error| error.to_string()).unwrap_or_default());
+        self.trouble
+            .report("cannot handle bad sectors: ", &tended.err().map(|error| error.to_string()).unwrap_or_default());
 
         let stall = |kind, id: &str, detail: Option<&String>| {
             let volume = whole_name(&volume(control, &format!("LVM-{id}"))?).to_owned();
@@ -200,7 +201,7 @@ impl Watched {
         if keeper.view.quorate
             && let Err(error) = self.sectors.reread(control, &keeper.view.known, gates)
         {
-            log(format_args!("bad sectors: {error}"));
+            log(format_args!("cannot handle bad sectors: {error}"));
         }
     }
 

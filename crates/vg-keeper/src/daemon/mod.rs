@@ -75,13 +75,13 @@ pub fn run(socket: Option<&Path>, ready_fd: Option<u32>) -> anyhow::Result<()> {
     let report = Report::start(socket.clone()).context("cannot start the thread that reports wrong disks")?;
     thread::spawn(load_modules);
     let Some(control) = wait_until_there(open, pause)? else { return Ok(()) };
-    bad_sectors::finish_earlier(&control).context("gates that were suspended")?;
+    bad_sectors::finish_earlier(&control).context("cannot resume the devices left suspended earlier")?;
     let mut daemon = Daemon {
         control,
         cluster: Cluster::new(socket.clone()),
         started: Instant::now(),
         keeper: Rounds::default(),
-        pauses: Pauses::read().context("paused domains")?,
+        pauses: Pauses::read().context("cannot read the list of paused guests")?,
         watched: Watched::new(stalls),
         healing: None,
         labels: Labels::default(),
@@ -108,7 +108,9 @@ pub fn run(socket: Option<&Path>, ready_fd: Option<u32>) -> anyhow::Result<()> {
             match closed {
                 Ok(true) => rest.pause = Duration::ZERO,
                 Ok(false) => {}
-                Err(error) => log(format_args!("volumes on a disk that is down or exchanged: {error}")),
+                Err(error) => {
+                    log(format_args!("cannot handle the volumes on a disk that is down or exchanged: {error}"))
+                }
             }
         }
         throttle.adjust(&daemon.control, rest.pause == CALM);
@@ -260,7 +262,9 @@ impl Daemon {
         if let Some(thread) = self.healing.take_if(|thread| thread.is_finished()) {
             self.healed(thread);
         }
-        self.report.tell(restore(&self.control, &mut self.labels).context("tables of volumes")?);
+        self.report.tell(
+            restore(&self.control, &mut self.labels).context("cannot restore the volumes' device-mapper tables")?,
+        );
         if self.refreshes.collect() | self.has_lost_cache.swap(false, Relaxed) {
             self.keeper.forget_news();
         }
@@ -376,7 +380,10 @@ impl Daemon {
                 return Ok(written);
             }
             Step::Fail { id } => {
-                self.watched.sectors.fail(&self.control, &gates[id].gate).with_context(|| format!("gate of {id}"))?;
+                self.watched
+                    .sectors
+                    .fail(&self.control, &gates[id].gate)
+                    .with_context(|| format!("cannot fail the I/O of copy {id}"))?;
             }
             Step::Revive { ids } => {
                 let ids = &ids.iter().filter(|id| !self.watched.sectors.has_gate(id)).cloned().collect::<Vec<_>>();
@@ -392,7 +399,7 @@ impl Daemon {
                 let revived = revive(&self.control, &mut self.labels, &failed, patience);
                 // Read the clock after the attempt, so that the retry interval counts from the attempt's end.
                 self.keeper.revived(self.started.elapsed(), ids);
-                let mut revived = revived.context("disks behind gates")?;
+                let mut revived = revived.context("cannot retry the failed disks of mirrors")?;
                 failed.iter().filter(|gate| !revived.contains(gate)).for_each(|gate| self.keeper.missed(&gate.id));
                 // A host that has lost its disk's cache records that before it serves the disk again.
                 if !revived.is_empty() && Disk::all().iter().any(Disk::needs_flushes) {
@@ -406,16 +413,19 @@ impl Daemon {
                     }
                     // The rescue opens the gate when it has looked for a bad sector.
                     let known = (&self.keeper.view.known, gates);
-                    self.watched.sectors.rescue(&self.control, known, gate, None).context("disks behind gates")?;
+                    self.watched
+                        .sectors
+                        .rescue(&self.control, known, gate, None)
+                        .context("cannot check a failed copy for bad sectors")?;
                 }
             }
             Step::Pause { domain, why } => {
                 self.pauses.pause(domain)?;
-                log(format_args!("{domain}: stands still: {why}"));
+                log(format_args!("{domain}: paused: {why}"));
             }
             Step::Resume { domain } => {
                 self.pauses.resume(domain)?;
-                log(format_args!("{domain}: goes on"));
+                log(format_args!("{domain}: unpaused"));
             }
             Step::Heal { domain } => {
                 if !self.keeper.heals(self.started.elapsed(), domain) {

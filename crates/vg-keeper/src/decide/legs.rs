@@ -179,7 +179,7 @@ impl LegFacts<'_> {
         let mut next = self.mirror.clone();
         let leg = &mut next.legs[index];
         (leg.rests, leg.rest) = (true, Some(self.now..self.now.saturating_add(pause)));
-        let why = format!("puts the resync of {} off for {pause} s: {SLOW}", leg.copy.volume);
+        let why = format!("postpones the resync of {} for {pause} s: {SLOW}", leg.copy.volume);
         Some(Step::Record(next, why))
     }
 
@@ -298,12 +298,12 @@ impl LegFacts<'_> {
         let is_whole = |leg: &Leg| self.health(&leg.copy.id) == Some(Health::Whole) && self.works(leg);
         let mut legs = self.mirror.legs.iter().enumerate();
         let (index, leg) = legs.find(|(_, leg)| !leg.copy.is_in_sync() && is_whole(leg) && self.loss(leg).is_none())?;
-        Some(Step::Confirm(self.changed(index, State::InSync, ""), format!("{} is current", leg.copy.volume)))
+        Some(Step::Confirm(self.changed(index, State::InSync, ""), format!("{} is in sync", leg.copy.volume)))
     }
 
     /// Records the hosts of the legs, and the resync progress of the stale legs.
     fn follow(&self) -> Option<Step> {
-        let (mut next, mut why) = (self.mirror.clone(), "notes where its legs are".to_owned());
+        let (mut next, mut why) = (self.mirror.clone(), "recorded which hosts have its legs".to_owned());
         for (Leg { copy, rests, rest, .. }, leg) in next.legs.iter_mut().zip(&self.mirror.legs) {
             if let Some(seen) = self.gates.get(&copy.id) {
                 copy.size = seen.gate.size;

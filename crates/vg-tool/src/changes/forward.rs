@@ -52,7 +52,7 @@ pub fn unless_here(session: &Session, mut opened: Opened, lv: &Lv, devices: &[St
     if answer.status == OK {
         return Ok(None);
     }
-    Err(Stop { code: answer.status, message: format!("That was on {host}, which has {name} active.") })
+    Err(Stop { code: answer.status, message: format!("The command ran on {host}, which has {name} active.") })
 }
 
 /// Sends a command to another host's vg-keeper, and waits for the answer. The inner error says why there was no answer.
@@ -73,7 +73,7 @@ pub fn ask(key: &str, order: &Order) -> std::result::Result<std::result::Result<
             // If the key has changed meanwhile, vg-keeper has just taken or answered the order.
             match client.replace(key, None, entry.revision) {
                 Err(ClientError::Refused(_)) if now.answer.is_none() => continue,
-                _ if now.taken => return Ok(now.answer.ok_or("has not told how the command has ended")),
+                _ if now.taken => return Ok(now.answer.ok_or("has not reported the command's result")),
                 _ => return Ok(Err("does not run, or is of an earlier version")),
             }
         }

@@ -75,8 +75,10 @@ pub fn or_changeable<'a>(session: &Session, opened: &mut Opened, lvs: &[&'a Lv])
 pub fn check_no_gate(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
     let name = format!("{}/{}", vg.name, lv.name);
     if session.mapper().map_or(Ok(false), |mapper| gate::is_there(mapper, vg, lv)).at(&name)? {
-        return Err(Stop::failed(format_args!("Logical volume {name} is behind a gate, and cannot change there."))
-            .then(format_args!("Shut down its domain, or deactivate it first: lvchange -an {name}")));
+        return Err(Stop::failed(format_args!(
+            "Logical volume {name} is prepared for a guest (behind a gate), so this change is not possible."
+        ))
+        .then(format_args!("Shut down its domain, or deactivate it first: lvchange -an {name}")));
     }
     Ok(())
 }

@@ -36,8 +36,9 @@ impl<'a> Record<'a> {
             Stored::get(&mut client, &id).map(|stored| (client, stored))
         };
         let cluster = vg.is_clustered().then(read).transpose();
-        let cluster =
-            cluster.map_err(|why: String| Stop::failed(format_args!("{name}: the record of its legs: {why}")))?;
+        let cluster = cluster.map_err(|why: String| {
+            Stop::failed(format_args!("{name}: cannot access the cluster's record of its legs: {why}"))
+        })?;
         let mut mirror = cluster.as_ref().map(|(_, stored)| stored.mirror.clone()).unwrap_or_default();
         let leg = |parts: &lvm2_format::mirrored::Leg<'_>| {
             let image = vg.id_of(parts.image);
@@ -222,7 +223,7 @@ impl<'a> Record<'a> {
             Unusable::Unknown => {
                 let away = self.mirror.legs.iter().zip(usable).find(|(_, usable)| !**usable);
                 let away = away.map(|(leg, _)| format!(", and {} is not in reach", leg.copy.volume));
-                format!("nobody knows which of its legs are current{}", away.unwrap_or_default())
+                format!("nobody knows which of its legs are in sync{}", away.unwrap_or_default())
             }
             Unusable::OnlyOld(current) => {
                 let Copy { volume, home, .. } = &self.mirror.legs[current[0]].copy;
@@ -256,7 +257,8 @@ impl<'a> Record<'a> {
     /// The record was not written.
     pub fn put(&mut self) -> Result<()> {
         let Some((client, stored)) = &mut self.cluster else { return Ok(()) };
-        let failed = |why| Stop::failed(format_args!("{}: the record of its legs: {why}", self.name));
+        let failed =
+            |why| Stop::failed(format_args!("{}: cannot access the cluster's record of its legs: {why}", self.name));
         stored.put(client, Some(self.mirror.clone())).map_err(|error| failed(error.with_causes()))
     }
 
@@ -268,8 +270,8 @@ impl<'a> Record<'a> {
         if self.cluster.is_none() || self.mirror.is_whole() {
             return Ok(());
         }
-        Err(Stop::failed(format_args!("Cannot {change} while a leg of {} is not current.", self.name))
-            .then("vg-keeper fills it while the volume is active. See: vg-tool lvs -a -o +copy_state"))
+        Err(Stop::failed(format_args!("Cannot {change} while a leg of {} is not in sync.", self.name))
+            .then("vg-keeper resyncs the leg while the volume is active. See: vg-tool lvs -a -o +copy_state"))
     }
 }
 
@@ -344,7 +346,7 @@ pub fn replace(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, homes: &[(String, Stri
 /// No in-sync leg would be left, or the cluster has no majority.
 pub fn rebuild(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, images: &[String]) -> Result<()> {
     let mut record = Record::read(vg, lv, mirrored)?;
-    let last = |_| Stop::failed(format_args!("Cannot rebuild the only current leg of {}.", record.name));
+    let last = |_| Stop::failed(format_args!("Cannot rebuild the only in-sync leg of {}.", record.name));
     record.mirror = record.mirror.after_distrusting(images, now()).map_err(last)?;
     for leg in record.mirror.legs.iter_mut().filter(|leg| images.contains(&leg.copy.id)) {
         leg.copy.why = REBUILDING.into();
@@ -366,7 +368,7 @@ fn grow(old: &Vg, new: &Vg, lv: &Lv, mirrored: &Mirrored<'_>) -> Result<()> {
         }
     }
     if !record.mirror.has_current() {
-        return Err(Stop::failed(format_args!("Nobody knows which legs of {} are current.", record.name))
+        return Err(Stop::failed(format_args!("Nobody knows which legs of {} are in sync.", record.name))
             .then("vg-keeper finds out while the volume is active."));
     }
     record.put()

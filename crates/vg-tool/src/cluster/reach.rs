@@ -81,7 +81,11 @@ impl Reached {
             Ok(Vote { views: views.with(&status.node, read), node: status.node, name: self.name.clone(), revision })
         };
         read().map_err(|error: ClientError| {
-            Stop::failed(format_args!("VG {}: the hosts' reports of its disks: {}", self.name, error.with_causes()))
+            Stop::failed(format_args!(
+                "VG {}: cannot read the hosts' reports of its disks: {}",
+                self.name,
+                error.with_causes()
+            ))
         })
     }
 
@@ -129,8 +133,9 @@ impl Vote {
     #[must_use]
     pub fn refusal(&self) -> Stop {
         let (name, others) = (&self.name, self.against());
-        let stop = Stop::failed(format_args!("Cannot change VG {name}: this host misses disks that work on {others}."))
-            .then("Repair the storage network, or the exports of those disks. See: aoe-stat");
+        let stop =
+            Stop::failed(format_args!("Cannot change VG {name}: this host cannot reach disks that work on {others}."))
+                .then("Repair the storage network, or the exports of those disks. See: aoe-stat");
         match self.views.healthy().next() {
             Some(host) => stop.then(format_args!("Until then, change the group on {}.", clean(host))),
             None => stop.then(format_args!(

@@ -233,5 +233,5 @@ fn is_changed(error: &ClientError) -> bool {
 }
 
 fn failed(group: &str, error: &ClientError) -> Stop {
-    Stop::failed(format_args!("VG {group}: the record of its seqno: {}", error.with_causes()))
+    Stop::failed(format_args!("VG {group}: cannot access the cluster's record of its seqno: {}", error.with_causes()))
 }

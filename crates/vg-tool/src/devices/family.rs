@@ -257,7 +257,12 @@ impl<'a> Activation<'a> {
         let vg = &*self.group.vg;
         let (mut work, front) = (self.begin(vg, lv)?, self.front(vg, lv)?);
         work.pause(&front, false)?;
-        self.mapper.status(&front).at(&lv.name)?.filter(|it| it.suspended).ok_or("cannot suspend it").at(&lv.name)?;
+        self.mapper
+            .status(&front)
+            .at(&lv.name)?
+            .filter(|it| it.suspended)
+            .ok_or("cannot suspend the device")
+            .at(&lv.name)?;
         let result = job();
         work.release();
         result

@@ -42,7 +42,7 @@ impl Activation<'_> {
                 Ok(bytes) => *start = bytes,
                 Err(stop) => {
                     crate::args::say::error(format_args!(
-                        "WARNING: {}/{}: is left out: {}",
+                        "WARNING: {}/{}: this leg is left out: {}",
                         vg.name, part.name, stop.message
                     ));
                     *usable = false;

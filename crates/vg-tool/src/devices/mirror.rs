@@ -118,7 +118,10 @@ impl Activation<'_> {
             }
             self.load_legs(work, vg, layer, &mirrored)?;
         }
-        Err(Stop::failed(format_args!("{}/{}: the kernel does not note its new size.", vg.name, layer.lv.name)))
+        Err(Stop::failed(format_args!(
+            "{}/{}: the kernel has not recorded the mirror's new size.",
+            vg.name, layer.lv.name
+        )))
     }
 
     /// Loads a table with the usable legs. Returns whether a failed part was removed.
@@ -240,7 +243,7 @@ impl Activation<'_> {
         if plan.running != plan.loading
             && let Err(stop) = record.write(plan.running, &plan.legs)
         {
-            crate::args::say::error(format_args!("WARNING: {} An old leg will be copied whole.", stop.message));
+            crate::args::say::error(format_args!("WARNING: {} A stale leg will get a full resync.", stop.message));
         }
         let mut has_failed = false;
         for part in mirrored.parts().filter(|part| used.iter().all(|other| other.id != part.id)) {

@@ -58,7 +58,7 @@ impl Activation<'_> {
         if !self.maps(uuid, lv)? {
             return Err(Stop::failed(format_args!("{}/{}: its disk is away.", vg.name, lv.name)));
         }
-        self.mapper.suspend(uuid, false).at(format_args!("{}/{}: cannot suspend it", vg.name, lv.name))
+        self.mapper.suspend(uuid, false).at(format_args!("{}/{}: cannot suspend the device", vg.name, lv.name))
     }
 
     /// Resumes the family's devices that [`Activation::hold`] has suspended. If a disk is missing by now, the device

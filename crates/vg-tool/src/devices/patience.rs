@@ -153,7 +153,7 @@ impl Patience {
         loop {
             match result.recv_timeout(LOOK) {
                 Ok(result) => return result,
-                Err(RecvTimeoutError::Disconnected) => return Err(io::Error::other("a thread has failed")),
+                Err(RecvTimeoutError::Disconnected) => return Err(io::Error::other("a worker thread has crashed")),
                 // A call that is merely slow is not blamed for the time that others have waited.
                 Err(RecvTimeoutError::Timeout) => match meanwhile() {
                     Err(error) if began.elapsed() >= PATIENCE / 3 => {

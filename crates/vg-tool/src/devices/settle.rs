@@ -143,7 +143,7 @@ impl Work<'_> {
     }
 
     fn load(&mut self, name: &str, layer: &Layer<'_>, targets: &[Target], read_only: bool) -> Result<Info> {
-        let refused = format!("{name}: the kernel refuses its table");
+        let refused = format!("{name}: the kernel refuses its device-mapper table");
         self.mapper.load(&layer.uuid, targets, read_only).at(&refused)?;
         layer.pauses.iter().try_for_each(|uuid| self.pause(uuid, true))?;
         // One call suspends the device, swaps the tables and resumes, so a crash cannot leave it suspended.
@@ -161,7 +161,7 @@ impl Work<'_> {
             return Ok(());
         }
         self.intent.note(Fact::Paused, std::slice::from_ref(uuid))?;
-        self.mapper.suspend(uuid, freeze).at(format_args!("{}: cannot suspend it", info.name))
+        self.mapper.suspend(uuid, freeze).at(format_args!("{}: cannot suspend the device", info.name))
     }
 
     /// Resumes the devices that are still suspended, each with its previous table.

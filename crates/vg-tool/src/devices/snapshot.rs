@@ -94,7 +94,7 @@ impl Activation<'_> {
             {
                 let (name, why) = (format!("{}/{}", vg.name, store.name), stop.message);
                 crate::args::say::error(format_args!(
-                    "WARNING: Remove {name}. It is invalid, and its disk does not say so: {why}"
+                    "WARNING: Remove the snapshot {name}. It is invalid, but cannot be marked so on its disk: {why}"
                 ));
             }
         }

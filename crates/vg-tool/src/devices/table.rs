@@ -70,7 +70,7 @@ pub fn targets(
         let sink = needs_sink
             .then(&sink)
             .transpose()
-            .at(format_args!("{}/{}: cannot make its flush sink", vg.name, lv.name))?;
+            .at(format_args!("{}/{}: cannot make the helper device for its flushes", vg.name, lv.name))?;
         let sectors = u64::from(segment.start) * size..(u64::from(segment.start) + u64::from(segment.count)) * size;
         targets.extend(lines(sectors, &places, stripe_size.unwrap_or_default(), sink, cuts_zeros));
     }

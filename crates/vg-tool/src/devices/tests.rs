@@ -237,7 +237,7 @@ fn what_stands_on_other_devices_is_not_taken_away_alone() {
 fn a_device_whose_table_is_refused_does_not_stay() {
     let fake = Fake { refuse_load: true, ..Fake::default() };
     let stop = with(&fake, |activation, vg| activation.on(vg.lv("a").unwrap(), LvMode::Exclusive)).unwrap_err();
-    assert!(stop.message.starts_with("fx1/a: the kernel refuses its table"), "{}", stop.message);
+    assert!(stop.message.starts_with("fx1/a: the kernel refuses its device-mapper table"), "{}", stop.message);
     assert_eq!(fake.steps(), ["create fx1-a", "remove"]);
 }
 

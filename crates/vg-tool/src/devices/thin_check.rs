@@ -42,7 +42,7 @@ impl Activation<'_> {
         let cause = match nines_sys::child::output(&mut command, 0, PATIENCE) {
             Ok(Some((status, _))) if status.success() => return Ok(()),
             Ok(Some((status, _))) => status.to_string(),
-            Ok(None) => "it does not end".into(),
+            Ok(None) => "timed out".into(),
             Err(cause) if cause.kind() == ErrorKind::NotFound => {
                 error(format_args!("WARNING: Check is skipped, please install recommended missing binary {program}!"));
                 return Ok(());

@@ -140,7 +140,7 @@ impl Activation<'_> {
         let (own, mut doubtful) = (self.disks_of(vg, part), self.disks_of(vg, leg.image));
         doubtful.retain(|disk| own.iter().all(|own| own.label.id != disk.label.id));
         if let Err(stop) = &written {
-            error(format_args!("WARNING: {}/{}: is left out: {}", vg.name, part.name, stop.message));
+            error(format_args!("WARNING: {}/{}: this leg is left out: {}", vg.name, part.name, stop.message));
             doubtful.extend(own);
         }
         let is_unwritable = doubtful.into_iter().any(|disk| unwritable::is_it(vg, disk));

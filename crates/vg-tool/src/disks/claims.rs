@@ -19,7 +19,7 @@ pub fn give_up_lost(group: &mut Group, pvs: &[Found]) {
         let fate = match taken(pv, &group.vg) {
             Some(other) => format!("belongs to VG {} now", other.name),
             None if was_released(pv) && !is_rolled_back(pv, &group.vg) => {
-                format!("has left VG {}, whose metadata on the other disks is old", group.vg.name)
+                format!("has left VG {}, whose metadata on the other disks is outdated", group.vg.name)
             }
             None => continue,
         };

@@ -111,7 +111,9 @@ pub fn in_parallel<B>(
     };
     std::thread::scope(|scope| {
         let threads: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
-        threads.into_iter().try_for_each(|it| it.join().unwrap_or_else(|_| Err(Stop::failed("A thread has failed."))))
+        threads.into_iter().try_for_each(|it| {
+            it.join().unwrap_or_else(|_| Err(Stop::failed("A thread that copies the data has crashed.")))
+        })
     })
 }
 

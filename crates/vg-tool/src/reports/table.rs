@@ -44,5 +44,5 @@ fn warn_if_old(session: &Session, row: &Row<'_>) {
     let Some((domain, copy)) = row.copy().filter(|(_, copy)| !copy.is_in_sync()) else { return };
     let (volume, since) = (&copy.volume, utc(copy.since));
     let state = copy.progress().unwrap_or_else(|| copy.why.clone());
-    session.say.warning(format_args!("{volume} is an old copy of domain {domain} since {since}: {state}."));
+    session.say.warning(format_args!("{volume} is a stale copy of domain {domain} since {since}: {state}."));
 }

@@ -49,7 +49,7 @@ pub fn pass(control: &Control, gate: &Gate, idle: Option<&Gate>) -> io::Result<(
     let resumed = control.swap(By::Uuid(&behind), Event::OURS);
     drop(lock);
     resumed?;
-    begun?.join().unwrap_or_else(|_| Err(io::Error::other("a thread has failed")))
+    begun?.join().unwrap_or_else(|_| Err(io::Error::other("a thread that handles bad sectors has crashed")))
 }
 
 /// Starts a thread that suspends the gate until its requests have ended. Returns when the gate has stopped queueing.

@@ -43,7 +43,7 @@ pub fn go_on(
     control.load(legs, &[Target { start: 0, length, kind: "linear".into(), params }], false)?;
     let swap = move || {
         if let Err(error) = Control::open().and_then(|control| control.swap(By::Uuid(&uuid), Event::OURS)) {
-            log(format_args!("{uuid}: does not take its table with one leg: {error}"));
+            log(format_args!("{uuid}: cannot switch the mirror to one leg: {error}"));
         }
     };
     Ok(Some((leg.volume, thread::Builder::new().name("alone".into()).spawn(swap)?)))

@@ -44,8 +44,8 @@ pub fn hold(control: &Control, keeper: &mut Rounds, gates: &Gates, devices: &[De
     for id in keeper.hold(devices.iter().map(|device| (device.id.as_str(), &device.table)), gates) {
         let path = devices.iter().find(|device| device.table.parts.contains_key(&id)).map_or(&id, |it| &it.path);
         match gates[&id].gate.close(control) {
-            Ok(()) => log(format_args!("{path}: stands still until the loss of a leg is recorded")),
-            Err(error) => log(format_args!("gate of {id}: {error}")),
+            Ok(()) => log(format_args!("{path}: I/O waits until the loss of a leg is recorded")),
+            Err(error) => log(format_args!("cannot hold the I/O of leg {id}: {error}")),
         }
     }
 }
@@ -103,7 +103,10 @@ fn fail(control: &Control, sectors: &Sectors, (gates, device): (&Gates, &Device)
         return false;
     }
     let fail = |id: &&String| {
-        sectors.fail(control, &gates[*id].gate).inspect_err(|error| log(format_args!("gate of {id}: {error}"))).is_ok()
+        sectors
+            .fail(control, &gates[*id].gate)
+            .inspect_err(|error| log(format_args!("cannot fail the I/O of leg {id}: {error}")))
+            .is_ok()
     };
     ids.iter().filter(fail).count() > 0
 }
@@ -174,7 +177,7 @@ impl Mirrors {
                         }
                     }
                     Err(error) => {
-                        log(format_args!("{path}: its record is not changed: {error}"));
+                        log(format_args!("{path}: cannot record the state of its legs in the cluster: {error}"));
                         // The cluster may still have applied the write. So drop the cached legs: none is known to be
                         // stale until the record is read again.
                         stored.mirror.legs.clear();

@@ -177,7 +177,8 @@ fn a_guest_that_boots_without_a_silent_copy_stands_still_until_that_is_recorded(
     // The guest's boot scripts do not wait for m1 any longer, and start the array without it.
     world.gate("m0").superblock.as_mut().unwrap().roles = vec![0, 0xffff];
     let web = || "web".to_owned();
-    let pause = || Step::Pause { domain: web(), why: "it goes on without a copy, which cannot be recorded now" };
+    let pause =
+        || Step::Pause { domain: web(), why: "the guest has dropped a copy, which cannot be recorded without quorum" };
     assert_eq!(world.steps(), [pause(), revive(&["m1"])]);
     world.unsure = true;
     assert_eq!(world.steps(), [pause(), revive(&["m1"])], "a change of the record was not answered");
@@ -243,7 +244,7 @@ fn a_guest_does_not_go_on_with_an_old_copy_alone() {
     world.gate("m1").gate.failed = true;
     world.gate("m0").superblock.as_mut().unwrap().roles = vec![0, 0xffff];
     let steps = world.steps();
-    assert!(matches!(&steps[0], Step::Pause { why, .. } if why.contains("an old copy")), "{steps:?}");
+    assert!(matches!(&steps[0], Step::Pause { why, .. } if why.contains("a stale copy")), "{steps:?}");
     world.paused.insert("web".into(), true);
     assert_eq!(world.steps(), [revive(&["m1"])]);
 }

@@ -54,7 +54,7 @@ pub fn change(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, String)
                 return Some((record, format!("goes on without {volume}: {why}")));
             }
         } else if !vacated.contains(&copy.home) && !copy.state.is_slow() && resync::is_done(facts, domain, copy) {
-            return Some((record.with_whole(&copy.id, *now), format!("{volume} is a current copy again")));
+            return Some((record.with_whole(&copy.id, *now), format!("{volume} is in sync again")));
         }
     }
     let mut now = Record { generation: domain.generation, ..record.clone() };
@@ -72,13 +72,17 @@ pub fn change(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, String)
         }
     }
     // After a migration, writing the new generation also keeps the source host's vg-keeper from changing the record.
-    let why = if now.generation == record.generation { "notes where its copies are" } else { "is on this host now" };
+    let why = if now.generation == record.generation {
+        "recorded which hosts have its copies"
+    } else {
+        "is on this host now"
+    };
     if now != *record {
         return Some((now, why.to_owned()));
     }
     now.copies = record.copies.iter().map(|copy| resync::follow(facts, domain, copy)).collect();
     let changed = now.copies.iter().find(|copy| !record.copies.contains(copy))?;
-    let idle = if changed.attached.is_some() { "attached" } else { "not being filled" };
+    let idle = if changed.attached.is_some() { "attached" } else { "not being resynced" };
     let idle = if changed.state == State::Blank {
         "without a superblock"
     } else if changed.is_in_sync() {

@@ -18,11 +18,12 @@ pub fn pauses(facts: &CopyFacts<'_>) -> Vec<Step> {
         let arrays: BTreeSet<_> = domain.entry.record.copies.iter().map(|copy| &copy.array).collect();
         let dropped: Vec<_> = arrays.into_iter().map(|array| has_dropped_one(gates, domain, array)).collect();
         let why = if domain.entry.record.copies.iter().any(|copy| is_old_and_alone(gates, domain, copy)) {
-            "it goes on with an old copy of its data alone; destroy it, and start it when the newest copy is there"
+            "the guest runs on a stale copy of its data alone; destroy it, and start it when the newest copy is back"
         } else if domain.entry.record.copies.iter().any(|copy| has_parted(gates, domain, copy)) {
-            "each copy of its data has writes that another one lacks; destroy it, and see xen-domctl create"
+            "split brain: each copy of its data has writes that another one lacks; destroy the guest, \
+             and see xen-domctl create"
         } else if dropped.contains(&Some(true)) && !quorate {
-            "it goes on without a copy, which cannot be recorded now"
+            "the guest has dropped a copy, which cannot be recorded without quorum"
         } else {
             let may_resume = dropped.iter().all(|dropped| *dropped == Some(false)) && paused.contains_key(name);
             // A stale copy's superblock may be the reason for the pause, so do not resume while it is unreadable. A

@@ -83,7 +83,7 @@ fn a_leg_is_recorded_before_it_is_failed_and_counts_again_when_it_is_resynced() 
     case.set("b", Health::Resyncing(42));
     assert_eq!(case.steps(), ["b is 40% filled"]);
     case.set("b", Health::Whole);
-    assert_eq!(case.steps(), ["b is current"]);
+    assert_eq!(case.steps(), ["b is in sync"]);
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn a_leg_rests_during_a_maintenance() {
     case.remove("b");
     assert_eq!(case.steps(), [""; 0]);
     case.known.vacated.clear();
-    assert_eq!(case.steps(), ["notes where its legs are", "Heal"]);
+    assert_eq!(case.steps(), ["recorded which hosts have its legs", "Heal"]);
 }
 
 #[test]
@@ -208,7 +208,10 @@ fn a_slow_resync_is_put_off() {
         case.set("b", Health::Resyncing(5));
         case.steps();
         case.gates.get_mut("b").unwrap().slow = Some(120);
-        assert_eq!(case.steps(), ["puts the resync of b off for 120 s: its disk is slow", "let go b b-meta", "Reload"]);
+        assert_eq!(
+            case.steps(),
+            ["postpones the resync of b for 120 s: its disk is slow", "let go b b-meta", "Reload"]
+        );
         case.remove("b");
         assert!(!case.steps().contains(&"Heal".into()));
         assert_eq!((case.mirror.legs[1].copy.state, case.mirror.legs[1].rests), (state, true));
@@ -236,7 +239,7 @@ fn a_stopped_resync_begins_again_in_full_when_its_source_has_no_bad_sector() {
 fn a_table_that_has_resynced_is_replaced_once_its_leg_is_recorded() {
     let mut case = Case::new();
     (case.mirror.legs[1].copy.state, case.table.keeps_bits) = (State::Stale, true);
-    assert_eq!(case.steps(), ["b is current", "Heal"]);
+    assert_eq!(case.steps(), ["b is in sync", "Heal"]);
     case.gates.get_mut("b-meta").unwrap().gate.failed = true;
     assert_eq!(case.steps(), [""; 0], "vg-tool would wait at that gate");
 }

@@ -34,7 +34,7 @@ fn probe(device: &Path) {
     };
     if fails_slowly() {
         log(format_args!(
-            "{}: takes long to fail each read: commands count it as missing without a try",
+            "{}: each read fails slowly, so commands treat this disk as missing without reading it",
             device.display()
         ));
         while fails_slowly() {}

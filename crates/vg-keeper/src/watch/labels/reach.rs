@@ -189,8 +189,9 @@ fn list() -> Result<Devices, String> {
     let mut command = Command::new("vg-tool");
     command.args(["pvs", "--nolocking", "--segments", "--reportformat", "json", "-o", &FIELDS.join(",")]);
     let output = unblock_signals(command.stdin(Stdio::null())).output().map_err(|error| error.to_string())?;
-    let report: serde_json::Value = serde_json::from_slice(&output.stdout)
-        .map_err(|_| String::from_utf8_lossy(&output.stderr).lines().last().unwrap_or("no report").trim().to_owned())?;
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).map_err(|_| {
+        String::from_utf8_lossy(&output.stderr).lines().last().unwrap_or("printed no report").trim().to_owned()
+    })?;
     let mut disks = Devices::new();
     for row in report["report"][0]["pvseg"].as_array().into_iter().flatten() {
         let [group, id, name, volume] = FIELDS.map(|field| row[field].as_str().unwrap_or_default());

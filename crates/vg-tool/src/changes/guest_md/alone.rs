@@ -83,7 +83,7 @@ impl Alone {
             (true, _) => Ok(Some(Self(half))),
             // A snapshot of another copy was merged earlier, so this copy is already marked to be overwritten.
             (false, true) => Ok(None),
-            (false, false) => Err(half.refusal("and is old").then(format_args!(
+            (false, false) => Err(half.refusal("and is stale").then(format_args!(
                 "To give up the newer copies, run this first: vg-tool lvchange -aey --accept-stale REASON {}",
                 half.name
             ))),
@@ -141,7 +141,9 @@ impl Alone {
             half.change(cluster, |record| record.with_only(&half.copy.id, now(), why))?;
         }
         for other in half.others() {
-            session.say.result(format_args!("{} is old now, and gets a full resync from {}.", other.volume, half.name));
+            session
+                .say
+                .result(format_args!("{} is stale now, and gets a full resync from {}.", other.volume, half.name));
             // Also mark the stale copy as an md spare, whose data md never uses: an older version on another host would
             // not force a full resync. Skip a copy with snapshots, because a direct write would change them too.
             if let Some(lv) =
@@ -151,7 +153,7 @@ impl Alone {
                 let spare = Superblock::spare(&extents, md_format::Medium::size(&extents));
                 if let Err(cause) = spare.and_then(|spare| spare.map_or(Ok(()), |spare| extents.write(&spare))) {
                     session.say.warning(format_args!(
-                        "{} is recorded as old, but could not be made a spare: {cause}",
+                        "{} is recorded as stale, but could not be made a spare: {cause}",
                         other.volume
                     ));
                 }

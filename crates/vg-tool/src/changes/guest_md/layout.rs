@@ -65,8 +65,8 @@ fn check_removal(cluster: &mut Cluster, half: &Half, new: &Vg) -> Result<()> {
         return Ok(());
     }
     if let Some(Copy { volume, .. }) = half.others().find(|other| stays(new, other)) {
-        return Err(half.refusal("and the only current one").then(format_args!(
-            "To go on with the old data in {volume}: xen-domctl create --accept-stale REASON {domain}\n\
+        return Err(half.refusal("and the only one in sync").then(format_args!(
+            "To go on with the stale data in {volume}: xen-domctl create --accept-stale REASON {domain}\n\
              To give the mirror up: xen-domctl copies --forget {domain}"
         )));
     }
@@ -110,7 +110,7 @@ pub fn check_places(cluster: Option<&mut Cluster>, world: &World, now: &Vg, earl
             return Err(Stop::failed(format_args!(
                 "{name} is a part of a mirror, and has moved since the file was written."
             ))
-            .then("Its former extents have old data. Use a newer file."));
+            .then("Its former extents have stale data. Use a newer file."));
         }
     }
     Ok(())

@@ -75,7 +75,7 @@ fn volume_of<'a>(vg: &'a Vg, copy: &Copy) -> Option<&'a Lv> {
 }
 
 fn failed(error: &ClientError) -> Stop {
-    Stop::failed(format_args!("The records of the guests' mirrors: {}", error.with_causes()))
+    Stop::failed(format_args!("Cannot access the cluster's records of the guests' mirrors: {}", error.with_causes()))
 }
 
 /// A volume that is one copy in a guest's mirror, according to the cluster's record of the domain.

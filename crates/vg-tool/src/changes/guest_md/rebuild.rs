@@ -20,8 +20,9 @@ use crate::disks::missing;
 
 fn half(opened: &mut Opened, lv: &Lv) -> Result<Half> {
     let vg = opened.vg();
-    let none =
-        || Stop::failed(format_args!("{}/{} is not mirrored, and no half of a guest's mirror.", vg.name, lv.name));
+    let none = || {
+        Stop::failed(format_args!("{}/{} is not mirrored, and is not a half of a guest's mirror.", vg.name, lv.name))
+    };
     let cluster = opened.cluster.as_mut().ok_or_else(none)?;
     Half::of(cluster, &vg, lv)?.ok_or_else(none)
 }
@@ -33,7 +34,7 @@ impl Half {
         let check = |source| volume_of(vg, source).map_or(Ok(()), |lv| missing::check_volume(group, vg, lv));
         self.record.partners(&self.copy).map(check).reduce(Result::or).unwrap_or_else(|| {
             let advice = format!("See: xen-domctl copies {}", self.domain);
-            Err(self.refusal("which has no other current one").then(advice))
+            Err(self.refusal("which has no other copy in sync").then(advice))
         })
     }
 }
@@ -45,7 +46,7 @@ impl Half {
 pub fn check_none(opened: &mut Opened, lv: &Lv) -> Result<()> {
     let vg = opened.vg();
     let half = opened.cluster.as_mut().map(|cluster| Half::of(cluster, &vg, lv)).transpose()?.flatten();
-    half.map_or(Ok(()), |half| Err(half.refusal("and only its guest can give that more members")))
+    half.map_or(Ok(()), |half| Err(half.refusal("and only the guest can add members to that mirror")))
 }
 
 /// Records that the half needs a full resync.

@@ -29,7 +29,7 @@ pub const OPTIONS: &[Opt] = &[
         "activationmode",
         None,
         Some("MODE"),
-        "complete: no mirror without all its legs; degraded, partial: also those",
+        "complete: refuse mirrors that lack a leg; degraded, partial: activate them too",
     ),
     opt("partial", Some('P'), None, "the same as --activationmode partial"),
     opt("refresh", None, None, "make the devices of active volumes agree with the metadata"),

@@ -119,8 +119,8 @@ fn thin_repair(session: &Session, input: &File, output: &File) -> Result<u64> {
         &path(output),
     ]);
     let ended = nines_sys::child::output(&mut command, 0, PATIENCE)
-        .at(format_args!("{program} (of thin-provisioning-tools)"))?;
-    let (status, _) = ended.ok_or("it does not end").at(program)?;
+        .at(format_args!("Cannot run {program} (package thin-provisioning-tools)"))?;
+    let (status, _) = ended.ok_or("timed out").at(program)?;
     if !status.success() {
         return Err(status).at(program);
     }

@@ -119,7 +119,8 @@ pub fn call_off(session: &Session, mut opened: Opened, lv: &Lv) -> Result<Option
     let vg = opened.vg();
     let has_returned = |part: &&Lv| Lost::of(&vg, part).is_some_and(|lost| lost.has_returned);
     let found = vg.lvs.with_id(lv.id).zip(vg.lvs.with_id(parts.volumes[0].id).filter(has_returned));
-    let (lv, data) = found.ok_or_else(|| Stop::failed(format_args!("{} has just changed.", parts.copy.volume)))?;
+    let (lv, data) =
+        found.ok_or_else(|| Stop::failed(format_args!("Another command has just changed {}.", parts.copy.volume)))?;
     let home = home_of(&opened, &hosts(&opened), &vg, data);
     let change = |copy: &mut Copy| {
         if copy.id == parts.copy.id && copy.state.is_incomplete() {

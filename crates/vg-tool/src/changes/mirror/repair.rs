@@ -75,7 +75,7 @@ fn legs(
     let mut homes = Vec::new();
     for part in moved.iter().filter_map(|part| vg.lv(part)) {
         if session.need_mapper()?.status(&dm_uuid(&vg, part)).at(&name)?.is_some() {
-            return Err(Stop::failed(format_args!("{name} still uses {}, until vg-keeper lets it go.", part.name)));
+            return Err(Stop::failed(format_args!("{name} still uses {}, until vg-keeper drops that leg.", part.name)));
         }
         clear_on_disk(&opened.world, &vg, part)?;
         homes.push((vg.id_of(part), home_of(opened, places.hosts, &vg, part)));

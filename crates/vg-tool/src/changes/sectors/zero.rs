@@ -128,7 +128,9 @@ fn write_again(session: &Session, opened: &mut Opened, part: &Lv, page: u64) -> 
             return Ok(());
         }
         if !works_beside(&own, page) {
-            return Err(Stop::failed(format_args!("{name}: its disk reads nothing now, so no sector is given up.")));
+            return Err(Stop::failed(format_args!(
+                "{name}: its whole disk is unreadable now, so no sector is overwritten."
+            )));
         }
         let mut collected = others.page(&own, page);
         if !collected.lost.is_empty() {

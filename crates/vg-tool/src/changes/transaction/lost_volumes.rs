@@ -35,7 +35,9 @@ fn record(session: &Session, vg: &Vg, before: &BTreeSet<String>, now: &BTreeSet<
             let volumes = serde_json::from_str::<Enrolment>(&entry.value).unwrap_or_default().volumes;
             for volume in volumes.into_iter().filter(|volume| before.contains(volume) && !now.contains(volume)) {
                 let domain = clean(&entry.key[keys::DOMAIN.len()..]);
-                session.say.warning(format_args!("The enrolled domain {domain} names {volume}."));
+                session
+                    .say
+                    .warning(format_args!("The enrolled domain {domain} still has {volume} in its configuration."));
                 lacks.insert(0, volume);
             }
         }

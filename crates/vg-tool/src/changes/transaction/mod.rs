@@ -271,7 +271,7 @@ pub fn create_group(
     // The first scan did not see the new labels.
     let world = World::scan(&session.conf, &session.filter);
     if let Some((pv, _)) = vg.pvs.iter().zip(world.devices_of(&vg)).find(|(_, device)| device.is_none()) {
-        return Err(Stop::failed(format_args!("{}: its new label is not there", pv.device)));
+        return Err(Stop::failed(format_args!("{}: cannot find the label that was just written", pv.device)));
     }
     let lock = global.cluster.as_ref();
     precommit(Writer::open, session, &world, &mut vg, &[], lock)?.commit(session, lock)?.record(&vg)?;

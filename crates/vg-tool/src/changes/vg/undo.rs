@@ -135,7 +135,7 @@ fn mark_stale(
         let next = next.after_replacing(blank, now()).unwrap_or(next);
         if next != entry.record {
             let domain = entry.domain.clone();
-            entry.put(client, next).at(format_args!("the record of domain {domain}"))?;
+            entry.put(client, next).at(format_args!("Cannot update the cluster's record of domain {domain}"))?;
         }
     }
     for mut stored in mirrors {
@@ -143,7 +143,7 @@ fn mark_stale(
         next.legs.iter_mut().for_each(|leg| complete(&mut leg.copy));
         let next = next.after_replacing(blank, now()).unwrap_or(next);
         if next != stored.mirror {
-            stored.put(client, Some(next)).at("the record of a mirrored volume")?;
+            stored.put(client, Some(next)).at("Cannot update the cluster's record of a mirrored volume")?;
         }
     }
     Ok(())

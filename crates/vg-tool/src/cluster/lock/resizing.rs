@@ -17,7 +17,10 @@ fn file_name(vg: &Vg, lv: &Lv) -> String {
 /// Another command has the lock, or its file cannot be made.
 pub fn take(conf: &Conf, vg: &Vg, lv: &Lv) -> Result<FileLock> {
     FileLock::take(&conf.locking_dir(), &file_name(vg, lv), Kind::Exclusive, false).map_err(|stop| {
-        stop.then(format_args!("Try again when no command resizes the file system on {}/{}.", vg.name, lv.name))
+        stop.then(format_args!(
+            "A command is resizing the file system on {}/{}. Try again afterwards.",
+            vg.name, lv.name
+        ))
     })
 }
 

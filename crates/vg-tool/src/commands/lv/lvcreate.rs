@@ -14,10 +14,13 @@ pub const COMMAND: Command = Command {
     about: "create a logical volume",
     usage: "-L SIZE|-l EXTENTS [-n NAME] [OPTION...] VG [DEVICE[:EXTENTS]...]; with -s VG/ORIGIN, with -T VG/POOL",
     examples: &[
-        ("lvcreate -L 10g -n web-00 pool /dev/etherd/e0.1", "10 GiB on one disk of the group, activated on this host"),
+        (
+            "lvcreate --type raid1 -m 1 --erase -L 10g -n web-00 pool",
+            "a guest's disk: mirrored over two hosts, and zeroed",
+        ),
+        ("lvcreate -L 10g -n scratch pool /dev/etherd/e0.1", "not mirrored: 10 GiB on one disk of the group"),
         ("lvcreate -l 100%FREE -n rest pool", "as large as the free space"),
         ("lvcreate -an -L 1g -n later pool", "create it and do not activate it"),
-        ("lvcreate -m 1 -L 10g -n db pool", "mirrored, with one leg on each of two hosts"),
         ("lvcreate -s -L 1g -n backup pool/web-00", "a snapshot with room for 1 GiB of changes"),
         ("lvcreate -T -L 100g pool/thin", "a thin pool"),
         ("lvcreate -T -V 10g -n web-01 pool/thin", "a thin volume, which gets space from the pool as it is written"),

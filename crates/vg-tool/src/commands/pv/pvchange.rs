@@ -53,7 +53,7 @@ fn run(session: &Session) -> Result<u8> {
     }
     if let Some(tag) = retag.add.iter().chain(&retag.remove).find(|tag| is_stamp(tag)) {
         return Err(Stop::failed(format_args!(
-            "The tag {tag} tells a disk from its predecessor, and cannot be changed."
+            "The tag {tag} distinguishes this disk from the one that it replaced, and cannot be changed."
         )));
     }
     let (mut paths, mut done) = (options.args.clone(), 0);

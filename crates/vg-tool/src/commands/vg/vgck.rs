@@ -16,8 +16,8 @@ pub const COMMAND: Command = Command {
     about: "check the metadata of volume groups",
     usage: "[VG...], or --updatemetadata [--accept-stale] VG",
     examples: &[
-        ("vgck", "print nothing if all groups are well"),
-        ("vgck --updatemetadata pool", "repair old and damaged copies of the metadata"),
+        ("vgck", "print nothing if all groups are healthy"),
+        ("vgck --updatemetadata pool", "repair outdated and damaged copies of the metadata"),
     ],
     options: &[&[
         opt("updatemetadata", None, None, "write the newest metadata to all disks, and free outdated ones"),

@@ -111,7 +111,7 @@ fn pattern(text: &str) -> Result<(bool, Regex)> {
         other => other,
     };
     let regex = chars.as_str().strip_suffix(close).ok_or_else(wrong)?;
-    Ok((accept, Regex::new(regex).at(format_args!("filter pattern \"{text}\""))?))
+    Ok((accept, Regex::new(regex).at(format_args!("Invalid filter pattern \"{text}\""))?))
 }
 
 #[cfg(test)]

@@ -59,12 +59,12 @@ pub fn with_others(path: &Path, mut marks: Vec<Mark>) -> Result<Vec<Mark>> {
     let output = match nines_sys::child::output(&mut command, 1 << 16, PATIENCE) {
         Ok(Some((status, output))) if status.success() => output,
         Ok(Some((status, _))) => return Err(failed(status.to_string())),
-        Ok(None) => return Err(failed("it does not end".into())),
+        Ok(None) => return Err(failed("timed out".into())),
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         Err(error) => return Err(failed(error.to_string())),
     };
     for line in String::from_utf8_lossy(&output).lines() {
-        let mark = parse(line).ok_or_else(|| failed(format!("it prints '{line}'")))?;
+        let mark = parse(line).ok_or_else(|| failed(format!("unexpected output '{line}'")))?;
         // Skip signatures that are in `marks` already. Also skip a snapshot's COW header, as LVM2 does.
         let is_known = |known: &Mark| known.offset < mark.end() && mark.offset < known.end();
         if mark.name != "DM_snapshot_cow" && !marks.iter().any(is_known) {

@@ -196,7 +196,9 @@ impl Erased {
                         progress.show(done.load(Relaxed));
                         thread::sleep(Duration::from_millis(200));
                     }
-                    if let Some(left) = thread.join().map_err(|_| Stop::failed("A thread has failed."))? {
+                    if let Some(left) =
+                        thread.join().map_err(|_| Stop::failed("A thread that erases the volume has crashed."))?
+                    {
                         session
                             .say
                             .warning(format_args!("{host} does not erase its disk, so the zeros cross the network."));

@@ -38,7 +38,7 @@ impl Samples {
                 return Ok(());
             }
             Err(io::Error::other(format!(
-                "has reported zeros at byte {start}, and has other data there; use another disk"
+                "claims to have erased byte {start}, but still has data there; use another disk"
             )))
         })
     }

@@ -44,7 +44,7 @@ impl Room {
         }
         Stop::from(refusal)
             .then(format_args!(
-                "The volume is mirrored with {}, and keeps off its disks and host.",
+                "The volume is mirrored with {}, and must not share a disk or host with it.",
                 self.avoided.join(", ")
             ))
             .then("Add a disk with vgextend. With --alloc anywhere, one failure can take both halves.")

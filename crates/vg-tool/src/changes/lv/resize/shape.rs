@@ -17,7 +17,10 @@ pub fn fit(session: &Session, opened: &mut Opened, request: &Request, extents: u
     let is_plain = matches!(lv.kind(), "striped" | "zero" | "error") && vg.root(lv).id == lv.id;
     let is_striped_pool = lv.is_pool() && !stripes.is_virtual();
     if stripes.is_special() && !is_plain && !is_striped_pool {
-        return Err(Stop::failed(format_args!("Logical volume {}/{} cannot grow in this shape.", vg.name, lv.name)));
+        return Err(Stop::failed(format_args!(
+            "Logical volume {}/{} cannot grow with this type or number of stripes.",
+            vg.name, lv.name
+        )));
     }
     let grown = (extents > old).then(|| stripes.after(session, &vg, Shape::at_end(&vg, lv))).transpose()?;
     let shape = grown.unwrap_or(Shape::Linear);

@@ -57,7 +57,7 @@ impl Kept {
             }
             folder.ancestors().try_for_each(|folder| File::open(folder)?.sync_all())
         };
-        write().at(format_args!("{}: cannot keep the former bytes", folder.display()))?;
+        write().at(format_args!("{}: cannot save the bytes that would be overwritten", folder.display()))?;
         self.of_legs.insert(folder);
         Ok(())
     }

@@ -36,7 +36,7 @@ pub const KEEP: Opt = opt(
     "keep",
     None,
     Some("SIZE"),
-    "with --repair-from: stop at this size of former bytes (256m); 0: keep none, go on",
+    "with --repair-from: save the overwritten bytes, and stop at this size (256m); 0: save none",
 );
 const USUALLY_KEPT: &str = "256m";
 /// No further piece is begun when the guest has waited this long.
@@ -87,7 +87,10 @@ pub fn repair_from(session: &Session, group: &str, lv: &str, leg: &str) -> Resul
         Stop::failed(format_args!("{name} has no leg {leg}. Its legs are {}.", volume.leg_names.join(", ")))
     })?;
     if ranges.iter().any(|range| range.end > volume.size) {
-        return Err(Stop::failed(format_args!("A range ends behind {name}, which has {} bytes.", volume.size)));
+        return Err(Stop::failed(format_args!(
+            "A range goes past the end of {name}, which has {} bytes.",
+            volume.size
+        )));
     }
     let within = if ranges.is_empty() { "" } else { " in these ranges" };
     ranges.extend(ranges.is_empty().then_some(0..volume.size));
@@ -160,7 +163,7 @@ impl Repair<'_> {
             return Err(Stop::failed(format_args!(
                 "{name} may still differ, because a leg cannot be read everywhere."
             ))
-            .then("A scrub mends bad sectors. Repeat this command after: xen-domctl scrub DOMAIN"));
+            .then("A scrub repairs bad sectors. Repeat this command after: xen-domctl scrub DOMAIN"));
         }
         self.reopen().map(drop)
     }
@@ -235,9 +238,11 @@ impl Repair<'_> {
 
     fn at_limit(&self, at: u64) -> Stop {
         let (name, leg) = (&self.volume.name, self.session.options.value("repair-from").unwrap_or_default());
-        Stop::failed(format_args!("{name} still differs from byte {at} on: --keep allows no more former bytes."))
-            .then("To keep more, repeat the command, perhaps with a larger size.")
-            .then(format_args!("To overwrite the rest for good: vg-tool lvchange --repair-from {leg} --keep 0 {name}"))
+        Stop::failed(format_args!(
+            "{name} still differs from byte {at} on: the saved bytes have reached the limit of --keep."
+        ))
+        .then("To keep more, repeat the command, perhaps with a larger size.")
+        .then(format_args!("To overwrite the rest for good: vg-tool lvchange --repair-from {leg} --keep 0 {name}"))
     }
 }
 

@@ -80,8 +80,11 @@ fn choose(opened: &Opened, id: Option<&String>) -> Result<usize> {
     let is_meant = |index: &usize| opened.group().devices[*index].is_none() && named.is_none_or(|it| it == *index);
     match (0..vg.pvs.len()).filter(is_meant).collect::<Vec<_>>()[..] {
         [index] => Ok(index),
-        [] => Err(Stop::failed(format_args!("VG {} misses no such disk. See: vg-tool pvs -o +pv_uuid", vg.name))
-            .then("If this command was interrupted before, end its work with vgextend --restoremissing.")),
-        _ => Err(Stop::failed(format_args!("VG {} misses several disks. Name the UUID of the dead one too.", vg.name))),
+        [] => Err(Stop::failed(format_args!("VG {} has no such missing disk. See: vg-tool pvs -o +pv_uuid", vg.name))
+            .then("If this command was interrupted before, finish it with vgextend --restoremissing.")),
+        _ => Err(Stop::failed(format_args!(
+            "VG {} has several missing disks. Name the UUID of the dead one too.",
+            vg.name
+        ))),
     }
 }

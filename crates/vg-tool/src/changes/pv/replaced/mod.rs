@@ -72,8 +72,10 @@ pub fn adopt(session: &Session, world: &World, vg: &mut Vg, left_out: &[Id]) -> 
 
 fn stamp(found: &Found, stamp: Stamp) -> Result<Life> {
     let name = found.device.name();
-    let sector =
-        stamp.encode(&found.label).ok_or("has no room for a stamp; label it with vg-tool pvcreate").at(&name)?;
+    let sector = stamp
+        .encode(&found.label)
+        .ok_or("has no room in its label to mark it as a new disk; label it with vg-tool pvcreate")
+        .at(&name)?;
     let disk = Disk::open(&found.device.path, true, false).at(&name)?;
     disk.write(STAMP_AT, &sector).and_then(|()| disk.sync()).at(&name)?;
     Ok(Life::Stamped(stamp))

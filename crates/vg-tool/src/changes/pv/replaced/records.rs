@@ -49,7 +49,7 @@ pub fn mark_old(session: &Session, vg: &Vg, blank: &[usize], is_test: bool) -> R
     }
     let tell = |copy: &Copy| {
         if lost.contains(&copy.id) {
-            session.say.warning(format_args!("{} is on a new disk, and is an old copy until its resync.", copy.volume));
+            session.say.warning(format_args!("{} is on a new disk, and is stale until its resync.", copy.volume));
         }
     };
     for (name, mut stored, next) in mirrors.into_iter().filter(|(_, stored, next)| stored.mirror != *next) {
@@ -72,7 +72,7 @@ pub fn lies_on(vg: &Vg, lv: &Lv, blank: &[usize], depth: usize) -> bool {
 }
 
 fn last(name: &str, accept: &str) -> Stop {
-    Stop::failed(format_args!("No current copy of {name} is known, except on a disk that was given an old id."))
-        .then(format_args!("If that disk is new, go on with an old copy first: {accept}"))
+    Stop::failed(format_args!("No in-sync copy of {name} is known, except on a disk that was given an old id."))
+        .then(format_args!("If that disk is new, go on with a stale copy first: {accept}"))
         .then("If only its label was lost, say so: vg-tool vgcfgrestore --has-data DEVICE VG")
 }
