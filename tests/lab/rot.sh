@@ -108,7 +108,7 @@ in_place() {
     before=$(written)
     fails 0 on node1 'domu-restore --restic --in-place db db'
     grep '2 of 48 MiB differ' "$tmp/err"
-    ! grep 'one at a time' "$tmp/err" || fail "$(cat "$tmp/err")"
+    ! grep 'piece by piece' "$tmp/err" || fail "$(cat "$tmp/err")"
     [ $(($(written) - before)) -le 4 ] || fail 'equal pieces were written'
     all_agree
     starts

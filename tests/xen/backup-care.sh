@@ -17,7 +17,7 @@ care=$!
 wait_for 20 test -e checks
 domu-restore --restic web copy
 wait $care || fail "$(cat care.log)"
-grep 'is put off' care.log
+grep 'is postponed' care.log
 cmp vg/vg/web vg/vg/copy
 equal 'what counts as verified' "$(key xen/repository | jq '.checked // [] | length')" 0
 [ "$(du -k vg/vg/copy | cut -f 1)" -lt 4096 ] || fail 'blank pieces were written onto an erased volume'
@@ -33,11 +33,11 @@ backup=$!
 # It asks again and again, each time for long enough to be seen.
 are_waiting() { cluster-stat locks --json | jq -e "select(.resource == \"domu-backup\").waiting | length == $1"; }
 for count in 1 0 1; do wait_for 5 are_waiting $count; done
-! grep 'is put off' care.log || fail 'it has given way to the backup'
+! grep 'is postponed' care.log || fail 'it has given way to the backup'
 domu-restore --restic --check web
 wait $care || fail "$(cat care.log)"
 wait $backup
-grep 'is put off' care.log
+grep 'is postponed' care.log
 
 echo 'nothing is pruned under a restore'
 mkfifo morning

@@ -120,6 +120,6 @@ echo "a guest's mirror keeps its data if its superblock is lost"
 . "$top/tests/lib/restic.sh"
 copies='["vg/a", "vg/b"]' backup_of disk >mirrored
 head -c 11000000 mirrored | fails 1 domu-restore --salvage - halves
-says 'make its array again'
+says 'create its md array again'
 equal 'what differs' "$(differing vg/vg/halves_a), $(differing vg/vg/halves_b)" '10 11, 10 11'
 ! grep /run/domu-restore /proc/mounts || fail 'a mount is left'

@@ -29,7 +29,7 @@ done
 (cd pieces && repository backup --quiet --host xen --tag "$tags" .)
 is_damaged() {
     fails 1 domu-restore --restic web --extract "$1"
-    says 'is missing or wrong'
+    says 'is missing or damaged'
     says 'because the backup is damaged'
 }
 is_damaged /file
@@ -53,4 +53,4 @@ grep -e 'because the backup is damaged' -e 'restic dump has failed' err || fail 
 echo 'a backup in a file has rotted'
 spoil file $(($(head -n 2 file | wc -c) + $(block file) * 4096))
 fails 1 domu-restore file --extract /file
-says 'the answer may be wrong'
+says 'the extracted data may be wrong'

@@ -78,7 +78,7 @@ echo 'a file that cannot fit is refused before the first snapshot, also behind a
 mkdir small
 mount -t tmpfs -o size=5M none small
 fails 2 env VG_AFTER=': >touched' domu-backup web small/web
-says 'it needs 6 MiB, and only 5 are free'
+says 'the backup needs 6 MiB, and only 5 are free'
 equal 'what it has left' "$(find . -name touched -o -path './small/*')" ''
 fails 2 sh -c 'domu-backup web - >small/web'
 equal 'the bytes in the file' "$(wc -c <small/web)" 0
@@ -92,7 +92,7 @@ equal 'what is there' "$(things)" "$before"
 echo 'a volume that gives other bytes at each read'
 edit xen/backups/web 'del(.nightly)'
 fails 0 env BEFORE_RESTIC='[ ! -e /dev/vg/web_backup ] || echo $$ | dd of=/dev/vg/web_backup bs=1M seek=1 conv=notrunc status=none' domu-backup --all
-says 'without hashes'
+says 'without checksums'
 domu-restore --restic --check web
 
 echo 'a full repository recovers when KEEP is lowered'

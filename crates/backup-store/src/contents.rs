@@ -67,7 +67,7 @@ impl Contents {
         let json = serde_json::to_string(self)? + "\n";
         ensure!(
             json.len() <= MAX_LENGTH && self.is_sound(),
-            "{}: its file or its disks exceed a backup's limits",
+            "{}: its domain file or its disks are too large for a backup",
             self.name
         );
         Ok(format!("domu-backup {version} {:10} {:10}\n{json}", json.len(), Cksum::of(json.as_bytes())).into_bytes())
@@ -83,14 +83,14 @@ impl Contents {
         let numbers = match line.strip_prefix(b"domu-backup ") {
             Some([digit, b' ', numbers @ ..]) if *digit == b'0' + version => numbers,
             Some([b'2'..=b'9', ..]) => bail!("was written by a later version of domu-backup"),
-            _ => bail!(No("is not a backup of domu-backup; a compressed one has to come through a pipe".into())),
+            _ => bail!(No("is not a backup of domu-backup; if it is compressed, unpack it through a pipe".into())),
         };
         let (length, sum) = length_and_sum(numbers).ok_or_else(|| not_whole("its first line is damaged"))?;
         let mut json = vec![0; length];
         fill(input, &mut json, &"its table of contents")?;
         ensure!(Cksum::of(&json) == sum, not_whole("its table of contents is damaged"));
         let contents = serde_json::from_slice(&json).ok().filter(Self::is_sound);
-        Ok((contents.ok_or_else(|| not_whole("its table of contents makes no sense"))?, (FIRST_LINE + length) as u64))
+        Ok((contents.ok_or_else(|| not_whole("its table of contents is invalid"))?, (FIRST_LINE + length) as u64))
     }
 
     /// The UUIDs of each volume and its group. Files of version 0.4.0 and older have none.

@@ -48,10 +48,10 @@ impl Keep {
             } else {
                 // Each guest is judged by itself in any case. With another grouping, one guest's backups would replace another's.
                 let is_grouping = ["-g", "--group-by"].contains(&option) && !value.starts_with('-');
-                ensure!(is_grouping, "{word} is none of restic's options --keep-...");
+                ensure!(is_grouping, "{word} is not one of restic's --keep-... options");
             }
         }
-        ensure!(keeps_any, "it would keep nothing");
+        ensure!(keeps_any, "these options would keep no backup");
         Ok(keep)
     }
 

@@ -83,7 +83,9 @@ fn not_whole(why: impl std::fmt::Display) -> anyhow::Error {
 /// Fills `buffer` with a part of `what`. An early end is damage, and any other error is not.
 fn fill(input: &mut dyn Read, buffer: &mut [u8], what: &dyn std::fmt::Display) -> anyhow::Result<()> {
     match input.read_exact(buffer) {
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(not_whole(format_args!("it ends in {what}"))),
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+            Err(not_whole(format_args!("the data is cut off in {what}")))
+        }
         read => Ok(read?),
     }
 }

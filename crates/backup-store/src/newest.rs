@@ -25,10 +25,10 @@ impl std::fmt::Display for Objection<'_> {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Later(it) if it.cluster().is_none() => {
-                write!(out, "{} has a later time, but may be another cluster's", it.label())
+                write!(out, "the backup {} has a later time, but may be another cluster's", it.label())
             }
-            Self::Later(it) => write!(out, "{} has a later time, but no higher serial number", it.label()),
-            Self::Recorded(time) => write!(out, "the cluster has recorded a later backup, of {}", utc(*time)),
+            Self::Later(it) => write!(out, "the backup {} has a later time, but no higher serial number", it.label()),
+            Self::Recorded(time) => write!(out, "the cluster has recorded a later backup, made at {}", utc(*time)),
             Self::Unreadable(id) => {
                 write!(out, "restic cannot read the snapshot {id}, which may be a later backup; ")?;
                 write!(out, "if it is lost for good, move snapshots/{id}* out of the repository")
@@ -78,7 +78,11 @@ impl Catalog {
         let (future, later): (Vec<_>, Vec<_>) =
             self.all.iter().filter(is_rival).partition(|it| is_of_the_future(it) && !is_of_the_future(last));
         if let Some(it) = future.last() {
-            log(format_args!("{} is passed over, because {} is in the future", it.label(), clean(&it.short_time())));
+            log(format_args!(
+                "the backup {} is ignored, because its time {} is in the future",
+                it.label(),
+                clean(&it.short_time())
+            ));
         }
         // Without the record, the host's backup tells which one was the last. Or one rotten snapshot would stop all guests.
         let is_vouched = record.time.is_none() && last.id.get(..8).is_some_and(|id| self.witnessed(id).is_some());

@@ -89,14 +89,14 @@ impl Index {
         let (contents, _) = Contents::read(&mut input, VERSION)?;
         let mut next = |_| {
             let mut hash = Hash::default();
-            fill(&mut input, &mut hash, &"its list of pieces").map(|()| hash)
+            fill(&mut input, &mut hash, &"its list of checksums").map(|()| hash)
         };
         let hashes = contents.volumes.iter().map(|saved| spans(saved.bytes).map(&mut next).collect());
         Ok(Self { hashes: hashes.collect::<anyhow::Result<_>>()?, contents })
     }
 
     pub(crate) fn wrong_piece(&self, volume: usize, number: usize) -> anyhow::Error {
-        not_whole(format_args!("MiB {number} of {} is missing or wrong", self.contents.volumes[volume].copies[0]))
+        not_whole(format_args!("MiB {number} of {} is missing or damaged", self.contents.volumes[volume].copies[0]))
     }
 
     /// Reads a volume from the tar archive of its folder. `take` gets only pieces that are right.

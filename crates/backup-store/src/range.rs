@@ -18,14 +18,14 @@ use crate::{PIECE, length_at, number_at, offset_of};
 /// # Errors
 /// A piece cannot be read, or is missing or wrong.
 pub fn read(folder: &Path, bytes: u64, range: Range<u64>) -> anyhow::Result<Vec<u8>> {
-    ensure!(range.start < range.end && range.end <= bytes, "a read is outside the volume");
+    ensure!(range.start < range.end && range.end <= bytes, "cannot read beyond the end of the volume");
     let (first, mut pieces) = (number_at(range.start), Vec::new());
     for number in first..=number_at(range.end - 1) {
         let piece = match checked_piece(folder, number, length_at(bytes, offset_of(number))) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             read => read.with_context(|| format!("restic cannot read MiB {number}"))?,
         };
-        pieces.extend(piece.with_context(|| format!("MiB {number} is missing or wrong"))?);
+        pieces.extend(piece.with_context(|| format!("MiB {number} is missing or damaged"))?);
     }
     pieces.truncate(usize::try_from(range.end - offset_of(first))?);
     Ok(pieces.split_off(usize::try_from(range.start - offset_of(first))?))

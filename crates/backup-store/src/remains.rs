@@ -38,7 +38,7 @@ pub fn read(restic: &Restic<'_>, stored: &Stored, folder: &Path) -> anyhow::Resu
     let (mut mount, own) = (Mount::new(restic, stored, folder).map_err(NoMount::explain)?, stored.clone());
     let remains = mount.ask(move |top| match with_table(top) {
         Err(error) if error.is::<No>() || error.is::<io::Error>() => {
-            Ok((without_table(top, &own).context("its folders cannot be read either")?, Some(Gap::Table)))
+            Ok((without_table(top, &own).context("the backup's directories cannot be read either")?, Some(Gap::Table)))
         }
         read => read,
     })?;
@@ -77,7 +77,7 @@ fn with_table(top: &Path) -> anyhow::Result<(Index, Option<Gap>)> {
     let (contents, start) = Contents::read(&mut BufReader::new(&file), VERSION)?;
     let pieces = || contents.volumes.iter().map(|saved| saved.bytes.div_ceil(PIECE as u64));
     let length = start + pieces().sum::<u64>() * size_of::<Hash>() as u64;
-    ensure!(length <= file.metadata()?.len(), No("its list of pieces is too short".into()));
+    ensure!(length <= file.metadata()?.len(), No("the backup's list of checksums is too short".into()));
     let mut hashes = Vec::from_iter(pieces().map(|count| Vec::from_iter((0..count).map(|_| UNKNOWN))));
     let gap = read_hashes(&mut hashes, |part, offset| file.read_exact_at(part, start + offset));
     Ok((Index { contents, hashes }, gap))

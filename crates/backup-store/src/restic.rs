@@ -121,7 +121,7 @@ impl<'a> Restic<'a> {
         let signal = if verb == "backup" { Signal::SIGKILL } else { Signal::SIGINT };
         let terminal = Terminal::find();
         let started = Group::start(die_with_parent(command.stderr(Stdio::piped()), signal));
-        let mut group = started.context("restic (apt-get install restic)")?;
+        let mut group = started.context("cannot run restic (apt-get install restic)")?;
         let (messages, (tell, causes)) = (group.leader.stderr.take().context("restic")?, mpsc::channel());
         let has_lost_ssh = Arc::new(AtomicBool::new(false));
         let lost = Arc::clone(&has_lost_ssh);

@@ -117,7 +117,7 @@ impl Settings {
     pub fn keep(&self) -> anyhow::Result<Keep> {
         match (self.variables.get(OsStr::new("KEEP")).map(|value| value.to_string_lossy()), &self.doubt) {
             (Some(text), _) => Keep::parse(&text).with_context(|| format!("KEEP='{}'", clean(&text))),
-            (None, Some(name)) => Err(anyhow!("{FILE}: sets {name}, and not KEEP")),
+            (None, Some(name)) => Err(anyhow!("{FILE}: sets {name}, but not KEEP: is that a typo?")),
             (None, None) => Keep::parse(if self.has_file { keep::DEFAULT } else { "all" }),
         }
     }
@@ -170,10 +170,12 @@ fn evaluate(text: &str, domain: &str) -> anyhow::Result<Variables> {
     let mut command = Command::new("/bin/sh");
     command.env("DOMAIN", domain).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut shell = Running::start(&mut command, script.into_bytes(), 4 << 20)?;
-    let status = shell.wait(Instant::now() + Duration::from_secs(120))?.context("takes more than two minutes")?;
-    ensure!(status.success(), "correct it: {}", shell.last_line());
+    let status = shell
+        .wait(Instant::now() + Duration::from_secs(120))?
+        .context("the shell needs more than two minutes to read this file")?;
+    ensure!(status.success(), "the shell cannot read this file: {}", shell.last_line());
     let (output, is_cut) = shell.into_output();
-    ensure!(!output.is_empty() && !is_cut, "ends the shell that reads it");
+    ensure!(!output.is_empty() && !is_cut, "this file exits the shell that reads it");
     let variable = |entry: &[u8]| {
         let (name, value) = entry.split_at(entry.iter().position(|byte| *byte == b'=')?);
         Some((OsStr::from_bytes(name).into(), OsStr::from_bytes(&value[1..]).into()))

@@ -42,7 +42,7 @@ impl Wanted {
 /// # Errors
 /// The kernel has no FUSE.
 pub fn device() -> anyhow::Result<File> {
-    File::options().read(true).write(true).open("/dev/fuse").context("/dev/fuse (modprobe fuse)")
+    File::options().read(true).write(true).open("/dev/fuse").context("cannot open /dev/fuse (modprobe fuse)")
 }
 
 /// Mounts the files at `folder`. `serial` must differ from that of the backup which restic compares them with.

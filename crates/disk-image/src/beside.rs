@@ -18,14 +18,14 @@ const ENDINGS: [&str; 13] =
 /// A file that `image` names. A path or a link could lead to any file of the host, and a name to a secret beside it.
 pub(crate) fn file(image: &Path, name: &str) -> anyhow::Result<PathBuf> {
     let (path, shown) = (image.with_file_name(name), clean(name));
-    ensure!(!name.contains('/'), "names another file that is not beside it: {shown}");
-    let found = fs::symlink_metadata(&path).with_context(|| format!("needs {shown} beside it"))?;
-    ensure!(found.is_file(), "names {shown}, which is no plain file");
-    ensure!(!name.starts_with('.'), "names the hidden file {shown}");
+    ensure!(!name.contains('/'), "refers to a file outside its own directory: {shown}");
+    let found = fs::symlink_metadata(&path).with_context(|| format!("needs {shown} in the same directory"))?;
+    ensure!(found.is_file(), "refers to {shown}, which is not a regular file");
+    ensure!(!name.starts_with('.'), "refers to the hidden file {shown}");
     let is_disk = path.extension().is_some_and(|ending| ENDINGS.iter().any(|known| ending.eq_ignore_ascii_case(known)));
     ensure!(
         is_disk || found.mode() & 0o004 != 0,
-        "names {shown}, which is private and has not the name of a disk. If it belongs to the image: chmod a+r {shown}"
+        "refers to {shown}, which is private and not named like a disk. If it belongs to the image: chmod a+r {shown}"
     );
     Ok(path)
 }
@@ -48,7 +48,7 @@ pub(crate) fn check(image: &Path) -> anyhow::Result<()> {
             bail!("has {} beside it, and so {}", clean(&name), Refusal::Snapshot);
         } else if is_in_use(&own, &other) {
             bail!(
-                "has {} beside it, so its machine runs or is suspended: shut it down. If it is off, remove that leftover",
+                "has {} beside it, so its VM runs or is suspended: shut the VM down. If it is off, remove that file",
                 clean(&name)
             );
         } else if let Some(disk) = split_from(&own).filter(|disk| other != own && split_from(&other) == Some(disk)) {

@@ -125,11 +125,11 @@ fn check_raw(name: &str, image: &Span) -> anyhow::Result<()> {
         ensure!(stated * SECTOR as u64 <= image.length, Refusal::Incomplete);
     } else if [".vmx", ".vmsd", ".vbox", ".mf", ".nvram", ".qcow2", ".vdi"].iter().any(|it| name.ends_with(it)) {
         // People do call raw disks qcow2, but those have whole sectors.
-        ensure!(image.length.is_multiple_of(SECTOR as u64), "is no disk image");
+        ensure!(image.length.is_multiple_of(SECTOR as u64), "is not a disk image");
     } else if let Some(ending) = [".vhd", ".vhdx", ".vmdk", ".ova", ".ovf"].iter().find(|it| name.ends_with(*it)) {
         ensure!(
             name.ends_with("-flat.vmdk"),
-            "is damaged or incomplete, or no {ending} file. If it is a raw disk, rename it"
+            "is damaged or incomplete, or not a {ending} file. If it is a raw disk, rename it"
         );
     }
     Ok(())

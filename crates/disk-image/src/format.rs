@@ -22,7 +22,7 @@ pub enum Refusal {
     Short,
     #[error("is damaged or incomplete: copy it again")]
     Incomplete,
-    #[error("belongs to a machine with snapshots: delete or consolidate them all there, or export it as an OVA")]
+    #[error("belongs to a VM with snapshots: delete or consolidate them all in its hypervisor, or export it as an OVA")]
     Snapshot,
 }
 

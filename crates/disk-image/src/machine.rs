@@ -57,7 +57,7 @@ impl Machine {
         find: impl Fn(&str) -> anyhow::Result<Span>,
         work: &Path,
     ) -> anyhow::Result<()> {
-        ensure!(self.disks.is_empty(), "is a whole machine, so it must be the first image");
+        ensure!(self.disks.is_empty(), "describes a whole VM, so it must be the first image");
         let (hardware, drives) = ovf::parse(&ovf.text()?)?;
         self.hardware = Some(hardware);
         // The OVF's own checksum is not compared, because people edit that file.
@@ -88,7 +88,7 @@ impl Machine {
     }
 
     fn push(&mut self, disk: Disk) -> anyhow::Result<()> {
-        ensure!(self.disks.len() < MOST_DISKS, "a guest can have {MOST_DISKS} disks");
+        ensure!(self.disks.len() < MOST_DISKS, "a guest can have at most {MOST_DISKS} disks");
         ensure!(disk.bytes <= LARGEST_DISK, "has a disk of more than 1 PiB");
         self.disks.push(disk);
         Ok(())

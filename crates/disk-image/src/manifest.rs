@@ -7,7 +7,7 @@ use ring::digest::{self, Algorithm};
 use crate::disk::Span;
 
 const PIECE: usize = 1 << 20;
-const REMEDY: &str = "To do without the manifest, import the OVF from a folder without the .mf file";
+const REMEDY: &str = "To do without the manifest, import the OVF from a directory without the .mf file";
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Checksum {

@@ -16,7 +16,11 @@ struct Rationed<R>(io::Take<R>);
 
 impl<R: Read> Read for Rationed<R> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        if self.0.limit() == 0 { Err(io::Error::other("it has over 1 MiB of headers")) } else { self.0.read(bytes) }
+        if self.0.limit() == 0 {
+            Err(io::Error::other("the archive has over 1 MiB of headers"))
+        } else {
+            self.0.read(bytes)
+        }
     }
 }
 
@@ -38,7 +42,11 @@ pub fn members(archive: impl Read + Seek, length: u64) -> anyhow::Result<BTreeMa
             let (start, size) = (entry.raw_file_position(), entry.size());
             ensure!(start.saturating_add(size) <= length, Refusal::Incomplete);
             let name = nines_cli::decode(&entry.path_bytes()).trim_start_matches("./").to_owned();
-            ensure!(members.insert(name.clone(), (start, size)).is_none(), "has {:.200} twice", clean(&name));
+            ensure!(
+                members.insert(name.clone(), (start, size)).is_none(),
+                "contains the file {:.200} twice",
+                clean(&name)
+            );
         }
     }
     Ok(members)

@@ -80,14 +80,14 @@ pub fn parse(text: &str) -> anyhow::Result<(Hardware, Vec<Drive>)> {
         "is in OVF 0.9, from before the standard: {BY_HAND}"
     );
     let [system] = all(root, "VirtualSystem").collect::<Vec<_>>()[..] else {
-        bail!("describes no machine, or several: export each one by itself");
+        bail!("describes no VM, or several: export each one by itself");
     };
     let (items, mut hardware, mut drives) = (items(root, system)?, platform(system), Vec::new());
     let mut adapters = all(system, "Adapter").filter(|it| attribute(*it, "enabled") == Some("true"));
     for &item in &items {
         let amount = |unit| {
             let number = field(item, "VirtualQuantity");
-            ensure!(!number.is_empty(), "its description gives no number of processors, or no memory: {BY_HAND}");
+            ensure!(!number.is_empty(), "its description gives no number of CPUs, or no memory: {BY_HAND}");
             amount(number, unit)
         };
         match field(item, "ResourceType") {
@@ -125,7 +125,7 @@ fn card<'a>(item: Node<'a, 'a>, adapter: Option<Node<'a, 'a>>) -> anyhow::Result
     let of_adapter = |name| attribute(adapter?, name);
     let own = ["Address", "MACAddress"].into_iter().map(|name| field(item, name)).find(|mac| !mac.is_empty());
     let mac = own.or(of_adapter("MACAddress"));
-    let mac = mac.map(|mac| ethernet_address(mac).with_context(|| format!("`{}' is no Ethernet address", shown(mac))));
+    let mac = mac.map(|mac| ethernet_address(mac).with_context(|| format!("`{}' is not a MAC address", shown(mac))));
     let name = adapter.and_then(|it| it.children().find_map(|child| attribute(child, "name"))).unwrap_or_default();
     Ok(Card {
         mac: mac.transpose()?,
@@ -257,7 +257,7 @@ fn amount(number: &str, unit: &str) -> anyhow::Result<u64> {
         other => other.strip_prefix("byte*2^").and_then(|power| power.parse().ok()),
     };
     let product = || number.parse::<u64>().ok()?.checked_mul(1u64.checked_shl(power?)?).filter(|it| *it > 0);
-    product().with_context(|| format!("`{}' is no size", shown(format!("{number} {unit}").trim())))
+    product().with_context(|| format!("`{}' is not a size", shown(format!("{number} {unit}").trim())))
 }
 
 #[cfg(test)]

@@ -42,10 +42,10 @@ impl System {
     /// # Errors
     /// Nothing on the disk boots.
     pub fn on(disk: &Disk, firmware: Option<Firmware>, work: &Path) -> anyhow::Result<Self> {
-        let reader = Reader::open(disk.source.as_deref().context("cannot boot")?, work)?;
+        let reader = Reader::open(disk.source.as_deref().context("cannot boot from an empty disk")?, work)?;
         // The boot sector of a machine with UEFI may be left over, or do nothing.
         let first = if firmware == Some(Firmware::Uefi) { Vec::new() } else { reader.read(0, 512)? };
-        view::mount(reader).context("cannot be looked into")?;
+        view::mount(reader).context("cannot inspect the disk's file systems")?;
         let until = Instant::now() + LIMIT;
         let grub = |words: &[&str]| {
             output(limited("grub-fstest").uid(NOBODY).gid(NOBODY).current_dir("/").arg(view::PATH).args(words), until)
@@ -61,7 +61,7 @@ impl System {
             .map(|_| SEED_READERS.into_iter().find_map(find).is_some() && find(SWITCHED_OFF).is_none());
         ensure!(Instant::now() < until, "the disk's file systems were not read after {} s", LIMIT.as_secs());
         let needs_uefi = boot.is_none() && find(boot::UEFI_LOADER).is_some();
-        ensure!(!needs_uefi, "the machine is described with a BIOS, but its disk boots only with UEFI");
+        ensure!(!needs_uefi, "the VM is described with a BIOS, but its disk boots only with UEFI");
         ensure!(
             boot.is_some() || OLD_MENUS.into_iter().find_map(find).is_none(),
             "the disk has only a menu.lst for pygrub, as from xen-tools: copy it to a volume and enroll its own domain \

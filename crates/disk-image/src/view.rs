@@ -21,7 +21,7 @@ struct View(Reader);
 
 /// The view ends with the process, which must have no other thread yet.
 pub fn mount(reader: Reader) -> anyhow::Result<()> {
-    let device = File::options().read(true).write(true).open(PATH).context("/dev/fuse (modprobe fuse)")?;
+    let device = File::options().read(true).write(true).open(PATH).context("cannot open /dev/fuse (modprobe fuse)")?;
     unshare(CloneFlags::CLONE_NEWNS)?;
     nix::mount::mount(None::<&str>, "/dev", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)?;
     let options = format!("fd={},rootmode=100000,user_id=0,group_id=0,allow_other", device.as_raw_fd());

@@ -43,11 +43,9 @@ pub fn parse(text: &str) -> anyhow::Result<Vec<Extent>> {
         match lower.split([' ', '\t', '=']).next().unwrap_or_default() {
             "encryption.keysafe" | "keysafe" => return Err(Refusal::Encrypted.into()),
             "rw" | "rdonly" | "noaccess" => {
-                extents.push(
-                    extent(line).with_context(|| {
-                        format!("has an extent that is no plain or sparse file: {:.200}", clean(line))
-                    })?,
-                );
+                extents.push(extent(line).with_context(|| {
+                    format!("has an extent that is neither a flat nor a sparse file: {:.200}", clean(line))
+                })?);
             }
             _ => {}
         }

@@ -81,7 +81,7 @@ fn ovirt_marks_the_disk_that_boots_and_has_its_own_names_for_a_card_and_the_firm
     let (firmware, left_out) = (Some(Firmware::Uefi), vec!["Secure Boot".into()]);
     assert_eq!(hardware, Hardware { cards, firmware, left_out, ..Hardware::default() });
     assert_eq!([drives[0].capacity, drives[1].capacity], [8, 4]);
-    for (old, new, why) in [("ovf:disk/a", "", "without an image"), (">10<", ">3<", "no number of processors")] {
+    for (old, new, why) in [("ovf:disk/a", "", "without an image"), (">10<", ">3<", "no number of CPUs")] {
         assert!(parse(&text.replace(old, new)).unwrap_err().to_string().contains(why), "{why}");
     }
 }
@@ -110,8 +110,8 @@ fn a_description_that_is_cut_or_hostile_is_refused() {
         ("ovf:diskId", &crowd, "too many"),
         ("ovf:diskId", "ovf:parentRef='a' ovf:diskId", "snapshots"),
         ("ovf:href", "ovf:compression='gzip' ovf:href", "packed"),
-        ("2^20", "2^63", "no size"),
-        (":0C<", ":0C,script=x<", "no Ethernet address"),
+        ("2^20", "2^63", "not a size"),
+        (":0C<", ":0C,script=x<", "not a MAC address"),
         ("</Envelope>", "<VirtualSystem/></Envelope>", "several"),
     ] {
         let error = format!("{:#}", parse(&SHOP.replace(old, new)).unwrap_err());

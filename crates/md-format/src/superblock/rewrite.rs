@@ -25,7 +25,7 @@ impl Superblock {
     /// The volume is too small, or `source` cannot be read.
     pub fn spare(source: &impl Medium, size: u64) -> io::Result<Option<Patch>> {
         let member =
-            members(source)?.into_iter().next().ok_or_else(|| invalid("the current copy has no md superblock"))?;
+            members(source)?.into_iter().next().ok_or_else(|| invalid("the copy in sync has no md superblock"))?;
         let superblock = source.read(member.place, LENGTH as u64)?;
         if !is_v1(&superblock, member.place) {
             return Ok(None);
@@ -33,7 +33,8 @@ impl Superblock {
         let mut uuid = [0; 16];
         getrandom::fill(&mut uuid).map_err(|error| io::Error::other(error.to_string()))?;
         let place = if v1::is_at_end(&superblock) { v1::at_end(size).unwrap_or_default() } else { member.place };
-        let placed = v1::placed(superblock, size).ok_or_else(|| invalid("it is smaller than the guest's mirror"))?;
+        let placed =
+            v1::placed(superblock, size).ok_or_else(|| invalid("the volume is smaller than the guest's mirror"))?;
         Ok(v1::as_spare(placed, uuid).map(|bytes| Patch { place, bytes }))
     }
 
@@ -51,7 +52,7 @@ impl Superblock {
             let before = v1::reserved(&superblock).filter(|before| *before <= member.place.min(LONGEST));
             let before = before.ok_or_else(|| invalid("its md superblock has a bitmap outside of the volume"))?;
             let mut bytes = volume.read(member.place - before, before)?;
-            bytes.extend(v1::placed(superblock, size).ok_or_else(|| invalid("its md superblock makes no sense"))?);
+            bytes.extend(v1::placed(superblock, size).ok_or_else(|| invalid("its md superblock is invalid"))?);
             Patch { place: place.saturating_sub(before), bytes }
         } else {
             let is_whole = member.data == 0 && Some(member.place) == v0::place(volume.size());
@@ -59,7 +60,7 @@ impl Superblock {
             Patch { place, bytes: volume.read(member.place, v0::RESERVED)? }
         };
         if patch.place < volume.size() {
-            return Err(invalid("it grows by less than md keeps at its end"));
+            return Err(invalid("the volume must grow by at least the size of md's metadata at its end"));
         }
         Ok(Some(patch))
     }

@@ -12,7 +12,7 @@ const BACKUP: &str = "Examples:
   domu-backup --all
 
 Type it on any host. A running guest goes on, and a stopped one cannot start meanwhile.
-Of a mirror only one current copy is written. domu-restore makes a new domain from the backup, or checks it.";
+Of a mirror, only one copy in sync is backed up. domu-restore makes a new domain from the backup, or checks it.";
 
 const RESTORE: &str = "Examples:
   domu-restore /srv/backup/web-00 web-00-tuesday
@@ -26,7 +26,7 @@ const RESTORE: &str = "Examples:
 It creates new volumes, with the copies of a mirror on different hosts, and writes /etc/xen/NAME.cfg.
 The domain is not started, because the guest has its old IP address. If anything fails, all steps are undone.";
 
-/// Write a domain's file and its volumes, as they are at one moment, to a file, a pipe or restic
+/// Back up a domain (VM): write its file and its volumes, as they are at one moment, to a file, a pipe or restic
 #[derive(Debug, clap::Parser)]
 #[command(name = "domu-backup", version, after_help = BACKUP, args_override_self = true)]
 pub struct Backup {
@@ -51,12 +51,12 @@ pub struct Options {
     /// Write to the restic repository that /etc/default/domu-backup names
     #[arg(long)]
     pub(super) restic: bool,
-    /// Room for what the guest changes meanwhile, such as 2G; by default a tenth of each volume
+    /// Room for what the guest writes during the backup, such as 2G; by default a tenth of each volume
     #[arg(long, value_name = "SIZE", value_parser = mebibytes)]
     pub(super) snapshot_size: Option<u64>,
 }
 
-/// Make a new domain from a backup of domu-backup, or check a backup
+/// Make a new domain (VM) from a backup of domu-backup, or check a backup
 #[derive(Debug, clap::Parser)]
 #[command(name = "domu-restore", version, after_help = RESTORE, args_override_self = true)]
 pub struct Restore {
@@ -78,10 +78,10 @@ pub struct Restore {
     /// With --list: print one JSON object a line
     #[arg(long, requires = "list")]
     pub(super) json: bool,
-    /// Only read the backup, and say whether it is whole
+    /// Only read the backup, and say whether it is intact
     #[arg(long, group = "reads")]
     pub(super) check: bool,
-    /// Only print this file of the guest, or list a folder whose PATH ends with /
+    /// Only print this file of the guest, or list a directory whose PATH ends with /
     #[arg(long, value_name = "PATH", group = "reads")]
     pub(super) extract: Option<PathBuf>,
     /// Overwrite the volumes of the stopped domain that the backup was made of
@@ -93,10 +93,10 @@ pub struct Restore {
     /// Restore only this volume of the backup, and make no domain
     #[arg(long, value_name = "VG/LV", conflicts_with = "reads")]
     pub(super) only: Option<Volume>,
-    /// Keep the Ethernet addresses under a new name
+    /// Keep the MAC addresses, although the domain gets a new name
     #[arg(long, conflicts_with_all = ["reads", "in_place", "only"])]
     pub(super) keep_mac: bool,
-    /// The group for all volumes; by default each gets its former one
+    /// The volume group for all volumes; by default each gets its former one
     #[arg(long, value_name = "GROUP", conflicts_with_all = ["list", "extract", "in_place"])]
     pub(super) vg: Option<String>,
     /// The disks for the copies; by default those of the hosts with the most free space

@@ -23,7 +23,7 @@ use crate::context::Context;
 pub const TURNS: u8 = 30;
 
 #[derive(Debug, thiserror::Error)]
-#[error("{0}: MiB {1} is not as it was, although no write is known")]
+#[error("{0}: MiB {1} differs from the last backup, although no write to it was recorded")]
 pub struct Unexplained(pub Volume, pub usize);
 
 /// The counting of one volume's writes during a backup.
@@ -45,7 +45,9 @@ impl Tracker {
         let tracker = Self { control, id: part.id.clone(), name: part.saved.copies[0].clone(), valid, next };
         let started = tracker.counters().start(&tracker.next);
         started
-            .inspect_err(|error| log(format_args!("{}: its writes cannot be counted: {error}", part.saved.copies[0])))
+            .inspect_err(|error| {
+                log(format_args!("{}: cannot track its writes for the next backup: {error}", part.saved.copies[0]))
+            })
             .ok()?;
         Some(tracker)
     }
@@ -58,8 +60,9 @@ impl Tracker {
     /// The backup is complete. If this fails, the next one reads everything.
     pub fn commit(mut self, client: &mut Client) {
         let stored = Map::put(client, &self.id, Some(&self.next));
-        let stored =
-            stored.inspect_err(|error| log(format_args!("{}: its next backup reads all of it: {error}", self.name)));
+        let stored = stored.inspect_err(|error| {
+            log(format_args!("{}: the next backup will read the whole volume: {error}", self.name))
+        });
         self.valid = stored.ok().map(|()| self.next.clone());
     }
 

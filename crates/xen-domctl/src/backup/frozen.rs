@@ -58,7 +58,7 @@ impl Held {
         left_out
             .iter()
             .for_each(|saved| log(format_args!("not in the backup, because of LEAVE_OUT: {}", saved.copies[0])));
-        ensure!(!plan.parts.is_empty(), "{name}: LEAVE_OUT has all its volumes: put it into SKIP instead");
+        ensure!(!plan.parts.is_empty(), "{name}: LEAVE_OUT excludes all its volumes: put the domain into SKIP instead");
         plan.inactive.iter().try_for_each(|volume| work.activate(volume))?;
         if plan.has_leftovers {
             lock::remove_leftovers(work.context, name)?;
@@ -93,7 +93,7 @@ impl Held {
             let entry = Entry::get(&mut work.context.cluster()?.client, name).map_err(anyhow::Error::msg)?;
             let is_same = entry
                 .is_some_and(|it| it.record.copy(&half.id).is_some_and(|it| it.is_in_sync() && it.since == half.since));
-            ensure!(is_same, "{name}: a copy of its data has just become old: try again");
+            ensure!(is_same, "{name}: a copy of its data has just become stale: try again");
         }
         let disks = sources.iter().map(|volume| work::open(volume, false)).collect::<anyhow::Result<_>>()?;
         Ok(Frozen { work, held: self, disks, rate, next: Instant::now().into(), piece: Aligned::new(0, PIECE).into() })

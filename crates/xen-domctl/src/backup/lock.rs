@@ -82,7 +82,7 @@ impl Lock {
             Err(error) => error.with_causes(),
             Ok(locks) => {
                 let waiter = locks.iter().find(|lock| lock.resource == resource(&self.name))?.waiting.first()?;
-                format!("{} waits on {}", waiter.note, waiter.node)
+                format!("{} is waiting on the host {}", waiter.note, waiter.node)
             }
         };
         Some(format!("{}: its backup is called off: {}", self.name, clean(&why)))
@@ -126,10 +126,10 @@ impl RepositoryLock {
             Ok(locks) => {
                 let mut waiting = locks.iter().find(|lock| lock.resource == REPOSITORY)?.waiting.iter();
                 let waiter = waiting.find(|it| self.purpose == Purpose::Care || it.note == RESTORE)?;
-                format!("a backup or a restore waits on {}", waiter.node)
+                format!("a backup or a restore is waiting on the host {}", waiter.node)
             }
         };
-        self.purpose.is_care().then(|| format!("the care of the repository is put off: {}", clean(&why)))
+        self.purpose.is_care().then(|| format!("pruning and verifying the repository is postponed: {}", clean(&why)))
     }
 }
 
@@ -195,7 +195,7 @@ pub fn call_off_if(context: &Context, verb: &str, is_in_the_way: impl Fn(&str, &
             log(format_args!("{}: calling its backup off", clean(name)));
             let note = format!("xen-domctl {verb}");
             if let Err(error) = cluster.client.lock(&lock.resource, Mode::Pr, Some(CLEAN_UP_MS), &note) {
-                log(format_args!("{}: its backup goes on: {}", clean(name), error.with_causes()));
+                log(format_args!("{}: cannot call its backup off: {}", clean(name), error.with_causes()));
             }
         }
     }

@@ -102,8 +102,12 @@ fn anywhere(context: &Context, order: Order<'_>, output: Option<&Path>, is_here:
 
 fn on_host(work: &Work<'_>, host: &Host, order: Order<'_>, output: Option<&Path>) -> anyhow::Result<Exit> {
     let (name, signals, time) = (order.name, &work.context.signals, now());
-    let stays =
-        |what| No(format!("{name}: is on {}, and {what} does not go there: make the backup there", host.member.name));
+    let stays = |what| {
+        No(format!(
+            "{name}: is on {}, and {what} cannot be used from another host: make the backup there",
+            host.member.name
+        ))
+    };
     ensure!(order.file.is_none(), stays("--file"));
     ensure!(output.is_some() || !Settings::of_environment().has_repository(), stays("this shell's repository"));
     let mut words = vec!["backup".to_owned(), name.to_owned()];

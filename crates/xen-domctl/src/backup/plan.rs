@@ -149,7 +149,10 @@ impl Survey<'_> {
         let sources: Vec<_> = parts.iter().map(|part| part[0]).collect();
         let is_running = self.is_running;
         if let Some(Own { lv, .. }) = sources.iter().find(|source| is_running && source.lv.is_snapshot()) {
-            return Err(format!("its disk {} is a snapshot, and cannot have one: shut the domain down first", lv.name));
+            return Err(format!(
+                "its disk {} is a snapshot, of which no snapshot can be taken: shut the domain down first",
+                lv.name
+            ));
         }
         let hosts: BTreeSet<_> = own.iter().map(|own| own.host).collect();
         // All volumes of a stopped domain are activated, which keeps other hosts from starting it.
@@ -211,7 +214,7 @@ impl Survey<'_> {
 
     fn volume_of(&self, disk: &Disk) -> Result<&Lv, String> {
         let found = self.volumes.iter().find(|lv| name_in(&disk.specification, &lv.name).is_some());
-        found.ok_or_else(|| format!("its disk {} is no volume, and cannot be backed up", disk.specification))
+        found.ok_or_else(|| format!("its disk {} is not a volume, and cannot be backed up", disk.specification))
     }
 
     fn locate<'a>(&'a self, lv: &'a Lv) -> Own<'a> {
@@ -240,7 +243,10 @@ fn parts<'a>(own: &'a [Own<'a>]) -> Result<Vec<Vec<&'a Own<'a>>>, String> {
         part.sort_by_key(|own| (!own.can_be_source(), !own.host.is_empty()));
         if !part[0].can_be_source() {
             let names: Vec<_> = part.iter().map(|own| own.lv.name.to_string()).collect();
-            return Err(format!("no current copy of {} can be read here: see xen-domctl copies", names.join(" and ")));
+            return Err(format!(
+                "no copy of {} that is in sync can be read here: see xen-domctl copies",
+                names.join(" and ")
+            ));
         }
     }
     if parts.is_empty() { Err("has no volume of its own".into()) } else { Ok(parts.into_values().collect()) }

@@ -47,13 +47,15 @@ impl Room {
             Self::Needed(left) => {
                 ensure!(
                     free() > *left,
-                    "it needs {} MiB, and only {} are free: is its disk mounted?",
+                    "the backup needs {} MiB, and only {} are free: is the backup disk mounted?",
                     *left >> 20,
                     free() >> 20
                 );
                 *left = left.saturating_sub(bytes.len() as u64);
             }
-            Self::Tight => ensure!(free() >= RESERVE, "less than {} MiB are free: is its disk mounted?", RESERVE >> 20),
+            Self::Tight => {
+                ensure!(free() >= RESERVE, "less than {} MiB are free: is the backup disk mounted?", RESERVE >> 20)
+            }
             Self::Enough => {}
         }
         Ok(())

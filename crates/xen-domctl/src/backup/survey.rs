@@ -23,7 +23,7 @@ pub fn hold_stopped(context: &Context, name: &str, given: Option<&Path>) -> anyh
     let plan = plan(context, name, given)?;
     anyhow::ensure!(!plan.is_running, No(format!("{name}: has just started: try again")));
     match plan.open.first() {
-        Some(open) => Err(No(format!("{name}: is stopped, but this is in use here: {open}")).into()),
+        Some(open) => Err(No(format!("{name}: is stopped, but its volume is in use on this host: {open}")).into()),
         None => Ok((guard, plan)),
     }
 }
@@ -56,7 +56,7 @@ fn runs_here(context: &Context, run: &RunDir, cluster: &mut Cluster, name: &str)
     }
     let row = Identity::of(run, name)?.among(&context.xl.list()?).into_iter().find(|row| !row.is_half_moved());
     if holder.offered_to.is_some() || (row.is_none() && monitor::of(name)?.is_some()) {
-        return Err(No(format!("{name}: moves or reboots: try again")).into());
+        return Err(No(format!("{name}: is migrating or rebooting: try again")).into());
     }
     Ok(row.is_some())
 }

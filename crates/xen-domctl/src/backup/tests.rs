@@ -76,8 +76,8 @@ fn shared_disks_are_left_out_and_a_snapshot_has_the_size_of_its_origin() {
 fn a_domain_that_cannot_be_saved_whole_is_refused() {
     let stale = [copy("far", false), copy("near", false)];
     for (survey, why) in [
-        (survey(MIRROR, &stale), "no current copy of vg/near and vg/far"),
-        (survey("disk = [ 'file:/srv/a,xvda,w' ]", &[]), "is no volume"),
+        (survey(MIRROR, &stale), "no copy of vg/near and vg/far that is in sync"),
+        (survey("disk = [ 'file:/srv/a,xvda,w' ]", &[]), "is not a volume"),
         (survey("name = 'web'", &[]), "has no volume"),
         (survey("disk = [ '/dev/vg/far,xvda,w' ]", &[]), "1:10: `xvda' is not a format"),
         (running(survey("disk = [ 'phy:vg/cow,xvda,w' ]", &[])), "vg/cow is a snapshot"),

@@ -96,7 +96,7 @@ impl<'a> Output<'a> {
             let write_all = || {
                 let mut file = Some(open()?)
                     .filter(|file| !file.is_terminal())
-                    .ok_or(io::Error::other("it is a terminal: name a file"))?;
+                    .ok_or(io::Error::other("the output is a terminal: name a file"))?;
                 let is_new_file = file.metadata().is_ok_and(|it| it.is_file() && it.len() == 0);
                 let mut room = if is_new_file { Room::Unknown(Vec::new()) } else { Room::Enough };
                 while let (Ok(()), Some(piece)) = (tell.send(Ok(())), queue.recv().map_err(io::Error::other)?) {

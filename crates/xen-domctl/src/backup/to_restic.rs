@@ -84,7 +84,13 @@ pub fn share(work: &Work<'_>, purpose: Purpose) -> anyhow::Result<Cluster> {
 
 fn index_of(restic: &Restic<'_>, parent: &Stored) -> Option<Index> {
     let read = restic.dump(&parent.id, INDEX).and_then(|mut job| Index::read(&mut job));
-    read.inspect_err(|error| log(format_args!("everything is read: {}: {error:#}", parent.label()))).ok()
+    read.inspect_err(|error| {
+        log(format_args!(
+            "reading all data, because the index of the last backup cannot be read: {}: {error:#}",
+            parent.label()
+        ))
+    })
+    .ok()
 }
 
 struct Run<'a> {
@@ -111,7 +117,9 @@ impl Run<'_> {
             && is_trusted
             && maps.iter().any(Option::is_some)
         {
-            log(format_args!("{error}: all is read, and the backups since the last full read are marked as suspect"));
+            log(format_args!(
+                "{error}: all data is read again, and the backups since the last full read are marked as suspect"
+            ));
             self.record.suspect = Some(Suspect { first: chain.whole.saturating_add(1), last, time: now() });
             self.note_suspect(cluster)?;
             let former = self.parent.and_then(|parent| index_of(self.restic, parent)).unwrap_or_default();
@@ -120,7 +128,7 @@ impl Run<'_> {
         match stored {
             // md may answer from either leg, and legs can differ where the guest has no data.
             Err(error) if error.is::<Unexplained>() => {
-                log(format_args!("{error}: all goes to restic without hashes"));
+                log(format_args!("{error}: all data goes to restic, without checksums"));
                 let (contents, name) = (self.frozen.held.contents.clone(), unhashed(self.catalog.next_serial()));
                 let hashes = contents.volumes.iter().map(|saved| vec![name; spans(saved.bytes).count()]).collect();
                 self.store(Index { contents, hashes })

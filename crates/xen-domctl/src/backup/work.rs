@@ -17,7 +17,7 @@ use crate::volume::Active;
 
 /// The work was interrupted or called off.
 #[derive(Debug, thiserror::Error)]
-#[error("it is not finished")]
+#[error("interrupted before the work was finished")]
 pub struct CalledOff;
 
 pub struct Work<'a> {
@@ -48,7 +48,7 @@ impl<'a> Work<'a> {
             (Err(_), true) if work.is_called_off.get() || context.is_interrupted() => Err(CalledOff.into()),
             (done, true) => done,
             (Err(error), false) => Err(anyhow::anyhow!("{error:#}")),
-            (Ok(_), false) => Err(anyhow::anyhow!("the work is done, but not cleaned up")),
+            (Ok(_), false) => Err(anyhow::anyhow!("the work is done, but the cleanup has failed")),
         }
     }
 

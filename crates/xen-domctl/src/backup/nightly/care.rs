@@ -116,7 +116,7 @@ impl Care<'_> {
         let guests = records::all(&mut self.cluster)?
             .into_iter()
             .filter(|(_, it)| it.expected.is_some() && !it.guest.is_empty());
-        let common = Settings::read("")?.keep().context("nothing is removed")?;
+        let common = Settings::read("")?.keep().context("no old backup is removed")?;
         let mut policies = BTreeMap::<Keep, _>::from([(common.clone(), BTreeSet::from([None]))]);
         for (name, backup) in guests {
             match Settings::read(&name).and_then(|settings| settings.keep()) {

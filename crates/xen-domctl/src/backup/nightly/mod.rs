@@ -97,7 +97,7 @@ pub fn run(context: &Context, snapshot_size: Option<u64>) -> anyhow::Result<()> 
             care::run(work, &restic, &settings, night, &mut outcome)?;
         }
         work.check()?;
-        ensure!(outcome.failed.is_empty(), "has failed: {}", outcome.failed.join(", "));
+        ensure!(outcome.failed.is_empty(), "these steps have failed: {}", outcome.failed.join(", "));
         Ok(())
     })
 }

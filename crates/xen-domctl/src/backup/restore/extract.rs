@@ -29,14 +29,15 @@ pub fn read_for_nbdkit() -> anyhow::Result<Exit> {
     let [folder, bytes, length, offset] = &words[..] else { bail!("{READER} is only for --extract") };
     let (folder, offset) = (Path::new(folder), offset.parse::<u64>()?);
     let read = range::read(folder, bytes.parse()?, offset..offset.saturating_add(length.parse()?));
-    let data = read.with_context(|| format!("the backup's {}", folder.file_name().unwrap_or_default().display()))?;
+    let data =
+        read.with_context(|| format!("cannot read the backup's {}", folder.file_name().unwrap_or_default().display()))?;
     std::io::stdout().write_all(&data)?;
     Ok(Exit::Ok)
 }
 
 pub fn check(path: &Path) -> anyhow::Result<()> {
     let bytes = path.as_os_str().as_bytes();
-    ensure!(matches!(bytes, [b'/' | b'(', ..]), "--extract {}: a path begins with /", path.display());
+    ensure!(matches!(bytes, [b'/' | b'(', ..]), "--extract {}: the path must begin with /", path.display());
     let is_safe = bytes.ends_with(b"/") || !std::io::stdout().is_terminal();
     ensure!(is_safe, "a guest's file is not written to a terminal: add >FILE, or | less");
     needs_root()
@@ -57,7 +58,7 @@ pub fn print(work: &Work<'_>, source: Source<'_>, path: &Path) -> anyhow::Result
         }
         Place::File(file) => {
             let is_short = file.is_file() && file.metadata()?.len() < end;
-            ensure!(!is_short, No(format!("{}: is not whole: it ends too early", source.label)));
+            ensure!(!is_short, No(format!("{}: is not whole: the file is cut off", source.label)));
             command.arg(file.canonicalize()?);
         }
     }
@@ -77,7 +78,7 @@ pub fn print(work: &Work<'_>, source: Source<'_>, path: &Path) -> anyhow::Result
     // This takes long, so the user has the answer first. Damage may also be why a file was not found.
     if let Some(mut source) = unchecked.filter(|_| code < 2) {
         let checked = (0..source.contents().volumes.len()).try_for_each(|volume| source.check(volume, &None));
-        checked.with_context(|| format!("{}: the answer may be wrong", path.display()))?;
+        checked.with_context(|| format!("{}: the extracted data may be wrong", path.display()))?;
     }
     Ok(Exit::Code(code))
 }

@@ -88,7 +88,7 @@ fn target<'a>(parts: &'a [Part], saved: &Saved, id: Option<&String>, ids: &[Stri
     let is_known = |it: &Part| it.ids.iter().any(|own| ids.contains(own));
     let has_name = |it: &&Part| !is_known(it) && it.saved.copies.iter().any(|own| saved.copies.contains(own));
     match parts.iter().find(|part| id.is_some_and(|id| part.ids.contains(id))).or_else(|| parts.iter().find(has_name)) {
-        None => Err(format!("the backup has {names}, which is no volume of the domain any more")),
+        None => Err(format!("the backup has {names}, which is no longer a volume of the domain")),
         // Without a record, nothing would make the guest resync the half that is not overwritten.
         Some(part) if part.half.is_some() != (saved.copies.len() > 1) => {
             Err(format!("the backup and the cluster disagree about whether the guest mirrors {names}"))
@@ -123,7 +123,7 @@ fn the_data_goes_to_the_half_that_is_in_sync_now_or_nowhere() {
     assert_eq!(renamed.saved, parts[0].saved);
     assert!(target(&parts, &saved(100, "vg/m1 vg/old2"), ids.last(), &ids).is_err());
     for (bytes, names, why) in [
-        (100, "vg/c", "no volume of the domain"),
+        (100, "vg/c", "no longer a volume of the domain"),
         (100, "vg/a vg/b", "disagree"),
         (100, "vg/m0", "disagree"),
         (101, "vg/a", "has shrunk"),

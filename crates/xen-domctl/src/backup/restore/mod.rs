@@ -105,7 +105,7 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
         args.in_place && stored.guest().is_some() && !is_its_own && stored.name() == Some(name) && wanted != label;
     ensure!(
         !is_doubtful,
-        No(format!("{wanted}: its newest backup is of another guest of that name: if you mean it, name {label}"))
+        No(format!("{wanted}: its newest backup is of another guest of that name: to restore that one, name {label}"))
     );
     let source = Source::open(work, Place::Restic(&restic, stored), wanted, args.salvage)?;
     if wanted != label {
@@ -135,7 +135,10 @@ fn act<'a>(work: &'a Work<'a>, args: &Restore, mut source: Source<'a>) -> anyhow
     let chosen =
         Vec::from_iter((0..volumes.len()).filter(|at| args.only.iter().all(|it| volumes[*at].copies.contains(it))));
     let names = || Vec::from_iter(volumes.iter().map(|saved| saved.copies[0].to_string())).join(" ");
-    ensure!(!chosen.is_empty(), No(format!("{}: has only {}", source.label, names())));
+    ensure!(
+        !chosen.is_empty(),
+        No(format!("{}: does not have the volume of --only; it has only {}", source.label, names()))
+    );
     let message = match (&args.extract, &args.name) {
         (Some(path), _) => return extract::print(work, source, path),
         (None, Some(name)) if args.in_place => in_place::restore(work, &mut source, name, &chosen)?,

@@ -42,7 +42,7 @@ pub fn restore(
         source.fill(*index, copies)?;
         match (copies.len() > 1).then(|| members::number(&Vec::from_iter(copies.iter().map(path_of)))) {
             Some(Err(error)) if source.lost.contains_key(index) => {
-                log(format_args!("{error:#}: the data is there, but the guest has to make its array again"));
+                log(format_args!("{error:#}: the data is restored, but the guest has to create its md array again"));
             }
             numbered => numbered.unwrap_or(Ok(()))?,
         }

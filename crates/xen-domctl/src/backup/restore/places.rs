@@ -77,7 +77,7 @@ impl Places<'_> {
             (None, [group], _) | (None, _, [group]) => group.clone(),
             _ if exists(&copy.vg) => copy.vg.clone(),
             (None, _, []) => bail!("there is no clustered volume group: see vg-tool vgs"),
-            _ => bail!("say with --vg which group to use: {}", clustered.join(" ")),
+            _ => bail!("name the volume group with --vg: {}", clustered.join(" ")),
         })
     }
 

@@ -215,7 +215,7 @@ impl<'a> Source<'a> {
         let fetch = Fetch { restic, stored, index, volume, folder, salvages, has_gap, has_mounted };
         match fetch.run(numbers, &mut watched) {
             Err(error) if error.is::<NoMount>() && !salvages && work.check().is_ok() => {
-                log(format_args!("all pieces are fetched, one at a time, because {error}"));
+                log(format_args!("fetching the whole backup piece by piece, because {error}"));
                 restic.retry_uncached(|| {
                     index.read_volume(volume, &mut restic.dump(&stored.id, &volume_name(volume))?, &mut watched)
                 })
@@ -261,7 +261,7 @@ impl<'a> Watched<'a> {
             io::stdin().as_fd().try_clone_to_owned()?.into()
         } else {
             ensure!(path.exists(), "no such file");
-            ensure!(!path.is_dir(), "is a folder: name a backup file, or use --restic for a repository");
+            ensure!(!path.is_dir(), "is a directory: name a backup file, or use --restic for a repository");
             // A named pipe may have no writer yet.
             File::options().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(path)?
         };
