@@ -36,7 +36,7 @@ tells 'FIX   domain 0 has only the weight of a guest' 'Linux 6.1.99 can crash th
 tells "FIX   there is no $tmp/key" "FIX   there is no watchdog $tmp/watchdog" 'FIX   the fence devices of b: no route' \
     'FIX   no other host has memory, kernel and bridge for all domains of b' 'FIX   nothing keeps the clock right' \
     'FIX   xendomains starts domains' 'FIX   each start of a domain has to take memory' \
-    'FIX   the xen-keeper of c does not report its processor' 'FIX   no guest can move between vendors: a is AuthenticAMD, b is'
+    'FIX   the xen-keeper of c does not report its CPU' 'FIX   no guest can move between vendors: a is AuthenticAMD, b is'
 
 touch "$tmp/key" "$tmp/watchdog"
 cluster 0 0
@@ -53,7 +53,7 @@ sed -i 's|<clusternodes>|<fence_daemon post_fail_delay="10"/>&|' "$tmp/cluster.c
 tells 'ok    domain 0 has a weight of its own'
 ! grep 'a link that is down' "$tmp/out" || fail 'a delay of 10 s is enough'
 tells "ok    the key $tmp/key" "ok    the watchdog $tmp/watchdog" 'ok    the fence devices of b answer' 'ok    memory for the domains' \
-    'ok    the clock is kept right' 'ok    the memory of domain 0 is fixed' 'ok    the processors have the same features'
+    'ok    the clock is kept right' 'ok    the memory of domain 0 is fixed' 'ok    the CPUs have the same features'
 ls /etc/rc[2-5].d/S*xendomains >/dev/null 2>&1 || tells 'ok    xendomains is off'
 
 echo 'only Xen hosts need more than the cluster port, and a refusal of migrations is no lasting fault'

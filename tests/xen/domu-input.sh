@@ -21,8 +21,8 @@ refused 2 '--lib= lib : no such option' domu-new web '--lib= lib '
 refused 2 '--raid1 no-enroll: no such option' domu-new web '--raid1 no-enroll'
 refused 2 '--size needs a value' domu-new web --size
 refused 2 '--size 1.5G: not a size' domu-new web --size=1.5G
-refused 2 "\`it's \$(x)' is no name" domu-new "it's \$(x)"
-refused 2 "\`-web' is no name" domu-new -- -web
+refused 2 "\`it's \$(x)' is not a valid domain name" domu-new "it's \$(x)"
+refused 2 "\`-web' is not a valid domain name" domu-new -- -web
 refused 2 'not an IPv4 address' domu-new web --ip 192.0.2.256
 refused 2 '1 to 32 bits' domu-new web --ip 192.0.2.1/33
 refused 2 'take plain text' domu-new web --extra 'a" ; disk = "b'
@@ -35,7 +35,7 @@ refused 2 'not a list of public keys' domu-new web --ssh-key "$0"
 refused 2 'not the image of a CD' domu-new web --iso "$0"
 refused 2 'not the name of a domain' domu-backup ../web -
 refused 2 "$tmp/none: no such file" domu-restore --check "$tmp/none"
-refused 2 "$tmp: is a folder" domu-restore --check "$tmp"
+refused 2 "$tmp: is a directory" domu-restore --check "$tmp"
 
 echo 'a backup of the first version, cut at every length and with each part changed'
 golden=$top/tests/golden/domu/backup-1
@@ -50,7 +50,7 @@ for change in 's/backup 1  /backup 1 9/' 's/"time":0/"time":1/' s/data/dada/ '$s
     refused 1 'is not whole' domu-restore --check "$tmp/damaged"
 done
 sed 's/backup 1/backup 2/' "$golden" | refused 2 'a later version' domu-restore --check -
-gzip <"$golden" | refused 1 'a compressed one' domu-restore --check -
+gzip <"$golden" | refused 1 'if it is compressed' domu-restore --check -
 
 echo 'a table of contents with the right checksum is not trusted either'
 for change in 's,g/a,g/a b,' 's,g/a,g/--all,' 's/"bytes":4/"bytes":-4/' 's/"a"/"\\u001b"/' 's/\[{.*}\]/[]/' 's/.*//' 's/}$//'; do

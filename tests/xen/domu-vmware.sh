@@ -33,12 +33,12 @@ example fivenines-guide.7 ova
 refused 'at least 32M' --image shop.ova --memory 4
 cp shop.cfg /etc/xen/first.cfg
 fails 1 new --image shop.ova
-says 'another card has mac=00:50:56:9a:0b:0c'
+says 'another NIC has mac=00:50:56:9a:0b:0c'
 rm /etc/xen/first.cfg
 imports --image shop-disk1.vmdk --image data.raw
 has_both
 seq 200 >shop.vmx
-refused 'is no disk image' --image shop-disk1.vmdk --image shop.vmx
+refused 'is not a disk image' --image shop-disk1.vmdk --image shop.vmx
 
 echo 'only the manifest shows that a table of a disk is zeroed'
 mkdir damaged
@@ -70,7 +70,7 @@ fails 2 new --image shop.ovf --vlan ,20
 says 'no bridge xenbr0v20'
 imports --image shop.ovf --bridge lo,xenbr9
 says 'no bridge xenbr9'
-says 'card 2 gets a new Ethernet address'
+says 'NIC 2 gets a new MAC address'
 ip -n "$(ns a)" link add xenbr0v20 type bridge
 refused '1 to 128' --image shop.ovf --vcpus 0
 imports --image shop.ovf --vlan ,20 --mac ,02-00-00-00-00-0A --vcpus 4
@@ -102,7 +102,7 @@ imports --image vm/split.vmdk
 cmp -n 8M disk.raw /dev/loops/shop
 refused 'one part of a split disk: import split.vmdk' --image vm/split-f001.vmdk
 ln -s ../data.raw vm/link
-for case in '../data.raw:not beside it' "$tmp/data.raw:not beside it" 'link:no plain file' 'gone:needs gone beside it'; do
+for case in '../data.raw:outside its own directory' "$tmp/data.raw:outside its own directory" 'link:not a regular file' 'gone:needs gone in the same directory'; do
     descriptor "s,split-f002.vmdk,${case%:*},"
     refused "${case#*:}" --image vm/split.vmdk
     ovf "s,shop-disk1.vmdk,${case%:*},"

@@ -81,7 +81,7 @@ guest web 64 vg/spare
 on 3 xen-domctl create "$tmp/web.cfg"
 echo '9 -b----' >"$tmp/h2/xl/domains/stranger"
 fails 1 drill --yes "$net.2"
-said 'other guests would suffer: stranger web:'
+said 'the drill would disturb them: stranger web:'
 rm "$tmp/h2/xl/domains/stranger"
 on 3 xen-domctl shutdown web
 fails 1 drill --yes "$net.1"

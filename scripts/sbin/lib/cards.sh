@@ -10,16 +10,16 @@ item() { printf '%s\n' "$1" | cut -d , -f "$card"; }
 make_cards() {
     case $networks:$bridge$vlan in
         :* | "$networks":*,*) ;;
-        *) die "its cards are in different networks ($networks): give a list for --bridge or --vlan, such as --vlan 10,20" ;;
+        *) die "the guest's NICs are in different networks ($networks): give a list for --bridge or --vlan, such as --vlan 10,20" ;;
     esac
     cards=${own_cards:-1} vifs='' stem=$(random_mac)
     for list in "$bridge" "$vlan" "$mac" "$mtu" "$ip"; do
         [ -z "$list" ] || [ "$(items "$list")" -le "$cards" ] || cards=$(items "$list")
     done
     for list in "$bridge" "$vlan" "$mtu"; do
-        case $(items "$list") in 1 | "$cards") ;; *) die "$list: the guest has $cards cards: give one value, or one for each" ;; esac
+        case $(items "$list") in 1 | "$cards") ;; *) die "$list: the guest has $cards NICs: give one value, or one for each" ;; esac
     done
-    [ "$cards" -le 16 ] || die 'a guest can have 16 cards'
+    [ "$cards" -le 16 ] || die 'a guest can have at most 16 NICs'
     # Their addresses are in the enrolled files, and in the files of this host.
     { cluster-stat keys xen || :; cat /etc/xen/*.cfg || :; } >"$work/others" 2>/dev/null
     for card in $(seq "$cards"); do add_card; done
@@ -49,11 +49,11 @@ add_card() {
     its_bridge=$(item "$bridge") its_mac=$(item "$mac,")
     : "${its_mac:=$(item "$own_macs,")}"
     [ -n "$its_mac" ] || [ "$card" -gt "${own_cards:-0}" ] ||
-        say "card $card gets a new Ethernet address, because the export has none; --mac gives it the old one"
+        say "NIC $card gets a new MAC address, because the export has none; --mac gives it the old one"
     : "${its_mac:=$stem:$(printf %02x $((card - 1)))}"
     vif=$(xen-domctl new-card -- "$name" "${its_bridge:-xenbr0}" "$(item "$vlan")" "$its_mac" "$(item "$mtu")")
     its_mac=${vif%%,*}
-    ! grep -qiF "$its_mac" "$work/others" || refuse "another card has $its_mac: give this one a new address with --mac"
+    ! grep -qiF "$its_mac" "$work/others" || refuse "another NIC has $its_mac: give this one a new address with --mac"
     echo "$its_mac" >>"$work/others"
     [ "$card" != 1 ] || first_mac=${its_mac#mac=} first_bridge=$(echo "$vif" | sed 's/.*bridge=\([^,]*\).*/\1/')
     # xl's default card for a guest without Xen's drivers has only 100 Mbit/s.

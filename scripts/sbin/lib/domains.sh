@@ -6,7 +6,7 @@
 check_name() {
     case $1 in
         '' | [!A-Za-z]* | *[!A-Za-z0-9_.-]* | Domain-0 | *--incoming | *--migratedaway)
-            die "\`$1' is no name for a domain: a letter, and then letters, digits and _ . -"
+            die "\`$1' is not a valid domain name: use a letter, and then letters, digits and _ . -"
             ;;
     esac
     [ ${#1} -le 63 ] || die "\`$1' is longer than 63 characters"

@@ -20,12 +20,12 @@ open_images() {
             | if (unique | length) > 1 then join(", ") else "" end)")')
     is_unplugged=false
     eval "$answer"
-    [ "$is_unplugged" = false ] || say 'one of its cards was unplugged, and will be connected'
-    [ "${size:=$least}" -ge "$least" ] || die "--size: the first disk has ${least}M"
+    [ "$is_unplugged" = false ] || say "one of the guest's NICs was unplugged, and will be connected"
+    [ "${size:=$least}" -ge "$least" ] || die "--size: is too small, because the first disk has ${least}M"
     : "${memory:=$own_memory}" "${vcpus:=$own_vcpus}"
-    [ -n "$boot" ] || say "it boots as with --boot ${boot:=$found_boot}"
+    [ -n "$boot" ] || say "the guest boots as with --boot ${boot:=$found_boot}"
     [ -z "$left_out" ] || say "the guest will lack $left_out"
-    [ "$is_windows$windows" != true ] || say 'it is described as Windows; if that is true, it needs --windows'
+    [ "$is_windows$windows" != true ] || say 'the guest is described as Windows; if that is true, it needs --windows'
     [ "$boot" = pvh ] || [ "$count" -le 3 ] || say "without Xen's drivers the guest sees only xvda to xvdd"
 }
 machine() { jq -r "$1" "$work/machine"; }
