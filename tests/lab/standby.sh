@@ -258,7 +258,7 @@ held() {
     has_twin
     on "$other" 'kill -STOP $(cat /run/xen-standby.pid)'
     on "$here" 'mv /run/cluster/cluster-join.sock /run/cluster/hidden'
-    await "$here" 30 'dmesg | tail -n 20 | grep "its output waits"'
+    await "$here" 30 'dmesg | tail -n 20 | grep "output is still held back"'
     output() { echo "$(reports) $(numbers) $(on "$here" 'dd if=/dev/mapper/vg-root-path bs=4M iflag=direct status=none | cksum')"; }
     equal 'its packets and its volume' "$(output)" "$(output)"
     on "$here" 'mv /run/cluster/hidden /run/cluster/cluster-join.sock'

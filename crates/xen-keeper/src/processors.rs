@@ -38,7 +38,7 @@ impl Processors {
             Err(error) => format!("{error:#}"),
         };
         if self.trouble != trouble {
-            log(format_args!("domains are placed without regard to processor features: {trouble}"));
+            log(format_args!("domains are placed without regard to CPU features: {trouble}"));
             self.trouble = trouble;
         }
         None

@@ -36,7 +36,7 @@ fn look(socket: Option<&Path>, least: usize) -> Result<usize, ClientError> {
         return Ok(fill.bytes);
     }
     log(format_args!(
-        "the keys were {} % full, so {} KiB of old history and {maps} maps of changes have given way",
+        "the cluster's key store was {} % full, so {} KiB of old history and {maps} changed-block maps were deleted",
         fill.percent(),
         history.div_ceil(1 << 10)
     ));

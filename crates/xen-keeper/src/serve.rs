@@ -173,7 +173,7 @@ impl Serving {
         old_enrolments::writes(&now).try_for_each(|decision| write(&mut client, &now, &decision, &mut refused))?;
         self.packages.look(&now);
         while now.quorate && !self.host.events.is_empty() {
-            self.host.events.remove(0).append(&mut client).context("the history lacks an event")?;
+            self.host.events.remove(0).append(&mut client).context("cannot add an event to the history")?;
         }
         let trouble = self.host.trouble().map(str::to_owned).or(refused);
         Ok(trouble.or_else(|| hang(&now)).or(now.unreadable.into_iter().next()))
@@ -204,7 +204,7 @@ impl Serving {
     fn report(&mut self, trouble: &str) {
         if self.trouble != trouble {
             trouble.clone_into(&mut self.trouble);
-            log(format_args!("{}", if trouble.is_empty() { "all is well again" } else { trouble }));
+            log(format_args!("{}", if trouble.is_empty() { "is healthy again" } else { trouble }));
         }
     }
 

@@ -23,7 +23,7 @@ impl Shutdowns {
             let name = name.to_owned();
             thread::spawn(move || {
                 if let Err(error) = Xl::from_env().program.ask(&["shutdown", "-F", &id.to_string()], LIMIT) {
-                    log(format_args!("{name}: {error:#}; it is asked again"));
+                    log(format_args!("{name}: {error:#}; the guest will be asked again to shut down"));
                 }
                 thread::sleep(AGAIN);
             })

@@ -46,7 +46,7 @@ impl Share {
         );
         ensure!(
             files <= sizes[1],
-            "/run is too small for its held writes: mount -o remount,size={files}M /run, and see xen-standby(8)"
+            "/run is too small for buffered writes: mount -o remount,size={files}M /run, and see xen-standby(8)"
         );
         *taken = sum;
         Ok(Self(share))

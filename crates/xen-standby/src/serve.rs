@@ -73,10 +73,9 @@ pub fn serve(args: Args) -> anyhow::Result<Exit> {
         daemon.accept();
     }
     daemon.feeds.values().for_each(|fed| fed.call_off.because("xen-standby ends".into()));
-    daemon
-        .feeds
-        .into_values()
-        .try_for_each(|fed| fed.thread.join().map(drop).map_err(|_| anyhow!("a feed has failed")))?;
+    daemon.feeds.into_values().try_for_each(|fed| {
+        fed.thread.join().map(drop).map_err(|_| anyhow!("a thread that sends checkpoints has crashed"))
+    })?;
     Ok(Exit::Ok)
 }
 
@@ -91,7 +90,7 @@ impl Daemon {
         for name in self.run.with_mark(Mark::Twin)? {
             // A command that has the guard does this itself, if the twin is in its way.
             let cleared = self.run.guard(&name).and_then(|_guard| standby::clear_away(&self.run, &name));
-            cleared.unwrap_or_else(|error| log(format_args!("{name}: its former twin: {error:#}")));
+            cleared.unwrap_or_else(|error| log(format_args!("{name}: cannot remove its former twin: {error:#}")));
         }
         Ok(())
     }
@@ -102,7 +101,7 @@ impl Daemon {
         let mut client = Client::connect(None)?;
         let (status, entries, locks) = client.snapshot(keys::XEN)?;
         let situation = Situation::read(&status, &entries, &locks);
-        self.known.lock().ok().context("a twin has failed")?.clone_from(&situation);
+        self.known.lock().ok().context("a thread that keeps a twin has crashed")?.clone_from(&situation);
         for (name, fed) in &self.feeds {
             situation.why_no_twin(name, &fed.to).into_iter().for_each(|why| fed.call_off.because(why));
         }
@@ -140,7 +139,7 @@ impl Daemon {
                 continue;
             }
             if self.run.is_guarded(&name) {
-                fed.call_off.because("xen-domctl is at work on it".into());
+                fed.call_off.because("xen-domctl is at work on the domain".into());
             }
             self.feeds.insert(name, fed);
         }
@@ -149,11 +148,14 @@ impl Daemon {
     fn begin(&mut self, name: &str, status: &Status, situation: &Situation) -> anyhow::Result<()> {
         let to = situation.twin_host(name).map_err(anyhow::Error::msg)?;
         let address = self.address(status, to)?;
-        anyhow::ensure!(!self.run.is_guarded(name), "xen-domctl is at work on it");
+        anyhow::ensure!(!self.run.is_guarded(name), "xen-domctl is at work on the domain");
         let guard = self.run.guard(name)?;
         guard.mark_brief()?;
         let (guest, frontends) = Guest::find(&self.run, name)?;
-        let _share = Share::of_feed(guest.memory, self.run.config(name).parent().context("its folder")?)?;
+        let _share = Share::of_feed(
+            guest.memory,
+            self.run.config(name).parent().context("cannot find the domain's directory in /run")?,
+        )?;
         self.run.mark(name, Mark::Standby, &serde_json::to_string(&guest)?)?;
         let order =
             Order { from: status.node.clone(), to: to.into(), address, epoch: self.args.epoch, frontends, _share };

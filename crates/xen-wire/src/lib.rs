@@ -138,11 +138,13 @@ impl Inlet {
             match bytes.pop() {
                 Some(ORDINARY) => {}
                 Some(PACKED) => {
-                    let piece =
-                        self.packer.unpack(bytes).ok_or_else(|| unreadable("memory that cannot be unpacked"))?;
+                    let piece = self
+                        .packer
+                        .unpack(bytes)
+                        .ok_or_else(|| unreadable("the received memory cannot be unpacked"))?;
                     return Ok(Some(Received::Piece(piece)));
                 }
-                _ => return Err(unreadable("a record of unknown kind")),
+                _ => return Err(unreadable("the received record is of an unknown kind")),
             }
         } else if !self.session.receive_into(&mut bytes, MAX_MESSAGE)? {
             return Ok(None);

@@ -51,7 +51,7 @@ impl Buffer {
         let (epoch, entry) = (&mut self.running, journal::entry(first, data));
         if epoch.journal.len() + entry.len() > MAX_JOURNAL {
             return Err(io::Error::other(format!(
-                "it writes more than {} MiB in one fsync, or without a rest while it flushes often",
+                "the guest writes more than {} MiB in one fsync, or without a break while it flushes often",
                 MAX_JOURNAL >> 20
             )));
         }

@@ -56,7 +56,7 @@ pub fn batches(mut journal: &[u8], volumes: usize) -> io::Result<Vec<Batch<'_>>>
     while let Some((place, data)) = take_entry(&mut journal) {
         let is_aligned = place.1.is_multiple_of(SECTOR as u64) && data.len().is_multiple_of(SECTOR);
         if usize::from(place.0) >= volumes || !is_aligned || i64::try_from(place.1).is_err() {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the journal of its writes is damaged"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the journal of the guest's writes is damaged"));
         }
         if data.is_empty() && !batch.is_empty() {
             all.push(std::mem::take(&mut batch));

@@ -75,7 +75,10 @@ impl Disks {
             };
             disks.servers.push((ours, thread::Builder::new().name("disk".into()).spawn(serve)?));
             let block = blk::logical_block_size(&File::open(gate.behind()?)?)?;
-            gate.prepare(&blk::nbd::attach(&kernels, size + 2 * MARGIN, block).context("nbd")?, size)?;
+            gate.prepare(
+                &blk::nbd::attach(&kernels, size + 2 * MARGIN, block).context("cannot attach an NBD device")?,
+                size,
+            )?;
         }
         Ok(disks)
     }
@@ -119,7 +122,7 @@ pub(crate) fn release_all(run: &RunDir, domain: &str, uuids: &[String]) -> anyho
     let Files { ended, running } = files(run, domain);
     for path in [ended, running].iter().filter(|path| path.exists()) {
         let volumes = gates.iter().map(Gate::open_behind).collect::<io::Result<Vec<_>>>()?;
-        journal::replay(&fs::read(path)?, &volumes).context("its held writes")?;
+        journal::replay(&fs::read(path)?, &volumes).context("cannot replay the guest's buffered writes")?;
         remove(path)?;
     }
     Ok(gates.iter().try_for_each(Gate::restore)?)

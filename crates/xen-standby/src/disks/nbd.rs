@@ -50,7 +50,7 @@ impl<V: Volume> Server<'_, V> {
             (FLUSH, _) => self.take(0, &[])?,
             // A discard is only a hint.
             (TRIM, _) => {}
-            _ => return Err(io::Error::other(format!("the kernel has sent the NBD command {command}"))),
+            _ => return Err(io::Error::other(format!("the kernel has sent the unsupported NBD command {command}"))),
         }
         socket.write_all(&reply)
     }

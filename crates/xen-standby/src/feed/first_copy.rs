@@ -38,7 +38,9 @@ pub fn send(
         let name = name.to_owned();
         // The guest would wait for the cluster's answer, in this suspension or in its next one.
         thread::Builder::new().name("pause".into()).spawn(move || {
-            if let Err(error) = quorate_client().context("no majority").and_then(|mut it| pause.book(&mut it, &name)) {
+            if let Err(error) =
+                quorate_client().context("the cluster has no majority").and_then(|mut it| pause.book(&mut it, &name))
+            {
                 log(format_args!("{name}: this pause is not counted in its availability: {error:#}"));
             }
         })?;

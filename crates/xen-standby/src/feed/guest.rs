@@ -45,16 +45,24 @@ impl Guest {
         let volumes = standby::disks(&domain)?.into_iter().map(|path| mirrored(&control, path));
         let volumes = volumes.collect::<anyhow::Result<Vec<_>>>()?;
         let rows = Identity::of(run, name)?.among(&Xl::from_env().list()?);
-        let [row] = &rows[..] else { bail!("it does not run") };
-        ensure!(row.name == name && row.state.ends_with("----"), "xl lists it as {} {}", row.name, row.state);
+        let [row] = &rows[..] else { bail!("the guest does not run") };
+        ensure!(
+            row.name == name && row.state.ends_with("----"),
+            "xl lists the guest as {}, in the state {}",
+            row.name,
+            row.state
+        );
         let disks = Frontend::all(row.id)?;
-        ensure!(disks.len() == volumes.len(), "it has not connected its disks yet");
-        ensure!(packets::cards(row.id)?.len() == domain.vifs().len(), "its cards are not those of its file");
+        ensure!(disks.len() == volumes.len(), "the guest has not connected its disks yet");
+        ensure!(
+            packets::cards(row.id)?.len() == domain.vifs().len(),
+            "the guest's NICs differ from those in its domain file"
+        );
         Ok((Self { id: row.id, memory: row.memory, volumes }, disks))
     }
 
     pub fn row(&self) -> anyhow::Result<Row> {
-        Xl::from_env().list()?.into_iter().find(|row| row.id == self.id).context("it does not run")
+        Xl::from_env().list()?.into_iter().find(|row| row.id == self.id).context("the guest does not run")
     }
 
     /// Waits for the end of `xl remus`, and resumes the guest if a killed one has left it suspended.
@@ -63,7 +71,7 @@ impl Guest {
         if self.stays_suspended(name)? {
             // xl has no command for this, but it resumes the guest whenever Remus fails.
             drop(Remus::start(run, name, self.id, 1)?);
-            ensure!(!self.stays_suspended(name)?, "it stays suspended");
+            ensure!(!self.stays_suspended(name)?, "the guest stays suspended");
         }
         lifted
     }

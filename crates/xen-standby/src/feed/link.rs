@@ -59,7 +59,8 @@ pub struct Link {
 impl Link {
     pub fn open(address: SocketAddr, start: &Start, call_off: &CallOff) -> anyhow::Result<Self> {
         let key = Key::load(&cluster_conf::file::key(&cluster_conf::file::path())?)?;
-        let stream = TcpStream::connect_timeout(&address, PATIENCE).context("its xen-standby does not answer")?;
+        let stream =
+            TcpStream::connect_timeout(&address, PATIENCE).context("xen-standby on the twin's host does not answer")?;
         call_off.replace(Some(stream.try_clone()?));
         call_off.check()?;
         stream.set_nodelay(true)?;
@@ -114,7 +115,7 @@ impl Link {
 
     fn wait_until(&self, deadline: Option<Instant>) -> anyhow::Result<()> {
         let Some(left) = deadline.map(|it| it.saturating_duration_since(Instant::now())) else { return Ok(()) };
-        ensure!(!left.is_zero(), "its twin is late");
+        ensure!(!left.is_zero(), "its twin answers too late");
         Ok(limit(self.answers.stream(), left.min(BUILDING))?)
     }
 
@@ -147,9 +148,9 @@ impl Link {
 fn explain(error: std::io::Error) -> anyhow::Error {
     // A socket reports the end of its time limit as EAGAIN.
     if error.kind() == std::io::ErrorKind::WouldBlock {
-        anyhow!("its twin is silent")
+        anyhow!("its twin does not answer")
     } else {
-        anyhow::Error::new(error).context("its twin")
+        anyhow::Error::new(error).context("the connection to its twin has failed")
     }
 }
 

@@ -122,14 +122,17 @@ impl Feed {
                 (Step::GiveUp, _) => {
                     call_off.close();
                     running = None;
-                    record::revoke(name, renew_on).map(|it| renewal = it).context("its output waits")
+                    record::revoke(name, renew_on)
+                        .map(|it| renewal = it)
+                        .context("cannot abandon the twin, so the guest's output is still held back")
                 }
                 (Step::ReleaseAllWrites, _) => disks::release_all(run, name, &guest.volumes),
                 (Step::ReleaseAllPackets, _) => packets::release_all(guest.id),
                 (Step::Resume, _) => guest.resume(run, name),
-                (_, None) => {
-                    order.context("no order").and_then(|it| self.copy(it, revision)).map(|it| running = Some(it))
-                }
+                (_, None) => order
+                    .context("no host is chosen for its twin")
+                    .and_then(|it| self.copy(it, revision))
+                    .map(|it| running = Some(it)),
                 (_, Some(running)) => self.keep_up(step, running),
             };
             let next = step.next(result.is_ok());
@@ -226,7 +229,10 @@ impl Feed {
         // xl has let the guest run for one epoch since the last checkpoint, however long its commit has taken.
         let stood = running.began[1].elapsed().saturating_sub(epoch);
         running.late = if stood > running.max_pause { running.late + 1 } else { 0 };
-        ensure!(running.late < LATE, "it changes so much that each checkpoint takes longer than --max-pause");
+        ensure!(
+            running.late < LATE,
+            "the guest changes so much memory that each checkpoint takes longer than --max-pause"
+        );
         // If xl has ended, its pipe shows that.
         let status = fs::read_to_string(format!("/proc/{}/status", remus.pid)).unwrap_or_default();
         leak::check(&status, || record::quorate_client().is_some())?;
@@ -238,7 +244,7 @@ impl Feed {
             disks.check()?;
             ensure!(
                 Instant::now() < until,
-                "it has not come to rest for {} s; does it use NFS, CIFS, iSCSI or FUSE?",
+                "the guest's I/O has not come to rest for {} s; does it use NFS, CIFS, iSCSI or FUSE?",
                 PATIENCE.as_secs()
             );
             rings.count();
@@ -263,10 +269,17 @@ impl Feed {
                     Part::Memory(bytes) => memory.extend_from_slice(bytes),
                     Part::State(bytes) => state.extend_from_slice(bytes),
                 }
-                ensure!(memory.len() <= MAX_CHECKPOINT, "it changes over {} MiB in one epoch", MAX_CHECKPOINT >> 20);
+                ensure!(
+                    memory.len() <= MAX_CHECKPOINT,
+                    "the guest changes over {} MiB between two checkpoints",
+                    MAX_CHECKPOINT >> 20
+                );
                 Ok(())
             })?;
-            ensure!(memory.len() - before > READ_AHEAD, "it may have run on before its epoch was ended");
+            ensure!(
+                memory.len() - before > READ_AHEAD,
+                "the guest may have resumed before its checkpoint was complete"
+            );
             if ends_epoch {
                 return Ok(());
             }

@@ -61,7 +61,9 @@ pub fn quorate_client() -> Option<Client> {
 fn put(client: &mut Client, name: &str, twin: &Twin, if_revision: Option<u64>) -> anyhow::Result<u64> {
     let (key, value) = (keys::twin(name), serde_json::to_string(twin)?);
     let put = Request::Put { key, value, if_revision, owner: KeyOwner::default() };
-    let Value::Revision { revision } = client.call(put, Some(ANSWER))? else { bail!("its record is not written") };
+    let Value::Revision { revision } = client.call(put, Some(ANSWER))? else {
+        bail!("cannot write the twin's record to the cluster")
+    };
     Ok(revision)
 }
 

@@ -96,7 +96,9 @@ impl Remus {
                 Record::CheckpointEnd => break,
                 Record::Libxc(CHECKPOINT) => {}
                 Record::Libxc(_) if self.has_pages => take(Part::State(&self.record))?,
-                Record::Libxl(kind) if self.has_pages => bail!("xl remus has written a record of type {kind}"),
+                Record::Libxl(kind) if self.has_pages => {
+                    bail!("xl remus has written an unexpected record of type {kind}")
+                }
                 record => {
                     self.has_pages |= matches!(record, Record::Pages { .. });
                     take(Part::Memory(&self.record))?;
@@ -131,7 +133,7 @@ impl Remus {
                         take(Part::Memory(&self.record))?;
                         self.record.clear();
                     }
-                    ensure!(self.writes_within(SILENCE)?, "xl remus stands still");
+                    ensure!(self.writes_within(SILENCE)?, "xl remus makes no progress");
                     ensure!(!self.pipe.fill_buf()?.is_empty(), "xl remus has ended");
                 }
             }

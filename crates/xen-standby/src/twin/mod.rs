@@ -99,8 +99,8 @@ pub fn keep(run: &RunDir, Session { mut sender, mut receiver, .. }: Session, kno
     let result = twin.serve(&mut sender, receiver, known, &mut call);
     sender.close();
     match &result {
-        Ok(()) => log(format_args!("{name}: goes on here, from its twin")),
-        Err(error) => log(format_args!("{name}: its twin here ends: {error:#}")),
+        Ok(()) => log(format_args!("{name}: has failed over to its twin on this host")),
+        Err(error) => log(format_args!("{name}: its twin on this host ends: {error:#}")),
     }
     // The next twin of this domain is admitted as soon as the mark is gone.
     drop(twin.share);
@@ -120,9 +120,12 @@ impl<'a> Twin<'a> {
         let name = &domain.name;
         let guard = run.guard(name)?;
         guard.mark_brief()?;
-        ensure!(run.read(name)?.is_none(), "has not put the domain away yet");
+        ensure!(run.read(name)?.is_none(), "the twin's host has not cleaned up after the domain's last run yet");
         standby::ask(run, name, &guard, None)?;
-        ensure!(!Memory::of_host()?.balloons, "needs dom0_mem, or a twin would block each start: see node-setup(8)");
+        ensure!(
+            !Memory::of_host()?.balloons,
+            "the twin's host needs dom0_mem, or a twin would block each start: see node-setup(8)"
+        );
         processor::admit(name, start.cpu.as_ref(), "its twin's host")?;
         needs::provide(&needs::of_cards(&domain.vifs()))?;
         let share = Share::of_twin(start.memory)?;
@@ -166,7 +169,7 @@ impl<'a> Twin<'a> {
                     if is_commit { Event::Commit } else { continue }
                 }
                 Err(Ok(None)) => Event::Closed,
-                Err(Err(_)) => Event::Look(self.view(&*known.lock().ok().context("the cluster's state")?)),
+                Err(Err(_)) => Event::Look(self.view(&*known.lock().ok().context("cannot read the cluster's state")?)),
             };
             match machine.step(event) {
                 Action::Wait => {}
@@ -183,7 +186,7 @@ impl<'a> Twin<'a> {
                     self.build()?;
                 }
                 Action::Run => return self.resume(),
-                Action::Destroy => anyhow::bail!("it was given up"),
+                Action::Destroy => anyhow::bail!("the standby twin was abandoned"),
             }
         }
     }
@@ -194,18 +197,20 @@ impl<'a> Twin<'a> {
         let (kept, bytes, limit) = match received {
             Received::Piece(bytes) if self.reservation.is_some() => return self.xl.write(bytes).map(|()| false),
             Received::Piece(bytes) => (&mut self.memory, &bytes[..], MAX_CHECKPOINT),
-            Received::Message(message) => match message::decode(message).context("a message of an unknown kind")? {
-                (Kind::Commit, _) => return Ok(true),
-                (Kind::Receipt, _) => return Ok(sender.send(&[]).map(|()| false)?),
-                (Kind::Copied, _) => {
-                    sender.send(&[])?;
-                    self.reservation = None;
-                    self.id = standby::twin_id(&self.domain.name)?.context("xl does not list it")?;
-                    return Ok(false);
+            Received::Message(message) => {
+                match message::decode(message).context("the guest's host has sent a message of an unknown kind")? {
+                    (Kind::Commit, _) => return Ok(true),
+                    (Kind::Receipt, _) => return Ok(sender.send(&[]).map(|()| false)?),
+                    (Kind::Copied, _) => {
+                        sender.send(&[])?;
+                        self.reservation = None;
+                        self.id = standby::twin_id(&self.domain.name)?.context("xl does not list the twin")?;
+                        return Ok(false);
+                    }
+                    (Kind::State, bytes) => (&mut self.next.state, bytes, MAX_JOURNAL),
+                    (Kind::Writes, bytes) => (&mut self.next.writes, bytes, MAX_JOURNAL),
                 }
-                (Kind::State, bytes) => (&mut self.next.state, bytes, MAX_JOURNAL),
-                (Kind::Writes, bytes) => (&mut self.next.writes, bytes, MAX_JOURNAL),
-            },
+            }
         };
         ensure!(kept.len() + bytes.len() <= limit, "a checkpoint is too large");
         kept.extend_from_slice(bytes);
@@ -239,7 +244,8 @@ impl<'a> Twin<'a> {
             self.build()?;
         }
         let volumes = standby::disks(&self.domain)?.into_iter().map(|path| Disk::open(path, true, false));
-        journal::replay(&self.last.writes, &volumes.collect::<io::Result<Vec<_>>>()?).context("its last writes")?;
+        journal::replay(&self.last.writes, &volumes.collect::<io::Result<Vec<_>>>()?)
+            .context("cannot replay the guest's last writes")?;
         self.hotplug.connect()?;
         self.xl.unpause()?;
         cards::await_carrier(self.id);
