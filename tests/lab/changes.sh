@@ -55,7 +55,7 @@ says 'has only [0-9]* MiB free'
 echo 'a half does not leave the mirror if the other one has failed'
 on node1 'kill -STOP $(cat /run/vg-keeper.pid); dmsetup message vg-web_mirror1 0 fail_path $(dmsetup info -c --noheadings -o major,minor vg-web_mirror1-path)'
 fails 1 on node2 'xen-domctl grow web xvda1 +8'
-says 'no other half works'
+says 'no other copy works'
 on node1 'kill -CONT $(cat /run/vg-keeper.pid)'
 on node1 'yes fivenines-secret | dd of=/dev/vg/web_data bs=1M count=24 iflag=fullblock oflag=direct status=none'
 notes web fivenines-secret

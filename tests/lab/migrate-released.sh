@@ -19,7 +19,7 @@ start_receive b
 PATH=$new
 begin
 arrives
-says 'stood still for .* 3 rounds took 67[0-9]\{6\} bytes'
+says 'stood still for .* 3 rounds of copying took 67[0-9]\{6\} bytes'
 
 PATH=$old:$new
 held a reading

@@ -26,7 +26,7 @@ sleep 0.5
 kill -STOP "$(cat "$tmp/b/receive.pid")"
 wait_for 15 grep -q 'resuming at sender' "$tmp/err"
 kill -CONT "$(cat "$tmp/b/receive.pid")"
-stays 'has taken nothing for 30 s'
+stays 'has accepted no data for 30 s'
 writes 0 0
 
 echo 'the destination is slow to find the memory, and the source to free it'

@@ -167,7 +167,7 @@ nowhere || fail "something is left"
 echo 'errors name the place'
 printf 'name = "x"\nmemory = many\n' >"$tmp/bad.cfg"
 fails 2 at a xen-domctl create "$tmp/bad.cfg"
-equal "error" "$(cat "$tmp/err")" "xen-domctl: $tmp/bad.cfg:2:10: \`many' where a string, a number or a list belongs"
+equal "error" "$(cat "$tmp/err")" "xen-domctl: $tmp/bad.cfg:2:10: expected a string, a number or a list, found \`many'"
 fails 1 at a xen-domctl create no-such-domain
 fails 1 at a xen-domctl destroy no-such-domain
 

@@ -32,7 +32,7 @@ phy:/dev/vg/template,xvda,w!|template CR|phy:/dev/vg/template,xvda,w
 END
 guest notation '' 'phy:/dev/vg/spare,XVDA=w'
 fails 2 at a xen-domctl create "$tmp/notation.cfg"
-says "notation.cfg:5:10: .XVDA=' is no parameter of a disk"
+says "notation.cfg:5:10: .XVDA=' is not a parameter of a disk"
 
 echo 'a volume that a domain writes to is given to no other, on no host'
 guest web '' 'phy:/dev/vg/spare,xvda,w'

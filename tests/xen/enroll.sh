@@ -27,7 +27,7 @@ refused "its disk $tmp/vmlinuz may be missing on other hosts" '' "phy:$tmp/vmlin
 # shellcheck disable=SC2016 # that is the text
 refused 'leave out `on_crash = "preserve"' 'on_crash = "preserve"' phy:/dev/vg/spare,xvda,w
 refused 'leave out `on_reboot = "destroy"' 'on_reboot = "destroy"' phy:/dev/vg/spare,xvda,w
-refused 'standby needs raid1 volumes, and /dev/vg/spare is none' '' phy:/dev/vg/spare,xvda,w --standby
+refused 'standby needs raid1 volumes, and /dev/vg/spare is not one' '' phy:/dev/vg/spare,xvda,w --standby
 refused 'none that is read-only' '' phy:/dev/vg/spare,xvda,r --standby
 refused 'too long to be enrolled: .* of 15360 bytes' "# $(head -c 16000 /dev/zero | tr '\0' x)" phy:/dev/vg/spare,xvda,w
 refused "nohost: not one of the cluster's nodes" '' phy:/dev/vg/spare,xvda,w --prefer nohost
@@ -92,7 +92,7 @@ uuid = '11111111-2222-3333-4444-555555555555'" phy:/dev/xen/guest,xvda,w
 # copies_refused WHO: files with the volume, the address or the UUID of the domain own.
 copies_refused() {
     refused "its volume xen/guest belongs to own, which is $1" '' phy:xen/guest,xvda,w
-    refused "its Ethernet address 00:16:3e:00:00:01 is that of own, which is $1" "vif = ['mac=00:16:3E:00:00:01']" phy:vg/spare,xvda,w
+    refused "its MAC address 00:16:3e:00:00:01 is that of own, which is $1" "vif = ['mac=00:16:3E:00:00:01']" phy:vg/spare,xvda,w
     refused "uuid.* is that of own, which is $1" "uuid = '11111111-2222-3333-4444-555555555555'" phy:vg/spare,xvda,w
 }
 at a xen-domctl create "$tmp/own.cfg"
@@ -146,7 +146,7 @@ at b xen-domctl create "$tmp/two.cfg"
 at b xen-domctl enroll "$tmp/two.cfg"
 at a xen-domctl mem-set web 2200
 fails 1 at b xen-domctl mem-set two 2200
-says 'two: not changed: .*would have no place'
+says 'two: not changed: .*would fit on no host'
 at a xen-domctl mem-set web 64
 at b xen-domctl destroy two
 at b xen-domctl unenroll two
@@ -186,7 +186,7 @@ fails 0 at a xen-domctl maintenance "$(address b)" on
 says "without $(address b): the other hosts have no majority"
 at a xen-domctl maintenance "$(address b)" off
 fails 1 at a xen-domctl mem-set web 2000
-says "web: not changed: .*would have no place if $(address a) were lost"
+says "web: not changed: .*would fit on no host if $(address a) were lost"
 at a xen-domctl mem-set web 80
 
 echo 'the order of starts is kept, and the account of a period'
@@ -200,5 +200,5 @@ equal 'seconds since a second ago' "$(counted --since 1s)" 1
 echo 'a domain that would take others their place is refused'
 sed 's/big/x/; s/3000/2000/; s|xen/guest|vg/spare|' "$tmp/big.cfg" >"$tmp/x.cfg"
 fails 1 at a xen-domctl enroll "$tmp/x.cfg"
-says "x: not enrolled: .*would have no place if $(address a) were lost.*; --best-effort keeps nothing free for x"
+says "x: not enrolled: .*would fit on no host if $(address a) were lost.*; --best-effort reserves no failover memory for x"
 at a xen-domctl enroll --best-effort "$tmp/x.cfg"

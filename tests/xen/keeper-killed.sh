@@ -76,7 +76,7 @@ kill_creates() {
     for step in $steps; do kill -KILL "$(cat "$tmp/at-$step")"; done
     # xl goes on, and does not list this domain yet. Nobody may give its lock back.
     fails 1 on "$to" xen-domctl destroy build
-    grep -q 'is at work on it' "$tmp/err" || fail "$(cat "$tmp/err")"
+    grep -q 'is at work on this domain' "$tmp/err" || fail "$(cat "$tmp/err")"
 }
 # failover FROM TO WHILE-FENCING WHILE-STARTING: cuts the power of a host, and runs these two commands on the way.
 # shellcheck disable=SC2086 # a list of names

@@ -28,7 +28,7 @@ wire=$(($(port bytes) - before))
 arrives
 [ "$wire" -lt $((24 << 20)) ] || fail "$wire bytes on the wire"
 [ "$(said 'stood still for')" -ge 2 ] || fail "$(cat "$tmp/err")"
-says '3 rounds took'
+says '3 rounds of copying took'
 at a cluster-stat availability --json | jq -e --argjson said "$(said 'stood still for')" '.away.migration - $said | IN(0, 1)'
 ! grep sched "$tmp/a/xl/log" || fail 'an idle guest was slowed'
 
@@ -48,7 +48,7 @@ begin
 queue=$(queue_during "$moving")
 arrives
 cat "$tmp/err"
-says 'slowed to 1/2 of its processor time'
+says 'slowed to 1/2 of its CPU time'
 grep -q '^sched-credit2 -d [0-9]* -c 45$' "$tmp/b/xl/log" || fail 'its own cap was not halved'
 [ "$(said now:)" -lt $((5 * 45 << 20)) ] || fail 'the rounds have not shrunk'
 equal 'its own cap' "$(cap b)" 90

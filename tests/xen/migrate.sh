@@ -37,7 +37,7 @@ stopped_at() {
 awake() { printf '%s\n%s\n' "$(copies a)" "$(copies b)" | grep -c -- ' -b----$' || true; }
 awake_once() { [ "$(awake)" -le 1 ] || fail "it runs twice: $(copies a) $(copies b)"; }
 # said: how often the receiving daemon there has logged that it waits for the cluster.
-said() { cat "$tmp"/receive-"$there"-*.log | grep -c 'the domain stays paused until the cluster can say whose it is' || true; }
+said() { cat "$tmp"/receive-"$there"-*.log | grep -c 'the domain stays paused until the cluster can say which host has its lock' || true; }
 said_more() { [ "$(said)" -gt "$before" ]; }
 theirs() { [ "$(owner "$there")" = "$(address "$there")" ]; }
 inquorate() { ! quorate "$here"; }
@@ -62,7 +62,7 @@ for round in 1 2; do
     here=$there
     runs_on "$here"
     equal "memory" "$(cksum <"$tmp/$here/xl/memory-$domain")" "$sum"
-    grep -q "runs on $(address "$here") now: 300[0-9]* bytes in .* s of it to change hands" "$tmp/migrate.out" || fail "$(cat "$tmp/migrate.out")"
+    grep -q "runs on $(address "$here") now: 300[0-9]* bytes in .* s of it for the handover" "$tmp/migrate.out" || fail "$(cat "$tmp/migrate.out")"
     [ -e "$tmp/$here/run/$domain.cfg" ] || fail "no resolved file here"
     [ -s "$tmp/$here/run/$domain.lock" ] || fail "a command right after the move would not have waited for its end"
     [ ! -e "$tmp/$(other "$here")/run/$domain.cfg" ] || fail "a resolved file is left there"
@@ -89,7 +89,7 @@ runs_on "$here"
 echo 'a second worker on a moving domain is refused'
 stopped_at stream
 fails 1 at "$here" xen-domctl destroy $domain
-grep -q 'another xen-domctl on this host is at work on it' "$tmp/err" || fail "$(cat "$tmp/err")"
+grep -q 'another xen-domctl on this host is at work on this domain' "$tmp/err" || fail "$(cat "$tmp/err")"
 equal "the table says where to" "$(owner "$there")" "$(address "$here") offered"
 release "$here" stream
 ends_somewhere
@@ -229,7 +229,7 @@ for cut in '' cut; do
     equal "neither copy is awake" "$(awake)" 0
     if [ -n "$cut" ]; then
         in_ns "$here" ss -K -tn dst "$(address "$there")" dport = 8002 >/dev/null
-        wait_for 40 grep -q 'the domain stays suspended until the cluster can say whose it is' "$tmp/migrate.out"
+        wait_for 40 grep -q 'the domain stays suspended until the cluster can say which host has its lock' "$tmp/migrate.out"
     fi
     kill -CONT "$(cat "$tmp/$there/join.pid")"
     ends_somewhere

@@ -24,13 +24,13 @@ says "ok    $net.2 lacks sse4-2, aesni, adx: each domain file needs $line"
 echo 'a move is refused before xl hears of it'
 on 1 xen-domctl create "$tmp/web.cfg"
 fails 1 on 1 xen-domctl migrate web "$net.2"
-says "web: would fault on $net.2: $lacks"
+says "web: would crash on $net.2: $lacks"
 ! grep migrate "$tmp"/h?/xl/log || fail 'xl has begun'
 
 echo 'so is a restore, and the file stays good'
 on 1 xen-domctl save web "$tmp/web.xen"
 fails 1 on 2 xen-domctl restore "$tmp/web.xen"
-says "web: would fault on $net.2: $lacks"
+says "web: would crash on $net.2: $lacks"
 on 1 xen-domctl restore "$tmp/web.xen"
 
 echo 'explain and node-setup name the domain, and a maintenance moves only the other one'
@@ -45,7 +45,7 @@ says 'these domains may not move to every host: web'
 says "enroll and restart them: $line"
 on 2 xen-domctl maintenance "$net.1" on
 wait_for 30 runs db 2
-! grep 'web.*would fault' "$tmp"/keeper1-*.log || fail 'the keeper has tried it'
+! grep 'web.*would crash' "$tmp"/keeper1-*.log || fail 'the keeper has tried it'
 fails 1 on 2 xen-domctl maintenance "$net.1"
 says "cannot move there: $lacks"
 on 2 xen-domctl maintenance "$net.1" off
@@ -54,4 +54,4 @@ wait_for 30 runs db 1
 echo 'a source that sends no features, as a released one, moves its guest'
 : >"$tmp/h1/xl/fail-cpuid"
 fails 0 on 1 xen-domctl migrate web "$net.2"
-says 'web: the features of its processor are not checked'
+says 'web: the features of its CPU are not checked'

@@ -55,7 +55,7 @@ ip -n "$(ns b)" link set eth1 down
 wait_for 30 inquorate
 late "$tmp/b/join.sock" --listen 127.0.0.1
 receiving late.log
-grep -q 'what an earlier daemon left here stays until the cluster answers' "$tmp/late.log" || fail "$(cat "$tmp/late.log")"
+grep -q 'cannot clean up after earlier migrations until the cluster answers' "$tmp/late.log" || fail "$(cat "$tmp/late.log")"
 [ -e "$tmp/b/xl/domains/left--incoming" ] || fail 'a copy was destroyed that may have been given its lock'
 ip -n "$(ns b)" link set eth1 up
 wait_for 60 test ! -e "$tmp/b/run/left.cfg"

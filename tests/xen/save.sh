@@ -33,7 +33,7 @@ web_runs a
 echo 'an interrupted save lets xl finish, because the guest would stay suspended; a terminal shows the progress'
 : >a/xl/hold-save
 start interrupted at a script -qec "echo \$\$ >saving; exec xen-domctl save web web.xen" /dev/null
-wait_for 30 grep -q 'web: writing: 0 of 64 MiB' interrupted
+wait_for 30 grep -q 'web: writing its memory: 0 of 64 MiB' interrupted
 kill -TERM "$(cat saving)"
 wait_for 30 grep -q 'is called off as soon as' interrupted
 rm a/xl/hold-save
@@ -74,7 +74,7 @@ says 'is not complete'
 fails 1 at a xen-domctl restore web.cfg
 says 'is not a saved domain'
 fails 1 at a xen-domctl restore db web.xen
-says 'has the domain web, not db'
+says 'holds the saved domain web, not db'
 fails 2 at a env XL_MEMORY=32 xen-domctl restore web.xen
 says 'web: not restored: xl restore: exit status: 1; it is saved to'
 : >vg/merges-spare

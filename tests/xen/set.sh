@@ -66,7 +66,7 @@ rm "$tmp/h1/xl/fail-block-detach"
 echo 'what is refused changes nothing'
 file=$(on 2 xen-domctl show --file web)
 fails 1 on 2 xen-domctl set web memory=8g --add-vif bridge=lo,model=rtl8139
-says 'has no place\|would have no place'
+says 'fits on no host\|would fit on no host'
 fails 2 on 2 xen-domctl set web --add-disk phy:vg/none,xvdc,w
 fails 1 on 2 xen-domctl set web memroy=512
 says 'not changed: .* does not know .memroy'

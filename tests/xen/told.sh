@@ -42,7 +42,7 @@ at a xen-domctl destroy web
 at a xen-domctl create "$tmp/web.cfg"
 breaks stream touch "$tmp/a/xl/fail-list"
 rm "$tmp/a/xl/fail-list"
-says 'web: not moved: .*; whether it runs here could not be seen, look with xl list'
+says 'web: not moved: .*; cannot tell whether it runs here; see xl list'
 
 echo 'a guest that crashes soon after its arrival: the reason, from the log of xl'
 : >"$tmp/b/xl/hold-built"

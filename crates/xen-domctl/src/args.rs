@@ -13,7 +13,7 @@ use crate::cmd::{grow, import, passthrough, receive, set, snapshot, wanted};
 use crate::enrolled::rules::Rules;
 use crate::migrate;
 
-/// Create, list, move and stop Xen domains in the cluster.
+/// Create, list, move and stop Xen domains (VMs) in the cluster.
 #[derive(Debug, Parser)]
 #[command(name = "xen-domctl", version, about, disable_help_subcommand = true, after_help = passthrough::help())]
 #[command(help_template = crate::help::template())]
@@ -69,7 +69,7 @@ pub(crate) enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Measure for a second what each guest takes of disks, network and processors; the busiest disks come first
+    /// Measure for a second each guest's use of disks, network and CPUs; the busiest disks come first
     Load {
         /// Only the guests on the host of this domain
         domain: Option<String>,
@@ -87,7 +87,7 @@ pub(crate) enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Change an enrolled domain for good, and at once where Xen can
+    /// Change an enrolled domain's settings permanently, and while it runs where Xen can
     Set(Box<set::edit::Changes>),
     /// Make a disk of a domain larger, also while it runs
     #[command(allow_missing_positional = true)]
@@ -137,7 +137,7 @@ pub(crate) enum Command {
     },
     /// Make the cluster forget a domain, and with --volumes erase its data
     Remove(Removal),
-    /// List the copies of the domains' data, and which ones are current
+    /// List the copies of the domains' data, and which ones are in sync
     Copies {
         domain: Option<String>,
         /// Record the copies of a domain that has not run yet
@@ -150,7 +150,7 @@ pub(crate) enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Attach a running domain's old copies again, so that the guest resyncs them
+    /// Attach a running domain's stale copies again, so that the guest resyncs them
     Heal {
         domain: String,
         /// Discard the writes that only this copy has, and resync the whole copy
@@ -182,7 +182,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         patience: Patience,
     },
-    /// Ask a domain to reboot, and wait until it is built again
+    /// Ask a domain to reboot, and wait until it has started again
     Reboot {
         domain: String,
         #[command(flatten)]
@@ -238,12 +238,12 @@ pub(crate) enum Command {
         #[arg(value_parser = mebibytes)]
         size: u32,
     },
-    /// Ask a guest to use more or fewer processors, up to its maxvcpus
+    /// Ask a guest to use more or fewer CPUs, up to its maxvcpus
     VcpuSet {
         domain: String,
         #[arg(value_parser = clap::value_parser!(u32).range(1..))]
         count: u32,
-        /// Allow more processors than this host has
+        /// Allow more CPUs than this host has
         #[arg(short, long)]
         ignore_host: bool,
     },
@@ -267,16 +267,16 @@ pub(crate) enum Command {
     CdInsert { domain: String, vdev: String, file: PathBuf },
     /// Empty the CD drive of an HVM guest
     CdEject { domain: String, vdev: String },
-    /// Attach a network card to a running domain
+    /// Attach a NIC to a running domain
     NetworkAttach {
         domain: String,
         /// As in a domain file, or in parts: bridge=xenbr0 mac=00:16:3e:00:00:01
         vif: Vec<String>,
     },
-    /// Detach a network card from a running domain
+    /// Detach a NIC from a running domain
     NetworkDetach {
         domain: String,
-        /// The card's number in network-list, or its Ethernet address
+        /// The NIC's number in network-list, or its MAC address
         card: String,
     },
     /// Give a running domain another name in the whole cluster
@@ -303,7 +303,7 @@ pub(crate) enum Command {
     },
     /// Receive domains from other hosts, in the foreground
     Receive(receive::Options),
-    /// Have the cluster keep a domain running
+    /// Have the cluster keep a domain running, and fail it over when its host dies
     Enroll {
         /// Domain files, or NAMEs as for `create`; the options apply to each
         #[arg(value_name = "FILE|NAME", required = true)]
@@ -327,7 +327,7 @@ pub(crate) enum Command {
         #[arg(long, requires = "dry_run")]
         json: bool,
     },
-    /// Compare the hosts' processors, and print a line for domain files that hides their differences
+    /// Compare the hosts' CPUs, and print a line for domain files that hides their differences
     Cpuid {
         /// Print one JSON object
         #[arg(long)]
@@ -359,7 +359,7 @@ pub(crate) enum Command {
         #[arg(long)]
         silent: bool,
     },
-    /// For domu-new: check images, and print the machine that they make
+    /// For domu-new: check images, and print the VM that they describe
     #[command(hide = true)]
     NewMachine {
         #[arg(long)]
@@ -367,7 +367,7 @@ pub(crate) enum Command {
         work: PathBuf,
         images: Vec<PathBuf>,
     },
-    /// For domu-new: check a card's bridge, VLAN, address and MTU, and print it for a domain file
+    /// For domu-new: check a NIC's bridge, VLAN, address and MTU, and print it for a domain file
     #[command(hide = true)]
     NewCard { name: String, values: Vec<String> },
     /// For domu-new: make the volumes and the file

@@ -85,7 +85,7 @@ pub fn tell_pending(context: &Context, name: &str) -> anyhow::Result<Option<Vec<
     let pending = enrolled.differences(context, &mut cluster)?;
     if let Some(pending) = pending.as_ref().filter(|all| !all.is_empty()) {
         pending.iter().for_each(|difference| log(format_args!("{name}: {}", clean(&difference.to_string()))));
-        log(format_args!("{name}: its next start applies that: xen-domctl restart {name}"));
+        log(format_args!("{name}: these changes apply at its next start: xen-domctl restart {name}"));
     }
     Ok(pending)
 }

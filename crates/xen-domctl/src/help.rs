@@ -6,8 +6,8 @@ use crate::args::Command;
 
 const EXAMPLES: &str = "Examples:
   xen-domctl list --cluster         where each domain runs
-  xen-domctl console web            its login; Ctrl-] leaves it
-  xen-domctl enroll web.cfg         have the cluster start it, and again when its host dies
+  xen-domctl console web            open its console; Ctrl-] leaves it
+  xen-domctl enroll web.cfg         have the cluster start it, and restart it when its host dies
   xen-domctl restart web            with its new settings; also start and stop
   xen-domctl explain web            why it does not start
   xen-domctl migrate web node2      move it while it runs
@@ -19,7 +19,7 @@ See also: man fivenines-guide";
 const GROUPS: [(&str, &str); 7] = [
     ("Look", "list load show history explain console consoles dump-core help"),
     ("Start and stop", "start stop restart create shutdown reboot destroy pause unpause save restore release remove"),
-    ("Protect", "enroll unenroll"),
+    ("Failover", "enroll unenroll"),
     ("Move", "migrate balance"),
     (
         "Change",

@@ -63,7 +63,7 @@ fn note(context: &Context, domain: &str, host: Option<&str>, user: String, what:
         Ok(Event { time: now(), domain: domain.into(), host, user, what }.append(&mut client)?)
     };
     if let Err(error) = append() {
-        log(format_args!("{domain}: its history lacks this: {error:#}"));
+        log(format_args!("{domain}: cannot add this command to its history: {error:#}"));
     }
 }
 

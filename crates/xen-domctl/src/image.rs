@@ -66,13 +66,15 @@ impl Image {
         let mut is_told = false;
         let written = || {
             if context.is_interrupted() && !std::mem::replace(&mut is_told, true) {
-                log(format_args!("{name}: is called off as soon as xl has ended; until then it cannot run on"));
+                log(format_args!(
+                    "{name}: the command is called off as soon as xl has ended; until then the guest stays suspended"
+                ));
             }
             Some(file.metadata().ok()?.len())
         };
         // Never interrupt xl: only this xl process can resume the guest that it has suspended.
         let copy = || context.xl.copy(&[verb, &[&id]].concat(), &self.part, &running.guard, None);
-        progress::during(&format!("{name}: writing"), running.row.memory, written, copy)?;
+        progress::during(&format!("{name}: writing its memory"), running.row.memory, written, copy)?;
         if context.is_interrupted() {
             return Err(CalledOff::Interrupted.into());
         }

@@ -37,7 +37,7 @@ pub fn hold(context: &Context, running: &Running) -> anyhow::Result<()> {
     run.mark(name, Mark::Paused, "")?;
     if !row.is_paused() && !context.xl.pause(row.id)? {
         run.unmark(name, Mark::Paused)?;
-        bail!("{name}: xl pause {} has no effect", row.id);
+        bail!("{name}: xl pause {} has had no effect", row.id);
     }
     Ok(())
 }
@@ -53,7 +53,7 @@ pub fn resume(context: &Context, run: &RunDir, identity: &Identity) -> anyhow::R
             _ => return Ok(()),
         }
     }
-    bail!("{name}: xl unpause has no effect")
+    bail!("{name}: xl unpause has had no effect")
 }
 
 /// Whether vg-keeper has paused the domain.

@@ -14,12 +14,12 @@ use crate::cluster::Cluster;
 pub fn now(xl: &Xl, socket: Option<&Path>, run: &RunDir, name: &str) -> String {
     let rows = match Identity::of(run, name).and_then(|identity| xl.find(&identity)) {
         Ok(rows) => rows,
-        Err(error) => return format!("whether it runs here could not be seen, look with xl list: {error:#}"),
+        Err(error) => return format!("cannot tell whether it runs here; see xl list: {error:#}"),
     };
     match rows.first() {
         Some(row) => here(name, row),
         None => elsewhere(socket, name).unwrap_or_else(|error| {
-            format!("it is not here, and whether another host has it could not be seen: {error:#}")
+            format!("it is not here, and it is unknown whether another host has it: {error:#}")
         }),
     }
 }

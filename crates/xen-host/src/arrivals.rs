@@ -17,8 +17,8 @@ use crate::row::incoming;
 use crate::xl::Xl;
 
 /// What is wrong with a host whose xl shrinks domain 0, and what helps.
-pub const ONE_AT_A_TIME: &str = "xl starts and reboots no other domain meanwhile, because it takes memory from domain 0: \
-                                 boot Xen with dom0_mem, see node-setup(8)";
+pub const ONE_AT_A_TIME: &str = "xl starts and reboots no other domain meanwhile, because each start takes memory \
+    from domain 0: boot Xen with dom0_mem, see node-setup(8)";
 
 /// A domain that is migrating to this host. Sizes are in MiB.
 #[derive(Debug, Clone, PartialEq, Eq)]

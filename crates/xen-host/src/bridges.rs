@@ -75,7 +75,7 @@ pub fn provide(bridge: &str) -> anyhow::Result<()> {
     let is_due = || !path(bridge).exists() || is_unfinished(bridge);
     let Some((base, id)) = vlan_of(bridge).filter(|(base, _)| exists(base) && is_due()) else { return Ok(()) };
     let _turn = lock(base)?;
-    make(bridge, base, &id.to_string()).with_context(|| format!("VLAN {id} of {base}"))
+    make(bridge, base, &id.to_string()).with_context(|| format!("cannot set up VLAN {id} of {base}"))
 }
 
 fn make(bridge: &str, base: &str, id: &str) -> anyhow::Result<()> {
@@ -96,14 +96,17 @@ fn make(bridge: &str, base: &str, id: &str) -> anyhow::Result<()> {
 /// The card of the bridge `base`, and the name for the VLAN's interface on it. That interface takes all frames of its
 /// VLAN, so nobody else on this host may be using them.
 fn port_for(interfaces: &Path, vlans: &str, base: &str, id: &str) -> anyhow::Result<(String, String)> {
-    const REMEDY: &str = "make a bridge for it on each host, and name that";
+    const REMEDY: &str = "make a bridge for the VLAN on each host, and name that";
     ensure!(read(&interfaces.join(base), "bridge/vlan_filtering") != "1", "that bridge filters VLANs itself: {REMEDY}");
-    let [card] = &uplinks(interfaces, base)[..] else { bail!("that bridge has no card, or several: {REMEDY}") };
+    let [card] = &uplinks(interfaces, base)[..] else { bail!("that bridge has no NIC, or several: {REMEDY}") };
     let port = format!("vlan{id}-{}", read(&interfaces.join(card), "ifindex"));
     for line in vlans.lines() {
         let [name, own, lower] = line.split('|').map(str::trim).collect::<Vec<_>>()[..] else { continue };
         ensure!(name != card, "that bridge is in VLAN {own} already: {REMEDY}");
-        ensure!(name == port || own != id || lower != card && lower != base, "this host uses it as {name}: {REMEDY}");
+        ensure!(
+            name == port || own != id || lower != card && lower != base,
+            "this host uses that VLAN as {name}: {REMEDY}"
+        );
     }
     Ok((card.clone(), port))
 }
@@ -158,7 +161,7 @@ mod tests {
         };
         let port = |vlans| port_for(folder.path(), vlans, "br", "30").map_or_else(|it| it.to_string(), |it| it.1);
         add("web", "address", "fe:ff:ff:ff:ff:ff\n");
-        assert!(port("").contains("no card"));
+        assert!(port("").contains("no NIC"));
         add("eth0", "ifindex", "2\n");
         assert_eq!(port("VLAN Dev name\t | VLAN ID\nvlan30-2  | 30  | eth0\na | 3 | eth0\nb | 30 | eth1"), "vlan30-2");
         assert!(port("san | 30 | eth0").contains("as san") && port("san | 30 | br").contains("as san"));

@@ -40,7 +40,7 @@ impl Memory {
             fields.find(|(key, _)| key.trim() == name).map(|(_, value)| value.trim())
         };
         let number = |name| field(name)?.parse::<u64>().ok();
-        let mut free = number("free_memory").ok_or_else(|| anyhow!("xl info: there is no free_memory"))?;
+        let mut free = number("free_memory").ok_or_else(|| anyhow!("xl info: its output lacks free_memory"))?;
         let balloons = balloons(&fs::read(XL_CONF).unwrap_or_default(), field("xen_commandline").unwrap_or_default());
         if balloons {
             let table = xl(&["list", "0"])?;

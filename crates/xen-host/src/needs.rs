@@ -82,7 +82,7 @@ fn told(need: &Need, node: &str) -> String {
         "mtu" => "there: raise the MTU of the bridge and of all interfaces below it".into(),
         "file" => format!("scp -p {name} {node}:{name}"),
         "disk" => "it has to be on storage that both hosts have".into(),
-        "bridge" => format!("there: ip link add {name} type bridge, and give it its interface"),
+        "bridge" => format!("there: ip link add {name} type bridge, and add a NIC to it"),
         _ => "there: apt-get install xen-utils".into(),
     };
     format!("{what} {name} ({how})")
@@ -268,7 +268,7 @@ mod tests {
         assert_eq!(
             missing(&needs, "node2").unwrap(),
             "kernel /nonexistent/vmlinuz (scp -p /nonexistent/vmlinuz node2:/nonexistent/vmlinuz); bridge nobridge \
-             (there: ip link add nobridge type bridge, and give it its interface)"
+             (there: ip link add nobridge type bridge, and add a NIC to it)"
         );
         assert_eq!(missing(&needs[2..], "node2"), None);
     }

@@ -138,7 +138,7 @@ impl RunDir {
             };
             let is_unmarked = file.metadata().with_context(named)?.len() == 0;
             if std::mem::replace(&mut was_unmarked, is_unmarked) && is_unmarked || !polling.again() {
-                return Err(No(format!("{domain}: another xen-domctl on this host is at work on it")).into());
+                return Err(No(format!("{domain}: another xen-domctl on this host is at work on this domain")).into());
             }
         }
     }

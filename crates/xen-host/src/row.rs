@@ -72,9 +72,9 @@ pub fn parse_list(text: &str) -> anyhow::Result<Vec<Row>> {
     let mut lines = text.lines();
     let header = lines.next().unwrap_or_default();
     if header.split_whitespace().ne(HEADER) {
-        bail!("`{header}' is not the header of its table");
+        bail!("unexpected table header: `{header}'");
     }
-    lines.map(|line| parse_row(line).ok_or_else(|| anyhow!("`{line}' is not a line of its table"))).collect()
+    lines.map(|line| parse_row(line).ok_or_else(|| anyhow!("unexpected line of output: `{line}'"))).collect()
 }
 
 const HEADER: [&str; 10] =

@@ -70,7 +70,7 @@ pub fn holds_output(name: &str) -> bool {
 /// Waits until the domain has no twin on another host, and its output is not held.
 pub(crate) fn await_end(run: &RunDir, name: &str) -> anyhow::Result<()> {
     let has_ended = Polling::new(LIMIT, LOOK).until(|| !run.path_of(name, Mark::Standby).exists());
-    ensure!(has_ended, "{name}: its twin is not given up; that needs xen-standby, and a majority");
+    ensure!(has_ended, "{name}: cannot end its standby twin; that needs xen-standby, and a majority");
     Ok(())
 }
 

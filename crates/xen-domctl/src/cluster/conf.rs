@@ -34,7 +34,7 @@ pub fn keys(given: Option<PathBuf>, conf: Option<PathBuf>) -> anyhow::Result<Key
 /// `address` is not an address.
 pub fn with_port(address: &str, port: u16) -> anyhow::Result<SocketAddr> {
     let resolved = address.to_socket_addrs().with_context(|| address.to_owned())?.next();
-    let mut resolved = resolved.ok_or_else(|| anyhow!("{address}: no address"))?;
+    let mut resolved = resolved.ok_or_else(|| anyhow!("{address}: resolves to no IP address"))?;
     resolved.set_port(port);
     Ok(resolved)
 }

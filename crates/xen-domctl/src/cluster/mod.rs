@@ -127,7 +127,8 @@ impl Cluster {
         let request = Request::Unlock { resource: resource(domain), sticky: true, session: None, value: None };
         self.change(request).map(drop).map_err(|error| {
             let later = matches!(error, ClientError::Slow { .. } | ClientError::Broken { .. });
-            let hint = if later { "; the cluster frees it once it has a majority, if it got the request" } else { "" };
+            let hint =
+                if later { "; if the cluster got the request, it frees the lock once it has a majority" } else { "" };
             anyhow!("{:#}{hint}", about(resource(domain), error))
         })
     }
@@ -177,7 +178,10 @@ impl Cluster {
     pub fn offer(&mut self, domain: &str, to: &str) -> Result<u64, String> {
         match self.change(Request::Offer { resource: resource(domain), to: to.into() }) {
             Ok(Value::Offered { offer }) => Ok(offer),
-            Ok(other) => Err(format!("{}: cluster-join answered the offer with {other:?}", resource(domain))),
+            Ok(other) => Err(format!(
+                "{}: cluster-join gave an unexpected answer to the lock's handover: {other:?}",
+                resource(domain)
+            )),
             Err(error) => Err(error.with_causes()),
         }
     }

@@ -36,7 +36,7 @@ pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Resul
     let volume = uses(&new, &surveyed).pop().zip(surveyed.first());
     if let Some((used, Surveyed { on, .. })) = &volume {
         if running.cluster.registered(&name)?.value.volumes.iter().any(|own| own.id == used.id) {
-            let hint = "xen-domctl heal attaches an old copy of its data";
+            let hint = "xen-domctl heal attaches a stale copy of its data";
             return Err(No(format!("{name}: {} is one of its volumes already; {hint}", used.volume)).into());
         }
         guest_md::admit_one(&mut running.cluster, &name, used)?;
@@ -48,7 +48,7 @@ pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Resul
     Work::Disk { specification: disk.specification.clone() }.begin(&running.run, &name)?;
     let volume = volume.map(|(used, surveyed)| (used, surveyed.on.clustered));
     if let Err(error) = give(context, &mut running, disk, volume) {
-        let failed = Err(error.context(format!("{name}: has no new disk")));
+        let failed = Err(error.context(format!("{name}: cannot attach the disk")));
         conclude(context, &running.run, &name, &running.guard, failed)?;
     }
     running.run.unmark(&name, Mark::Work)?;
@@ -101,7 +101,7 @@ pub fn detach(context: &Context, typed: &str, vdev: &str, force: bool) -> anyhow
     unfinished::finish(context, run, name, guard)?;
     // xl also fails if an earlier attempt has detached the disk. So the note decides, not xl's exit status.
     if run.read(name)?.is_some_and(|now| now.disks.contains(&disk)) {
-        let error = detached.err().unwrap_or_else(|| anyhow!("xl still lists it"));
+        let error = detached.err().unwrap_or_else(|| anyhow!("xl still lists the disk"));
         return Err(error.context(format!("{name}: still has {vdev}; unmount it in the guest, and try again")));
     }
     running.warn_if_enrolled(context);

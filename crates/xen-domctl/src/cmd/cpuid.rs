@@ -27,16 +27,16 @@ pub fn cpuid(context: &Context, json: bool) -> anyhow::Result<Exit> {
         return Ok(Exit::Ok);
     }
     for node in &level.unknown {
-        log(format_args!("{node}: its xen-keeper does not report its processor"));
+        log(format_args!("{node}: its xen-keeper does not report its CPU"));
     }
     for (node, vendor) in &level.vendors {
-        log(format_args!("{node}: is {}; no guest moves between vendors", clean(vendor)));
+        log(format_args!("{node}: has a CPU of {}; no guest migrates between vendors", clean(vendor)));
     }
     for (node, features) in &level.lacks {
-        log(format_args!("{node}: lacks {features}"));
+        log(format_args!("{node}: its CPU lacks {features}"));
     }
     if !domains.is_empty() {
-        log(format_args!("may not move to every host: {}", clean(&Vec::from_iter(domains).join(", "))));
+        log(format_args!("these domains may not move to every host: {}", clean(&Vec::from_iter(domains).join(", "))));
     }
     if let Some(line) = line {
         writeln!(out, "{line}")?;

@@ -34,7 +34,7 @@ const LOOK: Duration = Duration::from_millis(250);
 /// The options with which the administrator accepts data loss in order to start a domain.
 #[derive(Debug, Default, clap::Args)]
 pub struct Losses {
-    /// Start from an old copy of the data if no current copy is available; newer writes are lost
+    /// Start from a stale copy of the data if no copy in sync is available; newer writes are lost
     #[arg(long, value_name = "REASON")]
     accept_stale: Option<String>,
     /// Boot a saved domain, as after a power cut; its file cannot be restored any more

@@ -121,7 +121,7 @@ fn targets(context: &Context, domain: &Domain, halves: &[Copy]) -> anyhow::Resul
 fn choose(mut targets: Vec<Target>, vdev: Option<&str>) -> Result<Target, String> {
     let all = targets.iter().map(|target| target.vdev.as_str()).collect::<Vec<_>>().join(", ");
     let at = match vdev {
-        _ if targets.is_empty() => return Err("has no volume that it alone writes to".into()),
+        _ if targets.is_empty() => return Err("has no volume that can grow: read-only and shared ones cannot".into()),
         Some(vdev) => targets.iter().position(|target| target.vdev == vdev),
         None => {
             // Nobody wants to grow the seed for cloud-init that domu-new(8) has made.

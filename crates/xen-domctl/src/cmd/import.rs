@@ -78,7 +78,7 @@ pub fn make(context: &Context, making: &Making, step: &Step) -> anyhow::Result<E
             {
                 [] => bail!("there is no clustered volume {}: see vg-tool vgs", format!("group {group}").trim_end()),
                 [only] => writeln!(nines_cli::stdout(), "{only}")?,
-                all => bail!("say with --vg which group to use: {}", all.join(" ")),
+                all => bail!("name the volume group with --vg: {}", all.join(" ")),
             }
         }
         Step::Mirror { disks, bytes, volumes } => {
@@ -90,7 +90,7 @@ pub fn make(context: &Context, making: &Making, step: &Step) -> anyhow::Result<E
             let awaits_leg = is_raid1 && count == 1 && context.cluster()?.situation()?.is_alone();
             ensure!(
                 count > 1 || awaits_leg,
-                No(format!("{group}: a mirror needs the disks of 2 hosts, and there are those of 1: {cure}"))
+                No(format!("{group}: a mirror needs the disks of 2 hosts, but only 1 host has one: {cure}"))
             );
             let disks = hosts.into_iter().map(|host| if is_raid1 { named.clone() } else { host.disks });
             let all = volumes.iter().cloned().zip(disks).map(|(volume, disks)| New {

@@ -104,13 +104,14 @@ fn try_once(
     let cpu = processor::to_travel_with(name, id);
     let mut hello = Hello { version: VERSION, from: status.node, domain: name.into(), needs, cpu };
     if link::encode_hello(&hello).len() > MAX_HELLO {
-        log(format_args!("{name}: needs so many files that {node} cannot check them"));
+        log(format_args!("{name}: needs too many files for {node} to check"));
         hello.needs.clear();
     }
     let mut session = link::connect(address)
         .and_then(|stream| Session::connect(stream, &key, PURPOSE, &link::encode_hello(&hello)))
         .map_err(|error| No(format!("{node}: {address}: its xen-domctl receive does not answer: {error}")))?;
-    let welcome: Welcome = link::decode_hello(&session.hello).with_context(|| format!("{node}: its greeting"))?;
+    let welcome: Welcome = link::decode_hello(&session.hello)
+        .with_context(|| format!("{node}: cannot read the greeting of its xen-domctl receive"))?;
     if welcome.version != VERSION || welcome.node != node {
         bail!(
             "{address}: this is {} with version {} of the migration protocol, not {node} with version {VERSION}",
@@ -156,7 +157,9 @@ fn try_once(
 fn account_for_pause(context: &Context, name: &str, moved: &Moved) {
     let Moved { pause: Some(pause), rounds, sent, .. } = moved else { return };
     let seconds = pause.length.as_secs_f64();
-    log(format_args!("{name}: stood still for {seconds:.2} s; {rounds} rounds took {sent} bytes on the wire"));
+    log(format_args!(
+        "{name}: stood still for {seconds:.2} s; {rounds} rounds of copying took {sent} bytes on the wire"
+    ));
     let book = || pause.book(&mut context.cluster()?.client, name);
     if let Err(error) = book() {
         log(format_args!("{name}: this pause is not counted in its availability: {error:#}"));
@@ -182,7 +185,7 @@ fn report(
         End::Moved => {
             let total = started.elapsed().as_secs_f64();
             let handover = handover
-                .map_or_else(String::new, |time| format!(", {:.1} s of it to change hands", time.as_secs_f64()));
+                .map_or_else(String::new, |time| format!(", {:.1} s of it for the handover", time.as_secs_f64()));
             log(format_args!("{name}: runs on {node} now: {bytes} bytes in {total:.1} s{handover}"));
             Ok(Exit::Ok)
         }
@@ -237,7 +240,7 @@ fn describe(
             Backing::Path(path) => paths.push(path.display().to_string()),
             Backing::Script(target) | Backing::Foreign(target) => {
                 return Err(No(format!(
-                    "{name}: cannot be moved: its disk `{target}' may be another one on another host"
+                    "{name}: cannot be moved: its disk `{target}' may be a different disk on another host"
                 ))
                 .into());
             }

@@ -14,7 +14,7 @@ pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Resul
         words.iter().flat_map(|word| word.split(',')).map(str::trim).filter(|part| !part.is_empty()).collect();
     crate::cards::prepare(&running.name, &[parts.join(",")])?;
     let attached = context.xl.change(&[&["network-attach", &running.id()][..], &parts].concat(), &running.guard);
-    attached.with_context(|| format!("{}: has no new network card", running.name))?;
+    attached.with_context(|| format!("{}: cannot attach the NIC", running.name))?;
     let mut vifs = running.domain.vifs();
     vifs.push(parts.join(","));
     running.domain.set_vifs(&vifs);
@@ -41,11 +41,11 @@ pub fn detach(context: &Context, typed: &str, card: &str) -> anyhow::Result<Exit
     let nics = context.xl.devices(running.row.id)?.nics;
     let Some(index) = nics.iter().position(|nic| nic.devid.to_string() == card || nic.mac.eq_ignore_ascii_case(card))
     else {
-        return Err(No(format!("{name}: has no network card `{card}'; see xen-domctl network-list {name}")).into());
+        return Err(No(format!("{name}: has no NIC `{card}'; see xen-domctl network-list {name}")).into());
     };
     let detached =
         context.xl.change(&["network-detach", &running.id(), &nics[index].devid.to_string()], &running.guard);
-    detached.with_context(|| format!("{name}: may still have the network card {card}"))?;
+    detached.with_context(|| format!("{name}: may still have the NIC {card}"))?;
     let mut vifs = running.domain.vifs();
     // The card may be missing in the note, if somebody has attached it with plain xl.
     let by_address = vifs.iter().position(|vif| vif.to_ascii_lowercase().contains(&nics[index].mac));

@@ -47,7 +47,9 @@ fn hindrance(context: &Context, running: &mut Running, to: &str) -> anyhow::Resu
     } else if situation.domains.contains_key(to) || situation.saved.contains_key(to) {
         format!("a domain {to} is enrolled or saved")
     } else if situation.copies.contains_key(to) {
-        format!("there is a record of the copies of a domain {to}; if that is deleted, use copies --forget")
+        format!(
+            "the cluster has a record of the copies of a domain {to}; if that domain is deleted, use copies --forget"
+        )
     } else if context.xl.list()?.iter().any(|other| other.name == to && other.id != row.id) {
         format!("xl has another domain {to}")
     } else if snapshot::has_any(context, name) {
@@ -55,7 +57,8 @@ fn hindrance(context: &Context, running: &mut Running, to: &str) -> anyhow::Resu
     } else if pause::is_held_by_keeper(name) {
         "vg-keeper has paused it".to_owned()
     } else if monitor::log_of(name)?.is_some_and(|log| !log.exists()) {
-        "xl's log of it was deleted, so xl's process could not be found under another name; move it first".to_owned()
+        "its xl log was deleted, so its xl process could not be found after a rename; migrate the domain first"
+            .to_owned()
     } else {
         return Ok(None);
     }))

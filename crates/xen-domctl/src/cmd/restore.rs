@@ -33,7 +33,7 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
     let trailer = read(file)?;
     let (name, file) = (&trailer.name, &file.canonicalize()?);
     if let Some(typed) = typed.filter(|typed| typed != name) {
-        return Err(No(format!("{}: has the domain {name}, not {typed}", file.display())).into());
+        return Err(No(format!("{}: holds the saved domain {name}, not {typed}", file.display())).into());
     }
     let domain = notes::parse_note(trailer.config.as_bytes(), file)?;
     let run = RunDir::open()?;
@@ -69,13 +69,15 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
         let copy =
             || context.xl.for_start_of(name).copy(&["restore", "-p"], file, &guard, Some(context.signals.as_fd()));
         progress::during(
-            &format!("{name}: reading"),
+            &format!("{name}: reading its memory"),
             fs::metadata(file)?.len() >> 20,
             || progress::position(file),
             copy,
         )?;
-        let Some(id) = context.xl.find(&identity)?.first().map(|row| row.id) else { bail!("xl does not list it") };
-        queues::offer(id, &trailer.queues).context("cannot keep the queues of its disks")?;
+        let Some(id) = context.xl.find(&identity)?.first().map(|row| row.id) else {
+            bail!("xl does not list the restored domain")
+        };
+        queues::offer(id, &trailer.queues).context("cannot give its disks the same number of queues as before")?;
         keep_running(&mut cluster, name)?;
         cluster.discard_saved(name)
     };
@@ -112,7 +114,7 @@ fn admit(cluster: &mut Cluster, trailer: &Trailer, file: &Path) -> anyhow::Resul
 fn refuse_foreign_disks(domain: &Domain, saved: &Saved) -> Result<(), No> {
     domain.disks.iter().try_for_each(|disk| match &disk.backing {
         Backing::Script(target) | Backing::Foreign(target) => Err(No(format!(
-            "{}: its disk `{target}' may be another one on this host: restore it on {}",
+            "{}: its disk `{target}' may be a different disk on this host: restore it on {}",
             domain.name, saved.host
         ))),
         Backing::Path(_) | Backing::Nothing => Ok(()),
@@ -145,7 +147,7 @@ fn prepare_disks(
         let why = undenied.get(&used.id).filter(|_| used.access == Access::Write).map(String::as_str);
         if let Some(why) = why.or(lacks_disk.then_some("one of its disks is missing on this host")) {
             return Err(No(format!(
-                "{}: {why}, and a saved guest needs all its disks; without it, xen-domctl create --discard-saved {name} \
+                "{}: {why}, and a saved guest needs all its disks; otherwise, xen-domctl create --discard-saved {name} \
                  boots the domain",
                 used.volume
             ))

@@ -73,7 +73,7 @@ fn prepare(context: &Context, running: &mut Running, image: &Image) -> anyhow::R
     // Detach failed copies, because a restore makes new gates, which would let requests reach them again.
     if let Some(entry) = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)? {
         detach_failed(context, run, (row.id, name), &entry.record)?;
-        *domain = run.read(name)?.context("its note is gone")?;
+        *domain = run.read(name)?.context("this host's record of the running domain is gone")?;
     }
     domain.set_uuid(&row.uuid);
     let surveyed = context.vg_tool.survey(domain)?;
@@ -123,7 +123,7 @@ fn complete_and_destroy(
     };
     let appended = file.metadata().and_then(|image| file.write_all(&trailer.to_bytes(image.len())));
     appended.with_context(|| image.part.display().to_string())?;
-    Trailer::of(&file).context("what xl has written")?;
+    Trailer::of(&file).context("cannot read back the file that xl has written")?;
 
     Work::Save { part: image.part.clone(), file: image.file.clone(), token: token.clone() }.begin(run, name)?;
     let (host, start) = (cluster.client.status()?.node, cluster.registered(name)?.revision);
@@ -139,7 +139,7 @@ fn complete_and_destroy(
     };
     image.complete(cluster, &file, |cluster| {
         if !context.xl.is_paused(row.id)? {
-            bail!("it has not stayed paused");
+            bail!("the domain has not stayed paused");
         }
         announce(cluster, &saved)
     })?;

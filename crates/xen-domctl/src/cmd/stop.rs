@@ -26,7 +26,7 @@ const TEAR_DOWN: Duration = Duration::from_secs(100);
 pub fn shutdown(context: &Context, name: &str, limit: Duration, again: bool) -> anyhow::Result<Exit> {
     let (run, name, _guard) = context.guard(name)?;
     if let Some(saved) = context.cluster()?.last_seen_saved(&name) {
-        return Err(No(format!("{name}: is {}, and destroy gives the file up", saved.told())).into());
+        return Err(No(format!("{name}: is {}, and xen-domctl destroy discards that saved state", saved.told())).into());
     }
     let command = (!again).then_some("shutdown");
     stop(context, (&run, &name), command, false, |cluster, identity| {
@@ -136,7 +136,7 @@ fn stop(
         log(format_args!("{name}: its configuration is not in {}; its volumes stay as they are", note.display()));
     }
     abandoning(context, &identity, || free_volumes(context, run, name))
-        .context(format!("{name} has ended, its lock stays"))?;
+        .context(format!("{name} has ended, but its lock is not released"))?;
     // A saved domain keeps the record of its volumes, because a restore needs it.
     if cluster.last_seen_saved(name).is_none() {
         cluster.forget_singles(name);

@@ -24,7 +24,7 @@ const REFUSED: Duration = Duration::from_secs(15);
 #[derive(Debug, clap::Args)]
 pub struct Order {
     domain: String,
-    /// How many seconds to wait for the result; the cluster goes on afterwards
+    /// How many seconds to wait for the result; after that the cluster still goes on trying
     #[arg(long, value_name = "SECS", default_value_t = 900)]
     wait: u64,
     /// Print one JSON object that says whether anything has changed

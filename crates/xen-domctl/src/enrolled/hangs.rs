@@ -36,7 +36,7 @@ pub fn end_hung(context: &Context, typed: &str, id: u32, is_silent: bool) -> any
         && let Some(probe) = cluster.enrolment(&name, true)?.and_then(|enrolled| enrolled.value.probe)
         && TcpStream::connect_timeout(&probe, standby::LONGEST_HOLD).is_ok()
     {
-        return refuse("it answers again");
+        return refuse("it answers its probe again");
     }
     withdraw_offer(&mut cluster, &name)?;
     cluster.require_ours(&name)?;

@@ -22,9 +22,9 @@ pub fn check_place(situation: &Situation, name: &str, enrolment: &Enrolment) -> 
     }
     match crowd(situation, name, enrolment) {
         None => Ok(()),
-        Some(victims) => {
-            Err(No(format!("{name}: not {verb}: {victims}{hint}; --best-effort keeps nothing free for {name}")))
-        }
+        Some(victims) => Err(No(format!(
+            "{name}: not {verb}: {victims}{hint}; --best-effort reserves no failover memory for {name}"
+        ))),
     }
 }
 
@@ -40,8 +40,8 @@ fn displaced(now: &Situation, next: Situation) -> Option<String> {
 
 fn named<'a>(victims: impl IntoIterator<Item = &'a Exposure>) -> Option<String> {
     let told = |victim: &Exposure| match &victim.lost {
-        Some(lost) => format!("{} would have no place if {lost} were lost", victim.domain),
-        None => format!("{} has no place", victim.domain),
+        Some(lost) => format!("{} would fit on no host if {lost} were lost", victim.domain),
+        None => format!("{} fits on no host", victim.domain),
     };
     let told: Vec<_> = victims.into_iter().take(NAMED).map(told).collect();
     (!told.is_empty()).then(|| told.join(", "))
@@ -57,7 +57,8 @@ pub fn check_growth(cluster: &mut Cluster, name: &str, size: u64) -> anyhow::Res
     let mut next = now.clone();
     next.domains.entry(name.to_owned()).and_modify(|enrolled| enrolled.value.memory = size);
     displaced(&now, next).map_or(Ok(()), |victims| {
-        Err(No(format!("{name}: not changed: {victims}; enroll --best-effort keeps nothing free for {name}")).into())
+        Err(No(format!("{name}: not changed: {victims}; enroll --best-effort reserves no failover memory for {name}"))
+            .into())
     })
 }
 

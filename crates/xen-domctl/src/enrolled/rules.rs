@@ -85,7 +85,7 @@ enum Rule {
 }
 
 fn seconds_or_never(text: &str) -> Result<u64, &'static str> {
-    if text == "never" { Ok(NEVER) } else { text.parse().map_err(|_| "a number of seconds, or never") }
+    if text == "never" { Ok(NEVER) } else { text.parse().map_err(|_| "must be a number of seconds, or never") }
 }
 
 /// The unit is required, because a person who types `50` means neither bytes nor, for certain, MiB.
@@ -95,7 +95,9 @@ fn rate(text: &str) -> Result<u64, &'static str> {
     let unit = unit.trim_end_matches("/s").trim_end_matches('b').trim_end_matches('i');
     let shift = UNITS.iter().find(|(name, _)| *name == unit).map(|(_, shift)| *shift);
     let bytes = shift.and_then(|shift| number.parse::<u32>().ok().map(|number| u64::from(number) << shift));
-    bytes.filter(|bytes| *bytes >= LEAST_RATE).ok_or("bytes a second with a unit, from 64k on, such as 50m or 1g")
+    bytes
+        .filter(|bytes| *bytes >= LEAST_RATE)
+        .ok_or("must be bytes a second with a unit, from 64k on, such as 50m or 1g")
 }
 
 fn with_unit(bytes: u64) -> String {

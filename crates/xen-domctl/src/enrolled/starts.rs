@@ -40,7 +40,7 @@ fn compare(name: &str, path: &Path, enrolled: &[u8]) {
     if notes::read_bounded(path).is_ok_and(|text| as_enrolled(&decode(&text)) != decode(enrolled)) {
         let path = path.display();
         log(format_args!(
-            "{name}: {path} differs from the enrolled file; `xen-domctl enroll {path}' takes the new one"
+            "{name}: {path} differs from the enrolled file; `xen-domctl enroll {path}' enrolls the new one"
         ));
     }
 }
@@ -62,7 +62,7 @@ pub fn admit(context: &Context, cluster: &mut Cluster, name: &str) -> anyhow::Re
     if !context.kept || cluster.enrolment(name, false)?.is_some_and(|enrolled| enrolled.value.state == Wanted::Up) {
         return Ok(());
     }
-    Err(No(format!("{name}: is not to run any more")).into())
+    Err(No(format!("{name}: is not started, because it was stopped or unenrolled meanwhile")).into())
 }
 
 /// To be called after a person has started a domain. `typed` is the domain's name or the path of its file. If the
@@ -76,12 +76,12 @@ pub fn started(context: &Context, name: &str, typed: &Path) {
     });
     match resumed {
         Ok(true) => {
-            log(format_args!("{name}: is kept running again"));
+            log(format_args!("{name}: is kept running again by the cluster"));
             if let Err(error) = warn_if_crowded(context, name) {
                 log(format_args!("{name}: {error:#}"));
             }
         }
         Ok(false) => {}
-        Err(error) => log(format_args!("{name}: runs, but is not kept running: {error:#}")),
+        Err(error) => log(format_args!("{name}: runs, but is not kept running by the cluster: {error:#}")),
     }
 }

@@ -84,7 +84,7 @@ pub fn clear_ended(context: &Context, identity: &Identity) -> anyhow::Result<()>
         return Ok(());
     }
     if monitor::of(name)?.is_some() {
-        return Err(No(format!("{name}: xl is just clearing it away")).into());
+        return Err(No(format!("{name}: xl is still removing the ended domain")).into());
     }
     context.xl.destroy(identity)
 }

@@ -17,7 +17,7 @@ pub fn check(domain: &Domain, surveyed: &[Surveyed]) -> Result<(), No> {
     match standby::disks(domain)?.iter().enumerate().find(|(index, _)| !is_mirrored(*index)) {
         None => standby::check(domain),
         Some((_, path)) => {
-            Err(No(format!("--standby needs raid1 volumes, and {} is none: see xen-standby(8)", path.display())))
+            Err(No(format!("--standby needs raid1 volumes, and {} is not one: see xen-standby(8)", path.display())))
         }
     }
 }

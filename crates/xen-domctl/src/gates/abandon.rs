@@ -91,8 +91,8 @@ fn name_sharers(context: &Context, run: &RunDir, name: &str, volumes: &[Use], be
     }
     anyhow::ensure!(
         sharers.is_empty(),
-        "they share a pool or a snapshot with {}, and its disk is away. An error would damage their data too. Bring the \
-         disk back, or destroy them as well; then: xen-domctl destroy {name}",
+        "its volumes share a pool or a snapshot with {}, and the disk below is away. I/O errors would damage their \
+         data too. Bring the disk back, or destroy those domains as well; then: xen-domctl destroy {name}",
         sharers.join(", ")
     );
     Ok(())

@@ -59,7 +59,7 @@ pub fn grow_half(
         read.zip(own.as_ref()).is_some_and(|(other, own)| own.counts(&other) && !other.lacks_data())
     };
     let others = copies(cluster, name)?.into_iter().filter(|other| other.array == half.array && other.id != half.id);
-    let partner = others.into_iter().find(works).ok_or_else(|| refusal("no other half works"))?;
+    let partner = others.into_iter().find(works).ok_or_else(|| refusal("no other copy works"))?;
     anyhow::ensure!(!context.is_interrupted(), "{name}: interrupted");
     // vg-keeper never takes a half that needs a full resync for in sync, although the guest still writes to it.
     cluster.change_copies(name, |record| {
@@ -70,7 +70,7 @@ pub fn grow_half(
     cluster.catch_up()?;
     let half = copy(cluster, name, volume)?;
     if half.is_in_sync() {
-        return Err(refusal("the other half has just become stale").into());
+        return Err(refusal("the other copy has just become stale").into());
     }
     log(format_args!("{name}: {volume} is out of the guest's mirror until it is extended"));
     gate.fail(&Control::open()?)?;
@@ -86,11 +86,11 @@ pub fn grow_half(
     wait_until_whole(context, cluster, name, volume).map(drop)
 }
 
-const NO_POLICY: &str = "the guest does not take a half back into its mirror by itself: see fivenines-paper(7)";
+const NO_POLICY: &str = "the guest does not take a copy back into its mirror by itself: see fivenines-paper(7)";
 
 fn copy(cluster: &mut Cluster, name: &str, volume: &str) -> anyhow::Result<Copy> {
     let copy = copies(cluster, name)?.into_iter().find(|copy| copy.volume == volume);
-    copy.with_context(|| format!("{name}: {volume} is no half of a mirror any more"))
+    copy.with_context(|| format!("{name}: {volume} is no longer a copy in a mirror"))
 }
 
 /// Waits until all halves of the mirror with `volume` are in sync, and returns that volume's record.

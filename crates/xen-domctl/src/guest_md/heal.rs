@@ -45,7 +45,7 @@ pub fn attach_stale(
     cluster.require_ours(name)?;
     let entry = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)?;
     let Some(entry) = entry.filter(|entry| !entry.record.copies.is_empty()) else {
-        return Err(No(format!("{name}: has no copies that are kept")).into());
+        return Err(No(format!("{name}: the cluster has no record of its copies")).into());
     };
     let rows = context.xl.find(&Identity::of(run, name)?)?;
     let [row] = &rows[..] else { return Err(No(format!("{name}: does not run")).into()) };
@@ -65,7 +65,7 @@ pub fn attach_stale(
         let newest = entry.record.partners(copy).filter_map(gate).find(|gate| !gate.failed && gate.holds);
         let newest = newest.map(|gate| Newest::read(gate.device())).transpose()?.flatten();
         let newest =
-            newest.ok_or_else(|| No(format!("{name}: has no working copy that another one could be filled from")))?;
+            newest.ok_or_else(|| No(format!("{name}: has no working copy that another one could be resynced from")))?;
         // The guest has this copy already, and is resyncing it.
         if let Some(gate) = gate(copy).filter(|gate| gate.holds && !gate.failed && !copy.overwrite)
             && superblock(&gate.device())?.is_some_and(|own| newest.superblock.counts(&own))
@@ -75,7 +75,10 @@ pub fn attach_stale(
         let overwrite = overwrite == Some(copy.volume.as_str());
         match attach(context, (run, &mut cluster), (row.id, &mut domain), copy, &newest, overwrite) {
             Ok(()) => {
-                log(format_args!("{name}: has {} again; it is current when the guest has filled it", copy.volume));
+                log(format_args!(
+                    "{name}: has {} again; that copy is in sync when the guest has resynced it",
+                    copy.volume
+                ));
                 attached += 1;
             }
             // The command goes on, because the other stale copies may be on disks that work.
@@ -84,7 +87,7 @@ pub fn attach_stale(
     }
     failure?;
     if attached == 0 {
-        return Err(No(format!("{name}: has no old copy that could be attached")).into());
+        return Err(No(format!("{name}: has no stale copy that could be attached")).into());
     }
     Ok(Exit::Ok)
 }
@@ -102,7 +105,7 @@ fn follow_name(
     let id = match context.vg_tool.id_of(&volume)? {
         Some(id) if id == copy.id => return Ok(copy.clone()),
         Some(id) if overwrite => id,
-        Some(_) => return Err(No(format!("is another volume now; {command} fills it")).into()),
+        Some(_) => return Err(No(format!("is another volume now; {command} resyncs it")).into()),
         None => return Err(No(format!("was removed; create it again, and then: {command}")).into()),
     };
     if let Some(other) = owner(&Entry::all(&mut cluster.client)?, &id) {
@@ -169,7 +172,7 @@ pub fn detach_failed(context: &Context, run: &RunDir, (id, name): (u32, &str), r
     for copy in record.copies.iter().filter(is_failed) {
         if domain.disks.iter().any(|disk| disk.specification == copy.disk) {
             detach(context, run, (id, &mut domain), copy).with_context(|| copy.volume.clone())?;
-            log(format_args!("{name}: moves without {}, which is an old copy", copy.volume));
+            log(format_args!("{name}: moves without {}, which is a stale copy", copy.volume));
         }
     }
     Ok(())
@@ -183,7 +186,7 @@ fn detach(context: &Context, run: &RunDir, (id, domain): (u32, &mut Domain), cop
         let _ = context.xl.detach(id, &vdev);
     }
     let used = Use::alone(copy.volume.parse().map_err(anyhow::Error::msg)?);
-    let hint = "is not free; a guest before Linux 5.14 gives it up after mdadm ARRAY --remove failed";
+    let hint = "is still in use; a guest before Linux 5.14 releases it after mdadm ARRAY --remove failed";
     context.vg_tool.set_all(&[used], Active::No, CLOSE).context(hint)?;
     domain.remove_disk(&copy.disk);
     run.write(&domain.name, &domain.to_xl()).map(drop)

@@ -154,7 +154,9 @@ pub fn settle(
     {
         entry.revision = newer.revision;
     }
-    entry.put(&mut cluster.client, record).with_context(|| format!("{name}: the record of its copies"))?;
+    entry
+        .put(&mut cluster.client, record)
+        .with_context(|| format!("{name}: cannot update the record of its copies"))?;
     if !entry.record.copies.is_empty() && knows_all {
         expect_only(attached, surveyed)?;
     }
@@ -216,21 +218,23 @@ fn refused(name: &str, refusal: &Refusal, record: Option<&Record>, volumes: &[Vo
     let hint = match refusal {
         Refusal::Missing { .. } if !is_mirrored => return format!("{name}: {refusal}"),
         Refusal::Blank { .. } => {
-            let old = "xen-domctl create --accept-stale REASON starts from an old copy; ";
+            let old = "xen-domctl create --accept-stale REASON starts from a stale copy; ";
             return format!(
                 "{name}: {refusal}; after an lvextend, vg-tool lvreduce to the former size brings it back; {}xen-domctl \
-                 copies --forget {name} makes plain disks of all copies, current or not",
+                 copies --forget {name} makes plain disks of all copies, in sync or not",
                 if is_mirrored { old } else { "" }
             );
         }
         Refusal::Lagging { .. } => "if the other copies are lost for good: its last writes may then be missing",
         Refusal::Missing { .. } => "if it is one of several copies, and the others have everything",
-        Refusal::Unfinished { .. } => "if the one that it was filled from is lost for good: some data is then missing",
+        Refusal::Unfinished { .. } => {
+            "if the copy that it was being resynced from is lost for good: some data is then missing"
+        }
         Refusal::OnlyOld { .. } => {
-            &format!("if that one is lost for good: what was written since {since} is then lost")
+            &format!("if the copy in sync is lost for good: what was written since {since} is then lost")
         }
         Refusal::Parted { .. } | Refusal::Contradicted { .. } => {
-            "to keep the one with more changes: what the other one alone has is then lost"
+            "to keep the copy with more changes: what only the other copy has is then lost"
         }
     };
     format!("{name}: {refusal}; xen-domctl create --accept-stale REASON starts it nevertheless, {hint}")

@@ -38,7 +38,7 @@ impl Newest {
     pub fn prepare(&self, domain: &str, copy: &Copy, overwrite: bool) -> anyhow::Result<()> {
         let path = Path::new("/dev").join(&copy.volume);
         let refuse = |why: &str| {
-            Err(No(format!("{why}; xen-domctl heal {domain} --overwrite {} gives its data up", copy.volume)).into())
+            Err(No(format!("{why}; xen-domctl heal {domain} --overwrite {} discards its data", copy.volume)).into())
         };
         let own = match superblock(&path)? {
             _ if overwrite => return self.make_spare(&path),
@@ -51,14 +51,14 @@ impl Newest {
         // Read the newest copy's superblock again. Compared with an outdated one, the stale copy could seem newer.
         let present = superblock(&self.device)?;
         if !own.counts(&self.superblock) || present.is_some_and(|newest| own.is_ahead_of(&newest)) {
-            return refuse("has run alone, and has writes that the current copy lacks");
+            return refuse("has run alone, and has writes that the copy in sync lacks");
         }
         // md would trust the superblock of a replaced copy, and resync only the blocks in its bitmap.
         if copy.state == State::Replaced {
             return self.make_spare(&path);
         }
         if own.number == self.superblock.number {
-            return refuse("is a clone of the current copy, which md cannot tell from it");
+            return refuse("is a clone of the copy in sync, and md cannot tell the two apart");
         }
         // Until the guest's md has noticed the loss of this copy, the superblocks wrongly show both copies in sync.
         if !self.await_loss_of(&own)? {

@@ -66,7 +66,8 @@ fn from_others(entries: &[Entry], name: &str, volumes: &[Use]) -> Result<Vec<Cop
             let (volume, theirs) = (&used.volume, &entry.domain);
             return Err(No(format!(
                 "{name}: {volume} is one copy in the mirror of {theirs}, and would change without the others; vg-tool \
-                 lvchange -aey --accept-stale REASON {volume} gives them up, xen-domctl copies --forget {theirs} the mirror"
+                 lvchange -aey --accept-stale REASON {volume} gives the other copies up, and \
+                 xen-domctl copies --forget {theirs} the whole mirror"
             )));
         }
         taken.extend(others().any(is_written).then(|| copy.clone()));

@@ -79,7 +79,7 @@ pub fn accept(cluster: &mut Cluster, domain: &Moving, offer: u64) -> Ownership {
     let ownership = cluster.accept(name, offer);
     if ownership == Ownership::Ours {
         if let Err(error) = cluster.adopt_copies(name) {
-            log(format_args!("{name}: the record of its copies: {error:#}"));
+            log(format_args!("{name}: cannot take over the record of its copies: {error:#}"));
         }
         if let Err(error) = domain.set_mirrored(Active::Exclusive) {
             log(format_args!("{name}: waits for its volume {error:#}"));

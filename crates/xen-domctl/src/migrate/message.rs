@@ -228,13 +228,13 @@ pub fn tagged(tag: u8, value: &impl Serialize) -> Vec<u8> {
 }
 
 pub fn untagged<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(json).map_err(|error| format!("a message that cannot be read: {error}"))
+    serde_json::from_slice(json).map_err(|error| format!("malformed migration message: {error}"))
 }
 
 pub fn unknown(message: &[u8]) -> String {
     match message.first() {
-        Some(tag) => format!("a message of unknown kind `{}' and {} bytes", tag.escape_ascii(), message.len()),
-        None => "an empty message".into(),
+        Some(tag) => format!("migration message of unknown kind `{}' and {} bytes", tag.escape_ascii(), message.len()),
+        None => "empty migration message".into(),
     }
 }
 

@@ -82,7 +82,7 @@ pub fn tidy_guarded(context: &Context, run: &RunDir, cluster: &mut Cluster, name
         // The volumes may still be shared from the migration.
         (true, true) => context.vg_tool.set_all(&volumes()?, Active::Exclusive, RELEASE),
         (true, false) => {
-            log(format_args!("{name}: its lock is this host's; {}", context.seen(run, name)));
+            log(format_args!("{name}: this host has its lock; {}", context.seen(run, name)));
             Ok(())
         }
         (false, true) => {
@@ -106,7 +106,7 @@ fn arrived(xl: &Xl, identity: &Identity) -> anyhow::Result<Vec<Row>> {
     xl.wait(identity, XL_STARTS, |rows| {
         let arrives = rows.iter().any(|row| row.name == incoming(name));
         if arrives && !std::mem::replace(&mut said, true) {
-            log(format_args!("{name}: its lock is this host's; waiting for xl to start the copy that arrived"));
+            log(format_args!("{name}: this host has its lock; waiting for xl to start the copy that arrived"));
         }
         Ok(!arrives)
     })

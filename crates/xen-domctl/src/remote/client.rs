@@ -57,11 +57,13 @@ impl Host {
         let key = conf::key(options.key.clone(), options.conf.clone())?;
         let address = conf::with_port(&self.member.address, options.port)?;
         let hello = Hello { version: VERSION, from: self.from.clone(), domain: domain.clone(), ..Hello::default() };
-        let refusal = |why: &str| No(format!("{domain}: is on {node}, whose xen-domctl receive {why}; type it there"));
+        let refusal =
+            |why: &str| No(format!("{domain}: is on {node}, whose xen-domctl receive {why}; type the command there"));
         let session = link::connect(address)
             .and_then(|stream| Session::connect(stream, &key, PURPOSE, &link::encode_hello(&hello)))
             .map_err(|error| refusal(&format!("does not answer: {error}")))?;
-        let welcome: Welcome = link::decode_hello(&session.hello).with_context(|| format!("{node}: its greeting"))?;
+        let welcome: Welcome = link::decode_hello(&session.hello)
+            .with_context(|| format!("{node}: cannot read the greeting of its xen-domctl receive"))?;
         anyhow::ensure!(welcome.node == *node, "{address}: this is {}, not {node}", welcome.node);
         if !welcome.runs_commands {
             return Err(refusal("is of an earlier version").into());

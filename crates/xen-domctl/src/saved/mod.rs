@@ -81,7 +81,7 @@ impl Cluster {
         {
             return Ok(());
         }
-        Err(No(format!("{}: has the memory of the saved domain {name}; take another file", file.display())).into())
+        Err(No(format!("{}: has the memory of the saved domain {name}; choose another file", file.display())).into())
     }
 
     /// Marks a saved domain as stopped, so that the keepers do not start it.

@@ -51,7 +51,7 @@ pub struct Trailer {
 pub enum Unfit {
     #[error("is not a saved domain")]
     Foreign,
-    #[error("is not complete, or was saved by xl alone; then nobody knows whether the domain has run since")]
+    #[error("is not complete, or was saved by xl alone; so it is unknown whether the domain has run since")]
     NoTrailer,
     #[error("is damaged")]
     Damaged,

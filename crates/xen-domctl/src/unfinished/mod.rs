@@ -58,8 +58,10 @@ impl Work {
     }
 
     fn of(run: &RunDir, name: &str) -> anyhow::Result<Option<Self>> {
-        let read =
-            |text: String| serde_json::from_str(&text).with_context(|| format!("{name}: unfinished work `{text}'"));
+        let read = |text: String| {
+            serde_json::from_str(&text)
+                .with_context(|| format!("{name}: cannot read the record of an unfinished command, `{text}'"))
+        };
         run.marked(name, Mark::Work).map(read).transpose()
     }
 

@@ -24,7 +24,7 @@ pub fn finish(context: &Context, run: &RunDir, identity: &Identity, to: &str, wa
         match taken {
             // Nothing was changed yet, so the rename can simply be dropped.
             Err(error) if error.downcast_ref::<No>().is_some() => {
-                log(format_args!("{name}: keeps its name, because another domain was faster: {error:#}"));
+                log(format_args!("{name}: keeps its name, because another domain took the new one first: {error:#}"));
                 return Ok(());
             }
             taken => taken?,

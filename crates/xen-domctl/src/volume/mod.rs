@@ -366,7 +366,7 @@ fn parse_lvs(text: &str) -> anyhow::Result<Vec<Listed>> {
         }))
     };
     let lines = text.lines().filter(|line| !line.trim().is_empty());
-    let rows = lines.map(|line| row(line).ok_or_else(|| anyhow!("`{line}' is not a line of its table")));
+    let rows = lines.map(|line| row(line).ok_or_else(|| anyhow!("unexpected line of output: `{line}'")));
     Ok(rows.collect::<anyhow::Result<Vec<_>>>()?.into_iter().flatten().collect())
 }
 

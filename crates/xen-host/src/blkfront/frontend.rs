@@ -97,7 +97,8 @@ impl Frontend {
             let mut bytes = Vec::new();
             for grant in grants {
                 let page = gntdev::read_page(gntdev, id.try_into()?, *grant);
-                bytes.extend(page.with_context(|| format!("the ring of its disk {}", self.device))?);
+                bytes
+                    .extend(page.with_context(|| format!("cannot read the request ring of its disk {}", self.device))?);
             }
             let ring = Ring { bytes: &bytes, is_32_bit: self.is_32_bit };
             pending.extend(ring.pending());

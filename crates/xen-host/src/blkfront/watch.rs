@@ -22,8 +22,8 @@ pub const TRIES: u32 = 8;
 const LOOK: Duration = Duration::from_millis(100);
 
 /// The error message after the last try has failed.
-pub const MID_FLUSH: &str = "each time it was suspended in the middle of a flush, from which Linux cannot resume safely; try \
-                             again when it writes less. If it is not Linux, see guest_os in xen-domain.cfg(5)";
+pub const MID_FLUSH: &str = "each time, the guest was suspended in the middle of a flush, from which Linux cannot \
+    resume safely; try again when it writes less. If it is not Linux, see guest_os in xen-domain.cfg(5)";
 
 /// Logs that attempt number `tried` was cancelled, and that another attempt follows.
 pub fn tell_retry(name: &str, tried: u32) {
@@ -90,7 +90,7 @@ impl Watch {
         }
         let Some(Counter { gntdev, stop, thread }) = self.counter else { return Ok(true) };
         drop(stop);
-        let requests = thread.join().map_err(|_| anyhow!("its requests were not counted"))?;
+        let requests = thread.join().map_err(|_| anyhow!("cannot count the guest's disk requests"))?;
         for (disk, requests) in self.disks.iter().zip(requests) {
             let (pending, slots) = disk.pending(&gntdev, self.id)?;
             if !pending.into_iter().all(|kind| requests.allow(kind, slots, self.avoids_reads)) {

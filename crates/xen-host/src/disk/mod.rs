@@ -81,7 +81,7 @@ impl Disk {
         if let Backing::Path(path) = &disk.backing
             && path.components().any(|part| matches!(part, Component::ParentDir))
         {
-            return Err(format!("`{}' leads through `..'", path.display()));
+            return Err(format!("`{}' must not contain `..'", path.display()));
         }
         Ok(disk)
     }

@@ -33,7 +33,7 @@ impl Parameters {
     /// What is wrong, and in which part of the text.
     pub fn read(text: &str) -> Result<Self, String> {
         if text.contains('\n') {
-            return Err("a disk with a line break in it".into());
+            return Err("a disk must not contain a line break".into());
         }
         let mut read = Self::default();
         let mut at = 0;
@@ -68,7 +68,7 @@ impl Parameters {
             return Err(format!("`{text}' does not say which disk of the guest it is (vdev)"));
         }
         if self.target.is_none() && !self.cdrom {
-            return Err(format!("`{text}' has no target, and is no cdrom"));
+            return Err(format!("`{text}' has no target, and is not a cdrom"));
         }
         if self.cdrom {
             self.access = Access::Read;
@@ -100,7 +100,9 @@ impl Parameters {
             {
                 Ok(())
             }
-            _ => Err(format!("`{key}=' is no parameter of a disk; a path with `=' in it comes last, as target=PATH")),
+            _ => {
+                Err(format!("`{key}=' is not a parameter of a disk; a path with `=' in it comes last, as target=PATH"))
+            }
         }
     }
 
@@ -142,14 +144,14 @@ impl Parameters {
                 Ok(())
             }
             "tap" | "tap2" | "tapdisk" | "aio" | "ioemu" | "file" => Ok(()),
-            _ => Err(format!("`{prefix}:' is no prefix that xl knows")),
+            _ => Err(format!("`{prefix}:' is not a prefix that xl knows")),
         }
     }
 
     fn target(&mut self, text: &str, place: Range<usize>) -> Result<(), String> {
         match &self.target {
             Some(first) if !first.is_empty() => {
-                Err(format!("two targets, `{}' and `{}'", &text[first.clone()], &text[place]))
+                Err(format!("the disk has two targets, `{}' and `{}'", &text[first.clone()], &text[place]))
             }
             _ => {
                 self.target = Some(place);
@@ -160,7 +162,7 @@ impl Parameters {
 
     fn vdev(&mut self, value: &str) -> Result<(), String> {
         if !self.vdev.is_empty() {
-            return Err(format!("two names for the guest, `{}' and `{value}'", self.vdev));
+            return Err(format!("the disk has two names in the guest, `{}' and `{value}'", self.vdev));
         }
         self.has_vdev = true;
         value.clone_into(&mut self.vdev);
@@ -191,7 +193,7 @@ impl Parameters {
         }
         self.avoids_blkback |= !matches!(value, "raw" | "empty");
         match &self.format {
-            Some(first) if first != value => Err(format!("two formats, `{first}' and `{value}'")),
+            Some(first) if first != value => Err(format!("the disk has two formats, `{first}' and `{value}'")),
             _ => {
                 self.format = Some(value.to_owned());
                 Ok(())
@@ -208,7 +210,7 @@ impl Parameters {
                 self.shared = Some(place);
                 Access::WriteShared
             }
-            _ => return Err(format!("`{value}' is not an access: r, w, or w! to write together with others")),
+            _ => return Err(format!("`{value}' is not an access mode: r, w, or w! to write together with others")),
         };
         Ok(())
     }
@@ -231,7 +233,7 @@ fn prefix(text: &str) -> Option<&str> {
 /// Sets a value that may be given once. An empty value may be replaced.
 fn once(value: &mut Option<String>, new: &str, what: &str) -> Result<(), String> {
     match value {
-        Some(first) if !first.is_empty() => Err(format!("two values of {what}, `{first}' and `{new}'")),
+        Some(first) if !first.is_empty() => Err(format!("the disk has two values of {what}, `{first}' and `{new}'")),
         _ => {
             *value = Some(new.to_owned());
             Ok(())

@@ -58,7 +58,7 @@ impl<'a> Boot<'a> {
         let Some(assignment) = self.find(key) else { return Ok(None) };
         let given = text(assignment)?;
         let word = words.iter().copied().find(|word| word.starts_with(&given.to_ascii_lowercase()));
-        let cause = || format!("`{given}' is no {key} of a domain: there are {}", words.join(", "));
+        let cause = || format!("`{given}' is not a {key} of a domain: there are {}", words.join(", "));
         word.map(Some).ok_or_else(|| SyntaxError::new(assignment.value_at, cause()))
     }
 

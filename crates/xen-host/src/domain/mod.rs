@@ -122,7 +122,12 @@ impl Domain {
                     system @ ("linux" | "windows" | "other") => {
                         settings.push((SYSTEM.into(), Value::Text(system.into())));
                     }
-                    _ => return Err(SyntaxError::new(assignment.value_at, "`guest_os' is linux, windows or other")),
+                    _ => {
+                        return Err(SyntaxError::new(
+                            assignment.value_at,
+                            "`guest_os' must be linux, windows or other",
+                        ));
+                    }
                 },
                 "cpu_cap" if find("cap").is_none() => settings.push(("cap".into(), assignment.value.clone())),
                 // xend's -1 means any processor, which is xl's default.
@@ -131,7 +136,8 @@ impl Domain {
                     settings.push(("cpus".into(), Value::Text(assignment.value.to_string().replace('"', ""))));
                 }
                 key if key.starts_with("on_") && text(assignment).is_ok_and(|what| what == "rename-restart") => {
-                    let cause = format!("`{key}': the new domain could not have the disks, which the old one keeps");
+                    let cause =
+                        format!("`{key}': rename-restart is not supported: the old domain would keep the disks");
                     return Err(SyntaxError::new(assignment.value_at, cause));
                 }
                 key if known_to_xl(key) => settings.push((key.to_owned(), assignment.value.clone())),
@@ -170,10 +176,10 @@ impl Domain {
 pub fn check_name(name: &str) -> Result<(), String> {
     let plain = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'_' | b'.' | b'+' | b'-');
     if name.is_empty() || !name.bytes().all(plain) || name.starts_with(['-', '.']) {
-        return Err(format!("`{name}' is not a domain name: letters, digits and _ . + -, not first a dash or dot"));
+        return Err(format!("`{name}' is not a domain name: letters, digits and _ . + -, with no dash or dot first"));
     }
     if name.len() > MAX_NAME {
-        return Err(format!("a domain name of more than {MAX_NAME} characters"));
+        return Err(format!("a domain name must not have more than {MAX_NAME} characters"));
     }
     if name.ends_with("--incoming") || name.ends_with("--migratedaway") {
         return Err(format!("`{name}' is what xl calls a domain during a migration"));
@@ -189,13 +195,15 @@ fn check_uuid(uuid: &str) -> Result<(), String> {
     let parts: Vec<_> = uuid.split('-').map(str::len).collect();
     let plain = uuid.bytes().all(|c| c == b'-' || c.is_ascii_hexdigit());
     let known = plain && parts == [8, 4, 4, 4, 12];
-    known.then_some(()).ok_or_else(|| format!("`{uuid}' is not a UUID: leave it out, and the domain gets one to keep"))
+    known
+        .then_some(())
+        .ok_or_else(|| format!("`{uuid}' is not a UUID: leave it out, and the domain gets a permanent one"))
 }
 
 fn text(assignment: &Assignment) -> Result<&str, SyntaxError> {
     match &assignment.value {
         Value::Text(text) => Ok(text),
-        _ => Err(SyntaxError::new(assignment.value_at, format!("`{}' is a string", assignment.key))),
+        _ => Err(SyntaxError::new(assignment.value_at, format!("`{}' must be a string", assignment.key))),
     }
 }
 
@@ -206,12 +214,12 @@ fn positive(assignment: &Assignment) -> Result<i64, SyntaxError> {
         Value::List(_) => None,
     };
     number.filter(|number| *number > 0).ok_or_else(|| {
-        SyntaxError::new(assignment.value_at, format!("`{}' is a number greater than 0", assignment.key))
+        SyntaxError::new(assignment.value_at, format!("`{}' must be a number greater than 0", assignment.key))
     })
 }
 
 fn texts(assignment: &Assignment) -> Result<Vec<(&str, At)>, SyntaxError> {
-    let fail = |at| SyntaxError::new(at, format!("`{}' is a list of strings", assignment.key));
+    let fail = |at| SyntaxError::new(at, format!("`{}' must be a list of strings", assignment.key));
     let Value::List(items) = &assignment.value else { return Err(fail(assignment.value_at)) };
     items
         .iter()

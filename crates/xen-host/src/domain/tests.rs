@@ -178,23 +178,23 @@ fn a_file_from_an_editor_or_a_web_page_means_the_same() {
 fn what_cannot_be_meant_is_refused_where_it_stands() {
     for (text, wanted) in [
         ("kernel='/k'", "1:1: a domain needs a `name'"),
-        ("name='g'\ntype='kvm'", "2:6: `kvm' is no type of a domain: there are hvm, pv, pvh"),
+        ("name='g'\ntype='kvm'", "2:6: `kvm' is not a type of a domain: there are hvm, pv, pvh"),
         (
             "name='g'\nbuilder='netbsd'",
-            "2:9: `netbsd' is no builder of a domain: there are hvm, generic, linux, pv, pvh",
+            "2:9: `netbsd' is not a builder of a domain: there are hvm, generic, linux, pv, pvh",
         ),
         ("name='g'\ntype='pvh'\nbuilder='hvm'", "3:9: builder `hvm' contradicts type `pvh': leave it out"),
         ("name='g'", "1:1: a domain needs a `kernel'"),
-        ("name=3", "1:6: `name' is a string"),
+        ("name=3", "1:6: `name' must be a string"),
         ("name='g'\nkernel='/missing'", "2:8: /missing: no such kernel"),
-        ("name='g'\nuuid='1-2'", "2:6: `1-2' is not a UUID: leave it out, and the domain gets one to keep"),
-        ("name='g'\nkernel='/k'\nmemory='much'", "3:8: `memory' is a number greater than 0"),
-        ("name='g'\nkernel='/k'\nvcpus=0", "3:7: `vcpus' is a number greater than 0"),
-        ("name='g'\nkernel='/k'\nvif='mac=x'", "3:5: `vif' is a list of strings"),
+        ("name='g'\nuuid='1-2'", "2:6: `1-2' is not a UUID: leave it out, and the domain gets a permanent one"),
+        ("name='g'\nkernel='/k'\nmemory='much'", "3:8: `memory' must be a number greater than 0"),
+        ("name='g'\nkernel='/k'\nvcpus=0", "3:7: `vcpus' must be a number greater than 0"),
+        ("name='g'\nkernel='/k'\nvif='mac=x'", "3:5: `vif' must be a list of strings"),
         ("name='g'\nkernel='/k'\ndisk=['phy:,a,w']", "3:7: `phy:,a,w' names no device"),
         (
             "name='g'\nkernel='/k'\non_crash='rename-restart'",
-            "3:10: `on_crash': the new domain could not have the disks, which the old one keeps",
+            "3:10: `on_crash': rename-restart is not supported: the old domain would keep the disks",
         ),
     ] {
         assert_eq!(resolve(text).unwrap_err().to_string(), wanted);

@@ -153,7 +153,7 @@ impl<'a> Lexer<'a> {
             match self.bump() {
                 None | Some(b'\n') => return Err(SyntaxError::new(at, "this string is not closed on its line")),
                 Some(b'\\') => bytes.push(self.escape(here)?),
-                Some(0) => return Err(SyntaxError::new(here, "a NUL byte in a string")),
+                Some(0) => return Err(SyntaxError::new(here, "a string must not contain a NUL byte")),
                 Some(byte) if byte == quote => break,
                 Some(byte) => bytes.push(byte),
             }
@@ -177,13 +177,13 @@ impl<'a> Lexer<'a> {
             _ => {
                 return Err(SyntaxError::new(
                     at,
-                    "an escape other than \\\\ \\' \\\" \\a \\b \\f \\n \\r \\t \\v \\xHH \\OOO",
+                    "unknown escape: use one of \\\\ \\' \\\" \\a \\b \\f \\n \\r \\t \\v \\xHH \\OOO",
                 ));
             }
         };
         // A byte above 0x7f would be only a part of a UTF-8 character. 0 means that digits are missing.
         if byte == 0 || byte > 0x7f {
-            return Err(SyntaxError::new(at, "a numeric escape that is not an ASCII character"));
+            return Err(SyntaxError::new(at, "a numeric escape must be an ASCII character"));
         }
         Ok(byte)
     }

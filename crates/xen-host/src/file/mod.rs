@@ -79,7 +79,7 @@ pub struct Assignment {
 /// The first place that is not an assignment.
 pub fn parse(bytes: &[u8]) -> Result<Vec<Assignment>, SyntaxError> {
     if bytes.len() > MAX_FILE {
-        return Err(SyntaxError::new(At { line: 1, column: 1 }, "a domain file of more than 1 MiB"));
+        return Err(SyntaxError::new(At { line: 1, column: 1 }, "a domain file must not be larger than 1 MiB"));
     }
     let text = nines_cli::decode(bytes);
     let mut lexer = Lexer::new(&text);
@@ -90,14 +90,16 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Assignment>, SyntaxError> {
             Token::End => return Ok(assignments),
             Token::Newline | Token::Semicolon => continue,
             Token::Word(key) => key,
-            other => return Err(SyntaxError::new(at, format!("{other} where a line starts with a key"))),
+            other => {
+                return Err(SyntaxError::new(at, format!("expected a key at the start of the line, found {other}")));
+            }
         };
         let (operator, operator_at) = lexer.next()?;
         let adds = match operator {
             Token::Equals => false,
             Token::PlusEquals => true,
             other => {
-                return Err(SyntaxError::new(operator_at, format!("{other} after `{key}', where `=' belongs")));
+                return Err(SyntaxError::new(operator_at, format!("expected `=' after `{key}', found {other}")));
             }
         };
         let (token, value_at) = lexer.next()?;
@@ -105,7 +107,7 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Assignment>, SyntaxError> {
         match lexer.next()? {
             (Token::Newline | Token::Semicolon | Token::End, _) => {}
             (other, at) => {
-                let cause = format!("{other} after the value of `{key}'; expressions are not computed");
+                let cause = format!("unexpected {other} after the value of `{key}'; expressions are not computed");
                 return Err(SyntaxError::new(at, cause));
             }
         }
@@ -190,9 +192,9 @@ fn value(lexer: &mut Lexer, token: Token, at: At, depth: usize) -> Result<Value,
     match token {
         Token::Text(text) => Ok(Value::Text(text)),
         Token::Number(number) => Ok(Value::Number(number)),
-        Token::Open if depth == MAX_DEPTH => Err(SyntaxError::new(at, "lists nested more than 8 deep")),
+        Token::Open if depth == MAX_DEPTH => Err(SyntaxError::new(at, "lists are nested more than 8 deep")),
         Token::Open => list(lexer, at, depth + 1),
-        other => Err(SyntaxError::new(at, format!("{other} where a string, a number or a list belongs"))),
+        other => Err(SyntaxError::new(at, format!("expected a string, a number or a list, found {other}"))),
     }
 }
 
@@ -213,7 +215,7 @@ fn list(lexer: &mut Lexer, opened: At, depth: usize) -> Result<Value, SyntaxErro
             (token, at) => {
                 return Err(SyntaxError::new(
                     at,
-                    format!("{token} in a list, where {} belongs", {
+                    format!("expected {} in the list, found {token}", {
                         if separated { "a value" } else { "`,' or `]'" }
                     }),
                 ));
@@ -227,7 +229,7 @@ fn add(earlier: &mut Assignment, later: Assignment) -> Result<(), SyntaxError> {
         (Value::List(items), Value::List(more)) => items.extend(more),
         (Value::Text(text), Value::Text(more)) => text.push_str(&more),
         _ => {
-            let cause = format!("`{}' can be added to only by a value of its own kind", later.key);
+            let cause = format!("+= needs a value of the same type as `{}' has", later.key);
             return Err(SyntaxError::new(later.at, cause));
         }
     }

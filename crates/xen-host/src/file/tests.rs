@@ -57,20 +57,20 @@ fn the_last_value_counts_and_plus_equals_adds() {
 #[test]
 fn errors_say_where_and_what() {
     for (bytes, wanted) in [
-        (&b"memory 64"[..], "1:8: `64' after `memory', where `=' belongs"),
-        (b"\nname = web", "2:8: `web' where a string, a number or a list belongs"),
+        (&b"memory 64"[..], "1:8: expected `=' after `memory', found `64'"),
+        (b"\nname = web", "2:8: expected a string, a number or a list, found `web'"),
         (b"a = 'x", "1:5: this string is not closed on its line"),
         (b"a = [ 'x'\n", "1:5: this list is never closed"),
-        (b"a = [ 'x' 'y' ]", "1:11: a string in a list, where `,' or `]' belongs"),
-        (b"a = [ , ]", "1:7: `,' in a list, where a value belongs"),
+        (b"a = [ 'x' 'y' ]", "1:11: expected `,' or `]' in the list, found a string"),
+        (b"a = [ , ]", "1:7: expected a value in the list, found `,'"),
         (b"a = 1 + 2", "1:7: `+' is not part of any value; expressions are not computed"),
-        (b"a = 1 b = 2", "1:7: `b' after the value of `a'; expressions are not computed"),
+        (b"a = 1 b = 2", "1:7: unexpected `b' after the value of `a'; expressions are not computed"),
         (b"a = 12k", "1:5: `12k' is not a number"),
         (b"a = 99999999999999999999", "1:5: `99999999999999999999' is not a number"),
-        (b"import os\n", "1:8: `os' after `import', where `=' belongs"),
-        (b"a = '\\q'", "1:6: an escape other than \\\\ \\' \\\" \\a \\b \\f \\n \\r \\t \\v \\xHH \\OOO"),
-        (b"a = '\\x4'", "1:6: a numeric escape that is not an ASCII character"),
-        (b"a=[[[[[[[[[1]]]]]]]]]", "1:11: lists nested more than 8 deep"),
+        (b"import os\n", "1:8: expected `=' after `import', found `os'"),
+        (b"a = '\\q'", "1:6: unknown escape: use one of \\\\ \\' \\\" \\a \\b \\f \\n \\r \\t \\v \\xHH \\OOO"),
+        (b"a = '\\x4'", "1:6: a numeric escape must be an ASCII character"),
+        (b"a=[[[[[[[[[1]]]]]]]]]", "1:11: lists are nested more than 8 deep"),
     ] {
         assert_eq!(parse(bytes).unwrap_err().to_string(), wanted, "{}", bytes.escape_ascii());
     }

@@ -19,7 +19,7 @@ use throttle::Throttle;
 pub fn parse_limit(seconds: &str) -> Result<u64, &'static str> {
     let seconds = seconds.parse().ok().filter(|seconds| (0.1..=86_400.0).contains(seconds));
     let milliseconds = seconds.and_then(|seconds| Duration::from_secs_f64(seconds).as_millis().try_into().ok());
-    milliseconds.ok_or("a number of seconds from 0.1 to 86400")
+    milliseconds.ok_or("must be a number of seconds from 0.1 to 86400")
 }
 
 /// A time in which the guest has stood still.
@@ -106,7 +106,7 @@ impl Pacer {
 
     fn excess(&mut self, stands: &str) -> String {
         let limit = self.limit.take().unwrap_or_default().as_secs_f64();
-        format!("it {stands} still for more than the {limit} s of --max-pause")
+        format!("the guest {stands} still for more than the {limit} s of --max-pause")
     }
 
     /// The destination has the whole domain, or the migration is called off.

@@ -94,7 +94,7 @@ fn slow(xl: &Xl, run: &RunDir, name: &str, first: Sample, ordered: &Receiver<u32
     let newest = [divisor].into_iter().chain(ordered).map(|divisor| ordered.try_iter().last().unwrap_or(divisor));
     for divisor in newest.take_while(|divisor| *divisor > 1) {
         own.set(xl, (whole / divisor).max(1))?;
-        log(format_args!("{name}: changes its memory too fast: slowed to 1/{divisor} of its processor time"));
+        log(format_args!("{name}: changes its memory too fast: slowed to 1/{divisor} of its CPU time"));
     }
     Ok(())
 }

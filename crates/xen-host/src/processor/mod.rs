@@ -31,7 +31,7 @@ pub fn of_host() -> anyhow::Result<HostCpu> {
 /// # Errors
 /// As [`of_host`], or this host has no note of the domain.
 pub fn of_guest(host: &HostCpu, name: &str, id: u32) -> anyhow::Result<GuestCpu> {
-    let pv = RunDir::open()?.read(name)?.context("this host has no note of the domain")?.is_pv();
+    let pv = RunDir::open()?.read(name)?.context("this host has no record of the running domain")?.is_pv();
     let option = format!("--policy={id}");
     let seen = policy::domain(&xen_cpuid(&[&option])?, id).with_context(|| format!("xen-cpuid {option}"))?;
     host.guest(pv, &seen).context("xen-cpuid --policy: knows no guests of its type")
@@ -47,12 +47,14 @@ pub fn admit(name: &str, guest: Option<&GuestCpu>, node: &str) -> Result<(), No>
     let compare = |guest| of_host().inspect_err(|error| warn(name, error)).ok()?.mismatch(guest);
     let Some(mismatch) = guest.and_then(compare) else { return Ok(()) };
     let advice = match mismatch {
-        Mismatch::Vendor { .. } => "it can only boot there",
-        Mismatch::Lacks(_) => "xen-domctl cpuid prints the line for its file that hides them at its next start",
+        Mismatch::Vendor { .. } => "shut it down and start it there instead",
+        Mismatch::Lacks(_) => {
+            "xen-domctl cpuid prints a line for the domain file that hides these features from its next start on"
+        }
     };
-    Err(No(format!("{name}: would fault on {node}: {mismatch}; {advice}")))
+    Err(No(format!("{name}: would crash on {node}: {mismatch}; {advice}")))
 }
 
 fn warn(name: &str, error: &anyhow::Error) {
-    log(format_args!("{name}: the features of its processor are not checked: {error:#}"));
+    log(format_args!("{name}: the features of its CPU are not checked: {error:#}"));
 }

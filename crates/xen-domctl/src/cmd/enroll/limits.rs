@@ -12,7 +12,7 @@ use crate::volume::Surveyed;
 pub fn check(client: &mut Client, situation: &Situation, name: &str, disks: &[Surveyed]) -> anyhow::Result<()> {
     let fill = client.status()?.fill;
     if let Some(percent) = needed(client, fill)?.filter(|percent| *percent >= NO_NEW_GUESTS) {
-        let why = format!("{percent} % of the cluster's keys are needed, and a failover must find room there");
+        let why = format!("{percent} % of the cluster's key store is needed, and a failover must find room there");
         return Err(No(format!("{name}: is not enrolled: {why}; remove a guest or a volume first")).into());
     }
     for (host, known) in situation.nodes.iter().filter(|(host, _)| situation.is_member(host)) {

@@ -106,7 +106,7 @@ fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<Exit>
     }
     let advice = survey(context, &domain).and_then(|(surveyed, _)| advice::advise(&mut cluster, &domain, &surveyed));
     if let Err(error) = advice {
-        log(format_args!("{name}: is enrolled, but nothing can be said about its mirrors: {error:#}"));
+        log(format_args!("{name}: is enrolled, but its mirrors cannot be checked: {error:#}"));
     }
     Ok(Exit::Ok)
 }
@@ -154,7 +154,9 @@ pub fn enroll_text(
         && let Some(disk) = domain.disks.iter().find(|disk| disk.avoids_blkback)
     {
         let vdev = &disk.vdev;
-        return Err(No(format!("{name}: {vdev} can have no limit, because it is not raw with backendtype=phy")).into());
+        return Err(
+            No(format!("{name}: {vdev} can have no I/O limit, because it is not raw with backendtype=phy")).into()
+        );
     }
     if former.is_none() {
         limits::check(&mut cluster.client, &situation, name, &surveyed)?;
@@ -199,7 +201,10 @@ pub fn enroll_text(
     }
     let length = serde_json::to_string(&asked)?.len();
     if length > MAX_ENROLMENT {
-        return Err(No(format!("{name}: is too long to be enrolled: {length} of {MAX_ENROLMENT} bytes")).into());
+        return Err(No(format!(
+            "{name}: its domain file is too long to be enrolled: {length} of {MAX_ENROLMENT} bytes"
+        ))
+        .into());
     }
     if is_set && former.is_some_and(|former| former.value == enrolment) {
         return Ok(false);
@@ -234,7 +239,7 @@ fn check_source(
         (_, Some(former)) if former.file == text => Ok(former.edited),
         (Source::Found, Some(former)) if former.edited => Err(No(format!(
             "{name}: was changed with xen-domctl set, and {path} differs; `xen-domctl show --file {name} >{path}' updates \
-             that file, and `xen-domctl enroll {path}' takes it as it is",
+             that file, and `xen-domctl enroll {path}' enrolls it as it is",
             path = path.display()
         ))),
         _ => Ok(false),

@@ -61,7 +61,7 @@ fn shared(own: &Registration, other: &Registration) -> Option<String> {
     let is_near = |one: &str, other: &str| one == other || one.is_empty() || other.is_empty();
     let (mac, _) =
         own.cards.iter().find(|(mac, bridge)| other.cards.get(*mac).is_some_and(|taken| is_near(bridge, taken)))?;
-    Some(format!("its Ethernet address {mac} is that of"))
+    Some(format!("its MAC address {mac} is that of"))
 }
 
 #[cfg(test)]
@@ -79,8 +79,8 @@ mod tests {
             "vif=['mac=00:16:3E:00:00:01, bridge=a']\ndisk=['phy:/dev/etherd/e1.1,xvda,w','phy:/dev/etherd/e1.2,xvdb,r']",
         );
         for (line, wanted) in [
-            ("vif=['bridge=a,mac=00:16:3e:00:00:01']", Some("its Ethernet address 00:16:3e:00:00:01 is that of")),
-            ("vif=['mac=00:16:3e:00:00:01']", Some("its Ethernet address 00:16:3e:00:00:01 is that of")),
+            ("vif=['bridge=a,mac=00:16:3e:00:00:01']", Some("its MAC address 00:16:3e:00:00:01 is that of")),
+            ("vif=['mac=00:16:3e:00:00:01']", Some("its MAC address 00:16:3e:00:00:01 is that of")),
             ("vif=['mac=00:16:3e:00:00:01,bridge=b', 'bridge=a']", None),
             ("disk=['phy:/dev/etherd/e1.1,xvda,r']", Some("its disk /dev/etherd/e1.1 belongs to")),
             ("disk=['phy:/dev/etherd/e1.2,xvda,r']", None),

@@ -24,7 +24,7 @@ pub fn check(context: &Context, domain: &Domain) -> anyhow::Result<()> {
     let name = &domain.name;
     ensure!(
         domain.is_pv() || domain.number("vcpus").max(domain.number("maxvcpus")) <= Some(MOST_PROCESSORS),
-        No(format!("{name}: Xen gives a guest at most {MOST_PROCESSORS} processors"))
+        No(format!("{name}: Xen gives a guest at most {MOST_PROCESSORS} CPUs"))
     );
     for disk in &domain.disks {
         vdev::check(&disk.vdev).map_err(|why| No(format!("{name}: {}", clean(&why))))?;
@@ -32,7 +32,10 @@ pub fn check(context: &Context, domain: &Domain) -> anyhow::Result<()> {
     match objection(context, &domain.to_xl()) {
         Ok(None) => {}
         Ok(Some(why)) if matches!(objection(context, SOUND), Ok(None)) => {
-            bail!(No(format!("{name}: could not start with that, so nothing is changed: xl says: {}", clean(&why))));
+            bail!(No(format!(
+                "{name}: could not start with these settings, so nothing is changed: xl says: {}",
+                clean(&why)
+            )));
         }
         _ => log(format_args!("{name}: its settings are not checked, because xl does not work on this host")),
     }

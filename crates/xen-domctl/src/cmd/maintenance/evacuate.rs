@@ -17,7 +17,7 @@ pub fn evacuate(context: &Context, node: &str, dry_run: bool) -> anyhow::Result<
         return Err(No(format!("{node}: is away, so its data cannot be read; see xen-domctl heal --rebuild")).into());
     }
     if host.report.is_none() && node != situation.node {
-        return Err(No(format!("{node}: xen-keeper has not run there, so nobody knows which disks it has")).into());
+        return Err(No(format!("{node}: xen-keeper has not run there, so its disks are unknown")).into());
     }
     let (vg_tool, disks) = (&context.vg_tool, Disks::read(&context.vg_tool, &situation)?);
     let stays = |other: &str| other != node && !situation.is_in_maintenance(other);

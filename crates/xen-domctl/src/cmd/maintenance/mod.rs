@@ -46,7 +46,7 @@ pub struct Order {
 /// Begins or ends the maintenance of a host, or shows which domains are still on it.
 pub fn maintenance(context: &Context, order: &Order) -> anyhow::Result<Exit> {
     if order.evacuate {
-        anyhow::ensure!(order.switch == Some(Switch::On), "--evacuate goes with `on'");
+        anyhow::ensure!(order.switch == Some(Switch::On), "--evacuate needs `on'");
         evacuate::evacuate(context, &order.node, order.dry_run)?;
         if order.dry_run {
             return Ok(Exit::Ok);
@@ -157,5 +157,5 @@ fn refuse_last_copies(situation: &Situation, node: &str) -> Result<(), No> {
     if reasons.is_empty() {
         return Ok(());
     }
-    Err(No(format!("{node}: no maintenance now: {}", clean(&reasons.join("; ")))))
+    Err(No(format!("{node}: maintenance cannot begin now: {}", clean(&reasons.join("; ")))))
 }

@@ -46,7 +46,7 @@ pub struct Options {
     port: u16,
     #[command(flatten)]
     session: args::Session,
-    /// File descriptor that gets a newline when domains can arrive
+    /// File descriptor that gets a newline when the daemon is ready
     #[arg(long, value_name = "N")]
     ready_fd: Option<u32>,
 }
@@ -82,7 +82,7 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
     let server = Server { socket: context.socket.as_deref(), files: &options.session, stopped: stopped.as_fd() };
     thread::scope(|scope| {
         if let Err(error) = swept {
-            log(format_args!("what an earlier daemon left here stays until the cluster answers: {error:#}"));
+            log(format_args!("cannot clean up after earlier migrations until the cluster answers: {error:#}"));
             let later = || sweep_later(context, &run, &stopped);
             thread::Builder::new().name("sweep".into()).spawn_scoped(scope, later)?;
         }
@@ -190,7 +190,8 @@ fn greet(
     };
     let session = Session::accept_any(stream, keys.keys(), PURPOSE, &link::encode_hello(&welcome))
         .with_context(|| peer.to_string())?;
-    let hello: Hello = link::decode_hello(&session.hello).with_context(|| format!("{peer}: its greeting"))?;
+    let hello: Hello =
+        link::decode_hello(&session.hello).with_context(|| format!("{peer}: cannot read its greeting"))?;
     domain::check_name(&hello.domain).map_err(|cause| anyhow!("{peer}: {cause}"))?;
     Ok(Some(Greeted { session, hello, node }))
 }

@@ -41,10 +41,11 @@ impl Server<'_> {
     pub fn serve(&self, mut session: Session, hello: &Hello, has_room: bool) -> anyhow::Result<()> {
         let first = session.receiver.receive(MAX_MESSAGE)?.unwrap_or_default();
         let ToServer::Order(order) = ToServer::decode(&first).map_err(anyhow::Error::msg)? else {
-            bail!("a session that does not begin with its command");
+            bail!("protocol error: the session does not begin with a command");
         };
         link::established(session.sender.stream())?;
-        let started = if has_room { self.start(&order, hello) } else { Err(anyhow!("too many at once: try again")) };
+        let started =
+            if has_room { self.start(&order, hello) } else { Err(anyhow!("too many commands at once: try again")) };
         let mut job = started.inspect_err(|error| {
             let message = format!("xen-domctl: {}: its host refuses the command: {error:#}\n", hello.domain);
             for message in [ToClient::Stderr(message.into_bytes()), ToClient::Exit(2)] {
@@ -98,9 +99,13 @@ impl Server<'_> {
         let files = if let Command::Migrate { session, .. } = &args.command { Some(session) } else { None };
         let names_files = args.socket.is_some() || files.is_some_and(|it| it.conf.is_some() || it.key.is_some());
         let (Some((verb, rest)), false) = (words.split_first(), names_files || args.here) else {
-            bail!("it has options for another host");
+            bail!("the command has options that cannot be sent to another host");
         };
-        anyhow::ensure!(args.command.domain_for_its_host() == Some(domain), "`{}' does not travel", clean(verb));
+        anyhow::ensure!(
+            args.command.domain_for_its_host() == Some(domain),
+            "`{}' cannot be sent to another host",
+            clean(verb)
+        );
         let (conf, key) = (files.and(self.files.conf.as_deref()), files.and(self.files.key.as_deref()));
         let mut arguments = vec![verb.into(), "--here".into()];
         for (option, path) in [("--socket", self.socket), ("--conf", conf), ("--key", key)] {
@@ -169,7 +174,7 @@ impl Job {
             // Keys that the terminal has no room for are lost, as on a serial line.
             ToServer::Input(keys) if self.is_terminal => drop(self.outputs[0].as_mut().map(|pty| pty.write(&keys))),
             ToServer::Interrupt => self.signal(Signal::SIGTERM),
-            ToServer::Input(_) | ToServer::Order(_) => bail!("a message out of its order"),
+            ToServer::Input(_) | ToServer::Order(_) => bail!("protocol error: unexpected message"),
         }
         Ok(())
     }

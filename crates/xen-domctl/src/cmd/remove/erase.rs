@@ -118,7 +118,7 @@ pub fn erase_marked(context: &Context, cluster: &mut Cluster, name: &str) -> any
         let volume = &row.lv_full_name;
         if !row.is_of_another(cluster, name)? {
             erase(context, row, &rows)
-                .with_context(|| format!("{name}: {volume} is left; the same command goes on with it"))?;
+                .with_context(|| format!("{name}: {volume} is not removed; repeat the command to go on"))?;
             erased.push(volume.clone());
         }
     }
@@ -135,9 +135,9 @@ fn erase(context: &Context, row: &Row, all: &[Row]) -> anyhow::Result<()> {
     let volume = &row.lv_full_name;
     ensure!(!context.is_interrupted(), "interrupted");
     // Xen's back end does not open a disk exclusively, so the open below would not notice a guest.
-    ensure!(row.lv_attr.as_bytes().get(5) != Some(&b'o'), "it is in use on this host");
+    ensure!(row.lv_attr.as_bytes().get(5) != Some(&b'o'), "the volume is in use on this host");
     if let Some(why) = row.obstacle(all) {
-        anyhow::bail!("it {why}");
+        anyhow::bail!("the volume {why}");
     }
     if !row.is_thin() {
         let used = Use::alone(volume.parse().map_err(anyhow::Error::msg)?);

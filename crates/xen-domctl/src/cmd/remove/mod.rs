@@ -90,7 +90,7 @@ pub fn remove(context: &Context, removal: &Removal) -> anyhow::Result<Exit> {
 fn refuse_stale(context: &Context, cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
     for Copy { volume, id, .. } in copies(cluster, name)?.into_iter().filter(|half| !half.is_in_sync()) {
         if context.vg_tool.id_of(&volume.parse().map_err(anyhow::Error::msg)?)? == Some(id) {
-            let why = "and without the cluster's record nothing would say so";
+            let why = "and would look in sync once the cluster forgets the domain";
             return Err(No(format!("{name}: {volume} is stale, {why}: lvremove it first, or use --volumes")).into());
         }
     }

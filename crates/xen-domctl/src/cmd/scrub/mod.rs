@@ -141,7 +141,8 @@ fn compare_legs(
     // A reload of the dm table aborts the scrub. It also changes the record's revision, which is how we detect it.
     let mut revision = || Stored::get(&mut cluster.client, id).map(|it| it.revision).map_err(anyhow::Error::msg);
     let (control, before) = (Control::open()?, revision()?);
-    let top = || Top::of(&control, id).filter(|top| top.is_raid).ok_or_else(|| anyhow!("{volume}: is no active raid1"));
+    let top =
+        || Top::of(&control, id).filter(|top| top.is_raid).ok_or_else(|| anyhow!("{volume}: is not an active raid1"));
     let sectors = top()?.synced.1;
     context.vg_tool.run_shown(&["lvchange", "--syncaction", "check", "--", volume])?;
     let wait = || {

@@ -25,9 +25,7 @@ pub fn checked(key: &str, value: &str) -> Result<String, &'static str> {
             let is_rate = number.and_then(|it| it.parse::<u32>().ok()).is_some_and(|it| it > 0);
             is_rate.then(|| value.into()).ok_or("a rate is written as in 100Mb/s, or 12MB/s")
         }
-        "mac" => {
-            disk_image::ethernet_address(value).ok_or("not the Ethernet address of a card, such as 00:16:3e:00:00:01")
-        }
+        "mac" => disk_image::ethernet_address(value).ok_or("not the MAC address of a NIC, such as 00:16:3e:00:00:01"),
         _ => is_name.then(|| value.into()).ok_or("not the name of an interface"),
     }
 }

@@ -12,7 +12,7 @@ use crate::enrolled::rules::Rules;
 #[derive(Debug, Clone, clap::Args)]
 pub struct Changes {
     pub domain: String,
-    /// A key of the domain file, such as memory=2g or vcpus=4, or of its card: bridge, vlan, mac, mtu, rate; KEY= takes the key out
+    /// A key of the domain file, such as memory=2g or vcpus=4, or of its NIC: bridge, vlan, mac, mtu, rate; KEY= takes the key out
     #[arg(value_name = "KEY=VALUE", value_parser = setting)]
     pub settings: Vec<(String, Option<Value>)>,
     /// Add a new, erased and mirrored disk: xvdb=20g
@@ -24,10 +24,10 @@ pub struct Changes {
     /// Take a disk away; its volume stays
     #[arg(long, value_name = "VDEV")]
     pub remove_disk: Vec<String>,
-    /// Add a network card, unless the domain has one with these settings: bridge=xenbr1
+    /// Add a NIC, unless the domain has one with these settings: bridge=xenbr1
     #[arg(long, value_name = "VIF", value_parser = card)]
     pub add_vif: Vec<String>,
-    /// Take away the network cards that have these settings: bridge=xenbr1, or mac=00:16:3e:00:00:01
+    /// Take away the NICs that have these settings: bridge=xenbr1, or mac=00:16:3e:00:00:01
     #[arg(long, value_name = "VIF", value_parser = card)]
     pub remove_vif: Vec<String>,
     #[command(flatten)]
@@ -54,9 +54,9 @@ fn setting(text: &str) -> Result<(String, Option<Value>), String> {
             return Err("a guest needs at least 32 MiB; GiB are written as in memory=4g".into());
         }
         "memory" | "maxmem" => Value::Number(mebibytes(value)?.into()),
-        "vcpus" | "maxvcpus" => {
-            Value::Number(value.parse::<u16>().ok().filter(|count| *count > 0).ok_or("a number from 1 on")?.into())
-        }
+        "vcpus" | "maxvcpus" => Value::Number(
+            value.parse::<u16>().ok().filter(|count| *count > 0).ok_or("must be a number from 1 on")?.into(),
+        ),
         _ if value.starts_with(['[', '"', '\'']) => {
             match file::parse(format!("key = {value}").as_bytes()).map_err(|error| error.cause)?.as_slice() {
                 [one] => one.value.clone(),
@@ -85,7 +85,7 @@ fn disk(text: &str) -> Result<(String, Disk), String> {
 fn card(text: &str) -> Result<String, &'static str> {
     let parts: Vec<_> = parts(text).collect();
     let is_valid = !parts.is_empty() && parts.iter().all(|part| part.contains('='));
-    is_valid.then(|| parts.join(",")).ok_or("a card is described by settings such as bridge=xenbr0 or mac=ADDRESS")
+    is_valid.then(|| parts.join(",")).ok_or("a NIC is described by settings such as bridge=xenbr0 or mac=ADDRESS")
 }
 
 impl Changes {
@@ -111,14 +111,12 @@ impl Changes {
         let (mut disks, mut vifs) = (items(&text, "disk")?, items(&text, "vif")?);
         for (key, value) in card::KEYS.iter().flat_map(|key| self.settings.iter().filter(move |it| it.0 == *key)) {
             let ([vif], []) = (&mut vifs[..], &self.add_vif[..]) else {
-                bail!(
-                    "{key}= is for a domain with one card: use --remove-vif, and --add-vif bridge=xenbr0v30,mtu=1400"
-                );
+                bail!("{key}= is for a domain with one NIC: use --remove-vif, and --add-vif bridge=xenbr0v30,mtu=1400");
             };
             let keeps_address = !["bridge", "vlan"].contains(&&**key) || self.sets("mac") || vif.contains("mac=");
             anyhow::ensure!(
                 keeps_address,
-                "its card would get another address: add mac=ADDRESS, from xen-domctl network-list"
+                "its NIC would get another MAC address: add mac=ADDRESS, from xen-domctl network-list"
             );
             *vif = card::with(vif, key, value.as_ref().map(plain).as_deref());
         }
@@ -146,7 +144,7 @@ impl Changes {
             } else if vifs.iter().any(|vif| has_parts(vif, new)) {
                 continue;
             } else if let Some(old) = mac.as_ref().and_then(|mac| vifs.iter().find(|vif| has_parts(vif, mac))) {
-                bail!("the card {old} has this address already; --remove-vif takes it away");
+                bail!("the NIC {old} has this MAC address already; --remove-vif takes it away");
             }
             vifs.push(if mac.is_some() { new.clone() } else { format!("mac={},{new}", new_mac()) });
         }
@@ -270,16 +268,16 @@ disk = [ 'phy:vg/a,xvda,w', 'phy:vg/b,xvdb,w' ]\ndisk_timeouts = [ 'xvdb=60' ]\n
             ("a;b=1", "not a key"),
             ("rate=100", "as in 100Mb/s"),
             ("vlan=4095", "1 to 4094"),
-            ("mac=01:00:00:00:00:01", "not the Ethernet address"),
-            ("vlan=3 --add-vif bridge=b", "one card"),
+            ("mac=01:00:00:00:00:01", "not the MAC address"),
+            ("vlan=3 --add-vif bridge=b", "one NIC"),
             ("name=db", "rename"),
             ("vcpus=0", "from 1 on"),
             ("cpus=[1];name='db'", "only one value"),
             ("maxmem=32", "maxmem=32 is less than memory=64"),
             ("--add-disk phy:vg/c,xvdb,w", "xvdb is phy:/dev/vg/b,xvdb,w already"),
             ("--add-disk phy:vg/c,xvdb,w --remove-disk xvdb", "second command"),
-            ("--add-vif mac=aa:00:00:00:00:01,bridge=br1", "has this address already"),
-            ("--remove-vif ,", "a card is described"),
+            ("--add-vif mac=aa:00:00:00:00:01,bridge=br1", "has this MAC address already"),
+            ("--remove-vif ,", "a NIC is described"),
         ] {
             let error = diff(line).unwrap_err();
             assert!(error.contains(wanted), "{line}: {error}");

@@ -114,7 +114,7 @@ fn change(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
     }
     let pending = tell_pending(context, name)?;
     if let (None, Some(holder)) = (&pending, cluster.holder(name)?) {
-        log(format_args!("{name}: only its next start is changed; it is on {}", holder.node));
+        log(format_args!("{name}: the change applies only at its next start; it is on {}", holder.node));
     }
     if changes.json {
         writeln!(nines_cli::stdout(), "{}", json!({ "name": name, "changed": changed, "differences": pending }))?;

@@ -38,7 +38,7 @@ pub fn prepare(domain: &Moving, start: &Start) -> anyhow::Result<()> {
 
 /// The last steps before the new, still paused domain may run. Returns its id if it has disks to connect.
 pub fn finish(domain: &Moving, start: &Start) -> anyhow::Result<Option<u32>> {
-    let id = keep_queues(domain, &start.queues).context("cannot keep the queues of its disks")?;
+    let id = keep_queues(domain, &start.queues).context("cannot give its disks the same number of queues as before")?;
     if has_qemu(domain)? {
         set_parked(domain, Requests::Wait)?;
     }
@@ -132,6 +132,6 @@ mod tests {
         check_and_note(&run, "g", &start).unwrap();
         assert!(run.read("g").unwrap().is_some());
         start.config = "name = 7".into();
-        assert!(refused("g", &start).ends_with("/g.cfg:1:8: `name' is a string"));
+        assert!(refused("g", &start).ends_with("/g.cfg:1:8: `name' must be a string"));
     }
 }

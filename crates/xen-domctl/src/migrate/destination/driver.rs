@@ -58,7 +58,7 @@ impl Admitted<'_> {
         // If receiving the first message fails, there is nothing to undo yet.
         let mut start = match ToDestination::receive(&mut inlet).with_context(|| self.from.clone())? {
             Some(ToDestination::Start(start)) => *start,
-            Some(_) => bail!("{}: its first message is not a start", self.from),
+            Some(_) => bail!("{}: protocol error: the first message does not start a migration", self.from),
             None => bail!("{}: the connection was closed", self.from),
         };
         // A source of an older version does not say how much memory the domain has.
@@ -293,7 +293,9 @@ impl DestinationDriver {
         let mut running = Process::start(command, "xl")?;
         let input = running.group.leader.stdin.take().map(OwnedFd::from);
         let output = running.group.leader.stdout.take();
-        let (Some(input), Some(mut output)) = (input, output) else { bail!("xl migrate-receive: no pipes to it") };
+        let (Some(input), Some(mut output)) = (input, output) else {
+            bail!("xl migrate-receive: cannot open its input and output")
+        };
         let allowance = self.start.allowance();
         self.feed = Some(Feed::new(input, XL_STUCK + allowance)?);
         let (hurried, hurry) = io::pipe()?;

@@ -231,12 +231,16 @@ impl Destination {
                     out.push(Action::ToXl(handshake::GO.to_vec()));
                 }
                 Ownership::NotOurs => {
-                    self.unwind("the offer of its lock is no longer open".into(), Known::NotOurs, out);
+                    self.unwind(
+                        "the source has withdrawn the handover of the domain's lock".into(),
+                        Known::NotOurs,
+                        out,
+                    );
                 }
                 // Retry without a time limit. The source's copy also stays suspended until the cluster answers.
                 Ownership::Unknown(why) => {
                     if !said {
-                        let text = "the domain stays paused until the cluster can say whose it is";
+                        let text = "the domain stays paused until the cluster can say which host has its lock";
                         out.push(Action::Log(format!("{why}; {text}")));
                     }
                     self.state = State::Accepting { said: true };
@@ -303,7 +307,7 @@ impl Destination {
             },
             (State::Unlocking, Event::Unlocked(result)) => {
                 if let Err(error) = result {
-                    out.push(Action::Log(format!("its lock stays with this host: {error}")));
+                    out.push(Action::Log(format!("cannot release the domain's lock on this host: {error}")));
                 }
                 self.volumes_off(out);
             }
@@ -334,7 +338,9 @@ impl Destination {
             }
             (State::MakingExclusive, Event::VolumesExclusive(result)) => {
                 if let Err(error) = result {
-                    out.push(Action::Log(format!("volumes stay shared: {error}")));
+                    out.push(Action::Log(format!(
+                        "cannot make its volumes exclusive again, so they stay shared: {error}"
+                    )));
                 }
                 self.finish(out);
             }
@@ -364,7 +370,7 @@ impl Destination {
                 return out.push(Action::Inspect);
             }
             Seen::SomethingElse => {
-                return self.unwind("xl at the destination wrote something unknown".into(), Known::NotOurs, out);
+                return self.unwind("xl at the destination gave unexpected output".into(), Known::NotOurs, out);
             }
         }
         let verdict = self.output.get(expected.len()).copied();

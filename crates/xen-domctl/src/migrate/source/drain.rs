@@ -53,11 +53,17 @@ fn flush(disks: &[PathBuf], limit: Duration) -> Result<(), String> {
         let ((done, result), path) = (mpsc::channel(), disk.clone());
         named("flush", move || drop(done.send(File::open(path).and_then(|file| file.sync_data())))).map(|()| result)
     };
-    let results = disks.iter().map(begin).collect::<Result<Vec<_>, _>>().map_err(|error| format!("flush: {error}"))?;
+    let results = disks
+        .iter()
+        .map(begin)
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(|error| format!("cannot flush its disks: {error}"))?;
     disks.iter().zip(results).try_for_each(|(disk, result)| {
         match result.recv_timeout(until.saturating_duration_since(Instant::now())) {
             // A missing disk needs no flush, because the guest has written nothing to it.
-            Ok(Err(error)) if error.kind() != ErrorKind::NotFound => Err(format!("{}: flush: {error}", disk.display())),
+            Ok(Err(error)) if error.kind() != ErrorKind::NotFound => {
+                Err(format!("{}: cannot flush: {error}", disk.display()))
+            }
             Ok(_) => Ok(()),
             Err(_) => Err(format!("{}: is not flushed after {} s", disk.display(), limit.as_secs())),
         }
@@ -72,7 +78,7 @@ pub fn check_gates(gates: &[(&Use, Gate)]) -> Result<(), String> {
         return Err(format!("{}: requests wait for its disk", used.volume));
     }
     match gates.iter().find(|(_, gate)| !gate.holds) {
-        Some((used, _)) => Err(format!("{}: this copy has just been let go; try again", used.volume)),
+        Some((used, _)) => Err(format!("{}: this copy has just been dropped from the mirror; try again", used.volume)),
         None => Ok(()),
     }
 }
@@ -147,7 +153,7 @@ mod tests {
     #[test]
     fn a_flush_that_fails_or_hangs_calls_the_move_off() {
         let why = flush(&["/dev/null".into()], Duration::from_secs(60)).unwrap_err();
-        assert!(why.starts_with("/dev/null: flush: Invalid argument"), "{why}");
+        assert!(why.starts_with("/dev/null: cannot flush: Invalid argument"), "{why}");
         // A FIFO simulates a hanging disk: opening it blocks until there is a writer.
         let folder = tempfile::tempdir().unwrap();
         let pipe = folder.path().join("disk");
@@ -168,7 +174,7 @@ mod tests {
         for inflight in ["0 0", "0 2"] {
             assert_eq!(with(inflight, true, true).unwrap_err(), "vg/web: requests wait for its disk");
         }
-        assert!(with("0 0", true, false).unwrap_err().contains("let go"));
+        assert!(with("0 0", true, false).unwrap_err().contains("dropped from the mirror"));
     }
 
     #[test]

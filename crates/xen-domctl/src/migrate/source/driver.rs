@@ -213,7 +213,7 @@ impl SourceDriver {
             Action::VolumesBack => driver.later(|domain| Event::VolumesBack(domain.keep(RELEASE)))?,
             Action::Drain => {
                 let (disks, Some(watch)) = (self.disks.clone(), self.watch.take()) else {
-                    bail!("it is drained twice")
+                    bail!("internal error: the domain's disks are drained twice")
                 };
                 driver.later(move |domain| {
                     match drain(&disks, &domain.volumes, WRITTEN).and_then(|()| told(watch.can_resume())) {
@@ -273,7 +273,7 @@ impl SourceDriver {
     }
 
     fn start_xl(&mut self) -> anyhow::Result<()> {
-        let Some(transport) = self.transport.take() else { bail!("xl is started twice") };
+        let Some(transport) = self.transport.take() else { bail!("internal error: xl is started twice") };
         let rune = transport.rune(&std::env::current_exe()?)?;
         let domain = &self.driver.domain;
         let mut command = domain.xl.program.command(&["migrate", "-s", "", &domain.name, &rune]);

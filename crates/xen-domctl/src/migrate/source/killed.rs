@@ -32,7 +32,7 @@ pub fn withdraw_offer(cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
     if let Some((_, offer)) = cluster.holder(name)?.filter(|holder| holder.node == node).and_then(|it| it.offered_to)
         && let Ownership::Unknown(why) = cluster.retract(name, offer)
     {
-        bail!("{name}: the offer of its lock stays: {why}");
+        bail!("{name}: cannot withdraw the lock's handover to the destination: {why}");
     }
     Ok(())
 }

@@ -310,7 +310,7 @@ impl Source {
                 | State::Telling,
                 Event::Signal,
             ) => {
-                let text = "too late to call it off; this ends when the cluster knows which host has the domain";
+                let text = "too late to call the move off; waiting until the cluster knows which host has the domain";
                 out.push(Action::Log(text.into()));
             }
             (State::Telling, Event::XlExited) => self.told(out),
@@ -344,7 +344,9 @@ impl Source {
             }
             (State::Ending, Event::VolumesBack(result)) => {
                 if let Err(error) = result {
-                    out.push(Action::Log(format!("volumes stay shared: {error}")));
+                    out.push(Action::Log(format!(
+                        "cannot make its volumes exclusive again, so they stay shared: {error}"
+                    )));
                 }
                 self.finish(out);
             }
@@ -387,7 +389,9 @@ impl Source {
                 return out.push(Action::Later(AGAIN));
             }
             // An open offer is harmless: the destination accepts it only after "go", which is never sent.
-            Ownership::Unknown(why) => out.push(Action::Log(format!("the offer of the lock stays open: {why}"))),
+            Ownership::Unknown(why) => {
+                out.push(Action::Log(format!("cannot withdraw the lock's handover to the destination: {why}")))
+            }
             Ownership::NotOurs => out.push(Action::Log("another program has freed the domain's lock".into())),
         }
         self.state = State::Abandoning { retracted: true, tries };
@@ -411,7 +415,7 @@ impl Source {
             // The destination is gone or has failed, so "go" is not passed on.
             Seen::Whole => self.never_go(out),
             Seen::SomethingElse => {
-                self.trouble = Some("xl wrote something other than its permission to start".into());
+                self.trouble = Some("xl gave unexpected output instead of its permission to start the domain".into());
                 self.never_go(out);
             }
         }
@@ -430,7 +434,9 @@ impl Source {
 
     fn wait_for_cluster(&mut self, why: &str, out: &mut Vec<Action>) {
         if !std::mem::replace(&mut self.waits, true) {
-            out.push(Action::Log(format!("{why}; the domain stays suspended until the cluster can say whose it is")));
+            out.push(Action::Log(format!(
+                "{why}; the domain stays suspended until the cluster can say which host has its lock"
+            )));
         }
         out.push(Action::Later(AGAIN));
     }

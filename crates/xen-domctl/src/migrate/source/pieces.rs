@@ -31,7 +31,7 @@ pub fn read_piece(mut from_xl: &File, cancelled: &io::PipeReader, window: &Windo
         Ok(piece) => piece,
         Err(Shut::Closed) => return Event::XlClosed,
         Err(Shut::Stalled(time)) => {
-            return Event::CallOff(format!("the destination has taken nothing for {} s", time.as_secs()));
+            return Event::CallOff(format!("the destination has accepted no data for {} s", time.as_secs()));
         }
     };
     let fds = [from_xl.as_fd(), cancelled.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));

@@ -139,7 +139,7 @@ impl Drain {
             }
             (Phase::Checking, Event::Running(Some(all))) => {
                 let names: Vec<_> = all.into_iter().map(|guest| guest.name).collect();
-                end(Exit::No, format!("still here: {}", names.join(" ")))
+                end(Exit::No, format!("these domains are still here: {}", names.join(" ")))
             }
             (Phase::Checking, _) => end(Exit::Error, "whether domains still run is not known: see xl list"),
             (Phase::Deactivating, Event::Done) if self.is_in_maintenance => {
@@ -213,7 +213,9 @@ impl Drain {
         if !self.limits.is_going_down {
             return end(
                 Exit::Error,
-                format!("{why}, so the domains stay: see xl list; node-drain --end takes domains again"),
+                format!(
+                    "{why}, so the domains stay: see xl list; after node-drain --end, this host takes domains again"
+                ),
             );
         }
         // A keeper would take these guests for powered off by themselves, and would leave them off.

@@ -27,7 +27,7 @@ use host::{Drain, Limits};
 
 /// Make this host ready to be switched off
 ///
-/// Its domains move to other hosts, and those go on without its disks. Domains that cannot move are shut down, all at
+/// Its domains move to other hosts, which then stop using its disks. Domains that cannot move are shut down, all at
 /// once; enrolled ones start again as soon as a host can run them. With systemd, every shutdown does this.
 #[derive(Debug, clap::Parser)]
 #[command(name = "node-drain", version, verbatim_doc_comment, args_override_self = true)]
@@ -45,7 +45,7 @@ pub struct Args {
     /// Do nothing unless systemd is shutting the host down, or stopping fivenines.target
     #[arg(long)]
     if_going_down: bool,
-    /// Take domains again; init runs this when the host boots
+    /// Let this host take domains again; init runs this when the host boots
     #[arg(long)]
     end: bool,
     /// Shut down the guests of all hosts, and switch all hosts off; enrolled guests start again after the next boot
@@ -121,7 +121,11 @@ fn end(driver: &Driver) -> anyhow::Result<()> {
     });
     remove(&marker())?;
     let stays = driver.look().is_ok_and(|seen| seen.on);
-    let what = if stays { "stays in maintenance, because a person has asked for that" } else { "takes domains again" };
+    let what = if stays {
+        "stays in maintenance, because that was begun with xen-domctl maintenance"
+    } else {
+        "takes domains again"
+    };
     log(format_args!("{}: {what}", driver.node()));
     Ok(())
 }
