@@ -48,7 +48,14 @@ for state in lost member; do
     did 'b on,b true,b off'
 done
 
-echo 'so is one whose state cannot be read'
+echo 'after a failure it prints the line that goes on'
+echo '{"on": false, "domains": []}' >"$tmp/c.json"
+fails 1 env RSH=false rolling-upgrade true
+did 'b on'
+sh -c "$(tail -n 1 "$tmp/err")"
+did 'b off,b on,b true,b off,c on,c true,c off'
+
+echo 'a host whose state cannot be read is not done'
 rm "$tmp/c.json"
 fails 2 rolling-upgrade true c
 did ''
