@@ -61,6 +61,16 @@ kill -CONT "$(cat "$tmp/h2/keeper.pid")"
 equal 'a start of the guest that never ended' "$(wants start) $(started)" "false $net.2 $((before + 1))"
 rm "$tmp/h2/xl/deaf"
 
+echo 'a guest that is slower than shutdown --again starts again all the same'
+wait_for 20 runs web 2
+before=$(started)
+: >"$tmp/h2/xl/fail-shutdown"
+fails 2 on 2 xen-domctl shutdown --again web
+rm "$tmp/h2/xl/fail-shutdown"
+has_restarted() { [ "$(started)" = $((before + 1)) ]; }
+wait_for 20 has_restarted
+wants start >/dev/null
+
 echo 'slips'
 file=$(on 1 xen-domctl show --file web)
 fails 2 on 1 xen-domctl set web memory=4

@@ -30,6 +30,9 @@ pub fn shutdown(context: &Context, name: &str, limit: Duration, again: bool) -> 
     }
     let command = (!again).then_some("shutdown");
     stop(context, (&run, &name), command, false, |cluster, identity| {
+        if again && let Err(error) = cluster.expect_end(&identity.name) {
+            log(format_args!("{name}: if its shutdown takes longer than this command, it stays off: {error:#}"));
+        }
         enrolled::stopping(cluster, &identity.name, command, || ask(context, identity, limit))
     })
 }

@@ -41,6 +41,26 @@ impl Cluster {
         }
     }
 
+    /// Notes that the present run of an enrolled domain is asked to end, as `restart` does. Otherwise the keeper would take a
+    /// late end for the guest's own wish to stay off.
+    pub fn expect_end(&mut self, domain: &str) -> anyhow::Result<()> {
+        // Without quorum the write would wait, and so would a shutdown for a power failure.
+        if !self.client.status()?.quorate {
+            return Ok(());
+        }
+        loop {
+            let (Some(Keyed { revision, value }), Some(holder)) =
+                (self.enrolment(domain, false)?, self.holder(domain)?)
+            else {
+                return Ok(());
+            };
+            let value = Enrolment { asked: Some(holder.since), ..value };
+            if self.replace(keys::domain(domain), Some(serde_json::to_string(&value)?), revision)? {
+                return Ok(());
+            }
+        }
+    }
+
     /// Sets whether an enrolled domain should run. Returns whether the state has changed.
     pub fn want(&mut self, domain: &str, state: Wanted, why: &str) -> anyhow::Result<bool> {
         loop {
