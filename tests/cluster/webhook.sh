@@ -23,7 +23,7 @@ posts() {
 services='hooks.slack.com/services/T0/B0/x chat.mattermost.test/hooks/abcdefghijklmnopqrstuvwxy0 discord.com/api/webhooks/1/x
     discord.com/api/v10/webhooks/1/x?thread_id=2 prod-1.westus.logic.azure.com:443/workflows/1/triggers/manual/paths/invoke?sig=x
     a.b.environment.api.powerplatform.com:443/powerautomate/automations/direct/workflows/1/triggers/manual/paths/invoke?sig=x
-    my.gotify.test/message?token=x ntfy.sh/topic'
+    my.gotify.test/message?token=x ntfy.sh/topic ntfy.sh/topic?priority=high'
 set -f
 for count in 1 600; do
     event $count >"$tmp/event"

@@ -48,7 +48,10 @@ pub fn plan(survey: &Survey, to: &str) -> Result<Plan> {
 
 /// The server, if the URL has the form of a topic of ntfy. Only the server can say whether it is one.
 fn ntfy_server(url: &str) -> Option<&str> {
-    let (server, topic) = url.split_once("?auth=").map_or(url, |(path, _)| path).rsplit_once('/')?;
+    let (path, query) = url.split_once('?').unwrap_or((url, ""));
+    // A template of ntfy reads the event itself.
+    let has_template = query.split('&').any(|part| part.starts_with("tpl=") || part.starts_with("template="));
+    let (server, topic) = path.rsplit_once('/').filter(|_| !has_template)?;
     let is_topic = !topic.is_empty() && topic.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
     (is_topic && server.matches('/').count() == 2).then_some(server)
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_conf::fence::is_a_person;
-use nines_proto::ctl::{AuditRecord, Client, Fences, Note, NoteKind, Status};
+use nines_proto::ctl::{AuditRecord, Client, Fences, MemberState, Note, NoteKind, Status};
 use nines_proto::records::copies;
 use nines_proto::records::copies::Copy;
 use nines_proto::records::copies::State;
@@ -100,6 +100,12 @@ impl Survey {
         let survey =
             Self { alerts, repository, needed_keys, keeper_has_ended: Daemon::Keeper.has_ended(), ..Self::default() };
         Ok(Self { now, status, situation, copies, absent, wrong_disks, disks, backups, told, ..survey })
+    }
+
+    /// An older member knows other findings, and would answer each of our alerts for the cluster with one of its own, without
+    /// end. So each new host then sends its own alerts.
+    pub fn has_older_member(&self) -> bool {
+        self.status.members.iter().any(|member| member.state == MemberState::Member && member.is_before_0_6())
     }
 
     /// All domains, enrolled or not.

@@ -46,6 +46,9 @@ pub fn all(survey: &Survey) -> Vec<Finding> {
     findings.extend(survey.findings_on_domains());
     findings.extend(of_running_domains(survey));
     findings.extend(of_groups(survey));
+    if survey.has_older_member() {
+        findings = findings.into_iter().map(Finding::local).collect();
+    }
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
     findings
 }
@@ -141,7 +144,7 @@ pub fn of_hangs(survey: &Survey) -> Vec<Finding> {
 
 pub fn of_keys(survey: &Survey) -> Option<Finding> {
     let note = |what: String| Note::new(NoteKind::Domain, what).with("xen-domctl remove --volumes UNUSED-GUEST");
-    let finding = match (survey.status.fill.map_or(0, Fill::percent), survey.needed_keys) {
+    match (survey.status.fill.map_or(0, Fill::percent), survey.needed_keys) {
         (stored @ room::DANGER.., _) => Some(Finding::critical(
             "keys-full",
             note(format!("the cluster's keys are {stored} % full, so a failover may not be recorded"))
@@ -153,9 +156,7 @@ pub fn of_keys(survey: &Survey) -> Option<Finding> {
                 format!("{needed} % of the cluster's keys are needed, and from {most} % on no guest is enrolled");
             Some(Finding::warning("keys-full", note(what)))
         }
-    };
-    // An older host would answer each alert with an all-clear.
-    Some(Finding { is_local: survey.status.members.iter().any(Member::is_before_0_5), ..finding? })
+    }
 }
 
 fn of_groups(survey: &Survey) -> Vec<Finding> {

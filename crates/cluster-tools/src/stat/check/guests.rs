@@ -1,7 +1,7 @@
 //! Findings about guests that run: a recent crash, and a rule of placement that does not hold.
 
 use nines_cli::age;
-use nines_proto::ctl::{Member, Note, NoteKind};
+use nines_proto::ctl::{Note, NoteKind};
 use nines_proto::records::outages::Why;
 
 use super::Finding;
@@ -12,10 +12,8 @@ const RECENT: u64 = 600;
 
 pub fn of_guests(survey: &Survey) -> Vec<Finding> {
     let (situation, mut findings) = (&survey.situation, Vec::new());
-    // Older hosts do not see these findings, and would send an all-clear after each alert of the cluster.
-    let is_local = survey.status.members.iter().any(Member::is_before_0_5);
     let mut warn = |cause: String, what: String, command: String| {
-        findings.push(Finding { is_local, ..Finding::warning(cause, Note::new(NoteKind::Domain, what).with(command)) });
+        findings.push(Finding::warning(cause, Note::new(NoteKind::Domain, what).with(command)));
     };
     for (domain, ledger) in situation.ledgers.iter().filter(|(domain, _)| situation.wanted(domain).is_some()) {
         let mut all = ledger

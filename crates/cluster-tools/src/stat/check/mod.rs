@@ -54,7 +54,7 @@ pub struct Verdict {
     /// Nagios's performance data.
     #[serde(skip)]
     figures: String,
-    /// The last notification that any host has sent for the cluster. `None`: this host has no quorum.
+    /// The last notification that any host has sent for the cluster. `None`: this host cannot speak for the cluster.
     #[serde(skip)]
     told: Option<Keyed<Told>>,
 }
@@ -89,7 +89,7 @@ impl Verdict {
             cluster: status.cluster.clone(),
             node: status.node.clone(),
             figures: format!(" | votes={votes};;;0;{expected} domains={up};;;0;{enrolled} stale_copies={stale};;;0"),
-            told: status.quorate.then(|| survey.told.clone()),
+            told: (status.quorate && !survey.has_older_member()).then(|| survey.told.clone()),
             ..Self::default()
         };
         verdict.with(all(survey), &format!("{votes} of {expected} votes, {up} of {enrolled} domains up"), survey)
@@ -101,8 +101,11 @@ impl Verdict {
         named.extend((findings.len() > NAMED).then(|| format!("and {} more", findings.len() - NAMED)));
         let summary = if named.is_empty() { otherwise.into() } else { clean(&named.join("; ")).to_string() };
         let text = causes::text(&causes::of(survey, &findings, true));
-        let report =
-            if findings.is_empty() { summary.clone() } else { format!("seen from {}\n{text}", clean(&self.node)) };
+        let report = if findings.is_empty() {
+            summary.clone()
+        } else {
+            format!("{}(seen from {})", text.trim_start(), clean(&self.node))
+        };
         Self { level: findings.first().map_or(Level::Ok, |worst| worst.level), summary, report, findings, ..self }
     }
 

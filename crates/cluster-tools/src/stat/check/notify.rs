@@ -161,7 +161,10 @@ fn tell(
     for name in &told.pending {
         if let Err(why) = run(&folder.join(name), &event) {
             log(format_args!("{}: {why:#}; it is tried again", folder.join(name).display()));
-            told.failed.insert(name.clone(), format!("{why:#}").chars().take(LONGEST_ERROR).collect());
+            // The error is shown on the status page, and another program might print its secret.
+            let why =
+                if ["mail", "webhook"].contains(&name.as_str()) { format!("{why:#}") } else { "see the log".into() };
+            told.failed.insert(name.clone(), why.chars().take(LONGEST_ERROR).collect());
         }
     }
     told.pending.retain(|name| told.failed.contains_key(name));

@@ -110,6 +110,17 @@ fn an_alert_has_a_dead_host_once_with_all_that_follows() {
 }
 
 #[test]
+fn beside_an_older_member_each_host_sends_its_own_alerts() {
+    let mut status = status([Member, Lost], true);
+    status.members[1].version = Some("0.5.0".into());
+    let mut mixed = survey(status);
+    assert_eq!(causes(&mixed), ["warning away xen3.san here"]);
+    assert!(Verdict::of(&mixed).told.is_none());
+    mixed.status.members[2].version = mixed.status.members[1].version.take();
+    assert_eq!(causes(&mixed), ["warning away xen3.san"], "a host that is away sends none");
+}
+
+#[test]
 fn a_copy_at_an_address_is_on_the_host_that_reports_that_address() {
     let copies = mirror([("xen3.san", true), ("020000000002", true)]);
     let report = (keys::host("xen2.san"), json!({"room": 1024, "macs": ["020000000002"]}));

@@ -32,7 +32,10 @@ fn of_guest(Event { time, domain, host, user, what }: &Event) -> Line<'_> {
         KEEPER if what.starts_with("has moved") => ("off", format!("{what}, from {host}")),
         KEEPER => ("warn", format!("on {host}: {what}")),
         // Whoever may see the page need not see the settings that were typed.
-        _ => ("off", format!("{}, by {user} on {host}", Vec::from_iter(what.split(' ').take(2)).join(" "))),
+        _ => ("off", {
+            let (command, end) = (Vec::from_iter(what.split(' ').take(2)).join(" "), " (has failed)");
+            format!("{command}{}, by {user} on {host}", if what.ends_with(end) { end } else { "" })
+        }),
     };
     Line { time: *time, class, subject: domain, what }
 }
