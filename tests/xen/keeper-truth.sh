@@ -42,7 +42,7 @@ wait_for 15 finding 'down ns1'
 on 3 xen-domctl list --cluster | grep '^ns1 .*paused'
 fails 1 on 3 xen-domctl start ns1
 grep 'is paused on' "$tmp/err"
-on 1 sh -c "$(finding 'down ns1')"
+on 1 sh -c "$(finding 'down ns1' | sed -n "s/^ssh $net.1 //p")"
 wait_for 10 on 3 cluster-stat --check
 
 echo 'a crash'

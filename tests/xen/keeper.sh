@@ -112,6 +112,7 @@ wait_for 60 given_up
 # The last try of another keeper may not have ended yet, and has the lock until then.
 says_why() { on 1 xen-domctl explain bad | grep 'given-up: 3 starts in ten minutes have failed: .*; xen-domctl start bad tries again'; }
 wait_for 20 says_why
+on 1 xen-domctl history bad | grep 'is given up: 3 starts'
 for number in 1 2 3; do rm "$tmp/h$number/xl/fail-create"; done
 wait_for 20 on 2 xen-domctl create bad
 equal "state of bad" "$(kept bad)" up

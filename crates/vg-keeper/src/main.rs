@@ -1,4 +1,4 @@
-//! `vg-keeper`: keep the copies of running domains, and record which ones are current.
+//! `vg-keeper`: keep the copies of running domains, and record which ones are in sync.
 
 use std::process::ExitCode;
 

@@ -46,6 +46,8 @@ pub struct Host {
     awaits_xl: Option<JoinHandle<()>>,
     /// The ids of the domains whose guests have answered their probe at least once.
     answered: BTreeSet<u32>,
+    /// The ids of the domains that xl has finished building.
+    built: BTreeSet<u32>,
     /// Whether a guest has stopped answering its probe.
     has_silent: bool,
     booting: Booting,
@@ -75,6 +77,7 @@ impl Host {
             trouble: None,
             awaits_xl: None,
             answered: BTreeSet::new(),
+            built: BTreeSet::new(),
             has_silent: false,
             booting,
             lives: BTreeMap::new(),
@@ -111,6 +114,7 @@ impl Host {
         let ids = self.domains.iter().filter_map(|listed| listed.id).collect();
         self.booting.keep(&ids);
         self.answered.retain(|id| ids.contains(id));
+        self.built.retain(|id| ids.contains(id));
         self.processors
             .look(self.domains.iter().filter_map(|listed| Some((&*listed.name, listed.id?, listed.is_built()))));
         (self.free, self.trouble) = match free_memory(situation) {
@@ -183,17 +187,15 @@ impl Host {
             let (life, mut is_cut_off) = (self.lives.entry(name.clone()).or_default(), self.stalls.is_sealed());
             life.asked = situation.is_asked_to_end(name).then(|| life.asked.unwrap_or(time));
             let is_deaf = life.asked.is_some_and(|asked| time >= asked + SHUTDOWN);
+            self.built.extend(listed.id.filter(|_| listed.is_built()));
+            let is_marked = RunDir::from_env().marked(name, Mark::Paused).is_some();
+            // xl also lists a domain as paused while it builds it. A migration slows its guest by pauses, and a save pauses it.
+            let has_run = is_marked || listed.id.is_some_and(|id| self.built.contains(&id));
+            let is_paused = has_run && listed.runs() && !listed.is_built() && !RunDir::from_env().is_guarded(name);
+            self.has_silent |= is_marked || is_paused;
+            let is_wanted = situation.wanted(name).is_some() || life.asked.is_some();
+            symptom = symptom.or((is_paused && is_wanted).then_some(Symptom { hang: Hang::Paused, restartable: None }));
             symptom = symptom.or((is_deaf && listed.runs()).then_some(Symptom { hang: Hang::Deaf, restartable: None }));
-            let is_paused = listed.runs() && !listed.is_built();
-            if situation.wanted(name).is_some()
-                && (is_paused || RunDir::from_env().marked(name, Mark::Paused).is_some())
-            {
-                self.has_silent = true;
-                // A migration slows its guest down by pauses, and other commands build or save it.
-                if is_paused && !RunDir::from_env().is_guarded(name) {
-                    symptom = symptom.or(Some(Symptom { hang: Hang::Paused, restartable: None }));
-                }
-            }
             let mut stalls = probes.get(name).map(|answers| answers.stalls.clone()).unwrap_or_default();
             // A silence that begins with the shutdown is planned, and no symptom.
             let planned = stalls.last_mut().filter(|it| !is_deaf && life.asked.is_some_and(|asked| it.from >= asked));

@@ -10,10 +10,12 @@ use anyhow::Context as _;
 use nines_cli::{Exit, Ready, log};
 use nines_proto::ctl::{Client, ClientError, ErrorKind};
 use nines_proto::records;
+use nines_proto::records::Wanted;
+use nines_proto::records::history::{Event, KEEPER};
 use nix::sys::signal::Signal;
 use xen_host::notes::interrupted;
 use xen_host::presence::Daemon;
-use xen_plan::{Decision, Keeper, Situation};
+use xen_plan::{Change, Decision, Keeper, Situation};
 
 use crate::alive;
 use crate::commands::Domctl;
@@ -292,7 +294,7 @@ fn write(
     let Decision::Write { change, revision } = decision else { return Ok(()) };
     let (key, value) = change.entry(&situation.node);
     match client.replace(&key, value, *revision) {
-        Ok(_) => {}
+        Ok(_) => note_give_up(client, situation, change),
         Err(ClientError::Refused(why)) if matches!(why.kind, ErrorKind::Changed | ErrorKind::Unknown) => {}
         Err(ClientError::Refused(why)) => {
             // The message of full keys has their size, which changes from look to look.
@@ -302,6 +304,15 @@ fn write(
         Err(error) => return Err(error),
     }
     Ok(())
+}
+
+fn note_give_up(client: &mut Client, situation: &Situation, change: &Change) {
+    let Change::Enrolment { domain, now } = change else { return };
+    if now.state == Wanted::GivenUp && situation.wanted(domain).is_some() {
+        let (host, what) = (situation.node.clone(), format!("is given up: {}", now.why));
+        let event = Event { time: nines_cli::now(), domain: domain.clone(), host, user: KEEPER.into(), what };
+        event.append(client).unwrap_or_else(|error| log(format_args!("{domain}: cannot write its history: {error}")));
+    }
 }
 
 /// Reads what this host knows of the cluster's domains. This needs no majority.

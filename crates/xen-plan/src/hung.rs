@@ -50,7 +50,7 @@ impl Situation {
             }
             Hang::Unseen => ("xl does not answer, so it may be down", format!("ssh {host} xl list")),
             Hang::Starting => ("its start stands still, perhaps for a slow disk", format!("ssh {host} dmesg")),
-            Hang::Paused => ("it does not run until it is unpaused", format!("xen-domctl unpause {domain}")),
+            Hang::Paused => ("it does not run until it is unpaused", format!("ssh {host} xen-domctl unpause {domain}")),
             Hang::Other => ("a later version of xen-keeper knows why", format!("ssh {host} cluster-stat")),
         };
         Some((format!("on {host}: {how}"), command))

@@ -338,6 +338,9 @@ impl Situation {
                 let has = format!("{} still has it, but it is not kept running", holder.node);
                 (word, format!("{has}; enroll it again to change that"))
             }
+            (None, Wanted::Stopped) if why == nines_proto::records::BEING_ENROLLED => {
+                ("stopped", format!("{why}; xen-domctl enroll {name} finishes it"))
+            }
             (None, Wanted::Stopped) => ("stopped", format!("{why}; xen-domctl start {name} starts it")),
             (None, Wanted::GivenUp) => ("given-up", format!("{why}; xen-domctl start {name} tries again")),
             (None, Wanted::Up) => match self.plan.value.starts.get(name) {

@@ -106,7 +106,7 @@ impl Engine {
                 }
             }
             Err(error) => {
-                self.log(format!("entry {} of the cluster's log: cannot change the voters: {error}", entry.index))
+                self.log(format!("entry {} of the cluster's log: cannot change the voters: {error}", entry.index));
             }
         }
         if let Ok(command) = serde_json::from_slice::<Command>(&change.context)

@@ -109,7 +109,7 @@ pub fn run(socket: Option<&Path>, ready_fd: Option<u32>) -> anyhow::Result<()> {
                 Ok(true) => rest.pause = Duration::ZERO,
                 Ok(false) => {}
                 Err(error) => {
-                    log(format_args!("cannot handle the volumes on a disk that is down or exchanged: {error}"))
+                    log(format_args!("cannot handle the volumes on a disk that is down or exchanged: {error}"));
                 }
             }
         }

@@ -46,7 +46,7 @@ impl Tracker {
         let started = tracker.counters().start(&tracker.next);
         started
             .inspect_err(|error| {
-                log(format_args!("{}: cannot track its writes for the next backup: {error}", part.saved.copies[0]))
+                log(format_args!("{}: cannot track its writes for the next backup: {error}", part.saved.copies[0]));
             })
             .ok()?;
         Some(tracker)
@@ -61,7 +61,7 @@ impl Tracker {
     pub fn commit(mut self, client: &mut Client) {
         let stored = Map::put(client, &self.id, Some(&self.next));
         let stored = stored.inspect_err(|error| {
-            log(format_args!("{}: the next backup will read the whole volume: {error}", self.name))
+            log(format_args!("{}: the next backup will read the whole volume: {error}", self.name));
         });
         self.valid = stored.ok().map(|()| self.next.clone());
     }

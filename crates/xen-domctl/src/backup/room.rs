@@ -54,7 +54,7 @@ impl Room {
                 *left = left.saturating_sub(bytes.len() as u64);
             }
             Self::Tight => {
-                ensure!(free() >= RESERVE, "less than {} MiB are free: is the backup disk mounted?", RESERVE >> 20)
+                ensure!(free() >= RESERVE, "less than {} MiB are free: is the backup disk mounted?", RESERVE >> 20);
             }
             Self::Enough => {}
         }

@@ -88,7 +88,7 @@ fn index_of(restic: &Restic<'_>, parent: &Stored) -> Option<Index> {
         log(format_args!(
             "reading all data, because the index of the last backup cannot be read: {}: {error:#}",
             parent.label()
-        ))
+        ));
     })
     .ok()
 }

@@ -217,7 +217,7 @@ fn add_enrolled(entries: &mut Vec<Entry>, situation: &Situation) {
         let (kept, why) = situation.standing(name);
         if let Some(entry) = entries.iter_mut().find(|entry| entry.name == *name) {
             entry.kept = Some(kept);
-            entry.why = matches!(kept, "lost" | "hangs" | "paused").then_some(why);
+            entry.why = (kept != "up").then_some(why);
         } else {
             let place = situation.ledgers.get(name).and_then(|ledger| ledger.value.place.as_ref());
             let last_host = place.map(|place| place.host.clone());

@@ -73,6 +73,7 @@ fn write(cluster: &mut Cluster, order: &Order, wish: Wish, began: Instant) -> an
         if let Some(saved) = situation.saved.get(name) {
             bail!(No(format!("{name}: is {}", saved.told())));
         }
+        refuse_paused(&situation, name)?;
         // A guest that is shutting down cannot be called back, so a start then becomes a restart, unless the guest is deaf.
         let takes_back = wish == Wish::Start && situation.is_deaf(name);
         let ending = holder.filter(|_| wish != Wish::Start || situation.is_asked_to_end(name) && !takes_back);
@@ -105,6 +106,15 @@ fn write(cluster: &mut Cluster, order: &Order, wish: Wish, began: Instant) -> an
             return Ok((true, asked));
         }
     }
+}
+
+/// A paused guest neither runs nor shuts down.
+fn refuse_paused(situation: &Situation, name: &str) -> Result<(), No> {
+    let Some(holder) = situation.held.get(name).filter(|it| situation.is_member(&it.node) && situation.is_paused(name))
+    else {
+        return Ok(());
+    };
+    Err(No(format!("{name}: is paused on {}: first type there: xen-domctl unpause {name}", holder.node)))
 }
 
 fn check_keeper(cluster: &mut Cluster, situation: &Situation, name: &str, host: &str) -> anyhow::Result<()> {
@@ -152,10 +162,13 @@ fn watch(
         let situation = cluster.situation()?;
         let (enrolment, holder) = (&enrolled(&situation, name)?.value, situation.held.get(name));
         let ((word, why), is_planned) = (situation.standing(name), situation.plan.value.starts.contains_key(name));
+        let is_overridden = enrolment.state != Wanted::GivenUp;
+        let reason = if is_overridden { "another command or the guest has changed its state meanwhile: " } else { "" };
         ensure!(
             (enrolment.state == Wanted::Up) != (wish == Wish::Stop),
-            No(format!("{name}: {word}: {}", clean(&why)))
+            No(format!("{name}: {reason}{word}: {}", clean(&why)))
         );
+        refuse_paused(&situation, name)?;
         has_moved &= holder.is_some();
         let (outage, mut is_refused) = (situation.ledgers.get(name).and_then(|ledger| ledger.value.open), false);
         let state = match holder {
@@ -173,9 +186,6 @@ fn watch(
                 format!("starts on {}", holder.node)
             }
             Some(holder) if word == "up" => return Ok(Some(holder.node.clone())),
-            Some(holder) if word == "paused" => {
-                bail!(No(format!("{name}: is paused on {}: type xen-domctl unpause {name}", holder.node)))
-            }
             Some(_) => {
                 is_refused = word == "hangs" && !is_planned;
                 format!("{word} {why}")

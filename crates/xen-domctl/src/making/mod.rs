@@ -56,7 +56,13 @@ impl Making {
     /// The volumes are erased, and active here.
     pub fn create(&self, context: &Context, all: &[New]) -> anyhow::Result<()> {
         if let Some(row) = rows(context)?.iter().find(|row| all.iter().any(|new| new.volume == row.lv_full_name)) {
-            bail!(No(format!("{}: there is a volume of that name: see vg-tool lvs -o +lv_tags", row.lv_full_name)));
+            let volume = &row.lv_full_name;
+            let next = if row.lv_tags.contains("unfinished.") {
+                format!("its command has not finished. If that was killed: vg-tool lvremove {volume}")
+            } else {
+                "see vg-tool lvs -o +lv_tags".into()
+            };
+            bail!(No(format!("{volume}: there is a volume of that name: {next}")));
         }
         all.iter().try_for_each(|New { volume, bytes, is_raid1, disks }| {
             log(format_args!("creating {volume}{}{}", if disks.is_empty() { "" } else { " on " }, disks.join(" ")));
@@ -123,10 +129,11 @@ impl Making {
 struct Row {
     lv_full_name: Volume,
     lv_uuid: String,
+    lv_tags: String,
 }
 
 fn rows(context: &Context) -> anyhow::Result<Vec<Row>> {
-    context.vg_tool.report("lvs", "lv_full_name,lv_uuid")
+    context.vg_tool.report("lvs", "lv_full_name,lv_uuid,lv_tags")
 }
 
 /// Whether a new volume of any kind can have this name.

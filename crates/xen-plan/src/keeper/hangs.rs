@@ -13,8 +13,6 @@ use super::{Decision, View};
 const LASTING: Duration = Duration::from_secs(10);
 /// Replaces [`LASTING`] for the symptoms that every reboot has.
 const REBOOT: Duration = Duration::from_secs(60);
-/// Replaces [`LASTING`] for a pause, because xl also lists a domain as paused while it builds it.
-const BUILDING: Duration = Duration::from_secs(20);
 /// A start that takes longer stands still.
 const START: Duration = Duration::from_secs(60);
 /// At most this many hangs are published, because the size of a key is limited.
@@ -83,12 +81,7 @@ impl Hangs {
     pub fn of(&self, domain: &str, now: Duration) -> Option<(Hang, Duration)> {
         let case = self.cases.get(domain)?;
         let (hang, age) = (case.symptom.hang, now.saturating_sub(case.since));
-        let lasting = match hang {
-            Hang::Silent | Hang::ShutDown => REBOOT,
-            Hang::Paused => BUILDING,
-            _ => LASTING,
-        };
-        (age >= lasting).then_some((hang, age))
+        (age >= if matches!(hang, Hang::Silent | Hang::ShutDown) { REBOOT } else { LASTING }).then_some((hang, age))
     }
 
     pub fn published(&self, now: Duration) -> BTreeMap<String, Hang> {

@@ -36,9 +36,7 @@ pub fn prepare(
     }
     if is_in_use(session, cluster, vg, lv)? && !is_dropped(cluster, world, (vg, lv), &before)? {
         return Err(Stop::failed(format_args!("Logical volume {name} is in use, and has md's superblock at its end."))
-            .then(
-                "Shut its domain down, or take this half out of the guest's array first: see EXAMPLES in vg-tool(8).",
-            ));
+            .then("Shut its domain down, or take this half out of the guest's array first: see fivenines-paper(7)."));
     }
     if !session.is_test {
         after.write(&patch).at(&name)?;
@@ -72,8 +70,8 @@ fn check_not_at_end(session: &Session, (vg, lv): (&Vg, &Lv), half: &Half, size: 
     let disk = Disk::open(&session.nodes.path(&vg.name, &lv.name), false, false);
     match disk.and_then(|disk| Superblock::for_new_end(&disk, size)).at(&half.name)? {
         None => Ok(()),
-        Some(_) => Err(half.refusal("is not linear, and has md's superblock at its end").then(
-            "Replace one copy after the other with a larger volume of the same name: see EXAMPLES in vg-tool(8).",
-        )),
+        Some(_) => Err(half
+            .refusal("is not linear, and has md's superblock at its end")
+            .then("Replace one copy after the other with a larger volume of the same name: see fivenines-paper(7).")),
     }
 }

@@ -26,7 +26,9 @@ pub fn check(context: &Context, domain: &Domain) -> anyhow::Result<()> {
         domain.is_pv() || domain.number("vcpus").max(domain.number("maxvcpus")) <= Some(MOST_PROCESSORS),
         No(format!("{name}: Xen gives a guest at most {MOST_PROCESSORS} CPUs"))
     );
-    for disk in &domain.disks {
+    for (index, disk) in domain.disks.iter().enumerate() {
+        let is_new = domain.disks[..index].iter().all(|earlier| earlier.vdev != disk.vdev);
+        ensure!(is_new, No(format!("{name}: Xen cannot start a guest with two disks named {}", clean(&disk.vdev))));
         vdev::check(&disk.vdev).map_err(|why| No(format!("{name}: {}", clean(&why))))?;
     }
     match objection(context, &domain.to_xl()) {

@@ -47,12 +47,7 @@ pub fn add(context: &Context, changes: &Changes, NewDisk { vdev, bytes }: &NewDi
         return change(context, &changes)
             .inspect(|_| log(format_args!("{name}: has {vdev} already; xen-domctl grow changes its size")));
     }
-    let others = before
-        .domain
-        .disks
-        .iter()
-        .map(|disk| &*disk.vdev)
-        .filter(|other| changes.remove_disk.iter().all(|it| it != other));
+    let others = before.domain.disks.iter().map(|disk| &*disk.vdev);
     xen_host::disk::vdev::check_beside(vdev, others).map_err(|why| No(format!("{name}: {why}")))?;
     let (making, full_name) = (Making::of(name)?, volume.to_string());
     let made = making.create(context, &[New { volume, bytes: *bytes, is_raid1: !awaits_leg, disks: Vec::new() }]);

@@ -390,7 +390,7 @@ impl Source {
             }
             // An open offer is harmless: the destination accepts it only after "go", which is never sent.
             Ownership::Unknown(why) => {
-                out.push(Action::Log(format!("cannot withdraw the lock's handover to the destination: {why}")))
+                out.push(Action::Log(format!("cannot withdraw the lock's handover to the destination: {why}")));
             }
             Ownership::NotOurs => out.push(Action::Log("another program has freed the domain's lock".into())),
         }
