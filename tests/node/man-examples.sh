@@ -34,7 +34,7 @@ new.8: vg-tool lvchange -aey --accept-stale why vg/a
 new.8: true'
 echo '.Dl cluster-stat' >"$tmp/fivenines-guide.7"
 equal 'in the guide' "$(unrun "$tmp/fivenines-guide.7")" 'fivenines-guide.7: cluster-stat'
-equal 'examples that tests/lab/examples.sh has to run' "$(unrun "$top"/man/*)" ''
+equal 'examples that tests/lab/examples.sh has to run' "$(unrun "$top"/man/*.[1-8])" ''
 
 . "$top/tests/lib/domu.sh"
 sed -En '/^\.It Sy /d; s/^\.It .* Ta //p; s/^\.Ql ([a-z]+-[a-z]+.*[^ ,.]).*/\1/p' "$top/man/fivenines-guide.7" >"$tmp/named"

@@ -5,10 +5,10 @@
 cd "$top"
 # apropos searches the line after a page's name.
 for word in 'high availability' failover degraded resync 'split brain' quorum fencing VM 'virtual machine'; do
-    grep -q "^\.Nd .*$word" man/* || fail "apropos does not find $word"
+    grep -q "^\.Nd .*$word" man/*.[1-8] || fail "apropos does not find $word"
 done
 for word in Failover Crash-loop N+1 anti-affinity 'Split brain' 'Live migration'; do
-    grep -q "^\.Ss .*$word" man/* || fail "no heading has $word"
+    grep -q "^\.Ss .*$word" man/*.[1-8] || fail "no heading has $word"
 done
 equal 'failures in fivenines-trouble(7)' "$(sed -n 's/^\.\\" failure: //p' man/fivenines-trouble.7 | sort)" \
     "$(for file in tests/failures/*.sh; do basename "$file" .sh; done | sort)"
@@ -35,7 +35,7 @@ END
 equal 'in a new page' "$(output_words "$tmp/new.8" | cut -d ' ' -f 2-)" 'Only one is current (in sync).
 It starts from an old copy.
 The leg is recorded as old.'
-equal 'prose that should say "in sync" or "stale"' "$(output_words man/*)" ''
+equal 'prose that should say "in sync" or "stale"' "$(output_words man/*.[1-8])" ''
 
 # homely_words PAGE...: the prose and the arguments that avoid NIC, CPU, MAC address or directory.
 homely_words() {
@@ -54,4 +54,4 @@ Its Ethernet addresses.
 In that folder.
 END
 equal 'in a new page' "$(homely_words "$tmp/new.8" | cut -d ' ' -f 2-)" "$(sed 2,3d "$tmp/new.8")"
-equal 'prose that should say NIC, CPU, MAC address or directory' "$(homely_words man/*)" ''
+equal 'prose that should say NIC, CPU, MAC address or directory' "$(homely_words man/*.[1-8])" ''
