@@ -136,7 +136,7 @@ power_cut() {
     note moved
 }
 
-# The README's picture is a copy of target/status-page/1100.png.
+# man/status-page.png is a copy of target/status-page/1100.png.
 page() {
     requires chromium
     pictures=$top/target/status-page
