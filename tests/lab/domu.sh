@@ -94,7 +94,7 @@ record=$(on node1 'vg-tool lvs --noheadings -o lv_full_name,vg_uuid,lv_uuid vg/d
     | {volume: .[1], id: (.[2] + .[3] | gsub("-"; "")), array: "a", current: (.[1] == "vg/db1"), since: 1}] | {generation: 1, copies: .}')
 put xen/copies/db "$record"
 fails 1 on node2 'domu-new db --from vg/small --no-enroll'
-says 'a stopped domain of that name has vg/db0'
+says 'a stopped domain of that name has the volume vg/db0'
 on node2 'dmesg -c' >/dev/null
 on node1 'domu-backup db -' | tee "$tmp/db" | on node2 'domu-restore - copy'
 equal "what the host's md has seen of it" "$(on node2 dmesg | grep -E ' md[0-9:/]')" ''

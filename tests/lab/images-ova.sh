@@ -47,7 +47,7 @@ taken() {
     on "$other" 'ip link add own link xenbr0 type vlan id 30 && ip link del $(ls /sys/class/net/xenbr0v30/brif)'
     await "$here" 120 "xen-domctl explain erp | grep xenbr0v30 && cluster-stat --check | grep erp"
     fails 1 on "$here" "xen-domctl migrate erp $other"
-    grep 'this host uses that VLAN as own' "$tmp/err"
+    grep 'this host uses VLAN [0-9]* on its interface own' "$tmp/err"
     on "$other" 'ip link del own'
     moved
 }

@@ -121,7 +121,7 @@ rm "$tmp/b/xl/hold-shutdown"
 runs_on b
 : >"$tmp/b/xl/reboots"
 fails 1 at b xen-domctl shutdown "$domain"
-says "has rebooted instead: it runs here, with id"
+says "has rebooted instead of shutting down: it runs here, with id"
 rm "$tmp/b/xl/reboots"
 runs_on b
 echo '78 ---s--' >"$tmp/b/xl/domains/$domain"

@@ -106,7 +106,7 @@ echo 'the options stay when it is enrolled again, and nothing forgets them witho
 options="--prefer $(address a) --apart twin --class 1 --delay 9 --probe 127.0.0.1:9"
 # shellcheck disable=SC2086 # a list of options
 fails 0 at a xen-domctl enroll "$tmp/web.cfg" $options
-says 'twin. only when that is enrolled too'
+says 'twin. only when that domain is enrolled too'
 fails 0 at a xen-domctl enroll "$tmp/web.cfg"
 says "web: is enrolled with $options;"
 fails 0 at b xen-domctl enroll web --reset probe

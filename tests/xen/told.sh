@@ -76,7 +76,7 @@ ip -n "$(ns a)" link add xenbr7 type bridge
 guest web "vif = [ 'bridge=xenbr7' ]; ramdisk = '/sys/class/net/xenbr7/address'" 'phy:/dev/vg/spare,xvda,w'
 at a xen-domctl create "$tmp/web.cfg"
 fails 1 at a xen-domctl migrate web 10.77.0.2
-says 'web: its next boot there would fail without ramdisk /sys/class/net/xenbr7/address (scp -p'
+says 'web: its next boot on .* would fail without ramdisk /sys/class/net/xenbr7/address (scp -p'
 says 'bridge xenbr7 (there: ip link add xenbr7 type bridge'
 equal "nothing has changed" "$(volumes a) $(volumes b)" 'spare EX '
 ip -n "$(ns b)" link add xenbr7 type bridge

@@ -57,7 +57,9 @@ impl Catalog {
         }
         let ids = BTreeSet::from_iter(named.iter().filter_map(|it| it.cluster()));
         if ids.len() > 1 || named.iter().any(|it| it.hostname != named[0].hostname) {
-            bail!(No(format!("several clusters have backups of that name: name one of domu-restore --list {wanted}")));
+            bail!(No(format!(
+                "several clusters have backups of that name: name one of the backups that domu-restore --list {wanted} shows"
+            )));
         }
         Ok(named.iter().max_by_key(|it| (it.serial(), !is_of_the_future(it))).unwrap_or(&named[0]))
     }
@@ -91,7 +93,7 @@ impl Catalog {
             Some((serial, guest, name)) => serial >= last.serial() && is_meant(Some(name), Some(guest)),
             None if is_vouched => {
                 log(format_args!(
-                    "restic cannot read the snapshot {id}; a backup of a host names {} as the newest",
+                    "restic cannot read the snapshot {id}; it is ignored, because a backup of a host names {} as the newest",
                     last.label()
                 ));
                 false

@@ -48,7 +48,7 @@ pub(crate) fn check(image: &Path) -> anyhow::Result<()> {
             bail!("has {} beside it, and so {}", clean(&name), Refusal::Snapshot);
         } else if is_in_use(&own, &other) {
             bail!(
-                "has {} beside it, so its VM runs or is suspended: shut the VM down. If it is off, remove that file",
+                "has {} beside it, so its VM runs or is suspended: shut the VM down. If the VM is off, remove that file",
                 clean(&name)
             );
         } else if let Some(disk) = split_from(&own).filter(|disk| other != own && split_from(&other) == Some(disk)) {

@@ -64,7 +64,7 @@ impl System {
         ensure!(!needs_uefi, "the VM is described with a BIOS, but its disk boots only with UEFI");
         ensure!(
             boot.is_some() || OLD_MENUS.into_iter().find_map(find).is_none(),
-            "the disk has only a menu.lst for pygrub, as from xen-tools: copy it to a volume and enroll its own domain \
+            "the disk has only a menu.lst for pygrub, as from xen-tools: copy the disk to a volume and enroll the guest's own domain \
              file, see \"Move in\" in fivenines-guide(7)"
         );
         let boot = boot.context(

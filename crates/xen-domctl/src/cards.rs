@@ -59,7 +59,10 @@ pub fn announce(domain: &Domain) {
         let sent = PacketSocket::open(RARP, &[Instruction::Refuse])
             .and_then(|socket| socket.bind(link.index).and_then(|()| socket.send(&frame)));
         if let Err(error) = sent.map_err(anyhow::Error::from).and_then(|()| forget_port(&bridge, mac)) {
-            log(format_args!("{}: {mac} is not announced on {bridge}: {error:#}", domain.name));
+            log(format_args!(
+                "{}: its MAC address {mac} is not announced on {bridge}, so the guest may be unreachable until it sends: {error:#}",
+                domain.name
+            ));
         }
     }
 }

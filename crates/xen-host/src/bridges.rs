@@ -96,16 +96,19 @@ fn make(bridge: &str, base: &str, id: &str) -> anyhow::Result<()> {
 /// The card of the bridge `base`, and the name for the VLAN's interface on it. That interface takes all frames of its
 /// VLAN, so nobody else on this host may be using them.
 fn port_for(interfaces: &Path, vlans: &str, base: &str, id: &str) -> anyhow::Result<(String, String)> {
-    const REMEDY: &str = "make a bridge for the VLAN on each host, and name that";
-    ensure!(read(&interfaces.join(base), "bridge/vlan_filtering") != "1", "that bridge filters VLANs itself: {REMEDY}");
-    let [card] = &uplinks(interfaces, base)[..] else { bail!("that bridge has no NIC, or several: {REMEDY}") };
+    const REMEDY: &str = "make a bridge for the VLAN on each host, and name that bridge";
+    ensure!(
+        read(&interfaces.join(base), "bridge/vlan_filtering") != "1",
+        "the bridge {base} filters VLANs itself: {REMEDY}"
+    );
+    let [card] = &uplinks(interfaces, base)[..] else { bail!("the bridge {base} has no NIC, or several: {REMEDY}") };
     let port = format!("vlan{id}-{}", read(&interfaces.join(card), "ifindex"));
     for line in vlans.lines() {
         let [name, own, lower] = line.split('|').map(str::trim).collect::<Vec<_>>()[..] else { continue };
-        ensure!(name != card, "that bridge is in VLAN {own} already: {REMEDY}");
+        ensure!(name != card, "the bridge {base} is in VLAN {own} already: {REMEDY}");
         ensure!(
             name == port || own != id || lower != card && lower != base,
-            "this host uses that VLAN as {name}: {REMEDY}"
+            "this host uses VLAN {id} on its interface {name}: {REMEDY}"
         );
     }
     Ok((card.clone(), port))

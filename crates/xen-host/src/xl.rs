@@ -250,7 +250,11 @@ impl Xl {
             }
             if Instant::now() >= until {
                 return failure.and_then(|()| {
-                    bail!("{}: still there over {} s after it was destroyed", identity.name, STILL_LISTED.as_secs())
+                    bail!(
+                        "{}: xl still lists it over {} s after it was destroyed",
+                        identity.name,
+                        STILL_LISTED.as_secs()
+                    )
                 });
             }
             std::thread::sleep(POLL);

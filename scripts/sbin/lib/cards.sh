@@ -53,7 +53,7 @@ add_card() {
     : "${its_mac:=$stem:$(printf %02x $((card - 1)))}"
     vif=$(xen-domctl new-card -- "$name" "${its_bridge:-xenbr0}" "$(item "$vlan")" "$its_mac" "$(item "$mtu")")
     its_mac=${vif%%,*}
-    ! grep -qiF "$its_mac" "$work/others" || refuse "another NIC has $its_mac: give this one a new address with --mac"
+    ! grep -qiF "$its_mac" "$work/others" || refuse "another NIC has $its_mac: give NIC $card a new address with --mac"
     echo "$its_mac" >>"$work/others"
     [ "$card" != 1 ] || first_mac=${its_mac#mac=} first_bridge=$(echo "$vif" | sed 's/.*bridge=\([^,]*\).*/\1/')
     # xl's default card for a guest without Xen's drivers has only 100 Mbit/s.

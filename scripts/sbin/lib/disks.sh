@@ -44,7 +44,7 @@ needs_blank() {
     disk=$(realpath "$1")
     needs_own "$1"
     for part in $(lsblk -nrpo NAME "$disk"); do
-        ! is_clusters "$part" || refuse "$1: has the cluster's data in $part. To go on with it, see replace in cluster-setup(8)"
+        ! is_clusters "$part" || refuse "$1: has the cluster's data in $part. To go on with that data, see replace in cluster-setup(8)"
     done
     listed=$(lsblk -bnro RO,SIZE,MOUNTPOINT "$disk")
     read -r is_read_only bytes mounted <<END

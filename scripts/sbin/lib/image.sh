@@ -25,7 +25,7 @@ open_images() {
     : "${memory:=$own_memory}" "${vcpus:=$own_vcpus}"
     [ -n "$boot" ] || say "the guest boots as with --boot ${boot:=$found_boot}"
     [ -z "$left_out" ] || say "the guest will lack $left_out"
-    [ "$is_windows$windows" != true ] || say 'the guest is described as Windows; if that is true, it needs --windows'
+    [ "$is_windows$windows" != true ] || say 'the guest is described as Windows; if it is Windows, import it with --windows'
     [ "$boot" = pvh ] || [ "$count" -le 3 ] || say "without Xen's drivers the guest sees only xvda to xvdd"
 }
 machine() { jq -r "$1" "$work/machine"; }

@@ -111,7 +111,7 @@ impl Held {
             let free = disks().map(Pv::free).sum::<u64>() >> 20;
             ensure!(
                 *needed <= free,
-                "{name}: its snapshots need {needed} MiB, and {} has {free}: lower --snapshot-size",
+                "{name}: its snapshots need {needed} MiB, and the volume group {} has {free} MiB free: lower --snapshot-size",
                 origin.vg
             );
             // The guest's writes wait for the snapshot's disk. So another host's disk is used only if there is no room here.

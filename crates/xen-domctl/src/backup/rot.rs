@@ -97,13 +97,15 @@ impl Rot {
         let volume = part.saved.copies[0].to_string();
         for (leg, ranges) in &std::mem::take(&mut self.ranges) {
             log(format_args!(
-                "{volume}: its legs differ where nothing was written; {leg} agrees with the last backup, and is backed up"
+                "{volume}: its legs differ where nothing was written; the leg {leg} agrees with the last backup, and is backed up"
             ));
             if ranges.len() > LISTED {
-                log(format_args!("{volume}: to see where, and how to repair that: xen-domctl scrub {domain}"));
+                log(format_args!(
+                    "{volume}: to see where its legs differ, and how to repair them: xen-domctl scrub {domain}"
+                ));
             } else {
                 log(format_args!(
-                    "{volume}: if that leg is right, type while {domain} runs: {}",
+                    "{volume}: if the leg {leg} is right, type while {domain} runs: {}",
                     repair(&volume, leg, ranges)
                 ));
             }

@@ -164,7 +164,7 @@ impl Run<'_> {
         }
         if let Some(room) = self.restic.room().map(|room| room >> 20).filter(|room| *room < new) {
             log(format_args!(
-                "{}: has {new} new MiB before compression, and the repository has room for {room}",
+                "{}: has {new} new MiB before compression, and the repository has room for {room} MiB",
                 contents.name
             ));
         }
@@ -196,7 +196,11 @@ impl Run<'_> {
         let stored = self.show_to_restic(&index, first.last());
         for partial in if stored.is_ok() { first } else { made()? } {
             if self.restic.run(&["forget", &partial.id]).is_err() {
-                log(format_args!("{} may not be whole: restic forget {:.8}", partial.label(), partial.id));
+                log(format_args!(
+                    "the backup {} may not be whole; remove it with: restic forget {:.8}",
+                    partial.label(),
+                    partial.id
+                ));
             }
         }
         stored

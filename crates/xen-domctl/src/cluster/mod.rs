@@ -104,7 +104,10 @@ impl Cluster {
                         self.take_within(domain, PROGRAM_MS)
                     } else {
                         let (lock, node) = (resource(domain), &holder.node);
-                        Err(No(format!("{domain}: a program on {node} has its lock {lock}; see clvm-lock list")).into())
+                        Err(No(format!(
+                            "{domain}: a program on {node} holds the domain's lock {lock}; see clvm-lock list"
+                        ))
+                        .into())
                     };
                 }
                 // A killed migration may have left its offer open. No other migration is under way, because this

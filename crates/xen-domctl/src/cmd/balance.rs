@@ -79,7 +79,7 @@ fn move_copy(
     let disks = Disks::read(&context.vg_tool, situation)?;
     let destinations = disks.free_on(volume, to);
     if destinations.is_empty() {
-        return Err(No(format!("{volume}: {to} has no disk for it any more")).into());
+        return Err(No(format!("{volume}: is not moved, because {to} has no disk for it any more")).into());
     }
     let is_its = |name: &String| {
         let rest = name.strip_prefix(volume);
@@ -122,7 +122,7 @@ fn order(cluster: &mut Cluster, domain: &str, to: &str, from: Option<&String>) -
         let host = cluster.situation()?.nodes.remove(to);
         let Keyed::<Maintenance> { revision, mut value } = host.and_then(|host| host.maintenance).unwrap_or_default();
         if value.on {
-            return Err(No(format!("{domain}: {to} is in maintenance now")).into());
+            return Err(No(format!("{domain}: is not moved, because {to} is in maintenance now")).into());
         }
         value.moves.remove(domain);
         value.moves.extend(from.map(|from| (domain.to_owned(), Moved { to: from.clone(), failed: String::new() })));

@@ -30,7 +30,7 @@ pub fn cpuid(context: &Context, json: bool) -> anyhow::Result<Exit> {
         log(format_args!("{node}: its xen-keeper does not report its CPU"));
     }
     for (node, vendor) in &level.vendors {
-        log(format_args!("{node}: has a CPU of {}; no guest migrates between vendors", clean(vendor)));
+        log(format_args!("{node}: has a CPU of the vendor {}; no guest migrates between vendors", clean(vendor)));
     }
     for (node, features) in &level.lacks {
         log(format_args!("{node}: its CPU lacks {features}"));

@@ -81,7 +81,10 @@ pub fn grow(context: &Context, name: &str, vdev: Option<&str>, size: Size, json:
         let grown =
             if runs && is_mirror { grow_half(context, &mut cluster, (name, volume), wanted, extend) } else { extend() };
         grown.inspect_err(|_| {
-            log(format_args!("{name}: to go on later: xen-domctl grow {name} {vdev} {}", wanted >> 20));
+            log(format_args!(
+                "{name}: {vdev} has not finished growing; to go on later: xen-domctl grow {name} {vdev} {}",
+                wanted >> 20
+            ));
         })?;
     }
     let (changed, size) = (present < wanted, self::sizes(context, &volumes)?.into_iter().min().unwrap_or(0));

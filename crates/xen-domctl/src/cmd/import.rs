@@ -78,7 +78,7 @@ pub fn make(context: &Context, making: &Making, step: &Step) -> anyhow::Result<E
             {
                 [] => bail!("there is no clustered volume {}: see vg-tool vgs", format!("group {group}").trim_end()),
                 [only] => writeln!(nines_cli::stdout(), "{only}")?,
-                all => bail!("name the volume group with --vg: {}", all.join(" ")),
+                all => bail!("there are several volume groups; name one with --vg: {}", all.join(" ")),
             }
         }
         Step::Mirror { disks, bytes, volumes } => {

@@ -71,14 +71,14 @@ impl Load {
 
 fn ask(context: &Context, domain: &str) -> anyhow::Result<Vec<Load>> {
     let host = Host::of(context, domain).ok_or_else(|| No("the host is not a member of the cluster".into()))?;
-    ensure!(!host.member.is_before_0_6(), "that needs version 0.6.0 there");
+    ensure!(!host.member.is_before_0_6(), "the host needs version 0.6.0 or later");
     let (words, mut answer) = (["load", "--json", domain].map(String::from).to_vec(), Vec::new());
     let exit = host.run_into(host.connect(&Options::default())?, words, false, &context.signals, &mut |bytes| {
         answer.extend(bytes);
-        ensure!(answer.len() <= ANSWER, "its answer is too long");
+        ensure!(answer.len() <= ANSWER, "the host's answer is too long");
         Ok(())
     })?;
-    ensure!(exit == Exit::Code(0), "the command has failed there");
+    ensure!(exit == Exit::Code(0), "xen-domctl load has failed on the host");
     Ok(serde_json::Deserializer::from_slice(&answer).into_iter().collect::<Result<_, _>>()?)
 }
 

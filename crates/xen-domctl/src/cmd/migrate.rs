@@ -78,10 +78,9 @@ fn try_once(
         [row] if row.name == name => row.clone(),
         // xl and both hosts use the domain's name in a migration, so all must use the same one.
         [row] if !row.is_half_moved() => {
-            context
-                .xl
-                .rename(row.id, name)
-                .with_context(|| format!("{name}: xl calls it {} and does not rename it", row.name))?;
+            context.xl.rename(row.id, name).with_context(|| {
+                format!("{name}: xl lists the domain as {}, and cannot rename it to {name}", row.name)
+            })?;
             log(format_args!("{name}: xl called it {}; it is renamed to {name}", row.name));
             row.clone()
         }
@@ -104,7 +103,7 @@ fn try_once(
     let cpu = processor::to_travel_with(name, id);
     let mut hello = Hello { version: VERSION, from: status.node, domain: name.into(), needs, cpu };
     if link::encode_hello(&hello).len() > MAX_HELLO {
-        log(format_args!("{name}: needs too many files for {node} to check"));
+        log(format_args!("{name}: needs so many files that {node} does not check whether it has them"));
         hello.needs.clear();
     }
     let mut session = link::connect(address)
@@ -114,7 +113,7 @@ fn try_once(
         .with_context(|| format!("{node}: cannot read the greeting of its xen-domctl receive"))?;
     if welcome.version != VERSION || welcome.node != node {
         bail!(
-            "{address}: this is {} with version {} of the migration protocol, not {node} with version {VERSION}",
+            "{address}: the host at this address is {} with version {} of the migration protocol, not {node} with version {VERSION}",
             welcome.node,
             welcome.version
         );
@@ -178,7 +177,7 @@ fn report(
     match end {
         End::Moved if !confirmed => {
             log(format_args!(
-                "{name}: {node} has taken it over, and has not reported whether it runs: see xen-domctl list there"
+                "{name}: {node} has taken it over, and has not reported whether the guest runs: see xen-domctl list on {node}"
             ));
             Ok(Exit::Ok)
         }

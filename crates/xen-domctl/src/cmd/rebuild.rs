@@ -33,9 +33,9 @@ pub fn rebuild(context: &Context, typed: &str, is_ordered: bool) -> anyhow::Resu
         let lost = copies.find(|copy| Some(&copy.id) == lost.as_ref());
         let host = match outlook {
             Outlook::Due(_) if lost.is_some_and(|copy| !disks.miss(&copy.volume)) => {
-                let starts = format!("; that begins when the volume is active: vg-tool lvchange -aey {name}");
+                let starts = format!("; the resync begins when the volume is active: vg-tool lvchange -aey {name}");
                 Err(format!(
-                    "its disk is there, so it needs a resync at most{}",
+                    "the copy's disk is present, so the copy needs a resync at most{}",
                     if name == volume { &starts } else { "" }
                 ))
             }
@@ -66,7 +66,7 @@ pub fn rebuild(context: &Context, typed: &str, is_ordered: bool) -> anyhow::Resu
         log(format_args!("{error:#}"));
     }
     match (obstacles.is_empty(), begun) {
-        (true, 0) => Err(No(format!("{name}: lacks no copy")).into()),
+        (true, 0) => Err(No(format!("{name}: lacks no copy, so there is nothing to rebuild")).into()),
         (true, _) => Ok(Exit::Ok),
         (false, _) => Err(No(format!("{name}: {}", clean(&obstacles.join("; ")))).into()),
     }

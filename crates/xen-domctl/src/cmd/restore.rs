@@ -114,7 +114,7 @@ fn admit(cluster: &mut Cluster, trailer: &Trailer, file: &Path) -> anyhow::Resul
 fn refuse_foreign_disks(domain: &Domain, saved: &Saved) -> Result<(), No> {
     domain.disks.iter().try_for_each(|disk| match &disk.backing {
         Backing::Script(target) | Backing::Foreign(target) => Err(No(format!(
-            "{}: its disk `{target}' may be a different disk on this host: restore it on {}",
+            "{}: its disk `{target}' may be a different disk on this host: restore the domain on {}",
             domain.name, saved.host
         ))),
         Backing::Path(_) | Backing::Nothing => Ok(()),
@@ -136,7 +136,7 @@ fn prepare_disks(
     let volumes = uses(domain, &surveyed);
     let record = cluster.registered(name)?.value;
     if let Some(new) = volumes.iter().find(|used| record.volumes.iter().all(|then| then.id != used.id)) {
-        return Err(No(format!("{}: is not the volume that the domain had", new.volume)).into());
+        return Err(No(format!("{}: is not the volume that the domain had when it was saved", new.volume)).into());
     }
     refuse_merges(&surveyed, &format!("xen-domctl create --discard-saved {name} boots the domain"))?;
     cluster.refuse_conflicts(name, &record, |_| None)?;

@@ -31,7 +31,7 @@ pub fn shutdown(context: &Context, name: &str, limit: Duration, again: bool) -> 
     let command = (!again).then_some("shutdown");
     stop(context, (&run, &name), command, false, |cluster, identity| {
         if again && let Err(error) = cluster.expect_end(&identity.name) {
-            log(format_args!("{name}: if its shutdown takes longer than this command, it stays off: {error:#}"));
+            log(format_args!("{name}: if its shutdown takes longer than this command, the guest stays off: {error:#}"));
         }
         enrolled::stopping(cluster, &identity.name, command, || ask(context, identity, limit))
     })
@@ -42,7 +42,7 @@ fn ask(context: &Context, identity: &Identity, limit: Duration) -> anyhow::Resul
     let name = &identity.name;
     let Some(row) = context.xl.find(identity)?.into_iter().next() else { return Ok(()) };
     if row.is_half_moved() {
-        return Err(No(format!("{name}: left by a migration that broke: {}", whereabouts::here(name, &row))).into());
+        return Err(No(format!("{name}: was left by a migration that broke: {}", whereabouts::here(name, &row))).into());
     }
     let started = Instant::now();
     if let Err(error) = context.xl.ask_guest("shutdown", row.id, limit, context.signals.as_fd()) {
@@ -58,7 +58,9 @@ fn ask(context: &Context, identity: &Identity, limit: Duration) -> anyhow::Resul
     match left.first() {
         None => Ok(()),
         Some(_) if left.iter().any(|left| left.id == row.id) => context.xl.destroy(identity),
-        Some(row) => Err(No(format!("{name}: has rebooted instead: {}", whereabouts::here(name, row))).into()),
+        Some(row) => {
+            Err(No(format!("{name}: has rebooted instead of shutting down: {}", whereabouts::here(name, row))).into())
+        }
     }
 }
 
@@ -111,7 +113,10 @@ pub fn release_ended(context: &Context, name: &str, state: Wanted, why: &str) ->
 pub fn release(context: &Context, name: &str) -> anyhow::Result<Exit> {
     let (run, name, _guard) = context.guard(name)?;
     if context.cluster()?.saved(&name)?.is_none() {
-        return Err(No(format!("{name}: is not saved; shutdown and destroy free the lock of other domains")).into());
+        return Err(No(format!(
+            "{name}: is not saved, and release is only for saved domains: use xen-domctl shutdown or destroy"
+        ))
+        .into());
     }
     stop(context, (&run, &name), None, true, |_, identity| enrolled::clear_ended(context, identity))
 }

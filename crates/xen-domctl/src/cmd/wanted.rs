@@ -101,7 +101,9 @@ fn write(cluster: &mut Cluster, order: &Order, wish: Wish, began: Instant) -> an
         let value = serde_json::to_string(&Enrolment { state, why, asked, ..former.clone() })?;
         if cluster.replace(keys::domain(name), Some(value), *revision)? {
             if takes_back {
-                log(format_args!("{name}: if it is only slow to shut down, it will stay off: then start it again"));
+                log(format_args!(
+                    "{name}: was asked to shut down before; if it is only slow to shut down, it will stay off: then start it again"
+                ));
             }
             return Ok((true, asked));
         }

@@ -40,5 +40,5 @@ pub fn keep_disk(name: &str, former: Option<&Enrolment>, rules: &Rules, disk: Op
 }
 
 fn refusal(name: &str, harm: &str) -> No {
-    No(format!("{name}: is protected from {harm}: first xen-domctl set {name} --reset protect"))
+    No(format!("{name}: is protected from {harm}: first type xen-domctl set {name} --reset protect"))
 }

@@ -154,7 +154,7 @@ impl Rules {
             return Err(No(format!("{name}: --probe-restart needs --probe ADDRESS:PORT")));
         }
         for other in self.apart.iter().flatten().filter(|other| !situation.domains.contains_key(*other)) {
-            log(format_args!("{name}: is kept apart from `{other}' only when that is enrolled too"));
+            log(format_args!("{name}: is kept apart from `{other}' only when that domain is enrolled too"));
         }
         Ok(())
     }

@@ -30,7 +30,9 @@ pub fn stopping(
         && marked
         && let Err(error) = cluster.want(name, Wanted::Up, "")
     {
-        log(format_args!("{name}: is marked as stopped: {error:#}"));
+        log(format_args!(
+            "{name}: has not ended, but is marked as stopped, so the cluster will not restart it: {error:#}"
+        ));
     }
     ended
 }

@@ -91,7 +91,7 @@ fn name_sharers(context: &Context, run: &RunDir, name: &str, volumes: &[Use], be
     }
     anyhow::ensure!(
         sharers.is_empty(),
-        "its volumes share a pool or a snapshot with {}, and the disk below is away. I/O errors would damage their \
+        "its volumes share a pool or a snapshot with {}, and the disk below is away. I/O errors would damage those domains' \
          data too. Bring the disk back, or destroy those domains as well; then: xen-domctl destroy {name}",
         sharers.join(", ")
     );

@@ -44,7 +44,9 @@ pub fn grow_half(
     let gates = all_gates();
     let open_gate = |half: &Copy| gates.iter().find(|gate| gate.id == half.id && gate.holds && !gate.failed);
     let gate = open_gate(&half).filter(|_| KeeperLock::is_running());
-    let gate = gate.ok_or_else(|| refusal("its disk has failed, or vg-keeper does not run"))?;
+    let gate = gate.ok_or_else(|| {
+        refusal("vg-keeper does not watch this copy: the copy's disk has failed, or vg-keeper does not run")
+    })?;
     if Disk::open(&gate.device(), false, false).and_then(|disk| Superblock::for_new_end(&disk, size))?.is_none() {
         drop(guard);
         return extend();

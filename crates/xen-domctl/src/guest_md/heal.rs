@@ -105,11 +105,13 @@ fn follow_name(
     let id = match context.vg_tool.id_of(&volume)? {
         Some(id) if id == copy.id => return Ok(copy.clone()),
         Some(id) if overwrite => id,
-        Some(_) => return Err(No(format!("is another volume now; {command} resyncs it")).into()),
+        Some(_) => {
+            return Err(No(format!("is another volume now; {command} overwrites it with the guest's data")).into());
+        }
         None => return Err(No(format!("was removed; create it again, and then: {command}")).into()),
     };
     if let Some(other) = owner(&Entry::all(&mut cluster.client)?, &id) {
-        return Err(No(format!("is a copy in the mirror of {} now", other.domain)).into());
+        return Err(No(format!("is a copy in the mirror of the domain {} now", other.domain)).into());
     }
     let mut registered = cluster.registered(name)?.value;
     registered.volumes.retain(|used| used.id != copy.id && used.id != id);
@@ -195,10 +197,10 @@ fn detach(context: &Context, run: &RunDir, (id, domain): (u32, &mut Domain), cop
 /// Detaches a stale half from the guest, and deactivates it. The caller has the domain's guard.
 pub fn take_away(context: &Context, run: &RunDir, name: &str, half: &Copy) -> anyhow::Result<()> {
     if half.is_in_sync() {
-        return Err(No("the guest has not noticed yet that its disk is away".into()).into());
+        return Err(No("the guest has not noticed yet that the copy's disk is away".into()).into());
     }
     let rows = context.xl.find(&Identity::of(run, name)?)?;
-    let [row] = &rows[..] else { return Err(No("its domain does not run".into()).into()) };
+    let [row] = &rows[..] else { return Err(No("the domain does not run".into()).into()) };
     let mut domain = run.require(name)?;
     detach(context, run, (row.id, &mut domain), half)
 }

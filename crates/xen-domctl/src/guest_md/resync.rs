@@ -38,7 +38,8 @@ impl Newest {
     pub fn prepare(&self, domain: &str, copy: &Copy, overwrite: bool) -> anyhow::Result<()> {
         let path = Path::new("/dev").join(&copy.volume);
         let refuse = |why: &str| {
-            Err(No(format!("{why}; xen-domctl heal {domain} --overwrite {} discards its data", copy.volume)).into())
+            Err(No(format!("{why}; xen-domctl heal {domain} --overwrite {} discards this copy's data", copy.volume))
+                .into())
         };
         let own = match superblock(&path)? {
             _ if overwrite => return self.make_spare(&path),

@@ -25,7 +25,7 @@ pub fn admit(
     let is_own = |used: &&Use| entry.as_ref().is_some_and(|entry| entry.record.copy(&used.id).is_some());
     if let Some(used) = volumes.iter().filter(is_own).find(|used| used.access != Access::Write || !is_clustered(used)) {
         return Err(No(format!(
-            "{name}: {} is a copy in its mirror, and must be a clustered volume with the mode w; xen-domctl copies \
+            "{name}: {} is a copy in the guest's mirror, and must be a clustered volume with the mode w; xen-domctl copies \
              --forget {name} gives the mirror up",
             used.volume
         ))
@@ -49,7 +49,7 @@ pub fn admit_one(cluster: &mut Cluster, name: &str, used: &Use) -> anyhow::Resul
     let mut own = entries.iter().filter(|entry| entry.domain == name).flat_map(|entry| &entry.record.copies);
     if own.any(|copy| copy.volume == volume) {
         let hint = format!("xen-domctl heal {name} --overwrite {volume} attaches it");
-        return Err(No(format!("{name}: {volume} is a copy in its mirror; {hint}")).into());
+        return Err(No(format!("{name}: {volume} is a copy in the guest's mirror; {hint}")).into());
     }
     Ok(from_others(&entries, name, std::slice::from_ref(used)).map(drop)?)
 }

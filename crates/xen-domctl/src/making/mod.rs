@@ -58,7 +58,9 @@ impl Making {
         if let Some(row) = rows(context)?.iter().find(|row| all.iter().any(|new| new.volume == row.lv_full_name)) {
             let volume = &row.lv_full_name;
             let next = if row.lv_tags.contains("unfinished.") {
-                format!("its command has not finished. If that was killed: vg-tool lvremove {volume}")
+                format!(
+                    "the command that made it has not finished. If that command was killed: vg-tool lvremove {volume}"
+                )
             } else {
                 "see vg-tool lvs -o +lv_tags".into()
             };
@@ -143,7 +145,7 @@ pub fn is_fit_name(volume: &Volume) -> bool {
 
 pub fn check_name_is_free(context: &Context, name: &str) -> anyhow::Result<()> {
     if let Some(path) = file_of(name) {
-        bail!(No(format!("{name}: there is a domain of that name: {}", path.display())));
+        bail!(No(format!("{name}: there is a domain of that name, in the file {}", path.display())));
     }
     let mut cluster = context.cluster()?;
     let copies = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)?.map(|entry| entry.record.copies);
@@ -154,7 +156,7 @@ pub fn check_name_is_free(context: &Context, name: &str) -> anyhow::Result<()> {
     let exists = |id: &str| existing.iter().any(|row| id.ends_with(&row.lv_uuid.replace('-', "")));
     match copies.iter().flatten().find(|copy| exists(&copy.id)) {
         Some(copy) => bail!(No(format!(
-            "{name}: a stopped domain of that name has {}: see xen-domctl copies {name}",
+            "{name}: a stopped domain of that name has the volume {}: see xen-domctl copies {name}",
             copy.volume
         ))),
         None => Ok(()),

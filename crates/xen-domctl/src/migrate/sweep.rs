@@ -82,12 +82,17 @@ pub fn tidy_guarded(context: &Context, run: &RunDir, cluster: &mut Cluster, name
         // The volumes may still be shared from the migration.
         (true, true) => context.vg_tool.set_all(&volumes()?, Active::Exclusive, RELEASE),
         (true, false) => {
-            log(format_args!("{name}: this host has its lock; {}", context.seen(run, name)));
+            log(format_args!(
+                "{name}: after a migration, this host has the domain's lock; {}",
+                context.seen(run, name)
+            ));
             Ok(())
         }
         (false, true) => {
             let state = own.map(|row| whereabouts::here(name, row)).unwrap_or_default();
-            log(format_args!("{name}: is here without its lock; unless you know why, end it with xl destroy: {state}"));
+            log(format_args!(
+                "{name}: is here without its lock, so it may run twice; unless you know why, end it with xl destroy: {state}"
+            ));
             Ok(())
         }
         (false, false) => {
@@ -106,7 +111,7 @@ fn arrived(xl: &Xl, identity: &Identity) -> anyhow::Result<Vec<Row>> {
     xl.wait(identity, XL_STARTS, |rows| {
         let arrives = rows.iter().any(|row| row.name == incoming(name));
         if arrives && !std::mem::replace(&mut said, true) {
-            log(format_args!("{name}: this host has its lock; waiting for xl to start the copy that arrived"));
+            log(format_args!("{name}: this host has the domain's lock; waiting for xl to start the copy that arrived"));
         }
         Ok(!arrives)
     })

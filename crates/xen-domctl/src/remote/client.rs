@@ -64,7 +64,7 @@ impl Host {
             .map_err(|error| refusal(&format!("does not answer: {error}")))?;
         let welcome: Welcome = link::decode_hello(&session.hello)
             .with_context(|| format!("{node}: cannot read the greeting of its xen-domctl receive"))?;
-        anyhow::ensure!(welcome.node == *node, "{address}: this is {}, not {node}", welcome.node);
+        anyhow::ensure!(welcome.node == *node, "{address}: the host at this address is {}, not {node}", welcome.node);
         if !welcome.runs_commands {
             return Err(refusal("is of an earlier version").into());
         }
@@ -108,7 +108,9 @@ impl Host {
                 return error;
             }
             let (domain, node) = (&self.domain, &self.member.name);
-            error.context(format!("{domain}: see xen-domctl show {domain} for what was done on {node}"))
+            error.context(format!(
+                "{domain}: the command's result is unknown; see xen-domctl show {domain} for what was done on {node}"
+            ))
         })
     }
 }

@@ -109,7 +109,7 @@ impl Cluster {
             }
         };
         let Some(node) = holder.map(|holder| holder.node) else { return self.take(name) };
-        log(format_args!("{name}: asking {node} for its lock"));
+        log(format_args!("{name}: asking {node} for the domain's lock"));
         let is_lost = status.members.iter().any(|member| member.name == node && member.state != MemberState::Member);
         let hint = if is_lost {
             format!("{node} is lost, and keeps the lock until it is fenced")

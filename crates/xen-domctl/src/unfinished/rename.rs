@@ -20,7 +20,11 @@ pub fn finish(context: &Context, run: &RunDir, identity: &Identity, to: &str, wa
         let _guard = run.guard(to)?;
         let is_another =
             run.read(to)?.is_some_and(|other| other.uuid() != domain.uuid()) && cluster.holder(to)?.is_some();
-        let taken = if is_another { Err(No(format!("{to}: runs here")).into()) } else { cluster.take(to) };
+        let taken = if is_another {
+            Err(No(format!("{to}: another domain of that name runs here")).into())
+        } else {
+            cluster.take(to)
+        };
         match taken {
             // Nothing was changed yet, so the rename can simply be dropped.
             Err(error) if error.downcast_ref::<No>().is_some() => {

@@ -33,7 +33,7 @@ pub(crate) fn check(caches: &Caches) -> Result<(), String> {
     let (here, there) = if *had { ("no", "one") } else { ("a", "none") };
     Err(format!(
         "its disk {path} has {here} write cache on this host and had {there} before, which a running guest does not learn; \
-         shut it down and start it here, or give it a volume"
+         shut the guest down and start it here, or give it a volume"
     ))
 }
 

@@ -28,7 +28,7 @@ pub const MID_FLUSH: &str = "each time, the guest was suspended in the middle of
 /// Logs that attempt number `tried` was cancelled, and that another attempt follows.
 pub fn tell_retry(name: &str, tried: u32) {
     log(format_args!(
-        "{name}: was suspended during a read or in the middle of a flush, and runs on; try {} of {TRIES}",
+        "{name}: was suspended during a read or in the middle of a flush, and runs on; starting try {} of {TRIES}",
         tried + 1
     ));
 }

@@ -34,7 +34,7 @@ pub fn of_guest(host: &HostCpu, name: &str, id: u32) -> anyhow::Result<GuestCpu>
     let pv = RunDir::open()?.read(name)?.context("this host has no record of the running domain")?.is_pv();
     let option = format!("--policy={id}");
     let seen = policy::domain(&xen_cpuid(&[&option])?, id).with_context(|| format!("xen-cpuid {option}"))?;
-    host.guest(pv, &seen).context("xen-cpuid --policy: knows no guests of its type")
+    host.guest(pv, &seen).context("xen-cpuid --policy: knows no guests of this domain's type")
 }
 
 /// The processor features of a domain that is about to leave this host. On failure, only logs and returns `None`.

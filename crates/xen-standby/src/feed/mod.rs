@@ -139,7 +139,7 @@ impl Feed {
             match result {
                 Ok(()) => {}
                 Err(error) if error.is::<leak::Leaked>() => {
-                    log(format_args!("{name}: its twin is renewed: {error}"));
+                    log(format_args!("{name}: its twin is renewed, to free leaked memory: {error}"));
                     renew_on = order.map(|order| &*order.to);
                 }
                 Err(error) if next == Step::GiveUp && step != next => {

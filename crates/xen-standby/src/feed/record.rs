@@ -75,7 +75,7 @@ pub fn revoke(name: &str, renew_on: Option<&str>) -> anyhow::Result<Option<u64>>
     let check_lock = |client: &mut Client| {
         let (node, locks) = (client.status()?.node, client.locks()?);
         let is_ours = locks.iter().filter_map(held).any(|(domain, holder)| domain == name && holder.node == node);
-        ensure!(is_ours, "this host has lost the domain's lock; reboot it");
+        ensure!(is_ours, "this host has lost the domain's lock; reboot this host");
         Ok(())
     };
     check_lock(&mut client)?;

@@ -124,7 +124,7 @@ impl<'a> Twin<'a> {
         standby::ask(run, name, &guard, None)?;
         ensure!(
             !Memory::of_host()?.balloons,
-            "the twin's host needs dom0_mem, or a twin would block each start: see node-setup(8)"
+            "the twin's host needs dom0_mem, or a twin would keep other guests from starting there: see node-setup(8)"
         );
         processor::admit(name, start.cpu.as_ref(), "its twin's host")?;
         needs::provide(&needs::of_cards(&domain.vifs()))?;

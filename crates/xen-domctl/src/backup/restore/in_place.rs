@@ -21,7 +21,7 @@ pub fn restore(work: &Work<'_>, source: &mut Source<'_>, name: &str, chosen: &[u
     let (context, contents) = (work.context, source.contents().clone());
     ensure!(
         source.gap != Some(Gap::Table),
-        No(format!("{}: the names of its volumes are lost: restore it without --in-place", source.label))
+        No(format!("{}: the names of its volumes are lost: restore the backup without --in-place", source.label))
     );
     let is_renamed = || plan(context, name, None).is_ok_and(|it| contents.ids().iter().any(|id| it.ids.contains(id)));
     ensure!(
@@ -32,7 +32,7 @@ pub fn restore(work: &Work<'_>, source: &mut Source<'_>, name: &str, chosen: &[u
     let mut cluster = context.cluster()?;
     cluster.catch_up()?;
     if cluster.saved(name)?.is_some() {
-        return Err(refusal("is saved: restore it and shut it down first").into());
+        return Err(refusal("is saved: resume it with xen-domctl restore, and shut it down first").into());
     }
     cluster.refuse_protected(name, "being overwritten")?;
     let is_kept = cluster.enrolment(name, false)?.is_some_and(|enrolled| enrolled.value.state == Wanted::Up);
@@ -43,11 +43,11 @@ pub fn restore(work: &Work<'_>, source: &mut Source<'_>, name: &str, chosen: &[u
     let ((_guard, plan), mut targets) = (hold_stopped(context, name, None)?, Vec::new());
     for index in chosen {
         let part = target(&plan.parts, &contents.volumes[*index], contents.ids().get(*index), contents.ids())
-            .map_err(|why| refusal(&format!("{why}: restore it under another name")))?;
+            .map_err(|why| refusal(&format!("{why}: restore the backup under another name")))?;
         let volume = &part.saved.copies[0];
         // The domain's file may be an old one of this host.
         if let Some(other) = other_user(&mut cluster, name, &volume.to_string(), &part.id)? {
-            return Err(refusal(&format!("{other} has {volume} too")).into());
+            return Err(refusal(&format!("the domain {other} has {volume} too")).into());
         }
         work.activate(volume)?;
         targets.push((*index, part, Lacking::default()));

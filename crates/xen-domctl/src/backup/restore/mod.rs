@@ -105,7 +105,9 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
         args.in_place && stored.guest().is_some() && !is_its_own && stored.name() == Some(name) && wanted != label;
     ensure!(
         !is_doubtful,
-        No(format!("{wanted}: its newest backup is of another guest of that name: to restore that one, name {label}"))
+        No(format!(
+            "{wanted}: its newest backup is of another guest of that name: to restore it all the same, name the backup {label}"
+        ))
     );
     let source = Source::open(work, Place::Restic(&restic, stored), wanted, args.salvage)?;
     if wanted != label {

@@ -39,7 +39,7 @@ impl Places<'_> {
             let free: u64 = hosts.iter().map(|host| host.free.saturating_sub(taken(host))).fold(0, u64::saturating_add);
             ensure!(
                 free >= saved.bytes,
-                "{group}: has {} MiB left, and {volume} needs {}",
+                "{group}: has {} MiB left, and {volume} needs {} MiB",
                 free >> 20,
                 saved.bytes >> 20
             );
@@ -49,10 +49,13 @@ impl Places<'_> {
             let is_raid1 = hosts.len() == 2;
             if saved.raid1 && !is_raid1 {
                 log(format_args!(
-                    "{volume}: gets one copy, because no second host has room; later: vg-tool lvconvert -m 1 {volume}"
+                    "{volume}: gets one copy, because no second host has room; to mirror it later: vg-tool lvconvert -m 1 {volume}"
                 ));
             } else if number > 0 && hosts.iter().all(|host| used.contains(&host.name)) {
-                log(format_args!("{volume}: shares a host with another copy; later: vg-tool pvmove -n {}", volume.lv));
+                log(format_args!(
+                    "{volume}: shares a host with another copy; to move it later: vg-tool pvmove -n {}",
+                    volume.lv
+                ));
             }
             for host in &hosts {
                 *self.taken.entry((group.clone(), host.name.clone())).or_default() += saved.bytes;
@@ -77,7 +80,7 @@ impl Places<'_> {
             (None, [group], _) | (None, _, [group]) => group.clone(),
             _ if exists(&copy.vg) => copy.vg.clone(),
             (None, _, []) => bail!("there is no clustered volume group: see vg-tool vgs"),
-            _ => bail!("name the volume group with --vg: {}", clustered.join(" ")),
+            _ => bail!("there are several volume groups; name one with --vg: {}", clustered.join(" ")),
         })
     }
 

@@ -116,7 +116,7 @@ impl<'a> Source<'a> {
     pub fn rewind(&mut self) -> anyhow::Result<()> {
         if matches!(self.data, Data::Stream(..)) {
             let again = Self::open(self.work, self.place, &self.label, self.salvages)?;
-            ensure!(again.index == self.index, "{}: has been replaced meanwhile", self.label);
+            ensure!(again.index == self.index, "{}: has been replaced during the restore", self.label);
             self.data = again.data;
         }
         Ok(())

@@ -217,7 +217,7 @@ pub fn enroll_text(
     enrolment.needs = needs::keeping(&domain, &[kept, unsure].concat());
     write(&mut cluster, name, Some(&enrolment), revision)?;
     if let Some(all) = typed(&enrolment).filter(|all| !is_set && typed(&rules.applied_to(None)).as_ref() != Some(all)) {
-        log(format_args!("{name}: is enrolled with {}; --reset takes an option back", clean(&all)));
+        log(format_args!("{name}: is enrolled with {}; --reset OPTION takes an option back", clean(&all)));
     }
     warn_of_devices(&domain);
     if former.is_none_or(|former| former.value.why == BEING_ENROLLED) {
@@ -276,7 +276,7 @@ fn warn_of_devices(domain: &Domain) {
     for key in needs::devices(domain) {
         log(format_args!(
             "{}: `{key}' names devices of a host: the domain cannot move, and fails over only to a host that has the \
-             same ones; name those with --prefer",
+             same ones; name such hosts with --prefer",
             domain.name
         ));
     }

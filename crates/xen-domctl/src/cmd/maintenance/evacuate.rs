@@ -45,6 +45,8 @@ pub fn evacuate(context: &Context, node: &str, dry_run: bool) -> anyhow::Result<
     }
     moves.iter().try_for_each(|disks| vg_tool.run_shown(&[&["pvmove"], &disks[..]].concat()))?;
     let steps: String = own.iter().map(|disk| format!("vg-tool vgreduce {} {}; ", disk.group, disk.path)).collect();
-    log(format_args!("{node}: its disks are empty; when its domains have left: {steps}cluster-leave --remove there"));
+    log(format_args!(
+        "{node}: its disks are empty; when its domains have left: {steps}then on {node}: cluster-leave --remove"
+    ));
     Ok(())
 }

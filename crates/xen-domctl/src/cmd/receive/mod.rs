@@ -231,7 +231,9 @@ fn migrate_here(
 /// Checks whether this host can take the domain, as far as is known before the memory is sent.
 fn admit(context: &Context, hello: &Hello, node: &str) -> anyhow::Result<(RunDir, Guard, Cluster)> {
     if hello.version != VERSION {
-        return Err(No(format!("speaks version {VERSION} of the migration protocol, not {}", hello.version)).into());
+        return Err(
+            No(format!("{node} speaks version {VERSION} of the migration protocol, not {}", hello.version)).into()
+        );
     }
     let run = RunDir::open()?;
     let guard = run.guard(&hello.domain)?;
@@ -241,7 +243,7 @@ fn admit(context: &Context, hello: &Hello, node: &str) -> anyhow::Result<(RunDir
     needs::provide(&hello.needs)?;
     if let Some(missing) = needs::missing(&hello.needs, node) {
         let domain = &hello.domain;
-        return Err(No(format!("{domain}: its next boot there would fail without {missing}")).into());
+        return Err(No(format!("{domain}: its next boot on {node} would fail without {missing}")).into());
     }
     processor::admit(&hello.domain, hello.cpu.as_ref(), node)?;
     match cluster.holder(&hello.domain)? {

@@ -64,7 +64,9 @@ impl Row {
     fn is_of_another(&self, cluster: &mut Cluster, name: &str) -> anyhow::Result<bool> {
         let volume = &self.lv_full_name;
         let other = other_user(cluster, name, volume, &self.id())?;
-        Ok(other.inspect(|other| log(format_args!("{name}: {volume} stays, because {other} has it too"))).is_some())
+        Ok(other
+            .inspect(|other| log(format_args!("{name}: {volume} stays, because the domain {other} has it too")))
+            .is_some())
     }
 }
 

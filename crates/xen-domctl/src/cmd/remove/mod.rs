@@ -91,7 +91,10 @@ fn refuse_stale(context: &Context, cluster: &mut Cluster, name: &str) -> anyhow:
     for Copy { volume, id, .. } in copies(cluster, name)?.into_iter().filter(|half| !half.is_in_sync()) {
         if context.vg_tool.id_of(&volume.parse().map_err(anyhow::Error::msg)?)? == Some(id) {
             let why = "and would look in sync once the cluster forgets the domain";
-            return Err(No(format!("{name}: {volume} is stale, {why}: lvremove it first, or use --volumes")).into());
+            return Err(No(format!(
+                "{name}: {volume} is stale, {why}: first type vg-tool lvremove {volume}, or use --volumes"
+            ))
+            .into());
         }
     }
     Ok(())
@@ -102,7 +105,7 @@ fn delete_files(context: &Context, cluster: &mut Cluster, name: &str) -> anyhow:
     let mut has_deleted = false;
     while let Some(Definition { path, domain, enrolment: None, .. }) = Definition::find(cluster, name)? {
         if let Some(used) = context.vg_tool.uses(&domain)?.iter().find(|used| used.access == Access::Write) {
-            log(format_args!("{name}: {} stays, and so does its volume {}", path.display(), used.volume));
+            log(format_args!("{name}: its file {} stays, and so does its volume {}", path.display(), used.volume));
             break;
         }
         fs::remove_file(&path).with_context(|| path.display().to_string())?;

@@ -40,9 +40,9 @@ pub struct Changes {
 fn setting(text: &str) -> Result<(String, Option<Value>), String> {
     let (key, value) = text.split_once('=').ok_or("a setting is KEY=VALUE, such as memory=2g")?;
     let value = match key {
-        "name" => return Err("xen-domctl rename changes the name".into()),
+        "name" => return Err("the name cannot be set: use xen-domctl rename".into()),
         "uuid" => return Err("a domain keeps its UUID".into()),
-        "disk" | "vif" => return Err(format!("use --add-{key} and --remove-{key}")),
+        "disk" | "vif" => return Err(format!("{key}= cannot be set: use --add-{key} and --remove-{key}")),
         _ if !key.starts_with(|c: char| c.is_ascii_lowercase()) || !key.bytes().all(is_in_key) => {
             return Err(format!("`{key}' is not a key of a domain file"));
         }
@@ -124,11 +124,11 @@ impl Changes {
             let vdev = &new.vdev;
             anyhow::ensure!(
                 !self.remove_disk.contains(vdev),
-                "{vdev}: remove it first, and add it in a second command"
+                "{vdev}: is both removed and added: remove it first, and add it in a second command"
             );
             match disks.iter().filter_map(|disk| Disk::parse(disk).ok()).find(|disk| disk.vdev == *vdev) {
                 Some(old) if (&old.backing, old.access) == (&new.backing, new.access) => {}
-                Some(old) => bail!("{vdev} is {} already; --remove-disk takes it away", old.specification),
+                Some(old) => bail!("{vdev} is {} already; --remove-disk {vdev} takes it away", old.specification),
                 None => {
                     let others = Vec::from_iter(disks.iter().filter_map(|disk| Disk::parse(disk).ok()));
                     xen_host::disk::vdev::check_beside(vdev, others.iter().map(|it| &*it.vdev))
@@ -140,7 +140,7 @@ impl Changes {
         for new in &self.add_vif {
             let mac = parts(new).find(|part| part.starts_with("mac="));
             if self.remove_vif.iter().any(|removed| has_parts(new, removed)) {
-                bail!("{new}: remove it first, and add it in a second command");
+                bail!("{new}: is both removed and added: remove it first, and add it in a second command");
             } else if vifs.iter().any(|vif| has_parts(vif, new)) {
                 continue;
             } else if let Some(old) = mac.as_ref().and_then(|mac| vifs.iter().find(|vif| has_parts(vif, mac))) {

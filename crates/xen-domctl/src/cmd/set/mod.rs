@@ -44,7 +44,9 @@ pub fn refuse_slip(context: &Context, changes: &Changes) -> anyhow::Result<()> {
     let old = context.cluster()?.enrolment(name, true)?.map_or(0, |enrolled| enrolled.value.memory);
     anyhow::ensure!(
         new >= old / 2,
-        No(format!("{name}: not changed: it has {old} MiB; add a unit: memory={new}m or memory={new}g"))
+        No(format!(
+            "{name}: not changed: {new} MiB is less than half of its {old} MiB; add a unit: memory={new}m or memory={new}g"
+        ))
     );
     Ok(())
 }
@@ -114,7 +116,7 @@ fn change(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
     }
     let pending = tell_pending(context, name)?;
     if let (None, Some(holder)) = (&pending, cluster.holder(name)?) {
-        log(format_args!("{name}: the change applies only at its next start; it is on {}", holder.node));
+        log(format_args!("{name}: the change applies only at its next start; the domain is on {}", holder.node));
     }
     if changes.json {
         writeln!(nines_cli::stdout(), "{}", json!({ "name": name, "changed": changed, "differences": pending }))?;

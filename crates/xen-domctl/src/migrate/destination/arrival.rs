@@ -67,7 +67,7 @@ fn check_and_note(run: &RunDir, name: &str, start: &Start) -> anyhow::Result<()>
     let config = run.config(name);
     let domain = notes::parse_note(start.config.as_bytes(), &config)?;
     if domain.name != name {
-        bail!("its configuration is that of {}", domain.name);
+        bail!("the configuration that arrived is that of the domain {}", domain.name);
     }
     if let Some(missing) = start.paths.iter().find(|path| !Path::new(path).exists()) {
         bail!("its disk {missing} is not on this host");
@@ -126,7 +126,7 @@ mod tests {
             ..Start::default()
         };
         let refused = |name: &str, start: &Start| format!("{:#}", check_and_note(&run, name, start).unwrap_err());
-        assert_eq!(refused("other", &start), "its configuration is that of g");
+        assert_eq!(refused("other", &start), "the configuration that arrived is that of the domain g");
         assert_eq!(refused("g", &start), "its disk /nonexistent/disk is not on this host");
         start.paths.clear();
         check_and_note(&run, "g", &start).unwrap();

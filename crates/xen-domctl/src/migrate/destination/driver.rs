@@ -141,7 +141,9 @@ impl DestinationDriver {
                             Ok(())
                         }
                         End::Failed(reason) => Err(anyhow!("not taken over: {reason}")),
-                        End::Lost(reason) => Err(anyhow!("taken over, but it does not run: {reason}; {}", self.seen())),
+                        End::Lost(reason) => {
+                            Err(anyhow!("taken over, but the guest does not run: {reason}; {}", self.seen()))
+                        }
                     };
                 }
                 self.act(action)?;
@@ -215,7 +217,7 @@ impl DestinationDriver {
                 if bytes == handshake::GO
                     && let Err(error) = self.watch().and_then(|()| self.account_for_reconnection())
                 {
-                    log(format_args!("{}: cannot be watched: {error}", self.driver.domain.name));
+                    log(format_args!("{}: cannot be watched after its arrival: {error}", self.driver.domain.name));
                 }
                 if let Some(feed) = &mut self.feed {
                     feed.push(bytes);
@@ -266,7 +268,7 @@ impl DestinationDriver {
         let (domain, socket) = (Arc::clone(&self.driver.domain), self.socket.clone());
         named("watch", move || {
             if let Err(error) = watch::watch(&domain.xl, socket.as_deref(), &domain.run, &domain.name) {
-                log(format_args!("{}: cannot be watched: {error:#}", domain.name));
+                log(format_args!("{}: cannot be watched for a crash after its arrival: {error:#}", domain.name));
             }
         })
     }
@@ -280,7 +282,7 @@ impl DestinationDriver {
             log(format_args!("{name}: was without its devices for {:.2} s", pause.length.as_secs_f64()));
             let book = || pause.book(&mut Cluster::connect(socket)?.client, &name);
             if let Err(error) = book() {
-                log(format_args!("{name}: this time is not counted in its availability: {error:#}"));
+                log(format_args!("{name}: the time without its devices is not counted in its availability: {error:#}"));
             }
         })
     }

@@ -32,7 +32,9 @@ pub fn withdraw_offer(cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
     if let Some((_, offer)) = cluster.holder(name)?.filter(|holder| holder.node == node).and_then(|it| it.offered_to)
         && let Ownership::Unknown(why) = cluster.retract(name, offer)
     {
-        bail!("{name}: cannot withdraw the lock's handover to the destination: {why}");
+        bail!(
+            "{name}: cannot call off its unfinished migration, so the destination may still take the guest over: {why}"
+        );
     }
     Ok(())
 }

@@ -345,7 +345,7 @@ impl Source {
             (State::Ending, Event::VolumesBack(result)) => {
                 if let Err(error) = result {
                     out.push(Action::Log(format!(
-                        "cannot make its volumes exclusive again, so they stay shared: {error}"
+                        "cannot make its volumes exclusive again after the migration, so they stay shared between hosts: {error}"
                     )));
                 }
                 self.finish(out);

@@ -150,7 +150,7 @@ impl Driver {
         let folder = fs::create_dir_all(path.parent().unwrap_or(&path));
         if let Err(error) = folder.and_then(|()| nines_sys::file::replace(&path, 0o644, |_| Ok(()))) {
             log(format_args!(
-                "{}: {error}; after the boot, type: xen-domctl maintenance {} off",
+                "{}: {error}; so maintenance will not end by itself: after the boot, type: xen-domctl maintenance {} off",
                 path.display(),
                 self.node()
             ));
