@@ -18,7 +18,7 @@ large=$loop
 fails 1 in_ns target aoe-vblade 7 3 eth1 "$large"
 equal "4096-byte blocks" "$(cat "$tmp/err")" \
     "aoe-vblade: $large: its blocks are 4096 bytes, AoE reads and writes single sectors of 512: export a loop device over it \
-(losetup -f --show -b 512 DEVICE), and use only that on this host too"
+(losetup -f --show -b 512 DEVICE), and use only the loop device on this host too"
 over=$(losetup -f --show -b 512 "$large")
 cleanup "losetup -d $over"
 serve aoe-vblade 7 3 eth1 "$over"

@@ -47,9 +47,9 @@ if command -v vblade >/dev/null; then
     for byte in $(seq 10 39); do echo "10 00 0007 03 01 000000$byte 0000 0000 00 04 0001 $byte"; done |
         in_ns client "$send" -t "$to" -w 1 eth1 >/dev/null
     other vblade 7 3 eth1 "$tmp/b"
-    wait_for 10 grep -q "e7.3: ANOTHER DISK answers from this address, of $there" "$tmp/log"
+    wait_for 10 grep -q "e7.3: ANOTHER DISK answers from this address, at MAC address $there" "$tmp/log"
     equal "told over the control socket" "$(doubles)" "$there"
-    aoe-stat --target "$tmp/control" | grep -q "^e7.3: ANOTHER DISK answers from this address, of $there" || fail "aoe-stat"
+    aoe-stat --target "$tmp/control" | grep -q "^e7.3: ANOTHER DISK answers from this address, at MAC address $there" || fail "aoe-stat"
     equal "served all the same" "$(written 03 0100 a)" 41000040
     ended
     refused "$there" target aoe-vblade 7 3 eth1 "$tmp/a"

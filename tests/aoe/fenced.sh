@@ -69,7 +69,7 @@ equal "not failed" "$(state e7.4)" up
 
 # When aoe-fenced is ended, all its processes end, even while cluster-join is not running.
 down 1
-wait_for 10 grep -q 'waiting for it' "$tmp/back.log"
+wait_for 10 grep -q 'waiting for cluster-join' "$tmp/back.log"
 children() { cat "/proc/$1/task/$1/children"; }
 family=$(for child in $(children "$pid"); do echo "$child" && children "$child"; done)
 end "$pid"

@@ -71,7 +71,7 @@ equal "stderr" "$(cat "$tmp/err")" "aoe-vblade: $tmp/none: open: No such file or
 # A target with a table waits for a missing disk, no matter who started it.
 printf '%s\n' "7 3 late0 $tmp/later" "7 4 late0 $tmp/other" >"$tmp/exports"
 start table ip netns exec "$(ns target)" aoe-vblade --config "$tmp/exports"
-wait_for 10 grep -q "e7.3: not served: $tmp/later: open: No such file or directory; the export starts as soon as that is available" "$tmp/table"
+wait_for 10 grep -q "e7.3: not served: $tmp/later: open: No such file or directory; the export starts as soon as its disk and NICs are available" "$tmp/table"
 wait_for 10 grep -q "e7.4, 2048 sectors" "$tmp/table"
 mv "$tmp/late" "$tmp/later"
 wait_for 10 grep -q "e7.3: served now" "$tmp/table"

@@ -104,7 +104,7 @@ reload away
 
 # An export whose interface is missing is served when the interface is there.
 echo "7 6 eth1,eth3 $tmp/d" >>"$tmp/exports"
-reload grep -q "e7.6: not served: eth3: No such device; the export starts as soon as that is available" "$tmp/log"
+reload grep -q "e7.6: not served: eth3: No such device; the export starts as soon as its disk and NICs are available" "$tmp/log"
 equal "not by one of its interfaces alone" "$(who eth1)" "e7.1 e7.3 "
 ip link add name eth3 netns "$(ns target)" type veth peer name eth3 netns "$(ns client)"
 wait_for 10 grep -q "e7.6: served now" "$tmp/log"

@@ -173,7 +173,7 @@ if [ -z "${ORIGINAL-}" ]; then
     echo 152:50 >"$tmp/sys/block/etherd!e0.3/etherd!e0.3p2/dev"
     echo 98:32 >"$tmp/sys/bus/xen-backend/devices/vbd-7-51712/physical_device"
     outcome aoe-flush e0.3 e20.0
-    expect "a guest's disk" 1 "" "aoe-flush: e0.3: in use: nothing is flushed; where the target is dead, aoe-flush --dead e0.3"
+    expect "a guest's disk" 1 "" "aoe-flush: e0.3: in use: nothing is flushed; if the target is dead, type: aoe-flush --dead e0.3"
     rm -r "$tmp/sys/block/etherd!e0.3/etherd!e0.3p2" "$tmp/sys/bus"
 fi
 rm "$tmp/dev/etherd/flush"

@@ -252,7 +252,7 @@ ip -n "$(ns client)" link set eth1 up
 # --- ours alone: two disks under one address, exit statuses of our own names, hostile answers
 in_ns client aoe-stat --interface eth1 --interface eth2 >"$tmp/out" 2>"$tmp/err"
 equal "two paths" "$(cat "$tmp/out")" "      e9.0         0.001GB  eth1,eth2 1024  up            "
-grep -q "^aoe-stat: e9.0: two targets with this address, .* give one another slot" "$tmp/err" || fail "doubles: $(cat "$tmp/err")"
+grep -q "^aoe-stat: e9.0: two targets with this address, .* give one of them another slot" "$tmp/err" || fail "doubles: $(cat "$tmp/err")"
 fails 1 in_ns client aoe-stat --interface eth1 nothing
 fails 1 in_ns client aoe-stat --interface nosuch
 equal "no such interface" "$(cat "$tmp/err")" "aoe-stat: nosuch: No such device"

@@ -49,8 +49,8 @@ echo 'after a boot on the better processor it is refused'
 on node1 'xen-domctl destroy g && xen-domctl create g'
 sees node1 1
 fails 1 on node1 xen-domctl migrate g node2
-said 'g: would crash on node2: the processor lacks sse4-2, aesni, adx,'
-await node2 60 "xen-domctl explain g | grep '^node2 .*cannot move there: the processor lacks sse4-2, aesni, adx,'"
+said 'g: would crash on node2: the CPU lacks sse4-2, aesni, adx,'
+await node2 60 "xen-domctl explain g | grep '^node2 .*cannot move there: the CPU lacks sse4-2, aesni, adx,'"
 
 echo 'with the line that node-setup prints it moves'
 fails 1 on node1 node-setup --check

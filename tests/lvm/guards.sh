@@ -90,7 +90,7 @@ kept 'Volume group "x" not found' lvremove -y x/precious
 untouched ours 5 pvremove -ff -y "$free"
 grep -q 'device is not in devices file' "$tmp/err" || fail "$(cat "$tmp/err")"
 untouched ours 5 pvcreate -ff -y "$b"
-grep -q 'devices file would lose' "$tmp/err" || fail "$(cat "$tmp/err")"
+grep -q 'would no longer match its entry' "$tmp/err" || fail "$(cat "$tmp/err")"
 ours lvcreate -q -an -l 1 -n y v "$b" 2>/dev/null
 equal "--devices counts before the file" "$(field lvs --devices "$free" -o lv_name)" precious
 rm "$LVM_SYSTEM_DIR/devices/system.devices"

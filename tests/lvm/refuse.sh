@@ -28,7 +28,7 @@ refuses 'Cannot access VG fx8 with lock type dlm that requires lvmlockd.' fx8
 fixture 09-duplicate-pv
 refuses 'Cannot update volume group fx9 with duplicate PV devices.' fx9
 fixture 12-unknown-compat-flag-and-key
-refuses 'its metadata has what this version would lose: .*newkey' fx12
+refuses 'this version of vg-tool would lose these parts of its metadata: .*newkey' fx12
 fixture 08-clustered
 refuses 'Cannot access clustered VG fx8: .*cluster-join' fx8
 

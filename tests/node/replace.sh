@@ -150,7 +150,7 @@ for action in $(echo "$advice" | tr ',-' ' _' | sed 's/^_$//'); do
         erase) does "$([ "$new" = copied ] && echo 4 || echo 2)" 'systemctl stop' ;;
         add) says 'cluster-setup add' && command="cluster-setup add${said#*cluster-setup add}" ;;
         off) says 'Switch it off' && switches_off 2 ;;
-        boot) says 'bring it back, in node2' && comes_back 2 ;;
+        boot) says 'bring the disk back, in node2' && comes_back 2 ;;
         disk) says 'in a new machine' && moves_the_disk ;;
         wait) says 'wait for node3' && comes_back 3 ;;
         again) says 'the same command tries it again' ;;

@@ -7,7 +7,7 @@
 . "$top/tests/lib/xen-keepers.sh"
 requires ping
 says() { grep -qF -- "$1" "$tmp/out" "$tmp/err" || fail "not said: $1: $(cat "$tmp/out" "$tmp/err")"; }
-lacks='the processor lacks sse4-2, aesni, adx, which the guest has booted with'
+lacks='the CPU lacks sse4-2, aesni, adx, which the guest has booted with'
 line='cpuid = "host,sse4-2=0,aesni=0,adx=0"'
 
 mkdir -p "$tmp/h2/xl"

@@ -62,7 +62,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
             if !used.is_empty() {
                 let names = used.join(" ");
                 log(format_args!(
-                    "{names}: in use: nothing is flushed; where the target is dead, aoe-flush --dead {names}"
+                    "{names}: in use: nothing is flushed; if the target is dead, type: aoe-flush --dead {names}"
                 ));
                 return Ok(Exit::No);
             }

@@ -162,7 +162,7 @@ impl Survey {
                     first.serial
                 )),
                 Some((Some(_), another)) => log(format_args!(
-                    "{address}: two targets with this address, {mac} and {another}: give one another slot"
+                    "{address}: two targets with this address, {mac} and {another}: give one of them another slot"
                 )),
             }
         }

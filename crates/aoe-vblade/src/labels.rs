@@ -34,8 +34,8 @@ const SILENCE: Duration = Duration::from_secs(20);
 /// The disk to be served is not the physical volume that this address had before.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{path} has {found}, but this AoE address had PV {expected}: name the right disk, best in /dev/disk/by-id; if that \
-     is gone for good, begin the line with --replaces {expected}",
+    "{path} has {found}, but this AoE address had PV {expected}: name the right disk, best in /dev/disk/by-id; if the \
+     old disk is gone for good, begin the line with --replaces {expected}",
     path = .0.path,
     found = .0.found.as_ref().map_or_else(|| "no PV".into(), |found| format!("PV {found}")),
     expected = .0.expected
@@ -44,7 +44,10 @@ pub struct OtherDisk(Refused);
 
 /// `--replaces` allows the new disk, but the pause of `SILENCE` is not over. Contains the time when the pause ends.
 #[derive(Debug, thiserror::Error)]
-#[error("the new disk is served after {} seconds of silence, so that the hosts give up the former one", SILENCE.as_secs())]
+#[error(
+    "the new disk is served after {} seconds of silence, so that the hosts give up the former disk",
+    SILENCE.as_secs()
+)]
 pub struct TooEarly(pub Instant);
 
 #[derive(Debug)]

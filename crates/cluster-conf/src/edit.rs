@@ -34,7 +34,7 @@ pub fn without(text: &str, id: NodeId) -> anyhow::Result<String> {
     let nodes: Vec<Node<'_, '_>> = list.children().filter(|node| node.has_tag_name("clusternode")).collect();
     ensure!(nodes.len() > 1, "the only node cannot be removed");
     let place = nodes.iter().position(|node| node.attribute("nodeid").is_some_and(|text| text.parse() == Ok(id.0)));
-    let node = &nodes[place.context("the node has no nodeid in the text")?];
+    let node = &nodes[place.context("cluster.conf has no <clusternode> with this node's nodeid")?];
     let version = root.attribute_node("config_version").context("config_version is missing")?;
     let next: u32 = version.value().parse().context("config_version")?;
     let next = next.checked_add(1).context("config_version cannot grow any more")?;

@@ -93,7 +93,9 @@ fn unfence(args: &Args, node: &str) -> anyhow::Result<Exit> {
     let held = fences(&mut client)?.nodes.iter().any(|known| known.node == node && known.held);
     if !held && has_no_devices(&mut client, node)? {
         // Report this case here, because cluster-join would do nothing and still report success.
-        log(format_args!("{node}: it is not kept out, and cluster.conf has no <unfence> for it: nothing to do"));
+        log(format_args!(
+            "{node}: this node is not kept out of the cluster, and has no <unfence> in cluster.conf: nothing to do"
+        ));
         return Ok(Exit::No);
     }
     client.call(Request::Unfence { node: node.into() }, None)?;

@@ -59,7 +59,8 @@ impl Connection {
         if !left.is_empty() {
             let pid = self.holder.pid;
             log(format_args!(
-                "pid {pid} has ended without releasing its locks; they stay held until these have ended too: {}",
+                "pid {pid} has ended without releasing its locks; they stay held until these programs have ended too: \
+                 {}",
                 left.join(", ")
             ));
         }

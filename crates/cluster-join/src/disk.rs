@@ -65,7 +65,7 @@ impl Disk {
 
     pub fn set_shortage(&mut self, short: Option<Shortage>) {
         if let Some(Shortage { what, .. }) = short.as_ref().filter(|_| self.short.is_none()) {
-            log(format_args!("{}: its disk is nearly full: {what}", self.directory.display()));
+            log(format_args!("{}: this directory's disk is nearly full: {what}", self.directory.display()));
         }
         self.short = short;
     }

@@ -98,7 +98,7 @@ fn agree(driver: &impl Driver, wanted: i32) -> anyhow::Result<i32> {
     }
     ensure!(
         timeout <= wanted,
-        "it resets the host after {timeout} seconds, not {wanted}: set timeout=\"{timeout}\" in cluster.conf"
+        "this watchdog resets the host after {timeout} seconds, not {wanted}: set timeout=\"{timeout}\" in cluster.conf"
     );
     // With a pretimeout, the kernel panics that many seconds before the reset.
     let early = driver.pretimeout().unwrap_or(0);
@@ -111,7 +111,7 @@ fn prepare(file: &File, timeout: Duration) -> anyhow::Result<Duration> {
     let Some(options) = device::options(file)? else { return Ok(timeout) };
     ensure!(
         options & device::MAGIC_CLOSE != 0,
-        "its driver disarms it when cluster-join is killed (no magic close): use another driver"
+        "the driver disarms this watchdog when cluster-join is killed (no magic close): use another driver"
     );
     let hungry = agree(file, i32::try_from(timeout.as_secs())?)?;
     Ok(Duration::from_secs(u64::try_from(hungry)?))
@@ -323,7 +323,7 @@ mod tests {
         assert_eq!(agreed(|seconds| Some((seconds + 15) / 16 * 16), 16, true, 0), Ok(48));
         // The timeout of this driver cannot be set.
         assert_eq!(agreed(|_| None, 30, true, 0), Ok(30));
-        let refused = "it resets the host after 90 seconds, not 60: set timeout=\"90\" in cluster.conf";
+        let refused = "this watchdog resets the host after 90 seconds, not 60: set timeout=\"90\" in cluster.conf";
         assert_eq!(agreed(|_| None, 90, true, 0), Err(refused.to_owned()));
         assert!(agreed(|_| None, 90, false, 0).unwrap_err().contains("neither set nor report the timeout"));
         // Here the kernel panics 15 s before the reset.

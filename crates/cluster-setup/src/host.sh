@@ -262,7 +262,7 @@ may_configure() {
 ask_device() {
     needs "$1" fence-agents
     said=$(printf %s "$2" | timeout 60 "$1" 2>&1) || case $? in
-        2) refuse 'the fence device says that the power is off, so it belongs to another machine' ;;
+        2) refuse 'the fence device says that the power is off, so the device belongs to another machine' ;;
         124) refuse 'the fence device has not answered in a minute' ;;
         *) refuse "$1: $said" ;;
     esac
@@ -346,8 +346,8 @@ start_units() {
     systemctl start --no-block fivenines.target
 }
 await_vote() {
-    await 180 'has not joined: see cluster-stat and journalctl -u cluster-join there; TCP port 5405 must be open' is_voter
-    timeout 300 systemctl start fivenines.target || die 'its units do not start: see systemctl list-jobs there'
+    await 180 'has not joined: see cluster-stat and journalctl -u cluster-join on that host; TCP port 5405 must be open' is_voter
+    timeout 300 systemctl start fivenines.target || die 'its units do not start: see systemctl list-jobs on that host'
 }
 
 is_served() { served | grep -xF "$1"; }

@@ -85,7 +85,10 @@ pub fn export(plan: &mut Plan, hosts: &[(&Host, &Links)], network: Option<&str>)
                 ));
             }
             let nameless = || {
-                No(format!("{}: {}: has no persistent name in /dev/disk: use a partition of it", host.name, disk.path))
+                No(format!(
+                    "{}: {}: has no persistent name in /dev/disk: use a partition of this disk",
+                    host.name, disk.path
+                ))
             };
             let name = stable_name(&disk.links).ok_or_else(nameless)?;
             // A retired host, or a stranger, may serve an address that no member has.
@@ -114,7 +117,7 @@ pub fn fill_group(plan: &mut Plan, survey: &Survey, exports: &Exports, wanted: O
     for (host, disk) in done.into_iter().filter(|(host, _)| host.facts.has_joined) {
         require!(
             wanted.is_none_or(|name| name == disk.group),
-            "{}: {}: is in the group {}",
+            "{}: {}: is in the group {}, not in the one that --vg names",
             host.name,
             disk.path,
             disk.group

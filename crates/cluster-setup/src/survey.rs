@@ -272,8 +272,8 @@ fn check_fit(Host { facts, is_new, is_witness, .. }: &Host, key: &str) -> Result
     let is_foreign = !facts.key.is_empty() && facts.key != key || *is_new && (facts.has_conf || facts.has_log);
     require!(
         !is_foreign,
-        "is or was in another cluster. If that one is not needed, type there: systemctl stop fivenines.target; \
-         rm -rf /etc/cluster/cluster.* /etc/cluster/exports /var/lib/cluster /var/lib/aoe-vblade"
+        "is or was in another cluster. If that cluster is not needed, type on that host: systemctl stop \
+         fivenines.target; rm -rf /etc/cluster/cluster.* /etc/cluster/exports /var/lib/cluster /var/lib/aoe-vblade"
     );
     require!(*is_witness || facts.has_keeper, "xen-keeper is not enabled: apt-get install ./fivenines-*.deb");
     let has_xen = facts.xen("xen_commandline").is_some();

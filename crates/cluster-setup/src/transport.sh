@@ -38,10 +38,10 @@ maintenance() { xen-domctl maintenance "$1" --json | jq -en "input | $2" >/dev/n
 
 # may_convert NODE TRANSPORT
 may_convert() {
-    [ -e "$transport_file.changing" ] || ! maintenance "$1" .on || refuse "is in maintenance: xen-domctl maintenance $1 off"
+    [ -e "$transport_file.changing" ] || ! maintenance "$1" .on || refuse "is in maintenance. To end that: xen-domctl maintenance $1 off"
     [ "$2" = aoe ] || return 0
     for disk in $(nvme-disks --list 2>/dev/null | cut -f 2); do
-        [ "$(blockdev --getss "$disk")" = 512 ] || refuse "$disk: AoE needs sectors of 512 bytes: remove its group first"
+        [ "$(blockdev --getss "$disk")" = 512 ] || refuse "$disk: AoE needs sectors of 512 bytes: remove this disk's volume group first"
     done
 }
 
@@ -50,9 +50,9 @@ may_lose() {
     for name in $1; do
         [ -b "/dev/etherd/$name" ] || continue
         mounted=$(lsblk -nro MOUNTPOINT "/dev/etherd/$name" | xargs)
-        [ -z "$mounted" ] || refuse "$mounted needs $name: unmount it first"
+        [ -z "$mounted" ] || refuse "$mounted needs the disk $name: unmount $mounted first"
         ! grep -qsx "$(stat -c %t:%T "/dev/etherd/$name")" /sys/bus/xen-backend/devices/*/physical_device ||
-            refuse "a guest uses $name without a volume: shut it down first"
+            refuse "a guest uses the disk $name without a volume: shut the guest down first"
     done
 }
 

@@ -122,7 +122,7 @@ pub fn note_single_links(plan: &mut Plan, hosts: &[(&Host, &Links)]) {
                     .push(format!("{name} has only one link to the other nodes: see altname in cluster.conf(5)."));
             }
             Some(second) if host.shell.call(&["share_a_card", &links.card, &second.ifname]).is_ok() => {
-                plan.notes.push(format!("Both links of {name} use the same cards, so they fail together."));
+                plan.notes.push(format!("Both links of {name} use the same NICs, so they fail together."));
             }
             Some(_) => {}
         }

@@ -71,7 +71,10 @@ fn leave(args: &Args) -> anyhow::Result<Exit> {
     }
     for Obstacle { name, note, .. } in obstacles(&node, &locks, &[]) {
         let note = if note.is_empty() { note } else { format!(" ({})", clean(&note)) };
-        log(format_args!("{}{note}: this lock is released: stop what uses it here at once", clean(&name)));
+        log(format_args!(
+            "{}{note}: this lock is released: at once, stop the program or guest that uses it on this host",
+            clean(&name)
+        ));
     }
     domains.tell();
     if args.wait {

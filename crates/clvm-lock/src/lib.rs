@@ -88,7 +88,7 @@ fn lock_and_run(args: &Run) -> anyhow::Result<Exit> {
 fn give_back(args: &Run, client: &mut Client, value: Option<&str>) {
     let given = client.unlock_as(Whose::Connection, &args.resource, value, Some(Duration::from_secs(10)));
     match given {
-        Ok(()) if args.verbose => log(format_args!("{}: given back", args.resource)),
+        Ok(()) if args.verbose => log(format_args!("{}: the lock is given back", args.resource)),
         Ok(()) => {}
         Err(error) => log(format_args!("{}: cannot release the lock: {error}", args.resource)),
     }

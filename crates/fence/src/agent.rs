@@ -47,7 +47,7 @@ pub enum CallError {
     Missing { agent: String, directories: String },
     #[error("{agent}: cannot be started: {source}")]
     Start { agent: String, source: io::Error },
-    #[error("{agent}: option `{name}' has characters that its input cannot hold")]
+    #[error("{agent}: option `{name}' has characters that cannot be passed to a fence agent")]
     Option { agent: String, name: String },
     #[error("{agent} has not ended within {} s and was killed{}", deadline.as_secs_f32(), after(last))]
     Late { agent: String, deadline: Duration, last: String },

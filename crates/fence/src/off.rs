@@ -63,7 +63,7 @@ impl Agents {
     fn cycle(&self, node: &str, step: &Step<'_>, metadata: Option<&Metadata>) -> Result<Off, String> {
         let what = self.step(node, step, metadata)?;
         if metadata.is_some() && self.wait_until_off(node, step.device, metadata) != State::Off {
-            return Err(format!("device {}: it accepted the power cycle, but never reported off", step.device.name));
+            return Err(format!("device {} accepted the power cycle, but never reported off", step.device.name));
         }
         Ok(Off { what, on_again: false })
     }

@@ -33,7 +33,9 @@ pub struct Plan<'a> {
 pub enum PlanError {
     #[error("it has no devices")]
     Empty,
-    #[error("device {device} has action=\"{action}\", which does not turn a node off: off or reboot, or on after off")]
+    #[error(
+        "device {device} has action=\"{action}\", which does not turn a node off: use off or reboot, or on after off"
+    )]
     Action { device: String, action: String },
     #[error("device {device} is switched on and never off")]
     NeverOff { device: String },

@@ -68,7 +68,7 @@ impl Rest {
                 Ok(metadata) if metadata.reboots() => on.push(device),
                 // This agent cuts the node off from its storage or network. Only unfencing undoes that.
                 Ok(_) => {}
-                Err(error) => failures.push(format!("{} stays off: {error}", device.name)),
+                Err(error) => failures.push(format!("device {} stays off: {error}", device.name)),
             }
         }
         for device in on {

@@ -66,8 +66,13 @@ pub fn keep_lost(old: &Vg, volumes: &[&Lv], new: &NewVolume, mut ids: impl Itera
 /// The volume's former extents are not kept.
 pub fn take_back(old: &Vg, name: &str) -> Result<Vg, Refusal> {
     let (mut vg, lv) = (old.clone(), find(old, name)?);
-    let lost = Lost::of(old, lv)
-        .ok_or_else(|| Refusal::unfit(old, name, "has no record of its extents before the rebuild"))?;
+    let lost = Lost::of(old, lv).ok_or_else(|| {
+        Refusal::unfit(
+            old,
+            name,
+            "cannot go back to its former disk: the extents that it had before the rebuild are not recorded",
+        )
+    })?;
     if !lost.has_returned {
         find_mut(&mut vg, name)?.segments.clone_from(&lost.holder.segments);
         let holder = find_mut(&mut vg, &lost.holder.name)?;

@@ -53,7 +53,7 @@ pub enum Refusal {
     TooManyPvs { vg: String, device: String, max: u32 },
     #[error("Volume group {0} is not resizeable.")]
     NotResizeable(String),
-    #[error("{0}: has room for too many extents; choose larger ones")]
+    #[error("{0}: has room for too many extents; choose a larger extent size with --physicalextentsize")]
     BadPvSize(String),
     #[error("{device} is too small or has another layout: bytes {start} to {end} must be free for extents.")]
     OtherLayout { device: String, start: u64, end: u64 },

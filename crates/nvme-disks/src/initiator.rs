@@ -138,7 +138,8 @@ fn restart(domain: &str, node: &str) -> anyhow::Result<()> {
         .context("xen-domctl")?;
     ensure!(
         ended.is_some_and(|(status, _)| status.success()),
-        "cannot connect until this succeeds: xen-domctl destroy --again {domain}"
+        "cannot connect to the disk while a guest that has lost writes on it still runs; type: xen-domctl destroy \
+         --again {domain}"
     );
     Ok(())
 }

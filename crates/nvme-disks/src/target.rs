@@ -141,8 +141,8 @@ impl Export {
         if writers.is_empty() {
             return Ok(BTreeMap::new());
         }
-        let waiting =
-            lost_cache::reckon(&self.address, &writers).context("the loss of its write cache is not recorded yet")?;
+        let waiting = lost_cache::reckon(&self.address, &writers)
+            .context("this disk has lost its write cache, and the cluster has not recorded the loss yet")?;
         daemon.change(|state| state.writers.retain(|it| !is_lost(it) || waiting.contains_key(&it.node)));
         Ok(waiting)
     }

@@ -69,7 +69,9 @@ impl Map {
         }
         let length = key.len() + value.as_ref().map_or(0, String::len);
         if revision == 0 && !takes_map(client.status().map_err(io::Error::other)?.fill, length) {
-            return Err(io::Error::other("the cluster's keys have no room for another map of changes"));
+            return Err(io::Error::other(
+                "the cluster's keys have no room to record this volume's changes since its last backup",
+            ));
         }
         client.replace(&key, value, revision).map(drop).map_err(io::Error::other)
     }
@@ -115,7 +117,10 @@ impl<F: Fn(&str) -> io::Result<String>> Counters<F> {
                 .zip(number("/proc/meminfo", 1))
                 .is_some_and(|(used, kib)| used >= (kib << 10) / 8)
         {
-            return Err(io::Error::other("the counters have an eighth of this host's memory already: raise dom0_mem"));
+            return Err(io::Error::other(
+                "the counters of changed blocks, for backups, use an eighth of this host's memory already: raise \
+                 dom0_mem",
+            ));
         }
         let last = fs::read_to_string(PROCESSORS).ok().and_then(|it| it.trim().rsplit('-').next()?.parse::<u64>().ok());
         // So a host with many processors needs no more memory than one with four.

@@ -78,7 +78,7 @@ impl Target {
             Some(Answer::Done) => Ok(()),
             // A target that cannot save the denial enforces it, but does not wait for pending writes.
             Some(_) => self.ask(&Request::Settle { export }, limit).map(drop),
-            None => Err("it has just ended".into()),
+            None => Err("the daemon that exports the disk has just ended".into()),
         }
     }
 

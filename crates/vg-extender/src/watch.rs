@@ -103,7 +103,7 @@ impl Watch {
         if !decision.hold {
             self.release(name);
         } else if let Err(error) = self.hold() {
-            log(format_args!("{name}: cannot make its writers wait: {error}"));
+            log(format_args!("{name}: cannot make its writers wait for more space: {error}"));
         }
         if let Some(size) = decision.extend {
             let is_metadata = self.space.kind == Kind::PoolMetadata;
@@ -132,7 +132,7 @@ impl Watch {
         let now = Instant::now();
         if self.job() != Job::Running && now >= *self.merge_at.get_or_insert(now + MERGE) {
             self.merge_at = Some(now + AGAIN);
-            log(format_args!("{name}: is being merged, and will be removed then"));
+            log(format_args!("{name}: this snapshot is being merged, and will be removed afterwards"));
             self.vg_tool(&["lvconvert", "--merge", name]);
         }
         SLOW

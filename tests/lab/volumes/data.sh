@@ -71,7 +71,7 @@ vg-tool lvextend -q -L +4M v/brief
 equal "a transient snapshot" "$(got brief)" newer
 vg-tool lvchange -an v/o
 refused invalidated lvconvert --merge v/brief
-refused 'keeps this tag' lvchange --deltag vg-tool.transient v/brief
+refused 'is invalid, so its tag' lvchange --deltag vg-tool.transient v/brief
 vg-tool lvchange -ay v/o
 vg-tool lvchange --refresh --gate v/o
 equal "afterwards" "$(column brief lv_attr) $(got o) $(got brief 2>/dev/null)" 'swi-I-s--- newest '

@@ -190,8 +190,8 @@ impl AddressWatch {
         let Some(left_out) = self.log.allows(Instant::now()) else { return };
         let more = if left_out > 0 { format!(" ({left_out} such lines before not logged)") } else { String::new() };
         log(format_args!(
-            "{address}: ANOTHER DISK answers from this address, of {mac}: hosts write to both disks in turn; stop \
-             one of the two targets and give it another slot{more}"
+            "{address}: ANOTHER DISK answers from this address, at MAC address {mac}: hosts write to both disks in \
+             turn; stop one of the two targets and give it another slot{more}"
         ));
     }
 }

@@ -150,7 +150,7 @@ impl Server {
                 return error;
             }
             self.arrivals.add_missing(options.clone(), Instant::now());
-            anyhow!("{error:#}; the export starts as soon as that is available")
+            anyhow!("{error:#}; the export starts as soon as its disk and NICs are available")
         })
     }
 

@@ -87,7 +87,10 @@ impl Server {
         self.labels.forget_refusals();
         self.arrivals.set_lines(lines.collect());
         for id in gone {
-            log(format_args!("{}: no longer served as before", self.exports[id].address()));
+            log(format_args!(
+                "{}: no longer served as before, because its line in the table has changed or is gone",
+                self.exports[id].address()
+            ));
             self.exports[id].leave();
             // Save the last changes, so that the replies that wait for the save can be sent.
             let _ = self.save(id);

@@ -37,7 +37,7 @@ pub(super) fn measure(file: &File, device: bool, opening: &Opening, trims: Optio
         if logical as usize > SECTOR {
             bail!(
                 "its blocks are {logical} bytes, AoE reads and writes single sectors of 512: export a loop device over it \
-                 (losetup -f --show -b 512 DEVICE), and use only that on this host too"
+                 (losetup -f --show -b 512 DEVICE), and use only the loop device on this host too"
             );
         }
         let device = file.metadata()?.rdev();

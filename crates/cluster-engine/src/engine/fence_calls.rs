@@ -134,7 +134,7 @@ impl Engine {
     ) -> Result<Reply, Refused> {
         let ClusterNode { id: node, name, methods, .. } = self.named_node(caller, name)?;
         if methods.is_empty() {
-            return Err((ErrorKind::Invalid, format!("{name}: cluster.conf has no fence method for it")));
+            return Err((ErrorKind::Invalid, format!("{name}: cluster.conf has no fence method for this node")));
         }
         if !really {
             let purpose = Purpose::Test { node, really, connection: caller.connection, id };

@@ -94,7 +94,7 @@ impl Engine {
             let known = self.view.member(self.view.me()).map_or(Incarnation::NONE, |member| member.incarnation);
             self.view.former.run = Some(known.min(Incarnation(self.view.identity.incarnation.0.saturating_sub(1))));
             self.log(format!(
-                "{} still uses locks of the former run: they stay held, and this host gets no others",
+                "{} still uses locks of the previous cluster-join: they stay held, and this host gets no new locks",
                 programs.join(", ")
             ));
             self.reconnect();

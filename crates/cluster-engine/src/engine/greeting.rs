@@ -43,7 +43,9 @@ impl Engine {
         // is set, a node that lost its log votes as if it were a new node.
         if self.blank && hello.commit > 0 && !self.view.identity.catching_up {
             self.change_identity(|identity| identity.catching_up = true);
-            self.log("this node's log is empty and the cluster has one: no vote before it has caught up");
+            self.log(
+                "this node's log is empty, but the cluster's is not: this node has no vote before it has caught up",
+            );
         }
         if let Some((incarnation, store)) = known {
             let another_boot = hello.boots.get(&me).is_some_and(|boot| *boot != self.view.boot);
@@ -120,7 +122,7 @@ impl Engine {
     /// Clears the danger from `node`, which no longer conflicts with this node's cluster.
     fn no_danger_from(&mut self, now: Now, node: NodeId) {
         if self.view.peers.fits(node) {
-            self.log(format!("node {} is of this cluster again", self.view.conf.name_of(node)));
+            self.log(format!("node {} no longer conflicts with this cluster", self.view.conf.name_of(node)));
             self.take_early(now);
         }
     }

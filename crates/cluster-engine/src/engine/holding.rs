@@ -86,7 +86,9 @@ impl Engine {
                 self.take_early(now);
             }
             Err(cause) => {
-                self.log(format!("the watchdog cannot be armed, so nothing is granted: {cause}"));
+                self.log(format!(
+                    "the watchdog cannot be armed, so this host gets no locks and starts no guests: {cause}"
+                ));
                 let message = format!("nothing is granted to a host whose watchdog cannot be armed: {cause}");
                 self.out.extend(self.calls.refuse_early(ErrorKind::Invalid, &message));
             }

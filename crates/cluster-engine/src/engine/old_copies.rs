@@ -135,8 +135,8 @@ impl Engine {
         let drops_log = !self.blank && !emptied;
         if drops_log {
             self.log(format!(
-                "this node's state directory is an old copy: the cluster knows its run {incarnation}, this was to be \
-                 run {}; its log is dropped, and it has no vote before it has caught up",
+                "this node's state directory is an old copy: the cluster knows its run {incarnation}, but the \
+                 directory is at run {}; the node drops its log, and has no vote before it has caught up",
                 self.view.identity.incarnation
             ));
             self.old_copies.is_own = true;
@@ -183,7 +183,7 @@ impl Engine {
         let Some(known) = self.old_copies.known_run(&self.view, node) else { return false };
         if self.old_copies.told.insert(node, known) != Some(known) {
             let name = self.view.conf.name_of(node);
-            self.log(format!("node {name}: its state directory is an old copy: it has no vote"));
+            self.log(format!("node {name}: its state directory is an old copy, so the node has no vote"));
             self.reconnect();
         }
         true

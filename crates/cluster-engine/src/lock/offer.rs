@@ -43,7 +43,7 @@ impl Table {
                 let generation = grant.generation;
                 return Ok(self.told(name, generation));
             }
-            return Err(Refusal::new(ErrorKind::Invalid, format!("{name}: held by this host already")));
+            return Err(Refusal::new(ErrorKind::Invalid, format!("{name}: this lock is held by this host already")));
         }
         let offered = Offer { to: owner.node, number };
         let grant = resource.granted.iter_mut().find(|grant| grant.offer == Some(offered)).ok_or_else(gone)?;
@@ -86,7 +86,12 @@ impl Table {
         let grant = self.held_grant(name, owner)?;
         match grant.offer {
             Some(offer) if offer.number == number => grant.offer = None,
-            _ => return Err(Refusal::new(ErrorKind::NotHeld, format!("{name}: offer {number} is not open"))),
+            _ => {
+                return Err(Refusal::new(
+                    ErrorKind::NotHeld,
+                    format!("{name}: offer {number} to hand this lock over is not open"),
+                ));
+            }
         }
         Ok(Value::Done {})
     }

@@ -328,7 +328,7 @@ impl State {
             }
             None => {
                 let Some(member) = self.members.get_mut(&node) else {
-                    return Err(Refusal::new(ErrorKind::Unknown, format!("{name} is no member")));
+                    return Err(Refusal::new(ErrorKind::Unknown, format!("{name} is no member of the cluster")));
                 };
                 (member.standing, member.since, member.unfenced) = (Standing::Left, time, None);
                 // The node closes its watchdog as soon as it knows that it has left.

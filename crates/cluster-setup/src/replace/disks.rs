@@ -75,7 +75,7 @@ impl Parting {
             let path = new.shell.call(&["find_pv", &pv.id])?;
             require!(
                 path.is_empty(),
-                "{}: {} has copies of {old} too: name it as well, after a comma",
+                "{}: {} has copies of {old} too: name this disk as well, after a comma",
                 new.name,
                 path.trim()
             );
@@ -147,7 +147,7 @@ impl Parting {
                 None => plan.step(new, what, &["rebuild", volume, &ids, &targets, &missing]),
             }
             if let Some((domain, None)) = records.guest_with_half(volume) {
-                plan.notes.push(format!("{domain} has only one copy until it runs again, and fills {volume}."));
+                plan.notes.push(format!("{domain} has only one copy until it runs again, and resyncs {volume}."));
             }
         }
         if !failed.is_empty() {

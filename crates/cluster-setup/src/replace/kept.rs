@@ -20,7 +20,7 @@ pub fn adopt(survey: &mut Survey) -> Result<()> {
             let node = owner.filter(|owner| records.state_of(owner).is_some());
             require!(
                 node.is_none() && survey.pvs.iter().any(|pv| pv.id == disk.id && pv.is_missing()),
-                "{}: has a disk with this cluster's data. To go on with it: cluster-setup replace --write {} {}",
+                "{}: has a disk with this cluster's data. To go on with that disk: cluster-setup replace --write {} {}",
                 host.name,
                 node.unwrap_or("OLD"),
                 host.as_named()
@@ -39,7 +39,8 @@ pub fn disks(survey: &mut Survey, old: &str, records: &Records) -> Result<()> {
         require!(owner == old, "{name}: {path}: is a disk of {owner}, with its copies: name a blank disk");
         require!(
             name == old,
-            "{name}: {path}: has the copies of {old}, so this machine needs that name. Type there: hostnamectl hostname {old}"
+            "{name}: {path}: has the copies of {old}, so this machine needs that name. Type on {name}: hostnamectl \
+             hostname {old}"
         );
     }
     keep_addresses(survey, records);
@@ -81,7 +82,7 @@ pub fn is_another_machine(survey: &Survey, node: &ClusterNode, records: &Records
     let Some(why) = against_devices(survey, node, records)? else { return Ok(false) };
     require!(
         !survey.named().facts.has_conf,
-        "{0}: has a copy of cluster.conf, but cannot keep the fence devices of {0} ({why}). Type there: \
+        "{0}: has a copy of cluster.conf, but cannot keep the fence devices of {0} ({why}). Type on that machine: \
          systemctl stop fivenines.target; rm -f /etc/cluster/cluster.* /etc/cluster/exports",
         node.name
     );

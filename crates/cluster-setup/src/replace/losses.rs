@@ -56,8 +56,8 @@ pub fn check(survey: &Survey, old: &str, parting: &[&Pv], all: &[Pv], records: &
             Some(_) => String::new(),
         };
         bail!(No(format!(
-            "a missing disk of {old} has {}: bring it back{back}. Or stop their guests, give that data up, and restore \
-             it from a backup: {}",
+            "a missing disk of {old} has {}: bring the disk back{back}. Or stop the guests of these volumes, give \
+             that data up, and restore it from a backup: {}",
             losses.named(),
             losses.commands(records)
         )));
@@ -67,7 +67,7 @@ pub fn check(survey: &Survey, old: &str, parting: &[&Pv], all: &[Pv], records: &
     let striped = if ids.is_empty() { ids } else { Shell::Local.call(&["striped", &ids])? };
     require!(
         striped.trim().is_empty(),
-        "striped volumes cannot be moved: copy each with vg-tool clone, and remove it: {}",
+        "striped volumes cannot be moved: copy each with vg-tool clone, and remove the original: {}",
         striped.trim()
     );
     Ok(())

@@ -35,7 +35,8 @@ pub fn choose_way(survey: &mut Survey, old: &ClusterNode, args: &Replacement, re
     let (is_member, is_held) = (records.is_member(name), records.state_of(name) == Some(MemberState::Held));
     require!(
         !is_held && (!is_member || !new.disks.iter().any(Disk::is_kept)),
-        "{name} still runs. Move its guests away and end it first: ssh {name} systemctl disable --now fivenines.target"
+        "{name} still runs. Move its guests away and stop its daemons first: ssh {name} systemctl disable --now \
+         fivenines.target"
     );
     if is_member {
         require!(
@@ -56,7 +57,7 @@ pub fn choose_way(survey: &mut Survey, old: &ClusterNode, args: &Replacement, re
             true => format!("if you are sure that it is off, type: cluster-fence --ack {name}"),
             false => format!("fence it now: cluster-fence {name}"),
         };
-        return Err(No(format!("{name} has locks, and is not fenced yet. Wait for that, or {way}")).into());
+        return Err(No(format!("{name} has locks, and is not fenced yet. Wait until it is fenced, or {way}")).into());
     }
     *(if is_member || successor.is_some() { &mut survey.leaving } else { &mut survey.replaced }) = Some(old.clone());
     Ok(())

@@ -54,8 +54,10 @@ impl Xml {
         }
         for (attribute, value) in [("nodeid", id.to_string()), ("name", name.to_owned())] {
             let range = self.look(&node, |it| Some(it.attribute_node(attribute)?.range_value()))?.flatten();
-            let range = range
-                .context("first give each node its id from `cluster-stat nodes' as nodeid: see cluster-conf(8)")?;
+            let range = range.context(
+                "a node has no nodeid in cluster.conf: first give each node its id from `cluster-stat nodes' \
+                 as nodeid: see cluster-conf(8)",
+            )?;
             self.0.replace_range(range, &value);
         }
         Ok(())

@@ -52,7 +52,7 @@ pub fn rollback(client: &mut Client, version: u32, json: bool) -> anyhow::Result
     let (_, text) = with_text(client.conf(Some(version))?)?;
     let now = client.status()?.config_version;
     if version == now {
-        bail!(No(format!("version {version} is the configuration already")));
+        bail!(No(format!("version {version} is the configuration already: nothing to roll back")));
     }
     let Some(next) = now.checked_add(1) else {
         bail!("config_version {now} is the highest possible, and cannot be raised")
@@ -72,7 +72,11 @@ fn validate(name: &Path, text: &str, agents: bool) -> anyhow::Result<u32> {
         Some(conf) if found::is_good(&report, false) => Ok(conf.version),
         _ => {
             let errors = report.count(Severity::Error);
-            bail!(No(format!("{}: not used: {errors} error{}", name.display(), if errors == 1 { "" } else { "s" })))
+            bail!(No(format!(
+                "{}: not used: {errors} error{} in this file",
+                name.display(),
+                if errors == 1 { "" } else { "s" }
+            )))
         }
     }
 }

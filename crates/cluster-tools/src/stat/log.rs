@@ -40,7 +40,7 @@ pub fn run(socket: Option<&Path>, filter: &Filter, follow: bool, json: bool) -> 
     loop {
         let records = match if wait { wait_for_records(&mut client, after)? } else { client.log(after, false, None) } {
             Err(error) if follow && ended(&error) => {
-                nines_cli::log(format_args!("{error:#}; waiting for it"));
+                nines_cli::log(format_args!("{error:#}; waiting for cluster-join"));
                 // Disconnect: a new daemon may not start while clients of the previous daemon are connected.
                 drop(client);
                 client = loop {

@@ -127,7 +127,7 @@ fn seconds(text: &str) -> Result<Duration, String> {
     if (0.1..=3600.0).contains(&seconds) {
         Ok(Duration::from_secs_f64(seconds))
     } else {
-        Err("0.1 to 3600 seconds".into())
+        Err("not within 0.1 to 3600 seconds".into())
     }
 }
 

@@ -88,7 +88,7 @@ fn a_device_that_can_only_cycle_has_to_report_off() {
     fs::write(lab.path("no-off"), "").unwrap();
     let cycle = device("fence_a", &[("port", "1"), ("method", "cycle"), ("power_timeout", "1"), ("cycle", "true")]);
     let what = failed(lab.fence(&[method("1", std::slice::from_ref(&cycle))]));
-    assert!(what.ends_with("it accepted the power cycle, but never reported off"), "{what}");
+    assert!(what.ends_with(" accepted the power cycle, but never reported off"), "{what}");
     // This thread simulates the device. A background process of the agent cannot do that, because it would be killed.
     let directory = lab.directory.path().to_owned();
     let device = std::thread::spawn(move || {

@@ -131,7 +131,10 @@ fn an_agent_need_not_read_its_options() {
 fn a_value_with_a_line_end_is_refused() {
     let lab = Lab::with_agent("exit 0");
     let what = failed(lab.fence(&[method("1", &[device("fence_a", &[("port", "1\naction=on")])])]));
-    assert_eq!(what, "method 1: device a: fence_a: option `port' has characters that its input cannot hold");
+    assert_eq!(
+        what,
+        "method 1: device a: fence_a: option `port' has characters that cannot be passed to a fence agent"
+    );
 }
 
 #[test]

@@ -38,7 +38,7 @@ pub const MAX_CONFIG: usize = 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// There are fewer bytes than this part of the message needs.
-    #[error("truncated {part}: {have} bytes of {need}")]
+    #[error("AoE frame with truncated {part}: {have} bytes of {need}")]
     Short {
         /// Which part of the message.
         part: &'static str,

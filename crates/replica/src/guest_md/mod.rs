@@ -49,7 +49,7 @@ pub enum Refusal {
     Missing { volume: String, why: String },
     #[error("the newest copy of its data is on {}, which cannot be used here now: {why}", volumes.join(" and "))]
     OnlyOld { volumes: Vec<String>, why: String },
-    #[error("{} has not got all data yet", volumes.join(" and "))]
+    #[error("the first resync of {} has not finished yet", volumes.join(" and "))]
     Unfinished { volumes: Vec<String> },
     #[error("the newest copy of its data is on {}, and no md superblock is found there", volumes.join(" and "))]
     Blank { volumes: Vec<String> },
@@ -57,7 +57,9 @@ pub enum Refusal {
     Lagging { volumes: Vec<String> },
     #[error("{} have both run alone, and each has writes that the other lacks", volumes.join(" and "))]
     Parted { volumes: Vec<String> },
-    #[error("the record calls {newer} old, but the guest has gone on with it and without {recorded}")]
+    #[error(
+        "the cluster has recorded {newer} as stale, but the guest has gone on with that copy and without {recorded}"
+    )]
     Contradicted { recorded: String, newer: String },
 }
 

@@ -89,7 +89,10 @@ fn a_copy_that_is_not_resynced_yet_is_not_started_alone() {
     // The record lists m1 as in sync, although the guest is still resyncing it.
     let record = record(&whole());
     let alone = [volume("m0", missing()), resyncing.clone()];
-    assert_eq!(chosen(choose(Some(&record), &alone, None, 1)).unwrap_err(), "vg/m1 has not got all data yet");
+    assert_eq!(
+        chosen(choose(Some(&record), &alone, None, 1)).unwrap_err(),
+        "the first resync of vg/m1 has not finished yet"
+    );
     assert_eq!(chosen(choose(Some(&record), &alone, Some("no other"), 1)).unwrap(), ["m1"]);
     let record = Record { copies: choose(Some(&record), &alone, Some("no other"), 1).unwrap().copies, ..record };
     assert_eq!(chosen(choose(Some(&record), &[m0, resyncing], Some("m0 is back"), 2)).unwrap(), ["m0"]);
@@ -148,7 +151,10 @@ fn a_record_or_a_copy_from_a_backup_does_not_start_old_data() {
     let (record, volumes) =
         (record.without("m1", copies::State::Stale, 9, "").unwrap(), newer(Superblock::sample(1, 7).without(0)));
     let refused = chosen(choose(Some(&record), &volumes, None, 1)).unwrap_err();
-    assert_eq!(refused, "the record calls vg/m1 old, but the guest has gone on with it and without vg/m0");
+    assert_eq!(
+        refused,
+        "the cluster has recorded vg/m1 as stale, but the guest has gone on with that copy and without vg/m0"
+    );
     assert_eq!(chosen(choose(Some(&record), &volumes, Some("restored"), 1)).unwrap(), ["m1"]);
 }
 

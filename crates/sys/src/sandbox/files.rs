@@ -14,7 +14,7 @@ const KNOWN: ABI = ABI::V9;
 
 pub(super) fn confine(needs: &Needs) -> Result<(), String> {
     match enforce(needs) {
-        Ok(RulesetStatus::NotEnforced) => Err("the kernel does not have it, or it is switched off".to_owned()),
+        Ok(RulesetStatus::NotEnforced) => Err("not in this kernel, or switched off".to_owned()),
         Ok(_) => Ok(()),
         Err(error) => Err(error.to_string()),
     }

@@ -116,7 +116,7 @@ impl Disks {
         match transport::fail(&dead) {
             Ok(()) => {
                 self.trouble = Trouble::default();
-                log(format_args!("{names}: failed on purpose, because the host that exports it is lost"));
+                log(format_args!("{names}: failed on purpose, because the exporting host is lost"));
             }
             Err(error) => self
                 .trouble

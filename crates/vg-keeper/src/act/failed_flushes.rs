@@ -179,8 +179,11 @@ impl Flushes {
         }
         self.has_changed.store(true, Relaxed);
         let lost = lost.join(" ");
-        let fate =
-            if lost.is_empty() { "a copy on it is overwritten".into() } else { format!("{lost} may have lost writes") };
+        let fate = if lost.is_empty() {
+            "a copy on this disk is stale, and will be resynced".into()
+        } else {
+            format!("{lost} may have lost writes")
+        };
         log(format_args!("{disk}: has failed to flush its cache: {fate}"));
         create(UNFLUSHED)?;
         File::options().append(true).create(true).open(UNFLUSHED)?.write_all(format!("{disk} {lost}\n").as_bytes())

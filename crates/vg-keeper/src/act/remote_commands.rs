@@ -50,7 +50,7 @@ fn serve(client: &mut Client, entry: &KeyEntry) -> Result<(), ClientError> {
     };
     let mut order = Order { taken: true, ..order };
     let revision = client.replace(&entry.key, serde_json::to_string(&order).ok(), entry.revision)?;
-    log(format_args!("for another host: vg-tool {}", clean(&order.args.join(" "))));
+    log(format_args!("running for another host: vg-tool {}", clean(&order.args.join(" "))));
     order.answer = Some(run(&order.args));
     client.replace(&entry.key, serde_json::to_string(&order).ok(), revision).map(drop)
 }

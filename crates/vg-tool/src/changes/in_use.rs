@@ -25,8 +25,10 @@ pub fn everywhere(session: &Session, cluster: Option<&mut Cluster>, vg: &Vg, lvs
 /// An active volume is missing from `vg`. The message says where it is active.
 pub fn all_others(session: &Session, cluster: Option<&mut Cluster>, vg: &Vg) -> Result<()> {
     let refuse = |volume: &str, host: &str| {
-        Err(Stop::failed(format_args!("Logical volume {volume} is active on {host}, and is not in the file."))
-            .then("Use a newer file, or shut down its domain and remove its device first."))
+        Err(Stop::failed(format_args!(
+            "Logical volume {volume} is active on {host}, and is not in the file with the metadata backup."
+        ))
+        .then("Use a newer file, or shut down its domain and remove its device first."))
     };
     for device in session.mapper().map_or(Ok(Vec::new()), Mapper::list).at("device-mapper")? {
         if device.uuid.as_ref().and_then(|uuid| uuid.strip_prefix("LVM-")).is_some_and(|ids| is_other(vg, ids)) {

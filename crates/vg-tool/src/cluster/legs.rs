@@ -368,8 +368,11 @@ fn grow(old: &Vg, new: &Vg, lv: &Lv, mirrored: &Mirrored<'_>) -> Result<()> {
         }
     }
     if !record.mirror.has_current() {
-        return Err(Stop::failed(format_args!("Nobody knows which legs of {} are in sync.", record.name))
-            .then("vg-keeper finds out while the volume is active."));
+        return Err(Stop::failed(format_args!(
+            "The cluster does not know yet which legs of {} are in sync.",
+            record.name
+        ))
+        .then("vg-keeper finds out while the volume is active."));
     }
     record.put()
 }

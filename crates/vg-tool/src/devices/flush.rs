@@ -77,7 +77,8 @@ pub fn sink() -> io::Result<(u32, u32)> {
         let why = String::from_utf8_lossy(&made.stderr);
         return Err(io::Error::other(format!("losetup -f {FILE}: {}", why.trim())));
     }
-    loop_over(blocks, path)?.ok_or_else(|| io::Error::other(format!("{FILE}: no loop device has it")))
+    loop_over(blocks, path)?
+        .ok_or_else(|| io::Error::other(format!("{FILE}: losetup has made no loop device for this file")))
 }
 
 /// Returns the major and minor number of the loop device whose backing file is `path`.

@@ -269,7 +269,7 @@ impl Activation<'_> {
         let top = top(self.mapper, vg, lv)?;
         needed.iter().try_for_each(|leg| match self.state_of(vg, leg, top.as_ref())? {
             State::Running => Ok(()),
-            _ => Err(Stop::failed(format_args!("{}/{} has just failed.", vg.name, leg.name))),
+            _ => Err(Stop::failed(format_args!("The leg {}/{} has just failed.", vg.name, leg.name))),
         })
     }
 

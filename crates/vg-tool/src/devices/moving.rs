@@ -56,7 +56,7 @@ impl Activation<'_> {
         let vg = &*self.group.vg;
         mapped::hold(uuid).at(&lv.name)?;
         if !self.maps(uuid, lv)? {
-            return Err(Stop::failed(format_args!("{}/{}: its disk is away.", vg.name, lv.name)));
+            return Err(Stop::failed(format_args!("{}/{}: its disk is missing.", vg.name, lv.name)));
         }
         self.mapper.suspend(uuid, false).at(format_args!("{}/{}: cannot suspend the device", vg.name, lv.name))
     }
@@ -133,7 +133,10 @@ impl<'a> Writes<'a> {
     pub fn since(&mut self) -> Result<Vec<Range<u64>>> {
         let now = self.read()?;
         if !self.is_unbroken() || now.len() != self.seen.len() {
-            return Err(Stop::failed(format_args!("{}: was deactivated", self.uuid)));
+            return Err(Stop::failed(format_args!(
+                "{}: this volume was deactivated while its data was copied",
+                self.uuid
+            )));
         }
         let changed: Vec<_> = now
             .iter()

@@ -30,7 +30,9 @@ impl Activation<'_> {
         check_alone(vg, lv)?;
         // A domain must not migrate to a host where its requests would wait for ever.
         if !limits::may_activate(self.conf, vg, lv) {
-            return Err(Stop::failed(format_args!("Not parking {name}: see activation/volume_list in lvm.conf.")));
+            return Err(Stop::failed(format_args!(
+                "Not parking {name}: this host may not activate it, see activation/volume_list in lvm.conf."
+            )));
         }
         if top(self.mapper, vg, lv)?.is_none() {
             self.check_in_reach(vg, lv, &mirrored)?;

@@ -86,7 +86,7 @@ impl Work<'_> {
                 && self.mapper.status(&layer.uuid).at(&name)?.is_some()
             {
                 return Err(Stop::failed(format_args!("{name} is active on a former disk of PV {}.", former.id))
-                    .then("The new one has none of its data. Shut down its domain, or deactivate it first."));
+                    .then("The new disk has none of its data. Shut down its domain, or deactivate the volume first."));
             }
         }
         Ok(())

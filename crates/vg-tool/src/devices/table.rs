@@ -40,7 +40,10 @@ pub fn targets(
         for area in areas {
             let index = vg.pvs.iter().position(|pv| pv.key == area.on);
             let Some(index) = index else {
-                return Err(Stop::failed(format_args!("{}/{}: lies on {}, another volume", vg.name, lv.name, area.on)));
+                return Err(Stop::failed(format_args!(
+                    "{}/{}: cannot be mapped, because it lies on {}, another volume",
+                    vg.name, lv.name, area.on
+                )));
             };
             let Some(device) = group.devices[index].filter(|_| !missing.contains(&index)) else {
                 return Err(Stop::failed(format_args!(
@@ -56,7 +59,7 @@ pub fn targets(
             let end = start + u64::from(segment.area_length()) * size;
             if end > device.size {
                 return Err(Stop::failed(format_args!(
-                    "{}/{}: ends at sector {end} of {}, which has {}",
+                    "{}/{}: ends at sector {end} of {}, which has only {} sectors",
                     vg.name,
                     lv.name,
                     device.name(),

@@ -184,7 +184,7 @@ pub fn note(record: &mut Record<'_>, unfit: &[Option<Unfit>], usable: &[bool], a
                 return Err(Stop::failed(format_args!(
                     "Refusing activation of {whole}: its newest copy is {volume}, and {UNWRITABLE}."
                 ))
-                .then("vg-keeper copies it to another leg, and then the volume can start.")
+                .then("vg-keeper copies the data to another leg, and then the volume can start.")
                 .then(format_args!("If the other leg's disk is gone for good: vg-tool lvconvert --repair {whole}")));
             }
             Unfit::Failing | Unfit::Unwritable | Unfit::Slow | Unfit::Waiting => {}

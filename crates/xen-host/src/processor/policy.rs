@@ -108,9 +108,7 @@ mod tests {
         let (rich, poor) = (host(RICH).unwrap(), host(POOR).unwrap());
         let guest = rich.guest(false, &domain(GUEST, id()).unwrap()).unwrap();
         assert_eq!((&*guest.vendor, rich.mismatch(&guest)), ("AuthenticAMD", None));
-        assert!(
-            poor.mismatch(&guest).unwrap().to_string().starts_with("the processor lacks sse4-2, aesni, adx, which")
-        );
+        assert!(poor.mismatch(&guest).unwrap().to_string().starts_with("the CPU lacks sse4-2, aesni, adx, which"));
         assert_eq!(serde_json::from_str::<HostCpu>(&serde_json::to_string(&rich).unwrap()).unwrap(), rich);
     }
 

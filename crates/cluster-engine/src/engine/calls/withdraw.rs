@@ -104,7 +104,7 @@ impl Calls {
         if self.early.cancel(connection, id) || self.watches.cancel(connection, id) {
             return Ok(Some(Action::answer(connection, id, Err(cancelled))));
         }
-        Err((ErrorKind::Unknown, format!("no call {id} of this connection waits")))
+        Err((ErrorKind::Unknown, format!("cannot cancel call {id}: no such call waits on this connection")))
     }
 }
 

@@ -134,7 +134,7 @@ impl Copy {
 
 /// Error: the copy is the last in-sync copy of its array, so it must not be marked as stale.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("it is the last current copy")]
+#[error("no other copy is in sync")]
 pub struct Last;
 
 impl Record {

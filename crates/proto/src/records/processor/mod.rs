@@ -52,8 +52,8 @@ pub enum Mismatch {
 impl fmt::Display for Mismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Vendor { host, guest } => write!(f, "the processor is {host}, and the guest has booted on {guest}"),
-            Self::Lacks(features) => write!(f, "the processor lacks {features}, which the guest has booted with"),
+            Self::Vendor { host, guest } => write!(f, "the CPU is {host}, and the guest has booted on {guest}"),
+            Self::Lacks(features) => write!(f, "the CPU lacks {features}, which the guest has booted with"),
         }
     }
 }
@@ -102,13 +102,10 @@ mod tests {
         let (host, guest) = (report.cpu.unwrap(), &report.tied[0].cpu);
         assert_eq!(host.mismatch(guest), None);
         let told = |guest: GuestCpu| host.mismatch(&guest).unwrap().to_string();
-        assert_eq!(
-            told(GuestCpu { pv: true, ..guest.clone() }),
-            "the processor lacks vme, which the guest has booted with"
-        );
+        assert_eq!(told(GuestCpu { pv: true, ..guest.clone() }), "the CPU lacks vme, which the guest has booted with");
         assert_eq!(
             told(GuestCpu { vendor: "W".into(), ..guest.clone() }),
-            "the processor is V, and the guest has booted on W"
+            "the CPU is V, and the guest has booted on W"
         );
         assert_eq!(host.mismatch(&host.guest(true, &guest.features).unwrap()), None);
     }

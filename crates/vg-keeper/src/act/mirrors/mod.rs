@@ -45,7 +45,7 @@ pub fn hold(control: &Control, keeper: &mut Rounds, gates: &Gates, devices: &[De
         let path = devices.iter().find(|device| device.table.parts.contains_key(&id)).map_or(&id, |it| &it.path);
         match gates[&id].gate.close(control) {
             Ok(()) => log(format_args!("{path}: I/O waits until the loss of a leg is recorded")),
-            Err(error) => log(format_args!("cannot hold the I/O of leg {id}: {error}")),
+            Err(error) => log(format_args!("cannot hold the I/O of leg {id} until its loss is recorded: {error}")),
         }
     }
 }

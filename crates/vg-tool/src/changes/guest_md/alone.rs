@@ -84,7 +84,8 @@ impl Alone {
             // A snapshot of another copy was merged earlier, so this copy is already marked to be overwritten.
             (false, true) => Ok(None),
             (false, false) => Err(half.refusal("and is stale").then(format_args!(
-                "To give up the newer copies, run this first: vg-tool lvchange -aey --accept-stale REASON {}",
+                "Nothing is merged into a stale copy. To give up the newer copies, run this first: vg-tool lvchange \
+                 -aey --accept-stale REASON {}",
                 half.name
             ))),
         }
@@ -105,7 +106,8 @@ impl Alone {
         let (Some(alone), Some(cluster)) = (Self::of(opened, lv)?, &mut opened.cluster) else { return on(opened) };
         if alone.0.copy.state.is_incomplete() {
             return Err(alone.0.refusal("and has never had all data").then(format_args!(
-                "If the disk that it had before its rebuild is back: vg-tool lvconvert --repair {}",
+                "It cannot be opened for writing. If the disk that it had before its rebuild is back: vg-tool \
+                 lvconvert --repair {}",
                 alone.0.name
             )));
         }

@@ -108,7 +108,7 @@ pub fn check_places(cluster: Option<&mut Cluster>, world: &World, now: &Vg, earl
         if moves && (is_leg || Half::of(cluster, now, lv)?.is_some()) {
             let name = format!("{}/{}", now.name, lv.name);
             return Err(Stop::failed(format_args!(
-                "{name} is a part of a mirror, and has moved since the file was written."
+                "{name} is a part of a mirror, and has moved since the metadata backup was written."
             ))
             .then("Its former extents have stale data. Use a newer file."));
         }

@@ -34,7 +34,10 @@ fn clustered<'a>(vg: &'a Vg, name: &str) -> Result<&'a Lv> {
     if vg.is_clustered() {
         return Ok(lv);
     }
-    Err(Stop::failed(format_args!("vg-tool does this in clustered groups. For {}/{name}, use LVM2.", vg.name)))
+    Err(Stop::failed(format_args!(
+        "vg-tool changes mirrors only in clustered groups. For {}/{name}, use LVM2.",
+        vg.name
+    )))
 }
 
 fn confirm(session: &Session, name: &str, what: &str) -> Result<()> {

@@ -73,7 +73,7 @@ pub fn run(session: &Session, request: Request<'_>, interval: Duration) -> Resul
     if let Some(lv) = request.volumes(&opened.vg(), &ranges::source(&opened, request.from)?).first() {
         let name = format!("{}/{}", vg.name, lv.name);
         return Err(Stop::failed(format_args!(
-            "{name} is still on {device}: its move was called off, or it is new there."
+            "{name} is still on {device}: its move was called off, or it was put on that disk meanwhile."
         )));
     }
     session.say.result(format_args!("{device}: Moved: 100.00%"));
@@ -166,5 +166,8 @@ pub fn check_none(vg: &Vg) -> Result<()> {
     if Move::all(vg).next().is_none() {
         return Ok(());
     }
-    Err(Stop::failed(format_args!("VG {} has a pvmove in progress. Wait with pvmove, or use pvmove --abort.", vg.name)))
+    Err(Stop::failed(format_args!(
+        "VG {} has a pvmove in progress. To wait for it: vg-tool pvmove. To call it off: vg-tool pvmove --abort",
+        vg.name
+    )))
 }

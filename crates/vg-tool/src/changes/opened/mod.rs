@@ -457,7 +457,7 @@ pub fn check_known(vg: &Vg, verb: &str) -> Result<()> {
     }
     let things = vg.unknown.iter().take(5).map(String::as_str).collect::<Vec<_>>().join(", ");
     Err(Stop::failed(format_args!(
-        "Cannot {verb} VG {}: its metadata has what this version would lose: {things}",
+        "Cannot {verb} VG {}: this version of vg-tool would lose these parts of its metadata: {things}",
         vg.name
     )))
 }

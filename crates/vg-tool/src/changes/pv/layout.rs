@@ -136,7 +136,7 @@ impl Layout {
         let (bootloader, extents) = self.former.map_or_else(|| self.place(size).at(name), Ok)?;
         let extents_end = extents.offset.saturating_add(extents.size);
         if extents_end > size {
-            return Err("too small for the extents that the file describes").at(name);
+            return Err("too small for the extents that the metadata backup describes").at(name);
         }
         let first = PAGE..bootloader.unwrap_or(extents).offset.min(extents.offset);
         let second = (size.saturating_sub(self.area) / self.alignment * self.alignment).max(extents_end)..size;

@@ -80,8 +80,8 @@ impl Older {
     pub fn check_in_reach(&self) -> Result<()> {
         let (Some(away), name) = (&self.away, &self.name) else { return Ok(()) };
         let force = format!("vg-tool lvchange --zero-unreadable --force {}", whole_name(name));
-        Err(Stop::failed(format_args!("{away} may have the data that {name} has lost, and is not in reach."))
-            .then(format_args!("Bring its disk back. If that is gone for good: {force}")))
+        Err(Stop::failed(format_args!("{away} may have the data that {name} has lost, and cannot be reached."))
+            .then(format_args!("Bring its disk back. If the disk is gone for good: {force}")))
     }
 
     /// Fills the lost sectors of the page at the byte `start` as far as it can. Returns a line about each, for [`log`].

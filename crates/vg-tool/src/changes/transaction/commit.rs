@@ -64,7 +64,9 @@ impl Writer {
     fn add(&mut self, found: &Found) -> Result<()> {
         let name = found.device.name();
         if found.is_slow {
-            return Err(Stop::failed(format_args!("{name} is slow, and its metadata was not read.")));
+            return Err(Stop::failed(format_args!(
+                "Cannot write metadata to {name}: this disk is slow, and its metadata was not read."
+            )));
         }
         let disk = Disk::open(&found.device.path, true, false).at(&name)?;
         let at = self.disks.len();

@@ -151,7 +151,11 @@ fn commit(session: &Session, opened: &mut Opened, mut vg: Vg) -> Result<()> {
     })?;
     let old = opened.replace(vg);
     let recorded = match (written.is_everywhere(), written.record(&opened.vg())) {
-        (false, Err(stop)) => return Err(stop.then("The next command changes the devices, if this metadata stays.")),
+        (false, Err(stop)) => {
+            return Err(stop.then(
+                "The active volumes are not changed yet. If the new metadata stays, the next command changes them.",
+            ));
+        }
         (_, recorded) => recorded,
     };
     let finished = opened.finish_devices(session).map_err(|stop| {
@@ -220,7 +224,11 @@ fn reactivate(session: &Session, opened: &mut Opened, vg: Vg, active: &[Lv]) -> 
     let lvs = now.lvs.iter().filter(|lv| active.iter().any(|other| other.id == lv.id));
     let is_complete = each(lvs, |lv| opened.activate_again(session, lv).map(|()| true));
     written?;
-    if is_complete { Ok(()) } else { Err(Stop::failed("The change is written, but a volume is not active again.")) }
+    if is_complete {
+        Ok(())
+    } else {
+        Err(Stop::failed("The change is written, but a volume could not be activated again."))
+    }
 }
 
 fn remove(session: &Session, opened: &mut Opened) -> Result<()> {

@@ -122,7 +122,7 @@ fn check_same_group(session: &Session, now: &Vg, earlier: &Vg, is_chosen: bool) 
     if now.is_clustered() != earlier.is_clustered() {
         let (was, value) = if earlier.is_clustered() { ("clustered", 'y') } else { ("not clustered", 'n') };
         return Err(Stop::failed(format_args!(
-            "VG {name} was {was} when the file was written. Run this first: vgchange -c{value} {name}"
+            "VG {name} was {was} when the metadata backup was written. Run this first: vgchange -c{value} {name}"
         )));
     }
     // A host backs up only its own changes, so its backup may lack the changes of other hosts.

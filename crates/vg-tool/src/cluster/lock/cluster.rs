@@ -202,7 +202,7 @@ impl Cluster {
                 let (name, domain) = (format!("{}/{}", vg.name, lv.name), nines_cli::clean(&entry.key[SAVED.len()..]));
                 return Err(Stop::failed(format_args!("Logical volume {name} belongs to the saved domain {domain}."))
                     .then(format_args!(
-                        "Restore it and shut it down, or give its memory up: xen-domctl destroy {domain}"
+                        "Restore the domain and shut it down, or discard its saved memory: xen-domctl destroy {domain}"
                     )));
             }
         }

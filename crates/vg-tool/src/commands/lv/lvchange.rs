@@ -107,7 +107,7 @@ fn change(session: &Session, selection: &Selection, retag: &Retag, properties: &
                 && has_expired(session.need_mapper()?, &old, snapshot).at(&lv.name)?
             {
                 return Err(Stop::failed(format_args!(
-                    "Snapshot {}/{} is invalid, and keeps this tag.",
+                    "Snapshot {}/{} is invalid, so its tag {TRANSIENT} cannot be removed.",
                     old.name, lv.name
                 )));
             }

@@ -43,7 +43,7 @@ fn run(session: &Session) -> Result<u8> {
         (None, mirrors) => mirrors,
         (Some("linear"), None | Some("0")) => Some("0"),
         (Some("raid1"), Some(mirrors)) if mirrors != "0" => Some(mirrors),
-        _ => return Err(wrong_usage("lvconvert", "--type is raid1 with --mirrors 1 or more, or linear.")),
+        _ => return Err(wrong_usage("lvconvert", "Use --type raid1 with --mirrors 1 or more, or --type linear.")),
     };
     let jobs = ["merge", "repair", "replace", "splitmirrors"].into_iter().filter(|it| options.has(it)).count();
     if jobs + usize::from(mirrors.is_some()) != 1

@@ -88,7 +88,9 @@ fn member<'a>(opened: &'a Opened, path: &str) -> Result<&'a Found> {
 fn length(found: &Found, wanted: Option<u64>) -> Result<u64> {
     let (name, real) = (found.device.name(), size::in_words(found.size / 512));
     match wanted {
-        Some(wanted) if wanted > found.size => Err(Stop::failed(format_args!("{name}: has only {real}."))),
+        Some(wanted) if wanted > found.size => {
+            Err(Stop::failed(format_args!("{name}: has only {real}, less than the requested size.")))
+        }
         _ => Ok(wanted.unwrap_or(found.size) / 512 * 512),
     }
 }

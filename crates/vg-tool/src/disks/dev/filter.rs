@@ -54,8 +54,11 @@ impl Filter {
         if self.lists(device, Some(id)) {
             return Ok(());
         }
-        Err(Stop::failed(format_args!("The devices file would lose {} with its label.", device.name()))
-            .then("Use LVM2's pvcreate, which changes that file too."))
+        Err(Stop::failed(format_args!(
+            "With a new label, {} would no longer match its entry in LVM2's devices file.",
+            device.name()
+        ))
+        .then("Use LVM2's pvcreate, which changes that file too."))
     }
 
     /// Whether a device with this name passes, whatever other names it has.

@@ -46,7 +46,7 @@ impl Asked {
             if !is_deleted(key, until).unwrap_or(false) {
                 return Err(Stop::failed(format_args!("{volume} has grown, but its device on {host} has not yet."))
                     .then(format_args!(
-                        "Start vg-keeper on {host}, or run this there: vg-tool lvchange --refresh {volume}"
+                        "Start vg-keeper on {host}, or run this on {host}: vg-tool lvchange --refresh {volume}"
                     )));
             }
         }

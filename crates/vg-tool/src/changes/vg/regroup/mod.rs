@@ -125,7 +125,7 @@ fn check_unbound(session: &Session, opened: &mut Opened, lvs: &[&Lv]) -> Result<
     moving::check_none(&vg)?;
     if !opened.group().outdated.is_empty() {
         return Err(Stop::failed(format_args!(
-            "A former disk has metadata of VG {0}. Run this first: vgck --updatemetadata {0}",
+            "A disk that has left VG {0} still has its metadata. Run this first: vgck --updatemetadata {0}",
             vg.name
         )));
     }
