@@ -49,7 +49,7 @@ if command -v vblade >/dev/null; then
     other vblade 7 3 eth1 "$tmp/b"
     wait_for 10 grep -q "e7.3: ANOTHER DISK answers from this address, at MAC address $there" "$tmp/log"
     equal "told over the control socket" "$(doubles)" "$there"
-    aoe-stat --target "$tmp/control" | grep -q "^e7.3: ANOTHER DISK answers from this address, at MAC address $there" || fail "aoe-stat"
+    aoe-stat --target "$tmp/control" | grep -q "^e7.3: ANOTHER DISK answers from this address, of $there" || fail "aoe-stat"
     equal "served all the same" "$(written 03 0100 a)" 41000040
     ended
     refused "$there" target aoe-vblade 7 3 eth1 "$tmp/a"

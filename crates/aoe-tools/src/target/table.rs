@@ -44,9 +44,7 @@ pub(super) fn text(reports: &[Report]) -> String {
         for export in exports.iter().filter(|export| !export.doubles.is_empty()) {
             let (name, who) = (clean(&export.export), export.doubles.join(", "));
             let who = clean(&who);
-            text.push_str(&format!(
-                "{name}: ANOTHER DISK answers from this address, at MAC address {who}: end one of the two\n"
-            ));
+            text.push_str(&format!("{name}: ANOTHER DISK answers from this address, of {who}: end one of the two\n"));
         }
         let mut rows = vec![INTERFACES.map(str::to_owned).to_vec()];
         rows.extend(interfaces.iter().map(|it| {

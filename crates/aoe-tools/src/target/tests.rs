@@ -74,10 +74,7 @@ fn another_disk_at_the_same_address_is_reported() {
     assert!(!table::text(std::slice::from_ref(&report)).contains("ANOTHER"));
     report.exports[0].doubles = vec!["02:00:00:00:00:07".into()];
     let text = table::text(std::slice::from_ref(&report));
-    assert!(
-        text.contains("\ne7.3: ANOTHER DISK answers from this address, at MAC address 02:00:00:00:00:07: "),
-        "{text}"
-    );
+    assert!(text.contains("\ne7.3: ANOTHER DISK answers from this address, of 02:00:00:00:00:07: "), "{text}");
     assert!(prometheus::text(&[report]).contains("\naoe_target_doubles{export=\"e7.3\"} 1\n"));
 }
 
