@@ -89,7 +89,7 @@ mkdir hybrid
     ovf 's, ovf:fileRef="file2",,; s,<rasd:Connection,<AutomaticAllocation>false</AutomaticAllocation>&,'
 )
 imports --image hybrid/shop.ovf
-says 'boots as with --boot bios'
+says 'chose --boot bios'
 says 'was unplugged'
 [ -e /usr/libexec/xen-qemu-system-i386 ] || says 'apt-get install qemu-system-xen'
 

@@ -39,7 +39,7 @@ killed_at "$(grep -c saved restores)" restore web.xen
 at a "$top/tests/lib/mocks/xl" unpause "$(cut -d' ' -f1 a/xl/domains/web)"
 equal 'the domain' "$(outcome)" runs
 fails 1 at a xen-domctl restore web.xen
-says 'does not fit'
+says 'saved state may not match'
 
 echo 'the cluster does not answer after xl has saved the domain: it waits, and runs on later'
 : >a/xl/hold-save

@@ -123,6 +123,6 @@ for way in boot earlier_version destroy; do
         destroy) at b xen-domctl destroy web && equal 'its host' "$(listed host)" '' ;;
     esac
     fails 1 at b xen-domctl restore web.xen
-    says 'does not fit'
+    says 'saved state may not match'
     at b xen-domctl create web.cfg
 done

@@ -116,8 +116,9 @@ impl Catalog {
     /// # Errors
     /// This is not the answer of `restic snapshots`.
     pub fn parse(json: &[u8]) -> anyhow::Result<Self> {
-        let mut all =
-            serde_json::from_slice::<Option<Vec<Stored>>>(json).context("restic snapshots")?.unwrap_or_default();
+        let mut all = serde_json::from_slice::<Option<Vec<Stored>>>(json)
+            .context("cannot parse the output of restic snapshots")?
+            .unwrap_or_default();
         all.retain(|it| it.id.len() == 64 && it.id.bytes().all(|byte| byte.is_ascii_hexdigit()));
         all.sort_by_cached_key(|it| (it.serial(), it.time.parse::<jiff::Timestamp>().ok()));
         Ok(Self { last_serial: all.last().map_or(0, Stored::serial), all, unreadable: Vec::new() })

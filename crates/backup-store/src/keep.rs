@@ -85,7 +85,11 @@ impl Keep {
         let arguments = ["forget", "--dry-run", "--no-lock", "--json", "--group-by=paths", &tags].map(String::from);
         let answer = restic.run(&[&arguments[..], &self.policy].concat())?;
         let groups = serde_json::Deserializer::from_slice(&answer).into_iter::<Option<Vec<Group>>>().next();
-        let groups = groups.transpose().context("restic forget")?.flatten().unwrap_or_default();
+        let groups = groups
+            .transpose()
+            .context("cannot parse the output of restic forget --dry-run")?
+            .flatten()
+            .unwrap_or_default();
         let is_ours = |it: &Stored| it.cluster() == Some(cluster) && it.is_nightly();
         let is_replaced = |old: &Stored| {
             let mut later = catalog.all.iter().filter(|it| it.paths == old.paths && it.serial() > old.serial());

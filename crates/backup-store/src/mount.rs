@@ -54,7 +54,9 @@ impl<'a> Mount<'a> {
                 if Failed::of(&error).is_some_and(|failed| failed.has_option_twice)
                     && !restic.has_own_connections.replace(true) =>
             {
-                log(format_args!("trying again with restic's own number of connections"));
+                log(format_args!(
+                    "restic refuses an option that is set twice; trying again with restic's own number of connections"
+                ));
                 Self::start(restic, stored, folder)
             }
             mount => mount,
@@ -78,7 +80,7 @@ impl<'a> Mount<'a> {
             if String::from_utf8_lossy(&text).contains(&name) {
                 return Ok(mount);
             }
-            ensure!(!mount.job.is_done()?, "restic mount has ended");
+            ensure!(!mount.job.is_done()?, "restic mount has ended unexpectedly");
             poll_until(&mut [PollFd::new(table.as_fd(), PollFlags::POLLPRI)], Some(Instant::now() + TICK))?;
         }
     }
@@ -97,7 +99,7 @@ impl<'a> Mount<'a> {
                 // All reads fail then.
                 self.job.stop();
             } else {
-                ensure!(!self.job.is_done()?, "restic mount has ended");
+                ensure!(!self.job.is_done()?, "restic mount has ended unexpectedly");
             }
             if let Ok(result) = results.recv_timeout(TICK) {
                 return Ok(result);

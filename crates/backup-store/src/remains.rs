@@ -37,9 +37,11 @@ pub enum Gap {
 pub fn read(restic: &Restic<'_>, stored: &Stored, folder: &Path) -> anyhow::Result<(Index, Option<Gap>)> {
     let (mut mount, own) = (Mount::new(restic, stored, folder).map_err(NoMount::explain)?, stored.clone());
     let remains = mount.ask(move |top| match with_table(top) {
-        Err(error) if error.is::<No>() || error.is::<io::Error>() => {
-            Ok((without_table(top, &own).context("the backup's directories cannot be read either")?, Some(Gap::Table)))
-        }
+        Err(error) if error.is::<No>() || error.is::<io::Error>() => Ok((
+            without_table(top, &own)
+                .context("neither the backup's table of contents nor its directories can be read")?,
+            Some(Gap::Table),
+        )),
         read => read,
     })?;
     ensure!(!mount.job.has_lost_ssh(), "the connection to the repository has broken: try again");

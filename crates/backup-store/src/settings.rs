@@ -175,7 +175,10 @@ fn evaluate(text: &str, domain: &str) -> anyhow::Result<Variables> {
         .context("the shell needs more than two minutes to read this file")?;
     ensure!(status.success(), "the shell cannot read this file: {}", shell.last_line());
     let (output, is_cut) = shell.into_output();
-    ensure!(!output.is_empty() && !is_cut, "this file exits the shell that reads it");
+    ensure!(
+        !output.is_empty() && !is_cut,
+        "cannot read the settings: this file calls exit or exec, or sets over 4 MiB of variables"
+    );
     let variable = |entry: &[u8]| {
         let (name, value) = entry.split_at(entry.iter().position(|byte| *byte == b'=')?);
         Some((OsStr::from_bytes(name).into(), OsStr::from_bytes(&value[1..]).into()))

@@ -28,7 +28,7 @@ pub fn limited(line: &str) -> Command {
 /// Waits for the command, and returns its exit status.
 fn run(command: &mut Command, until: Instant) -> anyhow::Result<(Option<i32>, Running)> {
     let mut running = Running::start(command, Vec::new(), MOST)?;
-    let Some(status) = running.wait(until)? else { bail!("was not read after {} s", LIMIT.as_secs()) };
+    let Some(status) = running.wait(until)? else { bail!("reading the image takes more than {} s", LIMIT.as_secs()) };
     Ok((status.code(), running))
 }
 
@@ -48,7 +48,8 @@ pub fn info(source: &str) -> anyhow::Result<(u64, bool)> {
         backing_filename: Option<String>,
     }
     let text = output(limited("qemu-img info --output=json").arg(source), Instant::now() + LIMIT);
-    let info: Info = serde_json::from_str(&text.context("is damaged or incomplete")?).context("qemu-img info")?;
+    let info: Info = serde_json::from_str(&text.context("is damaged or incomplete")?)
+        .context("cannot parse the output of qemu-img info")?;
     Ok((info.virtual_size, info.backing_filename.is_some()))
 }
 

@@ -59,7 +59,7 @@ impl System {
         let boot = boot::choose(&first, |path| find(path).filter(|_| is_seen(path)));
         let has_cloud_init = find("/etc/passwd")
             .map(|_| SEED_READERS.into_iter().find_map(find).is_some() && find(SWITCHED_OFF).is_none());
-        ensure!(Instant::now() < until, "the disk's file systems were not read after {} s", LIMIT.as_secs());
+        ensure!(Instant::now() < until, "reading the disk's file systems takes more than {} s", LIMIT.as_secs());
         let needs_uefi = boot.is_none() && find(boot::UEFI_LOADER).is_some();
         ensure!(!needs_uefi, "the VM is described with a BIOS, but its disk boots only with UEFI");
         ensure!(

@@ -18,7 +18,10 @@ pub fn prepare(name: &str, vifs: &[String]) -> anyhow::Result<()> {
     let needs = needs::of_cards(vifs);
     needs::provide(&needs).map_err(|error| No(format!("{name}: {error:#}")))?;
     for need in needs.iter().filter(|need| need.kind == "mtu" && !needs::is_here(need)) {
-        log(format_args!("{name}: its large frames will be lost: this host lacks the MTU {}", clean(&need.name)));
+        log(format_args!(
+            "{name}: its large network frames will be lost: this host lacks the MTU {}",
+            clean(&need.name)
+        ));
     }
     Ok(())
 }

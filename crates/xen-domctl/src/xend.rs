@@ -141,7 +141,7 @@ fn spawn(run: &RunDir, daemon: Daemon) -> anyhow::Result<()> {
         bail!("has ended at once with {status}; see {}", path.display());
     }
     if !is_ready {
-        log(format_args!("{}: runs, and waits for something; see {}", daemon.name(), path.display()));
+        log(format_args!("{}: runs, but is not ready yet; see {}", daemon.name(), path.display()));
     }
     Ok(())
 }

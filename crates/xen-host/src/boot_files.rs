@@ -125,9 +125,11 @@ fn search(paths: &BTreeSet<&String>) -> anyhow::Result<String> {
         Ok(Some((status, output))) if matches!(status.code(), Some(0 | 1)) => {
             Ok(String::from_utf8_lossy(&output).into())
         }
-        Ok(Some((status, _))) => bail!("dpkg-query --search: {status}"),
-        Ok(None) => bail!("dpkg-query --search: not done after {} s", LIMIT.as_secs()),
-        Err(error) => Err(error).context("dpkg-query"),
+        Ok(Some((status, _))) => bail!("cannot find the kernels' packages with dpkg-query --search: {status}"),
+        Ok(None) => {
+            bail!("cannot find the kernels' packages with dpkg-query --search: not done after {} s", LIMIT.as_secs())
+        }
+        Err(error) => Err(error).context("cannot run dpkg-query"),
     }
 }
 

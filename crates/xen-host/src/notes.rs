@@ -201,7 +201,9 @@ impl RunDir {
 
     /// As [`Self::read`], for a domain that must have a note.
     pub fn require(&self, domain: &str) -> anyhow::Result<Domain> {
-        self.read(domain)?.ok_or_else(|| anyhow!("{}: is missing", self.config(domain).display()))
+        self.read(domain)?.ok_or_else(|| {
+            anyhow!("this host's record of the running domain, {}, is missing", self.config(domain).display())
+        })
     }
 
     /// Removes the domain's note, and the marks that are valid only while the domain runs.

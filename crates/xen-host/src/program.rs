@@ -109,7 +109,7 @@ impl Program {
         let status = running.finish(limit, stop).with_context(what)?;
         let output = match output.map(|output| output.recv_timeout(AFTERMATH)) {
             Some(Ok(result)) => result.with_context(what)?,
-            Some(Err(_)) if status.success() => bail!("{}: its output never ended", what()),
+            Some(Err(_)) if status.success() => bail!("{}: has exited, but its output never ended", what()),
             _ => Vec::new(),
         };
         if status.success() { Ok(output) } else { Err(anyhow!("{}: {status}", what())) }

@@ -42,7 +42,9 @@ const UNHELD: [&str; 10] = ["channel", "p9", "pvcalls", "usbctrl", "vdispl", "vf
 /// A twin would do the guest more harm than good, or could take back what the guest has shown.
 pub fn check(domain: &Domain) -> Result<(), No> {
     match needs::devices(domain).chain(UNHELD.into_iter().filter(|key| domain.lists(key))).next() {
-        Some(key) => Err(No(format!("--standby cannot hold the output of the devices in `{key}'"))),
+        Some(key) => Err(No(format!(
+            "--standby cannot hold the output of the devices in `{key}' back until the twin is in sync"
+        ))),
         None if domain.memory() > LARGEST => Err(No(format!("--standby is for guests of up to {LARGEST} MiB"))),
         None if !domain.may_be_linux() => Err(No("--standby needs Linux in the guest".into())),
         None => Ok(()),

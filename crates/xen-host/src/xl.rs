@@ -58,7 +58,7 @@ pub struct Nic {
 }
 
 pub fn utf8(path: &Path) -> anyhow::Result<&str> {
-    path.to_str().ok_or_else(|| anyhow!("{}: not UTF-8", path.display()))
+    path.to_str().ok_or_else(|| anyhow!("{}: the path is not UTF-8", path.display()))
 }
 
 /// Sleeps between two looks. On a busy host a look is slow, and would take the processor from the hotplug scripts that are
@@ -94,7 +94,7 @@ impl Xl {
     /// As [`Self::list`], with what xen-standby does.
     pub fn list_as_it_is(&self) -> anyhow::Result<Vec<Row>> {
         let output = self.program.run(&["list", "-v"], ASK, None)?;
-        parse_list(&String::from_utf8_lossy(&output)).context("xl list")
+        parse_list(&String::from_utf8_lossy(&output)).context("cannot parse the output of xl list")
     }
 
     /// Finds the domain's copies on this host. During a migration a copy may have a temporary name. Waits for a
@@ -184,7 +184,8 @@ impl Xl {
             config: Devices,
         }
         let output = self.program.run(&["list", "-l", &id.to_string()], ASK, None)?;
-        let mut listed: Vec<Listed> = serde_json::from_slice(&output).context("xl list -l")?;
+        let mut listed: Vec<Listed> =
+            serde_json::from_slice(&output).context("cannot parse the output of xl list -l")?;
         let mut devices = listed.pop().ok_or_else(|| anyhow!("xl list -l: knows nothing of the domain {id}"))?.config;
         devices.nics.sort_by_key(|nic| nic.devid);
         Ok(devices)
@@ -217,7 +218,7 @@ impl Xl {
     /// Destroys the copies left over from a start or a migration. Logs each copy, because no user has asked for this.
     pub fn clear_away(&self, identity: Identity) -> anyhow::Result<()> {
         self.end(identity.by_uuid(), |identity, row| {
-            log(format_args!("{}: destroying the copy {} with id {}", identity.name, row.name, row.id));
+            log(format_args!("{}: destroying the leftover domain {} with id {}", identity.name, row.name, row.id));
         })
     }
 

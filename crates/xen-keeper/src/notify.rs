@@ -34,7 +34,7 @@ impl Notifier {
                 die_with_parent(&mut command, Signal::SIGTERM);
                 let said = match unblock_signals(&mut command).output() {
                     Ok(output) => String::from_utf8_lossy(&output.stderr).into_owned(),
-                    Err(error) => format!("cluster-stat: {error}"),
+                    Err(error) => format!("cannot run cluster-stat to send alerts: {error}"),
                 };
                 said.lines().filter(|_| said != trouble).for_each(|line| log(format_args!("{line}")));
                 trouble = said;

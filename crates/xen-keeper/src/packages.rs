@@ -27,7 +27,9 @@ impl Packages {
             while let Ok(next) = lists.recv() {
                 let newest = lists.try_iter().last().unwrap_or(next);
                 if let Err(error) = boot_files::table(&newest).and_then(|table| boot_files::protect(&table)) {
-                    log(format_args!("apt may remove the kernels of enrolled domains: {error:#}"));
+                    log(format_args!(
+                        "cannot protect their packages, so apt may remove the kernels of enrolled domains: {error:#}"
+                    ));
                 }
             }
         });

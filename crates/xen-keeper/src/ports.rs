@@ -102,7 +102,7 @@ impl Port {
         let result = bridges::put_back(name, bridge);
         let told = match &result {
             Ok(()) => format!("{name} had lost its bridge, and is in {bridge} again"),
-            Err(error) => format!("the guest's interface {name} is in no bridge: {error:#}"),
+            Err(error) => format!("the guest's interface {name} is in no bridge, and cannot be put back: {error:#}"),
         };
         if told != self.said {
             log(format_args!("{}", clean(&told)));

@@ -38,7 +38,9 @@ impl Processors {
             Err(error) => format!("{error:#}"),
         };
         if self.trouble != trouble {
-            log(format_args!("domains are placed without regard to CPU features: {trouble}"));
+            log(format_args!(
+                "cannot read the CPUs' features, so domains are placed without regard to CPU features: {trouble}"
+            ));
             self.trouble = trouble;
         }
         None

@@ -94,7 +94,7 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
                 serving.report(trouble.as_deref().unwrap_or_default());
                 if let Some(ready) = ready.take() {
                     ready.announce()?;
-                    log(format_args!("keeps the cluster's domains running"));
+                    log(format_args!("has started, and keeps the cluster's domains running"));
                 }
             }
             Err(error) => serving.report(&format!("{error:#}")),

@@ -74,7 +74,7 @@ pub fn serve(args: Args) -> anyhow::Result<Exit> {
     }
     daemon.feeds.values().for_each(|fed| fed.call_off.because("xen-standby ends".into()));
     daemon.feeds.into_values().try_for_each(|fed| {
-        fed.thread.join().map(drop).map_err(|_| anyhow!("a thread that sends checkpoints has crashed"))
+        fed.thread.join().map(drop).map_err(|_| anyhow!("internal error: a thread that sends checkpoints has crashed"))
     })?;
     Ok(Exit::Ok)
 }
@@ -101,7 +101,11 @@ impl Daemon {
         let mut client = Client::connect(None)?;
         let (status, entries, locks) = client.snapshot(keys::XEN)?;
         let situation = Situation::read(&status, &entries, &locks);
-        self.known.lock().ok().context("a thread that keeps a twin has crashed")?.clone_from(&situation);
+        self.known
+            .lock()
+            .ok()
+            .context("internal error: a thread that keeps a twin has crashed")?
+            .clone_from(&situation);
         for (name, fed) in &self.feeds {
             situation.why_no_twin(name, &fed.to).into_iter().for_each(|why| fed.call_off.because(why));
         }

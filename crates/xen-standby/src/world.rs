@@ -54,10 +54,14 @@ impl World {
         match machine.step(event) {
             Action::Wait => {}
             Action::Build => self.is_built = true,
-            Action::Confirm if self.is_built => return Err("a checkpoint is confirmed that xl cannot take"),
+            Action::Confirm if self.is_built => {
+                return Err("the twin confirms a checkpoint after xl has built it, when xl takes no more");
+            }
             Action::Confirm => (*number, self.confirmed) = (self.sent.take().unwrap(), true),
-            Action::Run if self.feed.is_some() => return Err("two guests"),
-            Action::Run if *number < self.client.max(self.volume) => return Err("output is taken back"),
+            Action::Run if self.feed.is_some() => return Err("the twin starts while the guest still runs"),
+            Action::Run if *number < self.client.max(self.volume) => {
+                return Err("the twin starts from a checkpoint older than the guest's released output");
+            }
             Action::Run => {}
             Action::Destroy if self.recorded && !self.troubled => return Err("a good twin is destroyed"),
             Action::Destroy => self.twin = None,
@@ -139,7 +143,13 @@ fn a_wrong_order_of_the_steps_is_found() {
     let without_majority = |step: Step, has_worked| step.next(has_worked || step == Step::GiveUp);
     let without_answer = |step: Step, has_worked| step.next(has_worked || step == Step::Commit);
     let without_disk = |step: Step, has_worked| step.next(has_worked || step == Step::ReleaseWrites);
-    assert_eq!(explore(without_majority).unwrap_err(), "output is taken back");
-    assert_eq!(explore(without_answer).unwrap_err(), "output is taken back");
+    assert_eq!(
+        explore(without_majority).unwrap_err(),
+        "the twin starts from a checkpoint older than the guest's released output"
+    );
+    assert_eq!(
+        explore(without_answer).unwrap_err(),
+        "the twin starts from a checkpoint older than the guest's released output"
+    );
     assert!(explore(without_disk).unwrap_err().starts_with("the client has heard"));
 }

@@ -138,13 +138,16 @@ impl Inlet {
             match bytes.pop() {
                 Some(ORDINARY) => {}
                 Some(PACKED) => {
-                    let piece = self
-                        .packer
-                        .unpack(bytes)
-                        .ok_or_else(|| unreadable("the received memory cannot be unpacked"))?;
+                    let piece = self.packer.unpack(bytes).ok_or_else(|| {
+                        unreadable("the guest's memory that the other host has sent cannot be unpacked")
+                    })?;
                     return Ok(Some(Received::Piece(piece)));
                 }
-                _ => return Err(unreadable("the received record is of an unknown kind")),
+                _ => {
+                    return Err(unreadable(
+                        "protocol error: the other host has sent neither a message nor the guest's memory",
+                    ));
+                }
             }
         } else if !self.session.receive_into(&mut bytes, MAX_MESSAGE)? {
             return Ok(None);

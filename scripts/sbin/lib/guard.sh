@@ -130,7 +130,7 @@ guard() {
     while :; do
         [ -n "$event" ] || find_nodes
         case $event in *': vif'*) ;; *) renew ;; esac
-        kill -0 $holder $monitor 2>/dev/null || die 'nft or ip monitor has ended unexpectedly'
+        kill -0 $holder $monitor 2>/dev/null || die 'cannot filter guest traffic any longer: nft or ip monitor has ended unexpectedly'
         read -r event <&4
     done
 }

@@ -23,7 +23,7 @@ open_images() {
     [ "$is_unplugged" = false ] || say "one of the guest's NICs was unplugged, and will be connected"
     [ "${size:=$least}" -ge "$least" ] || die "--size: is too small, because the first disk has ${least}M"
     : "${memory:=$own_memory}" "${vcpus:=$own_vcpus}"
-    [ -n "$boot" ] || say "the guest boots as with --boot ${boot:=$found_boot}"
+    [ -n "$boot" ] || say "chose --boot ${boot:=$found_boot} for this image"
     [ -z "$left_out" ] || say "the guest will lack $left_out"
     [ "$is_windows$windows" != true ] || say 'the guest is described as Windows; if it is Windows, import it with --windows'
     [ "$boot" = pvh ] || [ "$count" -le 3 ] || say "without Xen's drivers the guest sees only xvda to xvdd"

@@ -7,7 +7,7 @@ undo_step() {
     # Capture the output: the terminal may be gone, and a write error must not make the undo command fail.
     # shellcheck disable=SC1090 # written by at_end
     said=$(. "$work/undo.$1" 2>&1 </dev/null) || {
-        say "a step could not be undone: $(tr -d "'" <"$work/undo.$1" | sed 's/^ \(unless_kept \)*//'): $said"
+        say "the cleanup is incomplete: a step could not be undone: $(tr -d "'" <"$work/undo.$1" | sed 's/^ \(unless_kept \)*//'): $said"
         return 1
     }
     : >"$work/undo.$1"

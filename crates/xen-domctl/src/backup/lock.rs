@@ -192,7 +192,7 @@ pub fn call_off_if(context: &Context, verb: &str, is_in_the_way: impl Fn(&str, &
     for lock in cluster.client.locks().unwrap_or_default() {
         let Some(name) = lock.resource.strip_prefix(PREFIX) else { continue };
         if lock.granted.iter().any(|holder| holder.mode == Mode::Ex && is_in_the_way(name, holder)) {
-            log(format_args!("{}: calling its backup off", clean(name)));
+            log(format_args!("{}: calling its backup off, because it would hold up xen-domctl {verb}", clean(name)));
             let note = format!("xen-domctl {verb}");
             if let Err(error) = cluster.client.lock(&lock.resource, Mode::Pr, Some(CLEAN_UP_MS), &note) {
                 log(format_args!("{}: cannot call its backup off: {}", clean(name), error.with_causes()));

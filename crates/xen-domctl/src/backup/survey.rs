@@ -21,7 +21,7 @@ use crate::names::file_of;
 pub fn hold_stopped(context: &Context, name: &str, given: Option<&Path>) -> anyhow::Result<(Guard, Plan)> {
     let guard = RunDir::open()?.guard(name)?;
     let plan = plan(context, name, given)?;
-    anyhow::ensure!(!plan.is_running, No(format!("{name}: has just started: try again")));
+    anyhow::ensure!(!plan.is_running, No(format!("{name}: was stopped, but has just started: try again")));
     match plan.open.first() {
         Some(open) => Err(No(format!("{name}: is stopped, but its volume is in use on this host: {open}")).into()),
         None => Ok((guard, plan)),

@@ -212,8 +212,8 @@ impl Run<'_> {
         // If this process is killed, restic must be dead before its reads fail.
         undo.hold(&[device.as_fd()])?;
         undo.later(Step::Unmount(folder.clone()))?;
-        let reads =
-            view::mount(device, &folder, Arc::clone(index), self.catalog.next_serial()).context("mounting FUSE")?;
+        let reads = view::mount(device, &folder, Arc::clone(index), self.catalog.next_serial())
+            .context("cannot mount the FUSE file system from which restic reads the volumes")?;
 
         let mut command = self.restic.command(&self.catalog.arguments(&self.owner, self.order.night.is_some()));
         command.arg("--tag").arg(self.catalog.tags(name, guest, self.record.suspect.map(|it| it.first..=it.last)));

@@ -124,7 +124,10 @@ impl<'a> Undo<'a> {
     pub fn all(&self) -> bool {
         let steps = self.steps.borrow().clone();
         let failed = steps.iter().rev().filter_map(|step| self.now(step).err());
-        failed.inspect(|error| log(format_args!("a step could not be undone: {error:#}"))).count() == 0
+        failed
+            .inspect(|error| log(format_args!("the cleanup is incomplete: a step could not be undone: {error:#}")))
+            .count()
+            == 0
     }
 
     /// If the guardian was killed, this process still undoes its steps.

@@ -182,7 +182,7 @@ impl Cluster {
         match self.change(Request::Offer { resource: resource(domain), to: to.into() }) {
             Ok(Value::Offered { offer }) => Ok(offer),
             Ok(other) => Err(format!(
-                "{}: cluster-join gave an unexpected answer to the lock's handover: {other:?}",
+                "{}: internal error in the lock's handover: the daemon cluster-join gave an unexpected answer: {other:?}",
                 resource(domain)
             )),
             Err(error) => Err(error.with_causes()),

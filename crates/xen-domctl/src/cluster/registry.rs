@@ -51,7 +51,8 @@ impl Cluster {
         let (_, Some(entry)) = self.client.get(&key, false).map_err(|error| about(&key, error))? else {
             return Ok(Keyed::default());
         };
-        let value = serde_json::from_str(&entry.value).map_err(|error| anyhow!("{key}: cannot be read: {error}"))?;
+        let value = serde_json::from_str(&entry.value)
+            .map_err(|error| anyhow!("the cluster's record {key}: cannot be read: {error}"))?;
         Ok(Keyed { revision: entry.revision, value })
     }
 

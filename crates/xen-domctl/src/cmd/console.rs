@@ -62,7 +62,10 @@ pub fn list(context: &Context, json: bool) -> anyhow::Result<Exit> {
 /// A value in xenstore. `None`: it is not there, or empty.
 fn read(key: &str) -> anyhow::Result<Option<String>> {
     let mut command = Command::new("xenstore-read");
-    let ended = child::output(command.arg(key).stderr(Stdio::null()), 4096, LIMIT).context("xenstore-read")?;
-    let Some((status, output)) = ended else { bail!("xenstore-read: not done after {} s", LIMIT.as_secs()) };
+    let ended =
+        child::output(command.arg(key).stderr(Stdio::null()), 4096, LIMIT).context("cannot run xenstore-read")?;
+    let Some((status, output)) = ended else {
+        bail!("cannot read {key} with xenstore-read: not done after {} s", LIMIT.as_secs())
+    };
     Ok(Some(String::from_utf8_lossy(&output).trim().to_owned()).filter(|value| status.success() && !value.is_empty()))
 }

@@ -27,7 +27,7 @@ pub fn cpuid(context: &Context, json: bool) -> anyhow::Result<Exit> {
         return Ok(Exit::Ok);
     }
     for node in &level.unknown {
-        log(format_args!("{node}: its xen-keeper does not report its CPU"));
+        log(format_args!("{node}: its CPU is unknown, because its daemon xen-keeper does not report its CPU"));
     }
     for (node, vendor) in &level.vendors {
         log(format_args!("{node}: has a CPU of the vendor {}; no guest migrates between vendors", clean(vendor)));

@@ -108,7 +108,7 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
     };
     match started.undo(context, &mut cluster, &identity, &run) {
         Ok(()) => Err(error),
-        Err(undo) => Err(anyhow!("{error:#}; what was done could not be undone: {undo:#}")),
+        Err(undo) => Err(anyhow!("{error:#}; the unfinished start could not be undone: {undo:#}")),
     }
 }
 

@@ -81,7 +81,7 @@ fn try_once(
             context.xl.rename(row.id, name).with_context(|| {
                 format!("{name}: xl lists the domain as {}, and cannot rename it to {name}", row.name)
             })?;
-            log(format_args!("{name}: xl called it {}; it is renamed to {name}", row.name));
+            log(format_args!("{name}: xl listed the domain as {}; it is renamed to {name}", row.name));
             row.clone()
         }
         _ => return Err(No(format!("{name}: cannot be moved: {}", context.seen(run, name))).into()),
@@ -130,7 +130,7 @@ fn try_once(
     match ToSource::decode(&admission.unwrap_or_default()) {
         Ok(ToSource::Admitted) => {}
         Ok(ToSource::Outcome(Outcome::Failed { reason, .. })) => return Err(No(format!("{node}: {reason}")).into()),
-        Ok(other) => bail!("{node}: unexpected message: {other:?}"),
+        Ok(other) => bail!("{node}: protocol error at the start of the migration: unexpected message: {other:?}"),
         Err(why) => bail!("{node}: {why}"),
     }
     link::established(session.sender.stream())?;

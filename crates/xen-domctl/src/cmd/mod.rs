@@ -225,7 +225,9 @@ fn on_its_host(context: &Context, command: &Command) -> anyhow::Result<Option<Ex
     };
     let session = match host.connect(&options) {
         Err(error) if matches!(command, Command::Show { .. }) => {
-            log(format_args!("the running domain is not compared with its file: {error:#}"));
+            log(format_args!(
+                "the running domain is not compared with its file, because its host cannot be asked: {error:#}"
+            ));
             return Ok(None);
         }
         session => session?,

@@ -108,7 +108,11 @@ fn admit(cluster: &mut Cluster, trailer: &Trailer, file: &Path) -> anyhow::Resul
         Some(saved) => format!("{name} has run since, and was {}", saved.value.told()),
         None => format!("{name} was restored, started or destroyed since, or belongs to another cluster"),
     };
-    Err(No(format!("{}: does not fit the domain's disks any more: {why}", file.display())).into())
+    Err(No(format!(
+        "{}: this saved state may not match the domain's disks any more, and is not restored: {why}",
+        file.display()
+    ))
+    .into())
 }
 
 fn refuse_foreign_disks(domain: &Domain, saved: &Saved) -> Result<(), No> {

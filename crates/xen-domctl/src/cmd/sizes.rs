@@ -111,7 +111,10 @@ fn set(
         running.cluster.register(&running.name, &Registration { memory: Some(size.into()), ..record })
     });
     if let Err(error) = registered.and(note_growth(&mut running.cluster, more)) {
-        log(format_args!("{}: the other hosts learn of its memory later: {error:#}", running.name));
+        log(format_args!(
+            "{}: cannot record its new memory size, so the other hosts learn of it later: {error:#}",
+            running.name
+        ));
     }
     running.warn_if_enrolled(context);
     Ok((running.name, running.row.id))

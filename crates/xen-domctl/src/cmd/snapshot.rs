@@ -167,7 +167,7 @@ fn await_legs(context: &Context, volume: &Volume) -> anyhow::Result<()> {
         }
         sleep(Duration::from_secs(1));
     }
-    log(format_args!("{volume}: is complete, but only one of its legs is in sync"));
+    log(format_args!("{volume}: is complete, but only one of its copies is in sync"));
     Ok(())
 }
 

@@ -31,7 +31,9 @@ pub fn shutdown(context: &Context, name: &str, limit: Duration, again: bool) -> 
     let command = (!again).then_some("shutdown");
     stop(context, (&run, &name), command, false, |cluster, identity| {
         if again && let Err(error) = cluster.expect_end(&identity.name) {
-            log(format_args!("{name}: if its shutdown takes longer than this command, the guest stays off: {error:#}"));
+            log(format_args!(
+                "{name}: cannot tell the cluster to restart it, so if its shutdown takes longer than this command, the guest stays off: {error:#}"
+            ));
         }
         enrolled::stopping(cluster, &identity.name, command, || ask(context, identity, limit))
     })
@@ -42,7 +44,11 @@ fn ask(context: &Context, identity: &Identity, limit: Duration) -> anyhow::Resul
     let name = &identity.name;
     let Some(row) = context.xl.find(identity)?.into_iter().next() else { return Ok(()) };
     if row.is_half_moved() {
-        return Err(No(format!("{name}: was left by a migration that broke: {}", whereabouts::here(name, &row))).into());
+        return Err(No(format!(
+            "{name}: is the leftover of a migration that broke: {}",
+            whereabouts::here(name, &row)
+        ))
+        .into());
     }
     let started = Instant::now();
     if let Err(error) = context.xl.ask_guest("shutdown", row.id, limit, context.signals.as_fd()) {

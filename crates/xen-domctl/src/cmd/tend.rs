@@ -90,7 +90,9 @@ pub fn see_to(context: &Context, running: &mut Running) -> anyhow::Result<()> {
         Some(Due::Name) => context.xl.rename(running.row.id, &name),
         Some(Due::End { dumps, restarts }) => {
             let next = if restarts { "starts again" } else { "is removed" };
-            log(format_args!("{name}: has shut down and {next}; xl does not watch it any more"));
+            log(format_args!(
+                "{name}: has shut down and {next}; xen-domctl sees to that, because xl does not watch it any more"
+            ));
             if dumps {
                 let dumped = fs::create_dir_all(DUMPS).map_err(anyhow::Error::from);
                 if let Err(error) = dumped.and_then(|()| image::dump(context, running, &Path::new(DUMPS).join(&name))) {

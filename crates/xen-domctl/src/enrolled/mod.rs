@@ -26,7 +26,8 @@ impl Cluster {
         let key = keys::domain(domain);
         let (_, entry) = self.client.get(&key, stale).map_err(|error| about(&key, error))?;
         let Some(entry) = entry else { return Ok(None) };
-        let value = serde_json::from_str(&entry.value).with_context(|| format!("{key}: cannot be read"))?;
+        let value = serde_json::from_str(&entry.value)
+            .with_context(|| format!("the cluster's record {key}: cannot be read"))?;
         Ok(Some(Keyed { revision: entry.revision, value }))
     }
 

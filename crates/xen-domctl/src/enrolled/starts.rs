@@ -82,6 +82,8 @@ pub fn started(context: &Context, name: &str, typed: &Path) {
             }
         }
         Ok(false) => {}
-        Err(error) => log(format_args!("{name}: runs, but is not kept running by the cluster: {error:#}")),
+        Err(error) => log(format_args!(
+            "{name}: runs, but cannot be marked as started, so it is not kept running by the cluster: {error:#}"
+        )),
     }
 }

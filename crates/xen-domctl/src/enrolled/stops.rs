@@ -50,7 +50,7 @@ pub fn cancel(cluster: &mut Cluster, name: &str, command: &str) -> anyhow::Resul
     match cluster.holder(name)? {
         Some(holder) => Err(No(format!("{name}: is just being started on {}: stop it there", holder.node)).into()),
         None => {
-            log(format_args!("{name}: does not run, and is not started any more"));
+            log(format_args!("{name}: does not run, and is not started any more: it is marked as stopped now"));
             Ok(true)
         }
     }

@@ -40,7 +40,7 @@ pub fn claim(cluster: &mut Cluster, run: &RunDir, name: &str) -> anyhow::Result<
 pub fn resume(context: &Context, run: &RunDir, name: &str, guard: &Guard, id: Option<&str>) -> anyhow::Result<bool> {
     let runs = standby::ask(run, name, guard, id)?;
     if !runs && id.is_some() {
-        log(format_args!("{name}: boots, because its twin has not started; see the log of xen-standby"));
+        log(format_args!("{name}: boots, because its standby twin has not started; see the log of xen-standby"));
         // xen-standby may have been killed just after its word to xl.
         context.xl.clear_away(Identity::of(run, name)?)?;
     }

@@ -23,7 +23,10 @@ pub fn abandoning<T>(context: &Context, identity: &Identity, end: impl FnOnce() 
     let mut abandon = move || {
         let why = abandon(context, identity).err().map(|error| format!("{error:#}")).unwrap_or_default();
         if !why.is_empty() && why != std::mem::replace(&mut told, why.clone()) {
-            log(format_args!("{}: requests to its disks may still wait: {why}", identity.name));
+            log(format_args!(
+                "{}: cannot cancel the I/O that waits for a missing or full disk, so the domain may not end: {why}",
+                identity.name
+            ));
         }
     };
     abandon();

@@ -32,7 +32,7 @@ fn warn_of_stale_copies(domain: &str, record: &Record) {
     for copy in record.copies.iter().filter(|copy| copy.state.is_stale()) {
         let good: Vec<_> = record.partners(copy).map(|partner| partner.volume.as_str()).collect();
         log(format_args!(
-            "{domain}: {} lacks the writes since {}, and nothing keeps a domain from using this stale copy any more; in sync: {}",
+            "{domain}: {} lacks the writes since {}, and with the record forgotten, nothing keeps a domain from using this stale copy any more; in sync: {}",
             copy.volume,
             utc(copy.since),
             if good.is_empty() { "none".into() } else { good.join(", ") }

@@ -18,7 +18,7 @@ const LENGTH: usize = 4096;
 
 /// All `copies` have the bytes of the first one.
 pub fn number(copies: &[PathBuf]) -> anyhow::Result<()> {
-    let count = u8::try_from(copies.len()).context("too many copies")?;
+    let count = u8::try_from(copies.len()).context("too many copies for an md mirror")?;
     for (own, path) in (0..count).zip(copies) {
         let write = || {
             let disk = Disk::open(path, true, false)?;

@@ -114,7 +114,7 @@ impl Making {
     pub fn keep(&self, context: &Context) {
         let tagged = remove(Path::new(&self.paths()[1])).and_then(|()| context.vg_tool.tagged(&self.tag));
         if tagged.and_then(|all| context.vg_tool.change("lvchange", &["--deltag", &self.tag], &all)).is_err() {
-            log(format_args!("the volumes keep the tag {}, which does no harm", self.tag));
+            log(format_args!("cannot remove the temporary tag {} from the new volumes; it does no harm", self.tag));
         }
     }
 

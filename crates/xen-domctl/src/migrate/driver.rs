@@ -82,7 +82,7 @@ pub fn accept(cluster: &mut Cluster, domain: &Moving, offer: u64) -> Ownership {
             log(format_args!("{name}: cannot take over the record of its copies: {error:#}"));
         }
         if let Err(error) = domain.set_mirrored(Active::Exclusive) {
-            log(format_args!("{name}: waits for its volume {error:#}"));
+            log(format_args!("{name}: cannot activate a mirrored volume, and waits for its volume {error:#}"));
         }
     }
     ownership

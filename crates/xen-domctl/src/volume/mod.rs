@@ -182,7 +182,7 @@ impl VgTool {
     fn lvs(&self, options: &[&str]) -> anyhow::Result<Vec<Listed>> {
         let arguments = [&["lvs", "--noheadings", "--separator", "|", "-o", COLUMNS], options].concat();
         let output = self.program.run(&arguments, LIMIT, None)?;
-        parse_lvs(&String::from_utf8_lossy(&output)).context("vg-tool lvs")
+        parse_lvs(&String::from_utf8_lossy(&output)).context("cannot parse the output of vg-tool lvs")
     }
 
     /// The rows of `pvs` or `lvs` with these columns. `command` may have options. Sizes are in bytes.
@@ -194,7 +194,7 @@ impl VgTool {
         let options = ["--reportformat", "json", "--units", "b", "--nosuffix", "-o", columns];
         let arguments: Vec<_> = command.split(' ').chain(options).collect();
         let answer = serde_json::from_slice::<Answer<Row>>(&self.program.run(&arguments, LIMIT, None)?);
-        let tables = answer.with_context(|| format!("vg-tool {command}"))?.report;
+        let tables = answer.with_context(|| format!("cannot parse the output of vg-tool {command}"))?.report;
         Ok(tables.into_iter().flat_map(BTreeMap::into_values).flatten().collect())
     }
 

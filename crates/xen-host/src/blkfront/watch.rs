@@ -61,8 +61,8 @@ impl Watch {
         if disks.is_empty() || !domain.may_be_linux() {
             return Ok(Self { id, disks, avoids_reads, counter: None, _lifted: lifted });
         }
-        let gntdev =
-            File::open(gntdev::DEVICE).with_context(|| format!("{} (modprobe xen-gntdev?)", gntdev::DEVICE))?;
+        let gntdev = File::open(gntdev::DEVICE)
+            .with_context(|| format!("cannot open {} (modprobe xen-gntdev?)", gntdev::DEVICE))?;
         let folders: Vec<_> = disks.iter().map(|disk| disk.back_end(id)).collect();
         let (stop, stopped) = mpsc::channel();
         let thread = thread::Builder::new().name("requests".into()).spawn(move || {

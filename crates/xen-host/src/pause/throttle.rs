@@ -116,7 +116,9 @@ pub fn lift(xl: &Xl, run: &RunDir, name: &str) -> anyhow::Result<()> {
         && xl.list()?.iter().any(|row| row.id == own.id)
     {
         let Cap { id, verb, percent } = own;
-        return Err(error).context(format!("{name}: is still slowed; try xl {verb} -d {id} -c {percent}"));
+        return Err(error).context(format!(
+            "{name}: is still slowed, because its CPU cap cannot be lifted; try xl {verb} -d {id} -c {percent}"
+        ));
     }
     run.unmark(name, Mark::Slowed)
 }

@@ -33,8 +33,9 @@ pub fn of_host() -> anyhow::Result<HostCpu> {
 pub fn of_guest(host: &HostCpu, name: &str, id: u32) -> anyhow::Result<GuestCpu> {
     let pv = RunDir::open()?.read(name)?.context("this host has no record of the running domain")?.is_pv();
     let option = format!("--policy={id}");
-    let seen = policy::domain(&xen_cpuid(&[&option])?, id).with_context(|| format!("xen-cpuid {option}"))?;
-    host.guest(pv, &seen).context("xen-cpuid --policy: knows no guests of this domain's type")
+    let seen = policy::domain(&xen_cpuid(&[&option])?, id)
+        .with_context(|| format!("cannot read the guest's CPU features with xen-cpuid {option}"))?;
+    host.guest(pv, &seen).context("xen-cpuid --policy lists no CPU features for guests of this domain's type")
 }
 
 /// The processor features of a domain that is about to leave this host. On failure, only logs and returns `None`.

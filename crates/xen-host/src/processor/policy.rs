@@ -43,7 +43,8 @@ pub fn domain(text: &str, id: u32) -> anyhow::Result<Features> {
 fn find(text: &str, name: &str) -> anyhow::Result<Option<Policy>> {
     let title = format!("{name} policy");
     let mut lines = text.lines();
-    let counts = lines.find_map(|line| line.strip_prefix(&title)).with_context(|| format!("has no {title}"))?;
+    let counts =
+        lines.find_map(|line| line.strip_prefix(&title)).with_context(|| format!("the output has no {title}"))?;
     if counts == " not supported by Xen" {
         return Ok(None);
     }

@@ -77,7 +77,8 @@ impl Remus {
         let Stream { from_xl, mut to_xl, command } = transport.accept()?;
         to_xl.write_all(BANNER)?;
         let mut pipe = BufReader::with_capacity(WIDE as usize, from_xl);
-        let (record, mut reader) = (header(&mut pipe).context("xl remus")?, Reader::default());
+        let (record, mut reader) =
+            (header(&mut pipe).context("cannot read the start of xl remus's stream")?, Reader::default());
         reader.advance(&mut &record[..])?;
         Ok(Self { pid, pipe, reader, record, has_pages: false, is_narrow: false, _command: (to_xl, command) })
     }

@@ -44,7 +44,7 @@ impl Receiver {
         // The helper of a killed xl goes on reading, but could never start the twin.
         let end = PollFd::new(self.process.group.as_fd(), PollFlags::POLLIN);
         ensure!(poll(&mut [end], PollTimeout::ZERO)? == 0, "xl migrate-receive has ended");
-        self.input.write_all(bytes).context("xl migrate-receive")
+        self.input.write_all(bytes).context("cannot pass a checkpoint to xl migrate-receive")
     }
 
     /// Ends the stream with the `state` of the processors. Only now xl gives the twin its disks and cards.

@@ -26,7 +26,9 @@ pub const READER: &str = "domu-read";
 /// A piece is damaged.
 pub fn read_for_nbdkit() -> anyhow::Result<Exit> {
     let words = Vec::from_iter(std::env::args().skip(1));
-    let [folder, bytes, length, offset] = &words[..] else { bail!("{READER} is only for --extract") };
+    let [folder, bytes, length, offset] = &words[..] else {
+        bail!("{READER} is an internal helper, which only domu-restore --extract runs")
+    };
     let (folder, offset) = (Path::new(folder), offset.parse::<u64>()?);
     let read = range::read(folder, bytes.parse()?, offset..offset.saturating_add(length.parse()?));
     let data =

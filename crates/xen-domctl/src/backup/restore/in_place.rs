@@ -47,7 +47,9 @@ pub fn restore(work: &Work<'_>, source: &mut Source<'_>, name: &str, chosen: &[u
         let volume = &part.saved.copies[0];
         // The domain's file may be an old one of this host.
         if let Some(other) = other_user(&mut cluster, name, &volume.to_string(), &part.id)? {
-            return Err(refusal(&format!("the domain {other} has {volume} too")).into());
+            return Err(
+                refusal(&format!("the domain {other} has {volume} too, and the restore would overwrite it")).into()
+            );
         }
         work.activate(volume)?;
         targets.push((*index, part, Lacking::default()));

@@ -46,7 +46,7 @@ impl Lacking {
     pub fn spread(&mut self, work: &Work<'_>, part: &Part, (bytes, hashes): Backed<'_>) -> anyhow::Result<()> {
         let (true, Some(hashes), Some(wanted)) = (self.has_unseen_leg, hashes, &mut self.wanted) else { return Ok(()) };
         let (name, mut more) = (&part.saved.copies[0], Vec::new());
-        log(format_args!("{name}: the whole volume is written, because its legs cannot be compared"));
+        log(format_args!("{name}: the whole volume is written, because its copies cannot be compared"));
         let disk = work::open(name, true)?;
         for (span, known) in spans(bytes).zip(hashes).filter(|(it, _)| wanted.binary_search(&number_at(it.0)).is_err())
         {

@@ -368,7 +368,10 @@ pub fn unenroll(context: &Context, name: &str) -> anyhow::Result<Exit> {
         };
         if cluster.replace(keys::domain(name), None, enrolled.revision)? {
             if let Some(options) = typed(&enrolled.value) {
-                log(format_args!("{name}: was enrolled with {}, which is forgotten now", clean(&options)));
+                log(format_args!(
+                    "{name}: was enrolled with {}, which is forgotten now that it is unenrolled",
+                    clean(&options)
+                ));
             }
             return Ok(Exit::Ok);
         }

@@ -41,7 +41,10 @@ pub fn evacuate(context: &Context, node: &str, dry_run: bool) -> anyhow::Result<
     }
     for disk in own.iter().filter(|disk| disks.free(disk.group, |_| true).contains(&disk.path)) {
         vg_tool.run_shown(&["pvchange", "--quiet", "--allocatable", "n", "--", disk.path])?;
-        log(format_args!("{0}: takes no new data, nor rebuilds; to undo that: vg-tool pvchange -x y {0}", disk.path));
+        log(format_args!(
+            "{0}: takes no new data from now on, and no rebuilt copies; to undo that: vg-tool pvchange -x y {0}",
+            disk.path
+        ));
     }
     moves.iter().try_for_each(|disks| vg_tool.run_shown(&[&["pvmove"], &disks[..]].concat()))?;
     let steps: String = own.iter().map(|disk| format!("vg-tool vgreduce {} {}; ", disk.group, disk.path)).collect();

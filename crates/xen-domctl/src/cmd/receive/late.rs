@@ -35,7 +35,9 @@ pub fn own_address(context: &Context) -> anyhow::Result<(String, IpAddr)> {
         _ => anyhow::Error::from(NotYet(error.to_string())),
     })?;
     let own = status.members.iter().find(|member| member.name == status.node);
-    let own = own.ok_or_else(|| anyhow!("{}: cluster-join does not list this host", status.node))?;
+    let own = own.ok_or_else(|| {
+        anyhow!("{}: the daemon cluster-join does not list this host as a node of the cluster", status.node)
+    })?;
     Ok((own.name.clone(), conf::with_port(&own.address, 0)?.ip()))
 }
 

@@ -114,7 +114,7 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
                 let served = if greeted.hello.version == remote::VERSION {
                     let (slot, Greeted { session, hello, .. }) = (Slot::take(commands, MAX_COMMANDS), greeted);
                     let served = server.serve(session, &hello, slot.is_some());
-                    served.with_context(|| format!("{}: a command from {peer}", hello.domain))
+                    served.with_context(|| format!("{}: cannot serve a command from {peer}", hello.domain))
                 } else {
                     migrate_here(context, greeted, peer, migrations, stopped)
                 };
@@ -190,8 +190,8 @@ fn greet(
     };
     let session = Session::accept_any(stream, keys.keys(), PURPOSE, &link::encode_hello(&welcome))
         .with_context(|| peer.to_string())?;
-    let hello: Hello =
-        link::decode_hello(&session.hello).with_context(|| format!("{peer}: cannot read its greeting"))?;
+    let hello: Hello = link::decode_hello(&session.hello)
+        .with_context(|| format!("{peer}: has connected, but its first message cannot be read"))?;
     domain::check_name(&hello.domain).map_err(|cause| anyhow!("{peer}: {cause}"))?;
     Ok(Some(Greeted { session, hello, node }))
 }

@@ -174,7 +174,9 @@ impl Job {
             // Keys that the terminal has no room for are lost, as on a serial line.
             ToServer::Input(keys) if self.is_terminal => drop(self.outputs[0].as_mut().map(|pty| pty.write(&keys))),
             ToServer::Interrupt => self.signal(Signal::SIGTERM),
-            ToServer::Input(_) | ToServer::Order(_) => bail!("protocol error: unexpected message"),
+            ToServer::Input(_) | ToServer::Order(_) => {
+                bail!("protocol error: unexpected message while the command runs");
+            }
         }
         Ok(())
     }

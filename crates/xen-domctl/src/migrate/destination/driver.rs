@@ -140,10 +140,11 @@ impl DestinationDriver {
                             log(format_args!("{}: arrived: {}", self.driver.domain.name, self.seen()));
                             Ok(())
                         }
-                        End::Failed(reason) => Err(anyhow!("not taken over: {reason}")),
-                        End::Lost(reason) => {
-                            Err(anyhow!("taken over, but the guest does not run: {reason}; {}", self.seen()))
-                        }
+                        End::Failed(reason) => Err(anyhow!("the migrating domain was not taken over: {reason}")),
+                        End::Lost(reason) => Err(anyhow!(
+                            "the migrating domain was taken over, but the guest does not run: {reason}; {}",
+                            self.seen()
+                        )),
                     };
                 }
                 self.act(action)?;
@@ -176,7 +177,10 @@ impl DestinationDriver {
                     }
                 }
                 Err(error) => {
-                    log(format_args!("{}: xl migrate-receive: {error}", self.driver.domain.name));
+                    log(format_args!(
+                        "{}: cannot pass the migration's data to xl migrate-receive: {error}",
+                        self.driver.domain.name
+                    ));
                     self.close_xl();
                 }
             }
@@ -217,7 +221,10 @@ impl DestinationDriver {
                 if bytes == handshake::GO
                     && let Err(error) = self.watch().and_then(|()| self.account_for_reconnection())
                 {
-                    log(format_args!("{}: cannot be watched after its arrival: {error}", self.driver.domain.name));
+                    log(format_args!(
+                        "{}: cannot be watched for a crash after its arrival: {error}",
+                        self.driver.domain.name
+                    ));
                 }
                 if let Some(feed) = &mut self.feed {
                     feed.push(bytes);
@@ -279,7 +286,10 @@ impl DestinationDriver {
         let (name, socket) = (self.driver.domain.name.clone(), self.socket.clone());
         named("reconnect", move || {
             let Some(pause) = reconnect::measure(id) else { return };
-            log(format_args!("{name}: was without its devices for {:.2} s", pause.length.as_secs_f64()));
+            log(format_args!(
+                "{name}: was without its devices for {:.2} s after the migration",
+                pause.length.as_secs_f64()
+            ));
             let book = || pause.book(&mut Cluster::connect(socket)?.client, &name);
             if let Err(error) = book() {
                 log(format_args!("{name}: the time without its devices is not counted in its availability: {error:#}"));
@@ -317,7 +327,7 @@ impl DestinationDriver {
         let events = self.driver.events();
         named("work", move || {
             if let Err(error) = running.wait_unless(hurried.as_fd(), XL_ENDS + allowance) {
-                log(format_args!("xl migrate-receive: {error:#}"));
+                log(format_args!("cannot receive the domain with xl migrate-receive: {error:#}"));
             }
             let _ = events.send(Event::XlExited);
             // Do not wait for the end of the output for ever: a process that xl left behind may keep it open.

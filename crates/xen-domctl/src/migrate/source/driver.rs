@@ -213,7 +213,7 @@ impl SourceDriver {
             Action::VolumesBack => driver.later(|domain| Event::VolumesBack(domain.keep(RELEASE)))?,
             Action::Drain => {
                 let (disks, Some(watch)) = (self.disks.clone(), self.watch.take()) else {
-                    bail!("internal error: the domain's disks are drained twice")
+                    bail!("internal error in the migration: the domain's disks are drained twice")
                 };
                 driver.later(move |domain| {
                     match drain(&disks, &domain.volumes, WRITTEN).and_then(|()| told(watch.can_resume())) {
@@ -273,7 +273,9 @@ impl SourceDriver {
     }
 
     fn start_xl(&mut self) -> anyhow::Result<()> {
-        let Some(transport) = self.transport.take() else { bail!("internal error: xl is started twice") };
+        let Some(transport) = self.transport.take() else {
+            bail!("internal error in the migration: xl is started twice")
+        };
         let rune = transport.rune(&std::env::current_exe()?)?;
         let domain = &self.driver.domain;
         let mut command = domain.xl.program.command(&["migrate", "-s", "", &domain.name, &rune]);
@@ -282,14 +284,14 @@ impl SourceDriver {
         self.driver.later(move |_| {
             // xl is never killed, because it would leave its domain suspended.
             if let Err(error) = running.wait() {
-                log(format_args!("xl migrate: {error}"));
+                log(format_args!("cannot send the domain with xl migrate: {error}"));
             }
             Event::XlExited
         })?;
         let events = self.driver.events();
         named("work", move || match transport.accept() {
             Ok(stream) => drop(events.send(Input::Transport(stream))),
-            Err(error) => log(format_args!("xl migrate's stream: {error:#}")),
+            Err(error) => log(format_args!("cannot open xl migrate's stream: {error:#}")),
         })?;
         Ok(())
     }

@@ -103,7 +103,9 @@ impl Driver {
                 let run = RunDir::open()?;
                 let mut names = only.map_or_else(|| run.with_guard(), |name| Ok(vec![name]))?;
                 names.retain(|name| run.is_guarded(name));
-                names.iter().for_each(|name| log(format_args!("{name}: waiting for xen-domctl to end its work")));
+                names.iter().for_each(|name| {
+                    log(format_args!("{name}: waiting for xen-domctl to end its work on this domain"));
+                });
                 let polling = Polling::new(Duration::from_secs(stop), Duration::from_millis(100));
                 polling.until(|| !names.iter().any(|name| run.is_guarded(name)));
             }

@@ -41,7 +41,7 @@ pub fn power_off(stop: u64) -> anyhow::Result<Exit> {
     };
 
     // A keeper that still runs would start the guests that the other hosts shut down.
-    log(format_args!("stopping the keepers"));
+    log(format_args!("stopping the keepers, the daemons that would restart the guests"));
     // A host that fails here gets the next order all the same, which stops its keeper too.
     on_each(&all, &with_xen("timeout 15 xend stop"), ANSWER);
 
