@@ -59,7 +59,7 @@ target 4
 device e7.4 up "0 2"
 refused "e7.4: has requests that hang" e7.3
 device e7.4 up "0 0"
-refused "e7.3: the aoe driver has not failed this device before the timeout" --timeout 1.5 e7.3
+refused "e7.3: timed out: the aoe driver has not marked this device as down yet" --timeout 1.5 e7.3
 rm "$parameter"
 fails 1 dead e7.3
 grep -q "aoe_deadsecs: No such file" "$tmp/err" || fail "no driver: $(cat "$tmp/err")"
@@ -167,7 +167,7 @@ in_ns client aoe-flush
 is_back 8 || fail "an admin's value is gone: $(cat "$parameter")"
 echo nonsense >"$note"
 fails 1 dead e7.3
-grep -q "nonsense. is no number: set aoe_deadsecs yourself" "$tmp/err" || fail "a note of nonsense: $(cat "$tmp/err")"
+grep -q "nonsense. is not a number: set aoe_deadsecs yourself" "$tmp/err" || fail "a note of nonsense: $(cat "$tmp/err")"
 
 # --- aoe-warm
 estimate=$tmp/sys/kernel/debug/aoe/e7.3
@@ -211,7 +211,7 @@ wait_for 10 lines 2
 shows "$estimate" "$warm"
 # Reads fail while the target answers. If the device were closed, the death of that host would cost 15 seconds.
 truncate -s 0 "$tmp/etherd/e7.3"
-wait_for 10 grep -q "e7.3: read: the device has no size" "$tmp/warm"
+wait_for 10 grep -q "e7.3: cannot read the device: its size is 0" "$tmp/warm"
 is_open || fail "it closes a device that is up"
 # The driver gives the device up. aoe-warm must not keep it open, or it could not come back.
 shows "$tmp/sys/block/etherd!e7.3/state" down,closewait

@@ -68,7 +68,7 @@ write 2 1 >/dev/null
 wait_for 10 grep -q pwritev2 "$tmp/trace"
 : >"$tmp/exports"
 kill -HUP "$pid"
-wait_for 10 grep -q "e7.3: no longer served as before" "$tmp/log"
+wait_for 10 grep -q "e7.3: this export is closed" "$tmp/log"
 equal "denied" "$(ask "{\"request\":\"deny\",\"mac\":\"$mac\"}")" '{"answer":"done"}'
 equal "the one under way is done" "$(content)" 22
 ended

@@ -159,7 +159,7 @@ write eth1 01 05 a >"$tmp/answer" &
 writes=$!
 wait_for 10 grep -q pwritev2 "$tmp/trace"
 echo "7 1 eth1 $disk -b 32" >"$tmp/exports"
-reload grep -q "e7.1: no longer served as before" "$tmp/log"
+reload grep -q "e7.1: this export is closed" "$tmp/log"
 # This request has a tag of its own, because all clients hear the answer to the write.
 answer=$(echo '10 00 0007 01 00 00000002 40 00 01 24 0600 0000 0000 0000' | in_ns client "$send" -t "$to" -w 10000 eth1)
 equal "asked in between" "$(echo "$answer" | cut -c 21-28)" 40000040

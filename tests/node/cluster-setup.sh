@@ -134,7 +134,7 @@ echo 1 >power
 says 1 'fence_ipmilan:' "${fence% /mnt/*} /mnt/power cipher=3"
 says 0 'password="***"' "fence ${fence#*--write}"
 equal cluster.conf "$(on node1 'cluster-conf show')" "$version"
-says 0 'node4: the device answers that the power is on' "$fence"
+says 0 'node4: the fence device answers that the power is on' "$fence"
 on node4 'cluster-fence test node2'
 says 1 'is used for node1 too' "$(echo "$fence" | sed s/node2/node1/)"
 

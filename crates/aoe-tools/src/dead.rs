@@ -172,7 +172,7 @@ fn ports(known: &[Device]) -> anyhow::Result<Vec<Port>> {
             Err(error) => log(format_args!("{error:#}")),
         }
     }
-    anyhow::ensure!(!ports.is_empty(), "{}: no interface can be used", names.join(" "));
+    anyhow::ensure!(!ports.is_empty(), "{}: cannot open any of these NICs to look for the target", names.join(" "));
     Ok(ports)
 }
 
@@ -185,7 +185,9 @@ fn start_read(name: &str) -> anyhow::Result<()> {
     let mut read = Command::new("/proc/self/exe");
     read.arg(READ).arg(paths::etherd().join(name));
     read.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    nines_sys::proc::unblock_signals(&mut read).spawn().map_err(|error| anyhow::anyhow!("/proc/self/exe: {error}"))?;
+    nines_sys::proc::unblock_signals(&mut read)
+        .spawn()
+        .map_err(|error| anyhow::anyhow!("{name}: cannot start /proc/self/exe to read this device: {error}"))?;
     Ok(())
 }
 
@@ -237,7 +239,7 @@ impl Run {
             if Instant::now() >= deadline {
                 let left = self.dead.iter().find(|(name, _)| sysfs::is_up(name)).map(|(name, _)| name.as_str());
                 break End::No(format!(
-                    "{}: the aoe driver has not failed this device before the timeout",
+                    "{}: timed out: the aoe driver has not marked this device as down yet",
                     left.unwrap_or_default()
                 ));
             }

@@ -50,7 +50,7 @@ pub struct Lowered {
 fn current() -> anyhow::Result<i64> {
     let path = paths::deadsecs();
     let text = fs::read_to_string(&path).map_err(|error| anyhow::anyhow!("{}: {error}", path.display()))?;
-    text.trim().parse().with_context(|| format!("{}: `{}' is no number", path.display(), text.trim()))
+    text.trim().parse().with_context(|| format!("{}: `{}' is not a number", path.display(), text.trim()))
 }
 
 fn set(value: i64) -> anyhow::Result<()> {
@@ -88,7 +88,7 @@ impl Note {
         }
         let old: i64 = text.trim().parse().with_context(|| {
             format!(
-                "{}: `{}' is no number: set aoe_deadsecs yourself and remove the file",
+                "{}: the saved value `{}' is not a number: set aoe_deadsecs yourself and remove the file",
                 self.path.display(),
                 text.trim()
             )

@@ -205,7 +205,8 @@ impl Warmer {
         if RoundTrip::of(&self.name).is_none() {
             let file = paths::debug(&self.name);
             log(format_args!(
-                "{}: cannot be read: {}: reading {BURST} times; is debugfs mounted?",
+                "{}: cannot be read, so the round trip of {} is unknown: reading the device {BURST} times; is debugfs \
+                 mounted?",
                 file.display(),
                 self.name
             ));
@@ -248,7 +249,7 @@ impl Warmer {
 
 fn read(device: &File, buffer: &mut Aligned) -> anyhow::Result<()> {
     match device.read_at(&mut buffer[..SIZE], 0) {
-        Ok(0) => anyhow::bail!("read: the device has no size"),
+        Ok(0) => anyhow::bail!("cannot read the device: its size is 0"),
         Ok(_) => Ok(()),
         Err(error) => anyhow::bail!("read: {}", nines_cli::cause(&error)),
     }

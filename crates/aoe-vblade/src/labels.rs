@@ -45,7 +45,7 @@ pub struct OtherDisk(Refused);
 /// `--replaces` allows the new disk, but the pause of `SILENCE` is not over. Contains the time when the pause ends.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the new disk is served after {} seconds of silence, so that the hosts give up the former disk",
+    "the new disk is served after {} seconds of silence on this address, so that the hosts give up the former disk",
     SILENCE.as_secs()
 )]
 pub struct TooEarly(pub Instant);

@@ -37,7 +37,7 @@ pub fn without(text: &str, id: NodeId) -> anyhow::Result<String> {
     let node = &nodes[place.context("cluster.conf has no <clusternode> with this node's nodeid")?];
     let version = root.attribute_node("config_version").context("config_version is missing")?;
     let next: u32 = version.value().parse().context("config_version")?;
-    let next = next.checked_add(1).context("config_version cannot grow any more")?;
+    let next = next.checked_add(1).context("config_version is the highest possible, and cannot be raised")?;
     let mut edits: Vec<(Range<usize>, String)> =
         vec![(version.range(), format!("config_version=\"{next}\"")), (with_indent(text, node.range()), String::new())];
     for cman in root.children().filter(|node| node.has_tag_name("cman")) {

@@ -106,7 +106,7 @@ impl Daemon<'_> {
     fn introduce(&mut self, me: &Identity) -> anyhow::Result<()> {
         let Some(ready) = self.ready.take() else { return Ok(()) };
         kernel::introduce(&me.cluster, me.node, me.address)?;
-        log(format_args!("node {} of cluster {}, at {}", me.node, me.cluster, me.address));
+        log(format_args!("running as node {} of cluster {}, at {}", me.node, me.cluster, me.address));
         self.presence.show_ready()?;
         Ok(ready.announce()?)
     }

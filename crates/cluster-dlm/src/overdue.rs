@@ -30,7 +30,10 @@ impl Overdue {
                 let lock = keys::dlm_space(name, member.node);
                 let next = self.0.get(&lock).copied();
                 if next.is_some_and(|next| next <= now) {
-                    log(format_args!("{name}: node {} is still lost, and has to be fenced", member.node));
+                    log(format_args!(
+                        "{name}: node {} is still lost, and has to be fenced before this lockspace goes on",
+                        member.node
+                    ));
                     wait_for(lock.clone(), socket);
                 }
                 due.insert(lock, next.filter(|next| *next > now).unwrap_or(now + PATIENCE));

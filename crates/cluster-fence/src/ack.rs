@@ -77,7 +77,11 @@ fn chosen<'a>(args: &Args, node: &str, pending: &'a [FenceOperation]) -> anyhow:
         (Some(_), Some(_)) => bail!("{node}: several fencings are pending: choose one with --operation"),
         (None, _) if !of_node.is_empty() => {
             let pending: Vec<String> = of_node.iter().map(|operation| name(operation)).collect();
-            Err(No(format!("{node}: the cluster waits for {}: nothing acknowledged", pending.join(", "))).into())
+            Err(No(format!(
+                "{node}: no such fencing is pending; the cluster waits for {}: nothing acknowledged",
+                pending.join(", ")
+            ))
+            .into())
         }
         (None, _) if args.i_am_the_newest => Ok(None),
         (None, _) => {

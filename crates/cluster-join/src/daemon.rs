@@ -211,7 +211,7 @@ impl Daemon {
 
     /// Tells the other nodes that the whole host shuts down. Returns whether this node leaves before the daemon ends.
     fn leaves_with_host(&mut self) -> bool {
-        log(format_args!("this host goes down"));
+        log(format_args!("this host goes down: telling the other nodes"));
         let now = self.now();
         let leaves = self.engine.host_goes_down(now);
         if leaves {

@@ -86,7 +86,9 @@ impl Daemon {
                 Action::Exit(why) => {
                     if let Some(guard) = self.watchdog.take_if(|_| self.engine.is_sealed()) {
                         guard.fire();
-                        log(format_args!("this host is sealed for good, so its watchdog resets it at once"));
+                        log(format_args!(
+                            "cluster-join exits while this host is sealed, so its watchdog resets it at once"
+                        ));
                     }
                     bail!(why)
                 }

@@ -171,11 +171,12 @@ impl Daemon {
         let former = former.unwrap_or_default();
         let clients = thread::Builder::new().name("clients".into());
         let clients = clients.spawn(move || Control::wait_for_unknown_clients(&socket, remembered));
-        let clients = clients.context("cannot start the thread that waits for earlier clients")?;
+        let clients = clients.context("cannot start the thread that waits for the previous cluster-join's clients")?;
         let (waker, helped) = wake_pair().context("eventfd")?;
         let waker = Arc::new(waker);
         let survivors = survivors::watch(former.clone(), Arc::clone(&waker));
-        let survivors = survivors.context("cannot start the thread that watches earlier lock holders")?;
+        let survivors =
+            survivors.context("cannot start the thread that watches the previous cluster-join's lock holders")?;
         let leftovers = leftovers::watch(args.leftovers.clone(), Arc::clone(&waker));
         let leftovers = leftovers.context("cannot start the thread that runs the leftovers.d programs")?;
         let (places, wrong) = Places::known(conf, me)?;

@@ -163,7 +163,7 @@ pub fn check_power(survey: &Survey, device: &Device, node: &str) -> Result<()> {
     // A host often cannot reach its own IPMI, and never needs to.
     for host in survey.xen_hosts().filter(|host| host.name != node) {
         host.shell.call(&["ask_device", &device.agent, &question]).with_context(|| host.name.clone())?;
-        log(format_args!("{}: the device answers that the power is on", host.name));
+        log(format_args!("{}: the fence device answers that the power is on", host.name));
     }
     Ok(())
 }
@@ -176,7 +176,7 @@ fn device_of(args: &args::Device, node: &str) -> Result<Device> {
     }
     for (name, value) in &attributes {
         // An agent reads a line for each option.
-        ensure!(!value.contains(char::is_control), "{name}: has a control character");
+        ensure!(!value.contains(char::is_control), "{name}: the value of this option has a control character");
     }
     Ok(Device { name: format!("{kind}-{node}"), agent: format!("fence_{kind}"), attributes })
 }

@@ -347,7 +347,7 @@ start_units() {
 }
 await_vote() {
     await 180 'has not joined: see cluster-stat and journalctl -u cluster-join on that host; TCP port 5405 must be open' is_voter
-    timeout 300 systemctl start fivenines.target || die 'its units do not start: see systemctl list-jobs on that host'
+    timeout 300 systemctl start fivenines.target || die 'fivenines.target does not start: see systemctl list-jobs on that host'
 }
 
 is_served() { served | grep -xF "$1"; }

@@ -82,7 +82,7 @@ impl Plan {
     /// Checks a new text of cluster.conf, and keeps it for the dry run.
     pub fn accept(&mut self, Xml(text): Xml) -> Result<Conf> {
         for finding in check(&text, None).findings {
-            require!(finding.severity != Severity::Error, "the new cluster.conf: {}", finding.what);
+            require!(finding.severity != Severity::Error, "the new cluster.conf would be invalid: {}", finding.what);
         }
         self.conf = without_secrets(&text);
         Ok(Conf::parse("the new cluster.conf", &text)?)

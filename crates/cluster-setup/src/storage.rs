@@ -61,7 +61,11 @@ pub fn export(plan: &mut Plan, hosts: &[(&Host, &Links)], network: Option<&str>)
     for (host, _) in hosts {
         for (address, _) in host.facts.exports() {
             let other = exports.entry(address.clone()).or_insert(host.name.clone());
-            require!(*other == host.name, "{other} and {} both have {address} in /etc/cluster/exports", host.name);
+            require!(
+                *other == host.name,
+                "{other} and {} both have the disk address {address} in /etc/cluster/exports",
+                host.name
+            );
         }
     }
     let cards_of = |host: &Host| host.facts.exports().next().map(|(_, cards)| cards.to_owned());

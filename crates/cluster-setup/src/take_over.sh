@@ -56,7 +56,7 @@ take_over() {
     fi
     # shellcheck disable=SC2086 # a list of names
     [ -z "$active" ] || $tool lvchange -K -ay $active >&2 || :
-    die "the volume group $1 is not taken over, and xl can start its guests as before"
+    die "the volume group $1 is not taken over: it stays local, and xl can start its guests as before"
 }
 
 # serve ADDRESSES

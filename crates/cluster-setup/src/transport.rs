@@ -32,7 +32,7 @@ pub fn prepare(plan: &mut Plan, hosts: &[(&Host, &Links)], transport: Transport)
             require!(transport == Transport::Nvme, "{name}: {path}: AoE needs sectors of 512 bytes. {remedy}");
             require!(
                 are_alike,
-                "{name}: {path}: its large sectors need a group of their own: add it with --vg. {remedy}"
+                "{name}: {path}: its large sectors need a volume group of their own: add it with --vg. {remedy}"
             );
         }
         match transport {

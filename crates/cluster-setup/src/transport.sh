@@ -52,7 +52,7 @@ may_lose() {
         mounted=$(lsblk -nro MOUNTPOINT "/dev/etherd/$name" | xargs)
         [ -z "$mounted" ] || refuse "$mounted needs the disk $name: unmount $mounted first"
         ! grep -qsx "$(stat -c %t:%T "/dev/etherd/$name")" /sys/bus/xen-backend/devices/*/physical_device ||
-            refuse "a guest uses the disk $name without a volume: shut the guest down first"
+            refuse "a guest uses the disk $name directly, without a volume: shut the guest down first"
     done
 }
 

@@ -77,7 +77,7 @@ pub fn guard(plan: &mut Plan, hosts: &[(&Host, &Links)]) -> Result<()> {
         let bridges = host.shell.call(&["bridges_beside", cards]).with_context(|| host.name.clone())?;
         require!(
             host.facts.has_conf || cards != "xenbr0" || !bridges.is_empty(),
-            "{}: xenbr0 is no Linux bridge, so nothing keeps its guests away from the disks: name another NIC",
+            "{}: xenbr0 is no Linux bridge, so its guests cannot be kept off the storage network: name another NIC",
             host.name
         );
         is_shared |= host.facts.has_guard && !host.facts.is_storage_apart || !bridges.is_empty();

@@ -65,7 +65,7 @@ pub fn before_update(client: &mut Client, text: &str) -> anyhow::Result<()> {
         () if !forecast.stops_at_reboot.is_empty() => conf.remedy_for_two_voters(),
         () => return Ok(()),
     };
-    bail!(No(format!("version {} is not used, because guests would stop: {remedy}", conf.version)))
+    bail!(No(format!("version {} of cluster.conf is not used, because guests would stop: {remedy}", conf.version)))
 }
 
 /// The verb `cluster-stat forecast`, by which vg-tool asks.

@@ -73,7 +73,8 @@ impl GivenUp {
         for (name, (revision, former)) in self.marked() {
             if let Err(error) = client.replace(&keys::domain(&name), Some(former), revision) {
                 log(format_args!(
-                    "{name}: is still marked as given up ({error}); enroll it again with xen-domctl enroll"
+                    "{name}: is still marked as given up ({error}), so the cluster does not keep it running; enroll it \
+                     again with xen-domctl enroll"
                 ));
             }
         }

@@ -72,7 +72,7 @@ fn leave(args: &Args) -> anyhow::Result<Exit> {
     for Obstacle { name, note, .. } in obstacles(&node, &locks, &[]) {
         let note = if note.is_empty() { note } else { format!(" ({})", clean(&note)) };
         log(format_args!(
-            "{}{note}: this lock is released: at once, stop the program or guest that uses it on this host",
+            "{}{note}: this lock is released by force: at once, stop the program or guest that uses it on this host",
             clean(&name)
         ));
     }

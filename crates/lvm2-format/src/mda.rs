@@ -68,7 +68,7 @@ pub enum MdaError {
     Text { offset: u64, size: u64, area: u64 },
     #[error("metadata of {size} bytes exceeds the {max} that fit this area")]
     TooLarge { size: u64, max: u64 },
-    #[error("metadata of {size} bytes would overwrite the committed text")]
+    #[error("metadata of {size} bytes would overwrite the current metadata in this area")]
     Overlap { size: u64 },
     #[error("the metadata text's checksum is {computed:#010x}, stored is {stored:#010x}")]
     TextChecksum { stored: u32, computed: u32 },

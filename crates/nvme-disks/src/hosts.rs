@@ -45,7 +45,10 @@ impl Hosts {
             |(name, it): (&String, &Option<IpAddr>)| seconds[name].filter(is_own).and(Some((name.clone(), (*it)?)));
         let own = own.or_else(|| others.iter().find_map(by_second));
         let (own, address) = own.with_context(|| format!("{file}: no node has an address of this host"))?;
-        ensure!(!address.is_loopback(), "{own} is {address} here: give it its real address in /etc/hosts");
+        ensure!(
+            !address.is_loopback(),
+            "this host's name {own} resolves to {address}: give it its real address in /etc/hosts"
+        );
         others.remove(&own);
         let ids = conf.nodes.iter().map(|node| (node.name.clone(), node.id.0)).collect();
         Ok(Self { own, address, others, ids, key: conf.key() })

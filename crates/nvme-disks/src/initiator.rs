@@ -67,7 +67,10 @@ pub fn follow(daemon: &'static Daemon, node: &str) {
 
 fn connect(daemon: &Daemon, node: &str, export: &str) -> anyhow::Result<()> {
     aoe_driver::sysfs::address(export).context("not an export's address such as e0.1")?;
-    ensure!(!aoe_driver::paths::device(export).exists(), "the aoe driver still has this address: see aoe-flush(8)");
+    ensure!(
+        !aoe_driver::paths::device(export).exists(),
+        "the aoe driver still has a device of this name: see aoe-flush(8)"
+    );
     let hosts = daemon.hosts();
     // Linux 6.1 lists the option even if it was built without it.
     let nodeid = daemon.hosts().own_id();

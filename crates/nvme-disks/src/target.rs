@@ -187,7 +187,7 @@ impl Export {
                 "the other host has not made the NVMe/TCP connection that it asked for"
             );
             let _turn = locked(&self.turn);
-            ensure!(nvmet::is_served(&name), "the connection was closed meanwhile");
+            ensure!(nvmet::is_served(&name), "the NVMe/TCP connection was closed while it was being set up");
             Ok(nvmet::end_offer(&name)?)
         };
         offer().map(|()| Reply::Yes).or_else(|error| self.close(|it| *it == name).and(Err(error)))

@@ -161,6 +161,6 @@ fn run(command: &mut Command, limit: Duration) -> io::Result<()> {
     match running.wait(Instant::now() + limit)? {
         Some(status) if status.success() => Ok(()),
         Some(_) => Err(io::Error::other(running.last_line())),
-        None => Err(io::Error::other(format!("{} takes too long", command.get_program().display()))),
+        None => Err(io::Error::other(format!("{} has timed out", command.get_program().display()))),
     }
 }

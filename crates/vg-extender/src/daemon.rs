@@ -36,7 +36,9 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         return Err(No("another vg-extender runs on this host".into()).into());
     };
     if let Err(error) = lock_memory().and(run_realtime()) {
-        log(format_args!("no locked memory or real-time priority: {error}: a busy host may lose a snapshot"));
+        log(format_args!(
+            "cannot lock memory or get real-time priority: {error}: on a busy host a snapshot may overflow"
+        ));
     }
     Ready::new(args.ready_fd).announce().context("ready-fd")?;
     // The kernel's module for device-mapper is loaded when the first volume is activated.

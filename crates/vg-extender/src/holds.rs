@@ -109,7 +109,10 @@ impl Drop for Hold {
         }
         held.remove(&self.uuid);
         if let Err(error) = self.holds.release(&self.uuid) {
-            log(format_args!("{}: cannot be resumed: {error}: try dmsetup resume -u {0}", self.uuid));
+            log(format_args!(
+                "{}: this suspended device cannot be resumed: {error}: try dmsetup resume -u {0}",
+                self.uuid
+            ));
         }
     }
 }

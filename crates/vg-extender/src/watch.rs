@@ -151,7 +151,7 @@ impl Watch {
     fn release(&mut self, name: &str) {
         let had_any = !std::mem::take(&mut self.held).is_empty();
         if let Some(since) = self.held_since.take().filter(|_| had_any) {
-            log(format_args!("{name}: its writers have waited {} ms", since.elapsed().as_millis()));
+            log(format_args!("{name}: its writers have waited {} ms for more space", since.elapsed().as_millis()));
         }
     }
 

@@ -99,7 +99,7 @@ fn run(options: &Options) -> anyhow::Result<ExitCode> {
         let edit = move || own.into_iter().map(|(name, local)| (name, local.edit(&goal, until))).collect();
         let own = scope.spawn(edit);
         editor.run(until).context("AoE")?;
-        own.join().map_err(|_| anyhow::anyhow!("the thread for this host's targets has died"))
+        own.join().map_err(|_| anyhow::anyhow!("internal error: editing this host's own targets has crashed"))
     })?;
     report(options, &editor, &own, closed.iter().map(|error| format!("{error:#}")).collect())
 }

@@ -188,7 +188,7 @@ impl AddressWatch {
 
     fn warn(&mut self, address: Address, mac: Mac) {
         let Some(left_out) = self.log.allows(Instant::now()) else { return };
-        let more = if left_out > 0 { format!(" ({left_out} such lines before not logged)") } else { String::new() };
+        let more = if left_out > 0 { format!(" ({left_out} similar earlier lines not logged)") } else { String::new() };
         log(format_args!(
             "{address}: ANOTHER DISK answers from this address, at MAC address {mac}: hosts write to both disks in \
              turn; stop one of the two targets and give it another slot{more}"

@@ -41,7 +41,7 @@ impl LogLimit {
             None => {}
             Some(0) => log(format_args!("{address}: {who} has changed the {change}")),
             Some(more) => {
-                log(format_args!("{address}: {who} has changed the {change} ({more} changes before not logged)"));
+                log(format_args!("{address}: {who} has changed the {change} ({more} earlier changes not logged)"));
             }
         }
     }

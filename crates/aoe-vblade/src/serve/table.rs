@@ -88,7 +88,7 @@ impl Server {
         self.arrivals.set_lines(lines.collect());
         for id in gone {
             log(format_args!(
-                "{}: no longer served as before, because its line in the table has changed or is gone",
+                "{}: this export is closed, because its line in the table has changed or is gone",
                 self.exports[id].address()
             ));
             self.exports[id].leave();

@@ -40,7 +40,7 @@ pub fn serve(socket: Option<PathBuf>) -> anyhow::Result<()> {
             let Err(error) = server.follow(socket.as_deref());
             let text = format!("{error:#}");
             if !server.pending.is_empty() && text != trouble {
-                log(format_args!("POSIX locks wait: {text}"));
+                log(format_args!("requests for POSIX locks cannot be served now, and wait: {text}"));
                 trouble = text;
             }
             thread::sleep(AGAIN);

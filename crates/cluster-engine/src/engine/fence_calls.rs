@@ -110,7 +110,10 @@ impl Engine {
         let (operation, incarnation, newest) = said;
         // A voter that has just died still counts as present. The call would wait for a leader that never comes.
         if newest && self.view.leader().is_none() {
-            return Err((ErrorKind::Inquorate, format!("{name}: a majority may still elect a leader: try again")));
+            return Err((
+                ErrorKind::Inquorate,
+                format!("{name}: not acknowledged, because a majority may still elect a leader: try again"),
+            ));
         }
         // An acknowledgement may reach the log late, when a new operation has begun, and must not confirm that
         // operation. So an operation number that is not assigned yet is refused here: the administrator cannot have

@@ -135,8 +135,8 @@ impl Engine {
         let drops_log = !self.blank && !emptied;
         if drops_log {
             self.log(format!(
-                "this node's state directory is an old copy: the cluster knows its run {incarnation}, but the \
-                 directory is at run {}; the node drops its log, and has no vote before it has caught up",
+                "this node's state directory is an old copy: the cluster knows start number {incarnation} of this \
+                 node, but the directory only {}; the node drops its log, and has no vote before it has caught up",
                 self.view.identity.incarnation
             ));
             self.old_copies.is_own = true;

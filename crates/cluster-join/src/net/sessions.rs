@@ -76,7 +76,7 @@ impl Sessions {
     /// A later run of the node is connected, or the key or the greetings of the session are out of date.
     pub fn opened(&mut self, at: At, new: Session, keys: &Keyring, began: u64) -> anyhow::Result<()> {
         ensure!(keys.keys().contains(&new.key), "refused: the key of this session has just been removed");
-        ensure!(began == self.ended, "this node's state or key has just changed: connecting again");
+        ensure!(began == self.ended, "this node's state or key has changed during the handshake: connecting again");
         let later = self.with(at.node).find(|(_, other)| other.incarnation > new.incarnation);
         if let Some((_, later)) = later {
             anyhow::bail!("refused: a newer incarnation of that node ({}) is already connected", later.incarnation);

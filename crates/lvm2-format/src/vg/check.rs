@@ -10,9 +10,9 @@ use crate::name::{self, BadName};
 pub enum Invalid {
     #[error(transparent)]
     Name(#[from] BadName),
-    #[error("two objects are called {0}")]
+    #[error("two volumes or disks are called {0}")]
     Twice(String),
-    #[error("two objects have the id {0}")]
+    #[error("two volumes or disks have the id {0}")]
     SameId(crate::Id),
     #[error("invalid extent size of {0} sectors")]
     ExtentSize(u64),

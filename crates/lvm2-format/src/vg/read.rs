@@ -12,7 +12,7 @@ use crate::text::{Content, Lexer, Node, Section, TextError, Value, parse as pars
 pub enum ReadError {
     #[error(transparent)]
     Text(#[from] TextError),
-    #[error("no `contents = \"Text Format Volume Group\"', `version = 1'")]
+    #[error("not a volume group's metadata: no `contents = \"Text Format Volume Group\"', `version = 1'")]
     NotAGroup,
     #[error("{place}: {key} is missing")]
     Missing { place: String, key: &'static str },

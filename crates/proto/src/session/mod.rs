@@ -77,7 +77,7 @@ pub enum Refusal {
     Malformed,
     #[error("the peer has replayed a recorded greeting")]
     Replayed,
-    #[error("session: a message was changed, lost or repeated on its way")]
+    #[error("a message from the peer was changed, lost or repeated on its way")]
     Record,
 }
 

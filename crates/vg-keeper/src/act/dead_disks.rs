@@ -93,7 +93,10 @@ impl Disks {
         for disk in new.into_iter().filter(|disk| is_known(disk) || has_gate(disk)) {
             match disk.watch() {
                 Ok(watch) => drop(self.disks.insert(disk.name.clone(), (disk, watch))),
-                Err(error) => self.trouble.report("", &format!("{error}: a lost host may stop guests for 15 seconds")),
+                Err(error) => self.trouble.report(
+                    "",
+                    &format!("cannot watch a remote disk: {error}: a lost host may stop guests for 15 seconds"),
+                ),
             }
         }
     }
@@ -116,7 +119,7 @@ impl Disks {
         match transport::fail(&dead) {
             Ok(()) => {
                 self.trouble = Trouble::default();
-                log(format_args!("{names}: failed on purpose, because the exporting host is lost"));
+                log(format_args!("{names}: I/O is failed on purpose, because the exporting host is lost"));
             }
             Err(error) => self
                 .trouble

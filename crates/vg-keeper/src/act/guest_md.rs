@@ -99,7 +99,9 @@ fn set(run: impl Fn(&[&str]) -> io::Result<Option<String>>, wish: &Path, domain:
     run(&[verb, domain])?;
     // xl's exit status does not say whether the domain is paused.
     match state()? {
-        Some(state) if state != paused => Err(io::Error::other(format!("xl {verb} {domain} has no effect"))),
+        Some(state) if state != paused => {
+            Err(io::Error::other(format!("cannot {verb} {domain}: xl {verb} has no effect")))
+        }
         _ => Ok(()),
     }
 }

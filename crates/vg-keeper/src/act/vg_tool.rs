@@ -25,7 +25,7 @@ pub fn vg_tool(args: &[&str]) -> Result<(), String> {
 fn run(command: &mut Command) -> (String, Result<(), String>) {
     let output = match unblock_signals(command.stdin(Stdio::null())).output() {
         Ok(output) => output,
-        Err(error) => return (String::new(), Err(format!("vg-tool: {error}"))),
+        Err(error) => return (String::new(), Err(format!("cannot run vg-tool: {error}"))),
     };
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     // Drop vg-tool's warnings about a missing disk, because it repeats them at each call.

@@ -75,7 +75,8 @@ pub fn run(socket: Option<&Path>, ready_fd: Option<u32>) -> anyhow::Result<()> {
     let report = Report::start(socket.clone()).context("cannot start the thread that reports wrong disks")?;
     thread::spawn(load_modules);
     let Some(control) = wait_until_there(open, pause)? else { return Ok(()) };
-    bad_sectors::finish_earlier(&control).context("cannot resume the devices left suspended earlier")?;
+    bad_sectors::finish_earlier(&control)
+        .context("cannot resume the devices that the previous vg-keeper left suspended")?;
     let mut daemon = Daemon {
         control,
         cluster: Cluster::new(socket.clone()),
@@ -109,7 +110,7 @@ pub fn run(socket: Option<&Path>, ready_fd: Option<u32>) -> anyhow::Result<()> {
                 Ok(true) => rest.pause = Duration::ZERO,
                 Ok(false) => {}
                 Err(error) => {
-                    log(format_args!("cannot handle the volumes on a disk that is down or exchanged: {error}"));
+                    log(format_args!("cannot hold the I/O of volumes on a disk that is down or exchanged: {error}"));
                 }
             }
         }
@@ -349,8 +350,8 @@ impl Daemon {
                 let text = String::from_utf8_lossy(&output.stderr);
                 Some(text.lines().filter(|line| !line.contains("WARNING: ")).collect::<Vec<_>>().join("\n"))
             }
-            Ok(Err(error)) => Some(format!("xen-domctl heal: {error}")),
-            Err(_) => Some("xen-domctl heal was not started".into()),
+            Ok(Err(error)) => Some(format!("cannot run xen-domctl heal: {error}")),
+            Err(_) => Some("internal error: the thread that runs xen-domctl heal has crashed".into()),
         };
         if self.keeper.healed(ailment.as_deref()) {
             log(format_args!("{}", ailment.unwrap_or_default()));
@@ -383,7 +384,7 @@ impl Daemon {
                 self.watched
                     .sectors
                     .fail(&self.control, &gates[id].gate)
-                    .with_context(|| format!("cannot fail the I/O of copy {id}"))?;
+                    .with_context(|| format!("cannot make the I/O of copy {id} return errors"))?;
             }
             Step::Revive { ids } => {
                 let ids = &ids.iter().filter(|id| !self.watched.sectors.has_gate(id)).cloned().collect::<Vec<_>>();

@@ -113,7 +113,9 @@ impl Newest {
     /// # Errors
     /// There is no higher number.
     pub fn renumber(&self, vg: &mut Vg) -> Result<()> {
-        vg.seqno = vg.seqno.max(self.record.begun.checked_add(1).ok_or("seqno overflow").at(&vg.name)?);
+        vg.seqno = vg
+            .seqno
+            .max(self.record.begun.checked_add(1).ok_or("the metadata's seqno is at its maximum").at(&vg.name)?);
         Ok(())
     }
 
@@ -135,7 +137,13 @@ impl Newest {
     /// # Errors
     /// The cluster has no majority.
     pub fn reserve(mut self, vg: &Vg, count: u32) -> Result<u32> {
-        self.record.begun = self.record.begun.max(vg.seqno).checked_add(count).ok_or("seqno overflow").at(&vg.name)?;
+        self.record.begun = self
+            .record
+            .begun
+            .max(vg.seqno)
+            .checked_add(count)
+            .ok_or("the metadata's seqno is at its maximum")
+            .at(&vg.name)?;
         self.put().map(|()| self.record.begun).map_err(|error| failed(&vg.name, &error))
     }
 

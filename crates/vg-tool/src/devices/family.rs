@@ -166,7 +166,10 @@ impl<'a> Activation<'a> {
         }
         // The kernel would wait for the pool's disk, and this command would keep the group locked meanwhile.
         if !others.is_empty() && gate::waits_below(self.mapper, vg, root).at(&lv.name)? {
-            return Err(Stop::failed(format_args!("Thin pool {}/{} waits for its disk.", vg.name, root.name)));
+            return Err(Stop::failed(format_args!(
+                "Thin pool {}/{} waits for its disk, which does not answer.",
+                vg.name, root.name
+            )));
         }
         let mut work = self.begin(vg, root)?;
         self.shed_bits(&mut work, vg, root)?;

@@ -92,7 +92,9 @@ fn loop_over(blocks: &Path, path: &Path) -> io::Result<Option<(u32, u32)>> {
         let numbers = fs::read_to_string(sysfs.join("dev"))?;
         let numbers =
             numbers.trim().split_once(':').and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)));
-        return numbers.map(Some).ok_or_else(|| io::Error::other(format!("{}: not MAJOR:MINOR", sysfs.display())));
+        return numbers
+            .map(Some)
+            .ok_or_else(|| io::Error::other(format!("{}: cannot parse this loop device's number", sysfs.display())));
     }
     Ok(None)
 }

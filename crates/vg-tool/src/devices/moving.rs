@@ -36,7 +36,9 @@ impl Activation<'_> {
             has_devices = true;
         }
         if has_devices {
-            return Err(Stop::failed(format_args!("{name}: its device is suspended, or does not map its extents.")));
+            return Err(Stop::failed(format_args!(
+                "Cannot move {name}: its device is suspended, or does not match its metadata."
+            )));
         }
         Ok(None)
     }
@@ -150,7 +152,7 @@ impl<'a> Writes<'a> {
 
     fn read(&self) -> Result<Vec<Area>> {
         let text = self.ask(&format!("@stats_print {}", self.region))?;
-        areas(&text).ok_or("the kernel's statistics have an unknown form").at(&self.uuid)
+        areas(&text).ok_or("cannot parse device-mapper's statistics of writes during the move").at(&self.uuid)
     }
 
     fn regions(&self) -> Result<Vec<String>> {

@@ -153,7 +153,9 @@ impl Patience {
         loop {
             match result.recv_timeout(LOOK) {
                 Ok(result) => return result,
-                Err(RecvTimeoutError::Disconnected) => return Err(io::Error::other("a worker thread has crashed")),
+                Err(RecvTimeoutError::Disconnected) => {
+                    return Err(io::Error::other("internal error: a device-mapper call has crashed"));
+                }
                 // A call that is merely slow is not blamed for the time that others have waited.
                 Err(RecvTimeoutError::Timeout) => match meanwhile() {
                     Err(error) if began.elapsed() >= PATIENCE / 3 => {

@@ -85,8 +85,11 @@ impl Work<'_> {
             if disks.values().any(|disk| disk.id == former.id && !former.is(Some(*disk)))
                 && self.mapper.status(&layer.uuid).at(&name)?.is_some()
             {
-                return Err(Stop::failed(format_args!("{name} is active on a former disk of PV {}.", former.id))
-                    .then("The new disk has none of its data. Shut down its domain, or deactivate the volume first."));
+                return Err(Stop::failed(format_args!(
+                    "{name} is active on a former disk of PV {}, which has been replaced.",
+                    former.id
+                ))
+                .then("The new disk has none of its data. Shut down its domain, or deactivate the volume first."));
             }
         }
         Ok(())

@@ -73,7 +73,7 @@ pub fn check_unshared(world: &World, group: &Group) -> Result<()> {
         if let Some(pv) = group.devices.iter().flatten().find(|pv| other.devices.contains(&Some(**pv))) {
             let (name, device) = (&group.vg.name, world.pvs[*pv].device.name());
             return Err(Stop::failed(format_args!(
-                "Cannot change VG {name}: VG {} lists {device} too.",
+                "Cannot change VG {name}: VG {} lists {device} too as one of its disks.",
                 other.vg.name
             ))
             .then("If one of them was removed, an old disk has brought it back. Use pvremove -ff on that disk."));

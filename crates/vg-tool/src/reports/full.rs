@@ -18,7 +18,7 @@ pub fn run(session: &Session) -> Result<u8> {
     if let Some(plan) = plans.iter().find(|plan| plan.scope != plan.base) {
         let (table, other) = (plan.base.name(), plan.scope.name());
         return Err(Stop::failed(format_args!(
-            "The table {table} has fields that belong after --configreport {other}."
+            "The {table} report was given fields that belong after --configreport {other}."
         )));
     }
     let (options, layout) = (&session.options, Layout::of(session)?);

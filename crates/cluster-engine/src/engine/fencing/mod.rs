@@ -89,7 +89,7 @@ impl Fencer {
     /// Starts a job of fence agents that a client asked for.
     pub fn start_job(&mut self, node: String, purpose: Purpose, action: job::Action) -> Result<Action, Refused> {
         if self.jobs.len() >= MAX_JOBS {
-            return Err((ErrorKind::Busy, format!("{node}: {MAX_JOBS} jobs for fence agents run already")));
+            return Err((ErrorKind::Busy, format!("{node}: cannot start a fence agent: {MAX_JOBS} jobs run already")));
         }
         Ok(Action::Fence(Job { number: self.begin(purpose), node, action }))
     }

@@ -81,7 +81,10 @@ pub fn read(entries: &[KeyEntry]) -> Result<Spaces, String> {
         let record: Option<Record> = serde_json::from_str(&entry.value).ok();
         let is_its_key = |(space, record): &(&str, Record)| keys::dlm_space(space, record.member.node) == entry.key;
         let Some((space, record)) = space_of(&entry.key).zip(record).filter(is_its_key) else {
-            return Err(format!("{}: cluster-dlm has not written this key: delete it, see cluster-ctl(5)", entry.key));
+            return Err(format!(
+                "{}: this key is not a valid record of cluster-dlm: delete it, see cluster-ctl(5)",
+                entry.key
+            ));
         };
         spaces.entry(space.to_owned()).or_default().0.insert(record.member.node, record);
     }

@@ -44,7 +44,7 @@ pub fn hold(control: &Control, keeper: &mut Rounds, gates: &Gates, devices: &[De
     for id in keeper.hold(devices.iter().map(|device| (device.id.as_str(), &device.table)), gates) {
         let path = devices.iter().find(|device| device.table.parts.contains_key(&id)).map_or(&id, |it| &it.path);
         match gates[&id].gate.close(control) {
-            Ok(()) => log(format_args!("{path}: I/O waits until the loss of a leg is recorded")),
+            Ok(()) => log(format_args!("{path}: a copy has failed; I/O waits until the loss of a leg is recorded")),
             Err(error) => log(format_args!("cannot hold the I/O of leg {id} until its loss is recorded: {error}")),
         }
     }
@@ -105,7 +105,7 @@ fn fail(control: &Control, sectors: &Sectors, (gates, device): (&Gates, &Device)
     let fail = |id: &&String| {
         sectors
             .fail(control, &gates[*id].gate)
-            .inspect_err(|error| log(format_args!("cannot fail the I/O of leg {id}: {error}")))
+            .inspect_err(|error| log(format_args!("cannot make the I/O of leg {id} return errors: {error}")))
             .is_ok()
     };
     ids.iter().filter(fail).count() > 0
@@ -189,10 +189,16 @@ impl Mirrors {
                     match alone::go_on(control, cluster, stored, gates) {
                         Ok(Some((leg, swap))) => {
                             self.swaps.insert(stored.id.clone(), swap);
-                            log(format_args!("{path}: goes on with {leg} alone, without waiting for vg-tool"));
+                            log(format_args!(
+                                "{path}: reloading the mirror takes too long, so it goes on with {leg} alone"
+                            ));
                         }
                         Ok(None) => {}
-                        Err(error) => log(format_args!("{path}: its writes still wait: {error:#}")),
+                        Err(error) => {
+                            log(format_args!(
+                                "{path}: cannot go on with one copy, so its writes still wait: {error:#}"
+                            ));
+                        }
                     }
                     refreshes.hurry(path);
                 }

@@ -64,7 +64,9 @@ impl Report {
         }
         for WrongDisk { address, expected, found, .. } in disks.iter().filter(|disk| !self.told.contains(disk)) {
             let (expected, found) = (expected.as_deref().unwrap_or("another"), found.as_deref().unwrap_or("none"));
-            log(format_args!("{address}: wrong disk, which gets no request: expected PV {expected}, found {found}"));
+            log(format_args!(
+                "{address}: wrong disk, which is not read or written: expected PV {expected}, found {found}"
+            ));
         }
         if disks != self.told && self.news.send(disks.clone()).is_ok() {
             self.told = disks;

@@ -155,7 +155,7 @@ impl Alone {
                 let spare = Superblock::spare(&extents, md_format::Medium::size(&extents));
                 if let Err(cause) = spare.and_then(|spare| spare.map_or(Ok(()), |spare| extents.write(&spare))) {
                     session.say.warning(format_args!(
-                        "{} is recorded as stale, but could not be made a spare: {cause}",
+                        "{} is recorded as stale, but could not be marked as a spare in its md superblock: {cause}",
                         other.volume
                     ));
                 }

@@ -31,7 +31,7 @@ pub fn prepare(
     cluster.check_unsaved(vg, &[lv])?;
     if vg.snapshots_of(lv).iter().any(|snapshot| snapshot.is_merging) {
         return Err(Stop::failed(format_args!(
-            "{name} has md's superblock at its end, and cannot grow during a merge."
+            "{name} has md's superblock at its end, and cannot grow while a snapshot is merged into it."
         )));
     }
     if is_in_use(session, cluster, vg, lv)? && !is_dropped(cluster, world, (vg, lv), &before)? {

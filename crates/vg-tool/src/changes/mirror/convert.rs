@@ -204,7 +204,10 @@ fn choose(session: &Session, opened: &Opened, lv: &Lv, leaving: Leaving<'_>) -> 
     }
     legs.sort_by_key(|id| stale.iter().all(|leg| leg.id != *id));
     if legs.len() < leaving.count {
-        return Err(Stop::failed(format_args!("The named devices have only {} of the legs of {name}.", legs.len())));
+        return Err(Stop::failed(format_args!(
+            "Cannot remove that many legs of {name}: the named devices have only {} of them.",
+            legs.len()
+        )));
     }
     legs.truncate(leaving.count);
     match stale.iter().find(|leg| leaving.name.is_some() || !legs.contains(&leg.id)) {

@@ -248,7 +248,12 @@ impl Opened {
         let (found, group) = (target::pv(&self.world, path)?, self.group());
         let index = group.devices.iter().position(|device| *device == Some(found));
         let index = index.filter(|index| !group.missing().contains(index));
-        Ok((index.ok_or_else(|| Stop::failed(format_args!("{path} is not in use in VG {}.", group.vg.name)))?, found))
+        Ok((
+            index.ok_or_else(|| {
+                Stop::failed(format_args!("{path} is not in VG {}, or counts as missing there.", group.vg.name))
+            })?,
+            found,
+        ))
     }
 
     /// Reads the disks again. This is needed before a second write to a disk, and after labelling a disk.

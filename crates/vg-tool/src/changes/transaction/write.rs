@@ -85,7 +85,10 @@ pub fn precommit(
     left_out: &[Id],
     lock: Option<&Cluster>,
 ) -> Result<Precommitted> {
-    vg.seqno = vg.seqno.checked_add(1).ok_or_else(|| Stop::failed(format_args!("VG {}: seqno overflow", vg.name)))?;
+    vg.seqno = vg
+        .seqno
+        .checked_add(1)
+        .ok_or_else(|| Stop::failed(format_args!("VG {}: the metadata's seqno is at its maximum", vg.name)))?;
     let devices = world.devices_of(vg);
     let used = vg.used();
     for (index, (pv, device)) in vg.pvs.iter_mut().zip(&devices).enumerate() {

@@ -161,7 +161,7 @@ impl Repair<'_> {
         }
         if unreadable > 0 {
             return Err(Stop::failed(format_args!(
-                "{name} may still differ, because a leg cannot be read everywhere."
+                "The copies of {name} may still differ, because one has unreadable sectors."
             ))
             .then("A scrub repairs bad sectors. Repeat this command after: xen-domctl scrub DOMAIN"));
         }

@@ -78,7 +78,7 @@ fn check_disk(session: &Session, world: &World, device: &Device, vg: &Vg, pv: &P
     // A blank disk with a repaired label would count as an in-sync copy of every mirror on it.
     if vg.is_clustered() {
         return Err(Stop::failed(format_args!(
-            "VG {} is clustered, so the cluster must learn whether {name} still has the data of its volumes.",
+            "Cannot repair {name}: VG {} is clustered, so the cluster must learn whether this disk still has its data.",
             vg.name
         ))
         .then("For damaged metadata use vgck --updatemetadata.")

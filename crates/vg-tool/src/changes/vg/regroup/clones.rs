@@ -107,7 +107,7 @@ fn renewed(session: &Session, all: &World, clones: &World, base: Option<&str>) -
         session.check_access(old)?;
         if old.is_clustered() && crate::cluster::lock::configured() {
             return Err(Stop::failed(format_args!(
-                "No second copy of the clustered VG {} is in sight, so this may be the original.",
+                "No second copy of the clustered VG {} is in sight, so this may be the original and not a clone.",
                 old.name
             ))
             .then("The cluster would forget which copies are in sync. Use vgrename, vgchange -u and pvchange -u."));

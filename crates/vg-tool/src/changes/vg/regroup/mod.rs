@@ -220,7 +220,7 @@ fn reserve(vg: &Vg, count: u32) -> Result<u32> {
     if vg.is_clustered() {
         return Newest::read(vg)?.reserve(vg, count);
     }
-    vg.seqno.checked_add(count).ok_or("seqno overflow").at(&vg.name)
+    vg.seqno.checked_add(count).ok_or("the metadata's seqno is at its maximum").at(&vg.name)
 }
 
 /// Writes a group that is committed on one disk to all its disks.
