@@ -28,7 +28,7 @@ create_disk() {
     at_end stop_array "$array"
     array_step=$step
     # --assume-clean skips the first resync: the guest reads only blocks that were written to both halves. Metadata 1.0
-    # puts the superblock at the end, so each half is also a plain file system: see the rescue in domu-new(8).
+    # puts the superblock at the end, so each half is also a plain file system: see "Rescue a guest" in fivenines-paper(7).
     mdadm --quiet --create "$array" --run --level=1 --raid-devices=2 --metadata=1.0 --bitmap=internal --assume-clean \
         --homehost=any --name=root "/dev/$vg/${name}_mirror0" "/dev/$vg/${name}_mirror1"
     device=$array domain_disks="'phy:/dev/$vg/${name}_mirror0,xvda1,w', 'phy:/dev/$vg/${name}_mirror1,xvda2,w'"
