@@ -184,7 +184,7 @@ slow_resync() {
     begins_to_write node1 db
     resyncs_take 100
     vg lvchange -y --rebuild "$(disk node2)" vg/data
-    await node1 30 'grep "is [0-9]*% filled" /run/vg-keeper.log | tail -n 1 | grep data_rimage'
+    await node1 30 'grep "is [0-9]*% resynced" /run/vg-keeper.log | tail -n 1 | grep data_rimage'
     echo 1500 >"$(flaws node2)/slow"
     began=$(date +%s)
     wait_for 30 has_written db $(($(acknowledged db) + 50))

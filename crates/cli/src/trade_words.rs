@@ -13,7 +13,7 @@ const PHRASES: [(&str, &str); 8] = [
     ("are filled", "are in sync"),
 ];
 
-/// The text for a terminal, a page or an alert.
+/// The text for a terminal, a log, a page or an alert.
 #[must_use]
 pub fn trade_words(text: &str) -> String {
     PHRASES.iter().fold(text.to_owned(), |text, (ours, theirs)| text.replace(ours, theirs))

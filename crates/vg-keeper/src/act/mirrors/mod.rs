@@ -167,7 +167,7 @@ impl Mirrors {
                 Step::Confirm(..) if since.elapsed() < STEADY => {}
                 Step::Record(mirror, why) | Step::Confirm(mirror, why) => match cluster.mirror(stored, mirror) {
                     Ok(()) => {
-                        log(format_args!("{path}: {why}"));
+                        log(format_args!("{path}: {}", nines_cli::trade_words(&why)));
                         done = true;
                         let (known, mirror) = (&view.known, &view.known.mirrors[index].mirror);
                         if let Some(Step::Fail(ids)) =
