@@ -39,7 +39,7 @@ equal "read only" "$(write eth2 02 05 a)" 41040141
 
 echo '7 3 eth1' >>"$tmp/exports"
 kill -HUP "$pid"
-wait_for 10 grep -q "exports: line 4: not .shelf slot netif filename. and options; serving as before" "$tmp/log"
+wait_for 10 grep -q "exports: line 4: expected .shelf slot netif filename. and options; serving as before" "$tmp/log"
 equal "exports" "$(exported)" "e7.1 2048 eth1,eth2;e7.2 2048 eth2;"
 
 # Under load: nothing that is asked of e7.1 goes unanswered.

@@ -88,7 +88,7 @@ for key in domain outages; do
     ctl 1 "{\"id\":1,\"op\":\"delete\",\"key\":\"xen/$key/web\"}" >"$tmp/out"
 done
 fails 2 cluster-stat --socket "$tmp/none" --html "$tmp/page"
-grep -q 'This host does not know' "$tmp/page" || fail "$(cat "$tmp/page")"
+grep -q 'No answer from cluster-join' "$tmp/page" || fail "$(cat "$tmp/page")"
 
 # A host that still holds something does not leave, and is told what to do.
 ctl 3 '{"id":1,"op":"lock","resource":"D_web","mode":"EX","sticky":true,"note":"for the test"}' >"$tmp/out"

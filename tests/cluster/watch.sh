@@ -23,10 +23,10 @@ socket=$tmp/$seer.sock
 
 # A node is lost and comes back, the terminal becomes small and large again, and is stopped.
 cat >"$tmp/script" <<STEPS
-see well     yes
+see healthy  yes
 see $net.$last
 run kill -KILL $(daemon "$last")
-see well     no
+see healthy  no
 see lost
 see lost    $net.$last
 size 6 40

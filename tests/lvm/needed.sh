@@ -23,7 +23,7 @@ gone() { { cluster-stat --check --json || :; } | grep -c 'v/data is gone, which 
 ours lvremove -q -y v/other
 equal 'after the removal of another volume' "$(gone)" 0
 fails 0 ours lvrename v data old
-grep -q 'The enrolled domain web names v/data' "$tmp/err" || fail "$(cat "$tmp/err")"
+grep -q 'The enrolled domain web still has v/data' "$tmp/err" || fail "$(cat "$tmp/err")"
 equal 'after a rename' "$(gone)" 1
 ours lvrename -q v old data
 equal 'when it is back' "$(gone)" 0

@@ -103,8 +103,8 @@ for _ in 1 2; do on 3 env SUDO_USER=ada xen-domctl set web --reset protect vncpa
 on 1 xen-domctl remove --force web
 on 1 xen-domctl history --json web >"$tmp/history.log"
 equal commands "$(jq -r 'select(.user != "xen-keeper") | .what | split(" ")[1]' "$tmp/history.log" | xargs)" \
-    'create enroll stop start set reboot restart restart stop start set set set destroy remove'
-equal starts "$(grep -c "$net.2.*has started" "$tmp/history.log")" 3
+    'create enroll stop start set reboot restart restart stop start shutdown set set set destroy remove'
+equal starts "$(grep -c "$net.2.*has started" "$tmp/history.log")" 4
 case $(cat /proc/self/loginuid || :) in '' | 0 | 4294967295) user=ada ;; *) user=$(id -nu "$(cat /proc/self/loginuid)") ;; esac
 on 1 xen-domctl history | grep "$net.3  *$user  *xen-domctl set web --reset protect vncpassw...\$"
 fails 1 on 1 xen-domctl history nobody

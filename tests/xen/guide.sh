@@ -22,7 +22,7 @@ fails 2 xen-domctl set web --new-disk xvdb=4
 for vdev in xvdB xvdb0 xvda; do
     fails 1 xen-domctl set web --new-disk $vdev=4m
     grep "named .$vdev'\|both xvda1 and $vdev" "$tmp/err"
-    fails 2 xen-domctl set web --add-disk "phy:/dev/null,$vdev,r"
+    fails 1 xen-domctl set web --add-disk "phy:/dev/null,$vdev,r"
     grep "named .$vdev'\|both xvda1 and $vdev" "$tmp/err"
 done
 equal volumes "$(volumes)" vg/web
