@@ -239,7 +239,12 @@ mod tests {
     #[test]
     fn a_file_that_is_cut_off_allows_no_disk() {
         for length in 0..ID.len() {
-            assert!(check(&ID[..length], &[], &[0])[0].as_ref().unwrap_err().starts_with("remove it to start afresh"));
+            assert!(
+                check(&ID[..length], &[], &[0])[0]
+                    .as_ref()
+                    .unwrap_err()
+                    .starts_with("cannot read this state file; remove it to start afresh")
+            );
         }
     }
 }

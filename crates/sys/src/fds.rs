@@ -101,7 +101,7 @@ mod tests {
     fn another_count_or_a_closed_socket_is_an_error() {
         let (ours, theirs) = UnixStream::pair().unwrap();
         send(&ours, &[ours.as_fd()]).unwrap();
-        assert_eq!(receive::<2>(&theirs).unwrap_err().to_string(), "1 descriptors instead of 2");
+        assert_eq!(receive::<2>(&theirs).unwrap_err().to_string(), "received 1 file descriptors instead of 2");
         drop(ours);
         assert!(receive::<1>(&theirs).is_err());
     }

@@ -105,8 +105,17 @@ fn an_alert_has_a_dead_host_once_with_all_that_follows() {
     survey.copies = survey.situation.copies.clone();
     survey.backups.insert("web".into(), nines_proto::records::Backup { expected: Some(0), ..Default::default() });
     let verdict = Verdict::of(&survey);
-    let starts = verdict.report.lines().map(|line| line.chars().take(32).collect::<String>());
-    assert_eq!(Vec::from_iter(starts), [""; 0], "{}", verdict.report);
+    let wanted = "\
+xen2.san was fenced and has not come back: switch it on, or reboot it; if it is dead for good, give its place to a new machine
+      # cluster-setup replace --write xen2.san NEW:/dev/NEW
+    - web has a stale copy, vg/1, for 20779d17h; no rebuild: no other host has a disk
+    - if xen1.san fails, the other hosts have no majority, which stops web
+    - if xen3.san fails, no majority is left to restart web
+  web was not backed up for 20779d17h
+      # domu-backup --all
+(seen from xen1.san)";
+    assert_eq!(verdict.report, wanted);
+    assert!(verdict.line().contains("web has an old copy"), "Nagios keeps its words");
 }
 
 #[test]

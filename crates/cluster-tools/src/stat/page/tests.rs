@@ -97,7 +97,7 @@ fn the_page_shows_domains_with_their_hosts_copies_and_outages() {
         "<b class=bad>xen3.san</b> <span>has stopped answering<",
         "<b class=warn>shop</b> <span>on xen2.san: has started after the loss of its host<",
         "<b class=off>web</b> <span>xen-domctl set, by ada on xen2.san<",
-        "<p class=nines>99.9358 %<br><small>down 15m42s<",
+        "<p class=nines>99.9355 %<br><small>down 15m42s<",
         "<p class=nines><small>no outage<",
     ] {
         assert!(page.contains(wanted), "{wanted}\n{page}");
