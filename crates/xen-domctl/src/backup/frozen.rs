@@ -58,7 +58,10 @@ impl Held {
         left_out
             .iter()
             .for_each(|saved| log(format_args!("not in the backup, because of LEAVE_OUT: {}", saved.copies[0])));
-        ensure!(!plan.parts.is_empty(), "{name}: LEAVE_OUT excludes all its volumes: put the domain into SKIP instead");
+        ensure!(
+            !plan.parts.is_empty(),
+            "{name}: the setting LEAVE_OUT leaves no volume to back up: name the domain in SKIP instead"
+        );
         plan.inactive.iter().try_for_each(|volume| work.activate(volume))?;
         if plan.has_leftovers {
             lock::remove_leftovers(work.context, name)?;

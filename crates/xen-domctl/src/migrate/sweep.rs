@@ -83,7 +83,7 @@ pub fn tidy_guarded(context: &Context, run: &RunDir, cluster: &mut Cluster, name
         (true, true) => context.vg_tool.set_all(&volumes()?, Active::Exclusive, RELEASE),
         (true, false) => {
             log(format_args!(
-                "{name}: after a migration, this host has the domain's lock; {}",
+                "{name}: a migration has broken off, and has left the domain's lock on this host; {}",
                 context.seen(run, name)
             ));
             Ok(())

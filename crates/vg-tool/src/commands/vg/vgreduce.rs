@@ -114,8 +114,10 @@ fn remove_missing(session: &Session, name: &str) -> Result<u8> {
             let is_there = |leg: &Leg<'_>| leg.parts().all(|part| !on_missing.contains(&part.name));
             if mirrored.as_ref().is_some_and(|mirrored| mirrored.legs.iter().any(is_there)) {
                 let name = format!("{}/{}", old.name, whole.name);
-                return Err(Stop::failed(format_args!("Logical volume {name} has a leg left, and is not removed."))
-                    .then(format_args!("Replace its missing parts first: lvconvert --repair {name}")));
+                return Err(Stop::failed(format_args!(
+                    "Logical volume {name} is not removed, because one of its copies is on disks that work."
+                ))
+                .then(format_args!("Replace its missing parts first: lvconvert --repair {name}")));
             }
             // If a pool loses its data or metadata, or a mirror all its legs, remove the whole volume.
             if whole.is_pool() || mirrored.is_some() {

@@ -80,7 +80,9 @@ pub fn print(work: &Work<'_>, source: Source<'_>, path: &Path) -> anyhow::Result
     // This takes long, so the user has the answer first. Damage may also be why a file was not found.
     if let Some(mut source) = unchecked.filter(|_| code < 2) {
         let checked = (0..source.contents().volumes.len()).try_for_each(|volume| source.check(volume, &None));
-        checked.with_context(|| format!("{}: the extracted data may be wrong", path.display()))?;
+        checked.with_context(|| {
+            format!("{}: this backup has failed its check, so the extracted data may be wrong", path.display())
+        })?;
     }
     Ok(Exit::Code(code))
 }
