@@ -14,8 +14,8 @@ move_in packages
 new_guest move_in
 second_host move_in
 power_cut second_host
-page power_cut
 move_out power_cut
+page power_cut
 END
 . "$top/tests/lib/stock-hosts.sh"
 . "$top/tests/lib/browser.sh"
@@ -81,7 +81,7 @@ END
 packages() { installs_packages; }
 
 places() { on node1 'vg-tool lvs --nolocking --noheadings -o lv_name,lv_uuid,seg_pe_ranges vg0'; }
-written() { on node1 'awk "{ print \$7 / 2 }" /sys/block/vdb/stat'; }
+written() { on node1 'awk "{ print int(\$7 / 2) }" /sys/block/vdb/stat'; }
 move_in() {
     before=$(places)
     example fivenines-guide.7 move-in node1 '/create/!d; s/--write//' >"$tmp/said"
@@ -134,18 +134,7 @@ power_cut() {
     equal 'their hosts' "$(hosts_of_guests node2)" 'mail:node2 web:node2'
     equal 'their types' "$(on node2 'xl list -l mail; xl list -l web' | jq -r '.[].config.c_info.type' | xargs)" 'pvh pv'
     note moved
-}
-
-# man/status-page.png is a copy of target/status-page/1100.png.
-page() {
-    requires chromium
-    pictures=$top/target/status-page
-    mkdir -p "$pictures"
-    await node2 60 "[ \$(cluster-stat --html - | grep -c 'on node2: has started after the loss of its host') = 2 ]"
-    on node2 'cluster-stat --html -' >"$pictures/page.html"
-    grep -q '>1 thing to look at<' "$pictures/page.html" || fail "$(grep -A 9 'To look at' "$pictures/page.html")"
-    ! grep 'incarnation\|[0-9] %' "$pictures/page.html" || fail 'the page has words or figures that say nothing'
-    for width in 1100 390; do photographs "$pictures/page.html" $width; done
+    on node2 'cluster-stat --html -' >"$tmp/page.html"
 }
 
 move_out() {
@@ -166,6 +155,18 @@ move_out() {
     equal 'failed units, and tables of nftables' "$(on node2 'systemctl --failed --no-legend; nft list tables')" ''
     # No cluster is left that could be asked for its mirrors.
     last_check=true
+}
+
+# man/status-page.png is a copy of target/status-page/1100.png.
+page() {
+    requires chromium
+    pictures=$top/target/status-page
+    mkdir -p "$pictures"
+    cp "$tmp/page.html" "$pictures"
+    equal 'guests that have moved' "$(grep -c 'on node2: has started after the loss of its host' "$pictures/page.html")" 2
+    grep -q '>1 thing to look at<' "$pictures/page.html" || fail "$(grep -A 9 'To look at' "$pictures/page.html")"
+    ! grep 'incarnation\|[0-9] %' "$pictures/page.html" || fail 'the page has words or figures that say nothing'
+    for width in 1100 390; do photographs "$pictures/page.html" $width; done
 }
 
 run_steps
