@@ -53,12 +53,10 @@ pub fn all(survey: &Survey) -> Vec<Finding> {
     findings
 }
 
-/// The findings that the overview and the page have no other place for, the worst first.
+/// The findings for a terminal and the page, which say "healthy" only if `--check` says OK. Their heads have the other two.
 pub fn overview(survey: &Survey) -> Vec<Finding> {
-    let mut findings = of_hosts(survey);
+    let mut findings = all(survey);
     findings.retain(|finding| !["danger", "no-quorum"].contains(&finding.cause.as_str()));
-    findings.extend(survey.findings_on_domains());
-    findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
     findings
 }
 
@@ -97,7 +95,7 @@ fn of_detours(survey: &Survey) -> impl Iterator<Item = Finding> {
     })
 }
 
-/// Findings about lost domains and running resyncs. The overview shows these in its tables, so they have no notes.
+/// Findings about lost domains and running resyncs. A pipe's overview has these only in its tables.
 fn of_running_domains(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
     for domain in survey.domains() {
