@@ -113,7 +113,7 @@ fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<Exit>
 
 pub fn warn_if_unprotected(cluster: &mut Cluster, name: &str) {
     for exposure in cluster.exposures(name).unwrap_or_default() {
-        log(format_args!("{name}: is not protected: {}", clean(&exposure.to_string())));
+        log(format_args!("{name}: is at risk: {}", clean(&exposure.to_string())));
     }
 }
 
