@@ -166,7 +166,8 @@ page() {
     equal 'guests that have moved' "$(grep -c 'on node2: has started after the loss of its host' "$pictures/page.html")" 2
     grep -q '>1 thing to look at<' "$pictures/page.html" || fail "$(grep -A 9 'To look at' "$pictures/page.html")"
     ! grep 'incarnation\|[0-9] %' "$pictures/page.html" || fail 'the page has words or figures that say nothing'
-    for width in 1100 390; do photographs "$pictures/page.html" $width; done
+    photographs "$pictures/page.html" 390
+    photographs "$pictures/page.html" 1100 1212
 }
 
 run_steps

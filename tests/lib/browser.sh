@@ -1,7 +1,7 @@
 # Sourced: Debian's Chromium, without a network.
 # shellcheck shell=sh disable=SC2154 # variables of base.sh
 
-# photographs FILE WIDTH: writes WIDTH.png beside the page, and fails if the page is wider. A window cannot be as narrow as a
+# photographs FILE WIDTH [HEIGHT]: writes WIDTH.png beside the page, and fails if the page is wider. A window cannot be as narrow as a
 # phone, so the page is in a frame.
 photographs() {
     cat >"$tmp/frame.html" <<END
@@ -10,7 +10,7 @@ photographs() {
 END
     size=$(browser --dump-dom | sed -n 's/.*<title>\([0-9 ]*\)<.*/\1/p')
     equal 'the width of the page' "${size% *}" "$2"
-    browser --window-size="$2,${size#* }" --screenshot="${1%/*}/$2.png"
+    browser --window-size="$2,${3:-${size#* }}" --screenshot="${1%/*}/$2.png"
 }
 browser() {
     timeout 120 unshare --net chromium --headless --no-sandbox --disable-gpu --hide-scrollbars --allow-file-access-from-files \

@@ -7,6 +7,8 @@ use super::markup::Markup;
 use crate::stat::survey::Survey;
 
 const MOST: usize = 40;
+/// A change such as a new node is recorded in several steps, within this many seconds.
+const AT_ONCE: u64 = 60;
 
 struct Line<'a> {
     time: u64,
@@ -19,6 +21,8 @@ pub fn add(page: &mut Markup, survey: &Survey) {
     let guests = survey.history.iter().rev().map(of_guest);
     let mut lines = Vec::from_iter(guests.chain(survey.log.iter().filter_map(of_host)));
     lines.sort_by_key(|line| std::cmp::Reverse(line.time));
+    lines
+        .dedup_by(|a, b| a.class == "off" && (a.subject, &a.what) == (b.subject, &b.what) && b.time - a.time < AT_ONCE);
     page.add("<section><h2>What happened</h2><ol class=log>\n");
     for Line { time, class, subject, what } in lines.into_iter().take(MOST) {
         page.add("<li><time>").text(utc(time)).add("</time> <b class=").add(class).add(">").text(subject);
@@ -44,12 +48,9 @@ fn of_guest(Event { time, domain, host, user, what }: &Event) -> Line<'_> {
 fn of_host(AuditRecord { time, kind, subject, why, .. }: &AuditRecord) -> Option<Line<'_>> {
     let (class, what) = match kind.as_str() {
         "joined" => ("good", "has joined the cluster".into()),
-        "recovered" => ("good", "answers again".into()),
-        "released" => ("good", "may join again".into()),
         "lost" => ("bad", "has stopped answering".into()),
         "fenced" => ("bad", "is fenced, so its guests can start elsewhere".into()),
         "fence-failed" => ("bad", format!("could not be fenced: {why}")),
-        "held" => ("bad", "is kept out of the cluster".into()),
         "forced" => ("bad", format!("a majority was forced: {why}")),
         "left" => ("off", "has left the cluster".into()),
         "added" | "removed" => ("off", format!("was {kind}")),

@@ -53,6 +53,7 @@ fn survey() -> Survey {
         situation: Situation::read(&status, &entries, &locks),
         copies: entries[5..6].iter().map(read).map(|entry| (entry.domain, entry.record.copies)).collect(),
         log: vec![
+            record(10, "recovered", "2 locks and keys are free after operation 9"),
             record(9, "fence-asked", "silent for 1 s"),
             record(8, "lost", "silent for 1 s"),
             record(7, "joined", ""),
@@ -80,6 +81,7 @@ fn survey() -> Survey {
 #[test]
 fn the_page_shows_domains_with_their_hosts_copies_and_outages() {
     let page = html(&survey());
+    assert_eq!(page.matches("<li><time>").count(), 4, "the steps of a fencing are no events");
     for wanted in [
         "<p class=\"verdict warn\">3 things to look at</p>",
         "<code># cluster-fence --ack xen3.san</code>",
