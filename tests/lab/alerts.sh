@@ -25,7 +25,8 @@ has_message '^xen ok: a test of the alerts from node1 '
 ! advice old-webhook || fail 'the new webhook counts as an old one'
 
 on node1 'systemctl stop xen-keeper; cluster-stat --notify'
-has_message '^xen warning: seen from node1'
+has_message '^xen warning: [a-z]'
+has_message '^(seen from node1)$'
 has_message '^      # on node1: xend start'
 
 echo "the manual's line for a dead man's switch tells only of a healthy cluster"

@@ -32,7 +32,7 @@ is_refused domu-restore --in-place file db
 domu-restore file beside
 
 echo 'the advice works even if the guest could not be enrolled now'
-sed -n 's/.*: first //p' err >advice
+sed -n 's/.*: first type //p' err >advice
 edit xen/domain/db 'del(.best_effort)'
 fails 1 xen-domctl set db --class 2
 sh -e advice

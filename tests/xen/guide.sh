@@ -64,7 +64,8 @@ as_cron() {
     unshare -m sh -c 'mount --bind installed /usr/sbin && exec env -i "$@"' sh PATH=/usr/bin:/bin HOME="$tmp" LOGNAME=root TZ="$TZ" \
         CLUSTER_SOCKET="$CLUSTER_SOCKET" XEN_DOMCTL_RUN="$XEN_DOMCTL_RUN" XL_STATE="$XL_STATE" VG_STATE="$VG_STATE" sh -c "$1" </dev/null
 }
-sed -En 's/^(\.Dl )?([0-9*/,-]+ ){5}root //p' "$top"/man/*.[1-8] | sed 's,/var/[^ ]*/,,g; s,/usr/local/sbin/nightly,xl list,' >lines
+# The line that calls a server is typed by lab/alerts, which has one.
+sed -En '/curl/d; s/^(\.Dl )?([0-9*/,-]+ ){5}root //p' "$top"/man/*.[1-8] | sed 's,/var/[^ ]*/,,g; s,/usr/local/sbin/nightly,xl list,' >lines
 [ "$(wc -l <lines)" -ge 6 ] || fail "the manual's cron lines are not found"
 while read -r line; do fails 0 as_cron "$line"; done <lines
 grep 'cpu_seconds_total{domain="web"}' fivenines.prom

@@ -37,7 +37,7 @@ pub fn plan(survey: &Survey, to: &str) -> Result<Plan> {
             ["put_alerts", name, &text, sender, package, &survey.cluster, &host.name, ntfy_server(to).unwrap_or("")];
         plan.step(host, format!("send a test, and write /etc/cluster/notify.d/{name}"), &call);
     }
-    plan.notes.push(format!("See that {} tests arrive, one from each host.", survey.hosts.len()));
+    plan.notes.push("See that a test arrives from each host.".into());
     if ["hc-ping.com/", "/ping/", "/api/push/"].iter().any(|part| to.contains(part)) {
         plan.notes.push(
             "A dead man's switch takes each alert for a sign of life: see \"Alerts\" in cluster-setup(8).".into(),

@@ -167,7 +167,7 @@ mod tests {
         assert!(port("").contains("no NIC"));
         add("eth0", "ifindex", "2\n");
         assert_eq!(port("VLAN Dev name\t | VLAN ID\nvlan30-2  | 30  | eth0\na | 3 | eth0\nb | 30 | eth1"), "vlan30-2");
-        assert!(port("san | 30 | eth0").contains("as san") && port("san | 30 | br").contains("as san"));
+        assert!(port("san | 30 | eth0").contains("interface san") && port("san | 30 | br").contains("interface san"));
         assert!(port("eth0 | 7 | bond0").contains("in VLAN 7"));
     }
 }
