@@ -18,7 +18,7 @@ subcommands_of() {
     "$@" --help | awk '/^[A-Z]/ { on = /^Commands:/ } on && /^  [a-z]/ { print $1 }' | grep -vx help || true
 }
 
-bad=0
+bad=0 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' "$top/Cargo.toml")
 for page in "$top"/man/*.8; do
     program=$(basename "$page" .8)
     # Some programs are scripts.
@@ -27,6 +27,7 @@ for page in "$top"/man/*.8; do
     # Some are other names of a program.
     case $program in xend | node-drain | domu-backup | domu-restore) path=$tmp/$program && ln -s "$BIN/xen-domctl" "$path" ;; esac
     [ -x "$path" ] || { echo "$page is about no program of ours"; bad=1; continue; }
+    "$path" --version 2>&1 </dev/null | grep -qF "$version" || { echo "$program --version does not print $version"; bad=1; }
     mandoc -T man "$page" >/dev/null
     # The manual of vg-tool has two pages.
     [ "$program" != vg-tool ] || { cat "$page" "$top/man/vg-tool-reports.7" >"$tmp/both" && page=$tmp/both; }

@@ -55,7 +55,7 @@ read_options() {
         option=${option#--}
         case $1 in
             --version)
-                aoe-vblade --version | sed "s/^[^ ]*/$program/"
+                version=$(aoe-vblade --version) && echo "$program ${version#* }"
                 exit
                 ;;
             -h | --help)
