@@ -51,3 +51,10 @@ fails 1 posts http://other.test/moved
 grep 'redirects (HTTP 301)' "$tmp/err"
 fails 1 posts http://hooks.slack.com/services/login
 grep 'is not that of slack' "$tmp/err"
+
+echo 'an event that is cut short is not sent'
+for length in 0 20; do
+    event 1 | head -c $length >"$tmp/event"
+    ! posts http://other.test/hooks/x || fail "$length bytes count as delivered"
+    [ ! -s "$tmp/shown" ] || fail "$(cat "$tmp/shown")"
+done
