@@ -19,7 +19,6 @@ for number in 1 2 3; do clvm-lock take --socket "$tmp/$number.sock" --host "disk
 bound() { ctl 1 '{"id":1,"op":"fences"}' | jq '.ok.fences.nodes[2].bound'; }
 bound_is() { [ "$(bound)" = "$1" ]; }
 export CLUSTER_SOCKET="$tmp/1.sock"
-example() { example_of "$@" | cut -f 2- | sh -e; }
 
 echo 'the timeout stays'
 cluster-conf show | sed 's/config_version="1"/config_version="2"/; s/timeout="10"/timeout="9"/' >"$tmp/next.conf"

@@ -23,10 +23,7 @@ grep "cluster-fence --ack $net.1 --ack $net.2 --i-am-the-newest" "$tmp/err"
 is_alone
 
 echo 'both are'
-example() {
-    sh -c "$(awk -f "$top/tests/lib/examples.awk" "$top/man/$1" | awk -F '\t' -v name="$2" '$2 == name { print $4 }' | sed "s/node/$net./g") --yes"
-}
-example fivenines-trouble.7 majority
+example fivenines-trouble.7 majority "s/node/$net./g; s/\$/ --yes/"
 quorate 3
 free 3 of1
 free 3 of2

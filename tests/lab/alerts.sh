@@ -30,7 +30,7 @@ has_message '^(seen from node1)$'
 has_message '^      # on node1: xend start'
 
 echo "the manual's line for a dead man's switch tells only of a healthy cluster"
-job=$(example_of cluster-setup.8 dead-man | cut -f 2- | cut -d ' ' -f 7- | sed "s|https://[^ ]*|$topic/trigger|")
+job=$(example --print cluster-setup.8 dead-man | cut -d ' ' -f 7- | sed "s|https://[^ ]*|$topic/trigger|")
 on node1 "$job" || :
 ! has_message '^triggered' || fail 'a warning counts as a sign of life'
 on node1 "mkdir /run/healthy; ln -s /bin/true /run/healthy/cluster-stat; $(echo "$job" | sed 's|[^ ]*cluster-stat|/run/healthy/cluster-stat|')"

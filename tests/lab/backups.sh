@@ -9,13 +9,7 @@ transport=nvme
 . "$top/tests/lib/halves.sh"
 . "$top/tests/lib/three-hosts.sh"
 . "$top/tests/lib/restic.sh"
-# example PAGE NAME [HOST]: types it on node1, or on that host. Exported variables last, as in one shell.
-example() {
-    example_of "$1" "$2" | cut -f 2- | sed 's,/dev/md3,/dev/vdc,; s/web-00/web/; s,^[0-9* ]* root /usr/sbin/,,' |
-        sed "s/5f3a9c1e7b20d846/${cluster-}/" >"$tmp/example"
-    grep '^export' "$tmp/example" >>"$tmp/exported" || :
-    cat "$tmp/exported" "$tmp/example" | on "${3:-node1}" 'cat >/run/example; sh -ex /run/example'
-}
+example_edits='s,/dev/md3,/dev/vdc,; s/web-00/web/; s,^[0-9* ]* root /usr/sbin/,,'
 three_hosts
 a_backup_server $hosts
 for host in $hosts; do
@@ -85,7 +79,7 @@ stalls node1 --all
 on node3 'xen-domctl migrate db node2'
 gives_way migrate 0
 equal 'backups' "$(stored)" web
-example domu-backup.8 cron node2
+example --on node2 domu-backup.8 cron
 on node2 'xen-domctl migrate db node3'
 # This run saves only node1's own files again, because their script can now restore db.
 before=$(repository snapshots --no-lock --json | jq length)
@@ -152,6 +146,7 @@ legs_in_sync_are_equal
 
 echo 'all hosts are lost'
 cluster=$(on node1 'domu-restore --list --json db' | jq -rs '.[0].cluster_id')
+example_edits="$example_edits; s/5f3a9c1e7b20d846/$cluster/"
 "$LAB" up 3 --no-xen --disk 128M --disk 128M
 give_programs $hosts
 give_scripts $hosts
@@ -165,12 +160,14 @@ for daemon in cluster-join nvme-disks; do
     FENCE_PATH=/opt/fivenines setsid $daemon >/run/$daemon.log 2>&1 </dev/null &
 done
 END
-    example domu-restore.8 host $host
+    example --on $host domu-restore.8 host
 done
 for host in $hosts; do await $host 60 'cluster-stat && aoe-discover && [ $(aoe-stat | wc -l) = 2 ]'; done
 give_guests $hosts
 for host in $hosts; do daemon $host xen-keeper xen-keeper; done
 await node1 60 '[ $(cluster-stat keys xen/host/ | grep -c macs) = 3 ]'
+# As in the same shell.
+example_first=$(example --print domu-restore.8 host '/^export/!d')
 example domu-restore.8 guests
 await node1 60 'test -e /run/guests/web/note'
 is_whole web

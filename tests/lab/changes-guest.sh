@@ -57,7 +57,7 @@ equal 'the domain' "$(on node1 'xl domid web')" "$id"
 
 echo 'it moves with a snapshot, and is rolled back'
 on node2 'xen-domctl snapshot web before && xen-domctl migrate web node2'
-example_of xen-domctl.8 rollback | cut -f 2 | sed s/before-upgrade/before/ | on node1 'sh -ex'
+example xen-domctl.8 rollback s/before-upgrade/before/
 answers() { "$LAB" net ping -c 1 -W 1 192.168.100.101; }
 wait_for 120 answers
 wait_for 120 are_current vg/web_mirror0 vg/web_mirror1

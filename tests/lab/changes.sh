@@ -17,10 +17,8 @@ for host in node1 node2; do
     daemon $host receive xen-domctl receive
 done
 await node1 60 '[ $(cluster-stat keys xen/host/ | grep -c macs) = 2 ]'
-# example PAGE NAME: its lines as they are printed. A gigabyte becomes 8 MiB.
-example() {
-    sed -n "/^\.\\\\\" run: $2\$/,/^\.Ed/p" "$top/man/$1" | sed '/^\./d; s/\b2g\b/16m/; s/\b4g\b/32m/' | grep .
-}
+# A gigabyte becomes 8 MiB.
+example_edits='s/\b2g\b/16m/; s/\b4g\b/32m/'
 sizes() { on node1 "vg-tool lvs --noheadings --nosuffix --units m -o lv_size $*" | sed 's/\.00//' | xargs; }
 on node1 'set -e; vg-tool lvcreate -n virgin -L 8M vg /dev/vdc; mkfs.ext4 -q /dev/vg/virgin; mount /dev/vg/virgin /mnt
     debootstrap /mnt; umount /mnt; vg-tool lvchange -an vg/virgin
@@ -30,7 +28,7 @@ is_whole web
 echo "a guest's own mirror grows while it writes"
 start web.log "$LAB" exec -n node1 sh -c 'echo $$ >/run/web.pid; exec records write --interval-ms 100 /run/guests/web/records'
 wait_for 30 grep -q '^record' "$tmp/web.log"
-example xen-domctl.8 change | on node2 'sh -ex' >"$tmp/said"
+example --on node2 xen-domctl.8 change >"$tmp/said"
 grep -q 'type in the guest: mdadm --grow' "$tmp/said" || fail 'it does not say what is left to do'
 ! grep '^differs' "$tmp/said" || fail 'a change was not made at once'
 equal 'the halves' "$(sizes vg/web_mirror0 vg/web_mirror1)" '40 40'
@@ -69,7 +67,7 @@ echo 'a snapshot has both disks'
 notes web before
 data_sum() { on node1 'dd if=/dev/vg/web_data bs=1M count=24 iflag=direct status=none | cksum'; }
 sum=$(data_sum)
-example xen-domctl.8 snapshot | on node2 'sh -ex'
+example --on node2 xen-domctl.8 snapshot
 equal 'a second one' "$(on node2 'xen-domctl snapshot --json web before-upgrade' | jq .changed)" false
 equal 'the list' "$(on node2 'xen-domctl snapshots --json web' | jq -r '"\(.label) \(.time > 0)"')" 'before-upgrade true'
 equal 'what ties the guest to its host' "$(on node1 'dmsetup ls' | grep -E 'snap|backup|cow')" ''
@@ -96,7 +94,7 @@ fails 1 on node1 'xen-domctl create web'
 says 'is unfinished: repeat that command'
 fails 1 on node1 'domu-backup web /var/torn'
 says 'is unfinished: repeat that command'
-example xen-domctl.8 rollback | sed 1d | on node1 'sh -ex'
+example xen-domctl.8 rollback 1d
 is_whole web
 equal 'after the rollback' "$(on node1 'cat /run/guests/web/note') $(data_sum)" "before $sum"
 are_equal web
@@ -122,7 +120,7 @@ legs_in_sync_are_equal
 echo 'the playbook'
 secrets() { for host in node1 node2; do on $host 'sync /dev/vdc' && { grep -ac fivenines-secret "$LAB_DIR/$host/vdc.img" || :; }; done | xargs; }
 case $(secrets) in 0\ * | *\ 0) fail 'the data is not on both disks' ;; esac
-example xen-domctl.8 playbook >"$tmp/playbook.yml"
+example --print xen-domctl.8 playbook >"$tmp/playbook.yml"
 # The lab's hosts have no Python. So Ansible runs its module here, and the commands go to node2.
 mkdir "$tmp/bin"
 for program in xen-domctl domu-new; do

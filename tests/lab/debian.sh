@@ -229,15 +229,13 @@ restarts_units() {
     types "$from" 'systemctl restart cluster-join; rm -r /run/systemd/system/cluster-join.service.d; systemctl daemon-reload'
 }
 
-# by_the_guide NAME: types that example.
-by_the_guide() { types node1 "$(example_of fivenines-guide.7 "$1" | cut -f 2- | sed s/sdc/vdc/)"; }
 new_disk() { under_writes replaces_disk; }
 replaces_disk() {
     all_is_well
     "$LAB" break node2 vdb
     await node1 60 'cluster-stat | grep "cluster-setup replace --write node2"'
     on node1 cluster-stat
-    by_the_guide replace
+    example fivenines-guide.7 replace s/sdc/vdc/
     equal 'the disks' "$(on node2 'vg-tool pvs --noheadings -o pv_name' | sed 's,.*/etherd/.*,remote,' | sort | xargs)" '/dev/vdc remote'
     # The lab's disk would work again at the next boot.
     fallocate --punch-hole --length 3G "$LAB_DIR/node2/vdb.img"
@@ -253,7 +251,7 @@ replaces_witness() {
     on node3 'hostnamectl hostname node4; sed -i s/node3/node4/ /etc/hosts
         ifdown xenbr0; sed -i s/100.3/100.4/ /etc/network/interfaces.d/lab; ifup xenbr0'
     on node1 'echo 192.168.100.4 node4 >>/etc/hosts'
-    by_the_guide replace-witness
+    example fivenines-guide.7 replace-witness
     equal 'the voters' "$(on node1 'cluster-stat nodes --json' | jq -r 'select(.role == "voter").name' | xargs)" 'node1 node2 node4'
     is_set_up
 }

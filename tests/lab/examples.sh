@@ -11,19 +11,12 @@ transport=aoe
 hosts_up 2 --no-xen --disk 512M --disk 512M
 cleanup clues
 
-# example PAGE NAME [SED-SCRIPT]: types it on node1, and answers questions with y. The disks and the group get the lab's
-# names, a gigabyte becomes 8 MiB, and the devices of the guest web-00 are those of the host.
-example() {
-    echo "$1: $2"
-    case $1 in vg-*) disks='s|/dev/etherd/e0.1|/dev/vdc|; s|e1\.1|e0.1|; s|\bpool|vg|g' ;; *) disks='s|/dev/md3|/dev/vdc|' ;; esac
-    example_of "$1" "$2" >"$tmp/example"
-    sed -E "${3-}
-        $disks"'
-        s|\b([0-9]+)[gG]\b|$((\1 * 8))M|g
-        /^guest/ { s|/dev/md0|/dev/md/web-00|g; s|/dev/xvda1|/dev/vg/web-00_mirror0|g; s|/dev/xvda2|/dev/vg/web-00_mirror1|g; }' "$tmp/example" |
-        cut -f 2- >"$tmp/commands"
-    { echo 'set -ex; cd /root' && sed 's/.*/{ & ; } || exit/' "$tmp/commands"; } | on node1 'cat >/run/example; yes | sh /run/example'
-}
+# Questions are answered with y. A gigabyte becomes 8 MiB, and the devices of the guest web-00 are those of the host.
+example_first='yes | head -n 99 >/run/yes; exec </run/yes'
+example_edits='s|/dev/md3|/dev/vdc|; s|\b\([0-9]\+\)[gG]\b|$((\1 * 8))M|g
+    /^guest# / { s///; s|/dev/md0|/dev/md/web-00|g; s|/dev/xvda1|/dev/vg/web-00_mirror0|g; s|/dev/xvda2|/dev/vg/web-00_mirror1|g; }'
+# The disks and the group of vg-tool(8) get the lab's names.
+names='s|/dev/etherd/e0.1|/dev/vdc|; s|e1\.1|e0.1|; s|\bpool|vg|g'
 size_of() { on node1 "df -Pm /run/guests/$1" | awk 'END { print $2 }'; }
 
 a_group
@@ -43,7 +36,7 @@ on node1 'vg-tool vgremove -y vg && vg-tool pvremove /dev/vdc /dev/etherd/e0.1'
 # From here on the test says where and when domains start.
 stop node1 xen-keeper
 stop node2 xen-keeper
-example vg-tool.8 group
+example vg-tool.8 group "$names"
 example cluster-dlm.8 mkfs
 on node1 'vg-tool lvremove -y vg/shared_smart'
 
@@ -63,16 +56,16 @@ stop node1 xen-keeper
 example domu-new.8 delete
 equal 'what is left of web-01' "$(on node1 'vg-tool lvs; xen-domctl copies; ls /etc/xen' | grep -c web-01)" 0
 
-example vg-extender.8 snapshot
+example vg-extender.8 snapshot "$names"
 on node1 'vg-tool lvremove -y vg/web-01'
-example vg-tool.8 copies
+example vg-tool.8 copies "$names"
 on node1 'vg-tool lvremove -y vg/web-01 vg/web-02 && vg-tool vgchange -an vg'
-example vg-tool.8 rename
+example vg-tool.8 rename "$names"
 on node1 'vg-tool vgrename ssd vg && vg-tool lvremove -y vg/web-01'
-example vg-tool.8 unlock 's|vgchange|lvm &|; s|VG|vg|'
-example vg-tool.8 cluster
+example vg-tool.8 unlock "s|vgchange|lvm &|; s|VG|vg|; $names"
+example vg-tool.8 cluster "$names"
 on node1 'vg-tool lvremove vg/web-00_mirror1'
-example vg-tool.8 undo "s|/etc/lvm/archive/[^ ]*|$(on node1 'ls /etc/lvm/archive/vg_* | tail -n 1')|"
+example vg-tool.8 undo "s|/etc/lvm/archive/[^ ]*|$(on node1 'ls /etc/lvm/archive/vg_* | tail -n 1')|; $names"
 on node1 'xen-domctl create web-00 && grep -x key /run/guests/web-00/root/.ssh/authorized_keys'
 is_whole web-00
 on node1 'mdadm --grow --bitmap=none /dev/md/web-00'
@@ -115,7 +108,7 @@ on node2 'wipefs -q -a -f /dev/vdc'
 notes web-00 degraded
 notes db degraded
 await node1 60 '! dmsetup ls | grep -E "web--00_mirror1|db_rimage_1" && aoe-discover && aoe-stat e2.1'
-example vg-tool.8 replace
+example vg-tool.8 replace "$names"
 example fivenines-paper.7 replace 's|-L 8g|-L 3g|'
 is_whole web-00
 are_equal web-00

@@ -52,7 +52,7 @@ move_in() {
     on node1 'umount /mnt; lvremove -q -y vg0/slow; echo "activation { volume_list = [ \"vg0/thin\" ] }" >/etc/lvm/lvmlocal.conf'
     plan | grep 'keeps vg0/db from being activated'
     on node1 'rm /etc/lvm/lvmlocal.conf'
-    example fivenines-guide.7 drbd ''
+    example fivenines-guide.7 drbd
     plan >"$tmp/said"
     ! grep 'Before --write' "$tmp/said" || fail 'something is still in the way'
     example fivenines-guide.7 move-in '/create/!d; s/sdb/vdb/'
@@ -60,7 +60,7 @@ move_in() {
     on node1 'vg-tool lvchange -aey vg0/db vg0/thin; blkid -p /dev/vg0/db | grep ext4; mount -r /dev/vg0/thin /mnt; grep kept /mnt/note; umount /mnt'
     equal 'the file system' "$(bytes node1 /dev/vg0/db)" "$(cat "$tmp/bytes")"
     echo '    the way out works from one host too'
-    example fivenines-guide.7 out-group ''
+    example fivenines-guide.7 out-group
     on node1 'vgchange -q -ay vg0; blkid -p /dev/vg0/db | grep ext4; vgchange -q -an vg0; vg-tool vgchange -cy vg0'
     ! types 'xen-domctl enroll /etc/xen/db.cfg' || fail 'a disk of DRBD is taken'
     types 'sed -i s,drbd:db,phy:/dev/vg0/db, /etc/xen/db.cfg; xen-domctl enroll /etc/xen/*.cfg'
@@ -92,20 +92,20 @@ stale_copy() {
     "$LAB" kill node2
     on node1 'echo last >/run/guests/db/note; sync /run/guests/db/note'
     wait_for 60 are_current 'true false'
-    example fivenines-guide.7 out-stop ''
+    example fivenines-guide.7 out-stop
     on node1 poweroff || :
     "$LAB" wait node1 off --timeout 300
     "$LAB" start node2
     await node2 60 'cluster-stat --json | jq -e .quorate && vg-tool lvs vg0'
     # A person goes on to the next line, whatever the last one has said.
-    on node2 "set +e; $(example_of fivenines-guide.7 out-group | cut -f 2-); :" </dev/null
+    on node2 "set +e; $(example --print fivenines-guide.7 out-group); :" </dev/null
     ! on node2 'vgs vg0' || fail 'lvm2 has the group'
     equal 'the volume' "$(on node2 'vg-tool lvs --noheadings -o segtype,vg_attr vg0/db' | xargs)" 'raid1 wz-pnc'
     "$LAB" start node1
     await node1 120 'cluster-stat --json | jq -e ".votes == 3"'
     on node2 poweroff || :
     "$LAB" wait node2 off --timeout 300
-    example fivenines-guide.7 out-group ''
+    example fivenines-guide.7 out-group
     on node1 'systemctl stop fivenines.target; vgchange -q -ay vg0; mount -r /dev/vg0/db /mnt; grep last /mnt/note'
     on node1 "records check --upto $(acknowledged db) /mnt/records"
     last_check=true

@@ -10,15 +10,9 @@ transport=nvme
 . "$top/tests/lib/three-hosts.sh"
 . "$top/tests/lib/restic.sh"
 
-# example PAGE NAME [HOST]: types it in one shell on node1, or on that host. Sizes and disks become those of the lab, and the
-# guest's devices those of its host. domu-new does not enroll, so that the test can choose the guest's first host.
-example() {
-    echo "$1: $2"
-    example_of "$1" "$2" >"$tmp/example"
-    cut -f 2- "$tmp/example" | sed 's/20G/32M/; s/10G/16M/; s/^domu-new/& --no-enroll/
-        s,/dev/xvda1,/dev/vg/web,; s,/dev/xvdb,/dev/vg/web_xvdb,' |
-        on "${3:-node1}" 'cat >/run/example; cd /root; timeout 600 sh -ex /run/example </dev/null'
-}
+# The guest's disks are volumes of its host.
+example_edits='s/20G/32M/; s/10G/16M/; s/^domu-new/& --no-enroll/; s/^guest# //; s,/dev/xvda1,/dev/vg/web,; s,/dev/xvdb,/dev/vg/web_xvdb,'
+command_seconds=600
 runs_on() { on node1 'xen-domctl list --cluster --json' | jq -es --arg host "$1" 'any(.name == "web" and .host == $host)'; }
 is_in_sync() { wait_for 60 are_on node1 web 'node1 node1 node2 node2'; }
 guest_size() { on node1 'df -Pm /run/guests/web' | awk 'END { print $2 }'; }
@@ -37,7 +31,7 @@ on node1 'vg-tool vgcreate vg /dev/vdc /dev/etherd/e0.2'
 example fivenines-guide.7 guest
 on node1 'xen-domctl create web && xen-domctl enroll web --prefer node1 && grep AAAAtest /run/guests/web/root/.ssh/authorized_keys'
 wait_for 60 are_on node1 web 'node1 node2'
-example fivenines-guide.7 explain node3 >"$tmp/said"
+example --on node3 fivenines-guide.7 explain >"$tmp/said"
 grep -q '^web: up: on node1' "$tmp/said" || fail "$(cat "$tmp/said")"
 
 example fivenines-guide.7 add-disk
@@ -60,7 +54,7 @@ equal 'the restarted guest' "$(on node1 'cat /run/guests/web/note')" saved
 is_in_sync
 # The stand-in for xl does not take a mounted file system along.
 on node1 'umount /run/guests/web; rmdir /run/guests/web; flock /run/xen-domctl/web.lock true'
-example fivenines-guide.7 move node3
+example --on node3 fivenines-guide.7 move
 wait_for 30 runs_on node2
 is_in_sync
 

@@ -22,11 +22,11 @@ installed() {
     truncate -s 510 "$tmp/cd/sector"
     printf '\125\252' >>"$tmp/cd/sector"
     genisoimage -quiet -no-emul-boot -b sector "$tmp/cd" | on node2 'cat >/root/installer.iso'
-    example domu-new.8 iso >"$tmp/said"
+    example --on "$here" domu-new.8 iso >"$tmp/said"
     screen=$(sed -n 's/.*VNC on \([0-9.]*:[0-9]*\).*/\1/p' "$tmp/said")
     on node2 "netstat -ltn | grep -F ' $screen ' && socat -u TCP:$screen,readbytes=4 - | grep RFB"
     has_booted_from e0
-    example domu-new.8 eject
+    example --on "$here" domu-new.8 eject
     equal 'what differs from its file' "$(on node2 'xen-domctl show --json desk' | jq -c .differences)" '[]'
     wait_for 60 is_whole desk
     on node2 'xen-domctl migrate desk node1'
@@ -89,11 +89,11 @@ own_kernel() {
 # A guest with md and the host's kernel. The template has what apt would install.
 converted() {
     here=node2
-    example_of domu-new.8 own-kernel | sed -n 's/^guest.\(apt-get.*&& \)*//p' |
+    example --print domu-new.8 own-kernel '/^guest/!d; s/^guest# \(apt-get.*&& \)*//' |
         on node2 "domu-new web $small --ramdisk /boot/initrd.img-debian --run 'cat >/typed'"
     on node2 'xen-domctl create web && xen-domctl enroll web'
     has_booted web root=
-    example domu-new.8 own-kernel '/^guest/d'
+    example --on "$here" domu-new.8 own-kernel '/^guest/d'
     has_booted web BOOT_IMAGE=/vmlinuz
     on node2 'xen-domctl remove --force --volumes web'
 }

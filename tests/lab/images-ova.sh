@@ -27,7 +27,7 @@ imported() {
     for n in 1 2; do qemu-img convert -f raw -O vmdk -o subformat=streamOptimized "$tmp/disk$n" "$tmp/shop-disk$n.vmdk"; done
     tar -c -C "$top/tests/golden/domu" shop.ovf -C "$tmp" shop-disk1.vmdk shop-disk2.vmdk | on node1 'cat >/root/erp.ova'
     # The image does not tell that its kernel can do PVH.
-    example domu-new.8 ova 's/$/ --boot pvh --no-enroll/'
+    example --on "$here" domu-new.8 ova 's/$/ --boot pvh --no-enroll/'
     for host in node1 node2; do
         on $host 'sync /dev/vdc'
         for disk in 1:erp 2:erp_disk2; do

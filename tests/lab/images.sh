@@ -20,7 +20,7 @@ END
 
 imported() {
     here=node1
-    example domu-new.8 import
+    example --on "$here" domu-new.8 import
     answers
     equal 'the guest' "$(guest 'cat /sys/hypervisor/guest_type /etc/hostname /etc/greeting' | xargs)" 'PVH shop hello'
     [ "$(guest cat /sys/class/block/xvda1/size)" -gt $((280 << 11)) ] || fail 'the root has not grown'
@@ -34,7 +34,7 @@ upgraded() {
     new_kernel=$(dpkg-deb -f "$cloud/kernel.deb" Package | sed s/linux-image-//)
     [ "$(guest uname -r)" != "$new_kernel" ] || fail 'the image has the new kernel already'
     guest 'cat >/root/kernel.deb' <"$cloud/kernel.deb"
-    example domu-new.8 upgrade
+    example --on "$here" domu-new.8 upgrade
     answers
     equal 'the kernel' "$(guest uname -r)" "$new_kernel"
     writes_data last
@@ -43,18 +43,18 @@ upgraded() {
 grown() {
     wait_for 120 is_whole "$domain"
     blocks=$(guest stat -f -c %b /)
-    example domu-new.8 grow
+    example --on "$here" domu-new.8 grow
     [ "$(guest stat -f -c %b /)" -gt $((blocks + 7000)) ] || fail 'the file system has not grown'
 }
 
 snapshotted() {
     writes_data monday
-    example domu-new.8 snapshot
+    example --on "$here" domu-new.8 snapshot
     writes_data last
 }
 
 rolled_back() {
-    example domu-new.8 rollback
+    example --on "$here" domu-new.8 rollback
     has_data monday
 }
 

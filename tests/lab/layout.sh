@@ -18,8 +18,7 @@ equal 'the last message' "$(tail -n 1 "$tmp/err")" 'node-layout: grub-install: n
 equal 'what is left' "$(on node1 'grep ^md /proc/mdstat; grep /target /proc/mounts; grep "vd.[0-9]" /proc/partitions; wipefs /dev/vd[b-e]')" ''
 
 echo 'four disks'
-example() { example_of "$@" | sed -n "s|.*node-layout --root 8G \(.*\)/dev/sd\[a-d\]|$layout \1/dev/vd[b-e]|p"; }
-example node-layout.8 layout | on node1 "sh -e"
+example node-layout.8 layout "/node-layout --root 8G/!d; s|.*--root 8G \(.*\)/dev/sd\[a-d\]|$layout \1/dev/vd[b-e]|"
 equal 'the arrays' "$(on node1 'for md in /sys/block/md[0-3]; do echo $(cat $md/md/level $md/md/raid_disks) $(($(cat $md/size) >> 11)); done' | xargs)" \
     'raid1 4 96 raid10 4 32 raid10 4 48 raid10 4 150'
 equal 'what md3 holds' "$(on node1 'wipefs /dev/md3')" ''

@@ -19,8 +19,7 @@ page power_cut
 END
 . "$top/tests/lib/stock-hosts.sh"
 . "$top/tests/lib/browser.sh"
-# example PAGE NAME HOST [SED-SCRIPT]
-example() { types "$3" "$(example_of "$1" "$2" | cut -f 2- | sed "s/sdb/vdb/; ${4-}")"; }
+example_edits=s/sdb/vdb/
 
 address_of() { if [ "$1" = web ]; then echo 192.0.2.11; else echo 192.0.2.12; fi; }
 in_guest() { echo "$2; exit" | "$LAB" net timeout 30 busybox nc "$(address_of "$1")" 23; }
@@ -84,13 +83,13 @@ places() { on node1 'vg-tool lvs --nolocking --noheadings -o lv_name,lv_uuid,seg
 written() { on node1 'awk "{ print int(\$7 / 2) }" /sys/block/vdb/stat'; }
 move_in() {
     before=$(places)
-    example fivenines-guide.7 move-in node1 '/create/!d; s/--write//' >"$tmp/said"
+    example fivenines-guide.7 move-in '/create/!d; s/--write//' >"$tmp/said"
     grep 'Before --write: node1 runs guests' "$tmp/said" || fail "$(cat "$tmp/said")"
     both_run 1
     # As for an older guest. The other one becomes PVH.
     on node1 "echo \"type = 'pv'\" >>/etc/xen/web.cfg"
     amount=$(written) began=$(date +%s)
-    example fivenines-guide.7 move-in node1
+    example fivenines-guide.7 move-in
     allows_for_emulation
     both_run 2
     amount=$(($(written) - amount))
@@ -117,9 +116,9 @@ new_guest() {
 
 second_host() {
     on node2 'echo secret >/root/key'
-    example fivenines-guide.7 luks node2 's/^cryptsetup/& -q --key-file \/root\/key/; s/luksFormat/& --pbkdf pbkdf2 --pbkdf-force-iterations 1000/'
+    example --on node2 fivenines-guide.7 luks 's/^cryptsetup/& -q --key-file \/root\/key/; s/luksFormat/& --pbkdf pbkdf2 --pbkdf-force-iterations 1000/'
     on node2 'echo data /dev/vdb /root/key >>/etc/crypttab; sync'
-    example fivenines-guide.7 second-host node1 's,/dev/vdb,/dev/mapper/data,'
+    example fivenines-guide.7 second-host s,/dev/sdb,/dev/mapper/data,
     wait_for 300 is_well node1
     equal 'the copies in sync' "$(on node1 'xen-domctl copies --json' | jq .current | uniq -c | xargs)" '8 true'
     legs_in_sync_are_equal
@@ -138,9 +137,9 @@ power_cut() {
 }
 
 move_out() {
-    example fivenines-guide.7 out-stop node2
-    example fivenines-guide.7 out-group node2
-    example fivenines-guide.7 out-purge node2
+    example --on node2 fivenines-guide.7 out-stop
+    example --on node2 fivenines-guide.7 out-group
+    example --on node2 fivenines-guide.7 out-purge
     types node2 'xl create /etc/xen/out/mail.cfg'
     both_run 4
     equal 'what is left' "$(on node2 'find /etc /usr /var -xdev -iname "*fivenines*" ! -path "/var/lib/dpkg/*" ! -path "/var/cache/*"; dpkg-divert --list "fivenines*"

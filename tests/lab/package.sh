@@ -88,7 +88,7 @@ export GNUPGHOME="$tmp/gnupg"
 cleanup 'gpgconf --kill gpg-agent'
 gpg -q --batch --passphrase '' --quick-generate-key admin@example.com
 # The folder and the hosts' files are in $tmp.
-example() { example_of "$1" "$2" | cut -f 2- | sed "s,/srv/fivenines,$tmp/packages,g; s,/etc/apt/[a-z.]*,$tmp/apt,g" | sh -e; }
+example_edits="s,/srv/fivenines,$tmp/packages,g; s,/etc/apt/[a-z.]*,$tmp/apt,g"
 example rolling-upgrade.8 sign
 example rolling-upgrade.8 source
 apt_get() {

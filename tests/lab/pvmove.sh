@@ -18,8 +18,7 @@ await node1 30 'aoe-discover && aoe-stat e0.1'
 await node2 30 'aoe-discover && aoe-stat e0.0 && aoe-stat e1.0'
 give_volume_tests node1
 
-# example PAGE NAME: types it on node2, which has the volumes' disk as e0.0.
-example() { example_of "$1" "$2" | cut -f 2- | sed 's/e0\.1/e0.0/g; s/e2\.1/e1.0/g; s/\bpool\b/vg/g' | on node2 'sh -ex'; }
+example_host=node2 example_edits='s/e0\.1/e0.0/g; s/e2\.1/e1.0/g; s/\bpool\b/vg/g'
 all='plain raid origin thin'
 on node1 'set -e; vg-tool vgcreate -s 1M vg /dev/vdc /dev/etherd/e0.1
     for lv in plain origin; do vg-tool lvcreate -n $lv -L 8M vg /dev/vdc; done

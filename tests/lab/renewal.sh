@@ -41,7 +41,7 @@ pauses() {
 
 echo 'a linear volume gets a mirror, from another host'
 await node1 30 'cluster-stat | grep "if node1 fails, no copy of vg/db is left"'
-pauses example fivenines-trouble.7 mirror node3
+pauses example --on node3 fivenines-trouble.7 mirror
 are_all_on 'node1 node2'
 
 echo 'a scrub finds a change behind the mirror'
@@ -69,7 +69,7 @@ fails 1 on node1 'xen-domctl heal web --rebuild'
 says 'no other host has a disk'
 on node2 "echo --replaces $id 0 2 eth1 /dev/vdb >/etc/cluster/exports"
 daemon node2 target nvme-disks
-pauses example vg-tool.8 adopt node2
+pauses example --on node2 vg-tool.8 adopt s,/dev/md3,/dev/vdb,
 are_all_on 'node1 node2'
 
 echo 'a host is added and filled'

@@ -34,8 +34,7 @@ echo 'the witness, under a new name'
 says 1 'no such node' 'replace --write node9 node4'
 ends node3
 says 2 'all nodes must be up: node3' 'add --write --witness node4'
-example() { example_of "$1" "$2" | cut -f 2-; }
-equal 'the advice' "$(advice 'cluster-setup replace')" "$(example fivenines-guide.7 replace-witness)"
+equal 'the advice' "$(advice 'cluster-setup replace')" "$(example --print fivenines-guide.7 replace-witness)"
 replaces "$(advice 'cluster-setup replace')"
 on node3 'systemctl start cluster-join'
 wait_for 20 on node1 'cluster-stat --json | jq -e ".counters[\"refused-node\"] > 0"'

@@ -75,11 +75,7 @@ wrong_choice() {
     example fivenines-trouble.7 repair-from >"$tmp/out"
     equal 'the overwritten leg' "$(bytes_on node2 db | cksum)" "$wrong"
     on node1 'dd if=/dev/zero of=/dev/vg/db bs=512 seek=9000 count=1 oflag=direct conv=fsync status=none && xen-domctl destroy db'
-    folder=$(kept_in)
-    (
-        example() { example_of "$1" "$2" | cut -f 2- | on node1 "cd $folder && sh -e"; }
-        example fivenines-trouble.7 undo-repair >"$tmp/out"
-    )
+    example fivenines-trouble.7 undo-repair "1i cd $(kept_in)" >"$tmp/out"
     prints 'left out: 4608000 512'
     has_pattern db 4608000 node1 node2
     on node1 'xen-domctl create db'

@@ -57,7 +57,7 @@ volume() {
     example fivenines-guide.7 volume-disk s/100G/96M/ | tee "$tmp/said"
     grep -q 'share their disk with the rest of vg0' "$tmp/said"
     allows_for_emulation
-    example fivenines-guide.7 volume-guest ''
+    example fivenines-guide.7 volume-guest
     await node1 60 'grep kept /run/guests/web/note'
     on node1 'vg-tool clone vg0/nest vg/nest; vg-tool lvchange -aey vg/nest'
     equal 'the groups' "$(on node1 'vg-tool vgs --noheadings -o vg_name' | xargs)" 'vg vg0'
@@ -69,8 +69,8 @@ volume() {
 
 luks() {
     on node2 'echo secret >/root/key; sync'
-    example_of fivenines-guide.7 luks | cut -f 2- |
-        sed 's/sdb/vdb/; s,^cryptsetup,& -q --key-file /root/key,; s/luksFormat/& --pbkdf pbkdf2 --pbkdf-force-iterations 1000/' | on node2 'sh -ex'
+    example --on node2 fivenines-guide.7 luks \
+        's/sdb/vdb/; s,^cryptsetup,& -q --key-file /root/key,; s/luksFormat/& --pbkdf pbkdf2 --pbkdf-force-iterations 1000/'
     example fivenines-guide.7 second-host s,/dev/sdb,/dev/mapper/data,
     is_in_sync
     ! grep -aq LABELONE "$LAB_DIR/node2/vdb.img" || fail 'the disk is not encrypted'

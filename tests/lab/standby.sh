@@ -63,10 +63,9 @@ boots_elsewhere() {
     connects
 }
 at_random() { sleep "$(shuf -i 0-2 -n 1).$(shuf -i 0-9 -n 1)"; }
-example() { example_of "$@" | cut -f 2- | on "$here" 'cd /; sh -ex'; }
 
 enrolled() {
-    example xen-standby.8 enroll
+    example --on "$here" xen-standby.8 enroll
     has_twin
     ask cluster-stat | grep "up, twin on $other, lag"
     equal "the twin's devices" "$(on "$other" 'ls /sys/bus/xen-backend/devices; dmsetup ls')" 'No devices found'

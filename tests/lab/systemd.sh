@@ -8,7 +8,6 @@ requires dpkg-deb restic
 COMPRESSION=1 "$top/scripts/package" --built "$BIN" --out "$tmp/shared" >/dev/null 2>&1
 stand_in vg-tool 'XL_STATE=/run/xl VG_STATE=/mnt/vg VG_HOST=$(uname -n) exec /opt/mocks/vg-tool "$@"'
 has_ended() { ! running "$(cat "$tmp/$1.pid")"; }
-example() { example_of "$@" | cut -f 2-; }
 
 for host in node1 node2; do
     a_container "$host"
@@ -19,10 +18,10 @@ for host in node1 node2; do
 done
 
 echo "the manual's commands"
-on node1 "$(example fivenines.7 files | sed 's|^scp\(.*\)node2:.*|cp\1/mnt/|')"
+on node1 "$(example --print fivenines.7 files 's|^scp\(.*\)node2:.*|cp\1/mnt/|')"
 on node2 'cp -p /mnt/cluster.* /etc/cluster/'
 for n in 1 2; do
-    on node$n "$(example fivenines.7 start | sed "/xendomains/d; /node-setup/d; s|0 eth1 [^']*|$n eth1 /var/disk|")"
+    on node$n "$(example --print fivenines.7 start "/xendomains/d; /node-setup/d; s|0 eth1 [^']*|$n eth1 /var/disk|")"
 done
 # This pair has no fence devices, so cluster-stat warns of that once a domain is enrolled.
 is_well() { on "$1" 'cluster-stat --check --json' | jq -e 'all(.findings[].cause; test("^(no-fencing|misplaced) "))' >/dev/null; }

@@ -53,9 +53,8 @@ power_cut() {
     boots "$here"
 }
 
-example() { on "$other" "$(example_of "$1" "$2" | cut -f 2-)"; }
 vlan() {
-    example fivenines-guide.7 vlan
+    example --on "$other" fivenines-guide.7 vlan
     on node1 'ls -d /sys/class/net/xenbr0v30/brif/vif*'
     on "$other" 'xen-domctl set web vlan= && xen-domctl restart web'
     comes_back

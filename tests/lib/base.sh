@@ -198,13 +198,4 @@ mount_point() {
     [ -d "$1" ] || { mkdir "$1" 2>/dev/null && echo "$1" >&7; } || [ -d "$1" ]
 }
 
-# readme_block WORD: the lines of the README's block of commands that has this word.
-readme_block() {
-    awk -v word="$1" '/^    / { text = text substr($0, 5) "\n"; next } index(text, word) { printf "%s", text; exit } { text = "" }' "$top/README.md"
-}
-
-# example_of PAGE NAME: the commands of that example in a man page, each after its prompt and a tab. See examples.awk.
-example_of() {
-    awk -f "$top/tests/lib/examples.awk" "$top/man/$1" | awk -F '\t' -v name="$2" '$2 == name' | cut -f 3- | grep . ||
-        fail "$1 has no example $2"
-}
+. "$top/tests/lib/examples.sh"

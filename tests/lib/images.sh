@@ -48,17 +48,6 @@ locate() {
 }
 is_whole() { copies_of "$1" --json | jq -es 'length > 0 and all(.current)'; }
 
-# example PAGE NAME [SED]: types it on $here and in the guest, with the sizes and the packages of the lab.
-example() {
-    example_of "$1" "$2" >"$tmp/example"
-    sed -i "s/shop/$domain/g; ${3-}"'
-        s/ 20G/ 288M/; s/ 2G/ 224M/; s/+10G/+32M/; s/ 60G/ 8M/; s/ 4G/ 64M/; s,linux-image-cloud-amd64,/root/kernel.deb,' "$tmp/example"
-    while read -r prompt line; do
-        echo "# $line"
-        if [ "$prompt" = guest ]; then guest "$line"; else on "$here" "cd /root; $line"; fi </dev/null
-    done <"$tmp/example"
-}
-
 # writes_data NAME: new bytes in the guest. has_data NAME: the guest's disk has them, and it runs the kernel of that time.
 data='uname -r; dd if=/root/data iflag=direct bs=1M status=none | md5sum; md5sum </dev/xvdd'
 writes_data() { guest "head -c 1048576 /dev/urandom >/root/data; sync; $data" >"$tmp/$domain.$1"; }
@@ -70,7 +59,7 @@ has_data() {
 moved() {
     wait_for 120 is_whole "$domain"
     before=$(this_boot) to=$other
-    example domu-new.8 move "s/node2/$to/"
+    example --on "$here" domu-new.8 move "s/node2/$to/"
     has_data last
     locate "$domain"
     equal 'its host and its boot' "$here $(this_boot)" "$to $before"
@@ -78,7 +67,7 @@ moved() {
 
 backed_up() {
     writes_data backup
-    example domu-new.8 backup
+    example --on "$here" domu-new.8 backup
 }
 
 failed_over() {
@@ -94,7 +83,7 @@ failed_over() {
 at_its_file() { if [ "$domain" = shop ]; then here=node1; else here=node2; fi; }
 restored() {
     at_its_file
-    example domu-new.8 restore
+    example --on "$here" domu-new.8 restore
     has_data backup
 }
 
@@ -105,8 +94,10 @@ removed() {
     equal 'volumes' "$(on node1 'vg-tool lvs --noheadings -o lv_name')" ''
 }
 
-# located STEP: runs it with $here set to the domain's host.
+# located STEP: runs it with $here set to the domain's host. Examples get the sizes and the packages of the lab.
 located() {
     locate "$domain"
+    example_edits="s/shop/$domain/g; s/ 20G/ 288M/; s/ 2G/ 224M/; s/+10G/+32M/; s/ 60G/ 8M/; s/ 4G/ 64M/
+        s,linux-image-cloud-amd64,/root/kernel.deb,"
     run_step "$1"
 }

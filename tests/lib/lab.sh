@@ -11,6 +11,8 @@ between_looks=1
 lab_bin=${LAB_PROGRAMS:-$top/target/lab}
 # A test that needs AoE sets this variable before it starts a host, and says why.
 transport=${TRANSPORT:-nvme}
+# shellcheck disable=SC2034 # for examples.sh
+example_host=node1
 guest_arguments=$(cat "$top/tests/lab/image/guest/arguments")
 . "$top/tests/lib/equal-legs.sh"
 . "$top/tests/lib/orderly.sh"

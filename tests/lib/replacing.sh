@@ -8,8 +8,6 @@
 on() { "$LAB" exec ${evidence:+--timeout 20} "$1" env -u DM_DISABLE_UDEV PATH=/usr/local/sbin:/usr/sbin:/usr/bin sh -ec "$2"; }
 between_looks=3
 types() { echo "node1# $1" && on node1 "$1" </dev/null; }
-# example PAGE NAME SED-SCRIPT
-example() { types "$(example_of "$1" "$2" | cut -f 2- | sed "$3")"; }
 
 # installs NODE: as a person has done before cluster-setup.
 installs() {

@@ -95,5 +95,3 @@ homes() {
         | select(.volume | startswith($volume)) | (if .current then "" else "old:" end) + .home' | sort | xargs
 }
 are_on() { [ "$(homes "$1" "$2")" = "$3" ]; }
-# example PAGE NAME [HOST]: types it on node1, or on that host.
-example() { example_of "$1" "$2" | cut -f 2- | sed 's,/dev/md3,/dev/vdb,' | on "${3:-node1}" 'sh -ex'; }

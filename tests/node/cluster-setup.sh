@@ -52,7 +52,7 @@ equal 'the rest' "$(on node2 'cat /boot/grub/grub.cfg; cd /etc/cluster; stat -c 
 echo 'alerts'
 grep -q 'No alerts come from node1, node2 yet: cluster-setup alerts' "$tmp/out"
 for n in 1 2; do on node$n 'printf "#!/bin/sh\n[ \$3 != wrong ] && echo \$* >/run/mail\n" >/usr/local/sbin/mail; chmod +x /usr/local/sbin/mail'; done
-(example() { on node1 "$(example_of "$1" "$2" | cut -f 2-)"; } && example fivenines-guide.7 alerts)
+example --on node1 fivenines-guide.7 alerts
 says 1 'could not be sent' 'alerts --write wrong'
 says 1 'name a mail address' "alerts --write \"a'b\""
 for n in 1 2; do
@@ -101,8 +101,7 @@ on node1 'cp /run/hosts /etc/hosts'
 
 echo 'a third host, and a second disk'
 dd if=/dev/zero of="$loop" bs=1M count=1 conv=fsync status=none
-example() { example_of "$1" "$2" | cut -f 2- | sed 's/^cluster-setup //; s/sdb/sd4/; s/sdc/sd5/'; }
-says 0 '{"changed":true}' "$(example fivenines-guide.7 add-host) --json"
+says 0 '{"changed":true}' "$(example --print fivenines-guide.7 add-host 's/^cluster-setup //; s/sdb/sd4/; s/sdc/sd5/') --json"
 equal 'the group' "$(group node4)" 'vg wz--nc 4'
 wait_for 10 on node3 'cluster-stat --json | jq -e "[.members[].links[]? | select(.up)] | length == 6"'
 

@@ -12,7 +12,7 @@ unrun() {
             text ~ /[ \/](vg-tool|lvm|(pv|vg|lv)[a-z]+|mkfs[.a-z0-9]*|mdadm|dd|wipefs|resize2fs|domu-[a-z]+|node-layout) / ||
             text ~ / --(accept-stale|overwrite|forget|discard-saved) /' |
         while IFS='	' read -r page name _ command; do
-            grep -Eq "^[^#]*example(_of)? $page $name([ |)]|\$)" "$top"/tests/lab/*.sh "$top"/tests/lib/images.sh \
+            grep -Eq "^[^#]*example( --print| --on [^ ]+)? $page $name([ |)]|\$)" "$top"/tests/lab/*.sh "$top"/tests/lib/images.sh \
                 "$top"/tests/cluster/*.sh "$top"/tests/node/*.sh "$top"/tests/xen/*.sh || echo "$page: $command"
         done
 }
@@ -35,6 +35,12 @@ new.8: true'
 echo '.Dl cluster-stat' >"$tmp/fivenines-guide.7"
 equal 'in the guide' "$(unrun "$tmp/fivenines-guide.7")" 'fivenines-guide.7: cluster-stat'
 equal 'examples that tests/lab/examples.sh has to run' "$(unrun "$top"/man/*.[1-8])" ''
+
+echo 'a missing example fails its test, even in a pipe'
+# shellcheck disable=SC2016 # for that shell
+fails 143 env TEST_EVIDENCE="$tmp/evidence" sh -c '. "$1"; example --print fivenines-guide.7 missing | cat; echo passed' "$0" "$top/tests/lib/base.sh"
+grep 'has no example missing' "$tmp/err"
+fails 1 example fivenines-guide.7 move 's/.*/false \&\& true\ntrue/'
 
 . "$top/tests/lib/domu.sh"
 sed -En '/^\.It Sy /d; s/^\.It .* Ta //p; s/^\.Ql ([a-z]+-[a-z]+.*[^ ,.]).*/\1/p' "$top/man/fivenines-guide.7" >"$tmp/named"

@@ -58,7 +58,6 @@ boot_all() {
 }
 is_off() { ! running "$(daemon "$1")"; }
 is_up() { [ -n "$(place "$1")" ] && runs "$1" "$(place "$1")"; }
-example() { example_of "$1" "$2" | cut -f 2-; }
 
 fence_conf "${HOSTS:-3}" "keyfile=\"$tmp/key\"$([ "${HOSTS-}" != 2 ] || echo ' two_node="1" expected_votes="1"')"
 sed -i 's|<clusternodes>|<watchdog device="/proc/self/fd/9" timeout="4" quorum_grace="20"/>&|' "$tmp/cluster.conf"
@@ -73,7 +72,7 @@ on 1 xen-domctl enroll "$tmp/deaf.cfg" >/dev/null
 
 echo 'all guests end before any host does, also one that does not answer, and the host with the command is the last'
 : >"$tmp/h2/xl/hold-shutdown"
-on 1 sh -c "$(example fivenines-guide.7 poweroff) --stop 12" &
+on 1 sh -c "$(example --print fivenines-guide.7 poweroff) --stop 12" &
 command=$!
 wait_for 10 test -e "$tmp/h2/xl/at-shutdown"
 asked=$(date +%s)

@@ -63,8 +63,7 @@ did ''
 echo 'it waits for copies that it cannot read, for a majority without the host, and for a boot that it has seen'
 cluster lost first
 rm "$tmp/copies.json"
-example() { example_of "$1" "$2" | cut -f 2-; }
-start err sh -c "exec $(example fivenines-guide.7 upgrade) b"
+start err sh -c "exec $(example --print fivenines-guide.7 upgrade) b"
 wait_for 10 said copies.json
 did ''
 : >"$tmp/copies.json"

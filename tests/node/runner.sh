@@ -8,7 +8,7 @@ unset TEST_LOGS TEST_TIMEOUT
 mkdir -p "$tmp/tree/tests/lab" "$tmp/tree/tests/lib"
 cd "$tmp/tree"
 cp -r "$top/tests/run" "$top/tests/runner" tests/
-cp "$top/tests/lib/base.sh" "$top/tests/lib/steps.sh" "$top/tests/lib/keep-evidence" tests/lib/
+cp "$top/tests/lib/base.sh" "$top/tests/lib/examples.sh" "$top/tests/lib/steps.sh" "$top/tests/lib/keep-evidence" tests/lib/
 export ORDERS="$tmp"
 # The emulator and its package, whatever this machine has.
 mkdir "$tmp/bin"

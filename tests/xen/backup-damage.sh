@@ -80,7 +80,7 @@ salvages() {
 }
 salvages --check db
 equal 'when it was verified' "$(key xen/backups/db | jq .verified)" null
-example_of domu-restore.8 salvage | cut -f 2- | fails 1 sh
+example --print domu-restore.8 salvage | fails 1 sh
 salvages --in-place db db
 equal 'what differs' "$(differing vg/vg/copy) $(differing vg/vg/db)" "$bad $bad"
 xen-domctl create copy

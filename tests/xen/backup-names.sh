@@ -22,7 +22,7 @@ saved settings >kept
 ! grep secret kept || fail 'a secret is saved'
 rules() { DOMAIN=$1 sh -c '. ./kept; echo "$KEEP/$SKIP/$RATE"'; }
 equal 'the rules' "$(rules db) $(rules web)" '--keep-daily=30/a* b/ -l=10/a* b/1G'
-example_of domu-restore.8 settings | cut -f 2- | sed 's,/root/old/[^ ]*,kept,' | RESTIC_REPOSITORY=$tmp/repository RESTIC_PASSWORD=secret bash -e
+example --print domu-restore.8 settings 's,/root/old/[^ ]*,kept,' | RESTIC_REPOSITORY=$tmp/repository RESTIC_PASSWORD=secret bash -e
 night web
 equal 'the rules of the rebuilt cluster' "$(saved settings)" "$(grep -v HOOK kept)"
 

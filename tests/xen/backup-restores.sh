@@ -32,13 +32,14 @@ fails 1 domu-restore --restic 101-db one
 echo 'with restic and tar alone, after the first backup is gone'
 repository forget --quiet --prune "$(domu-restore --list --json 101-db | jq -rs '.[0].id')" >/dev/null
 newest=$(domu-restore --list --json 101-db | jq -r .id)
-example() { example_of "$@" | cut -f 2- | sed "s/1a2b3c4d/$newest/" | RESTIC_REPOSITORY=repository RESTIC_PASSWORD=secret sh -e; }
+example_edits="s/1a2b3c4d/$newest/" example_first='export RESTIC_REPOSITORY=repository RESTIC_PASSWORD=secret'
 example domu-backup.8 plain >listed
 grep -q hdd/db listed
 cmp disk.img vg/hdd/db
 equal 'its answer' "$(tail -n 1 listed)" true
 truncate -s 2M disk.img
-example_of domu-backup.8 plain | tail -n 1 | cut -f 2- | fails 1 sh
+# shellcheck disable=SC2016 # sed's last line
+fails 1 example domu-backup.8 plain '$!d'
 
 echo 'on one host, from a read-only repository'
 mount --bind -o ro repository repository

@@ -11,7 +11,7 @@ export TMPDIR="$tmp/work" RESTIC_REPOSITORY="$tmp/restic" RESTIC_PASSWORD=secret
 cd "$tmp"
 mkdir -p work root/etc data
 says() { grep -qF -- "$1" err || fail "not said: $1: $(cat err)"; }
-example() { example_of "$1" "$2" | cut -f 2- | sed 's/ web / web-00 /' | sh -e; }
+example_edits='s/ web / web-00 /'
 
 # shellcheck disable=SC2016 # a file's name
 odd='it'\''s "a" $(name) é'

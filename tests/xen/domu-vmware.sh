@@ -28,8 +28,7 @@ for image in shop.ova pax.ova wide.ovf comment.ovf; do
     for line in 'memory = 192' 'vcpus = 2' "vif = [ 'mac=00:50:56:9a:0b:0c, bridge=xenbr0, model=e1000' ]"; do has_line "$line"; done
 done
 # shellcheck disable=SC2046 # its options
-example() { imports $(example_of "$1" "$2" | sed 's/.*domu-new shop//'); }
-example fivenines-guide.7 ova
+imports $(example --print fivenines-guide.7 ova 's/.*domu-new shop//')
 refused 'at least 32M' --image shop.ova --memory 4
 cp shop.cfg /etc/xen/first.cfg
 fails 1 new --image shop.ova

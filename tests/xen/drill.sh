@@ -67,7 +67,6 @@ exec sh -c "$2"
 END
 here() { on 1 env PATH="$tools:$top/scripts/sbin:$PATH" RSH="$tools/rsh" "$@"; }
 drill() { here fire-drill --kernel "$tmp/vmlinuz" --ramdisk "$tmp/vmlinuz" --memory 64 --wait 60 "$@"; }
-example() { example_of "$1" "$2" | cut -f 2- | sed "s/^fire-drill/drill/; s/node2/$net.2/"; }
 said() { grep -q -- "$1" "$tmp/err" "$tmp/out" || fail "not said: $1: $(cat "$tmp/err" "$tmp/out")"; }
 takes_guests() {
     receive "$1"
@@ -91,7 +90,7 @@ said "cut the power of $net.2"
 [ ! -e "$tmp/volume" ] || fail 'it has begun'
 
 echo 'it passes'
-echo "$net.2" | eval "$(example fivenines-guide.7 drill)" >"$tmp/out" 2>"$tmp/err" &
+echo "$net.2" | eval "$(example --print fivenines-guide.7 drill "s/^fire-drill/drill/; s/node2/$net.2/")" >"$tmp/out" 2>"$tmp/err" &
 drilling=$!
 is_waited_for() { grep -q "waiting for $net.2" "$tmp/err" || ! running "$drilling"; }
 wait_for 30 is_waited_for

@@ -5,7 +5,7 @@
 private_mounts
 . "$top/tests/lib/backup-host.sh"
 requires qemu-img
-example() { example_of "$1" "$2" | cut -f 2- | sed 's/10G/4M/; /^mkfs/d; s/192.0.2.10/127.0.0.1/' | sh -ex; }
+example_edits='s/10G/4M/; /^guest/d; s/192.0.2.10/127.0.0.1/'
 export XL_LOGS="$tmp" XEN_KEEPER_RUN="$tmp/keeper" DPKG_ADMINDIR="$tmp/no-packages"
 a_guest web vg/web
 start keeper.log unshare --net env PATH="$PATH:$top/tests/lib/mocks" xen-keeper
