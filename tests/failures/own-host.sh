@@ -6,6 +6,7 @@ loses_power_and_is_fenced "$here"
 comes_back "$other"
 are_current "$(half "$other")" || fail 'the guest runs alone, and that is not recorded'
 on "$other" "dmesg | grep -q '$here was fenced, and is denied'" || fail 'the dead host is not denied'
+ask xen-domctl history web | grep "$other .*after the loss of its host"
 boots "$here"
 is_counted() { [ "$(away)" -gt "$before" ]; }
 wait_for 30 is_counted

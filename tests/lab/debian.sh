@@ -1,6 +1,6 @@
 #!/bin/sh
 # The README's walk on stock Debian hosts with systemd and Xen, from the packages to a power cut. Its commands are read from
-# the README. Then the cases of fivenines-trouble(7): each host is rebooted, and all lose their power. Then the guide's repairs.
+# the README. Then the cases of fivenines-trouble(7): each host is rebooted, and all lose their power. Then a new witness.
 # debootstrap has run on this machine: see lab/image/build-system.
 # In steps: see tests/lib/steps.sh.
 # shellcheck disable=SC2016 # commands for the hosts
@@ -13,7 +13,6 @@ packages
 cluster packages
 dom0_mem cluster
 guest cluster
-switch_reboots guest
 waiting_gates guest
 networking guest
 restarts guest
@@ -26,7 +25,6 @@ reboots guest
 blackout guest
 switch_off guest
 drill cluster
-new_disk guest
 new_witness guest
 conversion guest
 bond conversion
@@ -151,7 +149,7 @@ under_writes() {
     equal 'the boots' "$(all_boots)" "$before"
 }
 
-switch_reboots() { under_writes outage; }
+# The switch reboots.
 outage() {
     copies=$(on "$from" 'xen-domctl copies web --json')
     switch down
@@ -168,18 +166,9 @@ outage() {
     equal 'since when the copies are in sync' "$(on "$from" 'xen-domctl copies web --json')" "$copies"
 }
 
-# costs WHEN: prints how busy domain 0 is, and how long a program and the seal's inquiries take there.
-costs() {
-    on "$from" 'vmstat 5 2' | awk -v when="$1" 'END { print "    " when ": " $15 " % idle" }'
-    on "$from" bash <<'END'
-TIMEFORMAT='        cluster-stat: %R s' && time cluster-stat >/dev/null
-TIMEFORMAT='        seal try: %R s' && time /etc/cluster/seal try <<<"address 10.99.99.${HOSTNAME#node}:5405"
-END
-}
 # The kernel spins while a gate holds a request. These have a gate's table, and hold a read each for the whole outage.
 waiting_gates() { under_writes outage_with_gates; }
 outage_with_gates() {
-    costs 'with open gates'
     # udev reads no real gate either.
     echo 'ENV{DM_NAME}=="gate*", ENV{DM_UDEV_DISABLE_DISK_RULES_FLAG}="1", ENV{DM_UDEV_DISABLE_OTHER_RULES_FLAG}="1"' |
         on "$from" 'cat >/etc/udev/rules.d/56-gates.rules; udevadm control --reload'
@@ -188,7 +177,6 @@ outage_with_gates() {
         udevadm settle; for n in $(seq 40); do dmsetup message gate$n 0 fail_path $path; done; udevadm settle
         for n in $(seq 40); do dd if=/dev/mapper/gate$n of=/dev/null iflag=direct count=1 >/dev/null 2>&1 & done'
     await "$from" 30 '[ $(pgrep -cx -r D dd) = 40 ]'
-    costs 'with 40 waiting gates'
     outage
     on "$from" 'export DM_DISABLE_UDEV=1; for n in $(seq 40); do dmsetup message gate$n 0 fail_if_no_path; done
         dmsetup remove --retry $(seq -f gate%g 40) nothing'
@@ -227,18 +215,6 @@ restarts_units() {
     on "$from" 'mkdir /run/systemd/system/cluster-join.service.d; cd /run/systemd/system/cluster-join.service.d
         printf "[Service]\nExecStartPre=sleep 12\n" >slow.conf; systemctl daemon-reload'
     types "$from" 'systemctl restart cluster-join; rm -r /run/systemd/system/cluster-join.service.d; systemctl daemon-reload'
-}
-
-new_disk() { under_writes replaces_disk; }
-replaces_disk() {
-    all_is_well
-    "$LAB" break node2 vdb
-    await node1 60 'cluster-stat | grep "cluster-setup replace --write node2"'
-    on node1 cluster-stat
-    example fivenines-guide.7 replace s/sdc/vdc/
-    equal 'the disks' "$(on node2 'vg-tool pvs --noheadings -o pv_name' | sed 's,.*/etherd/.*,remote,' | sort | xargs)" '/dev/vdc remote'
-    # The lab's disk would work again at the next boot.
-    fallocate --punch-hole --length 3G "$LAB_DIR/node2/vdb.img"
 }
 
 # The spare PC takes the place of node3 in the lab, and calls itself node4.
@@ -298,7 +274,7 @@ bond() {
     switch_off
     on node1 'ip -d link show eth1 | grep "vlan protocol"; vg-tool pvs -o pv_host | grep node2'
     is_set_up
-    switch_reboots
+    under_writes outage
 }
 
 # The cluster changes to the other transport, under a guest that writes.

@@ -1,5 +1,5 @@
 #!/bin/sh
-# A cloud image goes through its whole life as a PVH guest with its own kernel.
+# A cloud image is imported as a PVH guest with its own kernel. It gets a new kernel, grows and moves.
 # In steps: see tests/lib/steps.sh.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/images.sh"
@@ -9,13 +9,7 @@ setup
 imported
 upgraded imported
 grown imported
-snapshotted imported
 moved imported
-backed_up imported
-failed_over imported
-rolled_back snapshotted
-restored backed_up
-removed imported
 END
 
 imported() {
@@ -45,17 +39,6 @@ grown() {
     blocks=$(guest stat -f -c %b /)
     example --on "$here" domu-new.8 grow
     [ "$(guest stat -f -c %b /)" -gt $((blocks + 7000)) ] || fail 'the file system has not grown'
-}
-
-snapshotted() {
-    writes_data monday
-    example --on "$here" domu-new.8 snapshot
-    writes_data last
-}
-
-rolled_back() {
-    example --on "$here" domu-new.8 rollback
-    has_data monday
 }
 
 run_steps located

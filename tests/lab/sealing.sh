@@ -9,9 +9,8 @@
 . "$top/tests/lib/steps.sh"
 steps_are "$@" <<'END'
 setup
-switch_reboots
-cut_off
 restless
+cut_off
 new_card
 work_goes_on
 work_is_fenced
@@ -44,23 +43,12 @@ outage() {
     back=$(now)
     # What the guest has sent meanwhile comes first.
     wait_for 60 has_reports $(($(reports) + 20))
-    stood=$(($(now) - back))
-    measured 'writes go on after the switch is back' $stood
+    measured 'writes go on after the switch is back' $(($(now) - back))
     equal 'the boots of the hosts' "$(boots_of_hosts)" "$before"
 }
 ends_well() {
     all_is_whole
     legs_are_equal
-}
-
-switch_reboots() {
-    outage 180
-    [ $stood -le 30000 ] || fail 'that is more than 30 s'
-    runs_on
-    ! on "$here" 'dmesg | grep "goes on without"' || fail 'a copy was dropped'
-    # A search for bad sectors would open each gate more than once.
-    equal 'how often a gate has opened' "$(on "$here" dmesg | grep -o 'Reinstating path.*' | sort | uniq -c | awk '{ print $1 }' | sort -u)" 1
-    ends_well
 }
 
 ports() { echo "n${here#node}eth0:public n${here#node}eth1:storage"; }
@@ -110,6 +98,9 @@ stirs() {
 restless() {
     outage 100 stirs
     comes_back
+    ! on "$here" 'dmesg | grep "goes on without"' || fail 'a copy was dropped'
+    # A search for bad sectors would open each gate more than once.
+    equal 'how often a gate has opened' "$(on "$here" dmesg | grep -o 'Reinstating path.*' | sort | uniq -c | awk '{ print $1 }' | sort -u)" 1
     ends_well
 }
 

@@ -10,7 +10,6 @@ setup
 settings
 lost_bridge
 seal
-power_cut
 vlan
 reboot_loop
 END
@@ -44,13 +43,6 @@ seal() {
     has_seal "$here"
     switch up
     runs_on
-}
-
-power_cut() {
-    loses_power_and_is_fenced "$here"
-    comes_back "$other"
-    ask xen-domctl history web | grep "$other .*after the loss of its host"
-    boots "$here"
 }
 
 vlan() {

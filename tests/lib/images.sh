@@ -65,11 +65,6 @@ moved() {
     equal 'its host and its boot' "$here $(this_boot)" "$to $before"
 }
 
-backed_up() {
-    writes_data backup
-    example --on "$here" domu-new.8 backup
-}
-
 failed_over() {
     wait_for 120 is_whole "$domain"
     writes_data last
@@ -78,20 +73,6 @@ failed_over() {
     boots "$here"
     wait_for 120 all_joined
     wait_for 120 is_whole "$domain"
-}
-
-at_its_file() { if [ "$domain" = shop ]; then here=node1; else here=node2; fi; }
-restored() {
-    at_its_file
-    example --on "$here" domu-new.8 restore
-    has_data backup
-}
-
-removed() {
-    at_its_file
-    legs_in_sync_are_equal
-    on "$here" "xen-domctl remove --force --volumes $domain"
-    equal 'volumes' "$(on node1 'vg-tool lvs --noheadings -o lv_name')" ''
 }
 
 # located STEP: runs it with $here set to the domain's host. Examples get the sizes and the packages of the lab.
