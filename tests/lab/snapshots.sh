@@ -14,8 +14,6 @@ setup() {
     more_programs=vg-extender
     give_programs node1
     give_volume_tests node1
-    # The hosts have dmeventd, but not the libraries that it loads.
-    on node1 'tar -C / -x' <"$("$top/tests/lab/image/extra" dmeventd)/libraries.tar"
     a_cluster node1
 }
 

@@ -1,6 +1,6 @@
 #!/bin/sh
 # vg-extender keeps a small snapshot whose origin is overwritten at full speed, also when it is killed again and again.
-# Debian's dmeventd gets the same work, for comparison. extender.sh [MIB] sets the size of the origin.
+# extender.sh [MIB] sets the size of the origin.
 . "$(dirname -- "$0")/lib.sh"
 size=${1:-2048}
 new_group 4M
@@ -43,31 +43,11 @@ end() {
 }
 trap 'kill "${extender-}" 2>/dev/null || :' EXIT
 
-# theirs NAME SETTINGS: dmeventd reads lvm.conf itself.
-theirs() (
-    export LVM_SYSTEM_DIR=/run/settings
-    mkdir -p "$LVM_SYSTEM_DIR"
-    echo "activation { $2 }" >"$LVM_SYSTEM_DIR/lvm.conf"
-    lvm lvcreate -qq -s -n s -L 16M v/o
-    equal "dmeventd" "$(lvm lvs --noheadings -o seg_monitor v/s | xargs)" monitored
-    began=$(date +%s)
-    write o "$size"
-    echo "dmeventd, $1: $(column s lv_attr,lv_size) after $size MiB in $(($(date +%s) - began)) s"
-    lvm lvremove -qq -y v/s
-    kill "$(cat /run/dmeventd.pid)"
-    soon test ! -e /run/dmeventd.pid
-)
 : >log
-theirs defaults ''
-theirs 'threshold 70' 'snapshot_autoextend_threshold = 70'
-
 zero
 start
 vg-tool lvcreate -q -s -n s -L 16M v/o
-began=$(date +%s)
 write o "$size"
-echo "vg-extender: $(column s lv_attr,lv_size) after $size MiB in $(($(date +%s) - began)) s," \
-    "$(grep -c extending log) extensions, writers waited $(awk '/waited/ { ms += $(NF - 1) } END { print ms + 0 }' log) ms"
 is_zero s
 vg-tool lvremove -q -y v/s
 end TERM
