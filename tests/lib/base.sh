@@ -39,7 +39,8 @@ run_cleanups() {
     # A second signal must not interrupt the clean-up.
     trap '' INT TERM
     set +e
-    [ "$status" != 0 ] || ("$last_check") || status=78
+    # The output of a benchmark is its table.
+    [ "$status" != 0 ] || ("$last_check") >&2 || status=78
     case $status in 0 | 77 | 130) ;; *) keep_evidence ;; esac
     # All processes are told to end before the first one is waited for.
     for command in $started; do was_started "$command" && kill "$command" && kill -CONT "$command"; done 2>/dev/null
