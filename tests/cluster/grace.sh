@@ -1,5 +1,5 @@
 #!/bin/sh
-# The grace changes while hosts hold locks. With the times that cluster-setup then has, a dead host's lock is free within 22 s.
+# The grace changes while hosts hold locks. With the times that cluster-setup then has, a dead host's lock is free after 18 to 22 s.
 # Slow.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/cluster.sh"
@@ -33,8 +33,10 @@ equal 'the bound' "$(bound)" 22
 kill -CONT "$(daemon 3)"
 wait_for 20 bound_is 19
 
-began=$(date +%s)
+began=$(date +%s%3N)
 kill -KILL "$(daemon 3)"
 lock 1 disk3 -- true
-echo "free after $(($(date +%s) - began)) s"
-[ $(($(date +%s) - began)) -le 22 ] || fail 'that is more than 22 s'
+took=$(($(date +%s%3N) - began))
+# The bound counts from the last heartbeat, which may be a token time old.
+[ $took -ge 18000 ] || fail "free after $took ms, when the host may still run"
+[ $took -le 22000 ] || fail "free after $took ms, which is more than 22 s"

@@ -47,7 +47,10 @@ is_installed_anew() {
     has_started "$1"
     on "$1" 'rm -r /var/lib/cluster /var/lib/aoe-vblade'
 }
+# A leg that is made anew has another id.
+ids_of_legs() { on node1 'cluster-stat keys xen/mirrors/' | cut -f 4 | jq -r '.legs[].id' | sort; }
 reinstalled() {
+    kept=$(ids_of_legs)
     is_installed_anew node2
     goes_on db
     wait_for 60 are_on node1 db 'node1 old:node2'
@@ -57,6 +60,7 @@ reinstalled() {
         blkid -p -o value -s UUID /dev/vdd' | xargs)" "4 member $before"
     has_only node2 vdd
     is_whole_with node2
+    equal 'the legs' "$(ids_of_legs)" "$kept"
 }
 
 # The system survives, and the storage card has another name.
