@@ -29,44 +29,7 @@ new_witness guest
 conversion guest
 bond conversion
 END
-. "$top/tests/lib/stock-hosts.sh"
-
-answers() { "$LAB" net ping -c 1 -W 5 192.0.2.10; }
-host_of_web() { on node3 'xen-domctl list --cluster --json' | jq -r 'select(.name == "web").host'; }
-# Xen's console takes keys only from a terminal.
-in_guest() {
-    "$top/tests/lab/guest-login" "$(cat "$LAB_DIR/password")" "$1" "$LAB" exec "$(host_of_web)" script -qc 'xen-domctl console web' /dev/null
-}
-find_web() { if [ "$(host_of_web)" = node1 ]; then from=node1 to=node2; else from=node2 to=node1; fi; }
-this_boot='cat /proc/sys/kernel/random/boot_id'
-all_is_well() {
-    # A guest that boots while its mirror is filled takes a quarter of an hour.
-    wait_for 400 answers
-    wait_for 150 is_well node1
-    wait_for 30 is_well node2
-    for host in node1 node2; do
-        equal "failed units of $host" "$(on "$host" 'systemctl --failed --no-legend')" ''
-        equal "further arrays of $host" "$(on "$host" 'sed -n "/^md3 /d; /^md/p" /proc/mdstat')" ''
-    done
-}
-# comes_back NODE OTHER: a host of the lab stays off after a reset. The guest answers meanwhile.
-comes_back() {
-    "$LAB" wait "$1" off --timeout 1800
-    wait_for 10 answers
-    # Only a host of a pair leaves at its shutdown. One of three keeps its vote, and without locks it is not fenced.
-    await "$2" 30 "cluster-stat nodes --json | jq -e 'select(.name == \"$1\").state == \"lost\"'"
-    equal 'hosts with locks' "$(on "$2" 'cluster-stat locks --json' | jq -r '.granted[].node' | grep -vx node3 | sort -u)" "$2"
-    "$LAB" start "$1"
-    all_is_well
-}
-
-# The README's blank disk.
-makes_array() { on "$1" 'mdadm --quiet --create /dev/md3 --run --force --level 1 --raid-devices 1 --homehost any --name 3 /dev/vdb'; }
-setup() {
-    requires_root
-    stock_hosts_up "$("$top/tests/lab/image/extra" system)" 2500M
-    on_all makes_array
-}
+. "$top/tests/lib/readme-cluster.sh"
 
 packages() {
     installs_packages
@@ -76,7 +39,7 @@ packages() {
 }
 
 cluster() {
-    types node1 "$(readme_block 'cluster-setup create' | head -n 1)"
+    makes_cluster
     on node1 'systemctl is-active domu-backup.timer'
     on node2 'grep " /dev/disk/by-id/md-uuid-" /etc/cluster/exports; ! systemctl is-enabled xendomains'
     on node2 'xl sched-credit2 -d 0 | grep -w 2048'
@@ -91,19 +54,15 @@ dom0_mem() {
 [ "$1" = info ] || exec /usr/sbin/xl "$@"
 /usr/sbin/xl "$@" | sed 's/dom0_mem=[^ ]*//'
 END
-    types node1 "$(readme_block 'cluster-setup create' | head -n 1)" 2>&1 | tee "$tmp/again.log"
+    makes_cluster 2>&1 | tee "$tmp/again.log"
     grep -q 'Reboot node2' "$tmp/again.log" || fail 'no word of a reboot'
     on node2 'rm /usr/local/sbin/xl; grep -m 1 "multiboot.*xen.* dom0_mem=.*,max:" /boot/grub/grub.cfg'
 }
 
 guest() {
-    allows_for_emulation
-    types node1 "$(readme_block 'cluster-setup create' | tail -n +2)" | tee "$tmp/walk.log"
-    sed -n 's/^web: the password of root is //p' "$tmp/walk.log" | grep . >"$LAB_DIR/password" || fail 'domu-new has failed'
-    all_is_well
+    makes_web
     equal 'its clock and its repairs' "$(in_guest 'echo $(systemctl is-enabled systemd-timesyncd)+$(grep -o fsck.repair=yes /proc/cmdline)')" \
         enabled+fsck.repair=yes
-    in_guest 'echo remembered >note; sync'
 }
 
 # With Debian's own initrd, and with the watchdog instead of a fence device.
@@ -116,37 +75,6 @@ drill() {
     "$LAB" start node2
     wait $!
     on node1 '! xen-domctl list --cluster | grep ^web || xen-domctl create web'
-}
-
-# The guest flushes a number to its disk, and then sends it to this machine.
-counts() {
-    start numbers "$LAB" net python3 -uc 'import socket
-port = socket.socket(type=socket.SOCK_DGRAM)
-port.bind(("192.0.2.254", 9999))
-while True: print(int(port.recv(99)))'
-    listener=$pid
-    loop='until [ -e enough ]; do echo $((++n)) >>numbers; sync numbers && echo $n >/dev/udp/192.0.2.254/9999; sleep 1; done'
-    in_guest "rm -f numbers enough; echo '$loop' >count; systemd-run -q --same-dir bash count"
-    wait_for 30 has_counted 3
-}
-counted() { tail -n 1 "$tmp/numbers"; }
-has_counted() { [ "$(counted)" -ge "$1" ]; }
-has_all_numbers() {
-    end "$listener"
-    equal "the guest's numbers" "$(in_guest "touch enough; head -n $(counted) numbers | cksum | tr ' ' -")" "$(seq "$(counted)" | cksum | tr ' ' -)"
-}
-counts_on() { wait_for 30 has_counted $(($(counted) + 2)); }
-all_boots() { for host in node1 node2; do on $host "$this_boot"; done && in_guest "$this_boot"; }
-# under_writes FUNCTION: neither a Xen host nor the guest boots for it, and the guest loses no number.
-under_writes() {
-    find_web
-    before=$(all_boots)
-    counts
-    "$1"
-    counts_on
-    all_is_well
-    has_all_numbers
-    equal 'the boots' "$(all_boots)" "$before"
 }
 
 # The switch reboots.
@@ -336,17 +264,6 @@ system_hang() {
     usual=$took
     fails_over stalls vda
     [ "$took" -le $((usual + 50)) ] || fail 'that is more than 50 s later'
-}
-
-power_cut() {
-    find_web
-    "$LAB" kill "$from"
-    wait_for 400 answers
-    equal 'its host' "$(host_of_web)" "$to"
-    types "$to" 'cluster-fence history' | grep watchdog
-    equal "the guest's file" "$(in_guest 'cat note')" remembered
-    "$LAB" start "$from"
-    all_is_well
 }
 
 # The other nodes have trusted that Xen would do this.

@@ -1,6 +1,6 @@
 #!/bin/sh
-# The README's cluster goes from 0.4.0 to this version as the guide says, one node at a time, while a guest writes. Then the
-# guest's host loses its power.
+# The README's cluster skips a version: it goes from 0.4.0 to this one, one node at a time, while a guest writes. Then the
+# guest's host loses its power. The test replaces the programs by hand; lab/upgrade-packages runs rolling-upgrade.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/failures.sh"
@@ -19,7 +19,7 @@ done
 has_old() { equal 'nodes with 0.4.0' "$(ask cluster-stat nodes --json | jq -s 'map(select(.version == "0.4.0")) | length')" "$1"; }
 has_old 3
 
-# upgrade HOST: as in rolling-upgrade(8). The old daemons run beside the new programs until the reboot.
+# upgrade HOST: the old daemons run beside the new programs until the reboot.
 upgrade() {
     echo "$1 gets this version"
     mark

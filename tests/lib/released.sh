@@ -17,3 +17,18 @@ released() {
     mkdir -p "${old%/*}"
     mv "$tmp/built" "$old"
 }
+
+# released_packages COMMIT: $old is a folder with the Debian packages of that commit. They are built once and then cached.
+released_packages() {
+    old=${FIVENINES_CACHE:-$HOME/.cache/fivenines}/released-packages-$1
+    [ ! -d "$old" ] || return 0
+    git -C "$top" cat-file -e "$1" || skip "needs the commit $1"
+    git clone -q --no-checkout "$top" "$tmp/source"
+    git -C "$tmp/source" checkout -q "$1"
+    CARGO_INCREMENTAL=0 cargo build -q --locked --manifest-path "$tmp/source/Cargo.toml" --target-dir "$tmp/target" --profile lab \
+        --workspace --exclude cluster-sim --exclude nines-lab --bins
+    COMPRESSION=1 "$tmp/source/scripts/package" --built "$tmp/target/lab" --out "$tmp/built" >/dev/null
+    mkdir -p "${old%/*}"
+    mv "$tmp/built" "$old"
+    rm -rf "$tmp/source" "$tmp/target"
+}

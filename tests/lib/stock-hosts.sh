@@ -43,11 +43,13 @@ stock_hosts_up() {
     on_all prepares
 }
 
+# installs NODE: the packages in $tmp/packages.
 installs() {
     tar -C "$tmp/packages" -c . | on "$1" 'tar -C /root -x --no-overwrite-dir'
     types "$1" "$(readme_block 'apt-get -y install')" >"$tmp/$1.log" 2>&1 || fail "$(cat "$tmp/$1.log")"
 }
+builds_packages() { COMPRESSION=1 "$top/scripts/package" --from "file://$top" --built "$lab_bin" --out "$tmp/packages" >/dev/null 2>&1; }
 installs_packages() {
-    COMPRESSION=1 "$top/scripts/package" --from "file://$top" --built "$lab_bin" --out "$tmp/packages" >/dev/null 2>&1
+    builds_packages
     on_all installs
 }

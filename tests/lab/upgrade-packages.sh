@@ -1,0 +1,80 @@
+#!/bin/sh
+# The README's cluster is made with the packages of 0.5.0 on stock hosts, and upgraded with the guide's commands while its guest
+# writes. Then one host goes back to 0.5.0, and takes the guest over after a power cut.
+# In steps: see tests/lib/steps.sh.
+. "$(dirname -- "$0")/../lib/base.sh"
+. "$top/tests/lib/lab.sh"
+. "$top/tests/lib/steps.sh"
+steps_are "$@" <<END
+setup
+packages
+cluster packages
+guest cluster
+other_hosts guest
+last_host other_hosts
+way_back last_host
+failover way_back
+END
+. "$top/tests/lib/readme-cluster.sh"
+. "$top/tests/lib/released.sh"
+version=$(sed -n 's/^version = "\(.*\)"/\1/p' "$top/Cargo.toml" | head -n 1)
+
+have_versions() { equal 'the versions' "$(on node3 'cluster-stat nodes --json' | jq -r .version | xargs)" "$*"; }
+# gets_packages NODE: the old ones are kept, as the guide says.
+gets_packages() { tar -C "$tmp/packages" -c . | on "$1" 'cd; mkdir old; mv fivenines-*.deb old; tar -x --no-overwrite-dir'; }
+
+packages() {
+    released_packages d07b36e9
+    cp -r "$old" "$tmp/packages"
+    on_all installs
+    rm -r "$tmp/packages"
+    builds_packages
+    on_all gets_packages
+}
+cluster() { makes_cluster; }
+guest() {
+    makes_web
+    have_versions 0.5.0 0.5.0 0.5.0
+    find_web
+    # Under emulation each 100 MiB add a minute to a move.
+    types "$from" 'xen-domctl mem-set web 160'
+}
+
+# rolls 'NODE...' COMMAND...: the command reboots these nodes, which stay off in the lab. The guest does not boot for it, and loses
+# no number.
+rolls() {
+    rebooting=$1 boot=$(in_guest "$this_boot")
+    shift
+    counts
+    start rolled.log "$@"
+    rolling=$pid
+    for host in $rebooting; do
+        until "$LAB" wait "$host" off --timeout 10 2>/dev/null; do running "$rolling" || fail "$(cat "$tmp/rolled.log")"; done
+        "$LAB" start "$host"
+    done
+    wait "$rolling" || fail "$(cat "$tmp/rolled.log")"
+    counts_on
+    all_is_well
+    has_all_numbers
+    equal "the guest's boot" "$(in_guest "$this_boot")" "$boot"
+}
+
+other_hosts() {
+    rolls 'node2 node3' example fivenines-guide.7 upgrade
+    have_versions 0.5.0 "$version" "$version"
+}
+last_host() {
+    rolls node1 types node2 "$(grep '^rolling-upgrade ' "$tmp/rolled.log")"
+    have_versions "$version" "$version" "$version"
+    types node1 'xen-domctl scrub web'
+}
+way_back() {
+    rolls node2 example fivenines-guide.7 downgrade
+    have_versions "$version" 0.5.0 "$version"
+}
+failover() {
+    [ "$(host_of_web)" = node1 ] || types node2 'xen-domctl migrate web node1'
+    power_cut
+}
+
+run_steps
