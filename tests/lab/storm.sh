@@ -3,7 +3,9 @@
 # busy raid1 volume and an idle one. A seed chooses the operation, the fault, its host and its moment: 110 seeds in a row have
 # every pair. Unless 3 divides the seed, a second fault hits another leg's host, during the first or before that has healed.
 #
-# Each run takes the next four seeds on this machine. tests/lab/storm.sh SEED[:OPERATION:FAULT[:SECOND]]... takes those.
+# Each seed is a step, so tests/run goes on after one that fails. Each release gets 110 new seeds.
+# tests/lab/storm.sh SEED[:OPERATION:FAULT[:SECOND]]... takes any others.
+# In steps: see tests/lib/steps.sh.
 # shellcheck disable=SC2016 # commands for the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
@@ -12,20 +14,20 @@
 . "$top/tests/lib/three-hosts.sh"
 . "$top/tests/lib/flaws.sh"
 . "$top/tests/lib/storm.sh"
+. "$top/tests/lib/steps.sh"
+steps_are "$@" <<END
+$(echo setup && seq 9001 9110 && printf '%s\n' "$@" | grep '^[0-9]')
+END
 
-if [ $# = 0 ]; then
-    counter=${FIVENINES_CACHE:-$HOME/.cache/fivenines}/storm-seed
-    next=$(cat "$counter" 2>/dev/null || git -C "$top" rev-list --count HEAD)
-    # shellcheck disable=SC2046 # a list of numbers
-    set -- $(seq "$next" $((next + 3)))
-fi
 # A command that waits for the end of a fault would keep the test from ending it.
 command_seconds=600
 fencing=${FENCING:-watchdog}
-flawed_hosts --medium-errors node2
-for host in $hosts; do
-    on node1 "vg-tool lvcreate -qq -an -Zn -n other_$host -L 4M vg $(disk "$host")"
-done
+setup() {
+    flawed_hosts --medium-errors node2
+    for host in $hosts; do
+        on node1 "vg-tool lvcreate -qq -an -Zn -n other_$host -L 4M vg $(disk "$host")"
+    done
+}
 
 # up_host: one that is on, and if possible without a fault.
 up_host() {
@@ -153,11 +155,10 @@ holds_afterwards() {
     done
 }
 
-for seed; do
+storms() {
     # shellcheck disable=SC2046 # a list of words
-    choose $(echo "$seed" | tr : ' ')
-    began=$(date +%s)
-    echo "seed $seed: $operation meets $fault on $victim ($role), after $moment s; legs on $source and $partner"
+    choose $(echo "$1" | tr : ' ')
+    echo "seed $1: $operation meets $fault on $victim ($role), after $moment s; legs on $source and $partner"
     [ -z "$second" ] || echo "    and $second on $second_victim, $(nth "$overlaps" afterwards meanwhile)"
     prepare
     "before_$operation"
@@ -183,6 +184,5 @@ for seed; do
     rm -f "$LAB_DIR"/node*/vdc.flaws/*
     on node1 'xen-domctl unenroll db >/dev/null'
     is_removed db idle
-    echo "    held, after $(($(date +%s) - began)) s"
-    [ -z "${counter-}" ] || echo $((seed + 1)) >"$counter"
-done
+}
+run_steps storms
