@@ -3,7 +3,9 @@
 # shellcheck shell=sh disable=SC2154 # tmp and top are base.sh's
 LAB_DIR=$tmp/lab
 LAB=$top/tests/lab/lab
-export LAB_DIR
+export LAB_DIR LAB_OWNER=$$
+# See tests/lab/src/no_space.rs. With this status, tests/run blames the machine.
+trap 'echo "FAIL: an emulator has paused, because this machine had no space for a disk" >&2; exit 79' USR1
 # Each look starts programs on an emulated host, and would take the processor from what is waited for.
 # shellcheck disable=SC2034 # base.sh's wait_for reads it
 between_looks=1

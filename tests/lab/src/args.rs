@@ -43,6 +43,9 @@ pub enum Command {
     /// Pass a disk's requests on, with the flaws in a folder.
     #[command(hide = true)]
     Relay { server: PathBuf, folder: PathBuf },
+    /// Switch the lab off if this machine has no space for the disks of the host with these sockets.
+    #[command(hide = true)]
+    Watch { sockets: PathBuf },
     /// Take everything down and remove it.
     Down,
     /// List the hosts.

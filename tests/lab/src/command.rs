@@ -18,7 +18,7 @@ use crate::console::{self, Watch, tail};
 use crate::message::Reply;
 use crate::process::Program;
 use crate::state::{Lab, Node, Settings};
-use crate::{flaws, host, image, net, power, process};
+use crate::{flaws, host, image, net, no_space, power, process};
 
 /// How long a host may take to come up. Three with Xen and systemd need over three minutes on two slow cores.
 const BOOT: Duration = Duration::from_secs(600);
@@ -41,6 +41,7 @@ pub fn main(args: Args) -> Result<Exit> {
             up(&lab, &Settings { xen: !no_xen, nodes, mem, disks, system, flaws, medium_errors })
         }
         Command::Relay { server, folder } => flaws::relay(&server, &folder).map(|()| Exit::Ok),
+        Command::Watch { sockets } => no_space::watch(&sockets).map(|()| Exit::Ok),
         Command::Down => {
             let lock = lab.lock()?;
             down(&lab)?;

@@ -12,7 +12,7 @@ use crate::args::Interface;
 use crate::disk::{self, Disk};
 use crate::process::{self, Process, Program};
 use crate::state::{Lab, Node, Settings};
-use crate::{emulator, image, monitor, net};
+use crate::{emulator, image, monitor, net, no_space};
 
 /// How many commands can run in a host at a time.
 pub const PORTS: usize = 8;
@@ -97,6 +97,7 @@ pub fn start(lab: &Lab, node: Node, settings: &Settings) -> Result<()> {
     let log = lab.node_dir(node).join("emulator.log");
     emulator::start(&qemu(lab, node, settings, &disks), &log, &sockets.join("qmp"))
         .with_context(|| node.to_string())?;
+    no_space::start(lab, node, &log)?;
     for interface in Interface::ALL {
         if is_cut(lab, node, interface) {
             monitor::set_link(lab, node, interface.name(), false)?;
@@ -135,7 +136,9 @@ fn qemu(lab: &Lab, node: Node, settings: &Settings, disks: &[Disk]) -> Command {
     let log = sockets.join("console.log");
     let console = format!("socket,id=console,{},logfile={},logappend=on", socket("console"), log.display());
     command.args(["-chardev", &console, "-serial", "chardev:console"]);
-    command.args(["-qmp", &format!("unix:{},server=on,wait=off", sockets.join("qmp").display())]);
+    for name in ["qmp", no_space::SOCKET] {
+        command.args(["-qmp", &format!("unix:{},server=on,wait=off", sockets.join(name).display())]);
+    }
     for disk in disks {
         let (name, path) = (&disk.name, disk.socket.display());
         if disk.is_ssd {

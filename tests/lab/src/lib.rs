@@ -18,6 +18,7 @@ pub mod image;
 pub mod message;
 pub mod monitor;
 pub mod net;
+pub mod no_space;
 pub mod power;
 pub mod process;
 pub mod records;

@@ -27,6 +27,23 @@ pub fn answers(socket: &Path) -> bool {
     ask(socket, "query-status", &json!({})).is_ok()
 }
 
+/// Waits until QEMU pauses its host because a disk's image has no room. Returns the disk's name.
+///
+/// # Errors
+/// QEMU has ended before that.
+pub fn wait_for_no_space(socket: &Path) -> Result<String> {
+    let mut stream = UnixStream::connect(socket).with_context(|| socket.display().to_string())?;
+    writeln!(stream, "{}", json!({"execute": "qmp_capabilities"}))?;
+    let mut lines = BufReader::new(stream);
+    loop {
+        let line = read(&mut lines)?;
+        // QEMU reports all other errors to the host.
+        if line["event"] == "BLOCK_IO_ERROR" && line["data"]["action"] == "stop" {
+            return Ok(line["data"]["node-name"].as_str().unwrap_or("a disk").to_owned());
+        }
+    }
+}
+
 fn ask(socket: &Path, command: &str, arguments: &Value) -> Result<()> {
     let mut stream = UnixStream::connect(socket).with_context(|| socket.display().to_string())?;
     stream.set_read_timeout(Some(Duration::from_secs(30)))?;

@@ -58,11 +58,8 @@ pub fn with_argument(program: Program, needle: &str) -> Result<Vec<Process>> {
         let cmdline = String::from_utf8_lossy(&cmdline);
         let mut words = cmdline.split('\0');
         let is_program = words.next().is_some_and(|first| first.rsplit('/').next() == Some(program.name()));
-        if is_program
-            && words.any(|word| word.contains(needle))
-            && let Some(started) = start_time(pid)
-        {
-            found.push(Process { pid: Pid::from_raw(pid), started });
+        if is_program && words.any(|word| word.contains(needle)) {
+            found.extend(Process::with_number(pid));
         }
     }
     Ok(found)
@@ -91,6 +88,11 @@ pub fn wait_for_end(processes: &[Process]) -> Result<()> {
 }
 
 impl Process {
+    /// The process that has this number now.
+    pub fn with_number(pid: i32) -> Option<Self> {
+        Some(Self { pid: Pid::from_raw(pid), started: start_time(pid)? })
+    }
+
     pub fn is_there(&self) -> bool {
         start_time(self.pid.as_raw()).is_some_and(|started| started == self.started)
     }
