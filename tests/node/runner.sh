@@ -99,12 +99,17 @@ equal 'the counts' "$(tail -n 1 "$tmp/out")" '3 passed, 1 failed, 1 skipped'
 kept=$(sed -n 's/^ *The evidence is in //p' "$tmp/out")
 equal 'the evidence' "$(cat "$kept/daemon.log") $(tail -n 1 "$kept/test.log")" 'one FAIL: on purpose'
 state lab | grep -q "^lab/s:one failed $commit " || fail "$(state lab)"
+last_fault() { tail -n 1 tests/faults.tsv | cut -f 1,4,5 | tr '\t' ' '; }
+equal 'whose fault it was' "$(last_fault)" 'lab/s:one unknown on purpose'
+sed -i 's/\tunknown\t/\tmine\t/' tests/faults.tsv
+runs 2 '' --state
+sed -i 's/\tmine\t/\ttest\t/' tests/faults.tsv
 
 echo 'it is the first to run again, and stays in the record when it has passed'
 rm "$tmp/break-one"
 echo >>tests/lab/a.sh
 runs 0 'setup one finish z' --record lab/s:one lab/z
-state lab/s:one | grep -q "^lab/s:one unproven $commit+ .* failed 1 of 3 times, last at $commit " || fail "$(state lab/s:one)"
+state lab/s:one | grep -q "^lab/s:one unproven $commit+ .* failed 1 of 3 times, last at $commit (test)" || fail "$(state lab/s:one)"
 git checkout -q tests/lab/a.sh
 
 echo 'a pass counts only from a commit, and on the emulator of our scripts; the others run first'
@@ -115,7 +120,7 @@ is_unproven() {
     state lab/z | grep -q "^lab/z passed $commit " || fail "$(state lab/z)"
 }
 is_unproven 'not from a committed tree'
-equal 'its emulator' "$(grep ^lab/z tests/record.tsv | cut -f 9)" 'qemu-system-x86 7.2'
+equal 'its emulator' "$(grep ^lab/z tests/record.tsv | cut -f 7)" 'qemu-system-x86 7.2'
 recorded lab/z 3 0123abcd
 is_unproven 'no such commit'
 mkdir "$tmp/patched"
@@ -161,7 +166,38 @@ wait_for 10 grep -x a "$tmp/done"
 runs 0 z --record lab/z
 : >"$tmp/hold-a"
 wait "$pid"
+rm "$tmp/hold-a"
 equal 'what has passed' "$(tests/run --state lab/a lab/z | grep -c '^lab/.  *passed')" 2
+
+echo 'the release list passes at its frozen commit, and names what has happened since'
+commits() { git add . && git -c user.name=test -c user.email=test@example.org commit -qm "$1" && git rev-parse --short=8 HEAD; }
+tells() { grep -qx "$1" "$tmp/out" || fail "not said: $1: $(cat "$tmp/out")"; }
+printf 'frozen -\nlab/a lab/s:two # lab/z\n' >tests/release.txt
+frozen=$(commits list)
+runs 1 '' --state release
+sed -i "s/^frozen -/frozen $frozen/" tests/release.txt
+commit=$(commits freeze)
+touch "$tmp/break-two"
+fails 1 tests/run --record release
+runs 1 '' --state release
+tells "It has not passed at $frozen: 2 are left.*"
+rm "$tmp/break-two"
+mkdir crates
+seq 3 | tee crates/mend.rs >README.md
+mended=$(commits mend)
+runs 0 'setup one two finish' --record release
+runs 0 '' --record release
+runs 0 '' --state release
+tells "It has passed at $frozen."
+tells 'Lines of the product that have changed since: 3.'
+tells "lab/s:two failed at $commit, nobody knows whose fault: on purpose; run again, and passed at $mended"
+tells "Passed at $mended, after a change of 3 lines: lab/s:setup lab/s:one lab/s:two lab/s:finish"
+
+echo "a test can blame the machine"
+echo 'echo FAIL: no space; exit 79' | a_test full
+runs 1 '' --record lab/full
+equal 'whose fault it was' "$(last_fault)" 'lab/full machine no space'
+rm tests/lab/full.sh
 
 echo 'a test that hangs has failed'
 mkfifo "$tmp/hold-z"
@@ -172,4 +208,4 @@ grep -q 'FAILED (not done after 1 s)' "$tmp/out" || fail "$(cat "$tmp/out")"
 echo 'a record with a conflict is not overwritten'
 echo '<<<<<<< HEAD' >>tests/record.tsv
 runs 2 '' --record
-grep -q 'record.tsv:10: ' "$tmp/err" || fail "$(cat "$tmp/err")"
+grep -q 'record.tsv:11: ' "$tmp/err" || fail "$(cat "$tmp/err")"

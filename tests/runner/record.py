@@ -1,4 +1,4 @@
-"""tests/record.tsv: how each long test has ended the last time, and whether it has ever failed."""
+"""tests/record.tsv: how each long test has ended the last time."""
 
 import fcntl
 import os
@@ -7,6 +7,8 @@ import subprocess
 import time
 from typing import NamedTuple
 
+import faults
+from running import Result
 from units import TOP, Mistake, Unit
 
 FILE = TOP / "tests/record.tsv"
@@ -27,8 +29,6 @@ class Line(NamedTuple):
     when: str = "-"
     seconds: int = 0
     runs: int = 0
-    failures: int = 0
-    last_failure: str = "-"
     # That package and its version, `none' if no emulator was there, or anything else for another one.
     emulator: str = "-"
 
@@ -45,7 +45,7 @@ def output(*words: str) -> str:
 
 def has_changes(commit: str) -> bool:
     """Whether the checkout differs from the commit in more than the record."""
-    paths = ["--", ".", ":!tests/record.tsv", ":!tests/record.new"]
+    paths = ["--", ".", ":!tests/record.tsv", ":!tests/record.new", ":!tests/faults.tsv"]
     return bool(output("git", "status", "--porcelain", *paths) or output("git", "diff", "--name-only", commit, *paths))
 
 
@@ -70,12 +70,13 @@ class Record:
         self.read()
 
     def read(self) -> None:
+        self.faults = faults.read()
         for number, text in enumerate(FILE.read_text().splitlines() if FILE.exists() else [], 1):
             if not text.strip() or text.startswith("#"):
                 continue
             try:
-                unit, verdict, commit, when, seconds, runs, failures, last, emulator = text.split("\t")
-                line = Line(unit, verdict, commit, when, int(seconds), int(runs), int(failures), last, emulator)
+                unit, verdict, commit, when, seconds, runs, emulator = text.split("\t")
+                line = Line(unit, verdict, commit, when, int(seconds), int(runs), emulator)
                 if verdict not in URGENCY:
                     raise ValueError(verdict)
             except ValueError:
@@ -83,26 +84,26 @@ class Record:
             if unit in self.lines:
                 self.lines[unit] = line
 
-    def note(self, unit: str, verdict: str, seconds: int) -> None:
+    def note(self, result: Result) -> None:
         """Keeps what another run has noted meanwhile. The lock is on the folder, because the file is replaced."""
         folder = os.open(FILE.parent, os.O_RDONLY)
         try:
             fcntl.flock(folder, fcntl.LOCK_EX)
             self.read()
-            self.write(unit, verdict, seconds)
+            self.write(result)
         finally:
             os.close(folder)
 
-    def write(self, unit: str, verdict: str, seconds: int) -> None:
+    def write(self, result: Result) -> None:
         """Replaces the file at once, so that a run which is killed keeps all that has ended."""
-        old, now = self.lines[unit], time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+        unit, now = result.unit, time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
         # The programs were built before the run, but each test is read when it begins.
         self.is_changed |= has_changes(self.commit)
         commit = self.commit + ("+" if self.is_changed else "")
-        new = Line(unit, verdict, commit, now, seconds, old.runs + 1, old.failures, old.last_failure, self.emulator)
-        if verdict == "failed":
-            new = new._replace(failures=old.failures + 1, last_failure=f"{commit} {now[:10]}")
-        self.lines[unit] = new
+        if result.verdict == "failed":
+            self.faults.append(faults.Fault(unit, commit, now, result.whose, result.cause or result.reason))
+            faults.add(self.faults[-1])
+        self.lines[unit] = Line(unit, result.verdict, commit, now, result.seconds, self.lines[unit].runs + 1, self.emulator)
         with open(FILE.with_suffix(".new"), "w") as file:
             file.write(HEAD + "".join("\t".join(map(str, line)) + "\n" for line in self.lines.values()))
             file.flush()
@@ -122,6 +123,9 @@ class Record:
     def state(self, line: Line) -> str:
         return "unproven" if self.doubt(line) else line.verdict
 
+    def faults_of(self, unit: str) -> list[faults.Fault]:
+        return [fault for fault in self.faults if fault.unit == unit]
+
     def by_urgency(self, units: list[Unit]) -> list[Unit]:
         return sorted(units, key=lambda unit: (URGENCY[self.state(self.lines[unit.name])], self.lines[unit.name].when))
 
@@ -134,8 +138,8 @@ class Record:
                 text += f"  {line.commit:9}  {line.when[:10]}  {line.seconds:4} s"
             if doubt := self.doubt(line):
                 text += f"  {doubt}"
-            if line.failures:
-                text += f"  failed {line.failures} of {line.runs} times, last at {line.last_failure}"
+            if failures := self.faults_of(line.unit):
+                text += f"  failed {len(failures)} of {line.runs} times, last at {failures[-1].commit} ({failures[-1].whose})"
             if line.seconds > LONGEST:
                 text += f"  over {LONGEST // 60} minutes: split it into steps"
             print(text.rstrip())
@@ -144,5 +148,5 @@ class Record:
     def summary(self, units: list[Unit]) -> str:
         lines = [self.lines[unit.name] for unit in units]
         counts = ", ".join(f"{sum(self.state(line) == verdict for line in lines)} {verdict}" for verdict in URGENCY)
-        earlier = sum(line.verdict != "failed" and line.failures > 0 for line in lines)
+        earlier = sum(line.verdict != "failed" and bool(self.faults_of(line.unit)) for line in lines)
         return f"Of {len(lines)} long tests: {counts}; {earlier} failed earlier."

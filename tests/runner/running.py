@@ -17,6 +17,8 @@ EVIDENCE = TOP / "target/test-evidence"
 SKIPPED = 77
 # See last_check in tests/lib/base.sh.
 LAST_CHECK_FAILED = 78
+# See tests/lib/lab.sh.
+MACHINE_FAILED = 79
 # The test is a process group of timeout's, which passes a signal on to all of it. It gets one if the runner is killed,
 # too, and then has three minutes to clean up.
 GUARD = ["setpriv", "--pdeathsig", "TERM", "timeout", "--kill-after", "180", "0"]
@@ -32,6 +34,9 @@ class Result(NamedTuple):
     reason: str = ""
     # The end of the log, and where the rest is.
     details: tuple[str, ...] = ()
+    # For tests/faults.tsv.
+    whose: str = "unknown"
+    cause: str = ""
 
 
 def is_interrupted() -> bool:
@@ -81,7 +86,7 @@ def run(batch: list[Unit], until: float | None) -> Iterator[Result]:
             status = process.wait()
             os.close(ended)
     seconds = round(time.monotonic() - began)
-    lines = log.read_text(errors="replace").splitlines()[-60:]
+    lines = log.read_text(errors="replace").splitlines()
     if INTERRUPTED in ready:
         shutil.rmtree(evidence, ignore_errors=True)
     elif ready and status == 0 and (unit == batch[-1].needs[-1] or until and time.time() > until):
@@ -94,7 +99,11 @@ def run(batch: list[Unit], until: float | None) -> Iterator[Result]:
         reason = f"status {status}" if status else "it has left steps out"
         if not ready:
             reason = f"not done after {patience(test)} s"
-        yield Result(unit, "failed", seconds, reason, (*lines, f"The evidence is in {evidence}"))
+        # The clues that follow it can be longer than what is shown.
+        said = [line for line in lines if line.startswith("FAIL: ")][-1:]
+        details = (*lines[-60:], *(line for line in said if line not in lines[-60:]), f"The evidence is in {evidence}")
+        whose = "machine" if status == MACHINE_FAILED else "unknown"
+        yield Result(unit, "failed", seconds, reason, details, whose, "".join(said).removeprefix("FAIL: ")[:160])
         # It checks the data that the steps before it have left. Alone it would pass the next time.
         if unit.endswith(":finish") or status == LAST_CHECK_FAILED:
             yield from (step._replace(verdict="failed", reason=f"by {unit}") for step in passed[1:])
