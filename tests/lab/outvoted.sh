@@ -20,7 +20,7 @@ for host in $hosts; do wait_for 30 reports "$host" '1 2'; done
 wait_for 60 reports node3 '1 0'
 fails 5 on node3 'vg-tool lvcreate -y -n odd -L 4M vg /dev/vdc'
 grep -q 'cannot reach disks that work on node1, node2' "$tmp/err" || fail "$(cat "$tmp/err")"
-await node1 30 'cluster-stat --check | grep "node3 cannot reach disks of vg"'
+await node1 30 'cluster-stat --check | grep "node3 misses disks of vg"'
 on node1 'vg-tool lvcreate -y -n healthy -L 4M vg /dev/vdc && vg-tool lvchange -an vg/healthy'
 on node2 'vg-tool lvchange -aey vg/healthy'
 
