@@ -8,6 +8,7 @@
 steps_are "$@" <<'END'
 setup
 beside_snapshot
+busy_target
 grown_writes
 flush
 flush_of_another
@@ -61,6 +62,31 @@ beside_snapshot() {
         vg lvremove -qq -y vg/frozen
         wait_for 60 is_well_by_advice
         has_pattern data "$sector" node1 $source
+        is_removed data
+    done
+}
+
+# md stops a resync at a bad sector only if no request to the new leg is under way. Otherwise it goes on behind the sector.
+busy_target() {
+    for source in node2 node1; do
+        a_volume data $source
+        spoil $source data "$sector"
+        echo 200 >"$(flaws node3)/slow"
+        on node1 'rm -f /run/enough; for block in 0 1 2 3; do
+            zcat /var/pattern.gz | dd of=/run/block$block bs=64k skip=$block count=1 iflag=fullblock status=none
+            setsid sh -c "until [ -e /run/enough ]; do
+                dd if=/run/block$block of=/dev/vg/data bs=64k seek=$block oflag=direct status=none; done" >>/run/writers 2>&1 &
+        done'
+        vg lvconvert -y -m 1 vg/data "$(disk node3)"
+        await node1 60 'dmesg | grep "unrecoverable I/O read error"'
+        wait_for 60 eval 'has_finding "stalled vg/data" || are_on node1 data "$source node3"'
+        are_on node1 data "$source old:node3" || fail 'the new leg counts as in sync, and lacks what lies around the bad sector'
+        on node1 'touch /run/enough; dmesg -c >/dev/null'
+        await node1 30 '! pidof dd'
+        equal 'what the writers have met' "$(on node1 'cat /run/writers')" ''
+        rm "$(flaws node3)/slow"
+        wait_for 60 is_well_by_advice
+        has_pattern data "$sector" $source node3
         is_removed data
     done
 }
