@@ -24,7 +24,7 @@ use transport::Disk;
 
 use crate::act::error_table::restore;
 use crate::act::guest_md::Pauses;
-use crate::act::mirrors::{Mirrors, Refreshes, hold};
+use crate::act::mirrors::{Mirrors, Refreshes, hold, tables_with_gaps};
 use crate::act::reconnect::{close_exchanged, close_idle, revive};
 use crate::act::resync_speed::Throttle;
 use crate::act::{bad_sectors, dead_disks, deny, failed_flushes, grown_volumes, pending_moves, remote_commands};
@@ -37,6 +37,7 @@ use crate::watch::dm_events::Events;
 use crate::watch::labels::Labels;
 use crate::watch::labels::report::Report;
 use crate::watch::mirror_tables::Volumes;
+use crate::watch::resync_gaps::Gaps;
 
 /// Time between two rounds (passes of the main loop) when nothing happens.
 const ROUND: Duration = Duration::from_secs(1);
@@ -92,6 +93,7 @@ pub fn run(socket: Option<&Path>, ready_fd: Option<u32>) -> anyhow::Result<()> {
         refreshes: Refreshes::default(),
         disks: Vec::new(),
         events: Events::default(),
+        gaps: Gaps::new(),
         has_lost_cache,
     };
     daemon.watched.sectors.begin_trace();
@@ -190,6 +192,7 @@ struct Daemon {
     /// The remote disks that worked at the last round.
     disks: Vec<Disk>,
     events: Events,
+    gaps: Gaps,
     /// A record has been changed for a failed flush.
     has_lost_cache: Arc<AtomicBool>,
 }
@@ -269,7 +272,7 @@ impl Daemon {
         if self.refreshes.collect() | self.has_lost_cache.swap(false, Relaxed) {
             self.keeper.forget_news();
         }
-        let (gates, volumes) = (self.look()?, Volumes::read(&self.control));
+        let (gates, volumes) = (self.look()?, self.volumes());
         // Block volumes that have lost a leg before asking the cluster, because its answer may take seconds.
         self.hold(&gates, &volumes);
         self.mirrors.note_turns(&volumes, &mut self.refreshes);
@@ -280,7 +283,7 @@ impl Daemon {
         if self.keeper.is_degraded(&gates) && !self.cluster.has_changed() {
             self.keeper.note_unchanged(self.started.elapsed());
         }
-        if volumes.parked.is_empty() && (gates.is_empty() || self.can_rest(&gates, &volumes)) {
+        if volumes.parked.is_empty() && self.gaps.is_empty() && (gates.is_empty() || self.can_rest(&gates, &volumes)) {
             return Ok(self.pause(&gates, &volumes, !self.mirrors.has_healing_left()));
         }
         let news = self.cluster.read();
@@ -294,14 +297,17 @@ impl Daemon {
         }
         self.watched.locate(&self.control, self.started.elapsed(), &self.keeper.view.known);
         // The cluster may have taken seconds to answer, so the gates are read again.
-        let (mut gates, mut volumes) = (self.look()?, Volumes::read(&self.control));
+        let (mut gates, mut volumes) = (self.look()?, self.volumes());
         // This loop ends, because each step changes the record or the gates of a mirrored volume.
         while self.mirrors.keep(
             (&self.control, &mut self.cluster, &mut self.refreshes, &self.watched.sectors),
             &mut self.keeper.view,
             (&gates, &volumes),
         ) {
-            (gates, volumes) = (self.look()?, Volumes::read(&self.control));
+            (gates, volumes) = (self.look()?, self.volumes());
+        }
+        if self.keeper.view.quorate {
+            self.gaps.keep_only(&tables_with_gaps(&volumes.mirrored, &self.keeper.view.known, &gates));
         }
         self.hold(&gates, &volumes);
         let steps = self.steps(&gates);
@@ -361,6 +367,12 @@ impl Daemon {
     fn look(&mut self) -> io::Result<Gates> {
         let now = self.started.elapsed();
         self.watched.look(&self.control, now, &mut self.keeper, &self.targets)
+    }
+
+    fn volumes(&mut self) -> Volumes {
+        let mut volumes = Volumes::read(&self.control);
+        self.gaps.mark(&mut volumes);
+        volumes
     }
 
     /// Blocks the volumes from which the kernel has dropped a leg, until the loss is recorded.

@@ -25,6 +25,8 @@ pub struct Table {
     pub is_idle: bool,
     /// The resync has ended, and only a new table lets its bits expire, see [`replica::host_raid::WHOLE`].
     pub keeps_bits: bool,
+    /// A resync in this table has met a bad sector of its source. Its targets lack data, whatever the kernel says of them.
+    pub has_gap: bool,
     /// How far a resync or a scrub has come, in the kernel's unit.
     pub position: u64,
 }
@@ -97,7 +99,9 @@ pub fn decide(facts: &LegFacts<'_>, quorate: bool) -> Option<Step> {
         return None;
     }
     let is_old = |leg: &&Leg| !leg.copy.is_in_sync();
-    let is_lost = |leg: &&Leg| table.has_dropped(&leg.copy.id) || facts.loss(leg).is_some() && facts.has_truth();
+    let is_lost = |leg: &&Leg| {
+        table.has_dropped(&leg.copy.id) || facts.has_gap(leg) || facts.loss(leg).is_some() && facts.has_truth()
+    };
     let lost = mirror.legs.iter().filter(is_old).filter(is_lost);
     let log = mirror.log.iter().filter(|log| facts.is_broken(log));
     let holds = |id: &&String| gates.get(*id).is_some_and(|seen| seen.gate.holds);
@@ -155,14 +159,21 @@ impl LegFacts<'_> {
         !leg.rests && !self.table.parts.contains_key(&leg.copy.id) && !self.known.is_away(&leg.copy.home)
     }
 
-    /// Linux 7.3 does not stop a resync at a bad sector of the source, but drops the sound leg (`raid1.c`,
-    /// `fix_sync_read_error`). It would do so again and again. Like a leg whose resync has stopped, this one begins at zero.
+    /// Whether this leg's resync has left a gap, and it has yet to be marked for a full resync, or to be failed.
+    #[must_use]
+    pub fn has_gap(&self, leg: &Leg) -> bool {
+        let is_due = !leg.rebuild || self.gates.get(&leg.copy.id).is_some_and(|seen| seen.gate.holds);
+        self.table.has_gap && !leg.copy.is_in_sync() && self.table.parts.contains_key(&leg.copy.id) && is_due
+    }
+
+    /// A leg whose resync has met a bad sector of the source begins at zero. Linux 7.3 leaves no gap then, but drops the sound
+    /// leg (`raid1.c`, `fix_sync_read_error`). It would do so again and again.
     fn note_failed_resync(&self) -> Option<Step> {
         // A leg whose own disk has failed may come back with the sector's bytes.
-        let has_failed = |leg: &Leg| {
-            !leg.copy.is_in_sync() && !leg.rebuild && self.table.has_dropped(&leg.copy.id) && self.is_open(leg)
-        };
-        let index = self.mirror.legs.iter().position(has_failed).filter(|_| self.has_bad_source())?;
+        let is_dropped =
+            |leg: &Leg| !leg.copy.is_in_sync() && self.table.has_dropped(&leg.copy.id) && self.is_open(leg);
+        let has_failed = |leg: &Leg| !leg.rebuild && (self.has_gap(leg) || is_dropped(leg) && self.has_bad_source());
+        let index = self.mirror.legs.iter().position(has_failed)?;
         let mut next = self.mirror.clone();
         next.legs[index].rebuild = true;
         let why = format!("the resync of {} has met a bad sector of its source", next.legs[index].copy.volume);

@@ -52,6 +52,20 @@ pub fn number(line: &str) -> Option<u64> {
     line.split(',').nth(1)?.parse().ok()
 }
 
+/// The text of a line of the kernel. Levels from 8 on are those of programs that write to the log.
+fn text_of(line: &str) -> Option<&str> {
+    let (header, text) = line.split_once(';')?;
+    header.split(',').next()?.parse::<u8>().ok().filter(|level| *level < 8).map(|_| text)
+}
+
+/// The minor number of a leg's gate that a resync could not read (Linux, `raid1.c`, `fix_sync_read_error`). A guest's read
+/// causes this line only if several legs are in sync, and all fail it.
+#[must_use]
+pub fn unreadable_source(line: &str) -> Option<u32> {
+    let (minor, _) = text_of(line)?.strip_prefix("md/raid1:mdX: dm-")?.split_once(": unrecoverable I/O read error")?;
+    minor.parse().ok()
+}
+
 /// A request that has failed.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Failure {
@@ -74,9 +88,7 @@ impl Failure {
     /// kernel prints only ten of the first kind in five seconds, and Linux 6.1 lacks the second.
     #[must_use]
     pub fn parse(line: &str) -> Option<Self> {
-        let (header, text) = line.split_once(';')?;
-        // Levels from 8 on are those of programs that write to the log.
-        header.split(',').next()?.parse::<u8>().ok().filter(|level| *level < 8)?;
+        let text = text_of(line)?;
         if let Some((gate, error)) = text.strip_prefix("md: ").and_then(|rest| rest.split_once(" flush io error ")) {
             // EIO comes from a gate that was failed on purpose.
             let (error, _) = error.split_once('\n')?;
@@ -122,5 +134,15 @@ mod tests {
             assert_eq!(Failure::parse(&line), None, "{line}");
         }
         assert_eq!(number(md), Some(514));
+    }
+
+    #[test]
+    fn only_a_line_of_dm_raid_names_the_source_of_a_resync() {
+        let line = "2,443,58297534,-;md/raid1:mdX: dm-15: unrecoverable I/O read error for block 12288\n";
+        assert_eq!(unreadable_source(line), Some(15));
+        assert!((0..line.len()).all(|end| unreadable_source(&line[..end]).is_none_or(|minor| minor == 15)));
+        for other in [line.replace("mdX", "md0"), format!("1{line}")] {
+            assert_eq!(unreadable_source(&other), None, "{other}");
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Reads the tables of this host's mirrored volumes from the kernel.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use nines_sys::dm::{By, Control};
 use replica::gate::BEHIND;
@@ -15,6 +15,8 @@ pub struct Device {
     pub path: String,
     /// The numbers of the device with the legs.
     pub numbers: (u32, u32),
+    /// The minor numbers of the gates in its table.
+    pub minors: BTreeSet<u32>,
     pub table: Table,
 }
 
@@ -55,8 +57,10 @@ impl Volumes {
             let parts = top.parts.iter().filter_map(|(numbers, it)| Some(((*ids.get(numbers)?).to_owned(), *it)));
             let (parts, is_idle) = (parts.collect(), top.action == "idle");
             let (is_raid, keeps_bits) = (top.is_raid, is_idle && top.keeps_bits());
-            let table = Table { parts, is_raid, is_changing, is_idle, keeps_bits, position: top.synced.0 };
-            volumes.mirrored.push(Device { id: id.to_owned(), path, numbers: (legs.major, legs.minor), table });
+            let table =
+                Table { parts, is_raid, is_changing, is_idle, keeps_bits, has_gap: false, position: top.synced.0 };
+            let minors = table.parts.keys().filter_map(|id| Some(by_id.get(id.as_str())?.minor)).collect();
+            volumes.mirrored.push(Device { id: id.to_owned(), path, numbers: (legs.major, legs.minor), minors, table });
         }
         volumes
     }

@@ -6,4 +6,5 @@ pub mod io_counters;
 pub mod kernel_log;
 pub mod labels;
 pub mod mirror_tables;
+pub mod resync_gaps;
 pub mod test_reads;

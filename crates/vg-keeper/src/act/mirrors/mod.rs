@@ -3,7 +3,7 @@
 mod alone;
 mod refresh;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use replica::host_raid::{Health, RESYNCS, Top};
 
 use crate::act::bad_sectors::Sectors;
 use crate::cluster::Cluster;
-use crate::decide::cluster_view::View;
+use crate::decide::cluster_view::{Known, View};
 use crate::decide::legs::{LegFacts, Step, decide};
 use crate::decide::rounds::{Gates, Rounds};
 use crate::decide::slow_copies::Load;
@@ -48,6 +48,19 @@ pub fn hold(control: &Control, keeper: &mut Rounds, gates: &Gates, devices: &[De
             Err(error) => log(format_args!("cannot hold the I/O of leg {id} until its loss is recorded: {error}")),
         }
     }
+}
+
+/// The minor numbers in the tables that still use a leg with a gap.
+pub fn tables_with_gaps(devices: &[Device], known: &Known, gates: &Gates) -> BTreeSet<u32> {
+    let has_gap = |device: &&Device| {
+        let mut mirrors = known.mirrors.iter().filter(|stored| stored.id == device.id).map(|stored| &stored.mirror);
+        // A record without legs is unknown until it is read again.
+        mirrors.any(|mirror| {
+            let facts = LegFacts { mirror, gates, table: &device.table, known, now: now() };
+            mirror.legs.is_empty() || mirror.legs.iter().any(|leg| facts.has_gap(leg))
+        })
+    };
+    devices.iter().filter(|device| device.table.has_gap).filter(has_gap).flat_map(|it| &it.minors).copied().collect()
 }
 
 fn running_resyncs(devices: &[Device]) -> usize {

@@ -236,6 +236,19 @@ fn a_stopped_resync_begins_again_in_full_when_its_source_has_no_bad_sector() {
 }
 
 #[test]
+fn a_leg_with_a_gap_leaves_its_mirror_whatever_the_kernel_says_of_it() {
+    for health in [Health::Whole, Health::Resyncing(50)] {
+        let mut case = Case::new();
+        case.table.has_gap = true;
+        assert_eq!(case.steps(), [""; 0], "a leg in sync was no target");
+        case.mirror.legs[1].copy.state = State::Stale;
+        case.set("b", health);
+        assert_eq!(case.steps(), ["the resync of b has met a bad sector of its source", "let go b b-meta", "Reload"]);
+        assert!(case.mirror.legs[1].rebuild && !case.mirror.legs[1].copy.is_in_sync());
+    }
+}
+
+#[test]
 fn a_table_that_has_resynced_is_replaced_once_its_leg_is_recorded() {
     let mut case = Case::new();
     (case.mirror.legs[1].copy.state, case.table.keeps_bits) = (State::Stale, true);
