@@ -148,8 +148,10 @@ hook unseal
 is_open 3 || fail 'the filters stay'
 
 echo 'a host that is cut off is fenced behind its seal, and is reset when it is back'
+began=$(date +%s)
 ports down 1
 wait_for 30 lock 3 -w 20 D_web -- true
+[ $(($(date +%s) - began)) -ge 10 ] || fail 'its lock is free before the bound of 12 s'
 ! is_open 1 || fail 'it is not sealed'
 ! grep '^reset' "$tmp/fed1" || fail 'it is reset already'
 ports up 1

@@ -78,7 +78,7 @@ case ${CASE:=leader} in
         took=$(($(date +%s) - began))
         echo "its lock is free after $took s"
         grep -q ^reset "$tmp/fed$first" || fail 'it was not reset'
-        # The bound is 18 s.
-        [ $((took >= 45 && took <= 18 + 50)) = 1 ] || fail 'that is not 45 to 50 s later than after a power cut'
+        # The bound is 18 s from its last heartbeat.
+        [ $((took >= 18 + 45 - 3 && took <= 18 + 50)) = 1 ] || fail 'that is not 45 to 50 s later than after a power cut'
         ;;
 esac

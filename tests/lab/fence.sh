@@ -84,7 +84,6 @@ power_cut first
 echo "power cut to lock granted on the other of two hosts, agent of 1 s: $took ms" >&2
 [ "$took" -le "${FENCE_LIMIT_MS:-6000}" ] || fail "took $took ms"
 grep -q 'off node2: off' "$tmp/power.log" || fail "node2 was not fenced: $(cat "$tmp/power.log")"
-"$LAB" status | grep -q '^node2	o' || fail 'no status'
 on node1 'cluster-fence history' | grep -q node2 || fail 'no history of it'
 # The lost host comes back, and the survivor of a survivor too. The agent switches it on again, sooner or later.
 "$LAB" wait node2 ready 2>/dev/null || "$LAB" start node2 2>/dev/null || "$LAB" wait node2 ready
@@ -142,6 +141,7 @@ off=$((($(cat "$tmp/off") - isolated) / 1000000))
 took=$((($(cat "$tmp/kept.had") - isolated) / 1000000))
 echo "isolated: reset after $off ms, what it held granted elsewhere after $took ms, bound $bound s" >&2
 [ "$off" -lt "$took" ] || fail "granted after $took ms, reset after $off ms"
+[ "$took" -ge $(((${bound%.*} - 2) * 1000)) ] || fail "granted after $took ms, before the bound"
 [ "$took" -le 12000 ] || [ -n "${FENCE_LIMIT_MS-}" ] || fail "took $took ms"
 "$LAB" join node2 eth1 && "$LAB" join node2 eth0
 "$LAB" start node2

@@ -58,7 +58,8 @@ survives() {
     pull_plug "$lost"
     is_back() { for host in "$@"; do ! runs_on "$host" || return 0; done && return 1; }
     wait_for 20 is_back "$@"
-    echo "web is back after $(($(date +%s) - began)) s"
+    took=$(($(date +%s) - began))
+    [ $((took >= 16 && took <= 45)) = 1 ] || fail "web is back after $took s, and the README says 20 to 40"
     for host in $hosts; do [ "$host" = "$lost" ] || pull_plug "$host"; done
 }
 

@@ -75,6 +75,7 @@ cut_off() {
     watches_frames
     wait_for 30 stands "up: on $other"
     measured 'its lock is taken over' $(($(now) - marked))
+    [ $(($(now) - marked)) -ge $((1000 * (bound - 5))) ] || fail "taken over before the bound of $bound s"
     [ $(($(now) - marked)) -le $((1000 * (bound + 15))) ] || fail "the bound is $bound s"
     comes_back "$other"
     on "$here" 'xl list web'

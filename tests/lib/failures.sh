@@ -261,6 +261,8 @@ loses_power_and_is_fenced() {
         measured_fencing
     else
         measured fencing $(($(now) - marked))
+        # The bound is 50 s from its last heartbeat.
+        [ $(($(now) - marked)) -ge 45000 ] || fail 'it counts as fenced before its watchdog could reset it'
         fencings_of "$1" | tail -n 1 | grep watchdog || fail "not fenced by its watchdog: $(fencings_of "$1")"
     fi
 }
