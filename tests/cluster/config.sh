@@ -77,12 +77,13 @@ done
 
 # A node that was away gets what it missed; its old file is kept.
 down 3
+cp "$tmp/3.conf" "$tmp/missed"
 fails 1 update 1 "$(text "$number" 7)"
 grep -q "^$net.3	not-stored	" "$tmp/out" || fail "$(cat "$tmp/out")"
 join 3
 quorate 3
 wait_for 20 agree
-[ -e "$tmp/cluster.conf.old" ] || [ -e "$tmp/3.conf.old" ] || fail "the old file is gone: $(ls "$tmp")"
+cmp "$tmp/missed" "$tmp/3.conf.old"
 
 # The port changes while another program uses the new port on one of the hosts. That host stays at the old
 # port, and moves as soon as it can.

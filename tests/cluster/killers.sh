@@ -63,11 +63,11 @@ gate
 sleepers="$(daemon "$owner") $zombie $(cat "$tmp/writer.pid")"
 # shellcheck disable=SC2086 # process numbers
 kill -STOP $sleepers
-fails 1 free "$other" disk
 wait_for 20 switched "$owner" 1
+# The switch has not answered yet.
+fails 1 free "$other" disk
 order :
 lock "$other" -w 60 disk -- true || fail "a fenced node's lock is not freed: $(stat "$other")"
-switched "$owner" 1 || fail "taken over before the switch was asked: $(cat "$tmp/room/log")"
 # shellcheck disable=SC2086
 kill -CONT $sleepers
 status=0

@@ -33,7 +33,7 @@ for number in 1 2 3; do
         equal "$(cat "$task/comm") of node $number" "$(sed 's/.*) //' "$task/stat" | cut -d' ' -f39)" 2
     done
 done
-# A daemon with --no-realtime does not have that policy.
+# A second daemon cannot have the same address.
 start usual.log cluster-join --no-realtime --conf "$tmp/cluster.conf" --node "$net.1" --state "$tmp/usual" \
     --socket "$tmp/usual.sock" --key "$tmp/key"
 usual=$pid
@@ -89,3 +89,9 @@ for victim in "$follows" "$leads"; do
     lock "$victim" -w 60 "after-$victim" -- true || fail "no lock on node $victim after its pause"
 done
 for number in 1 2 3; do worked "$number" 60000; done
+
+# A daemon with --no-realtime has the usual policy.
+down 1 TERM
+start usual.log cluster-join --no-realtime --conf "$tmp/cluster.conf" --node "$net.1" --state "$tmp/state1" --socket "$tmp/1.sock" --key "$tmp/key"
+wait_for 15 answers 1
+equal 'its policy' "$(sed 's/.*) //' "/proc/$pid/stat" | cut -d' ' -f39)" 0

@@ -61,10 +61,10 @@ written 'vg-tool lvchange --park vg/m && sleep 2 && vg-tool lvchange --refresh v
 written 'vg-tool lvextend -L +2M vg/m' /dev/etherd/e0.1 /dev/vdb
 equal 'its size, and whether that gate queues' "$(on node1 'dmsetup table vg-m' | awk '{ print $2, $3, /queue_if_no_path/ }')" '20480 multipath 0'
 
-echo 'after a crash, the renumbered legs are made equal'
+echo 'the renumbered legs start again in sync'
 on node1 'umount /run/m; dd if=/dev/zero of=/dev/vg/m bs=4k seek=2047 count=1 oflag=direct status=none; vg-tool lvchange -an vg/m
     vg-tool lvchange -aey vg/m && mount /dev/vg/m /run/m'
-wait_for 60 has_legs /dev/etherd/e0.1 /dev/vdb
+on node1 'dmsetup status vg-m-real' | grep ' AA .* idle'
 
 host=node2 written 'vg-tool lvchange --maxrecoveryrate 2m vg/m' /dev/etherd/e0.1 /dev/vdb
 on node1 'dmsetup table vg-m-real' | grep 'max_recovery_rate 2048'

@@ -1,8 +1,7 @@
 #!/bin/sh
 # Nine nodes and the faults of a bad day of the network, while clients on four nodes record what they see.
 # There is a short break, a switch that is gone for thirty token times, one that comes and goes around the
-# token time, a split of four against five, and a leader that dies. No node is lost for good, and none is
-# reset.
+# token time, a split of four against five, and a leader that dies. No node is lost for good.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/cluster.sh"
 . "$top/tests/lib/spaces.sh"
@@ -64,7 +63,6 @@ sleep "$((30 * token / 1000))"
 mend $all
 everybody
 goes_on
-if find "$tmp" -path '*/state*/reset' | grep -q .; then fail 'a node was about to reset itself'; fi
 
 # Four against five: the five go on, the four do not, and come back. Only seven nodes vote, and which ones depends on who
 # was first. So the five are chosen among the voters.

@@ -44,8 +44,10 @@ moves() {
 }
 on node1 'vg-tool vgextend vg /dev/vdb'
 moves plain on node1 'vg-tool pvmove -n plain /dev/vdc /dev/etherd/e0.1'
+on node1 'vg-tool lvs -o devices vg/plain' | grep /dev/etherd/e0.1
 moves raid on node2 'vg-tool lvconvert --replace /dev/etherd/e0.0 vg/raid'
 moves thin on node2 'vg-tool pvmove -n pool /dev/etherd/e0.0 /dev/vdc'
+on node1 'vg-tool lvs -a -o devices vg/pool_tdata' | grep /dev/etherd/e0.1
 on node1 'vg-tool pvmove /dev/vdb /dev/vdc && vg-tool vgreduce vg /dev/vdb'
 moves origin example vg-tool.8 pvmove
 are_current || fail "the legs are $(legs)"

@@ -82,6 +82,7 @@ pauses example fivenines-trouble.7 evacuate
 await node1 60 'xen-domctl maintenance node2'
 are_all_on 'node1 node3'
 on node2 'cluster-leave --remove'
+await node1 30 'conf=$(cluster-conf show) && ! echo "$conf" | grep "clusternode name=.node2"'
 "$LAB" kill node2
 are_all_on 'node1 node3'
 equal 'starts of guests' "$(on node1 'cat /run/xl/last-id')" 2

@@ -79,7 +79,8 @@ lease 600
 on node1 'node-setup --check' >"$tmp/out" 2>&1 || :
 grep -q '^note .* not sealed: .* DHCP' "$tmp/out" || fail "$(cat "$tmp/out")"
 lease forever
-on node1 'timeout 120 rolling-upgrade true node3'
+on node1 'timeout 120 rolling-upgrade "touch /run/upgraded" node3'
+on node3 'test -e /run/upgraded'
 
 echo 'a webhook, also from the witness'
 for n in 1 2 3; do
