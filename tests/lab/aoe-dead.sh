@@ -95,7 +95,7 @@ started blocked
 stop node1 target1 KILL
 on node2 'status=0; aoe-flush --dead e0.0 2>/run/refusal || status=$?; echo $status' >"$tmp/status"
 equal "status while another is silent" "$(cat "$tmp/status")" 1
-on node2 'grep -q "e0.1: does not answer either" /run/refusal; aoe-stat "e0\.1 " | grep -q " up "'
+on node2 'grep -q "e0.1: does not answer either" /run/refusal && aoe-stat "e0\.1 " | grep -q " up "'
 equal "aoe_deadsecs after a refusal" "$(on node2 "cat $parameter")" 60
 target 1 /var/other
 on node2 "until [ \$(/run/now) -ge $(($(on node2 /run/now) + 300)) ]; do :; done; test ! -e /run/blocked"
@@ -104,7 +104,7 @@ equal "status of aoe-flush --dead" "$(field flush 3)" 0
 flush=$(($(field blocked 2) - $(field flush 1)))
 [ "$(field blocked 3)" != 0 ] || fail "a read of a dead target succeeded"
 equal "aoe_deadsecs" "$(on node2 "cat $parameter")" 60
-on node2 'dd if=/dev/etherd/e0.1 of=/dev/null bs=1M count=1; aoe-stat "e0\.1 " | grep -q " up "'
+on node2 'dd if=/dev/etherd/e0.1 of=/dev/null bs=1M count=1 && aoe-stat "e0\.1 " | grep -q " up "'
 echo "a dead target: $(shown $alone) with aoe_deadsecs=6, $(shown $flush) from aoe-flush --dead with aoe_deadsecs=60"
 [ "$flush" -lt 500 ] || fail "aoe-flush --dead took $flush hundredths of a second"
 # The device works again when the target is back and the device's users have let go of it.

@@ -40,7 +40,7 @@ equal "data" "$(on node1 'head -n 1 /dev/plain/ours')" here
 # An active volume has only its new names after a rename.
 on node1 'vg-tool lvrename plain ours mine && vg-tool vgrename plain other'
 equal "after the renames" \
-    "$(on node1 'ls /dev/mapper /dev/other; head -n 1 /dev/other/mine; test ! -e /dev/plain' | xargs)" \
+    "$(on node1 'ls /dev/mapper /dev/other; head -n 1 /dev/other/mine; test ! -e /dev/plain || echo left' | xargs)" \
     '/dev/mapper: control other-mine /dev/other: mine here'
 on node1 'vg-tool vgrename other plain && vg-tool lvrename plain mine ours'
 

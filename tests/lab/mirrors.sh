@@ -83,7 +83,8 @@ echo 'a write waits in a parked volume, and lands after what another host has wr
 on node1 "vg-tool lvchange --park $paths"
 on node1 'for lv in raid disk core; do
     (echo waited | dd of=/dev/vg/$lv bs=1M conv=sync oflag=direct && touch /run/$lv.done) >/dev/null 2>&1 & done'
-on node2 "vg-tool lvchange --park $paths && cat /sys/block/dm-*/queue/write_cache" | grep -q through && fail 'it takes no flushes'
+on node2 "vg-tool lvchange --park $paths"
+! on node2 'cat /sys/block/dm-*/queue/write_cache' | grep through || fail 'it takes no flushes'
 on node2 "vg-tool lvchange -aey $paths"
 reads node2 second
 fails 5 on node1 'vg-tool lvchange --refresh vg/raid'

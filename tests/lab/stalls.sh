@@ -165,7 +165,7 @@ shared_pool() {
     revive_disk node2
     await node1 30 'grep -x 0 /run/web.ended'
     reads_pattern web
-    on node1 'set -e; xen-domctl destroy db; ! dmsetup ls | grep vg-db; dmsetup status vg-pool-tpool | grep " rw "; xen-domctl destroy web'
+    on node1 'set -e; xen-domctl destroy db; dmsetup ls | grep vg-db && exit 1; dmsetup status vg-pool-tpool | grep " rw "; xen-domctl destroy web'
     is_removed pool
 }
 

@@ -141,12 +141,12 @@ for action in $(echo "$advice" | tr ',-' ' _' | sed 's/^_$//'); do
     case $action in again | mend) ;; *) equal 'a refusal' "$code $(everything)" "1 $unchanged" ;; esac
     case $holds:$action in last:[sgbod]* | plain:[sgbod]*) says vg/web ;; esac
     case $action in
-        start) does 1 'ssh node2' && wait_for 20 on 2 cluster-stat ;;
-        fence) (does 1 'cluster-fence node2') >"$tmp/out" 2>&1 & wait_for 10 on 1 'cluster-fence --ack node2 2>&1 | grep -e --yes' ;;
+        start) does 1 'ssh node2'; wait_for 20 on 2 cluster-stat ;;
+        fence) says 'cluster-fence node2'; (does 1 'cluster-fence node2') >"$tmp/out" 2>&1 & wait_for 10 on 1 'cluster-fence --ack node2 2>&1 | grep -e --yes' ;;
         ack) says 'cluster-fence --ack' && echo node2 | script -qec "on-machine 1 'cluster-fence${said#*cluster-fence}'" /dev/null ;;
         give_up) does 1 'vg-tool lv' ;;
         kernel) does 2 'apt-get update' ;;
-        rename) does 4 hostnamectl && successor=node2 ;;
+        rename) does 4 hostnamectl; successor=node2 ;;
         erase) does "$([ "$new" = copied ] && echo 4 || echo 2)" 'systemctl stop' ;;
         add) says 'cluster-setup add' && command="cluster-setup add${said#*cluster-setup add}" ;;
         off) says 'Switch it off' && switches_off 2 ;;
