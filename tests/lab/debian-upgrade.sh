@@ -22,7 +22,7 @@ on node1 'xen-domctl enroll web --reset prefer'
 step() { echo "$1" && mark; }
 is_on() { wait_for 120 stands "up: on $1" && all_is_whole && runs_on; }
 moves() { on "$1" "PATH=/run/first:\$PATH xen-domctl migrate web $2" && is_on "$2"; }
-# upgrade HOST: as in rolling-upgrade(8).
+# upgrade HOST: by hand, in a maintenance. lab/upgrade-packages runs rolling-upgrade.
 upgrade() {
     ask xen-domctl maintenance "$1" on
     wait_for 120 ask xen-domctl maintenance "$1"

@@ -2,7 +2,7 @@
 # Power cuts: a host that exports two disks loses its power while the other host writes to both
 # over the kernel's driver, one through a file system and one raw. Every record the writers were told
 # is durable is on the disks afterwards, $LAB_ROUNDS times (2). Debian's vblade, which answers from
-# the page cache, shows what that takes: how many records it loses is printed.
+# the page cache, must lose some: that shows that the power cut can.
 # shellcheck disable=SC2016 # single quotes keep words for the shells in the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
@@ -62,4 +62,4 @@ done
 stop node1 target
 serve vblade
 load 100
-echo "vblade: $file records in a file, $raw on a device were reported; found: $(verdict | tr '\n' ' ')"
+[ "$(verdict | grep -c ' well$')" != 2 ] || fail 'not even vblade has lost a record'

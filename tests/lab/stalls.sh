@@ -122,8 +122,10 @@ waiting_gate() {
     "$LAB" exec -n --timeout 120 node1 sh -c \
         'until for pid in $(pidof vg-tool); do cat /proc/$pid/task/*/stack; done 2>/dev/null | grep -q dm_wait_for; do :; done'
     touch "$(flaws node2)/dead" && rm "$(flaws node2)/slow"
+    began=$(date +%s)
     on node2 "cd /sys/block/vdc/queue; echo ${limits% *} >max_sectors_kb; echo ${limits#* } >nr_requests"
     wait_for 90 grep 'ended with 5' "$tmp/snapshot.log"
+    [ $(($(date +%s) - began)) -le 30 ] || fail 'vg-keeper(8) says that it waits for 15 s'
     finds 'critical waits vg/data: .* on node1 for its disk in node2'
     echo 'a command that comes later is refused, and nothing keeps the lock'
     fails 5 on node1 'timeout 90 vg-tool lvchange --maxrecoveryrate 1m vg/data'
@@ -200,6 +202,7 @@ slow() {
     began=$(date +%s)
     has_legs data node1 old:node2
     [ $(($(date +%s) - began)) -ge 60 ] || fail 'dropped before a minute'
+    [ $(($(date +%s) - began)) -le 90 ] || fail 'vg-keeper(8) says that it is dropped after a minute'
     finds 'slow node2: db has an old copy, .* its disk is slow; it is tried again in'
     wait_for 30 has_written db $(($(acknowledged db) + 50))
     fails 1 on node1 'xen-domctl heal db --rebuild'

@@ -187,9 +187,10 @@ slow_resync() {
     await node1 30 'grep "is [0-9]*% resynced" /run/vg-keeper.log | tail -n 1 | grep data_rimage'
     echo 1500 >"$(flaws node2)/slow"
     began=$(date +%s)
+    await node1 30 'grep "postpones the resync of vg/data_rimage_1 for" /run/vg-keeper.log'
+    echo "    postponed after $(($(date +%s) - began)) s"
     wait_for 30 has_written db $(($(acknowledged db) + 50))
     echo "    the guest has its speed again after $(($(date +%s) - began)) s"
-    on node1 'grep "postpones the resync of vg/data_rimage_1 for" /run/vg-keeper.log'
     rm "$(flaws node2)/slow"
     resyncs_take 200000
     has_legs data node1 node2
