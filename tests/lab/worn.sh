@@ -188,7 +188,8 @@ slow_resync() {
     echo 1500 >"$(flaws node2)/slow"
     began=$(date +%s)
     await node1 30 'grep "postpones the resync of vg/data_rimage_1 for" /run/vg-keeper.log'
-    echo "    postponed after $(($(date +%s) - began)) s"
+    # vg-keeper(8) says 15 s. Each request of the write that shows it takes 1.5 s.
+    [ $(($(date +%s) - began)) -le 60 ] || fail "postponed only after $(($(date +%s) - began)) s"
     wait_for 30 has_written db $(($(acknowledged db) + 50))
     echo "    the guest has its speed again after $(($(date +%s) - began)) s"
     rm "$(flaws node2)/slow"

@@ -41,7 +41,7 @@ at a "$top/tests/lib/mocks/xl" destroy 1
 echo 'a bridge that the other host has as well is no obstacle'
 ip -n "$(ns b)" link add only-a type bridge
 guest web "vif = ['bridge=only-a']" phy:/dev/vg/template,xvda,w
-has_it() { ask a "{\"id\":1,\"op\":\"get\",\"key\":\"xen/host/$(address b)\"}" | grep bridges | grep -vq only-a; }
+has_it() { ! ask a "{\"id\":1,\"op\":\"get\",\"key\":\"xen/host/$(address b)\"}" | grep -q only-a; }
 wait_for 20 has_it
 at a xen-domctl create "$tmp/web.cfg"
 at a xen-domctl enroll "$tmp/web.cfg"
