@@ -1,5 +1,5 @@
 # Sourced by base.sh: the commands of the README and the manual, for tests that type them as they are printed.
-# shellcheck shell=sh disable=SC2154 # top is base.sh's
+# shellcheck shell=sh disable=SC2154,SC2030,SC2031 # top is base.sh's; --on holds for one example
 
 # lacks_example MESSAGE: fails the test, also from a pipe or a $(...). Otherwise it would type nothing, and pass.
 lacks_example() {
