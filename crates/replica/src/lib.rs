@@ -10,6 +10,7 @@
 //! guest_md     a mirror of the guest's own md: which copies a domain may start from
 //! host_raid    a mirror of the host: the state of its legs, and the plan for its next table
 //! sectors      finds bad sectors, and collects their bytes from other copies
+//! kernel_log   reads the kernel's log, which alone tells of a resync that has skipped a bad sector
 //! legs         reads and writes single legs of an active raid1
 //! counters     which areas of a device are read and written
 //! changes      where a raid1 volume was written since its last backup
@@ -28,6 +29,7 @@ pub mod gate;
 pub mod guest_md;
 pub mod host_raid;
 mod keeper_lock;
+pub mod kernel_log;
 pub mod legs;
 pub mod mapped;
 pub mod sectors;

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 pub use act::bad_sectors::failed_read;
 use clap::Parser;
 use nines_cli::{Exit, No};
-pub use watch::kernel_log::{Failure, unreadable_source};
+pub use watch::failed_requests::Failure;
 
 /// Watch the mirrors of this host's guests, and record which copies are in sync.
 ///

@@ -20,6 +20,7 @@ use nines_proto::records::{domain_lock, keys};
 use nines_sys::blk;
 use nines_sys::dm::Control;
 use replica::gate::Gate;
+use replica::kernel_log::{KernelLog, number};
 use replica::sectors::works_beside;
 use transport::Disk;
 use transport::folder::below;
@@ -28,7 +29,7 @@ use transport::target::Target;
 use crate::cluster::stalls::Stalls;
 use crate::decide::lost_cache::{Loss, Written};
 use crate::log_once::Trouble;
-use crate::watch::kernel_log::{Failure, KernelLog, Request, number};
+use crate::watch::failed_requests::{Failure, Request};
 
 /// The number of the last line of the kernel's log that was read, and then the devices whose failures are not recorded yet.
 /// The next vg-keeper goes on there.

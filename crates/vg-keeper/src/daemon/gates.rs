@@ -109,6 +109,7 @@ impl Watched {
                 is_needless: needless.contains(&gate.id),
                 failing: keeper.failing(now, &gate),
                 is_searched: self.sectors.scans.is_done(&gate) && !self.sectors.is_busy(),
+                is_searching: self.sectors.is_searching(&gate.id),
                 home,
                 exports: volume.exports.clone(),
                 gate,

@@ -286,6 +286,8 @@ impl Daemon {
         if volumes.parked.is_empty() && self.gaps.is_empty() && (gates.is_empty() || self.can_rest(&gates, &volumes)) {
             return Ok(self.pause(&gates, &volumes, !self.mirrors.has_healing_left()));
         }
+        // A later gap may be in a table that is newer than the record and the tables of this round.
+        let known_gaps = self.gaps.position();
         let news = self.cluster.read();
         self.keeper.learn(self.started.elapsed(), news);
         // Activate the parked volumes (placeholders that queue I/O) of this host's domains. xen-domctl normally does
@@ -307,7 +309,7 @@ impl Daemon {
             (gates, volumes) = (self.look()?, self.volumes());
         }
         if self.keeper.view.quorate {
-            self.gaps.keep_only(&tables_with_gaps(&volumes.mirrored, &self.keeper.view.known, &gates));
+            self.gaps.keep_only(known_gaps, &tables_with_gaps(&volumes.mirrored, &self.keeper.view.known, &gates));
         }
         self.hold(&gates, &volumes);
         let steps = self.steps(&gates);

@@ -34,6 +34,8 @@ pub struct Seen {
     pub slow: Option<u64>,
     /// The copy is the source of a resync that has stopped, and its bad sectors are known by now.
     pub is_searched: bool,
+    /// A search for its bad sectors is under way, or its result is not recorded yet.
+    pub is_searching: bool,
 }
 
 /// A domain of this host.

@@ -119,7 +119,8 @@ pub fn decide(facts: &LegFacts<'_>, quorate: bool) -> Option<Step> {
         return (facts.has_truth() || facts.has_kept_wrong_leg()).then_some(Step::Reload);
     }
     // A leg outside the table may still have gates, if vg-tool was killed after it had created them.
-    let may_be_back = |leg: &Leg| facts.may_be_back(leg) && !(leg.rebuild && facts.has_bad_source());
+    let may_be_back =
+        |leg: &Leg| facts.may_be_back(leg) && !(leg.rebuild && (facts.has_bad_source() || facts.is_searching()));
     let is_resynced = table.keeps_bits && mirror.legs.iter().all(|leg| leg.copy.is_in_sync() && facts.works(leg));
     let can_heal = is_resynced || facts.has_truth() && mirror.legs.iter().any(may_be_back);
     facts.restart().or_else(|| facts.take_leg()).or_else(|| facts.follow()).or(can_heal.then_some(Step::Heal))
@@ -153,6 +154,10 @@ impl LegFacts<'_> {
     fn has_bad_source(&self) -> bool {
         let mut sources = self.mirror.legs.iter().filter(|leg| leg.copy.is_in_sync());
         self.mirror.has_current() && sources.all(|leg| self.known.unreadable.contains_key(&leg.copy.id))
+    }
+
+    fn is_searching(&self) -> bool {
+        self.mirror.legs.iter().any(|leg| self.gates.get(&leg.copy.id).is_some_and(|seen| seen.is_searching))
     }
 
     fn may_be_back(&self, leg: &Leg) -> bool {

@@ -1,56 +1,75 @@
-//! Resyncs that have left a gap in their target, because the source has a bad sector.
-//!
-//! md notes such a resync as done up to a place behind that sector. It then takes the target out of the array, but only if no
-//! request to it is under way. Otherwise it goes on from that place, and in the end calls the target in sync (Linux 6.1 and
-//! 6.12, `drivers/md/md.c`, `md_do_sync` and `remove_and_add_spares`). Only the kernel's log tells of the gap.
+//! Remembers which resyncs have left a [`Gap`], until their targets have left the tables.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
-use crate::watch::kernel_log::{KernelLog, number, unreadable_source};
+use replica::kernel_log::{Gap, KernelLog, number};
+
 use crate::watch::mirror_tables::Volumes;
 
 /// The number of the last line of the kernel's log whose gap is dealt with. The next vg-keeper goes on behind it.
 const POSITION: &str = "/run/vg-keeper/gaps-position";
+/// The kernel logs only this many gaps in that time, for all volumes together (`DEFAULT_RATELIMIT_BURST`).
+const BURST: (usize, Duration) = (10, Duration::from_secs(5));
 
 #[derive(Debug)]
 pub struct Gaps {
     log: KernelLog,
     /// What [`POSITION`] has.
-    saved: Option<u64>,
+    saved: u64,
     /// The number of the last line that has told of a gap.
-    last: Option<u64>,
-    /// The minor numbers of the sources' gates.
-    sources: BTreeSet<u32>,
+    last: u64,
+    /// When the last such lines were read.
+    times: VecDeque<Instant>,
+    /// By the minor number of a source's gate: the number of its last line.
+    sources: BTreeMap<u32, u64>,
 }
 
 impl Gaps {
     pub fn new() -> Self {
-        let saved = fs::read_to_string(POSITION).ok().and_then(|text| text.parse().ok());
-        Self { log: KernelLog::default(), saved, last: saved, sources: BTreeSet::new() }
+        let saved = fs::read_to_string(POSITION).ok().and_then(|text| text.parse().ok()).unwrap_or(0);
+        Self { log: KernelLog::default(), saved, last: saved, times: VecDeque::new(), sources: BTreeMap::new() }
     }
 
     /// Sets `has_gap` in tables that were just read. The kernel logs a gap before its status can hide it.
     pub fn mark(&mut self, volumes: &mut Volumes) {
-        for line in std::iter::from_fn(|| Some(self.log.news()).filter(|lines| !lines.is_empty())).flatten() {
-            if let Some(minor) = unreadable_source(&line).filter(|_| number(&line) > self.saved) {
-                self.sources.insert(minor);
-                self.last = number(&line);
+        for line in self.log.rest() {
+            if let Some((gap, number)) = Gap::parse(&line).zip(number(&line).filter(|it| *it > self.saved)) {
+                self.sources.insert(gap.source, number);
+                self.last = number;
+                self.times.push_front(Instant::now());
+                self.times.truncate(BURST.0);
+            }
+        }
+        // While the kernel leaves lines out, any resync may have a gap.
+        if self.times.len() == BURST.0 {
+            let minors = volumes.mirrored.iter().flat_map(|device| &device.minors);
+            let is_silent = self.times[0] - self.times[BURST.0 - 1] < BURST.1;
+            self.sources.extend(minors.filter(|_| is_silent).map(|minor| (*minor, self.last)));
+            // The look after that time is the last one that can have missed a line.
+            if !is_silent || self.times[0].elapsed() >= BURST.1 {
+                self.times.pop_back();
             }
         }
         for device in &mut volumes.mirrored {
-            device.table.has_gap = !device.minors.is_disjoint(&self.sources);
+            device.table.has_gap = device.minors.iter().any(|minor| self.sources.contains_key(minor));
         }
     }
 
-    /// Forgets the gaps of all sources but these.
-    pub fn keep_only(&mut self, minors: &BTreeSet<u32>) {
-        self.sources.retain(|source| minors.contains(source));
-        if let Some(last) = self.last.filter(|_| self.sources.is_empty() && self.last != self.saved) {
+    /// The number of the last line that has told of a gap.
+    pub const fn position(&self) -> u64 {
+        self.last
+    }
+
+    /// Forgets the gaps up to the line `position`, except those of these sources.
+    pub fn keep_only(&mut self, position: u64, minors: &BTreeSet<u32>) {
+        self.sources.retain(|source, number| *number > position || minors.contains(source));
+        if self.sources.is_empty() && self.last != self.saved {
             // Without the file, the next vg-keeper may begin a resync again needlessly.
             let _ = Path::new(POSITION).parent().map(fs::create_dir_all);
-            let _ = fs::write(POSITION, last.to_string());
+            let _ = fs::write(POSITION, self.last.to_string());
             self.saved = self.last;
         }
     }

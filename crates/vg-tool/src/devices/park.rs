@@ -5,6 +5,7 @@ use lvm2_format::Lv;
 use lvm2_format::mirrored::Mirrored;
 use replica::gate::BEHIND;
 use replica::host_raid::{LEGS, Top};
+use replica::kernel_log::{Gap, KernelLog};
 
 use super::family::check_alone;
 use super::mirror::top;
@@ -15,6 +16,12 @@ use crate::args::stop::{Context, Result, Stop};
 use crate::args::values::LvMode;
 use crate::cluster::legs::Record;
 use crate::devices::limits;
+
+/// Whether the next host must not go on with this table's resync. The line may be of an earlier table; that only costs time.
+fn may_have_gap(top: &Top) -> bool {
+    let is_part = |gap: Gap| top.parts.keys().any(|numbers| numbers.ends_with(&format!(":{}", gap.source)));
+    KernelLog::default().rest().any(|line| Gap::parse(&line).is_some_and(is_part))
+}
 
 impl Activation<'_> {
     /// Parks a mirrored volume: keeps only a suspended device for it, and releases its cluster lock.
@@ -47,7 +54,7 @@ impl Activation<'_> {
         // If the volume's own device exists, do not reload it: a reload would resume the device, and the parked table
         // below would fail its requests.
         let is_there = self.mapper.status(&layers[1].uuid).at(&name)?.is_some_and(|info| info.live_table);
-        let reached = top(self.mapper, vg, lv)?.and_then(|top| top.recovered());
+        let reached = top(self.mapper, vg, lv)?.and_then(|top| top.recovered().filter(|_| !may_have_gap(&top)));
         work.pause(&front, false)?;
         self.shed_bits(&mut work, vg, lv)?;
         let written = Written::read(self.mapper, vg, lv);

@@ -34,12 +34,12 @@ use nines_proto::records::unreadable::{MOST_PAGES, Searched, Unreadable};
 use nines_sys::dm::Control;
 use replica::gate::Gate;
 use replica::host_raid::LEGS;
+use replica::kernel_log::KernelLog;
 
 use crate::act::error_table::volume;
 use crate::cluster::Cluster;
 use crate::decide::cluster_view::Known;
 use crate::decide::rounds::Gates;
-use crate::watch::kernel_log::KernelLog;
 use idle::IdleGates;
 pub use pass::finish_earlier;
 use reported::Reported;
@@ -163,6 +163,11 @@ impl Sectors {
     pub fn is_undecided(&self, id: &str) -> bool {
         let mut rescues = self.rescues.iter().filter(|(_, rescue)| !rescue.is_called_off.load(Relaxed));
         rescues.any(|(own, rescue)| own == id || rescue.above.iter().any(|above| above == id))
+    }
+
+    /// Whether bad sectors behind this gate may be about to be recorded.
+    pub fn is_searching(&self, id: &str) -> bool {
+        self.has_gate(id) || self.scans.has(id) || self.unrecorded.iter().any(|(of, _)| of == id)
     }
 
     pub fn is_busy(&self) -> bool {

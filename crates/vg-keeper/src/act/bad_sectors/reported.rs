@@ -7,8 +7,9 @@ use std::path::Path;
 
 use nines_sys::dm::{By, Control, Target};
 use replica::gate::{BEHIND, Gate};
+use replica::kernel_log::Gap;
 
-use crate::watch::kernel_log::{Failure, Request};
+use crate::watch::failed_requests::{Failure, Request};
 
 /// The log names only the first sector of a request, which has at most this many bytes.
 const REQUEST: u64 = 4 << 20;
@@ -16,7 +17,7 @@ const REQUEST: u64 = 4 << 20;
 /// A read that has failed.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Reported {
-    /// The whole disk's name in sysfs. `None`: it may be any disk. To read a sound one there costs little.
+    /// The name in sysfs of a whole disk, or of a gate. `None`: it may be any disk. To read a sound one there costs little.
     disk: Option<String>,
     sector: u64,
 }
@@ -24,6 +25,9 @@ pub struct Reported {
 impl Reported {
     /// The read that this line of the kernel's log tells of, if its error has passed the gates.
     pub fn of(line: &str) -> Option<Self> {
+        if let Some(Gap { source, sector }) = Gap::parse(line) {
+            return Some(Self { disk: Some(format!("dm-{source}")), sector });
+        }
         match Failure::parse(line)? {
             Failure { device, request: Request::Read(sector), passes: true } => {
                 Some(Self { disk: Some(device), sector })
@@ -44,7 +48,9 @@ impl Reported {
             let sector = self.on(&Path::new("/sys/dev/block").join(words.next()?))?;
             Some(start + sector.checked_sub(words.next()?.parse().ok()?).filter(|sector| sector < length)?)
         };
-        table.iter().find_map(within).map(|sector| sector * 512..sector * 512 + REQUEST)
+        let own = control.status(By::Uuid(&format!("LVM-{}", gate.id))).ok()??;
+        let in_gate = (self.disk == Some(format!("dm-{}", own.minor))).then_some(self.sector);
+        in_gate.or_else(|| table.iter().find_map(within)).map(|sector| sector * 512..sector * 512 + REQUEST)
     }
 
     /// The number of the sector on the device with this folder in sysfs: the disk, a partition, or an md mirror of these.

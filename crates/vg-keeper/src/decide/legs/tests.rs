@@ -245,6 +245,9 @@ fn a_leg_with_a_gap_leaves_its_mirror_whatever_the_kernel_says_of_it() {
         case.set("b", health);
         assert_eq!(case.steps(), ["the resync of b has met a bad sector of its source", "let go b b-meta", "Reload"]);
         assert!(case.mirror.legs[1].rebuild && !case.mirror.legs[1].copy.is_in_sync());
+        case.remove("b");
+        case.gates.get_mut("a").unwrap().is_searching = true;
+        assert_eq!(case.steps(), [""; 0], "the sector is not recorded yet");
     }
 }
 

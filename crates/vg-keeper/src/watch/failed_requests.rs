@@ -1,70 +1,9 @@
-//! The kernel's log. It alone tells of the errors that pass a gate, and of those that md ignores.
+//! Failed requests in the kernel's log. It alone tells of the errors that pass a gate, and of those that md ignores.
 
-use std::fs::File;
-use std::io::Read;
-use std::os::fd::AsFd;
-use std::os::unix::fs::OpenOptionsExt;
-use std::thread;
-use std::time::{Duration, Instant};
+use replica::kernel_log::text_of;
 
-use nines_sys::poll::poll_until;
-use nix::fcntl::OFlag;
-use nix::poll::{PollFd, PollFlags};
-
-/// One call takes at most this many lines from the log.
-const LINES: usize = 1000;
 /// The kinds of error that pass a gate, as the kernel names them (Linux, `blk_path_error` and `blk_errors`).
 const PASSING: [&str; 3] = ["critical medium", "critical target", "protection"];
-
-/// A reader of the log, which begins at the oldest line.
-#[derive(Debug)]
-pub struct KernelLog(Option<File>);
-
-impl Default for KernelLog {
-    fn default() -> Self {
-        Self(File::options().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open("/dev/kmsg").ok())
-    }
-}
-
-impl KernelLog {
-    /// The next lines, each with its header `LEVEL,NUMBER,TIME,FLAGS;`.
-    pub fn news(&mut self) -> Vec<String> {
-        let mut line = [0; 8192];
-        let next = || {
-            let length = self.0.as_mut()?.read(&mut line).ok().filter(|length| *length > 0)?;
-            Some(String::from_utf8_lossy(&line[..length]).into_owned())
-        };
-        std::iter::from_fn(next).take(LINES).collect()
-    }
-
-    /// Waits for a line, but no longer than `limit`.
-    pub fn wait(&self, limit: Duration) {
-        let poll =
-            |file: &File| poll_until(&mut [PollFd::new(file.as_fd(), PollFlags::POLLIN)], Some(Instant::now() + limit));
-        if self.0.as_ref().is_none_or(|file| poll(file).is_err()) {
-            thread::sleep(limit);
-        }
-    }
-}
-
-/// The number of a line. It grows until the next boot.
-pub fn number(line: &str) -> Option<u64> {
-    line.split(',').nth(1)?.parse().ok()
-}
-
-/// The text of a line of the kernel. Levels from 8 on are those of programs that write to the log.
-fn text_of(line: &str) -> Option<&str> {
-    let (header, text) = line.split_once(';')?;
-    header.split(',').next()?.parse::<u8>().ok().filter(|level| *level < 8).map(|_| text)
-}
-
-/// The minor number of a leg's gate that a resync could not read (Linux, `raid1.c`, `fix_sync_read_error`). A guest's read
-/// causes this line only if several legs are in sync, and all fail it.
-#[must_use]
-pub fn unreadable_source(line: &str) -> Option<u32> {
-    let (minor, _) = text_of(line)?.strip_prefix("md/raid1:mdX: dm-")?.split_once(": unrecoverable I/O read error")?;
-    minor.parse().ok()
-}
 
 /// A request that has failed.
 #[derive(Debug, PartialEq, Eq)]
@@ -132,17 +71,6 @@ mod tests {
         }
         for line in [read.replace("0x0:(READ)", "0x1:(WRITE)"), md.replace("-61", "-5"), format!("1{flush}")] {
             assert_eq!(Failure::parse(&line), None, "{line}");
-        }
-        assert_eq!(number(md), Some(514));
-    }
-
-    #[test]
-    fn only_a_line_of_dm_raid_names_the_source_of_a_resync() {
-        let line = "2,443,58297534,-;md/raid1:mdX: dm-15: unrecoverable I/O read error for block 12288\n";
-        assert_eq!(unreadable_source(line), Some(15));
-        assert!((0..line.len()).all(|end| unreadable_source(&line[..end]).is_none_or(|minor| minor == 15)));
-        for other in [line.replace("mdX", "md0"), format!("1{line}")] {
-            assert_eq!(unreadable_source(&other), None, "{other}");
         }
     }
 }
