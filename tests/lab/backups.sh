@@ -61,7 +61,7 @@ stalls() {
 # gives_way VERB STATUS
 gives_way() {
     fails "$2" wait "$pid"
-    grep "called off: xen-domctl $1 waits" "$tmp/backup.log" || fail "$(cat "$tmp/backup.log")"
+    grep "called off: xen-domctl $1 is waiting" "$tmp/backup.log" || fail "$(cat "$tmp/backup.log")"
     equal 'snapshots that are left' "$(snapshots)" ''
 }
 
