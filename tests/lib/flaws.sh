@@ -99,7 +99,7 @@ follow_advice() {
     findings | jq -r '.command // empty' | sort -u | while IFS= read -r advice; do
         host=$(up_host)
         case $advice in on\ node?:*) host=${advice#on } host=${host%%:*} advice=${advice#*: } ;; esac
-        case $advice in *dmesg | *NEW* | man\ * | 'vg-tool pvs'* | 'vg-tool lvs'*) continue ;; esac
+        case $advice in *dmesg | *NEW* | *HOST* | *AGENT* | *UNUSED-GUEST | man\ * | 'vg-tool pvs'* | 'vg-tool lvs'*) continue ;; esac
         echo "    typed on $host: $advice"
         echo y | on "$host" "$advice" 2>&1 | sed 's/^/        /'
     done

@@ -5,7 +5,10 @@ sleeps='5 30 60'
 # sleepy_raid NAME SECONDS: each new table reads `daemon_sleep' from the bitmap's header.
 sleepy_raid() {
     a_large_raid "$1"
-    on node1 "set -e; vg-tool lvchange -aey vg/$1; dmsetup suspend vg-$1-real
+    on node1 "vg-tool lvchange -aey vg/$1"
+    # vg-keeper replaces a table that has begun with a stale leg. The former one would write its own header back.
+    await node1 60 "dmsetup table vg-$1-real | grep 'min_recovery_rate 0' && ! pidof vg-tool"
+    on node1 "set -e; dmsetup suspend vg-$1-real
         for leg in 0 1; do printf '\\$(printf %o "$2")' | dd of=/dev/mapper/vg-$1_rmeta_\$leg-path bs=1 seek=4152 conv=fsync; done
         dmsetup table vg-$1-real | dmsetup load vg-$1-real; dmsetup resume vg-$1-real"
 }
