@@ -7,6 +7,9 @@ have_all_written() {
         END { print (last - back) / 1000; exit count < all }' >"$tmp/unsealed"
 }
 
+# The seconds of one cluster-stat on node1.
+time_of_a_look() { on node1 'read a _ </proc/uptime; cluster-stat >/dev/null; read b _ </proc/uptime; echo $a $b' | awk '{ print $2 - $1 }'; }
+
 # switch_reboots: $tmp/seal gets the seconds of the seal, and $tmp/unsealed those from the switch's return until the last guest
 # has written again. No host may be reset.
 switch_reboots() {
@@ -17,9 +20,13 @@ read -r began _ </proc/uptime
 read -r ended _ </proc/uptime
 echo "$1 $began $ended" >>/run/seals
 END
+    time_of_a_look >"$tmp/look.open"
     switch down
     # The length of the outage. Each guest begins a write in it.
-    sleep 40
+    sleep 40 &
+    sleep 25
+    time_of_a_look >"$tmp/look.waiting"
+    wait $!
     mark switched
     switch up
     wait_for 120 have_all_written
