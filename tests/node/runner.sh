@@ -180,7 +180,7 @@ commit=$(commits freeze)
 touch "$tmp/break-two"
 fails 1 tests/run --record release
 runs 1 '' --state release
-tells "It has not passed at $frozen: 2 are left.*"
+tells "It has not passed at $frozen: 1 are left.*"
 rm "$tmp/break-two"
 mkdir crates
 seq 3 | tee crates/mend.rs >README.md
