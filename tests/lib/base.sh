@@ -170,10 +170,9 @@ end() {
     kill -KILL "$1" 2>/dev/null || :
     wait "$1" 2>/dev/null || :
 }
-# running PID: whether the process runs. One that has ended and was not waited for does not run.
-running() {
-    case $(sed 's/.*) //' "/proc/$1/stat" 2>/dev/null) in '' | Z*) return 1 ;; esac
-}
+# running PID: whether the process runs. One that has ended and was not waited for does not run. Its first thread can
+# end before the others, which still hold its files and locks.
+running() { grep -qs ') [^ZX] [^)]*$' "/proc/$1"/task/*/stat; }
 
 # private_mounts: starts the test again in a mount namespace of its own, so that its mounts are gone however
 # it ends. Call it first, because what the test has done before is done again.
