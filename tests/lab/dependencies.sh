@@ -13,6 +13,7 @@ fi
 cd "$top"
 cargo fetch -q --locked
 cargo deny --locked check bans licenses sources
-# cargo-deny refuses a copy of the advisories that is older than 90 days.
-cargo deny fetch db || ls -d "${CARGO_HOME:-$HOME/.cargo}"/advisory-dbs/*/crates || skip 'needs the advisories of RustSec'
+cargo deny fetch db || echo 'the advisories are not updated'
+git -C "${CARGO_HOME:-$HOME/.cargo}"/advisory-dbs/advisory-db-* log -1 --format='the newest advisory is of %cs' ||
+    skip 'needs the advisories of RustSec'
 cargo deny --locked check --disable-fetch advisories
