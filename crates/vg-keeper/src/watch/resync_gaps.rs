@@ -48,7 +48,7 @@ impl Gaps {
             let minors = volumes.mirrored.iter().flat_map(|device| &device.minors);
             let is_silent = self.times[0] - self.times[BURST.0 - 1] < BURST.1;
             self.sources.extend(minors.filter(|_| is_silent).map(|minor| (*minor, self.last)));
-            // The look after that time is the last one that can have missed a line.
+            // Once the rate limit has ended, this call has marked every table that it could affect.
             if !is_silent || self.times[0].elapsed() >= BURST.1 {
                 self.times.pop_back();
             }
