@@ -22,6 +22,8 @@ def changed_lines(*commits: str) -> int:
 
 class Release:
     def __init__(self, record: Record) -> None:
+        if not FILE.is_file():
+            raise Mistake(f"{FILE}: is missing. Take it from git again")
         text = re.sub("#.*", "", FILE.read_text())
         if not (found := re.search(r"^frozen (\S+)", text, re.MULTILINE)):
             raise Mistake(f"{FILE}: lacks the line 'frozen COMMIT', or 'frozen -'")
