@@ -40,10 +40,11 @@ guest() {
     types "$from" 'xen-domctl mem-set web 160'
 }
 
+is_home() { [ "$(host_of_web)" = "$home" ]; }
 # rolls 'NODE...' COMMAND...: the command reboots these nodes, which stay off in the lab. The guest does not boot for it, and loses
 # no number.
 rolls() {
-    rebooting=$1 boot=$(in_guest "$this_boot")
+    rebooting=$1 boot=$(in_guest "$this_boot") home=$(host_of_web)
     shift
     counts
     start rolled.log "$@"
@@ -53,6 +54,8 @@ rolls() {
         "$LAB" start "$host"
     done
     wait "$rolling" || fail "$(cat "$tmp/rolled.log")"
+    # rolling-upgrade ends when the last guest is on its way back.
+    wait_for 150 is_home
     counts_on
     all_is_well
     has_all_numbers
@@ -66,7 +69,7 @@ other_hosts() {
 last_host() {
     rolls node1 types node2 "$(grep '^rolling-upgrade ' "$tmp/rolled.log")"
     have_versions "$version" "$version" "$version"
-    types node1 'xen-domctl scrub web'
+    types "$home" 'xen-domctl scrub web'
 }
 way_back() {
     rolls node2 example fivenines-guide.7 downgrade
