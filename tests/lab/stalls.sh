@@ -15,6 +15,8 @@ full_pool
 shared_pool
 leftovers
 slow
+slow_bitmap
+both_slow
 END
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/guests.sh"
@@ -208,11 +210,51 @@ slow() {
     fails 1 on node1 'xen-domctl heal db --rebuild'
     rm "$(flaws node2)/slow"
     has_legs data node1 node2
+    ends_db
+}
+ends_db() {
     on node1 'kill $(cat /run/db.pid)'
     await node1 30 "records check --upto $(acknowledged db) /run/guests/db/records && xen-domctl shutdown db"
     for host in node1 node2; do on $host 'sync /dev/vdc'; done
     bytes_on node1 data >"$tmp/leg" && bytes_on node2 data | cmp - "$tmp/leg"
     is_removed data
+}
+
+# At this speed md clears its bitmap between two writes. So a write mostly waits for the leg's metadata, and its data rests.
+slow_bitmap() {
+    a_volume data node1 node2
+    on node1 'mkfs.ext4 -q /dev/vg/data'
+    a_guest db data
+    begins_to_write node1 db
+    echo 1500 >"$(flaws node1)/slow"
+    began=$(date +%s)
+    finds 'stalled vg/data: a write to vg/data on node1 takes over ten seconds, because its disk.* is slow'
+    [ $(($(date +%s) - began)) -le 45 ] || fail "the check has said OK for $(($(date +%s) - began)) s"
+    has_legs data node2 old:node1
+    [ $(($(date +%s) - began)) -le 90 ] || fail 'vg-keeper(8) says that it is dropped after a minute'
+    wait_for 30 has_written db $(($(acknowledged db) + 50))
+    rm "$(flaws node1)/slow"
+    has_legs data node1 node2
+    ends_db
+}
+
+both_slow() {
+    a_volume data node1 node2
+    on node1 'mkfs.ext4 -q /dev/vg/data'
+    a_guest db data
+    begins_to_write node1 db
+    for host in node1 node2; do echo 1500 >"$(flaws $host)/slow"; done
+    finds 'stalled vg/data: a write'
+    # A slow copy would be dropped by then.
+    ends=$(($(date +%s) + 70))
+    while [ "$(date +%s)" -lt $ends ]; do
+        has_finding 'stalled vg/data: a write' >/dev/null || fail 'the warning comes and goes'
+        sleep 3
+    done
+    are_on node1 data 'node1 node2' || fail 'a leg was dropped for one that is as slow'
+    rm "$(flaws node1)/slow" "$(flaws node2)/slow"
+    wait_for 10 is_well
+    ends_db
 }
 
 run_steps

@@ -207,10 +207,13 @@ fn the_records_of_disks_that_half_work_are_stable() {
 }
 
 #[test]
-fn a_failed_flush_is_a_kind_of_stall() {
-    let (_, value) = include_str!("../../../tests/golden/records/flush.txt").trim_end().split_once(' ').unwrap();
-    assert_eq!(again::<Vec<Stall>>(value).as_deref(), Some(value));
-    assert!((0..value.len()).all(|end| again::<Vec<Stall>>(&value[..end]).is_none()));
+fn a_failed_flush_and_a_slow_leg_are_kinds_of_stall() {
+    let flush = include_str!("../../../tests/golden/records/flush.txt");
+    for line in [flush, include_str!("../../../tests/golden/records/slow.txt")] {
+        let (_, value) = line.trim_end().split_once(' ').unwrap();
+        assert_eq!(again::<Vec<Stall>>(value).as_deref(), Some(value));
+        assert!((0..value.len()).all(|end| again::<Vec<Stall>>(&value[..end]).is_none()));
+    }
 }
 
 #[test]

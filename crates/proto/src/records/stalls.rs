@@ -33,6 +33,8 @@ pub enum Stalled {
     Flush,
     /// A mirror stays suspended, because the vg-tool that changes it does not end.
     Change,
+    /// A write to a mirror takes over ten seconds, because the disk of a leg is slow.
+    Slow,
     /// A kind that only later versions know.
     #[serde(other)]
     Other,

@@ -132,37 +132,43 @@ impl Rounds {
         writes: impl Fn(&str) -> Option<Load>,
     ) {
         let known = &self.view.known;
-        let is_stale = |id: &&String| known.copy(id).is_some_and(|copy| copy.state.is_stale());
-        let mirrors = gates.keys().filter(is_stale).flat_map(|id| known.mirrors_with(id));
-        let degraded = BTreeSet::from_iter(mirrors.map(|stored| stored.id.as_str()));
-        self.paces.retain(now, |id| gates.contains_key(id) || degraded.contains(id));
-        for id in degraded {
+        let mirrors = gates.keys().flat_map(|id| known.mirrors_with(id));
+        let mirrors = BTreeSet::from_iter(mirrors.map(|stored| stored.id.as_str()));
+        self.paces.retain(now, |id| gates.contains_key(id) || mirrors.contains(id));
+        for id in mirrors {
             if self.paces.is_due(now, id) {
-                self.paces.note(now, id, writes(id), true);
+                self.paces.note(now, id, writes(id), false);
             }
         }
+        let load = |id: &String| gates.get(id).map(|seen| &seen.gate).filter(|gate| !gate.failed).and_then(&load);
         for (id, Seen { gate, .. }) in gates.iter() {
             let copy = known.copy(id);
-            let mut legs = known.mirrors_with(id).flat_map(|stored| &stored.mirror.legs);
-            if copy.is_some_and(|copy| copy.state.is_slow()) || legs.any(|leg| leg.copy.id == *id && leg.rest.is_some())
-            {
+            let leg = known.mirrors_with(id).flat_map(|stored| &stored.mirror.legs).find(|leg| leg.copy.id == *id);
+            if copy.is_some_and(|copy| copy.state.is_slow()) || leg.is_some_and(|leg| leg.rest.is_some()) {
                 self.paces.dropped(now, id);
             }
             if gate.failed || self.paces.is_due(now, id) {
+                // On a slow disk a write spends most of its time on md's superblock and bitmap, while the leg's data rests.
+                let meta = leg.and_then(|leg| load(leg.meta.as_ref()?)).unwrap_or_default();
                 let is_copying = copy.is_some_and(|copy| known.is_copying(copy));
-                self.paces.note(now, id, Some(gate).filter(|gate| !gate.failed).and_then(&load), is_copying);
+                self.paces.note(now, id, load(id).map(|data| data.and(meta)), is_copying);
             }
         }
         for (id, seen) in gates {
             let partners = known.partners(id).map(|partner| partner.id.as_str());
+            let is_held_up = known.mirrors_with(id).any(|stored| self.paces.is_held_up(&stored.id));
             seen.slow = match known.copy(id).is_some_and(|copy| copy.state.is_stale()) {
-                true => {
-                    let is_held_up = known.mirrors_with(id).any(|stored| self.paces.is_held_up(now, &stored.id));
-                    self.paces.pause_of_resync(id, partners).filter(|_| is_held_up)
-                }
-                false => self.paces.pause(id, partners),
+                true => self.paces.pause_of_resync(id, partners).filter(|_| is_held_up),
+                false => self.paces.pause(id, partners, is_held_up),
             };
         }
+    }
+
+    /// Whether this leg is so slow that its guest can hardly write.
+    #[must_use]
+    pub fn holds_up(&self, now: Duration, id: &str) -> bool {
+        let known = &self.view.known;
+        known.copy(id).is_some() && known.mirrors_with(id).any(|stored| self.paces.holds_up(now, id, &stored.id))
     }
 
     /// For how long the disk behind this open gate has not finished any of its requests.
@@ -345,83 +351,4 @@ impl Rounds {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_disk_that_fails_again_at_once_has_been_failing_all_along() {
-        let mut keeper = Rounds::default();
-        let looks = [(5, true), (8, false), (9, true), (30, false), (31, true)];
-        let failing = looks
-            .map(|(second, failed)| keeper.failing(Duration::from_secs(second), &Gate { failed, ..Gate::default() }));
-        assert_eq!(failing, [0, 0, 4, 0, 0]);
-    }
-
-    #[test]
-    fn after_the_reboot_of_a_switch_the_last_disk_gets_a_minute() {
-        let gate = Gate { id: "m1".into(), failed: true, ..Gate::default() };
-        let (mut keeper, at) = (Rounds::default(), Duration::from_secs);
-        [0, 180].into_iter().for_each(|second| keeper.learn(at(second), None));
-        keeper.view.known.lost.insert("n2".into());
-        keeper.revived(at(181), &["m1".to_owned()]);
-        assert_eq!([239, 240].map(|second| keeper.was_tried(at(second), &gate, Some("n2"))), [false, true]);
-    }
-
-    #[test]
-    fn a_disk_that_is_back_just_in_time_gets_the_time_to_open_its_gates() {
-        let gate = Gate { id: "m1".into(), failed: true, ..Gate::default() };
-        let (mut keeper, at) = (Rounds::default(), Duration::from_secs);
-        [0, 75].into_iter().for_each(|second| keeper.learn(at(second), None));
-        keeper.revived(at(75), &["m1".to_owned()]);
-        keeper.view.known.owners.insert("owner".into(), "n2".into());
-        keeper.note_new_disk(at(112), Some("owner"));
-        assert_eq!(["n2", "n3"].map(|home| keeper.was_tried(at(121), &gate, Some(home))), [false, true]);
-        keeper.note_new_disk(at(121), Some("owner"));
-        assert!(keeper.was_tried(at(122), &gate, Some("n2")), "a disk that comes and goes gets no more");
-    }
-
-    #[test]
-    fn only_a_disk_that_was_missed_in_an_outage_is_not_searched_for_bad_sectors() {
-        let mut keeper = Rounds::default();
-        keeper.learn(Duration::ZERO, None);
-        ["m1", "m2"].into_iter().for_each(|id| keeper.missed(id));
-        keeper.learn(SETTLE, Some((Known::default(), true)));
-        assert_eq!(["m0", "m1", "m1"].map(|id| keeper.blames_outage(id)), [false, true, false]);
-
-        keeper.failing(SETTLE, &Gate { id: "m2".into(), ..Gate::default() });
-        assert!(!keeper.blames_outage("m2"), "its gate was open in between");
-        keeper.missed("m1");
-        assert!(!keeper.blames_outage("m1"), "a bad sector can make a disk too slow to be found");
-        keeper.note_cut_off(SETTLE, true);
-        keeper.missed("m1");
-        assert!(keeper.blames_outage("m1"));
-    }
-
-    #[test]
-    fn a_gate_that_opened_without_a_search_gets_one_before_its_copy_is_dropped() {
-        let gate = Gate { id: "m1".into(), failed: true, ..Gate::default() };
-        let (mut keeper, ids) = (Rounds::default(), ["m1".to_owned()]);
-        keeper.learn(Duration::ZERO, None);
-        keeper.missed("m1");
-        keeper.learn(SETTLE, Some((Known::default(), true)));
-        let mut is_dropped_after_an_attempt = || {
-            keeper.revived(RETURN, &ids);
-            keeper.blames_outage("m1");
-            keeper.was_tried(RETURN, &gate, Some("n2"))
-        };
-        assert_eq!([is_dropped_after_an_attempt(), is_dropped_after_an_attempt()], [false, true]);
-    }
-
-    #[test]
-    fn a_disk_gets_time_to_come_back_unless_its_host_was_fenced() {
-        let gate = Gate { size: 0, id: "m1".into(), path: (253, 1), failed: true, holds: true };
-        let (mut keeper, soon) = (Rounds::default(), Duration::from_secs(1));
-        assert!(!keeper.was_tried(soon, &gate, Some("n2")));
-        keeper.learn(soon, None);
-        keeper.revived(soon, &["m1".to_owned()]);
-        assert!(!keeper.was_tried(SETTLE, &gate, Some("n2")));
-        assert!(keeper.was_tried(soon + SETTLE, &gate, Some("n2")));
-        keeper.view.known.fenced.insert("n3".into());
-        assert!(keeper.was_tried(soon, &gate, Some("n3")) && !keeper.was_tried(soon, &gate, None));
-    }
-}
+mod tests;

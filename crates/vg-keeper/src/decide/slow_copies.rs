@@ -10,7 +10,7 @@ const WINDOW: Duration = Duration::from_secs(60);
 const SLOW: u64 = 1000;
 /// A resync counts as slow when this many samples in a row are slow. One would not do: a short outage of the link makes one.
 const SLOW_SAMPLES: usize = 3;
-/// A resync may keep a sound disk that busy. So the copy is dropped only if a write of the guest takes this long too.
+/// A resync or a move may keep a sound disk that busy. Then the copy is dropped only if a write of the guest takes this long too.
 const HELD_UP: Duration = Duration::from_secs(10);
 /// A slow copy is dropped only if another copy is this many times faster. Otherwise the cause is the guest's load.
 const FASTER: u64 = 20;
@@ -29,7 +29,19 @@ pub struct Load {
     pub under_way: u64,
 }
 
-/// The history of this host's gates, by the id of the volume.
+impl Load {
+    /// The counters of two devices, as if they were one.
+    #[must_use]
+    pub fn and(self, other: Self) -> Self {
+        Self {
+            ended: self.ended.wrapping_add(other.ended),
+            millis: self.millis.wrapping_add(other.millis),
+            under_way: self.under_way.saturating_add(other.under_way),
+        }
+    }
+}
+
+/// The history of this host's gates and mirrors, by the id of the volume.
 #[derive(Debug, Default)]
 pub struct Paces {
     gates: BTreeMap<String, Pace>,
@@ -37,26 +49,32 @@ pub struct Paces {
     drops: BTreeMap<String, (u32, Duration)>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Pace {
     /// The counters at the start of each sample, the oldest first.
     samples: VecDeque<(Duration, Load)>,
-    /// The counters of the last samples, also during a resync.
+    /// The counters of the last samples in which a request has ended.
     latest: VecDeque<Load>,
     /// When a request last ended, or none was under way.
     moved: (Duration, u64),
     noted: Duration,
+    /// When a resync or a move last used the disk.
+    copied: Option<Duration>,
+    /// When a request last took [`HELD_UP`].
+    held_up: Option<Duration>,
 }
 
 impl Paces {
     /// Notes the counters of a gate. `None`: the gate is closed, and the time that requests wait in it says nothing about
-    /// its disk's speed. Nor does the time while the disk `is_copying`: in a resync or a move.
+    /// its disk's speed. The disk `is_copying` in a resync or a move.
     pub fn note(&mut self, now: Duration, id: &str, load: Option<Load>, is_copying: bool) {
         let Some(load) = load else { return drop(self.gates.remove(id)) };
-        let new = || Pace { samples: VecDeque::new(), latest: VecDeque::new(), moved: (now, load.ended), noted: now };
-        let Pace { samples, latest, moved, noted } = self.gates.entry(id.to_owned()).or_insert_with(new);
+        let new = || Pace { moved: (now, load.ended), ..Pace::default() };
+        let pace = self.gates.entry(id.to_owned()).or_insert_with(new);
+        let Pace { samples, latest, moved, noted, copied, .. } = pace;
         *noted = now;
-        if latest.back().is_none_or(|last| last.ended != load.ended) {
+        let has_ended = latest.back().is_none_or(|last| last.ended != load.ended);
+        if has_ended {
             latest.push_back(load);
             latest.drain(..latest.len().saturating_sub(SLOW_SAMPLES + 1));
         }
@@ -64,12 +82,16 @@ impl Paces {
             *moved = (now, load.ended);
         }
         if is_copying {
-            samples.clear();
-        } else if samples.back().is_none_or(|(time, _)| now >= *time + SAMPLE) {
+            *copied = Some(now);
+        }
+        if samples.back().is_none_or(|(time, _)| now >= *time + SAMPLE) {
             samples.push_back((now, load));
             while samples.get(1).is_some_and(|(time, _)| now >= *time + WINDOW) {
                 samples.pop_front();
             }
+        }
+        if (has_ended || load.under_way > 0) && pace.is_held_up(now) {
+            pace.held_up = Some(now);
         }
     }
 
@@ -92,9 +114,10 @@ impl Paces {
     }
 
     /// If the copy `id` is slow and one of the copies `others` is much faster: the seconds for which to do without it.
+    /// `is_held_up` is about the guest, see [`HELD_UP`].
     #[must_use]
-    pub fn pause<'a>(&self, id: &str, mut others: impl Iterator<Item = &'a str>) -> Option<u64> {
-        let own = self.gates.get(id).filter(|pace| pace.is_slow())?.mean()?;
+    pub fn pause<'a>(&self, id: &str, mut others: impl Iterator<Item = &'a str>, is_held_up: bool) -> Option<u64> {
+        let own = self.gates.get(id).filter(|pace| pace.is_slow() && (is_held_up || !pace.has_copied()))?.mean()?;
         let is_faster = |other: &str| self.gates.get(other).and_then(Pace::mean).is_some_and(|it| it <= own / FASTER);
         others.any(is_faster).then(|| self.next_pause(id))
     }
@@ -103,7 +126,7 @@ impl Paces {
     /// again and again, page by page, and the guest's writes wait for all of those.
     #[must_use]
     pub fn pause_of_resync<'a>(&self, id: &str, mut others: impl Iterator<Item = &'a str>) -> Option<u64> {
-        let own = self.gates.get(id).filter(|pace| pace.fills_slowly())?.latest_mean()?;
+        let own = self.gates.get(id).filter(|pace| pace.is_slow_now())?.latest_mean()?;
         let is_faster =
             |other: &str| self.gates.get(other).and_then(Pace::latest_mean).is_some_and(|it| it <= own / FASTER);
         others.any(is_faster).then(|| self.next_pause(id))
@@ -111,9 +134,15 @@ impl Paces {
 
     /// Whether the last requests of this device have taken, or are taking, too long for a guest.
     #[must_use]
-    pub fn is_held_up(&self, now: Duration, id: &str) -> bool {
-        let last = self.gates.get(id).and_then(|pace| mean(pace.latest.iter().nth_back(1)?, pace.latest.back()?));
-        self.stands_still(now, id).max(Duration::from_millis(last.unwrap_or(0))) >= HELD_UP
+    pub fn is_held_up(&self, id: &str) -> bool {
+        self.gates.get(id).is_some_and(|pace| pace.held_up == Some(pace.noted))
+    }
+
+    /// Whether the copy `id` has held the writes of `mirror` up in the last minute, and is still slow.
+    #[must_use]
+    pub fn holds_up(&self, now: Duration, id: &str, mirror: &str) -> bool {
+        let held_up = self.gates.get(mirror).and_then(|pace| pace.held_up);
+        held_up.is_some_and(|last| now < last + WINDOW) && self.gates.get(id).is_some_and(Pace::is_slow_now)
     }
 
     fn next_pause(&self, id: &str) -> u64 {
@@ -122,7 +151,7 @@ impl Paces {
 
     /// Notes that the record lists the copy as slow.
     pub fn dropped(&mut self, now: Duration, id: &str) {
-        if self.gates.remove(id).is_some_and(|pace| pace.is_slow() || pace.fills_slowly()) {
+        if self.gates.remove(id).is_some_and(|pace| pace.is_slow() || pace.is_slow_now()) {
             let (times, last) = self.drops.entry(id.to_owned()).or_default();
             (*times, *last) = (times.saturating_add(1), now);
         }
@@ -136,11 +165,20 @@ impl Pace {
         mean(first, last).filter(|_| *to >= *from + WINDOW)
     }
 
+    fn has_copied(&self) -> bool {
+        self.copied.is_some_and(|last| self.samples.front().is_some_and(|(from, _)| *from <= last))
+    }
+
+    fn is_held_up(&self, now: Duration) -> bool {
+        let last = self.latest.iter().nth_back(1).zip(self.latest.back()).and_then(|(from, to)| mean(from, to));
+        now.saturating_sub(self.moved.0).max(Duration::from_millis(last.unwrap_or(0))) >= HELD_UP
+    }
+
     fn latest_mean(&self) -> Option<u64> {
         mean(self.latest.front()?, self.latest.back()?)
     }
 
-    fn fills_slowly(&self) -> bool {
+    fn is_slow_now(&self) -> bool {
         let means = self.latest.iter().zip(self.latest.iter().skip(1)).filter_map(|(from, to)| mean(from, to));
         means.filter(|millis| *millis > SLOW).count() == SLOW_SAMPLES
     }
@@ -170,7 +208,7 @@ mod tests {
                 paces.note(Duration::from_secs(second), id, Some(*load), is_copying && second == 30);
             }
         }
-        paces.pause("a", ["b"].into_iter())
+        paces.pause("a", ["b"].into_iter(), false)
     }
 
     #[test]
@@ -212,7 +250,7 @@ mod tests {
         let looks = looks.map(|(second, ended, millis)| {
             let now = Duration::from_secs(second);
             paces.note(now, "a", Some(Load { ended, millis, under_way: 1 }), true);
-            paces.is_held_up(now, "a")
+            paces.is_held_up("a")
         });
         assert_eq!(looks, [false, false, false, true, true, false]);
     }

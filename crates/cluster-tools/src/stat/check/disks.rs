@@ -121,6 +121,11 @@ fn of_stall(node: &str, Stall { kind, volume, detail }: &Stall, may_abort: bool)
             let what = format!("{volume} waits on {node} for a vg-tool that changes it; a slow disk may hold that up");
             Finding::critical(format!("waits {volume}"), note(what, format!("on {node}: dmesg")))
         }
+        Stalled::Slow => {
+            let what = format!("a write to {volume} on {node} takes over ten seconds, because {disk} is slow");
+            let host = if detail.is_empty() { node } else { &detail };
+            Finding::warning(format!("stalled {volume}"), note(what, format!("on {host}: dmesg")))
+        }
         Stalled::Resync => {
             let what = format!(
                 "the resync of {volume} on {node} stands still; vg-keeper looks for a bad sector, and begins again"

@@ -1,0 +1,134 @@
+use nines_proto::records::copies::{Copy, State};
+use nines_proto::records::mirrors::{Leg, Mirror, Stored};
+
+use super::*;
+
+#[test]
+fn a_disk_that_fails_again_at_once_has_been_failing_all_along() {
+    let mut keeper = Rounds::default();
+    let looks = [(5, true), (8, false), (9, true), (30, false), (31, true)];
+    let failing =
+        looks.map(|(second, failed)| keeper.failing(Duration::from_secs(second), &Gate { failed, ..Gate::default() }));
+    assert_eq!(failing, [0, 0, 4, 0, 0]);
+}
+
+#[test]
+fn after_the_reboot_of_a_switch_the_last_disk_gets_a_minute() {
+    let gate = Gate { id: "m1".into(), failed: true, ..Gate::default() };
+    let (mut keeper, at) = (Rounds::default(), Duration::from_secs);
+    [0, 180].into_iter().for_each(|second| keeper.learn(at(second), None));
+    keeper.view.known.lost.insert("n2".into());
+    keeper.revived(at(181), &["m1".to_owned()]);
+    assert_eq!([239, 240].map(|second| keeper.was_tried(at(second), &gate, Some("n2"))), [false, true]);
+}
+
+#[test]
+fn a_disk_that_is_back_just_in_time_gets_the_time_to_open_its_gates() {
+    let gate = Gate { id: "m1".into(), failed: true, ..Gate::default() };
+    let (mut keeper, at) = (Rounds::default(), Duration::from_secs);
+    [0, 75].into_iter().for_each(|second| keeper.learn(at(second), None));
+    keeper.revived(at(75), &["m1".to_owned()]);
+    keeper.view.known.owners.insert("owner".into(), "n2".into());
+    keeper.note_new_disk(at(112), Some("owner"));
+    assert_eq!(["n2", "n3"].map(|home| keeper.was_tried(at(121), &gate, Some(home))), [false, true]);
+    keeper.note_new_disk(at(121), Some("owner"));
+    assert!(keeper.was_tried(at(122), &gate, Some("n2")), "a disk that comes and goes gets no more");
+}
+
+#[test]
+fn only_a_disk_that_was_missed_in_an_outage_is_not_searched_for_bad_sectors() {
+    let mut keeper = Rounds::default();
+    keeper.learn(Duration::ZERO, None);
+    ["m1", "m2"].into_iter().for_each(|id| keeper.missed(id));
+    keeper.learn(SETTLE, Some((Known::default(), true)));
+    assert_eq!(["m0", "m1", "m1"].map(|id| keeper.blames_outage(id)), [false, true, false]);
+
+    keeper.failing(SETTLE, &Gate { id: "m2".into(), ..Gate::default() });
+    assert!(!keeper.blames_outage("m2"), "its gate was open in between");
+    keeper.missed("m1");
+    assert!(!keeper.blames_outage("m1"), "a bad sector can make a disk too slow to be found");
+    keeper.note_cut_off(SETTLE, true);
+    keeper.missed("m1");
+    assert!(keeper.blames_outage("m1"));
+}
+
+#[test]
+fn a_gate_that_opened_without_a_search_gets_one_before_its_copy_is_dropped() {
+    let gate = Gate { id: "m1".into(), failed: true, ..Gate::default() };
+    let (mut keeper, ids) = (Rounds::default(), ["m1".to_owned()]);
+    keeper.learn(Duration::ZERO, None);
+    keeper.missed("m1");
+    keeper.learn(SETTLE, Some((Known::default(), true)));
+    let mut is_dropped_after_an_attempt = || {
+        keeper.revived(RETURN, &ids);
+        keeper.blames_outage("m1");
+        keeper.was_tried(RETURN, &gate, Some("n2"))
+    };
+    assert_eq!([is_dropped_after_an_attempt(), is_dropped_after_an_attempt()], [false, true]);
+}
+
+#[test]
+fn a_disk_gets_time_to_come_back_unless_its_host_was_fenced() {
+    let gate = Gate { size: 0, id: "m1".into(), path: (253, 1), failed: true, holds: true };
+    let (mut keeper, soon) = (Rounds::default(), Duration::from_secs(1));
+    assert!(!keeper.was_tried(soon, &gate, Some("n2")));
+    keeper.learn(soon, None);
+    keeper.revived(soon, &["m1".to_owned()]);
+    assert!(!keeper.was_tried(SETTLE, &gate, Some("n2")));
+    assert!(keeper.was_tried(soon + SETTLE, &gate, Some("n2")));
+    keeper.view.known.fenced.insert("n3".into());
+    assert!(keeper.was_tried(soon, &gate, Some("n3")) && !keeper.was_tried(soon, &gate, None));
+}
+
+/// A guest writes to the legs a and b, and each of its writes takes `write` seconds. A request to a takes 2 s. Only the last one
+/// of a write goes to the leg's data, and the others to its metadata. Returns the second at which a is reported, and that at which
+/// it is dropped.
+fn beside_a_slow_leg(write: u64, partner_millis: u64, is_moving: bool) -> [Option<u64>; 2] {
+    let leg = |id: &str| Leg {
+        meta: Some(format!("{id}-meta")),
+        copy: Copy { id: id.into(), home: id.into(), state: State::InSync, ..Copy::default() },
+        ..Leg::default()
+    };
+    let mirror = Mirror { legs: ["a", "b"].map(leg).into(), ..Mirror::default() };
+    let open = |id: &String| (id.clone(), Seen { gate: Gate { id: id.clone(), ..Gate::default() }, ..Seen::default() });
+    let (mut gates, mut keeper) = (Gates::from_iter(mirror.parts().map(open)), Rounds::default());
+    keeper.view.known.mirrors.push(Stored { id: "db".into(), revision: 1, mirror });
+    keeper.view.known.copying.extend(is_moving.then(|| "a".to_owned()));
+    let mut found = [None; 2];
+    for second in 0..300 {
+        let (now, writes) = (Duration::from_secs(second), second / write);
+        let load = |gate: &Gate| {
+            let is_data = !gate.id.ends_with("meta");
+            let ended = if is_data { writes } else { second / 2 - writes };
+            let under_way = u64::from(is_data == (second % write >= write - 2));
+            Some(Load {
+                ended,
+                millis: ended * if gate.id.starts_with('a') { 2000 } else { partner_millis },
+                under_way,
+            })
+        };
+        keeper
+            .pace(now, &mut gates, load, |_| Some(Load { ended: writes, millis: writes * write * 1000, under_way: 1 }));
+        assert_eq!(gates["b"].slow, None);
+        found[0] = found[0].or(keeper.holds_up(now, "a").then_some(second));
+        found[1] = found[1].or(gates["a"].slow.map(|_| second));
+    }
+    found
+}
+
+#[test]
+fn a_leg_is_slow_although_its_guest_mostly_waits_for_the_metadata() {
+    assert_eq!(beside_a_slow_leg(36, 5, false), [Some(15), Some(60)]);
+    assert_eq!(beside_a_slow_leg(4, 5, false), [None, Some(60)]);
+}
+
+#[test]
+fn beside_a_move_a_slow_leg_is_dropped_only_if_its_guest_is_held_up() {
+    assert_eq!(beside_a_slow_leg(36, 5, true), [Some(15), Some(60)]);
+    assert_eq!(beside_a_slow_leg(4, 5, true), [None, None]);
+}
+
+#[test]
+fn two_slow_legs_are_kept_and_reported() {
+    assert_eq!(beside_a_slow_leg(36, 2000, false), [Some(15), None]);
+}
