@@ -25,5 +25,6 @@ on "$other" "xen-domctl migrate web $here"
 was_orderly
 runs_on 60000
 without_more_disks
+legs_in_sync_are_equal vg/split
 on "$here" "vg-tool lvremove -y vg/split && vg-tool vgreduce vg $spare"
 ends_export "$other" 1 0

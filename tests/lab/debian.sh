@@ -271,9 +271,10 @@ watchdog() {
     find_web
     on "$to" 'systemd-run -q clvm-lock held -- sleep infinity'
     await node3 30 'cluster-stat locks | grep held'
+    earlier=$(wc -c <"$LAB_DIR/$to/console.log")
     for card in eth0 eth1; do "$LAB" cut "$to" "$card"; done
     "$LAB" wait "$to" off --timeout 60
-    grep -a 'watchdog did not stop' "$LAB_DIR/$to/console.log"
+    tail -c "+$((earlier + 1))" "$LAB_DIR/$to/console.log" | grep -a 'watchdog did not stop'
     for card in eth0 eth1; do "$LAB" join "$to" "$card"; done
     "$LAB" start "$to"
     all_is_well
