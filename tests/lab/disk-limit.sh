@@ -113,6 +113,7 @@ move() {
     on node2 'xen-domctl set flood --reset disk-rate'
     rate=$(written node2 "${disk-}")
     [ "$rate" -gt $((3 * limit)) ] || fail "without its limit it writes only $rate KiB a second"
+    on node2 'xen-domctl destroy flood'
 }
 
 # read_from_dos: the KiB that are read from that volume in a second, measured over 30 s.
