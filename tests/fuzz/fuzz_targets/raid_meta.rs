@@ -17,5 +17,8 @@ fuzz_target!(|bytes: &[u8]| {
     assert_eq!(Meta::is_clean_at(&merged, sectors, offset), Meta::is_clean_at(&part, sectors, offset));
     let meta = Meta { failed: 2, is_resyncing: false, events_cleared: 0, ..meta };
     meta.write(&mut part, sectors);
-    assert_eq!(Meta::read(&part, sectors).map(|read| Meta { has_writes: meta.has_writes, ..read }), Some(meta));
+    let read = Meta::read(&part, sectors).expect("it was written");
+    // A volume that has grown may get a bit for its former last region.
+    let is_dirty = read.is_dirty && (meta.is_dirty || meta.sectors >= sectors);
+    assert_eq!(Meta { has_writes: meta.has_writes, is_dirty, ..read }, meta);
 });
