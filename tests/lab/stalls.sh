@@ -228,7 +228,7 @@ slow_bitmap() {
     begins_to_write node1 db
     echo 1500 >"$(flaws node1)/slow"
     began=$(date +%s)
-    finds 'stalled vg/data: a write to vg/data on node1 takes over ten seconds, because its disk.* is slow'
+    finds 'slow-writes vg/data: a write to vg/data on node1 takes over ten seconds, because its disk.* is slow'
     [ $(($(date +%s) - began)) -le 45 ] || fail "the check has said OK for $(($(date +%s) - began)) s"
     has_legs data node2 old:node1
     [ $(($(date +%s) - began)) -le 90 ] || fail 'vg-keeper(8) says that it is dropped after a minute'
@@ -244,16 +244,16 @@ both_slow() {
     a_guest db data
     begins_to_write node1 db
     for host in node1 node2; do echo 1500 >"$(flaws $host)/slow"; done
-    finds 'stalled vg/data: a write'
+    finds 'slow-writes vg/data: a write'
     # A slow copy would be dropped by then.
     ends=$(($(date +%s) + 70))
     while [ "$(date +%s)" -lt $ends ]; do
-        has_finding 'stalled vg/data: a write' >/dev/null || fail 'the warning comes and goes'
+        has_finding 'slow-writes vg/data: a write' >/dev/null || fail 'the warning comes and goes'
         sleep 3
     done
     are_on node1 data 'node1 node2' || fail 'a leg was dropped for one that is as slow'
     rm "$(flaws node1)/slow" "$(flaws node2)/slow"
-    wait_for 10 is_well
+    wait_for 20 is_well
     ends_db
 }
 

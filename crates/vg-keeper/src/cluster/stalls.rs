@@ -13,7 +13,7 @@ use crate::cluster::keep_following;
 use crate::cluster::publish;
 
 const LOOK: Duration = Duration::from_secs(1);
-/// At most this many stalls are published, because the size of a key is limited.
+/// At most this many stalls are published, because the size of a key is limited. They are taken in the order of the finders' names.
 const MOST: usize = 16;
 
 /// What each part of vg-keeper has found, by a name of its choice.

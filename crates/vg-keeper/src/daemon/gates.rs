@@ -194,9 +194,9 @@ impl Watched {
         let changes = lasting.filter_map(|(id, _)| stall(Stalled::Change, id, None));
         // A disk that is waited for is the better explanation.
         let changes = Vec::from_iter(changes.filter(|change| disks.iter().all(|it| it.volume != change.volume)));
+        self.stalls.tell("gates", disks.into_iter().chain(changes).chain(resyncs));
         let slow = gates.iter().filter(|(id, _)| keeper.holds_up(now, id));
-        let slow = slow.filter_map(|(id, seen)| stall(Stalled::Slow, id, seen.home.as_ref()));
-        self.stalls.tell("gates", disks.into_iter().chain(changes).chain(resyncs).chain(slow));
+        self.stalls.tell("slow", slow.filter_map(|(id, seen)| stall(Stalled::Slow, id, seen.home.as_ref())));
     }
 
     /// Reads or mends the recorded bad sectors. The cluster must just have been asked.

@@ -140,35 +140,37 @@ impl Rounds {
                 self.paces.note(now, id, writes(id), false);
             }
         }
-        let load = |id: &String| gates.get(id).map(|seen| &seen.gate).filter(|gate| !gate.failed).and_then(&load);
+        let leg = |id: &str| {
+            let mut legs = known.mirrors_with(id).flat_map(|stored| &stored.mirror.legs);
+            legs.find(|leg| leg.parts().any(|part| part == id))
+        };
         for (id, Seen { gate, .. }) in gates.iter() {
-            let copy = known.copy(id);
-            let leg = known.mirrors_with(id).flat_map(|stored| &stored.mirror.legs).find(|leg| leg.copy.id == *id);
-            if copy.is_some_and(|copy| copy.state.is_slow()) || leg.is_some_and(|leg| leg.rest.is_some()) {
+            let copy = leg(id).map(|leg| &leg.copy).or_else(|| known.copy(id));
+            if copy.is_some_and(|copy| copy.state.is_slow()) || leg(id).is_some_and(|leg| leg.rest.is_some()) {
                 self.paces.dropped(now, id);
             }
             if gate.failed || self.paces.is_due(now, id) {
-                // On a slow disk a write spends most of its time on md's superblock and bitmap, while the leg's data rests.
-                let meta = leg.and_then(|leg| load(leg.meta.as_ref()?)).unwrap_or_default();
                 let is_copying = copy.is_some_and(|copy| known.is_copying(copy));
-                self.paces.note(now, id, load(id).map(|data| data.and(meta)), is_copying);
+                self.paces.note(now, id, Some(gate).filter(|gate| !gate.failed).and_then(&load), is_copying);
             }
         }
         for (id, seen) in gates {
-            let partners = known.partners(id).map(|partner| partner.id.as_str());
+            let partners = || known.partners(id).map(|partner| partner.id.as_str());
             let is_held_up = known.mirrors_with(id).any(|stored| self.paces.is_held_up(&stored.id));
+            // On a slow disk a write can spend most of its time on md's superblock and bitmap, while the leg's data rests.
+            let meta = |id: &str| leg(id)?.meta.as_deref();
+            let by_meta = || self.paces.pause(meta(id).filter(|_| is_held_up)?, partners().filter_map(meta), true);
             seen.slow = match known.copy(id).is_some_and(|copy| copy.state.is_stale()) {
-                true => self.paces.pause_of_resync(id, partners).filter(|_| is_held_up),
-                false => self.paces.pause(id, partners, is_held_up),
+                true => self.paces.pause_of_resync(id, partners()).filter(|_| is_held_up),
+                false => self.paces.pause(id, partners(), is_held_up).or_else(by_meta),
             };
         }
     }
 
-    /// Whether this leg is so slow that its guest can hardly write.
+    /// Whether the disk behind this gate is so slow that the guest of its mirror can hardly write.
     #[must_use]
     pub fn holds_up(&self, now: Duration, id: &str) -> bool {
-        let known = &self.view.known;
-        known.copy(id).is_some() && known.mirrors_with(id).any(|stored| self.paces.holds_up(now, id, &stored.id))
+        self.view.known.mirrors_with(id).any(|stored| self.paces.holds_up(now, id, &stored.id))
     }
 
     /// For how long the disk behind this open gate has not finished any of its requests.

@@ -29,18 +29,6 @@ pub struct Load {
     pub under_way: u64,
 }
 
-impl Load {
-    /// The counters of two devices, as if they were one.
-    #[must_use]
-    pub fn and(self, other: Self) -> Self {
-        Self {
-            ended: self.ended.wrapping_add(other.ended),
-            millis: self.millis.wrapping_add(other.millis),
-            under_way: self.under_way.saturating_add(other.under_way),
-        }
-    }
-}
-
 /// The history of this host's gates and mirrors, by the id of the volume.
 #[derive(Debug, Default)]
 pub struct Paces {
@@ -118,7 +106,9 @@ impl Paces {
     #[must_use]
     pub fn pause<'a>(&self, id: &str, mut others: impl Iterator<Item = &'a str>, is_held_up: bool) -> Option<u64> {
         let own = self.gates.get(id).filter(|pace| pace.is_slow() && (is_held_up || !pace.has_copied()))?.mean()?;
-        let is_faster = |other: &str| self.gates.get(other).and_then(Pace::mean).is_some_and(|it| it <= own / FASTER);
+        // A disk that hangs has a good average, because that has only the requests which have ended.
+        let moving = |other: &str| self.gates.get(other).filter(|pace| pace.moved.0 == pace.noted);
+        let is_faster = |other: &str| moving(other).and_then(Pace::mean).is_some_and(|it| it <= own / FASTER);
         others.any(is_faster).then(|| self.next_pause(id))
     }
 
@@ -138,7 +128,7 @@ impl Paces {
         self.gates.get(id).is_some_and(|pace| pace.held_up == Some(pace.noted))
     }
 
-    /// Whether the copy `id` has held the writes of `mirror` up in the last minute, and is still slow.
+    /// Whether the gate `id` has held the writes of `mirror` up in the last minute, and is still slow.
     #[must_use]
     pub fn holds_up(&self, now: Duration, id: &str, mirror: &str) -> bool {
         let held_up = self.gates.get(mirror).and_then(|pace| pace.held_up);
@@ -186,7 +176,9 @@ impl Pace {
     fn is_slow(&self) -> bool {
         let pairs = || self.samples.iter().zip(self.samples.iter().skip(1)).map(|((_, from), (_, to))| (from, to));
         let busy = pairs().filter(|(from, to)| to.under_way > 0 || to.ended != from.ended).count();
-        2 * busy >= self.samples.len() && pairs().filter_map(|(from, to)| mean(from, to)).all(|millis| millis > SLOW)
+        let means = || pairs().filter_map(|(from, to)| mean(from, to));
+        // One long request is an outage.
+        2 * busy >= self.samples.len() && means().count() > 1 && means().all(|millis| millis > SLOW)
     }
 }
 
@@ -223,6 +215,24 @@ mod tests {
         let hiccup = |second| [if second == 30 { 100_000 } else { 5 }, 5];
         assert_eq!(after(&mut Paces::default(), 60, hiccup, false), None);
         assert_eq!(after(&mut Paces::default(), 80, |_| [5000, 5], true), None);
+    }
+
+    /// The pause of the first copy after a minute. The functions give a copy's ended requests and their milliseconds, by the second.
+    fn after_a_minute(own: fn(u64) -> (u64, u64), other: fn(u64) -> (u64, u64)) -> Option<u64> {
+        let mut paces = Paces::default();
+        for second in (0..=60).step_by(5) {
+            for (id, (ended, millis)) in [("a", own(second)), ("b", other(second))] {
+                paces.note(Duration::from_secs(second), id, Some(Load { ended, millis, under_way: 1 }), false);
+            }
+        }
+        paces.pause("a", ["b"].into_iter(), true)
+    }
+
+    #[test]
+    fn no_copy_is_dropped_for_one_long_request_or_beside_one_that_hangs() {
+        assert_eq!(after_a_minute(|now| (now, now * 2000), |now| (now, now)), Some(120));
+        assert_eq!(after_a_minute(|now| (now / 60, now / 60 * 60_000), |now| (now, now)), None);
+        assert_eq!(after_a_minute(|now| (now, now * 2000), |now| (now.min(50), now.min(50))), None);
     }
 
     #[test]

@@ -124,7 +124,7 @@ fn of_stall(node: &str, Stall { kind, volume, detail }: &Stall, may_abort: bool)
         Stalled::Slow => {
             let what = format!("a write to {volume} on {node} takes over ten seconds, because {disk} is slow");
             let host = if detail.is_empty() { node } else { &detail };
-            Finding::warning(format!("stalled {volume}"), note(what, format!("on {host}: dmesg")))
+            Finding::warning(format!("slow-writes {volume}"), note(what, format!("on {host}: dmesg")))
         }
         Stalled::Resync => {
             let what = format!(

@@ -110,7 +110,7 @@ fn beside_a_slow_leg(write: u64, partner_millis: u64, is_moving: bool) -> [Optio
         keeper
             .pace(now, &mut gates, load, |_| Some(Load { ended: writes, millis: writes * write * 1000, under_way: 1 }));
         assert_eq!(gates["b"].slow, None);
-        found[0] = found[0].or(keeper.holds_up(now, "a").then_some(second));
+        found[0] = found[0].or(["a", "a-meta"].iter().any(|id| keeper.holds_up(now, id)).then_some(second));
         found[1] = found[1].or(gates["a"].slow.map(|_| second));
     }
     found
