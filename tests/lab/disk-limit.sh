@@ -57,7 +57,8 @@ flood() {
 PATH=/bin
 while :; do
     if [ -b /dev/xvdc ]; then disk=xvdc; else disk=xvdb; fi
-    dd if=/dev/zero of=/dev/$disk bs=256k count=32 oflag=direct status=none
+    for first in 0 32 64 96; do dd if=/dev/zero of=/dev/$disk bs=256k seek=$first count=32 oflag=direct status=none & done
+    wait
 done
 END
     on node1 'cat >/root/flood; xen-domctl enroll --best-effort --prefer node1 /root/flood' <<END
