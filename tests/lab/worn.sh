@@ -183,11 +183,12 @@ slow_resync() {
     a_guest db data
     begins_to_write node1 db
     resyncs_take 100
+    news="tail -n +$(($(on node1 'wc -l </run/vg-keeper.log') + 1)) /run/vg-keeper.log"
     vg lvchange -y --rebuild "$(disk node2)" vg/data
-    await node1 30 'grep "is [0-9]*% resynced" /run/vg-keeper.log | tail -n 1 | grep data_rimage'
+    await node1 30 "$news | grep 'data_rimage_1 is [0-9]*% resynced'"
     echo 1500 >"$(flaws node2)/slow"
     began=$(date +%s)
-    await node1 30 'grep "postpones the resync of vg/data_rimage_1 for" /run/vg-keeper.log'
+    await node1 30 "$news | grep 'postpones the resync of vg/data_rimage_1 for'"
     # vg-keeper(8) says 15 s. Each request of the write that shows it takes 1.5 s.
     [ $(($(date +%s) - began)) -le 60 ] || fail "postponed only after $(($(date +%s) - began)) s"
     wait_for 30 has_written db $(($(acknowledged db) + 50))

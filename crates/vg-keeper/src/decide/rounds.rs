@@ -159,11 +159,13 @@ impl Rounds {
             let is_held_up = known.mirrors_with(id).any(|stored| self.paces.is_held_up(&stored.id));
             // On a slow disk a write can spend most of its time on md's superblock and bitmap, while the leg's data rests.
             let meta = |id: &str| leg(id)?.meta.as_deref();
-            let by_meta = || self.paces.pause(meta(id).filter(|_| is_held_up)?, partners().filter_map(meta), true);
-            seen.slow = match known.copy(id).is_some_and(|copy| copy.state.is_stale()) {
-                true => self.paces.pause_of_resync(id, partners()).filter(|_| is_held_up),
-                false => self.paces.pause(id, partners(), is_held_up).or_else(by_meta),
+            let is_stale = known.copy(id).is_some_and(|copy| copy.state.is_stale());
+            let pause = |id: &str, partners: Vec<&str>| match is_stale {
+                true => self.paces.pause_of_resync(id, partners.into_iter()).filter(|_| is_held_up),
+                false => self.paces.pause(id, partners.into_iter(), is_held_up),
             };
+            let by_meta = || pause(meta(id).filter(|_| is_held_up)?, partners().filter_map(meta).collect());
+            seen.slow = pause(id, partners().collect()).or_else(by_meta);
         }
     }
 

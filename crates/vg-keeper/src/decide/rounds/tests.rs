@@ -82,14 +82,14 @@ fn a_disk_gets_time_to_come_back_unless_its_host_was_fenced() {
 
 /// A guest writes to the legs a and b, and each of its writes takes `write` seconds. A request to a takes 2 s. Only the last one
 /// of a write goes to the leg's data, and the others to its metadata. Returns the second at which a is reported, and that at which
-/// it is dropped.
-fn beside_a_slow_leg(write: u64, partner_millis: u64, is_moving: bool) -> [Option<u64>; 2] {
-    let leg = |id: &str| Leg {
+/// it is dropped. `state` is that of a.
+fn beside_a_slow_leg(state: State, write: u64, partner_millis: u64, is_moving: bool) -> [Option<u64>; 2] {
+    let leg = |id: &str, state| Leg {
         meta: Some(format!("{id}-meta")),
-        copy: Copy { id: id.into(), home: id.into(), state: State::InSync, ..Copy::default() },
+        copy: Copy { id: id.into(), home: id.into(), state, ..Copy::default() },
         ..Leg::default()
     };
-    let mirror = Mirror { legs: ["a", "b"].map(leg).into(), ..Mirror::default() };
+    let mirror = Mirror { legs: vec![leg("a", state), leg("b", State::InSync)], ..Mirror::default() };
     let open = |id: &String| (id.clone(), Seen { gate: Gate { id: id.clone(), ..Gate::default() }, ..Seen::default() });
     let (mut gates, mut keeper) = (Gates::from_iter(mirror.parts().map(open)), Rounds::default());
     keeper.view.known.mirrors.push(Stored { id: "db".into(), revision: 1, mirror });
@@ -118,17 +118,24 @@ fn beside_a_slow_leg(write: u64, partner_millis: u64, is_moving: bool) -> [Optio
 
 #[test]
 fn a_leg_is_slow_although_its_guest_mostly_waits_for_the_metadata() {
-    assert_eq!(beside_a_slow_leg(36, 5, false), [Some(15), Some(60)]);
-    assert_eq!(beside_a_slow_leg(4, 5, false), [None, Some(60)]);
+    assert_eq!(beside_a_slow_leg(State::InSync, 36, 5, false), [Some(15), Some(60)]);
+    assert_eq!(beside_a_slow_leg(State::InSync, 4, 5, false), [None, Some(60)]);
 }
 
 #[test]
 fn beside_a_move_a_slow_leg_is_dropped_only_if_its_guest_is_held_up() {
-    assert_eq!(beside_a_slow_leg(36, 5, true), [Some(15), Some(60)]);
-    assert_eq!(beside_a_slow_leg(4, 5, true), [None, None]);
+    assert_eq!(beside_a_slow_leg(State::InSync, 36, 5, true), [Some(15), Some(60)]);
+    assert_eq!(beside_a_slow_leg(State::InSync, 4, 5, true), [None, None]);
+}
+
+#[test]
+fn a_resync_is_put_off_although_its_guest_mostly_waits_for_the_metadata() {
+    assert_eq!(beside_a_slow_leg(State::Stale, 36, 5, true), [Some(15), Some(15)]);
+    assert_eq!(beside_a_slow_leg(State::Stale, 4, 5, true), [None, None]);
+    assert_eq!(beside_a_slow_leg(State::Stale, 36, 2000, true), [Some(15), None]);
 }
 
 #[test]
 fn two_slow_legs_are_kept_and_reported() {
-    assert_eq!(beside_a_slow_leg(36, 2000, false), [Some(15), None]);
+    assert_eq!(beside_a_slow_leg(State::InSync, 36, 2000, false), [Some(15), None]);
 }
