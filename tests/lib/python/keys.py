@@ -1,6 +1,7 @@
 """Clients of the key space, for tests.
 
 keys.py write KEY COUNT FILE SOCKET...   set KEY to 1, 2, ... COUNT, each by compare-and-set
+keys.py touch KEY COUNT FILE SOCKET      try COUNT times to write KEY again as it is, by compare-and-set
 keys.py watch PREFIX END FILE SOCKET...  note each change until the key END is set
 keys.py hold KEY FILE SOCKET             set KEY for this connection, say so, and wait
 
@@ -88,6 +89,14 @@ def write(key, count, out, client):
         note(out, revision, key, number)
 
 
+def touch(key, count, out, client):
+    for _ in range(int(count)):
+        entry = client.sure(op="get", key=key)["key"]["entry"]
+        answer = client.call(op="put", key=key, value=entry["value"], if_revision=entry["revision"])
+        if "ok" in answer:
+            note(out, answer["ok"]["revision"]["revision"], key, entry["value"])
+
+
 def watch(prefix, end, out, client):
     after = 0
     while True:
@@ -112,6 +121,8 @@ with open(path, "w", encoding="ascii") as out:
     client = Client(sockets)
     if what == "write":
         write(first, second, out, client)
+    elif what == "touch":
+        touch(first, second, out, client)
     elif what == "watch":
         watch(first, second, out, client)
     else:

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use lvm2_format::mirrored::{Kind, Mirrored};
 use lvm2_format::{Lv, Vg};
 use nines_cli::now;
-use nines_proto::ctl::{Client, KeyOwner, utc};
+use nines_proto::ctl::{Client, ErrorKind, KeyOwner, utc};
 use nines_proto::records::copies::{Copy, REBUILDING, State};
 use nines_proto::records::keys::PAUSED;
 use nines_proto::records::mirrors::{Leg, Mirror, Stored, Unusable};
@@ -22,6 +22,8 @@ pub struct Record<'a> {
     /// The cluster connection, and the record as it was read. `None`: the group is not clustered.
     cluster: Option<(Client, Stored)>,
     mirror: Mirror,
+    /// A write was refused, because the record has changed since it was read.
+    is_overtaken: bool,
 }
 
 impl<'a> Record<'a> {
@@ -51,7 +53,22 @@ impl<'a> Record<'a> {
         };
         mirror.legs = mirrored.legs.iter().map(leg).collect();
         mirror.log = mirrored.log.map(|log| vg.id_of(log));
-        Ok(Self { name, mirrored, cluster, mirror })
+        Ok(Self { name, mirrored, cluster, mirror, is_overtaken: false })
+    }
+
+    /// Reads the record, and has `edit` change and write it. Both are repeated if vg-keeper has written in between, as it does
+    /// at each step of a resync.
+    ///
+    /// # Errors
+    /// Those of `edit`, or the cluster has no majority.
+    pub fn update(vg: &Vg, lv: &Lv, mirrored: &'a Mirrored<'a>, edit: impl Fn(&mut Self) -> Result<()>) -> Result<()> {
+        loop {
+            let mut record = Self::read(vg, lv, mirrored)?;
+            let edited = edit(&mut record);
+            if !record.is_overtaken {
+                return edited;
+            }
+        }
     }
 
     /// Whether the record of a clustered volume is missing, or lists other legs than the metadata.
@@ -257,9 +274,11 @@ impl<'a> Record<'a> {
     /// The record was not written.
     pub fn put(&mut self) -> Result<()> {
         let Some((client, stored)) = &mut self.cluster else { return Ok(()) };
-        let failed =
-            |why| Stop::failed(format_args!("{}: cannot access the cluster's record of its legs: {why}", self.name));
-        stored.put(client, Some(self.mirror.clone())).map_err(|error| failed(error.with_causes()))
+        stored.put(client, Some(self.mirror.clone())).map_err(|error| {
+            self.is_overtaken = error.refusal().is_some_and(|failure| failure.kind == ErrorKind::Changed);
+            let (name, why) = (&self.name, error.with_causes());
+            Stop::failed(format_args!("{name}: cannot access the cluster's record of its legs: {why}"))
+        })
     }
 
     /// Refuses a change of the volume unless all legs and the log are in sync.
@@ -326,17 +345,18 @@ pub fn prepare(old: &Vg, new: &Vg) -> Result<()> {
 /// # Errors
 /// No in-sync leg would be left, or the cluster has no majority.
 pub fn replace(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, homes: &[(String, String)]) -> Result<()> {
-    let mut record = Record::read(vg, lv, mirrored)?;
-    let home = |leg: &Leg| homes.iter().find(|(id, _)| *id == leg.copy.id).map(|(_, home)| home);
-    let stays: Vec<_> = record.mirror.legs.iter().map(|leg| home(leg).is_none()).collect();
-    record.choose(&stays, None)?;
-    for leg in &mut record.mirror.legs {
-        let Some(home) = home(leg) else { continue };
-        (leg.rebuild, leg.rests, leg.rest) = (true, false, None);
-        leg.copy.rebuild_on(home, now());
-    }
-    record.mirror.log_is_old = true;
-    record.put()
+    Record::update(vg, lv, mirrored, |record| {
+        let home = |leg: &Leg| homes.iter().find(|(id, _)| *id == leg.copy.id).map(|(_, home)| home);
+        let stays: Vec<_> = record.mirror.legs.iter().map(|leg| home(leg).is_none()).collect();
+        record.choose(&stays, None)?;
+        for leg in &mut record.mirror.legs {
+            let Some(home) = home(leg) else { continue };
+            (leg.rebuild, leg.rests, leg.rest) = (true, false, None);
+            leg.copy.rebuild_on(home, now());
+        }
+        record.mirror.log_is_old = true;
+        record.put()
+    })
 }
 
 /// Records that the legs with the ids `images` need a full resync. vg-keeper takes them out of the table and puts them
@@ -345,45 +365,48 @@ pub fn replace(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, homes: &[(String, Stri
 /// # Errors
 /// No in-sync leg would be left, or the cluster has no majority.
 pub fn rebuild(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, images: &[String]) -> Result<()> {
-    let mut record = Record::read(vg, lv, mirrored)?;
-    let last = |_| Stop::failed(format_args!("Cannot rebuild the only in-sync leg of {}.", record.name));
-    record.mirror = record.mirror.after_distrusting(images, now()).map_err(last)?;
-    for leg in record.mirror.legs.iter_mut().filter(|leg| images.contains(&leg.copy.id)) {
-        leg.copy.why = REBUILDING.into();
-    }
-    record.put()
+    Record::update(vg, lv, mirrored, |record| {
+        let last = |_| Stop::failed(format_args!("Cannot rebuild the only in-sync leg of {}.", record.name));
+        record.mirror = record.mirror.after_distrusting(images, now()).map_err(last)?;
+        for leg in record.mirror.legs.iter_mut().filter(|leg| images.contains(&leg.copy.id)) {
+            leg.copy.why = REBUILDING.into();
+        }
+        record.put()
+    })
 }
 
 /// Adds new legs to the record as stale. If the volume was linear, its first leg is recorded as in sync.
 fn grow(old: &Vg, new: &Vg, lv: &Lv, mirrored: &Mirrored<'_>) -> Result<()> {
-    let mut record = Record::read(new, lv, mirrored)?;
-    let is_new = |leg: &Leg| old.lvs.iter().all(|known| old.id_of(known) != leg.copy.id);
-    let was_linear = record.mirror.legs.iter().all(is_new);
-    for (index, leg) in record.mirror.legs.iter_mut().enumerate().filter(|(_, leg)| is_new(leg)) {
-        if was_linear && index == 0 {
-            leg.mark(true, now(), "");
-        } else {
-            leg.rebuild = true;
-            leg.copy.rebuild_on("", now());
+    Record::update(new, lv, mirrored, |record| {
+        let is_new = |leg: &Leg| old.lvs.iter().all(|known| old.id_of(known) != leg.copy.id);
+        let was_linear = record.mirror.legs.iter().all(is_new);
+        for (index, leg) in record.mirror.legs.iter_mut().enumerate().filter(|(_, leg)| is_new(leg)) {
+            if was_linear && index == 0 {
+                leg.mark(true, now(), "");
+            } else {
+                leg.rebuild = true;
+                leg.copy.rebuild_on("", now());
+            }
         }
-    }
-    if !record.mirror.has_current() {
-        return Err(Stop::failed(format_args!(
-            "The cluster does not know yet which legs of {} are in sync.",
-            record.name
-        ))
-        .then("vg-keeper finds out while the volume is active."));
-    }
-    record.put()
+        if !record.mirror.has_current() {
+            return Err(Stop::failed(format_args!(
+                "The cluster does not know yet which legs of {} are in sync.",
+                record.name
+            ))
+            .then("vg-keeper finds out while the volume is active."));
+        }
+        record.put()
+    })
 }
 
 /// Removes from the record the legs that `new` has split off. They miss later writes, so must not count as in sync.
 fn shrink(old: &Vg, new: &Vg, lv: &Lv, mirrored: &Mirrored<'_>) -> Result<()> {
-    let mut record = Record::read(old, lv, mirrored)?;
-    let is_plain = |id: &String| new.lvs.iter().any(|part| new.id_of(part) == *id && new.whole(part).is_none());
-    record.mirror.legs.retain(|leg| !is_plain(&leg.copy.id));
-    record.check_whole("remove other legs")?;
-    record.put()
+    Record::update(old, lv, mirrored, |record| {
+        let is_plain = |id: &String| new.lvs.iter().any(|part| new.id_of(part) == *id && new.whole(part).is_none());
+        record.mirror.legs.retain(|leg| !is_plain(&leg.copy.id));
+        record.check_whole("remove other legs")?;
+        record.put()
+    })
 }
 
 /// Deletes the records that the group `new` does not need any more.

@@ -172,7 +172,7 @@ fn take(session: &Session, opened: Opened, lv: &Lv, leaving: Leaving<'_>) -> Res
         parts.iter().filter_map(|part| old.lv(part)).try_for_each(|part| opened.deactivate_for_good(session, part))?;
         let vg = renumber_legs(remove_volumes(Vg::clone(&old), freed)?, &lv.name)?;
         if let Some(mirrored) = vg.lv(&lv.name).and_then(|lv| Mirrored::of(&vg, lv)) {
-            Record::read(&vg, lv, &mirrored)?.put()?;
+            Record::update(&vg, lv, &mirrored, Record::put)?;
         }
         Ok((Change::Write(vg), ()))
     });

@@ -64,15 +64,16 @@ pub fn record_homes(opened: &Opened, old: &Vg) {
         if !is_new(&lv) && !mirrored.legs.iter().any(|leg| has_moved(leg.image)) {
             continue;
         }
-        let Ok(mut record) = Record::read(&vg, lv, &mirrored) else { continue };
-        for (Leg { copy, .. }, parts) in
-            record.legs_mut().iter_mut().zip(&mirrored.legs).filter(|(leg, _)| leg.copy.home.is_empty())
-        {
-            (copy.home, copy.size) = (home_of(opened, &hosts, &vg, parts.image), vg.sectors(parts.image) * 512);
-            let devices = disks(&vg, parts.image).into_iter().filter_map(|pv| opened.group().devices[pv]);
-            let present = Vec::from_iter(devices.filter_map(|at| opened.world.pvs[at].device.remote_address()));
-            copy.exports.retain(|address| !has_moved(parts.image) || present.contains(address));
-        }
-        let _ = record.put();
+        let _ = Record::update(&vg, lv, &mirrored, |record| {
+            for (Leg { copy, .. }, parts) in
+                record.legs_mut().iter_mut().zip(&mirrored.legs).filter(|(leg, _)| leg.copy.home.is_empty())
+            {
+                (copy.home, copy.size) = (home_of(opened, &hosts, &vg, parts.image), vg.sectors(parts.image) * 512);
+                let devices = disks(&vg, parts.image).into_iter().filter_map(|pv| opened.group().devices[pv]);
+                let present = Vec::from_iter(devices.filter_map(|at| opened.world.pvs[at].device.remote_address()));
+                copy.exports.retain(|address| !has_moved(parts.image) || present.contains(address));
+            }
+            record.put()
+        });
     }
 }

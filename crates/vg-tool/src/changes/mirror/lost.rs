@@ -129,7 +129,7 @@ pub fn call_off(session: &Session, mut opened: Opened, lv: &Lv) -> Result<Option
         }
     };
     match Mirrored::of(&vg, lv) {
-        Some(mirrored) => Record::read(&vg, lv, &mirrored)?.change(|leg| change(&mut leg.copy))?,
+        Some(mirrored) => Record::update(&vg, lv, &mirrored, |record| record.change(|leg| change(&mut leg.copy)))?,
         None => guest_md::change_copy(&mut opened, lv, change)?,
     }
     session.say.result(format_args!(

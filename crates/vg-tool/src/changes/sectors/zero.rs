@@ -112,7 +112,7 @@ fn note_bypass(session: &Session, opened: &Opened, part: &Lv) -> Result<()> {
     let Some(index) = images().position(|image| image.id == part.id) else { return Ok(()) };
     let in_reach = Vec::from_iter(images().map(|image| missing::check_volume(opened.group(), &vg, image).is_ok()));
     let in_table = images().map(|image| Ok(session.is_active(&vg, image)?.is_some())).collect::<Result<Vec<_>>>()?;
-    Record::read(&vg, lv, &mirrored)?.note_bypass(index, &in_reach, &in_table)
+    Record::update(&vg, lv, &mirrored, |record| record.note_bypass(index, &in_reach, &in_table))
 }
 
 /// Writes a page again if it is still unreadable. An active volume is suspended meanwhile, so that no write is lost.
