@@ -35,12 +35,28 @@ iface xenbr0 inet static
     bridge_fd 0
 END
 }
+# The lab sends /run/*.log out of a host, so its journal is in the evidence also after a reset.
+sends_journal() {
+    on "$1" 'cat >/etc/systemd/system/lab-journal.service; systemctl -q enable --now lab-journal' <<'END'
+[Service]
+ExecStart=journalctl --follow --no-tail --boot --no-hostname _TRANSPORT=stdout _TRANSPORT=syslog _TRANSPORT=journal
+StandardOutput=file:/run/journal.log
+
+[Install]
+WantedBy=sysinit.target
+
+[Unit]
+DefaultDependencies=no
+After=systemd-journald.service
+END
+}
 # stock_hosts_up SYSTEM DISK-SIZE
 stock_hosts_up() {
     hosts_up 3 --system "$1" --mem 1536 --disk 3G --disk "$2"
     cleanup '[ "$status" = 0 ] || for host in node1 node2; do on $host "cluster-stat; journalctl -n 60 || :"; done'
     "$LAB" net ip address add 192.0.2.254/24 dev public
     on_all prepares
+    on_all sends_journal
 }
 
 # installs NODE: the packages in $tmp/packages.

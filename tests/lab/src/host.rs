@@ -125,7 +125,8 @@ fn qemu(lab: &Lab, node: Node, settings: &Settings, disks: &[Disk]) -> Command {
     command.args(["-d", "cpu_reset"]);
     if settings.xen {
         let linux = format!("{vmlinux} console=hvc0 {LINUX} node={number}{root}");
-        let options = "com1=115200,8n1 console=com1 loglvl=warning spec-ctrl=no bootscrub=0";
+        // That its watchdog has fired is only information to Xen.
+        let options = "com1=115200,8n1 console=com1 loglvl=info spec-ctrl=no bootscrub=0";
         let hypervisor = format!("dom0_mem={DOM0_MEM}M,max:{DOM0_MEM}M dom0_max_vcpus=1 dom0_vcpus_pin {options}");
         command.args(["-smp", XEN_PROCESSORS]);
         command.args(["-kernel", &xen, "-append", &hypervisor, "-initrd", &format!("{linux},{initrd}")]);
