@@ -36,7 +36,7 @@ written() {
         awk 'NR == 2 { printf "%d\n", ($2 - sectors) / 2 / ($1 - time) } { time = $1; sectors = $2 }'
 }
 writes() { await "$1" 90 "[ \$(cat /sys/devices/vbd-\$(xl domid flood)-${2:-51728}/statistics/wr_sect) -gt 2048 ]"; }
-is_near() { [ $((rate >= $1 * 4 / 5 && rate <= $1 * 6 / 5)) = 1 ] || fail 'that is not within a fifth'; }
+is_near() { [ $((rate >= $1 * 4 / 5 && rate <= $1 * 6 / 5)) = 1 ] || fail "$rate is not within a fifth of $1"; }
 # keeps_limit HOST [DISK]
 keeps_limit() {
     writes "$@"
