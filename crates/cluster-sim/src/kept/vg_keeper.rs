@@ -204,6 +204,7 @@ impl World {
                 gate.open();
             }
         }
+        self.release_write(id);
         all
     }
 

@@ -104,6 +104,13 @@ impl World {
         Some(works)
     }
 
+    /// A gate that opens passes its queued requests on at once, even if the next round closes it again.
+    pub(super) fn release_write(&mut self, id: u64) {
+        if let Some(works) = self.try_legs(id) {
+            self.advance_write(id, works);
+        }
+    }
+
     fn advance_write(&mut self, id: u64, works: [bool; 2]) {
         if let Some(Write { region, number }) = self.array(id).and_then(|(array, disks)| array.advance(disks, works)) {
             let legs = self.legs.each_ref().map(|disk| &disk.data[..]);
