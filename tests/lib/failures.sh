@@ -164,10 +164,11 @@ ends_drill() {
     comes_back "$here"
 }
 
-# The guest stands still for the comparison.
+# The guest stands still for the comparison. Its last write may wait in a device that vg-keeper has suspended for a new table.
+# There it does not count as in flight, so a flush is sent behind it.
 legs_are_equal() {
     # shellcheck disable=SC2016 # for that shell
-    on "$here" 'xl pause web && device=$(stat -Lc %T /dev/vg/root) &&
+    on "$here" 'xl pause web && sync /dev/vg/root && device=$(stat -Lc %T /dev/vg/root) &&
         until grep -qx " *0 *0" /sys/block/dm-$((0x$device))/inflight; do :; done'
     have_equal_bytes root || fail 'both legs are current, and differ'
     on "$here" 'xl unpause web'
