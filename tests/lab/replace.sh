@@ -70,6 +70,7 @@ mainboard() {
     "$LAB" kill node2
     "$LAB" start node2
     await node2 60 'systemctl is-active ssh && ip link show eno2'
+    await node1 60 "cluster-stat nodes --json | jq -e 'select(.name == \"node2\").state == \"member\"'"
     example fivenines-guide.7 reinstall 's/sdb/vdd --network eno2/'
     on node2 'ifquery eno2 | grep "mtu: 9000"'
     is_whole_with node2

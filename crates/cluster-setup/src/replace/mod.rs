@@ -76,7 +76,7 @@ fn look(survey: &mut Survey, args: &Replacement, records: &Records) -> Result<St
     require!(!survey.local().is_witness, "this host is a witness: run this on a host with a disk");
     let old = survey.conf.as_ref().and_then(|conf| conf.find(&args.old.target).ok()).cloned();
     let name = old.as_ref().map_or(&args.old.target, |node| &node.name);
-    let named = Named { target: way_to(args, old.as_ref(), records), disks: args.new.disks.clone() };
+    let named = Named { target: way_to(survey, args, old.as_ref(), records), disks: args.new.disks.clone() };
     let new = survey.visit_named(&named).with_context(|| named.target.clone())?;
     // A node that has never joined is the successor that an interrupted run has put into cluster.conf.
     let is_fresh = !new.facts.has_conf && !new.facts.has_log;
@@ -111,9 +111,14 @@ fn look(survey: &mut Survey, args: &Replacement, records: &Records) -> Result<St
 }
 
 /// How ssh finds the new machine. A node's name leads to the storage network, where a new machine has no address yet.
-fn way_to(args: &Replacement, old: Option<&ClusterNode>, records: &Records) -> String {
+/// Nor has a member whose storage NIC has got another name: it has joined over its second link.
+fn way_to(survey: &Survey, args: &Replacement, old: Option<&ClusterNode>, records: &Records) -> String {
     let target = if args.new.target.is_empty() { &args.old.target } else { &args.new.target };
-    let is_away = |node: &&ClusterNode| *target == args.old.target && !records.is_member(&node.name);
-    let second = old.filter(is_away).and_then(|node| Some(node.resolve(0).ok()?[1].first()?.ip().to_string()));
-    second.filter(|second| Shell::Ssh(second.clone()).call(&["true"]).is_ok()).unwrap_or_else(|| target.clone())
+    let old = old.filter(|node| *target == args.old.target && node.name != survey.local().name);
+    let second = |node: &ClusterNode| Some(node.resolve(0).ok()?[1].first()?.ip().to_string());
+    let answers = |address: &String| Shell::Ssh(address.clone()).call(&["true"]).is_ok();
+    match old.and_then(|node| Some((node, second(node)?))) {
+        Some((node, second)) if !(records.is_member(&node.name) && answers(target)) && answers(&second) => second,
+        _ => target.clone(),
+    }
 }
