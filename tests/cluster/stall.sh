@@ -52,6 +52,7 @@ lasts_40_seconds() {
     equal 'the locks' "$(cluster-stat --socket "$tmp/$first.sock" locks | grep -c '^D_guest.*granted')" 2
 }
 reports() { cluster-stat --socket "$tmp/$1.sock" --check | grep "$net.$2 has waited for its system disk"; }
+stayed_silent() { ! grep "node $net.$first is back" "$tmp/join$third.log" || fail 'it has not stayed silent'; }
 
 case ${CASE:=leader} in
     leader)
@@ -74,11 +75,22 @@ case ${CASE:=leader} in
         ;;
     without-end)
         stalls "$first"
+        wait_for 15 grep 'falls silent' "$tmp/join$first.log"
+        # A node that answers hangs up on these bytes.
+        fails 124 timeout 3 python3 -c "import socket; s = socket.create_connection(('$net.$first', 5405), source_address=('$net.$third', 0))
+s.send(bytes(2)); s.recv(1)"
         lock "$third" -w 120 "D_guest$first" -- true
         took=$(($(date +%s) - began))
         echo "its lock is free after $took s"
         grep -q ^reset "$tmp/fed$first" || fail 'it was not reset'
+        stayed_silent
         # The bound is 18 s from its last heartbeat.
         [ $((took >= 18 + 45 - 3 && took <= 18 + 50)) = 1 ] || fail 'that is not 45 to 50 s later than after a power cut'
+        ;;
+    held-up)
+        start hold.log python3 "$top/tests/lib/python/hold_thread.py" "$(cat "$tmp/$first.pid")"
+        lock "$third" -w 60 "D_guest$first" -- true || fail "$(cat "$tmp/hold.log")"
+        grep -q ^reset "$tmp/fed$first" || fail 'it was not reset'
+        stayed_silent
         ;;
 esac

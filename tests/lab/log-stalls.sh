@@ -9,6 +9,7 @@ follower
 leader-of-two
 follower-of-two
 without-end
+held-up
 END
 setup() { requires_root; }
 a_case() { CASE=$1 "$top/tests/cluster/stall.sh"; }

@@ -49,7 +49,16 @@ impl Listening {
             shared.hurry();
             while !ended.load(Ordering::Acquire) {
                 match socket.accept() {
-                    Ok((stream, from)) => admit(stream, from, ring, &shared),
+                    Ok((stream, from)) => {
+                        // The caller gets no answer. It would take a closed connection for a wrong key.
+                        while shared.is_silent() {
+                            if ended.load(Ordering::Acquire) {
+                                return;
+                            }
+                            thread::park_timeout(shared.pause());
+                        }
+                        admit(stream, from, ring, &shared);
+                    }
                     Err(_) if ended.load(Ordering::Acquire) => return,
                     Err(error) => {
                         shared.notices.say("accept", &error.to_string());

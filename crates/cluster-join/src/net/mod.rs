@@ -29,10 +29,10 @@ use cluster_engine::peer::{self, Hello};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpStream};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use cluster_conf::bound::longest_silence;
@@ -92,8 +92,8 @@ struct Shared {
     own: Mutex<Addresses>,
     token_ms: AtomicU64,
     silence_ms: AtomicU64,
-    /// The engine wants the other nodes to take this host for dead.
-    is_silent: AtomicBool,
+    /// When the main loop last ran. `None`: the engine wants the other nodes to take this host for dead.
+    alive_at: Mutex<Option<Instant>>,
     realtime: bool,
     places: Mutex<Vec<Place>>,
     hello: Mutex<Hello>,
@@ -151,7 +151,7 @@ impl Net {
             own: Mutex::new([None; RINGS]),
             token_ms: AtomicU64::new(0),
             silence_ms: AtomicU64::new(0),
-            is_silent: AtomicBool::new(false),
+            alive_at: Mutex::new(Some(Instant::now())),
             realtime: setup.realtime,
             places: Mutex::default(),
             hello: Mutex::new(setup.hello),
@@ -337,9 +337,9 @@ impl Net {
         locked(&self.shared.sessions).keep_keys(keys);
     }
 
-    /// Stops or resumes the repetition of pings.
+    /// The main loop calls this in each turn: see [`Shared::is_silent`].
     pub fn set_silent(&self, is_silent: bool) {
-        self.shared.is_silent.store(is_silent, Ordering::Relaxed);
+        *locked(&self.shared.alive_at) = (!is_silent).then(Instant::now);
     }
 
     /// Ends every session. New ones open after that.
@@ -354,6 +354,12 @@ impl Shared {
         // The send fails only if the main loop has ended.
         let _ = self.arrivals.send(Event::Refused(Box::new(theirs)));
         self.waker.wake();
+    }
+
+    /// Whether the other nodes should take this host for dead: the engine says so, or the main loop is held up. Then no
+    /// ping is repeated and no handshake begins, because a greeting is a sign of life too, and would put the fencing off.
+    fn is_silent(&self) -> bool {
+        locked(&self.alive_at).is_none_or(|at| ms(at.elapsed()) >= self.silence_ms.load(Ordering::Relaxed))
     }
 
     fn next_link(&self) -> u64 {
@@ -377,6 +383,12 @@ impl Shared {
     /// How long a read or a write may wait for the other node.
     fn patience(&self) -> Duration {
         self.token().max(Duration::from_secs(1)) * 3
+    }
+
+    /// The pause between two attempts to open a session. It is short, so that a link that works again is used within a
+    /// token time.
+    fn pause(&self) -> Duration {
+        Duration::from_millis(200).min(self.token() / 5)
     }
 
     fn token(&self) -> Duration {

@@ -21,8 +21,6 @@ use super::reader::read_all;
 use super::sessions::{At, Session};
 use super::{Place, SEGMENT, Shared, locked};
 
-/// The longest pause between two attempts to connect.
-const PAUSE: Duration = Duration::from_millis(200);
 /// The timeout for one attempt to connect.
 const CONNECT: Duration = Duration::from_millis(500);
 
@@ -96,6 +94,11 @@ impl Outgoing {
     fn run(self) {
         self.shared.hurry();
         loop {
+            while self.shared.is_silent() {
+                if !self.is_wanted(self.shared.pause()) {
+                    return;
+                }
+            }
             let before = Instant::now();
             match self.dial() {
                 Ok(opened) => {
@@ -114,8 +117,8 @@ impl Outgoing {
                 }
             }
             // After a session that worked, or an attempt that has waited in vain, the next one begins at once.
-            let lasted = before.elapsed() > self.pause();
-            if !self.is_wanted(if lasted { Duration::ZERO } else { self.pause() }) {
+            let lasted = before.elapsed() > self.shared.pause();
+            if !self.is_wanted(if lasted { Duration::ZERO } else { self.shared.pause() }) {
                 return;
             }
         }
@@ -144,11 +147,6 @@ impl Outgoing {
     /// Waits for the time `wait`, but only while the session is wanted. Returns whether it is still wanted.
     fn is_wanted(&self, wait: Duration) -> bool {
         self.wanted.recv_timeout(wait) != Err(RecvTimeoutError::Disconnected)
-    }
-
-    /// The pause between two attempts. It is short, so that a link that works again is used within a token time.
-    fn pause(&self) -> Duration {
-        PAUSE.min(self.shared.token() / 5)
     }
 
     /// Logs a problem with this link, but only if no other session with the node works. cluster-stat always shows how

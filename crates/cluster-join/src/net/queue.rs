@@ -106,7 +106,7 @@ impl Waiting {
 }
 
 fn may_repeat(shared: &Shared, spoke: Instant) -> bool {
-    !shared.is_silent.load(Ordering::Relaxed) && ms(spoke.elapsed()) < shared.silence_ms.load(Ordering::Relaxed)
+    !shared.is_silent() && ms(spoke.elapsed()) < shared.silence_ms.load(Ordering::Relaxed)
 }
 
 /// Whether the other end has closed the connection. A write shows that too late: the first write after the close
