@@ -14,6 +14,8 @@ transport=nvme fencing=watchdog
 
 # Before its daemons start, the cable of node1's eth0 becomes that of a guest's port.
 joins() {
+    # With that cable, another host would answer node1's ARP twice, once over a way that takes no jumbo frames.
+    [ "$1" = node1 ] || "$LAB" cut "$1" eth0
     [ "$1" != node1 ] || on node1 'ip() { "$(which ip)" "$@"; }; set -e
         ip link set eth0 nomaster down; ip link set eth0 name vif1.0; ip address flush dev xenbr0; ip address flush dev eth1
         ip link set xenbr0 address $(cat /sys/class/net/eth1/address); ip link set eth1 master xenbr0
@@ -23,7 +25,6 @@ joins() {
     daemon "$1" target "$(target_of "$1" "${1#node}")"
 }
 flawed_hosts
-for host in node2 node3; do "$LAB" cut $host eth0; done
 netns guest
 "$LAB" net ip link add guest up master public type veth peer name eth1 netns "$(ns guest)"
 ip -n "$(ns guest)" link set eth1 up
