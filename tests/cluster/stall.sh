@@ -77,7 +77,7 @@ case ${CASE:=leader} in
         stalls "$first"
         wait_for 15 grep 'falls silent' "$tmp/join$first.log"
         # A node that answers hangs up on these bytes.
-        fails 124 timeout 3 python3 -c "import socket; s = socket.create_connection(('$net.$first', 5405), source_address=('$net.$third', 0))
+        fails 124 timeout 3 python3 -c "import socket; s = socket.create_connection(('$net.$first', $port), source_address=('$net.$third', 0))
 s.send(bytes(2)); s.recv(1)"
         lock "$third" -w 120 "D_guest$first" -- true
         took=$(($(date +%s) - began))
