@@ -337,7 +337,7 @@ impl Net {
         locked(&self.shared.sessions).keep_keys(keys);
     }
 
-    /// The main loop calls this in each turn: see [`Shared::is_silent`].
+    /// The main loop must call this in each turn. If it stops doing so, this node falls silent too.
     pub fn set_silent(&self, is_silent: bool) {
         *locked(&self.shared.alive_at) = (!is_silent).then(Instant::now);
     }
