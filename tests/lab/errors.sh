@@ -119,8 +119,16 @@ flush() {
         [ $loser != node1 ] || other=node3
         a_volume data $other $loser
         loses $loser data "$sector"
+        # A quick resync would be over between two looks.
+        resyncs_take 100
+        began=$(date +%s)
         rewrites 6
         is_flawless
+        has_legs data $other old:$loser
+        await node1 30 'dmsetup status vg-data-real | grep -E " (A[-aD]|[-aD]A) "'
+        took=$(($(date +%s) - began))
+        [ "$took" -le 30 ] || fail "the leg has left its mirror after $took s, and vg-keeper(8) says within 30"
+        resyncs_take 200000
         is_told "warning unflushed $loser: the disk .* has failed to flush"
         has_legs data $other $loser
         has_pattern data '' $other $loser
