@@ -96,6 +96,7 @@ move_in() {
     echo "    the guests are back after $(($(date +%s) - began)) s, and $amount KiB were written"
     [ "$amount" -lt 4096 ] || fail 'data was copied'
     equal 'the volumes' "$(places)" "$before"
+    on node1 'grep -a "kernel on Xen PVH" /var/log/xen/console/guest-mail.log' || fail 'as PVH, the guest of pygrub has no console'
     equal 'the findings' "$(on node1 'cluster-stat --check --json || :' | jq -r '.findings[].cause' | xargs)" one-host
     note alone
 }

@@ -37,7 +37,7 @@ impl<'a> Boot<'a> {
         let mut settings: Vec<_> =
             named.into_iter().filter_map(|(key, value)| Some((key, value?.to_owned()))).collect();
         settings.extend(self.kernel(is_hvm)?);
-        settings.extend(self.command_line(is_hvm)?.map(|line| ("cmdline", line)));
+        settings.extend(self.command_line(is_hvm, kind == Some("pvh"))?.map(|line| ("cmdline", line)));
         Ok(settings)
     }
 
@@ -133,7 +133,7 @@ impl<'a> Boot<'a> {
     }
 
     /// Builds the kernel's arguments as xend did: root, ip, nfsroot, extra.
-    fn command_line(&mut self, is_hvm: bool) -> Result<Option<String>, SyntaxError> {
+    fn command_line(&mut self, is_hvm: bool, is_pvh: bool) -> Result<Option<String>, SyntaxError> {
         let mut line = if let Some(given) = self.text("cmdline")? {
             for unused in self.file.iter().filter(|assignment| ARGUMENTS.contains(&assignment.key.as_str())) {
                 let cause = format!("`{}' is ignored in favour of `cmdline'", unused.key);
@@ -153,7 +153,9 @@ impl<'a> Boot<'a> {
         let end = format!(" {line} ").find(" -- ").unwrap_or(line.len());
         let has_console = line[..end].split_ascii_whitespace().any(|word| word.starts_with("console="));
         // The old PV GRUB takes all of its arguments for the path of its menu.
-        if !is_hvm && self.find("kernel").is_some() && !has_console && !self.boots_pv_grub() {
+        let has_kernel = !is_hvm && self.find("kernel").is_some() && !self.boots_pv_grub();
+        // Linux chooses hvc0 by itself only as PV, so a menu for pygrub rarely names it. pygrub appends this line.
+        if (has_kernel || is_pvh) && !has_console {
             let parts = [line[..end].trim_end(), "console=hvc0", &line[end..]];
             line = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ");
         }

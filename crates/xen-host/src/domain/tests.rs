@@ -147,6 +147,21 @@ fn the_console_is_an_argument_of_the_kernel_and_not_of_init() {
 }
 
 #[test]
+fn a_guest_of_pygrub_keeps_its_console_as_pvh() {
+    for (lines, wanted) in [
+        ("", Some("console=hvc0")),
+        ("root='/dev/xvda2 ro'", Some("root=/dev/xvda2 ro console=hvc0")),
+        ("type='pvh'\ncmdline='quiet'", Some("quiet console=hvc0")),
+        ("extra='console=hvc1'", Some("console=hvc1")),
+        ("type='pv'", None),
+        ("type='hvm'", None),
+    ] {
+        let domain = resolve(&format!("name='g'\nbootloader='pygrub'\n{lines}")).unwrap();
+        assert_eq!(domain.text("cmdline"), wanted, "{lines}");
+    }
+}
+
+#[test]
 fn xms_keys_for_the_network_become_arguments_of_the_kernel() {
     for (lines, wanted) in [
         ("ip='10.0.0.2'", "ip=10.0.0.2"),
