@@ -48,6 +48,19 @@ again_keeps() { end "$(cat "$tmp/h2/keeper.pid")" && keeper 2; }
 again_keeps
 wait_for 20 has_event "cluster ok>warning disk-failing $net.2"
 checks 1 "WARNING - SMART says that /dev/sda of $net.2 is failing |"
+# While the file 'slow' is there, the programs of a new keeper have no answer yet.
+slowly="while [ -e '$tmp/slow' ]; do sleep 0.1; done"
+# outlasts COMMAND...: a new keeper's first report does not clear what that command finds.
+outlasts() {
+    : >"$tmp/slow"
+    for name in smartctl node-setup; do [ ! -e "$tmp/bin/$name" ] || sed -i "1a $slowly" "$tmp/bin/$name"; done
+    again_keeps
+    wait_for 10 has_keeper
+    "$@" || fail "after a restart of the keeper: $(on 1 cluster-stat --check)"
+    rm "$tmp/slow"
+}
+has_keeper() { ctl 1 "{\"id\":1,\"op\":\"get\",\"key\":\"xen/host/$net.2\"}" | jq -e '.ok.key.entry.value | fromjson.time'; }
+outlasts checks 1 "WARNING - SMART says that /dev/sda of $net.2 is failing |"
 echo 'and worn, while a trial of node-setup fails'
 # shellcheck disable=SC2016 # expanded by that program
 program bin/smartctl 'case "$*" in
@@ -58,6 +71,8 @@ program bin/node-setup 'jq -cn "{cause: \"mtu\", what: \"large packets are lost\
 again_keeps
 warns_of_both() { on 1 cluster-stat --check | grep "on $net.2, SMART says that /dev/nvme0 -d nvme has used 97 %" && on 1 cluster-stat --check | grep "on $net.2, large packets are lost"; }
 wait_for 20 warns_of_both
+outlasts warns_of_both
+equal 'alerts that said OK meanwhile' "$(events | grep '>ok' || :)" ''
 rm "$tmp/bin/node-setup"
 program bin/smartctl 'exit 0'
 again_keeps

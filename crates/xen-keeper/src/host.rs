@@ -5,9 +5,10 @@ use std::sync::mpsc::Sender;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use nines_proto::records::Need;
 use nines_proto::records::history::{Event, KEEPER};
 use nines_proto::records::outages::{Hang, Why};
+use nines_proto::records::room::{HOST_FULL, HOST_TIGHT};
+use nines_proto::records::{Defect, Need};
 use xen_host::disk_limit::Limit;
 use xen_host::memory::Memory;
 use xen_host::notes::{Mark, RunDir};
@@ -16,7 +17,7 @@ use xen_plan::{Found, Here, Situation, Symptom};
 
 use crate::booting::{self, Booting};
 use crate::commands::Domctl;
-use crate::disk_limits::DiskLimits;
+use crate::disk_limits::{DiskLimits, UNLIMITED};
 use crate::listing::{self, Listed, found};
 use crate::lives::{Life, Sight};
 use crate::news::News;
@@ -25,11 +26,11 @@ use crate::probes::{Answers, Probes};
 use crate::processors::Processors;
 use crate::scarcity::Scarcity;
 use crate::shutdowns::Shutdowns;
-use crate::smart::Smart;
+use crate::smart::{DISK_WORN, Health, Smart};
 use crate::stalls::Stalls;
 use crate::trials::Trials;
 use crate::vlans::Vlans;
-use crate::{cause, network, parts};
+use crate::{cause, network, news, parts};
 
 /// After this many seconds, a guest that was asked to shut down hangs.
 const SHUTDOWN: u64 = 300;
@@ -69,7 +70,7 @@ pub struct Host {
 
 impl Host {
     /// `last_alive` is the last heartbeat timestamp on this host's disk, see [`Here::last_alive`].
-    pub fn new(stalls: Stalls, probes: Probes, ports: Ports, disk_limits: DiskLimits, last_alive: Option<u64>) -> Self {
+    pub fn new(stalls: Stalls, sender: &Sender<News>, last_alive: Option<u64>) -> Self {
         let (booting, processors) = Default::default();
         Self {
             domains: Vec::new(),
@@ -85,12 +86,12 @@ impl Host {
             shutdowns: Shutdowns::default(),
             processors,
             stalls,
-            probes,
-            ports,
-            disk_limits,
+            probes: Probes::new(sender.clone()),
+            ports: news::watch_ports(sender.clone()),
+            disk_limits: news::watch_disk_limits(sender.clone()),
             scarcity: Scarcity::default(),
-            smart: Smart::start(),
-            trials: Trials::start(),
+            smart: Smart::start(sender.clone()),
+            trials: Trials::start(sender.clone()),
             vlans: Vlans::default(),
             last_alive,
         }
@@ -148,6 +149,7 @@ impl Host {
     pub fn look(&mut self, situation: &Situation, now: Duration) -> Here {
         self.vlans.provide(situation, now);
         let breaks = self.ports.breaks();
+        let (failing_disks, defects) = self.faults(situation);
         let mut here = Here {
             free: self.free,
             lacks: lacks(situation),
@@ -159,9 +161,8 @@ impl Host {
             cpu: self.processors.host(),
             guest_cpus: self.processors.guests(),
             last_alive: self.last_alive,
-            failing_disks: self.smart.failing(),
-            defects: [self.scarcity.defects(), self.smart.worn(), self.trials.defects(), self.disk_limits.defects()]
-                .concat(),
+            failing_disks,
+            defects,
             ..Here::default()
         };
         if self.awaits_xl.is_some() {
@@ -170,6 +171,20 @@ impl Host {
         self.look_at_guests(situation, now, &breaks.domains, &mut here);
         self.disk_limits.want(self.domains.iter().filter_map(|listed| disk_limit(situation, listed)).collect());
         here
+    }
+
+    /// This host's failing disks, and its defects. smartctl and the trials take their time, and a new keeper must not
+    /// report a sound host meanwhile. So it repeats the last report until it has a result of its own.
+    fn faults(&mut self, situation: &Situation) -> (Vec<String>, Vec<Defect>) {
+        let report = situation.report(&situation.node);
+        let reported = || report.into_iter().flat_map(|it| &it.defects).cloned();
+        let Health { failing, worn } = self.smart.health().unwrap_or_else(|| Health {
+            failing: report.map(|it| it.failing_disks.clone()).unwrap_or_default(),
+            worn: reported().filter(|it| it.cause == DISK_WORN).collect(),
+        });
+        let is_of_trials = |it: &Defect| ![HOST_FULL, HOST_TIGHT, DISK_WORN, UNLIMITED].contains(&&*it.cause);
+        let tried = self.trials.defects(reported().filter(is_of_trials).collect());
+        (failing, [self.scarcity.defects(), worn, tried, self.disk_limits.defects()].concat())
     }
 
     /// `portless` has the ids of the domains with a port that leads nowhere.

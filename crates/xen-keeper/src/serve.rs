@@ -27,7 +27,6 @@ use crate::old_enrolments;
 use crate::overdue::{self, Overdue};
 use crate::packages::Packages;
 use crate::parts;
-use crate::probes::Probes;
 use crate::restarts::{self, uptime};
 use crate::stalls::Stalls;
 use crate::tending::Tending;
@@ -70,13 +69,7 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
         socket,
         keeper: Keeper::new(restarts::read()),
         trouble: String::new(),
-        host: Host::new(
-            stalls.clone(),
-            Probes::new(sender.clone()),
-            news::watch_ports(sender.clone()),
-            news::watch_disk_limits(sender.clone()),
-            alive::read(),
-        ),
+        host: Host::new(stalls.clone(), &sender, alive::read()),
         until_alive: Some(stalls),
         freshness: Freshness::default(),
         overdue: Overdue::default(),

@@ -1,6 +1,7 @@
 //! Asks smartctl(8), if it is installed, which of this host's disks are about to fail, or are wearing out.
 
 use std::process::{Command, Stdio};
+use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -8,6 +9,10 @@ use std::time::Duration;
 use nines_proto::records::Defect;
 use nines_sys::child;
 use serde_json::Value;
+
+use crate::news::{News, tell};
+
+pub const DISK_WORN: &str = "disk-worn";
 
 const EVERY: Duration = Duration::from_secs(3600);
 /// Timeout for smartctl. It is long because a failing disk may answer slowly.
@@ -22,35 +27,33 @@ const WORN: u64 = 90;
 /// `Media_Wearout_Indicator` is not among them, because some vendors count it up.
 const LIFE: [&str; 3] = ["Wear_Leveling_Count", "SSD_Life_Left", "Percent_Lifetime_Remain"];
 
-#[derive(Debug, Default)]
-struct Found {
-    failing: Vec<String>,
-    worn: Vec<Defect>,
+#[derive(Debug, Clone, Default)]
+pub struct Health {
+    pub failing: Vec<String>,
+    pub worn: Vec<Defect>,
 }
 
-#[derive(Debug, Default)]
-pub struct Smart(Arc<Mutex<Found>>);
+#[derive(Debug)]
+pub struct Smart(Arc<Mutex<Option<Health>>>);
 
 impl Smart {
-    pub fn start() -> Self {
+    pub fn start(news: Sender<News>) -> Self {
         let found = Arc::<Mutex<_>>::default();
         let place = Arc::clone(&found);
         thread::spawn(move || {
             loop {
                 let found = scan();
-                *place.lock().unwrap_or_else(PoisonError::into_inner) = found;
+                *place.lock().unwrap_or_else(PoisonError::into_inner) = Some(found);
+                tell(&news);
                 thread::sleep(EVERY);
             }
         });
         Self(found)
     }
 
-    pub fn failing(&self) -> Vec<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).failing.clone()
-    }
-
-    pub fn worn(&self) -> Vec<Defect> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).worn.clone()
+    /// `None` until the first scan has ended.
+    pub fn health(&self) -> Option<Health> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
@@ -60,9 +63,9 @@ fn smartctl(arguments: &[&str]) -> Option<(i32, String)> {
     Some((status.code()?, String::from_utf8_lossy(&output).into_owned()))
 }
 
-fn scan() -> Found {
+fn scan() -> Health {
     let (_, disks) = smartctl(&["--scan"]).unwrap_or_default();
-    let mut found = Found::default();
+    let mut found = Health::default();
     // Each line has the arguments for one disk: `/dev/sda -d scsi # /dev/sda, SCSI device`.
     for line in disks.lines() {
         let words: Vec<_> = line.split_whitespace().take_while(|word| !word.starts_with('#')).collect();
@@ -76,7 +79,7 @@ fn scan() -> Found {
             found.failing.push(named(" # "));
         } else if let Some(wear) = wear(&answer) {
             let (what, command) = (format!("SMART says that {} {wear}", named(" ")), format!("smartctl -a {disk}"));
-            found.worn.push(Defect { cause: "disk-worn".into(), what, command });
+            found.worn.push(Defect { cause: DISK_WORN.into(), what, command });
         }
     }
     found.failing.truncate(MOST);

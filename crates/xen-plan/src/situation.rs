@@ -246,7 +246,9 @@ impl Situation {
         self.nodes.get(node).is_some_and(Node::is_in_maintenance)
     }
 
-    pub(crate) fn report(&self, node: &str) -> Option<&Report> {
+    /// The last report of the node's keeper.
+    #[must_use]
+    pub fn report(&self, node: &str) -> Option<&Report> {
         Some(&self.nodes.get(node)?.report.as_ref()?.value)
     }
 
