@@ -21,7 +21,8 @@ clues() {
         "$LAB" exec -n --timeout 20 "$host" sh -c 'hostname; tail -n 4 /var/log/xen/console/*; dmesg | grep -v "connect to" | tail -n 16
             dmsetup status | grep -E "multipath|raid"
             # A silent guest waits for its disk, sleeps, or spins.
-            dmsetup info -c -o name,suspended | grep Suspended; grep -v "^ *0 *0$" /sys/block/*/inflight; xl vcpu-list'
+            dmsetup info -c -o name,suspended | grep Suspended; grep -v "^ *0 *0$" /sys/block/*/inflight; xl vcpu-list
+            for look in 1 2 3; do xl debug-keys d; done; xl dmesg | grep -E "Dumping CPU.* guest state|RIP:|RFLAGS:" | tail -n 36'
     done
     probes_guest
 }
