@@ -23,11 +23,21 @@ setup() {
     a_kept_domain
 }
 
-# latency: the median milliseconds of 60 durable writes of web, which rests for 200 between two.
-latency() {
-    first=$(reports)
-    wait_for 60 has_reports $((first + 61))
-    awk -v first="$first" 'NR > first + 1 { print $2 - at - 200 } { at = $2 }' "$tmp/client" | head -n 60 | sort -n | sed -n 30p
+# latencies COUNT: the milliseconds of that many durable writes of web, which rests for 200 between two.
+latencies() {
+    first=$(($(reports) + 2))
+    wait_for 60 has_reports $((first + $1))
+    awk -v first="$first" 'NR > first { print $2 - at - 200 } { at = $2 }' "$tmp/client" | head -n "$1"
+}
+# side_by_side: sets alone and beside to the medians of 60 writes, while flood is paused and while it runs. They take
+# turns, because this machine's speed changes by more than the effect within a minute.
+side_by_side() {
+    rm -f "$tmp/pause.ms" "$tmp/unpause.ms"
+    for _ in 1 2 3 4 5 6; do
+        for verb in pause unpause; do on node1 "xl $verb flood" && latencies 10 >>"$tmp/$verb.ms"; done
+    done
+    alone=$(sort -n "$tmp/pause.ms" | sed -n 30p) beside=$(sort -n "$tmp/unpause.ms" | sed -n 30p)
+    echo "    a durable write of web takes $alone ms alone, and $beside ms beside flood"
 }
 # written HOST [DISK]: the KiB that flood writes in a second there, measured over 15 s.
 written() {
@@ -48,7 +58,6 @@ finding() { ask cluster-stat --check --json | jq -e ".findings[] | select(.cause
 has_no_finding() { ! finding "$1"; }
 
 flood() {
-    alone=$(latency)
     a_raid flood 32 && a_raid data 32
     on node1 'vg-tool lvcreate -n half -L 32M vg && /usr/lib/fivenines/make-guest /dev/vg/flood /dev/vg/half &&
         mdadm --zero-superblock /dev/vg/flood && vg-tool lvremove -y vg/half && mount -t ext4 /dev/vg/flood /mnt &&
@@ -71,9 +80,10 @@ root = "/dev/xvda1 rw"
 extra = "$guest_arguments"
 END
     writes node1
-    free=$(written node1) flooded=$(latency)
-    echo "    a durable write of web takes $alone ms alone, and $flooded ms beside $free KiB a second"
-    [ "$flooded" -ge $((3 * alone)) ] || fail 'the flood is too weak to show anything'
+    free=$(written node1)
+    echo "    flood writes $free KiB a second"
+    side_by_side
+    [ "$beside" -ge $((3 * alone)) ] || fail 'the flood is too weak to show anything'
     equal 'the busiest guest' "$(on node2 'xen-domctl load' | tee "$tmp/load.log" | awk 'NR == 2 { print $1, $2 }')" 'flood node1'
     cat "$tmp/load.log"
 }
@@ -86,9 +96,8 @@ limit() {
     for host in node1 node2; do on $host "$(finding 'unlimited node1' | jq -r '.command | sub("^on node1: "; "")')"; done
     wait_for 30 has_no_finding 'unlimited node1'
     keeps_limit node1
-    limited=$(latency)
-    echo "    a durable write of web takes $limited ms beside that"
-    [ "$limited" -le $((alone * 3 / 2)) ] || fail 'it adds more than a half'
+    side_by_side
+    [ "$beside" -le $((alone * 3 / 2)) ] || fail 'it adds more than a half'
     equal 'its seconds of waiting for a disk' \
         "$(ask cluster-stat availability --json | jq -s 'map(select(.domain == "flood").away.storage // 0) | max')" 0
     on node1 'cluster-stat --metrics /run/metrics; cat /run/metrics' | grep -q "disk_limit_bytes_per_second{domain=\"flood\"} $((limit << 10))" || fail 'no metric'
