@@ -81,6 +81,9 @@ is_zero s
 dmsetup table v-o | grep -q queue_if_no_path || fail "the gate does not hold any more"
 vg-tool lvremove -q -y v/s
 end TERM
+# A slow vg-tool outlives its killed daemon, and would extend the next snapshot of this name.
+none_extends() { ! pgrep -f lvextend >/dev/null; }
+soon none_extends
 
 # Writers go on after a signal, when vg-tool keeps failing, and when the group is full.
 VG_TOOL=false
