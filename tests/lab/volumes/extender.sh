@@ -82,7 +82,7 @@ dmsetup table v-o | grep -q queue_if_no_path || fail "the gate does not hold any
 vg-tool lvremove -q -y v/s
 end TERM
 # A slow vg-tool outlives its killed daemon, and would extend the next snapshot of this name.
-none_extends() { ! pgrep -f lvextend >/dev/null; }
+none_extends() { ! grep -qs 'lvexten[d]' /proc/[0-9]*/cmdline; }
 soon none_extends
 
 # Writers go on after a signal, when vg-tool keeps failing, and when the group is full.
