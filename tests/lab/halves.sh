@@ -48,7 +48,7 @@ on node1 'vg-tool lvremove -y vg/then'
 has_noted web first
 
 echo 'another domain gets no single half'
-on node1 "sed 's/\"web\"/\"rescue\"/; s|, .phy:${m1}[^ ]*||' /etc/xen/web.cfg >/etc/xen/rescue.cfg
+on node1 "sed 's/\"web\"/\"rescue\"/; s|, .phy:/dev/${m1}[^ ]*||' /etc/xen/web.cfg >/etc/xen/rescue.cfg
     sed 's/\"web\"/\"idle\"/; /^disk/d; /^vif/d' /etc/xen/web.cfg >/etc/xen/idle.cfg; xen-domctl create idle"
 for command in 'create rescue' "block-attach idle phy:$m0 xvdb w"; do
     fails 1 on node1 "xen-domctl $command"
@@ -68,7 +68,7 @@ are_equal web
 has_noted web second
 
 echo "a stale half that is older than md's bitmap gets a full resync"
-on node1 "sed 's|.phy:${m0}[^ ]* ||' /etc/xen/web.cfg >/run/web; xen-domctl create /run/web"
+on node1 "sed 's|.phy:/dev/${m0}[^ ]* ||' /etc/xen/web.cfg >/run/web; xen-domctl create /run/web"
 notes web alone
 on node1 'xen-domctl shutdown web'
 unguarded $m0 "dd if=/run/half of=/dev/$m0 bs=1M oflag=direct"
