@@ -66,14 +66,22 @@ static void before(const char *kind, int number, const char *uuid)
 
 int ioctl(int file, unsigned long request, struct dm_ioctl *header)
 {
+    /* vg-tool tries again to remove a device that another program has open. How often is chance, so it counts once. */
+    static _Atomic int was_busy;
     const char *refused = getenv("REFUSE_TABLE");
+    int result;
 
     if (request == DM_TABLE_LOAD && refused &&
         strstr((char *)header + header->data_start + sizeof(struct dm_target_spec), refused))
         return errno = EINVAL, -1;
     switch (request) {
     case DM_DEV_CREATE: BEFORE("create"); break;
-    case DM_DEV_REMOVE: BEFORE("remove"); break;
+    case DM_DEV_REMOVE:
+        if (!was_busy)
+            BEFORE("remove");
+        result = syscall(SYS_ioctl, file, request, header);
+        was_busy = result < 0 && errno == EBUSY;
+        return result;
     case DM_DEV_RENAME: BEFORE("rename"); break;
     case DM_TABLE_LOAD: BEFORE("load"); break;
     case DM_TABLE_CLEAR: BEFORE("clear"); break;
