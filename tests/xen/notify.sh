@@ -72,6 +72,16 @@ again_keeps
 warns_of_both() { on 1 cluster-stat --check | grep "on $net.2, SMART says that /dev/nvme0 -d nvme has used 97 %" && on 1 cluster-stat --check | grep "on $net.2, large packets are lost"; }
 wait_for 20 warns_of_both
 outlasts warns_of_both
+echo 'a disk that sleeps keeps its warning, and so does a fault that one trial misses'
+# shellcheck disable=SC2016 # expanded by that program
+program bin/smartctl 'case "$*" in --scan) echo "/dev/nvme0 -d nvme # NVMe device" ;; *) exit 2 ;; esac'
+# The second run comes five seconds after the first, and stays while 'slow' is there.
+program bin/node-setup "if mkdir '$tmp/once'; then exit; fi; : >'$tmp/twice'; $slowly"
+: >"$tmp/slow"
+again_keeps
+wait_for 10 test -e "$tmp/twice"
+warns_of_both || fail "a warning has gone: $(on 1 cluster-stat --check)"
+rm "$tmp/slow"
 equal 'alerts that said OK meanwhile' "$(events | grep '>ok' || :)" ''
 rm "$tmp/bin/node-setup"
 program bin/smartctl 'exit 0'

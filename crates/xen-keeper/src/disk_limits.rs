@@ -25,23 +25,24 @@ pub type Wanted = BTreeMap<u32, (String, Limit)>;
 pub struct DiskLimits {
     orders: Sender<Wanted>,
     ordered: Option<Wanted>,
-    defect: Arc<Mutex<Option<Defect>>>,
+    /// `None` until the thread's first look.
+    defects: Arc<Mutex<Option<Vec<Defect>>>>,
 }
 
 impl DiskLimits {
     /// `tell` is called when the defect has changed.
     pub fn start(tell: impl Fn() + Send + 'static) -> Self {
-        let ((orders, inbox), defect) = (mpsc::channel(), Arc::<Mutex<Option<Defect>>>::default());
-        let place = Arc::clone(&defect);
+        let ((orders, inbox), defects) = (mpsc::channel(), Arc::<Mutex<Option<_>>>::default());
+        let place = Arc::clone(&defects);
         thread::spawn(move || {
             keep(&inbox, |found| {
-                if std::mem::replace(&mut *place.lock().unwrap_or_else(PoisonError::into_inner), found.clone()) != found
-                {
+                let found = Vec::from_iter(found);
+                if place.lock().unwrap_or_else(PoisonError::into_inner).replace(found.clone()) != Some(found) {
                     tell();
                 }
             });
         });
-        Self { orders, ordered: None, defect }
+        Self { orders, ordered: None, defects }
     }
 
     pub fn want(&mut self, wanted: Wanted) {
@@ -50,8 +51,9 @@ impl DiskLimits {
         }
     }
 
-    pub fn defects(&self) -> Vec<Defect> {
-        self.defect.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+    /// `reported` is from this host's last report, and stands until the first look.
+    pub fn defects(&self, reported: Vec<Defect>) -> Vec<Defect> {
+        self.defects.lock().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or(reported)
     }
 }
 

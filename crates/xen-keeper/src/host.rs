@@ -91,7 +91,7 @@ impl Host {
             disk_limits: news::watch_disk_limits(sender.clone()),
             scarcity: Scarcity::default(),
             smart: Smart::start(sender.clone()),
-            trials: Trials::start(sender.clone()),
+            trials: Trials::new(sender.clone()),
             vlans: Vlans::default(),
             last_alive,
         }
@@ -173,18 +173,22 @@ impl Host {
         here
     }
 
-    /// This host's failing disks, and its defects. smartctl and the trials take their time, and a new keeper must not
-    /// report a sound host meanwhile. So it repeats the last report until it has a result of its own.
+    /// This host's failing disks, and its defects. They are found by threads that take their time, and the host must not
+    /// count as sound meanwhile. So the keeper repeats its last report until it has a new result.
     fn faults(&mut self, situation: &Situation) -> (Vec<String>, Vec<Defect>) {
         let report = situation.report(&situation.node);
         let reported = || report.into_iter().flat_map(|it| &it.defects).cloned();
-        let Health { failing, worn } = self.smart.health().unwrap_or_else(|| Health {
+        let Health { failing, worn } = self.smart.health(Health {
             failing: report.map(|it| it.failing_disks.clone()).unwrap_or_default(),
             worn: reported().filter(|it| it.cause == DISK_WORN).collect(),
         });
+        if situation.quorate {
+            self.trials.begin();
+        }
         let is_of_trials = |it: &Defect| ![HOST_FULL, HOST_TIGHT, DISK_WORN, UNLIMITED].contains(&&*it.cause);
         let tried = self.trials.defects(reported().filter(is_of_trials).collect());
-        (failing, [self.scarcity.defects(), worn, tried, self.disk_limits.defects()].concat())
+        let unlimited = self.disk_limits.defects(reported().filter(|it| it.cause == UNLIMITED).collect());
+        (failing, [self.scarcity.defects(), worn, tried, unlimited].concat())
     }
 
     /// `portless` has the ids of the domains with a port that leads nowhere.

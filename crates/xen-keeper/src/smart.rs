@@ -14,10 +14,14 @@ use crate::news::{News, tell};
 
 pub const DISK_WORN: &str = "disk-worn";
 
+/// With a disk after it, this command shows what SMART knows.
+const SHOW: &str = "smartctl -a ";
 const EVERY: Duration = Duration::from_secs(3600);
 /// Timeout for smartctl. It is long because a failing disk may answer slowly.
 const LIMIT: Duration = Duration::from_secs(60);
-/// The bit of smartctl's exit status for "DISK FAILING".
+/// smartctl's exit status for a disk that sleeps, or cannot be opened.
+const UNREAD: i32 = 2;
+/// The bit of its exit status for "DISK FAILING".
 const FAILING: i32 = 1 << 3;
 /// A report lists at most this many disks, because the size of a key is limited.
 const MOST: usize = 16;
@@ -33,8 +37,15 @@ pub struct Health {
     pub worn: Vec<Defect>,
 }
 
+#[derive(Debug, Clone, Default)]
+struct Scan {
+    health: Health,
+    /// The disks that are there, and gave no verdict.
+    silent: Vec<String>,
+}
+
 #[derive(Debug)]
-pub struct Smart(Arc<Mutex<Option<Health>>>);
+pub struct Smart(Arc<Mutex<Option<Scan>>>);
 
 impl Smart {
     pub fn start(news: Sender<News>) -> Self {
@@ -43,7 +54,7 @@ impl Smart {
         thread::spawn(move || {
             loop {
                 let found = scan();
-                *place.lock().unwrap_or_else(PoisonError::into_inner) = Some(found);
+                *place.lock().unwrap_or_else(PoisonError::into_inner) = found;
                 tell(&news);
                 thread::sleep(EVERY);
             }
@@ -51,40 +62,53 @@ impl Smart {
         Self(found)
     }
 
-    /// `None` until the first scan has ended.
-    pub fn health(&self) -> Option<Health> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    /// `reported` is from this host's last report. What it says of a disk stands until that disk answers, or is gone.
+    pub fn health(&self, reported: Health) -> Health {
+        let Some(Scan { mut health, silent }) = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone() else {
+            return reported;
+        };
+        let is_silent = |disk: &str| silent.iter().any(|it| it == disk);
+        health.failing.extend(reported.failing.into_iter().filter(|it| it.split(" # ").next().is_some_and(is_silent)));
+        health.worn.extend(reported.worn.into_iter().filter(|it| it.command.strip_prefix(SHOW).is_some_and(is_silent)));
+        health.failing.truncate(MOST);
+        health.worn.truncate(MOST);
+        health
     }
 }
 
+/// `None` if smartctl did not end in time, or crashed. If it is not installed, its answer is empty.
 fn smartctl(arguments: &[&str]) -> Option<(i32, String)> {
     let mut command = Command::new("smartctl");
-    let (status, output) = child::output(command.args(arguments).stderr(Stdio::null()), 1 << 20, LIMIT).ok()??;
+    let Ok(ended) = child::output(command.args(arguments).stderr(Stdio::null()), 1 << 20, LIMIT) else {
+        return Some(Default::default());
+    };
+    let (status, output) = ended?;
     Some((status.code()?, String::from_utf8_lossy(&output).into_owned()))
 }
 
-fn scan() -> Health {
-    let (_, disks) = smartctl(&["--scan"]).unwrap_or_default();
-    let mut found = Health::default();
+fn scan() -> Option<Scan> {
+    let (_, disks) = smartctl(&["--scan"])?;
+    let (mut found, mut silent) = (Health::default(), Vec::new());
     // Each line has the arguments for one disk: `/dev/sda -d scsi # /dev/sda, SCSI device`.
     for line in disks.lines() {
         let words: Vec<_> = line.split_whitespace().take_while(|word| !word.starts_with('#')).collect();
         // Most disks of the type `scsi` are SATA disks, which smartctl finds out only if it is given no type.
         let disk = if words.ends_with(&["-d", "scsi"]) { &words[..words.len() - 2] } else { &words[..] };
         let options = ["--info", "--health", "--attributes", "--json", "--nocheck=standby"];
-        let Some((status, answer)) = smartctl(&[&options, disk].concat()) else { continue };
+        let Some((status, answer)) = smartctl(&[&options, disk].concat()).filter(|it| it.0 != UNREAD) else {
+            silent.push(disk.join(" "));
+            continue;
+        };
         let (disk, model) = (disk.join(" "), model(&answer));
         let named = |between: &str| model.as_ref().map_or_else(|| disk.clone(), |it| format!("{disk}{between}{it}"));
         if status & FAILING != 0 {
             found.failing.push(named(" # "));
         } else if let Some(wear) = wear(&answer) {
-            let (what, command) = (format!("SMART says that {} {wear}", named(" ")), format!("smartctl -a {disk}"));
+            let (what, command) = (format!("SMART says that {} {wear}", named(" ")), format!("{SHOW}{disk}"));
             found.worn.push(Defect { cause: DISK_WORN.into(), what, command });
         }
     }
-    found.failing.truncate(MOST);
-    found.worn.truncate(MOST);
-    found
+    Some(Scan { health: found, silent })
 }
 
 fn model(answer: &str) -> Option<String> {

@@ -30,38 +30,52 @@ struct Runs {
 }
 
 #[derive(Debug)]
-pub struct Trials(Arc<Mutex<Option<Runs>>>);
+pub struct Trials {
+    runs: Arc<Mutex<Option<Runs>>>,
+    /// `None` once the trials have begun.
+    news: Option<Sender<News>>,
+}
 
 impl Trials {
-    pub fn start(news: Sender<News>) -> Self {
-        let found = Arc::<Mutex<_>>::default();
-        let place = Arc::clone(&found);
+    pub fn new(news: Sender<News>) -> Self {
+        Self { runs: Arc::default(), news: Some(news) }
+    }
+
+    /// Call this when the host is in its cluster. Before that there is no other host to try, so a run finds nothing.
+    pub fn begin(&mut self) {
+        let Some(news) = self.news.take() else { return };
+        let place = Arc::clone(&self.runs);
         thread::spawn(move || {
-            let (mut former, mut pause) = (Vec::new(), SHORTEST);
+            let (mut former, mut pause) = (None, SHORTEST);
             loop {
-                let latest = run().unwrap_or_default();
-                let longest = if latest.is_empty() { LONGEST } else { UNTIL_MENDED };
-                pause = if latest == former { longest.min(pause * 3) } else { SHORTEST };
-                let runs = Runs { former: std::mem::replace(&mut former, latest.clone()), latest };
-                *place.lock().unwrap_or_else(PoisonError::into_inner) = Some(runs);
-                tell(&news);
+                if let Some(latest) = run() {
+                    let longest = if latest.is_empty() { LONGEST } else { UNTIL_MENDED };
+                    pause = if former.as_ref() == Some(&latest) { longest.min(pause * 3) } else { SHORTEST };
+                    let runs = former.replace(latest.clone()).map(|former| Runs { former, latest });
+                    *place.lock().unwrap_or_else(PoisonError::into_inner) = runs;
+                    tell(&news);
+                }
                 thread::sleep(pause);
             }
         });
-        Self(found)
     }
 
-    /// `reported` has the trials' defects from this host's last report. They stand until a run no longer finds them.
+    /// `reported` has the trials' defects from this host's last report. A defect begins or ends only when two runs in a row
+    /// agree: during one, the other host may have been starting or stopping.
     pub fn defects(&self, reported: Vec<Defect>) -> Vec<Defect> {
-        let runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(Runs { former, latest }) = &*runs else { return reported };
-        // One failure does not count: the other host may have been starting or stopping.
-        latest.iter().filter(|it| former.contains(it) || reported.contains(it)).take(MOST).cloned().collect()
+        let found = latest.iter().filter(|it| former.contains(it) || reported.contains(it));
+        let missed_once = former.iter().filter(|it| !latest.contains(it) && reported.contains(it));
+        found.chain(missed_once).take(MOST).cloned().collect()
     }
 }
 
+/// `None` if node-setup did not end in time. A host without node-setup has no defects.
 fn run() -> Option<Vec<Defect>> {
     let mut command = Command::new("node-setup");
-    let (_, output) = child::output(command.arg("--trials").stderr(Stdio::null()), 1 << 16, LIMIT).ok()??;
-    Some(String::from_utf8_lossy(&output).lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
+    let Ok(ended) = child::output(command.arg("--trials").stderr(Stdio::null()), 1 << 16, LIMIT) else {
+        return Some(Vec::new());
+    };
+    Some(String::from_utf8_lossy(&ended?.1).lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
 }
