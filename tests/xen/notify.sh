@@ -75,11 +75,13 @@ outlasts warns_of_both
 echo 'a disk that sleeps keeps its warning, and so does a fault that one trial misses'
 # shellcheck disable=SC2016 # expanded by that program
 program bin/smartctl 'case "$*" in --scan) echo "/dev/nvme0 -d nvme # NVMe device" ;; *) exit 2 ;; esac'
-# The second run comes five seconds after the first, and stays while 'slow' is there.
-program bin/node-setup "if mkdir '$tmp/once'; then exit; fi; : >'$tmp/twice'; $slowly"
+# Of runs five seconds apart, only the second finds it. The fourth stays while 'slow' is there.
+mv "$tmp/bin/node-setup" "$tmp/finds"
+sed -i 2d "$tmp/finds"
+program bin/node-setup "cd '$tmp'; mkdir run1 || { mkdir run2 && ./finds; } || mkdir run3 || { mkdir run4; $slowly; }"
 : >"$tmp/slow"
 again_keeps
-wait_for 10 test -e "$tmp/twice"
+wait_for 20 test -e "$tmp/run4"
 warns_of_both || fail "a warning has gone: $(on 1 cluster-stat --check)"
 rm "$tmp/slow"
 equal 'alerts that said OK meanwhile' "$(events | grep '>ok' || :)" ''
