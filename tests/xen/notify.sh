@@ -67,7 +67,10 @@ program bin/smartctl 'case "$*" in
     --scan) echo "/dev/nvme0 -d nvme # NVMe device" ;;
     *--json*) jq -n ".nvme_smart_health_information_log.percentage_used = 97" ;;
 esac'
-program bin/node-setup 'jq -cn "{cause: \"mtu\", what: \"large packets are lost\", command: \"ip link\"}"'
+program finds 'jq -cn "{cause: \"mtu\", what: \"large packets are lost\", command: \"ip link\"}"'
+# trial COMMAND: what node-setup does on host 2. The other keepers run it too.
+trial() { program bin/node-setup "cd '$tmp'; [ \$VG_HOST != 2 ] || { $1; }"; }
+trial ./finds
 again_keeps
 warns_of_both() { on 1 cluster-stat --check | grep "on $net.2, SMART says that /dev/nvme0 -d nvme has used 97 %" && on 1 cluster-stat --check | grep "on $net.2, large packets are lost"; }
 wait_for 20 warns_of_both
@@ -76,9 +79,7 @@ echo 'a disk that sleeps keeps its warning, and so does a fault that one trial m
 # shellcheck disable=SC2016 # expanded by that program
 program bin/smartctl 'case "$*" in --scan) echo "/dev/nvme0 -d nvme # NVMe device" ;; *) exit 2 ;; esac'
 # Of runs five seconds apart, only the second finds it. The fourth stays while 'slow' is there.
-mv "$tmp/bin/node-setup" "$tmp/finds"
-sed -i 2d "$tmp/finds"
-program bin/node-setup "cd '$tmp'; mkdir run1 || { mkdir run2 && ./finds; } || mkdir run3 || { mkdir run4; $slowly; }"
+trial "mkdir run1 || { mkdir run2 && ./finds; } || mkdir run3 || { mkdir run4; $slowly; }"
 : >"$tmp/slow"
 again_keeps
 wait_for 20 test -e "$tmp/run4"
