@@ -156,7 +156,9 @@ switch address add 192.0.2.254/24 dev eth0
 in_ns switch sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.all.rp_filter=0
 on node9 'ip link del eth1; ip address flush dev eth0; ip address add 198.51.100.9/24 dev eth0 valid_lft 3600 preferred_lft 3600
     ip route add default via 198.51.100.1'
-for host in node7 node8; do on $host 'ip route add default via 192.0.2.254; sed -i "s/.* node9/198.51.100.9 node9/" /etc/hosts'; done
+for host in node7 node8; do on $host 'sed -i "s/.* node9/198.51.100.9 node9/" /etc/hosts'; done
+# With this route on node8 too, the witness would use the hosts' second addresses.
+on node7 'ip route add default via 192.0.2.254'
 refused 'add --witness node9' 'both need a route to the other'
 switch address add 10.0.1.1/24 dev eth1
 for host in node7 node8; do on $host 'ip route add 198.51.100.0/24 via 10.0.1.1'; done
