@@ -72,7 +72,10 @@ program finds 'jq -cn "{cause: \"mtu\", what: \"large packets are lost\", comman
 trial() { program bin/node-setup "cd '$tmp'; [ \$VG_HOST != 2 ] || { $1; }"; }
 trial ./finds
 again_keeps
-warns_of_both() { on 1 cluster-stat --check | grep "on $net.2, SMART says that /dev/nvme0 -d nvme has used 97 %" && on 1 cluster-stat --check | grep "on $net.2, large packets are lost"; }
+warns_of_both() {
+    on 2 cluster-stat --check --json | jq -r '.findings[].what' >"$tmp/findings"
+    grep "on $net.2, SMART says that /dev/nvme0 -d nvme has used 97 %" "$tmp/findings" && grep "on $net.2, large packets are lost" "$tmp/findings"
+}
 wait_for 20 warns_of_both
 outlasts warns_of_both
 echo 'a disk that sleeps keeps its warning, and so does a fault that one trial misses'
@@ -83,11 +86,36 @@ trial "mkdir run1 || { mkdir run2 && ./finds; } || mkdir run3 || { mkdir run4; $
 : >"$tmp/slow"
 again_keeps
 wait_for 20 test -e "$tmp/run4"
-warns_of_both || fail "a warning has gone: $(on 1 cluster-stat --check)"
+warns_of_both || fail "a warning has gone: $(cat "$tmp/findings")"
 rm "$tmp/slow"
+# still_warns TRIAL: two runs of that have ended, and the third stays until the warnings are checked.
+still_warns() {
+    end "$(cat "$tmp/h2/keeper.pid")"
+    rmdir "$tmp"/run?
+    trial "mkdir run1 || mkdir run2 || { mkdir run3; $slowly; }; $1"
+    : >"$tmp/slow"
+    keeper 2
+    wait_for 20 test -e "$tmp/run3"
+    warns_of_both || fail "a warning has gone: $(cat "$tmp/findings")"
+    rm "$tmp/slow"
+}
+echo 'so does a disk that fails the commands of SMART, and a fault whose trials break off'
+# shellcheck disable=SC2016 # expanded by that program
+program bin/smartctl 'case "$*" in --scan) echo "/dev/nvme0 -d nvme # NVMe device" ;; *) echo {}; exit 4 ;; esac'
+still_warns 'exit 2'
+echo 'and a fault on the way to a host that is away'
+power_cut 1
+wait_for 20 has_event "cluster .*away $net.1.*"
+still_warns 'exit 0'
+power_on 1
 equal 'alerts that said OK meanwhile' "$(events | grep '>ok' || :)" ''
+echo 'another disk of the same name does not inherit the warning'
 rm "$tmp/bin/node-setup"
-program bin/smartctl 'exit 0'
+# shellcheck disable=SC2016 # expanded by that program
+program bin/smartctl 'case "$*" in
+    --scan) echo "/dev/nvme0 -d nvme # NVMe device" ;;
+    *) echo "{\"model_name\": \"new\", \"serial_number\": \"2\"}"; exit 4 ;;
+esac'
 again_keeps
 wait_for 20 has_event 'cluster warning>ok '
 

@@ -1,6 +1,7 @@
 //! What this host knows of its domains and of itself.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::mpsc::Sender;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -70,7 +71,7 @@ pub struct Host {
 
 impl Host {
     /// `last_alive` is the last heartbeat timestamp on this host's disk, see [`Here::last_alive`].
-    pub fn new(stalls: Stalls, sender: &Sender<News>, last_alive: Option<u64>) -> Self {
+    pub fn new(stalls: Stalls, socket: Option<PathBuf>, sender: &Sender<News>, last_alive: Option<u64>) -> Self {
         let (booting, processors) = Default::default();
         Self {
             domains: Vec::new(),
@@ -91,7 +92,7 @@ impl Host {
             disk_limits: news::watch_disk_limits(sender.clone()),
             scarcity: Scarcity::default(),
             smart: Smart::start(sender.clone()),
-            trials: Trials::new(sender.clone()),
+            trials: Trials::new(socket, sender.clone()),
             vlans: Vlans::default(),
             last_alive,
         }

@@ -66,10 +66,10 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
     let notifier = Notifier::start(socket.clone());
     let mut serving = Serving {
         domctl: Domctl::from_env(socket.clone()),
-        socket,
+        socket: socket.clone(),
         keeper: Keeper::new(restarts::read()),
         trouble: String::new(),
-        host: Host::new(stalls.clone(), &sender, alive::read()),
+        host: Host::new(stalls.clone(), socket, &sender, alive::read()),
         until_alive: Some(stalls),
         freshness: Freshness::default(),
         overdue: Overdue::default(),

@@ -1,5 +1,6 @@
 //! Asks smartctl(8), if it is installed, which of this host's disks are about to fail, or are wearing out.
 
+use std::io::ErrorKind;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,6 +22,8 @@ const EVERY: Duration = Duration::from_secs(3600);
 const LIMIT: Duration = Duration::from_secs(60);
 /// smartctl's exit status for a disk that sleeps, or cannot be opened.
 const UNREAD: i32 = 2;
+/// The bit of its exit status for a command that the disk has failed. Some disks always fail one, and answer the others.
+const COMMAND_FAILED: i32 = 1 << 2;
 /// The bit of its exit status for "DISK FAILING".
 const FAILING: i32 = 1 << 3;
 /// A report lists at most this many disks, because the size of a key is limited.
@@ -40,8 +43,15 @@ pub struct Health {
 #[derive(Debug, Clone, Default)]
 struct Scan {
     health: Health,
-    /// The disks that are there, and gave no verdict.
-    silent: Vec<String>,
+    silent: Vec<Silent>,
+}
+
+/// A disk that is there, and gave no verdict.
+#[derive(Debug, Clone)]
+struct Silent {
+    disk: String,
+    /// Empty if it did not even tell that. After a reboot, another disk may have its name.
+    model: String,
 }
 
 #[derive(Debug)]
@@ -67,22 +77,24 @@ impl Smart {
         let Some(Scan { mut health, silent }) = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone() else {
             return reported;
         };
-        let is_silent = |disk: &str| silent.iter().any(|it| it == disk);
-        health.failing.extend(reported.failing.into_iter().filter(|it| it.split(" # ").next().is_some_and(is_silent)));
-        health.worn.extend(reported.worn.into_iter().filter(|it| it.command.strip_prefix(SHOW).is_some_and(is_silent)));
+        let stands = |disk: Option<&str>, finding: &str| {
+            silent.iter().any(|it| disk == Some(&it.disk) && finding.contains(&it.model))
+        };
+        health.failing.extend(reported.failing.into_iter().filter(|it| stands(it.split(" # ").next(), it)));
+        health.worn.extend(reported.worn.into_iter().filter(|it| stands(it.command.strip_prefix(SHOW), &it.what)));
         health.failing.truncate(MOST);
         health.worn.truncate(MOST);
         health
     }
 }
 
-/// `None` if smartctl did not end in time, or crashed. If it is not installed, its answer is empty.
+/// `None` if smartctl could not start, did not end in time, or crashed. If it is not installed, its answer is empty.
 fn smartctl(arguments: &[&str]) -> Option<(i32, String)> {
     let mut command = Command::new("smartctl");
-    let Ok(ended) = child::output(command.args(arguments).stderr(Stdio::null()), 1 << 20, LIMIT) else {
-        return Some(Default::default());
+    let (status, output) = match child::output(command.args(arguments).stderr(Stdio::null()), 1 << 20, LIMIT) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Default::default(),
+        ended => ended.ok()??,
     };
-    let (status, output) = ended?;
     Some((status.code()?, String::from_utf8_lossy(&output).into_owned()))
 }
 
@@ -95,10 +107,7 @@ fn scan() -> Option<Scan> {
         // Most disks of the type `scsi` are SATA disks, which smartctl finds out only if it is given no type.
         let disk = if words.ends_with(&["-d", "scsi"]) { &words[..words.len() - 2] } else { &words[..] };
         let options = ["--info", "--health", "--attributes", "--json", "--nocheck=standby"];
-        let Some((status, answer)) = smartctl(&[&options, disk].concat()).filter(|it| it.0 != UNREAD) else {
-            silent.push(disk.join(" "));
-            continue;
-        };
+        let (status, answer) = smartctl(&[&options, disk].concat()).unwrap_or((UNREAD, String::new()));
         let (disk, model) = (disk.join(" "), model(&answer));
         let named = |between: &str| model.as_ref().map_or_else(|| disk.clone(), |it| format!("{disk}{between}{it}"));
         if status & FAILING != 0 {
@@ -106,6 +115,8 @@ fn scan() -> Option<Scan> {
         } else if let Some(wear) = wear(&answer) {
             let (what, command) = (format!("SMART says that {} {wear}", named(" ")), format!("{SHOW}{disk}"));
             found.worn.push(Defect { cause: DISK_WORN.into(), what, command });
+        } else if status == UNREAD || (status & COMMAND_FAILED != 0 && !has_attributes(&answer)) {
+            silent.push(Silent { disk, model: model.unwrap_or_default() });
         }
     }
     Some(Scan { health: found, silent })
@@ -114,6 +125,11 @@ fn scan() -> Option<Scan> {
 fn model(answer: &str) -> Option<String> {
     let answer: Value = serde_json::from_str(answer).ok()?;
     Some(format!("({:.40}, serial {:.40})", answer["model_name"].as_str()?, answer["serial_number"].as_str()?))
+}
+
+fn has_attributes(answer: &str) -> bool {
+    let tables = ["ata_smart_attributes", "nvme_smart_health_information_log"];
+    serde_json::from_str::<Value>(answer).is_ok_and(|answer| tables.iter().any(|name| answer.get(name).is_some()))
 }
 
 /// The signs of age in smartctl's JSON. A disk's own verdict comes only when it is nearly dead.

@@ -1,11 +1,14 @@
 //! Repeats the trials of node-setup(8), so that a new switch or a changed firewall is found before a failover needs them.
 
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use nines_proto::ctl::{Client, Member, MemberState};
 use nines_proto::records::Defect;
 use nines_sys::child;
 
@@ -21,37 +24,51 @@ const UNTIL_MENDED: Duration = Duration::from_secs(300);
 const LIMIT: Duration = Duration::from_secs(600);
 /// A report has at most this many of them, because the size of a key is limited.
 const MOST: usize = 8;
+/// The causes of faults on the way to another host.
+const OF_WAYS: [&str; 2] = ["mtu", "port"];
 
-/// What the last two runs have found.
-#[derive(Debug)]
-struct Runs {
-    former: Vec<Defect>,
-    latest: Vec<Defect>,
+#[derive(Debug, Clone, PartialEq)]
+struct Run {
+    defects: Vec<Defect>,
+    /// node-setup has come to its end, with or without faults.
+    is_finished: bool,
+    /// node-setup leaves out the hosts that are away, and the links that are down.
+    tried_all_ways: bool,
+}
+
+impl Run {
+    fn clears(&self, defect: &Defect) -> bool {
+        let was_tried = self.is_finished && (self.tried_all_ways || !OF_WAYS.contains(&&*defect.cause));
+        was_tried && !self.defects.contains(defect)
+    }
 }
 
 #[derive(Debug)]
 pub struct Trials {
-    runs: Arc<Mutex<Option<Runs>>>,
+    /// The last two runs.
+    runs: Arc<Mutex<Option<[Run; 2]>>>,
+    socket: Option<PathBuf>,
     /// `None` once the trials have begun.
     news: Option<Sender<News>>,
 }
 
 impl Trials {
-    pub fn new(news: Sender<News>) -> Self {
-        Self { runs: Arc::default(), news: Some(news) }
+    pub fn new(socket: Option<PathBuf>, news: Sender<News>) -> Self {
+        Self { runs: Arc::default(), socket, news: Some(news) }
     }
 
     /// Call this when the host is in its cluster. Before that there is no other host to try, so a run finds nothing.
     pub fn begin(&mut self) {
         let Some(news) = self.news.take() else { return };
-        let place = Arc::clone(&self.runs);
+        let (place, socket) = (Arc::clone(&self.runs), self.socket.clone());
         thread::spawn(move || {
             let (mut former, mut pause) = (None, SHORTEST);
             loop {
-                if let Some(latest) = run() {
-                    let longest = if latest.is_empty() { LONGEST } else { UNTIL_MENDED };
+                if let Some(latest) = run(socket.as_deref()) {
+                    let longest =
+                        if latest.defects.is_empty() && latest.tried_all_ways { LONGEST } else { UNTIL_MENDED };
                     pause = if former.as_ref() == Some(&latest) { longest.min(pause * 3) } else { SHORTEST };
-                    let runs = former.replace(latest.clone()).map(|former| Runs { former, latest });
+                    let runs = former.replace(latest.clone()).map(|former| [former, latest]);
                     *place.lock().unwrap_or_else(PoisonError::into_inner) = runs;
                     tell(&news);
                 }
@@ -62,20 +79,35 @@ impl Trials {
 
     /// `reported` has the trials' defects from this host's last report. A defect begins or ends only when two runs in a row
     /// agree: during one, the other host may have been starting or stopping.
-    pub fn defects(&self, reported: Vec<Defect>) -> Vec<Defect> {
+    pub fn defects(&self, mut reported: Vec<Defect>) -> Vec<Defect> {
         let runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(Runs { former, latest }) = &*runs else { return reported };
-        let found = latest.iter().filter(|it| former.contains(it) || reported.contains(it));
-        let missed_once = former.iter().filter(|it| !latest.contains(it) && reported.contains(it));
-        found.chain(missed_once).take(MOST).cloned().collect()
+        let Some([former, latest]) = &*runs else { return reported };
+        reported.retain(|it| !(former.clears(it) && latest.clears(it)));
+        let new = latest.defects.iter().filter(|it| former.defects.contains(it) && !reported.contains(it));
+        reported.iter().chain(new).take(MOST).cloned().collect()
     }
 }
 
-/// `None` if node-setup did not end in time. A host without node-setup has no defects.
-fn run() -> Option<Vec<Defect>> {
+/// `None` if node-setup could not start, or did not end in time. A host without node-setup has no defects.
+fn run(socket: Option<&Path>) -> Option<Run> {
+    let were_up = all_ways_are_up(socket);
     let mut command = Command::new("node-setup");
-    let Ok(ended) = child::output(command.arg("--trials").stderr(Stdio::null()), 1 << 16, LIMIT) else {
-        return Some(Vec::new());
+    let (status, output) = match child::output(command.arg("--trials").stderr(Stdio::null()), 1 << 16, LIMIT) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Default::default(),
+        ended => ended.ok()??,
     };
-    Some(String::from_utf8_lossy(&ended?.1).lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
+    Some(Run {
+        defects: String::from_utf8_lossy(&output).lines().filter_map(|line| serde_json::from_str(line).ok()).collect(),
+        is_finished: matches!(status.code(), Some(0 | 1)),
+        tried_all_ways: were_up && all_ways_are_up(socket),
+    })
+}
+
+/// A host or a link that was never up has never been tried, so no defect waits for it.
+fn all_ways_are_up(socket: Option<&Path>) -> bool {
+    let is_up = |node: &Member| match node.state {
+        MemberState::Member => node.links.iter().all(|link| link.up || link.since.is_none()),
+        state => state == MemberState::Absent,
+    };
+    Client::connect(socket).and_then(|mut client| client.status()).is_ok_and(|status| status.members.iter().all(is_up))
 }
