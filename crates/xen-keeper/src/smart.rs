@@ -124,7 +124,8 @@ fn scan() -> Option<Scan> {
 
 fn model(answer: &str) -> Option<String> {
     let answer: Value = serde_json::from_str(answer).ok()?;
-    Some(format!("({:.40}, serial {:.40})", answer["model_name"].as_str()?, answer["serial_number"].as_str()?))
+    let name = answer["model_name"].as_str().or(answer["scsi_model_name"].as_str())?;
+    Some(format!("({name:.40}, serial {:.40})", answer["serial_number"].as_str()?))
 }
 
 fn has_attributes(answer: &str) -> bool {
@@ -154,6 +155,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn each_kind_of_disk_is_known_by_its_model_and_serial() {
+        for key in ["model_name", "scsi_model_name"] {
+            assert_eq!(model(&json!({key: "X1", "serial_number": "7"}).to_string()).as_deref(), Some("(X1, serial 7)"));
+        }
+    }
 
     #[test]
     fn wear_and_pending_sectors_are_found_on_each_kind_of_disk() {

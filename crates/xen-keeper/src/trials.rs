@@ -79,12 +79,12 @@ impl Trials {
 
     /// `reported` has the trials' defects from this host's last report. A defect begins or ends only when two runs in a row
     /// agree: during one, the other host may have been starting or stopping.
-    pub fn defects(&self, mut reported: Vec<Defect>) -> Vec<Defect> {
+    pub fn defects(&self, reported: Vec<Defect>) -> Vec<Defect> {
         let runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
         let Some([former, latest]) = &*runs else { return reported };
-        reported.retain(|it| !(former.clears(it) && latest.clears(it)));
-        let new = latest.defects.iter().filter(|it| former.defects.contains(it) && !reported.contains(it));
-        reported.iter().chain(new).take(MOST).cloned().collect()
+        let found = latest.defects.iter().filter(|it| former.defects.contains(it) || reported.contains(it));
+        let unproven = |it: &&Defect| !(latest.defects.contains(it) || former.clears(it) && latest.clears(it));
+        found.chain(reported.iter().filter(unproven)).take(MOST).cloned().collect()
     }
 }
 
@@ -110,4 +110,19 @@ fn all_ways_are_up(socket: Option<&Path>) -> bool {
         state => state == MemberState::Absent,
     };
     Client::connect(socket).and_then(|mut client| client.status()).is_ok_and(|status| status.members.iter().all(is_up))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ports_that_could_not_be_tried_do_not_crowd_out_a_new_fault() {
+        let defect =
+            |cause: &str, n: usize| Defect { cause: cause.into(), what: n.to_string(), command: String::new() };
+        let ports: Vec<_> = (0..MOST).map(|n| defect("port", n)).collect();
+        let run = Run { defects: vec![defect("unguarded", 0)], is_finished: true, tried_all_ways: false };
+        let trials = Trials { runs: Arc::new(Mutex::new(Some([run.clone(), run.clone()]))), socket: None, news: None };
+        assert_eq!(trials.defects(ports.clone()), [&run.defects, &ports[..MOST - 1]].concat());
+    }
 }
