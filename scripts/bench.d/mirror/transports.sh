@@ -8,7 +8,8 @@ raid() {
     turns node1 "$@" >"$tmp/turns"
     rates "$name" "$limit" "$goal" vg/m
 }
-stream() { raid "$1, sequential write" "$2" "$3" 0 1 rw=write bs=1m iodepth=4 end_fsync=1; }
+# stream WAY LIMIT GOAL [OPTION]
+stream() { raid "$1, sequential write" "$2" "$3" 0 1 rw=write bs=1m iodepth=4 end_fsync=1 ${4:+"$4"}; }
 # writes WAY LIMIT LIMIT LIMIT
 writes() {
     stream "$1" "$2" 1.0
@@ -20,9 +21,10 @@ remote_reads() { devices=mapper/vg-m_rimage_1 && turns node1 0 1 rw=read bs=1m i
 
 over_aoe=$(remote_reads)
 mtu_is 1500 >&2
-stream 'AoE, MTU 1500' 0.04 -
+# With gtod_reduce, fio looks at the clock only every 64 requests. These turns then take so long that vg-keeper may drop the leg as slow.
+stream 'AoE, MTU 1500' 0.04 - gtod_reduce=0
 window 128
-stream 'AoE, MTU 1500, window 128' 0.04 -
+stream 'AoE, MTU 1500, window 128' 0.04 - gtod_reduce=0
 { leaves node1 && mtu_is 9000 && to_nvme && takes node1; } >&2
 for mtu in 9000 1500; do
     mtu_is $mtu >&2

@@ -6,8 +6,10 @@ turns() {
     host=$1 ramp=$2 seconds=$3
     shift 3
     {
-        printf '%s\n' '[global]' thread ioengine=libaio direct=1 size=63g norandommap time_based gtod_reduce=1 disk_util=0 \
+        printf '%s\n' '[global]' thread ioengine=libaio direct=1 size=63g norandommap time_based disk_util=0 \
             allow_file_create=0 "ramp_time=$ramp" "runtime=$seconds" "$@"
+        # A later gtod_reduce=0 would not take all of it back.
+        case $* in *gtod_reduce*) ;; *) echo gtod_reduce=1 ;; esac
         order=$devices
         for round in $(seq "$rounds"); do
             for device in $order; do
