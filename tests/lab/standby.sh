@@ -2,7 +2,7 @@
 # A guest with a paused twin keeps its boot, its connection and its records through one failure after the other.
 # `scripts/soak standby' repeats the power cut, and adds an hour of checkpoints.
 #
-# With GUEST=debian the guest has systemd and 256 MiB. EPOCH is the time between two checkpoints, in milliseconds.
+# With GUEST=debian the guest has systemd and 224 MiB. EPOCH is the time between two checkpoints, in milliseconds.
 # In steps: see tests/lib/steps.sh.
 # shellcheck disable=SC2016 # commands for the hosts and the guest
 . "$(dirname -- "$0")/../lib/base.sh"
@@ -32,7 +32,8 @@ setup() {
     # Under emulation a guest needs most of the default epoch to resume.
     a_kept_cluster 'xen-domctl receive' xen-keeper "xen-standby --epoch ${EPOCH:-1000}"
     if [ "${GUEST-}" = debian ]; then a_debian_raid_guest; else a_raid_guest; fi
-    enroll "${GUEST:-xenU}"
+    # xen-standby refuses the twin of a larger guest, for want of memory in the lab's domain 0.
+    if [ "${GUEST-}" = debian ]; then enroll debian '' 'memory = 224'; else enroll; fi
     wait_for 200 has_reports 1
     all_is_whole
     connects
