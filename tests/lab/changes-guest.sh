@@ -12,7 +12,7 @@ give_scripts node1 node2
 a_kept_cluster 'xen-domctl receive' xen-keeper
 a_raid_group
 a_template node1 vg/virgin /dev/vdc
-on node1 "domu-new --from vg/virgin --memory 192 --extra '$guest_arguments' web --ip 192.168.100.101 --no-enroll \
+on node1 "domu-new --guest-mirror --from vg/virgin --memory 192 --extra '$guest_arguments' web --ip 192.168.100.101 --no-enroll \
     --run 'sed -i \"s|/sbin/getty.*hvc0|/sbin/getty -n -l /bin/sh 38400 hvc0|\" /etc/inittab' &&
     xen-domctl create web && xen-domctl enroll web"
 id=$(on node1 'xl domid web')

@@ -22,7 +22,7 @@ example_edits='s/\b2g\b/16m/; s/\b4g\b/32m/'
 sizes() { on node1 "vg-tool lvs --noheadings --nosuffix --units m -o lv_size $*" | sed 's/\.00//' | xargs; }
 on node1 'set -e; vg-tool lvcreate -n virgin -L 8M vg /dev/vdc; mkfs.ext4 -q /dev/vg/virgin; mount /dev/vg/virgin /mnt
     debootstrap /mnt; umount /mnt; vg-tool lvchange -an vg/virgin
-    domu-new web --from vg/virgin --size 24M --no-enroll; xen-domctl create web; xen-domctl enroll web --prefer node1'
+    domu-new web --guest-mirror --from vg/virgin --size 24M --no-enroll; xen-domctl create web; xen-domctl enroll web --prefer node1'
 is_whole web
 
 echo "a guest's own mirror grows while it writes"

@@ -41,7 +41,7 @@ for signal in TERM KILL; do
     wait_for 30 is_as_before
 done
 
-echo 'a clone'
+echo 'a clone of a template without a kernel mirrors its disk itself'
 on node1 'domu-new web --from /dev/vg/small --size 16M --ip 192.0.2.10/26 --gateway 192.0.2.1 --no-enroll --run "echo ran >/ran"'
 equal 'the disks' "$({ disk_of web_mirror0 && disk_of web_mirror1; } | sort | xargs)" '/dev/etherd/e0.1 /dev/vdc'
 settings='cat ran etc/hostname etc/mailname etc/fstab etc/mdadm/mdadm.conf; tail -n 2 etc/network/interfaces; df -m . | awk "END { print (\$2 > 10) }"'
@@ -133,6 +133,6 @@ disk = [ 'phy:/dev/vg/copy0,xvda,w', \"vdev=xvdb, target=/dev/vg/copy1\", '/srv/
 echo "a larger clone of an XFS, as the paper's, and no address"
 on node1 'set -e; vg-tool lvcreate -q -y -n virgin -L 300M vg; mkfs.xfs -q /dev/vg/virgin; mount -t xfs /dev/vg/virgin /mnt; cd /mnt
     mkdir bin sbin etc; cp /usr/bin/busybox bin/sh; ln -s /bin/sh sbin/init; cd /; umount /mnt; vg-tool lvchange -an vg/virgin'
-on node1 'domu-new paper --from vg/virgin --size 400M --no-enroll && vg-tool lvchange -aey vg/paper_mirror1'
+on node1 'domu-new paper --guest-mirror --from vg/virgin --size 400M --no-enroll && vg-tool lvchange -aey vg/paper_mirror1'
 equal 'the guest' "$(on node1 'mount -t xfs -o ro /dev/vg/paper_mirror1 /mnt; cd /mnt; cut -d " " -f 2,3 etc/fstab
     tail -n 1 etc/network/interfaces; df -Pm . | awk "END { print (\$2 > 310) }"' | xargs)" '/ xfs iface eth0 inet dhcp 1'

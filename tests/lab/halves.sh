@@ -19,7 +19,7 @@ stat_says() { await node1 30 "cluster-stat >/run/stat; grep 'well  *no' /run/sta
 a_group
 give_guests node1 node2
 on node1 'vg-tool lvcreate -n virgin -L 8M vg /dev/vdc && mkfs.ext4 -q /dev/vg/virgin && mount /dev/vg/virgin /mnt &&
-    debootstrap /mnt && umount /mnt && domu-new web --from vg/virgin --disks /dev/vdc,/dev/etherd/e0.1 --no-enroll'
+    debootstrap /mnt && umount /mnt && domu-new web --guest-mirror --from vg/virgin --disks /dev/vdc,/dev/etherd/e0.1 --no-enroll'
 
 echo 'a half is read-only outside of its domain, however it is activated, also before the first start'
 for activation in "lvchange -ay $m0" "lvchange -asy $m0" 'vgchange -ay vg' "lvcreate -s -L 4M -n then $m0 && vg-tool lvchange -ay vg/then"; do

@@ -1,5 +1,5 @@
 #!/bin/sh
-# The other ways to a guest with its own kernel: an installer, `domu-new --own-kernel', and the conversion of a guest.
+# The other ways to a guest with its own kernel: an installer, a template with a kernel, and the conversion of a guest.
 # In steps: see tests/lib/steps.sh.
 # shellcheck disable=SC2016 # commands for the guest
 . "$(dirname -- "$0")/../lib/base.sh"
@@ -61,7 +61,8 @@ first_screen() { on node2 "grep -aoE 'Select a language|Entering low memory mode
 a_small_template() {
     here=node2
     on node2 'set -e; vg-tool lvcreate -q -y -n small -L 48M vg /dev/vdc; mkfs.ext4 -q -b 4096 /dev/vg/small; mount /dev/vg/small /mnt; cd /mnt
-        mkdir bin sbin boot dev proc sys run; cat >boot/vmlinuz; cp /boot/initrd.img-debian boot/initrd.img; ln -s boot/* .
+        mkdir bin sbin boot dev proc sys run; cat >boot/vmlinuz-1; cp /boot/initrd.img-debian boot/initrd.img-1
+        ln -s boot/vmlinuz-1 vmlinuz; ln -s boot/initrd.img-1 initrd.img; echo CONFIG_XEN_PVH=y >boot/config-1
         cp /usr/bin/busybox bin/; for name in sh test cat mkdir chmod grep mount sleep poweroff; do ln -s busybox bin/$name; done' \
         <"$("$top/tests/lab/image/extra" boot)/vmlinuz"
     on node2 'cat >/mnt/sbin/init; chmod +x /mnt/sbin/init; umount /mnt; vg-tool lvchange -an vg/small' <<'END'
@@ -80,7 +81,7 @@ small="--from vg/small --memory 224 --extra '$guest_arguments' --no-enroll"
 has_booted() { await node2 300 "grep -a 'booted with $2' /var/log/xen/console/guest-$1.log"; }
 
 own_kernel() {
-    on node2 "domu-new own --own-kernel $small && xen-domctl create own"
+    on node2 "domu-new own $small && xen-domctl create own"
     has_booted own 'BOOT_IMAGE=/vmlinuz .* nowatchdog'
     legs_in_sync_are_equal
     on node2 'xen-domctl remove --force --volumes own'
@@ -90,7 +91,7 @@ own_kernel() {
 converted() {
     here=node2
     example --print domu-new.8 own-kernel '/^guest/!d; s/^guest# \(apt-get.*&& \)*//' |
-        on node2 "domu-new web $small --ramdisk /boot/initrd.img-debian --run 'cat >/typed'"
+        on node2 "domu-new web --guest-mirror $small --ramdisk /boot/initrd.img-debian --run 'cat >/typed'"
     on node2 'xen-domctl create web && xen-domctl enroll web'
     has_booted web root=
     example --on "$here" domu-new.8 own-kernel '/^guest/d'

@@ -105,7 +105,7 @@ move_in() {
 new_guest() {
     types node1 'xen-domctl snapshot web first; domu-backup mail /var/tmp/mail; domu-restore --check /var/tmp/mail; rm /var/tmp/mail'
     types node1 'xen-domctl snapshot --remove web first'
-    types node1 'xen-domctl stop mail; domu-new shop --own-kernel --size 1G --memory 256 --ip 192.0.2.10/24 --no-enroll
+    types node1 'xen-domctl stop mail; domu-new shop --size 1G --memory 256 --ip 192.0.2.10/24 --no-enroll
         vg-tool lvchange -aey vg0/shop; xl create /etc/xen/shop.cfg tsc_mode=\"native\"'
     wait_for 400 "$LAB" net ping -c 1 -W 5 192.0.2.10
     types node1 'xl destroy shop; vg-tool lvremove -y vg0/shop; rm /etc/xen/shop.cfg'

@@ -11,7 +11,7 @@ give_scripts node1 node2
 a_kept_cluster 'xen-domctl receive' xen-keeper
 a_raid_group
 a_template node1 vg/virgin /dev/vdc
-on node1 "domu-new --from vg/virgin --memory 128 --extra '$guest_arguments' web --ip 192.168.100.101 \
+on node1 "domu-new --guest-mirror --from vg/virgin --memory 128 --extra '$guest_arguments' web --ip 192.168.100.101 \
     --disks /dev/vdc,/dev/etherd/e0.1 --no-enroll && xen-domctl create web && xen-domctl enroll web --rebuild-after 10"
 a_spare_disk node2
 answers() { "$LAB" net ping -c 1 -W 1 192.168.100.101; }

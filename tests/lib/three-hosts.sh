@@ -73,7 +73,7 @@ is_reinstalled() { touch "$tmp/reinstalled.$1"; }
 # two_guests DB-OPTION...: web mirrors its disk over node1 and node2, and db has one volume. Both run on node1.
 two_guests() {
     on node1 "set -e; vg-tool lvcreate -n virgin -L 8M vg /dev/vdc; mkfs.ext4 -q /dev/vg/virgin; mount /dev/vg/virgin /mnt
-        debootstrap /mnt; umount /mnt; domu-new web --from vg/virgin --size 24M --disks /dev/vdc,/dev/etherd/e0.2 --no-enroll
+        debootstrap /mnt; umount /mnt; domu-new web --guest-mirror --from vg/virgin --size 24M --disks /dev/vdc,/dev/etherd/e0.2 --no-enroll
         vg-tool lvremove -y vg/virgin
         vg-tool lvcreate -y -n db -L 24M $*; mkfs.ext4 -q /dev/vg/db; vg-tool lvchange -an vg/db
         sed 's/\"web\"/\"db\"/; /^vif/d; /^uuid/d; s|^disk.*|disk = [\"phy:vg/db,xvda,w\"]|' /etc/xen/web.cfg >/etc/xen/db.cfg

@@ -28,6 +28,7 @@ refused 2 '1 to 32 bits' domu-new web --ip 192.0.2.1/33
 refused 2 'take plain text' domu-new web --extra 'a" ; disk = "b'
 refused 2 'leave out --fs' domu-new web --from vg/virgin --suite sid
 refused 2 "$tmp/vmlinuz: no such kernel" domu-new web --kernel "$tmp/vmlinuz"
+refused 2 '--guest-mirror does not go with --raid1' domu-new web --guest-mirror --raid1
 refused 2 '--image does not go with --run' domu-new web --image a --run true
 refused 2 '--iso does not go with --ssh-key' domu-new web --iso a --ssh-key b
 refused 2 '--cloud-init needs --image' domu-new web --cloud-init a

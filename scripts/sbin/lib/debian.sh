@@ -1,7 +1,7 @@
 # Sourced by domu-new: installs Debian on a new mirror, with debootstrap or from a template.
 # shellcheck shell=sh disable=SC2154,SC2034 # variables are domu-new's
 
-# Activates the template exclusively, so that no other host changes it during the copy. Sets $fs and $size.
+# Activates the template exclusively, so that no other host changes it during the copy. Sets $fs and $bytes.
 open_template() {
     state=$(VG_TOOL_PLAIN=1 vg-tool lvs --noheadings -o lv_full_name,lv_attr | awk -v from="$from" '$1 == from { print substr($2, 5, 2) }')
     [ -n "$state" ] || die "--from $from: no such volume: see vg-tool lvs"
@@ -11,6 +11,51 @@ open_template() {
     bytes=$(blockdev --getsize64 "/dev/$from")
     fs=$(blkid -p -o value -s TYPE "/dev/$from") || :
     case $fs in ext[234] | xfs) ;; *) die "$from: has ${fs:-no file system}, and not ext4 or xfs" ;; esac
+}
+
+# Whether the system on $root has a kernel package that GRUB for Xen can boot.
+has_pvh_kernel() {
+    version=$(readlink "$root/vmlinuz") || :
+    version=${version##*vmlinuz-}
+    [ -L "$root/initrd.img" ] && has "/boot/vmlinuz-$version" && has "/boot/initrd.img-$version" &&
+        has "/boot/config-$version" && grep -qx CONFIG_XEN_PVH=y "$root/boot/config-$version"
+}
+
+# Decides whose kernel the guest boots. Sets $own_kernel and $boot, or $kernel and $ramdisk.
+choose_kernel() {
+    [ -z "$kernel" ] || return 0
+    if [ -n "$from" ] && [ -z "$own_kernel" ]; then
+        # Without the read-only loop device, even this mount could change the template. ext4 reads ext2 and ext3 too.
+        case $fs in xfs) driver=xfs ;; *) driver=ext4 ;; esac
+        mount_root "/dev/$from" "$driver" ro,loop,norecovery
+        ! has_pvh_kernel || own_kernel=1
+        undo_step "$root_step"
+    else
+        own_kernel=1
+    fi
+    if [ -n "$own_kernel" ]; then
+        boot=pvh
+        check_boot
+    else
+        find_kernel
+        say "$from: has no kernel for PVH, so the guest boots the hosts' $kernel; linux-image-cloud-amd64 in the template would change that"
+    fi
+}
+
+# Decides who mirrors the disk. Sets $raid1 if the hosts do.
+choose_mirror() {
+    if [ -n "$own_kernel" ]; then
+        # A boot loader does not know which half of a guest's mirror is stale.
+        raid1=1
+    elif [ -z "$guest_mirror$disks" ] && [ "$(cluster-stat --json 2>/dev/null | jq '.members | length')" = 1 ]; then
+        # Only a raid1 can begin with one copy.
+        raid1=1
+    fi
+    [ -n "$raid1" ] || needs mdadm mdadm
+}
+
+# Sets $size, and $least to the size that a copy of the template needs.
+size_for_template() {
     # An md mirror needs 1 MiB more, for its superblock and bitmap after the file system.
     least=$(((bytes + 1048575 >> 20) + (raid1 ? 0 : 1)))
     [ "${size:=$least}" -ge "$least" ] || die "--size: a copy of $from needs ${least}M"
@@ -34,19 +79,20 @@ create_disk() {
     device=$array domain_disks="'phy:/dev/$vg/${name}_mirror0,xvda1,w', 'phy:/dev/$vg/${name}_mirror1,xvda2,w'"
 }
 
+# mount_root DEVICE TYPE OPTIONS: mounts the file system on $root, until `undo_step $root_step'.
 mount_root() {
     root=$(realpath "$work").root
     at_end remove_mount "$root"
     root_step=$step
     mkdir -m 700 "$root"
     # Without nouuid, XFS refuses to mount a copy while another file system with the same UUID is mounted.
-    if [ "$fs" = xfs ]; then mount -t xfs -o nouuid "$device" "$root"; else mount -t "$fs" "$device" "$root"; fi
+    if [ "$fs" = xfs ]; then mount -t xfs -o "$3,nouuid" "$1" "$root"; else mount -t "$2" -o "$3" "$1" "$root"; fi
 }
 
 # changes DEVICE: prints the kernel's write counters for the device. They show any write on this host, such as from a
 # domain that has started meanwhile.
 changes() {
-    counters=/sys/block/dm-$((0x$(stat -L -c %T "$1")))
+    counters=/sys/dev/block/$((0x$(stat -L -c %t "$1"))):$((0x$(stat -L -c %T "$1")))
     awk 'NF == 2 { print $2 } NF > 2 { print $7, $14 }' "$counters/inflight" "$counters/stat"
 }
 
@@ -59,13 +105,14 @@ clone() {
         long e2fsck -f -p "$device" >"$work/log" 2>&1 || [ $? = 1 ] || die "$from: is damaged: $(cat "$work/log")"
         long resize2fs "$device" >"$work/log" 2>&1 || die "$(cat "$work/log")"
     fi
-    mount_root
+    mount_root "$device" "$fs" rw
     [ "$size" = "$least" ] || [ "$fs" != xfs ] || xfs_growfs "$root" >/dev/null
+    add_security_source
 }
 
 bootstrap() {
     long "mkfs.$fs" -q "$device"
-    mount_root
+    mount_root "$device" "$fs" rw
     [ -n "$suite" ] || suite=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release 2>/dev/null) || :
     packages=udev,ifupdown${include:+,$include}
     # A guest's clock drifts, whatever its host does. Time services conflict, and this one needs systemd.
@@ -82,7 +129,8 @@ bootstrap() {
         die 'debootstrap has failed'
     }
     rm -f "$root"/var/cache/apt/archives/*.deb
-    [ -z "$own_kernel" ] || add_security_updates
+    add_security_source
+    ! has "$security_list" || install_security_updates
     password=$(head -c 12 /dev/urandom | base64)
     echo "root:$password" | in_guest chpasswd
 }
@@ -105,7 +153,10 @@ configure() {
 }
 
 install_debian() {
-    if [ -n "$from" ]; then open_template; else : "${size:=4096}" "${fs:=ext4}"; fi
+    [ -z "$from" ] || open_template
+    choose_kernel
+    choose_mirror
+    if [ -n "$from" ]; then size_for_template; else : "${size:=4096}" "${fs:=ext4}"; fi
     create_disk
     if [ -n "$from" ]; then clone; else bootstrap; fi
     configure

@@ -97,10 +97,39 @@ set_menu() {
     } | put /boot/grub/grub.cfg
 }
 
-# debootstrap leaves out the archive from which most new kernels come. With --mirror the guest may not reach Debian's.
-add_security_updates() {
-    case $mirror:$suite in ?*:* | :sid | :unstable) return 0 ;; esac
-    echo "deb http://security.debian.org/debian-security ${suite:-stable}-security main" | put /etc/apt/sources.list.d/security.list
+security_list=/etc/apt/sources.list.d/security.list
+
+# debootstrap leaves out the archive from which Debian's mended packages and most new kernels come. Unstable has no such
+# archive, and a template may name one already.
+add_security_source() {
+    has /usr/lib/os-release && grep -qx ID=debian "$root/usr/lib/os-release" || return 0
+    ! grep -qsE '^[^#]*(-security|/updates|[[:space:]](sid|unstable)([[:space:]]|$))' \
+        "$root"/etc/apt/sources.list "$root"/etc/apt/sources.list.d/*.list "$root"/etc/apt/sources.list.d/*.sources || return 0
+    release=${suite:-$(sed -n 's/^VERSION_CODENAME=//p' "$root/usr/lib/os-release")}
+    # The archive no longer has the releases before Debian 11.
+    case $release in '' | jessie | stretch | buster) return 0 ;; esac
+    echo "deb http://security.debian.org/debian-security $release-security main" | put "$security_list"
+}
+
+# guest_apt ARGUMENT...: runs the guest's apt-get. The namespaces give it a /proc, and end the daemons that packages start.
+guest_apt() {
+    long unshare --pid --fork --kill-child --mount-proc="$root/proc" chroot "$root" env DEBIAN_FRONTEND=noninteractive \
+        apt-get -y -q -o Acquire::Retries=0 -o Acquire::http::Timeout=15 -o APT::Get::Upgrade-Allow-New=1 "$@" </dev/null >&2
+}
+
+# An archive that is out of reach costs only the updates, and not the guest.
+install_security_updates() {
+    say 'fetching security updates'
+    if guest_apt update -o Dir::Etc::SourceList="$security_list" -o Dir::Etc::SourceParts=- -o APT::Get::List-Cleanup=0 \
+        -o APT::Update::Error-Mode=any && guest_apt --download-only upgrade; then
+        printf '#!/bin/sh\nexit 101\n' | put /usr/sbin/policy-rc.d
+        chmod +x "$root/usr/sbin/policy-rc.d"
+        guest_apt upgrade || die 'the security updates cannot be installed'
+        rm "$root/usr/sbin/policy-rc.d"
+    else
+        say 'the security updates cannot be fetched now: in the guest, run apt-get update && apt-get dist-upgrade'
+    fi
+    rm -f "$root"/var/cache/apt/archives/*.deb
 }
 
 add_keys() {
