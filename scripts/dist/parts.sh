@@ -15,7 +15,7 @@ describe() {
             ;;
         cluster)
             about='membership, quorum, fencing and locks of a small cluster' needs='fivenines-aoe jq iproute2 iputils-ping'
-            recommends='cron | cron-daemon, curl, openssh-client, openssh-server, systemd-timesyncd | time-daemon'
+            recommends='bsd-mailx | mailx, cron | cron-daemon, curl, openssh-client, openssh-server, systemd-timesyncd | time-daemon'
             programs='ccs_tool clustat cluster-conf cluster-dlm cluster-fence cluster-join cluster-leave cluster-setup cluster-stat
                 clvm-lock cman_tool fence_tool'
             scripts='aoe-fenced node-setup' libraries='trials.sh' pages='cluster.conf.5 cluster-ctl.5' names=''

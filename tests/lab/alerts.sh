@@ -8,7 +8,7 @@
 cp "$cache/ntfy" "$tmp/shared/"
 a_disk 1
 a_fresh_host node1
-says 0 Done 'create --write --network eth1 node1:/dev/sd1'
+says 0 Done 'create --write --transport aoe --network eth1 node1:/dev/sd1'
 topic=http://127.0.0.1:8099/xen
 on node1 'systemd-run -q -u ntfy /mnt/ntfy serve --listen-http 127.0.0.1:8099 --visitor-request-limit-burst 100000'
 wait_for 10 on node1 'curl -sf http://127.0.0.1:8099/v1/health'

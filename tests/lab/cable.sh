@@ -63,7 +63,7 @@ on node3 'ip address flush eth0'
 networkd node3 eth0 DHCP=ipv4
 wait_for 20 has_address node3 eth0
 wait_for 20 on node1 'ping -c 1 -W 1 10.7.7.2'
-says 0 'node3: reach node2 at 10.7.7.2 over 192.0.2.2' 'create --write --network eth1 node1:/dev/sd1 node2:/dev/sd2 --witness node3'
+says 0 'node3: reach node2 at 10.7.7.2 over 192.0.2.2' 'create --write --transport aoe --network eth1 node1:/dev/sd1 node2:/dev/sd2 --witness node3'
 
 echo 'an upgraded host has a finding, whose command changes nothing behind a firewall'
 upgrades node1
@@ -108,7 +108,7 @@ echo 'a new cluster with ifupdown'
 three node4 node5 node6
 # Each host sees all disks.
 for n in 1 2; do on node4 "dd if=/dev/zero of=/dev/sd$n bs=1M count=1 oflag=direct status=none"; done
-on node4 'cluster-setup create --write --network eth1 node4:/dev/sd4 node5:/dev/sd5 --witness node6'
+on node4 'cluster-setup create --write --transport aoe --network eth1 node4:/dev/sd4 node5:/dev/sd5 --witness node6'
 for n in 4 5 6; do wait_for 10 is_content node$n; done
 equal "the witness's routes" "$(on node6 'ip route show root 10.0.0.0/8; ls /etc/network/if-up.d')" ''
 equal 'its ssh, and its view of cluster.conf' "$(on node6 'ssh node5 uname -n; cluster-conf check >/dev/null 2>&1; echo $?' | xargs)" 'node5 0'

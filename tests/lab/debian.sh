@@ -40,6 +40,8 @@ packages() {
 
 cluster() {
     makes_cluster
+    on node1 'grep -x nvme /etc/cluster/transport'
+    for host in node1 node2 node3; do wait_for 10 has_mail $host "a test of the alerts from $host"; done
     on node1 'systemctl is-active domu-backup.timer'
     on node2 'grep " /dev/disk/by-id/md-uuid-" /etc/cluster/exports; ! systemctl is-enabled xendomains'
     on node2 'xl sched-credit2 -d 0 | grep -w 2048'
@@ -162,7 +164,7 @@ replaces_witness() {
 # The README's command, with today's disk and witness, finds nothing to do.
 is_set_up() {
     disk=$(on node2 "awk '{ print \$4 }' /etc/cluster/exports") witness=$(on node3 hostname)
-    again=$(readme_block 'cluster-setup create' | sed "s/ --transport nvme//; s,node2:/dev/md3,node2:$disk,; s/node3/$witness/; q")
+    again=$(readme_block 'cluster-setup create' | sed "s,node2:/dev/md3,node2:$disk,; s/node3/$witness/; q")
     on node1 "$again" 2>&1 | tee "$tmp/again.log" | grep 'nothing to do' || fail "$(cat "$tmp/again.log")"
 }
 

@@ -69,7 +69,7 @@ a_disk big --sector-size 4096
 hosts_are node1 node2 node3
 on_all 'ip link set eth1 mtu 9000 up; ip link add san link eth1 address 02:00:00:00:00:0$n up type macvlan
     ip address add 10.0.0.$n/24 dev san'
-create='create --network san node1:/dev/sd1 node2:/dev/sd2'
+create='create --transport aoe --network san node1:/dev/sd1 node2:/dev/sd2'
 refused "$create node3:/dev/sdbig" 'sg_format --format --size=512 /dev/loop'
 create="$create node3:/dev/sd3"
 refused "$create" 'ip link set san mtu 1500'
@@ -121,12 +121,12 @@ on_all 'ip address flush dev eth0; ip link del eth1; ip link add xenbr0 address 
     ip link set eth0 master xenbr0; ip address add 192.0.2.$n/24 dev xenbr0'
 disks='node4:/dev/sd4 node5:/dev/sd5 node6:/dev/sd6'
 on node5 ': >/run/is-volume'
-refused "create --network xenbr0 $disks" 'node5: /dev/sd5: is no volume of a local group'
+refused "create --transport aoe --network xenbr0 $disks" 'node5: /dev/sd5: is no volume of a local group'
 on node5 'mv /run/is-volume /run/old-kernel'
-refused "create --network xenbr0 $disks" 'apt-get install linux-image-amd64'
+refused "create --transport aoe --network xenbr0 $disks" 'apt-get install linux-image-amd64'
 on node5 'rm /run/old-kernel'
-refused "create --network eth0 $disks" 'name xenbr0'
-sets_up "create --network xenbr0 $disks"
+refused "create --transport aoe --network eth0 $disks" 'name xenbr0'
+sets_up "create --transport aoe --network xenbr0 $disks"
 wait_for 10 knows_address node5 020000000005
 netns guest
 ip -n "$(ns node4)" link add vif1.0 up master xenbr0 type veth peer name eth0 netns "$(ns guest)"
@@ -147,7 +147,7 @@ echo 'a rented pair with IPMI, on a VLAN of MTU 1400, and a witness with DHCP be
 for name in 7 8; do a_disk $name; done
 hosts_are node7 node8 node9
 for host in node7 node8; do on $host "ip link set eth1 mtu 1400 up; ip address add 10.0.1.${host#node}/24 dev eth1"; done
-sets_up 'create --network eth1 node7:/dev/sd7 node8:/dev/sd8'
+sets_up 'create --transport aoe --network eth1 node7:/dev/sd7 node8:/dev/sd8'
 for host in node7 node8; do sets_up "fence $host idrac port=$host"; done
 said 'IPMI loses power with its host'
 switch link set node9eth0 nomaster

@@ -27,7 +27,7 @@ ends() {
 dies() { on node1 "dd if=/dev/zero of=/dev/sd$1 bs=1M count=1 oflag=direct status=none"; }
 exported() { on "$1" 'cut -d " " -f 1,2,4 /etc/cluster/exports' | sed 's,/dev/.*-,sd,' | xargs; }
 
-says 0 'node3: reach node2 at 192.0.2.2 instead' 'create --write --network eth1 node1:/dev/sd1 node2:/dev/sd2 --witness node3'
+says 0 'node3: reach node2 at 192.0.2.2 instead' 'create --write --transport aoe --network eth1 node1:/dev/sd1 node2:/dev/sd2 --witness node3'
 on node1 'clvm-lock take --host D_web; vg-tool lvcreate -qq -an -Zn -l 2 -n data vg /dev/sd2'
 
 echo 'the witness, under a new name'

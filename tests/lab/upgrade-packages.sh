@@ -17,6 +17,8 @@ failover way_back
 END
 . "$top/tests/lib/readme-cluster.sh"
 . "$top/tests/lib/released.sh"
+# shellcheck disable=SC2034 # for readme-cluster.sh
+readme_edits='s/cluster-setup create/& --transport nvme/; s/domu-new web/& --own-kernel/'
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' "$top/Cargo.toml" | head -n 1)
 
 have_versions() { equal 'the versions' "$(on node3 'cluster-stat nodes --json' | jq -r .version | xargs)" "$*"; }
@@ -77,7 +79,8 @@ way_back() {
 }
 failover() {
     [ "$(host_of_web)" = node1 ] || types node2 'xen-domctl migrate web node1'
-    power_cut
+    survives_power_cut
+    gets_power_back
 }
 
 run_steps

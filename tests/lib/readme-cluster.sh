@@ -11,10 +11,13 @@ setup() {
     on_all makes_array
 }
 
-makes_cluster() { types node1 "$(readme_block 'cluster-setup create' | head -n 1)"; }
+# A sed script that gives the commands the options which a former release needs.
+readme_edits=''
+readme_commands() { readme_block 'cluster-setup create' | sed "$readme_edits"; }
+makes_cluster() { types node1 "$(readme_commands | head -n 1)"; }
 makes_web() {
     allows_for_emulation
-    types node1 "$(readme_block 'cluster-setup create' | tail -n +2)" | tee "$tmp/walk.log"
+    types node1 "$(readme_commands | tail -n +2)" | tee "$tmp/walk.log"
     sed -n 's/^web: the password of root is //p' "$tmp/walk.log" | grep . >"$LAB_DIR/password" || fail 'domu-new has failed'
     all_is_well
     in_guest 'echo remembered >note; sync'
@@ -80,13 +83,40 @@ under_writes() {
     equal 'the boots' "$(all_boots)" "$before"
 }
 
+# Without an alias, Exim puts the mail for root into the box of the user mail.
+mail_of() { on "$1" 'cat /var/mail/root /var/mail/mail 2>/dev/null || :'; }
+# has_mail NODE PATTERN...: prints a mail to root there that matches all these regular expressions.
+has_mail() {
+    mail_of "$1" >"$tmp/mbox"
+    shift
+    python3 -c 'import mailbox, re, sys
+for mail in mailbox.mbox(sys.argv[1]):
+    text = "Subject: %s\n%s" % (mail["Subject"], mail.get_payload(decode=True).decode())
+    if mail["To"].startswith("root") and all(re.search(pattern, text) for pattern in sys.argv[2:]):
+        print(text)
+        sys.exit(0)
+sys.exit(1)' "$tmp/mbox" "$@"
+}
+# Whichever survivor notices a change first tells of it.
+root_is_told() { for host in "$to" node3; do ! has_mail "$host" "$from.* (died|dead)" "web.* on $to" || return 0; done && return 1; }
+
 power_cut() {
+    for host in node1 node2 node3; do on $host 'rm -f /var/mail/root /var/mail/mail'; done
+    survives_power_cut
+    (wait_for 30 root_is_told) || fail "no mail says that $from has died, and that web runs on $to: $(mail_of "$to"; mail_of node3)"
+    root_is_told
+    on node3 'script -qec "bash -lic :" /dev/null' </dev/null | grep 'CLUSTER .*: see cluster-stat' || fail 'a login shows nothing'
+    gets_power_back
+}
+survives_power_cut() {
     find_web
     "$LAB" kill "$from"
     wait_for 400 answers
     equal 'its host' "$(host_of_web)" "$to"
     types "$to" 'cluster-fence history' | grep watchdog
     equal "the guest's file" "$(in_guest 'cat note')" remembered
+}
+gets_power_back() {
     "$LAB" start "$from"
     all_is_well
 }

@@ -40,7 +40,7 @@ programs() {
 }
 
 cluster() {
-    types 'cluster-setup create --write --transport nvme --network eth1 node1:/dev/vdb node2:/dev/vdb --witness node3'
+    types 'cluster-setup create --write --network eth1 node1:/dev/vdb node2:/dev/vdb --witness node3'
     allows_for_emulation
     on node1 'for name in db resting; do vg-tool lvcreate -qq -y --erase -m 1 -n $name -L 16M vg; mkfs.ext4 -q /dev/vg/$name; done
         vg-tool vgchange -qq -an vg

@@ -10,13 +10,14 @@ for n in 1 2 4 5; do a_disk $n; done
 for n in 1 2 3 4; do a_fresh_host node$n; done
 
 everything() { find "$tmp"/layers/node?.upper/etc "$tmp"/disk? -type f -exec cksum {} + | sort; }
-create='create --network eth1 node1:/dev/sd1'
+create='create --transport aoe --network eth1 node1:/dev/sd1'
 
 echo 'a dry run and a refusal change nothing'
 mkfs.ext4 -q "$loop"
 before=$(everything)
 says 0 'node2: add to /etc/cluster/exports: 0 2 eth1 /dev/disk/by-id/wwn-2' "$create node2:/dev/sd2"
 says 0 'node1: give eth1 the address 10.99.99.2/24' 'create --network eth1 node2:/dev/sd2 node1:/dev/sd1'
+grep -q 'node2: write nvme into /etc/cluster/transport' "$tmp/out" || fail "the default is not NVMe/TCP: $(cat "$tmp/out")"
 says 1 'node2: /dev/sd5: holds ext4' "$create node2:/dev/sd2,/dev/sd5 --write"
 says 1 'is named twice' "$create node2:/dev/sd2 192.0.2.2:/dev/sd4 --write"
 says 2 'not a block device' "$create 'node2:/dev/\$(touch /etc/x)' --write"
@@ -31,7 +32,7 @@ says 1 'data of an unknown kind' "$create node2:/dev/sd5 --write"
 
 echo 'new hosts can seal, whether their cards have addresses or not; one that cannot keeps the long grace'
 for card in eth0 eth1; do
-    three="create --network $card node1:/dev/sd1 node2:/dev/sd2 --witness node3"
+    three="create --transport aoe --network $card node1:/dev/sd1 node2:/dev/sd2 --witness node3"
     says 0 'by its watchdog within' "$three"
     ! grep 'not sealed\|within 39 s' "$tmp/out" || fail 'the grace is not shortened'
 done
@@ -39,9 +40,17 @@ on node2 'chmod -x /etc/cluster/seal'
 says 0 'by its watchdog within 39 s' "$three"
 on node2 'chmod +x /etc/cluster/seal'
 
-echo 'a pair'
+echo 'a pair, of which one host has a mailer, and the other one cloud-init'
+gets_mailer() { on "$1" 'printf "#!/bin/sh\n[ \$3 != wrong ] && echo \$* >>/run/mail\n" | install /dev/stdin /usr/local/sbin/mail'; }
+# has_test_mail NODE RECEIVER
+has_test_mail() { on "$1" "grep -qxF -e '-s xen ok: a test of the alerts from $1 $2' /run/mail" || fail "$1 has sent no test to $2"; }
+gets_mailer node1
+on node2 'ln -s /bin/true /usr/local/sbin/cloud-init'
 interrupted "$create node2:/dev/sd2 --write" 'node?:*'
-says 0 'There is nothing to do' "$create node2:/dev/sd2 --write"
+says 0 'There is nothing to do' 'create --network eth1 node1:/dev/sd1 node2:/dev/sd2 --write'
+on node2 'test ! -e /etc/cluster/transport'
+equal 'the word to cloud-init' "$(on node2 'cat $(sed -n s/^Environment=CLOUD_CFG=//p /etc/systemd/system/cloud-init.service.d/*)')" \
+    'manage_etc_hosts: false'
 grep -q 'failover needs a third vote (cluster-setup add --witness' "$tmp/out"
 equal 'the group' "$(group node2)" 'vg wz--nc 2'
 equal /etc/hosts "$(on node2 'grep -av "node[3-9]" /etc/hosts')" "$(printf '# gr\366\337e\n10.99.99.1\tnode1\n10.99.99.2\tnode2')"
@@ -50,24 +59,34 @@ equal 'the rest' "$(on node2 'cat /boot/grub/grub.cfg; cd /etc/cluster; stat -c 
     'earlier dom0_mem=4096M,max:4096M 600 600 1 inactive disabled 2048 0'
 
 echo 'alerts'
-grep -q 'No alerts come from node1, node2 yet: cluster-setup alerts' "$tmp/out"
-for n in 1 2; do on node$n 'printf "#!/bin/sh\n[ \$3 != wrong ] && echo \$* >/run/mail\n" >/usr/local/sbin/mail; chmod +x /usr/local/sbin/mail'; done
+grep -q 'No alerts come from node2 yet: cluster-setup alerts' "$tmp/out"
+grep -q 'type on node2: apt-get install bsd-mailx' "$tmp/out"
+has_test_mail node1 root
+on node1 'cp -p /etc/cluster/notify.d/mail /run/default-mail'
+gets_mailer node2
 example --on node1 fivenines-guide.7 alerts
 says 1 'could not be sent' 'alerts --write wrong'
 says 1 'name a mail address' "alerts --write \"a'b\""
 for n in 1 2; do
-    equal 'the test' "$(on node$n 'cat /run/mail')" "-s xen ok: a test of the alerts from node$n admin@example.com"
+    has_test_mail node$n admin@example.com
     on node$n 'grep admin@ /etc/cluster/notify.d/mail'
 done
 says 0 'There is nothing to do' "$create node2:/dev/sd2"
 ! grep 'No alerts' "$tmp/out" || fail 'the alerts are not seen'
 
-echo 'a witness brings the watchdog to a host that has a lock already'
+echo 'a witness brings the watchdog to a host that has a lock already; it inherits the alerts, and nothing of the backups'
+gets_mailer node3
+on node3 'ln -sf true /usr/bin/cron'
+on node2 'echo secret >/root/restic.password; echo "exit 0" | install /dev/stdin /usr/local/sbin/freeze
+    printf "%s\n" RESTIC_REPOSITORY=/srv/none RESTIC_PASSWORD_FILE=/root/restic.password \
+        "case \$DOMAIN in db) HOOK=/usr/local/sbin/freeze ;; esac # not /root/other" >/etc/default/domu-backup; : >/root/other'
 on node2 'systemd-run -q -u holder clvm-lock held -- sleep infinity'
 wait_for 10 on node1 'cluster-stat locks | grep held'
 says 1 "use \`add'" "$create node2:/dev/sd2 --witness node3 --write"
 interrupted 'add --witness node3 --write' 'node?:*cluster.conf*'
 on node3 'cluster-conf check --strict; ! systemctl -q is-active xen-keeper'
+has_test_mail node3 admin@example.com
+on node3 'test -e /etc/cron.d/fivenines-alerts; test ! -e /etc/default/domu-backup; test ! -e /root/restic.password'
 wait_for 10 on node1 'cluster-fence list | grep "node2.armed"'
 on node2 'systemctl stop holder'
 wait_for 10 on node1 cluster-stat
@@ -86,8 +105,10 @@ echo 'a webhook, also from the witness'
 for n in 1 2 3; do
     on node$n 'cd /usr/bin; rm -f curl; printf "#!/bin/sh\ncat - /dev/fd/3 >>/run/posted; printf 200\n" >curl; chmod +x curl; ln -sf true cron'
 done
+on node1 'cp -p /run/default-mail /etc/cluster/notify.d/mail'
 on node1 'echo "https://chat.example.com/a?b=[1]" | cluster-setup alerts --write -'
 for n in 1 2 3; do on node$n "grep 'a test of the alerts from node$n' /run/posted && grep -Fx 'url = \"https://chat.example.com/a?b=[1]\"' /run/posted"; done
+equal 'the mail to root ends, and a chosen one stays' "$(for n in 1 2; do on node$n 'ls /etc/cluster/notify.d'; done | xargs)" 'webhook mail webhook'
 # The witness's job finds no cluster.
 job=$(on node3 'cut -d " " -f 7- /etc/cron.d/fivenines-alerts')
 on node3 "env -i PATH=/usr/bin:/bin CLUSTER_SOCKET=/run/none.sock sh -c '$job'; grep 'critical: ' /run/posted"
@@ -100,9 +121,15 @@ grep -q 'exports: 1 5 eth1' "$tmp/out" || fail "$(cat "$tmp/out")"
 on node3 'systemctl stop stranger'
 on node1 'cp /run/hosts /etc/hosts'
 
-echo 'a third host, and a second disk'
+echo 'a third host, which inherits the alerts and the backups, and a second disk'
+on node4 'cat >/usr/local/sbin/curl; chmod +x /usr/local/sbin/curl' <"$tmp/layers/node1/usr/bin/curl"
 dd if=/dev/zero of="$loop" bs=1M count=1 conv=fsync status=none
 says 0 '{"changed":true}' "$(example --print fivenines-guide.7 add-host 's/^cluster-setup //; s/sdb/sd4/; s/sdc/sd5/') --json"
+grep -q 'node4: \(cannot open the repository\|makes no backups yet\)' "$tmp/out" || fail "$(cat "$tmp/out")"
+inherited='cksum /etc/cluster/notify.d/webhook /etc/default/domu-backup /root/restic.password /usr/local/sbin/freeze'
+equal 'the settings' "$(on node4 "$inherited")" "$(on node2 "$inherited")"
+equal 'their modes' "$(on node4 "stat -c %a ${inherited#cksum}" | xargs)" '700 600 600 700'
+on node4 'grep "a test of the alerts from node4" /run/posted; test ! -e /root/other'
 equal 'the group' "$(group node4)" 'vg wz--nc 4'
 wait_for 10 on node3 'cluster-stat --json | jq -e "[.members[].links[]? | select(.up)] | length == 6"'
 

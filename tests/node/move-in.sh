@@ -27,13 +27,13 @@ on node1 'lvm2 vgcreate -s 512k vg0 /dev/sd1 /dev/sd3; mkdir -p /etc/xen; : >/et
     sed -i s/g2-swap/wide/ /etc/xen/g2.cfg; sed -i s/vmlinuz/special/ /etc/xen/g3.cfg' >"$tmp/out" 2>&1 || fail "$(cat "$tmp/out")"
 on node2 'mkdir -p /etc/xen; : >/etc/xen/vmlinuz'
 before=$(bytes && places)
-create='create --network eth1 node1:/dev/sd1,/dev/sd3'
+create='create --transport aoe --network eth1 node1:/dev/sd1,/dev/sd3'
 
 echo 'the refusals name the volumes, and the way'
 says 1 'holds the volume group vg0 (g1-disk g1-swap g10-disk' "$create"
 grep -q 'To keep them.* create --vg vg0' "$tmp/err" || fail "$(cat "$tmp/err")"
 create="$create --vg vg0"
-says 1 'name all disks of vg0: node1:/dev/loop' 'create --network eth1 --vg vg0 node1:/dev/sd1'
+says 1 'name all disks of vg0: node1:/dev/loop' 'create --transport aoe --network eth1 --vg vg0 node1:/dev/sd1'
 says 1 'leave out --witness' "$create --witness node3"
 # Here every host sees every disk.
 says 1 'node2: has a volume group vg0 of its own: vgrename' "$create node2:/dev/sd2"

@@ -42,7 +42,7 @@ case $meanwhile in
 esac
 for number in $hosts $witnesses 4; do a_machine "$number"; done
 named=$(for number in $hosts; do echo "node$number:/dev/sd$number"; done | xargs)
-on 1 "cluster-setup create --write --no-watchdog --network eth1 $named ${witnesses:+--witness node${witnesses% *}}
+on 1 "cluster-setup create --write --no-watchdog --transport aoe --network eth1 $named ${witnesses:+--witness node${witnesses% *}}
     [ '$meanwhile' != reboot ] || cluster-setup add --write --no-watchdog --witness node7
     for n in 1 2; do cluster-setup fence --write node\$n outlet plug=\$n; done" >"$tmp/out" 2>&1 || fail "$(cat "$tmp/out")"
 volumes make vg/bystander /dev/sd1

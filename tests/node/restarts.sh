@@ -7,7 +7,7 @@
 . "$top/tests/lib/fresh-hosts.sh"
 for n in 1 2; do a_disk $n; done
 for n in 1 2 3; do a_fresh_host node$n; done
-on node1 'cluster-setup create --write --network eth1 node1:/dev/sd1 node2:/dev/sd2 --witness node3' >/dev/null
+on node1 'cluster-setup create --write --transport aoe --network eth1 node1:/dev/sd1 node2:/dev/sd2 --witness node3' >/dev/null
 
 # These keep their orders. Their programs end only when the test lets them, as a backup that needs cluster-join for that.
 slow=$(cd "$top/scripts/dist" && printf '%s\n' *.service | grep -v -e cluster-join -e node-drain | xargs)

@@ -4,10 +4,24 @@ use anyhow::Result;
 
 use crate::plan::Plan;
 use crate::require;
-use crate::survey::Survey;
+use crate::survey::{Host, Survey};
 
 const MAIL: &str = include_str!("../../../scripts/dist/examples/mail");
 const WEBHOOK: &str = include_str!("../../../scripts/dist/examples/webhook");
+/// By this line, `alerts` knows a program that nobody has asked for.
+const TO_ROOT: &str = "to=root # until cluster-setup alerts names another address";
+
+/// Has a new node mail its alerts to root.
+pub fn plan_default(plan: &mut Plan, survey: &Survey, host: &Host) {
+    let call = ["mail_to_root", &with_receiver(MAIL, TO_ROOT), &survey.cluster, &host.name];
+    plan.step(host, "mail its alerts to root, with /etc/cluster/notify.d/mail", &call);
+}
+
+/// The program with `receiver` in place of its line that begins with `to=`.
+fn with_receiver(program: &str, receiver: &str) -> String {
+    let lines = program.lines().map(|line| if line.starts_with("to=") { receiver } else { line });
+    lines.flat_map(|line| [line, "\n"]).collect()
+}
 
 pub fn plan(survey: &Survey, to: &str) -> Result<Plan> {
     let to = if to == "-" { std::io::stdin().lines().next().transpose()?.unwrap_or_default() } else { to.into() };
@@ -26,15 +40,14 @@ pub fn plan(survey: &Survey, to: &str) -> Result<Plan> {
     }
     let (name, text, sender, package) =
         if is_url { ("webhook", WEBHOOK, "curl", "curl") } else { ("mail", MAIL, "mail", "bsd-mailx") };
-    let lines =
-        text.lines().map(|line| if line.starts_with("to=") { format!("to='{to}'\n") } else { format!("{line}\n") });
-    let (text, mut plan) = (String::from_iter(lines), Plan::default());
+    let text = with_receiver(text, &format!("to='{to}'"));
+    let server = ntfy_server(to).unwrap_or("");
+    let mut plan = Plan::default();
     for host in &survey.hosts {
         if host.is_witness {
             plan.step(host, "have cron look for alerts, in /etc/cron.d/fivenines-alerts", &["put_alerts_job"]);
         }
-        let call =
-            ["put_alerts", name, &text, sender, package, &survey.cluster, &host.name, ntfy_server(to).unwrap_or("")];
+        let call = ["put_alerts", name, &text, sender, package, &survey.cluster, &host.name, server, TO_ROOT];
         plan.step(host, format!("send a test, and write /etc/cluster/notify.d/{name}"), &call);
     }
     plan.notes.push("See that a test arrives from each host.".into());
@@ -54,12 +67,4 @@ fn ntfy_server(url: &str) -> Option<&str> {
     let (server, topic) = path.rsplit_once('/').filter(|_| !has_template)?;
     let is_topic = !topic.is_empty() && topic.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
     (is_topic && server.matches('/').count() == 2).then_some(server)
-}
-
-/// A last line for the commands that bring hosts.
-pub fn advice(survey: &Survey) -> Option<String> {
-    let mute =
-        Vec::from_iter(survey.hosts.iter().filter(|host| !host.facts.has_alerts).map(|host| &*host.name)).join(", ");
-    (!mute.is_empty())
-        .then(|| format!("No alerts come from {mute} yet: cluster-setup alerts --write ADDRESS, or a webhook's URL."))
 }

@@ -9,14 +9,14 @@ Run it as root on one of the hosts. Without --write it only prints what it would
 After an interruption, type the same command again.
 
 Examples:
-  cluster-setup create --write --transport nvme --network eth1 node1:/dev/sdb node2:/dev/sdb --witness node3
+  cluster-setup create --write --network eth1 node1:/dev/sdb node2:/dev/sdb --witness node3
   cluster-setup alerts --write admin@example.com
   cluster-setup add --write node4:/dev/sdb
   cluster-setup replace --write node2 /dev/sdc
   cluster-setup fence --write node2 ipmilan ip=192.0.2.102 lanplus=1 username=admin --password-file secret
 
 Begin with one host and its volume group vg0, and add the others later:
-  cluster-setup create --write --transport nvme --network eth1 --vg vg0 node1:/dev/sdb
+  cluster-setup create --write --network eth1 --vg vg0 node1:/dev/sdb
   cluster-setup add --write node2:/dev/sdb --witness node3
 
 Move a cluster from AoE to NVMe/TCP:
@@ -52,7 +52,7 @@ pub enum Command {
         /// The cluster's name, at most 15 characters
         #[arg(long, default_value = "xen", value_parser = name)]
         name: String,
-        /// The protocol with which the hosts share their disks [default: aoe]
+        /// The protocol with which the hosts share their disks [default: nvme]
         #[arg(long)]
         transport: Option<Transport>,
         #[command(flatten)]
@@ -66,7 +66,7 @@ pub enum Command {
     /// Replace a disk, a host or a witness, while the guests run
     #[command(after_help = REPLACEMENTS)]
     Replace(Replacement),
-    /// Have all hosts tell you of trouble, and send a test from each
+    /// Have all nodes tell you of trouble, instead of their root, and send a test from each
     Alerts {
         /// A mail address or a webhook's URL; - reads it from standard input
         #[arg(value_name = "ADDRESS|URL")]
@@ -80,7 +80,7 @@ pub enum Command {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Transport {
-    /// ATA over Ethernet: needs one Ethernet segment, and jumbo frames to be fast
+    /// ATA over Ethernet, as in the paper: needs one Ethernet segment, and jumbo frames to be fast
     Aoe,
     /// NVMe/TCP: for SSDs, fast links and the private VLAN of rented servers
     Nvme,

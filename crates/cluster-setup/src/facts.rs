@@ -35,6 +35,13 @@ pub struct Facts {
     pub has_xendomains: bool,
     pub has_watchdog: bool,
     pub has_alerts: bool,
+    /// It has mail(1).
+    pub has_mailer: bool,
+    /// It has /etc/default/domu-backup.
+    pub has_backups: bool,
+    /// It has a cluster.conf from cluster-setup, but not yet what [`crate::settings`] gives it.
+    pub awaits_settings: bool,
+    pub cloud_init_may_rewrite_hosts: bool,
     /// Why the kernel is not fit for AoE. Empty if it is.
     pub kernel_fault: String,
     /// The AoE addresses that the driver knows, and those of replaced disks, with blanks between them.

@@ -1,6 +1,6 @@
 # What cluster-setup does on a host. It follows words.sh, disks.sh and trials.sh of scripts/sbin/lib. Each function may be
 # interrupted and called again.
-# shellcheck shell=sh disable=SC2154 # $disk and $bytes are disks.sh's, $what and $how are trials.sh's
+# shellcheck shell=sh disable=SC2154,SC2034 # $disk and $bytes are disks.sh's, $what and $how are trials.sh's; for the files that follow
 set -eu
 umask 022
 export VG_TOOL_PLAIN=1
@@ -9,6 +9,12 @@ table=/etc/cluster/exports
 card_file=/etc/network/interfaces.d/fivenines
 guard_file=/etc/cluster/aoe-guard
 transport_file=/etc/cluster/transport
+alerts=/etc/cluster/notify.d
+alerts_job=/etc/cron.d/fivenines-alerts
+backups=/etc/default/domu-backup
+# Exists from a node's first cluster.conf until it has its settings of alerts and backups.
+unfinished=/etc/cluster/cluster.joining
+cloud_file=/etc/cloud/fivenines.cfg
 # Both exporters keep the id of each address's physical volume here.
 labels=/var/lib/aoe-vblade
 # Ends the line of an export whose disk was blank.
@@ -60,6 +66,7 @@ await() {
 is() { if "$@" >/dev/null 2>&1; then echo true; else echo false; fi; }
 print_conf() { cluster-conf show 2>/dev/null || [ ! -e $conf ] || text $conf; }
 print_key() { base64 "$1"; }
+may_cloud_init_rewrite_hosts() { [ ! -e $cloud_file ] && command -v cloud-init; }
 is_busy() { private_lock /run/cluster-setup.turn && ! flock -sn /run/cluster-setup.turn true; }
 # resolves NAME ADDRESS...: to one of these.
 resolves() {
@@ -104,7 +111,11 @@ facts() {
         --argjson has_keeper "$(is systemctl is-enabled xen-keeper)" \
         --argjson has_xendomains "$(is systemctl is-enabled xendomains)" \
         --argjson has_watchdog "$(is test -e /dev/watchdog-xen)" \
-        --argjson has_alerts "$(is test -n "$(run-parts --test /etc/cluster/notify.d 2>/dev/null)")" \
+        --argjson has_alerts "$(is test -n "$(run-parts --test $alerts 2>/dev/null)")" \
+        --argjson has_mailer "$(is command -v mail)" \
+        --argjson has_backups "$(is test -e $backups)" \
+        --argjson awaits_settings "$(is test -e $unfinished)" \
+        --argjson cloud_init_may_rewrite_hosts "$(is may_cloud_init_rewrite_hosts)" \
         --arg kernel_fault "$(try_kernel || echo "$what: $how")" \
         --arg seen "$({ aoe-stat | awk '{ print $1 }'; basename -as .retired $labels/*.retired; } 2>/dev/null | xargs)" \
         --argjson has_guard "$([ -e $guard_file ] && is is_guarded || echo false)" \
@@ -198,7 +209,7 @@ how_to_format() {
     fi
     whole=$(lsblk -nrpso NAME "$disk" | tail -n 1)
     held=$(groups_on "$whole")
-    [ -z "$held" ] || { echo "To change them would erase $held, so use --transport nvme." && return; }
+    [ -z "$held" ] || { echo "To change them would erase $held, so use NVMe/TCP." && return; }
     case $whole in
         /dev/nvme*) command="nvme format --block-size=512 $whole (in nvme-cli)" ;;
         *) command="sg_format --format --size=512 $whole (SAS, in sg3-utils), or hdparm --set-sector-size 512 $whole (SATA)" ;;
@@ -298,7 +309,18 @@ put_hosts() { put 644 /etc/hosts "$1" iconv -f utf-8 -t latin1; }
 # readdress OLD NEW
 readdress() { put_hosts "$(iconv -f latin1 -t utf-8 /etc/hosts | awk -v old="$1" -v new="$2" '$1 == old { sub(old, new) } 1')
 "; }
-put_conf() { put 600 $conf "$1"; }
+# The provider's user data overrides cloud.cfg.d, but not the file that CLOUD_CFG names. Since cloud-init 24.3, the second
+# unit does the work.
+stop_cloud_init_hosts() {
+    for unit in cloud-init cloud-init-main; do
+        put_lines /etc/systemd/system/$unit.service.d/fivenines.conf "$(printf '%s\n' '[Service]' "Environment=CLOUD_CFG=$cloud_file")"
+    done
+    put_lines $cloud_file 'manage_etc_hosts: false'
+}
+put_conf() {
+    put_lines $unfinished '# cluster-setup has not finished with this node: type its command again.'
+    put 600 $conf "$1"
+}
 hide_conf() { chmod go= $conf; }
 # The exit status is 1 also if a node has not stored the file, and a new node never has.
 update_conf() { printf %s "$1" | cluster-conf update - >&2 || [ "$(cluster-conf show)" = "$(printf %s "$1")" ]; }
@@ -358,30 +380,4 @@ await_disks() {
     hint='AoE needs one Ethernet segment, see aoe-sancheck'
     [ ! -e $transport_file ] || hint='see journalctl -u nvme-disks there'
     for name in $2; do await 60 "does not see $name: $hint" is_seen "$name"; done
-}
-
-# put_alerts NAME TEXT SENDER PACKAGE CLUSTER NODE [SERVER]: the test comes first, so that a mistake replaces no program that
-# works. Its padding makes it as large as the largest alert. SERVER is asked whether it is ntfy.
-put_alerts() {
-    needs "$3" "$4"
-    text=$2
-    if [ -n "${7-}" ] && printf 'url = "%s/v1/health"\n' "$7" | curl -s --max-time 10 --config - | grep -q '^{"healthy":'; then
-        text="$(printf %s "$text" | sed 's/^service=$/&ntfy/')
-"
-    fi
-    put 700 "/etc/cluster/notify.d/.$1" "$text"
-    jq -nc --arg cluster "$5" --arg node "$6" '{time: (now | floor), scope: "host", before: "ok", $cluster, $node, level: "ok",
-        summary: "a test of the alerts from \($node)", findings: []} | .report = .summary | .padding = " " * 3600' |
-        timeout 30 "/etc/cluster/notify.d/.$1" ||
-        { rm "/etc/cluster/notify.d/.$1" && refuse 'the test alert could not be sent'; }
-    mv "/etc/cluster/notify.d/.$1" "/etc/cluster/notify.d/$1"
-    sync /etc/cluster/notify.d
-}
-
-# A witness has no xen-keeper, which does this on the other hosts.
-put_alerts_job() {
-    needs cron cron
-    mkdir -p /etc/cluster/notify.d
-    put 644 /etc/cron.d/fivenines-alerts "* * * * * root $(command -v cluster-stat) --notify 2>&1 | logger -t cluster-stat
-"
 }

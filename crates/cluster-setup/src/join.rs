@@ -14,7 +14,7 @@ use crate::network::{self, Links};
 use crate::plan::Plan;
 use crate::survey::{Host, Survey};
 use crate::xml::{WATCHDOG, Xml};
-use crate::{etc_hosts, fencing, guests, routes, storage, take_over, transport, trials};
+use crate::{etc_hosts, fencing, guests, routes, settings, storage, take_over, transport, trials};
 
 /// The cluster's port, unless cluster.conf names another.
 const PORT: u16 = 5405;
@@ -31,7 +31,7 @@ pub fn plan(survey: &Survey, args: &Hosts, transport: Option<Transport>) -> Resu
 /// The notes with which the command ends, for the configuration that the cluster has then.
 pub fn conclude(plan: &mut Plan, survey: &Survey, conf: &Conf) {
     plan.notes.extend(fencing::verdict(conf));
-    plan.notes.extend(crate::alerts::advice(survey));
+    plan.notes.extend(settings::advice(survey));
 }
 
 /// Also returns the configuration that the cluster has after these steps.
@@ -76,6 +76,7 @@ pub fn steps(survey: &Survey, args: &Hosts, transport: Option<Transport>) -> Res
     take_over::plan(&mut plan, survey, &held_back, &exports);
     trials::after_joining(&mut plan, &hosts);
     storage::fill_group(&mut plan, survey, &exports, args.vg.as_deref())?;
+    settings::plan(&mut plan, survey);
 
     trials::note_single_links(&mut plan, &hosts);
     for host in survey.hosts.iter().filter(|host| host.is_witness && host.is_new) {
@@ -128,6 +129,9 @@ fn share_names(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) {
                 added.push(format!("{ip} {name}"));
                 text = new;
             }
+        }
+        if host.facts.cloud_init_may_rewrite_hosts && (!added.is_empty() || !host.facts.has_conf) {
+            plan.step(host, "keep cloud-init from rewriting /etc/hosts", &["stop_cloud_init_hosts"]);
         }
         if !added.is_empty() {
             plan.step(host, format!("set in /etc/hosts: {}", added.join(", ")), &["put_hosts", &(text + "\n")]);

@@ -15,6 +15,7 @@ mod network;
 mod plan;
 mod replace;
 mod routes;
+mod settings;
 mod shell;
 mod storage;
 mod survey;

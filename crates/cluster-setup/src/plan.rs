@@ -60,6 +60,12 @@ impl Plan {
         self.add_late(move || Shell::Local.call(&["print_key", &path]));
     }
 
+    /// Gives the last step one more argument: what `function` prints on the host `source`. No dry run shows it.
+    pub fn add_output_of(&mut self, source: &Host, function: &'static str) {
+        let (name, shell) = (source.name.clone(), source.shell.clone());
+        self.add_late(move || shell.call(&[function]).with_context(|| name.clone()));
+    }
+
     /// As [`Self::update`], for a step that may come hours later. It edits the text that the cluster has then.
     pub fn update_late(&mut self, host: &Host, what: String, edit: impl Fn(&mut Xml) -> Result<()> + 'static) {
         self.step(host, what, &["update_conf"]);

@@ -16,6 +16,7 @@ const SCRIPT: &str = concat!(
     include_str!("../../../scripts/sbin/lib/disks.sh"),
     include_str!("../../../scripts/sbin/lib/trials.sh"),
     include_str!("host.sh"),
+    include_str!("settings.sh"),
     include_str!("take_over.sh"),
     include_str!("transport.sh"),
     include_str!("replace/replace.sh"),

@@ -8,11 +8,11 @@ use crate::plan::Plan;
 use crate::require;
 use crate::survey::{Host, Survey};
 
-/// The transport of `create` and `add`. `wanted` is the one of the command line.
+/// The transport of `create` and `add`. `wanted` is the one of the command line. A cluster that exists keeps its own.
 pub fn choose(survey: &Survey, wanted: Option<Transport>) -> Result<Transport> {
     let present = survey.local().facts.transport();
     if survey.conf.is_none() {
-        return Ok(wanted.unwrap_or(Transport::Aoe));
+        return Ok(wanted.unwrap_or(Transport::Nvme));
     }
     require!(wanted.is_none_or(|it| it == present), "the cluster uses {present}: see `cluster-setup transport'");
     for Host { name, facts, .. } in survey.xen_hosts().filter(|host| host.facts.has_conf) {

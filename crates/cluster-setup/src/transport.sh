@@ -18,7 +18,6 @@ choose_aoe() {
 }
 
 may_use_nvme() {
-    command -v nvme-disks >/dev/null || refuse 'NVMe/TCP needs fivenines 0.4.0 or later: apt-get install ./fivenines-*.deb; reboot'
     command -v nft >/dev/null || refuse 'NVMe/TCP needs a packet filter: apt-get install nftables'
     modprobe -naq nvmet-tcp nvme-tcp || refuse 'its kernel lacks NVMe/TCP: apt-get install linux-image-amd64; reboot'
     [ ! -e "$table" ] || nvme-disks --check

@@ -124,6 +124,8 @@ Move these guests, or stop them. The host stays in maintenance."
 retire() {
     [ -z "$1" ] || vg-tool vgchange -an $1 >/dev/null 2>&1 || :
     cluster-leave --remove --wait >&2 || refuse 'cluster-leave has failed, so this host is still a node'
+    # A former witness would report that its daemon has ended.
+    rm -f "$alerts_job"
     systemctl disable --now fivenines.target
 }
 
