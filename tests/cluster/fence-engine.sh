@@ -87,7 +87,7 @@ grep -qx 'port=7' "$tmp/asked" || fail "the agent was told: $(cat "$tmp/asked")"
 grep -qx 'ip=10.0.0.9' "$tmp/asked" || fail "the agent was told: $(cat "$tmp/asked")"
 [ ! -e "$tmp/granted" ] || fail 'the lock was granted while the agent was at work'
 equal 'pending' "$(fences "[operation['node'] for operation in fences['pending']]")" "['$net.3']"
-notes | grep -q "$net.3 waits to be fenced .*| cluster-fence --ack $net.3" || fail "notes: $(notes)"
+notes | grep -q "$net.3 .*waits to be fenced .*| None" || fail "notes: $(notes)"
 echo 0 >"$tmp/verdict"
 wait_for 10 test -s "$tmp/granted"
 equal 'how it ended' "$(fences "fences['history'][-1]['end']['agent']['method'], fences['pending']")" 'power []'
@@ -111,6 +111,7 @@ takes 3
 down 3
 wait_for 15 sh -c "grep -q 'is not fenced (operation 2, attempt 2)' '$tmp/join1.log' '$tmp/join2.log'"
 [ ! -e "$tmp/granted" ] || fail 'the lock was granted although no agent succeeded'
+notes | grep -q "waits to be fenced .*when it is certainly off.*| cluster-fence --ack $net.3" || fail "notes: $(notes)"
 run=$(fences "fences['pending'][0]['incarnation']")
 ack() { ctl 1 '{"id":1,"op":"fence-ack","node":"'"$net.3"'","operation":'"$1"',"incarnation":'"$2"'}'; }
 ack 1 "$run" | grep -q 'the pending fencing is .*, not 1 for ' || fail 'another operation was acknowledged'

@@ -85,10 +85,12 @@ done
 # Each round is much shorter than that. The limit is long, because a busy machine is no lost link.
 for number in 1 2 3; do worked "$number" $((6 * token)); done
 
-# Both links: the node is lost, and comes back with both.
+# Both links, one after the other: the node is lost, which ends the note about the first. It comes back with both.
 unplug "$follows" 1
+deaf "$watches" "$follows" 1 "$net.$follows"
 unplug "$follows" 2
 sees "$watches" "[m for m in s['members'] if m['id'] == $follows][0]['state'] == 'lost'"
+sees "$watches" "not any('nothing is heard over link' in n['what'] for n in s.get('notes', []))"
 plug "$follows" 2
 plug "$follows" 1
 whole 1 2 3

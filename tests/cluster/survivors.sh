@@ -52,7 +52,7 @@ join 2
 stat 2 >"$tmp/out" 2>&1 && fail 'all is well although a program acts on a lost lock'
 grep -q "still uses locks of a former run" "$tmp/out" || fail "$(cat "$tmp/out")"
 # The daemon knows the process after its first look at all of them.
-is_named() { stat 2 | grep "# kill -KILL .*$still"; }
+is_named() { stat 2 | grep "# on $net.2: ps -f .*$still"; }
 wait_for 10 is_named
 clvm-lock list --socket "$tmp/1.sock" | grep -q "which outlived cluster-join" || fail "$(clvm-lock list --socket "$tmp/1.sock")"
 next 'a client that stood still'

@@ -60,8 +60,9 @@ impl View {
     pub(super) fn former_notes(&self) -> Vec<Note> {
         let Some(what) = self.former_reason() else { return self.former_elsewhere() };
         let pids: Vec<&str> = self.former.programs.iter().filter_map(|program| pid(program)).collect();
-        let note = Note::new(NoteKind::Programs, what);
-        vec![if pids.is_empty() { note } else { note.with(format!("kill -KILL {}", pids.join(" "))) }]
+        let note = Note::new(NoteKind::Programs, what + "; wait for its end, or kill it");
+        // An alert may be read on another host, where these numbers are those of other programs.
+        vec![if pids.is_empty() { note } else { note.with(format!("on {}: ps -f {}", self.name(), pids.join(" "))) }]
     }
 
     /// Notes about programs on other hosts that still use locks of a former run.

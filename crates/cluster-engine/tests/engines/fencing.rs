@@ -166,6 +166,24 @@ fn a_node_that_never_came_is_fenced_after_the_join_delay_unless_the_start_is_cle
 }
 
 #[test]
+fn an_acknowledgement_is_advised_only_if_nothing_else_will_end_the_fencing() {
+    let advice = |change: fn(&mut Conf)| {
+        let (mut world, leader, other, victim) = with_holder(change);
+        world.isolate(victim);
+        world.within(30_000, |world| world.engine(leader).state().fencing.pending(NodeId(victim)).is_some());
+        world.run(1500);
+        [leader, other].map(|node| {
+            let note = world.status(node).notes.remove(0);
+            assert!(note.what.starts_with(&format!("n{victim} has died or is cut off")), "{note:?}");
+            note.command.is_some()
+        })
+    };
+    assert_eq!(advice(watchdog), [false; 2]);
+    assert_eq!(advice(|_| ()), [false; 2], "the agents run");
+    assert_eq!(advice(|conf| conf.nodes.iter_mut().for_each(|node| node.methods.clear())), [true; 2]);
+}
+
+#[test]
 fn an_acknowledgement_is_refused_while_any_member_hears_the_node() {
     let (mut world, leader, other, victim) =
         with_holder(|conf| conf.nodes.iter_mut().for_each(|node| node.methods.clear()));
@@ -287,7 +305,8 @@ fn a_host_that_went_down_is_not_shot_while_it_boots_unless_somebody_waits_for_it
         world.run(40_000);
         assert!(!any_job(&world));
         let Ok(Value::Status(status)) = world.call(other, Request::Status) else { panic!() };
-        assert_eq!(status.notes[0].command, Some(format!("cluster-fence n{node}")));
+        assert!(status.notes[0].what.contains("expected to boot"), "{:?}", status.notes);
+        assert_eq!(status.notes[0].command, None, "a fencing would cut the boot short");
         let most = if waits {
             world.send(other, 1, 3, lock(false));
             1000

@@ -66,11 +66,10 @@ impl Fencer {
             let until = utc(now.unix + self.boots_until(now, view, node)?.saturating_sub(now.ms) / 1000);
             let what = format!(
                 "{name} is away since {} and expected to boot: what it holds is free when it is back; it is fenced at \
-                 {until}, or when somebody waits for that",
+                 {until}, or when somebody waits for that. If it does not boot, `cluster-fence {name}' fences it now",
                 utc(since)
             );
-            let command = format!("cluster-fence {name}");
-            Some(Note::new(NoteKind::Lost, what).about(name).with(command))
+            Some(Note::new(NoteKind::Lost, what).about(name))
         };
         waits.filter_map(|(node, member)| note(*node, member.since)).collect()
     }

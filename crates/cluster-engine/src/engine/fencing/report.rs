@@ -87,16 +87,21 @@ impl Fencer {
         let mut notes = Vec::new();
         for operation in view.state.fencing.all_pending() {
             let name = &operation.name;
-            let mut what = format!("{name} waits to be fenced (operation {}): {}", operation.number, operation.why);
+            let is_silent = view.heard_by(now, operation.node).is_none();
+            let fate = if is_silent { " has died or is cut off, and" } else { "" };
+            let mut what =
+                format!("{name}{fate} waits to be fenced (operation {}): {}", operation.number, operation.why);
             let state = self.waits_for(now, view, leases, operation);
             if !state.is_empty() {
                 what += &format!("; {state}");
             }
-            let note = Note::new(NoteKind::Lost, what).about(name);
-            notes.push(match view.heard_by(now, operation.node) {
-                Some(_) => note,
-                None => note.with(format!("cluster-fence --ack {name}")),
-            });
+            let note = if is_silent && view.needs_a_person(operation) {
+                what += "; switch it off, and only when it is certainly off, confirm that:";
+                Note::new(NoteKind::Lost, what).with(format!("cluster-fence --ack {name}"))
+            } else {
+                Note::new(NoteKind::Lost, what + "; there is nothing to type yet")
+            };
+            notes.push(note.about(name));
         }
         for (node, member) in &view.state.members {
             let Some(hold) = &member.held else { continue };
@@ -122,6 +127,14 @@ impl Fencer {
 }
 
 impl View {
+    /// Whether neither a watchdog nor a first run of the agents is going to end this fencing. Until then the host may
+    /// still write, and an administrator who acknowledges in a hurry lets its guests run twice.
+    fn needs_a_person(&self, operation: &Operation) -> bool {
+        let has_watchdog = self.is_armed(operation.node) && self.bound_of(operation.node).is_some();
+        let has_methods = self.conf.node(operation.node).is_some_and(|node| !node.methods.is_empty());
+        !has_watchdog && (operation.attempts > 0 || !has_methods)
+    }
+
     /// The state of a node that is held, has left, was fenced or never joined. `None` for any other node.
     pub(crate) fn fence_state(&self, now: Now, node: NodeId) -> Option<MemberState> {
         let member = self.member(node).filter(|member| !member.is_present())?;

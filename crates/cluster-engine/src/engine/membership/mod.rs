@@ -193,7 +193,7 @@ impl Membership {
                     "{name} is kept out: its log belongs to a node that configuration {} removed",
                     removed.version
                 );
-                let command = "on that host: stop cluster-join, rm -r /var/lib/cluster, and start it again";
+                let command = format!("on {name}: stop cluster-join, rm -r /var/lib/cluster, and start it again");
                 notes.push(note(what).about(name).with(command));
             }
         }

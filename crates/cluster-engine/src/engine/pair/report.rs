@@ -42,10 +42,10 @@ impl Pair {
         } else if work.attempts > 0 {
             format!("{name} is not fenced after attempt {} ({}); {acknowledge}", work.attempts, work.last)
         } else if fencer.runs(view.pair_operation()) {
-            format!("{name} is being fenced, then this node goes on alone")
+            format!("{name} has died or is cut off; it is being fenced, then this node goes on alone")
         } else {
             let left = work.begin.saturating_sub(now.ms).div_ceil(1000);
-            format!("{name} is fenced in {left} s, then this node goes on alone")
+            format!("{name} has died or is cut off; it is fenced in {left} s, then this node goes on alone")
         })
     }
 
@@ -60,7 +60,10 @@ impl Pair {
         }
         // A node with an empty log cannot go on alone.
         let may_go_on = (self.work.is_some() || view.applied() > 0) && view.heard_by(now, peer).is_none();
-        let command = may_go_on.then(|| self.command_for(&name));
+        // While the agents have not failed, the other node may still write, and nobody needs to acknowledge.
+        let has_methods = view.conf.node(peer).is_some_and(|node| !node.methods.is_empty());
+        let is_automatic = has_methods && self.work.as_ref().is_some_and(|work| work.attempts == 0);
+        let command = (may_go_on && !is_automatic).then(|| self.command_for(&name));
         vec![Note { command, ..Note::new(NoteKind::Lost, what).about(name) }]
     }
 

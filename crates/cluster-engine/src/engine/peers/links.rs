@@ -55,7 +55,12 @@ impl View {
     pub(crate) fn link_notes(&self) -> Vec<Note> {
         let mut notes = Vec::new();
         for node in self.conf.nodes.iter().map(|node| node.id) {
-            for (ring, _) in self.peers.links(node).iter().enumerate().filter(|(_, link)| link.told) {
+            let links = self.peers.links(node);
+            // The links of a dying host seldom time out at the same moment. The first one is no cause.
+            if !links.iter().any(|link| link.up) {
+                continue;
+            }
+            for (ring, _) in links.iter().enumerate().filter(|(_, link)| link.told) {
                 let (name, address) = (self.conf.name_of(node), self.link_address(node, ring));
                 let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
                 let host = host.trim_matches(['[', ']']);
