@@ -65,7 +65,7 @@ echo "its $((running / 3)) guests run after $(($(date +%s) - began)) s"
 equal 'guests that run twice' "$(find "$tmp"/h[12]/xl/domains -type f -printf '%f\n' | sort | uniq -d)" ''
 wait_for 60 planned_nothing
 on 1 script -qc cluster-stat /dev/null </dev/null | tee "$tmp/screen"
-equal 'causes, and lines about stale copies below them' "$(grep -c "^  $net.3 was fenced" "$tmp/screen") $(grep -c '^    - .* has a stale copy' "$tmp/screen")" '1 1'
+equal 'causes, and lines about stale copies below them' "$(grep -c "^  $net.3 has died" "$tmp/screen") $(grep -c '^    - .* has a stale copy' "$tmp/screen")" '1 1'
 [ "$(wc -l <"$tmp/screen")" -le 48 ] || fail 'that is more than a screen'
 [ "$(causes | wc -l)" -ge 800 ] || fail 'JSON lacks findings'
 

@@ -61,7 +61,7 @@ wait_for 30 restarted moved 1 "$moved"
 equal 'other copies' "$(place moved--migratedaway)$(place moved--incoming)" ''
 
 echo 'the dead xenstored is told and counted, and its guest stays where it is'
-wait_for 20 is_told "xl does not answer on $net.3.*ssh $net.3 reboot"
+wait_for 20 is_told "xl does not answer on $net.3.*ssh $net.3 pgrep -a xenstored"
 wait_for 20 ledger unseen '.open.why == "unknown"'
 equal 'state of unseen' "$(kept unseen)" hangs
 rm "$tmp/h3/xl/fail-list"
@@ -87,7 +87,7 @@ wait_for 30 restarted saved 2 "$saved"
 wait_for 30 restarted silent 1 "$silent"
 
 echo 'a zombie is told while it keeps a volume open, and is ignored afterwards'
-wait_for 30 is_told "zombie hangs on $net.2: .* its disks stay open.*ssh $net.2 reboot"
+wait_for 30 is_told "zombie hangs on $net.2: .* its disks stay open.*ssh $net.2 xl list"
 ledger zombie '.open.why == "crash"'
 equal 'place of zombie' "$(place zombie)" ''
 rm "$tmp/vg/open-spare"

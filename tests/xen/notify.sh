@@ -120,6 +120,7 @@ again_keeps
 wait_for 20 has_event 'cluster warning>ok '
 
 echo 'a failover hides the dead host, and one host tells of it'
+wait_for 20 counted web 3
 # Host 3 goes down while its cluster-stat waits to see whether a change lasts.
 end "$(cat "$tmp/h3/keeper.pid")"
 told | jq -c '.mark = 1' >"$tmp/3.told"
@@ -135,11 +136,17 @@ wait_for 20 has_event "cluster .*>warning away $net.3.*"
 checks 1 "WARNING - .*$net.3"
 on 1 cluster-stat >/dev/null
 wait_for 5 grep "^subject .* warning: .*$net.3.* to root\$" "$tmp/mails"
+grep "^$net.3 has died" "$tmp/mails"
+wait_for 20 grep "^    - web has booted on $net.$(place web) after the loss of $net.3" "$tmp/mails"
 grep "^    - if $net.. fails, " "$tmp/mails"
 on 1 script -qec cluster-stat /dev/null | grep '^healthy  no: 1 thing to look at'
 on 1 cluster-stat --notify
 on 2 cluster-stat --notify
 equal 'events about it' "$(events | grep -c ">warning away $net.3")" 1
+echo 'and again a day later'
+ctl 1 "$(told | jq -c '{ id: 1, op: "put", key: "xen/told", value: (.first -= 86400 | tojson) }')" >"$tmp/out"
+is_repeated() { [ "$(events | grep -c ">warning away $net.3")" = 2 ] && [ "$(told | jq .pending)" = null ]; }
+wait_for 20 is_repeated
 [ ! -e "$tmp/leftover" ] || fail 'a leftover of dpkg was run'
 
 echo 'a program that fails is run again, and only that one'
@@ -156,6 +163,18 @@ ctl 1 "$(told | jq -c '{ id: 1, op: "put", key: "xen/told", value: (.time -= 300
 wait_for 20 has_event 'cluster warning>ok '
 equal 'the mails' "$(cat "$tmp/mails")" "$mails"
 wait_for 10 on 2 cluster-stat --check
+
+echo 'a failover is told although its host is back before anybody looks'
+lost=$(place web)
+wait_for 20 counted web "$lost"
+mv "$tmp/notify.d" "$tmp/notify.off"
+power_cut "$lost"
+power_on "$lost"
+wait_for 20 on 3 cluster-stat --check
+mv "$tmp/notify.off" "$tmp/notify.d"
+on 3 cluster-stat --notify
+wait_for 20 has_event 'cluster ok>ok '
+tail -n 1 "$tmp/events" | jq -r .summary | grep "web has booted on $net.$(place web) after"
 
 echo 'the rules know only metrics that there are'
 on 1 cluster-stat --metrics - >"$tmp/metrics"

@@ -127,6 +127,14 @@ fn an_event_that_was_told_keeps_the_names_of_its_fields() {
 }
 
 #[test]
+fn the_records_for_alerts_keep_the_names_of_their_fields() {
+    let text = include_str!("../../../tests/golden/records/alerts.json").trim_end();
+    let all: (Told, Ledger, Backup) = serde_json::from_str(text).unwrap();
+    assert!(all.0.other.is_empty() && all.1.unknown.is_empty() && all.2.unknown.is_empty());
+    assert_eq!(serde_json::to_string(&all).unwrap(), text);
+}
+
+#[test]
 fn the_record_of_a_twin_keeps_the_names_of_its_fields() {
     let text = include_str!("../../../tests/golden/records/twin.json").trim_end();
     assert_eq!(again::<nines_proto::records::Twin>(text).unwrap(), text);

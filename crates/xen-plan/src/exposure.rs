@@ -37,7 +37,7 @@ pub enum Gap {
     Unready(String),
 }
 
-/// The text ends with the domain, so that "and 3 more" can follow.
+/// The text ends with the domain, so that the names of others can follow.
 impl fmt::Display for Exposure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let domain = &self.domain;

@@ -4,7 +4,10 @@ use nines_proto::records::outages::Hang;
 
 use crate::situation::Situation;
 
-const DEAF: &str = "it was asked to shut down over five minutes ago; xen-domctl start takes that back";
+const DEAF: &str = "it was asked to shut down over five minutes ago; xen-domctl start takes that back, and \
+                    xen-domctl destroy cuts its power";
+const DYING: &str = "it has ended, but Xen cannot remove it, and its disks stay open; if that lasts, put the host into \
+                     maintenance and reboot it";
 
 impl Situation {
     /// Whether the guest ignores `stop` or `restart`.
@@ -23,7 +26,7 @@ impl Situation {
         self.report(&self.held.get(domain)?.node)?.hung.get(domain).copied()
     }
 
-    /// If the domain hangs: where and how, and the command that helps.
+    /// If the domain hangs: where and how, and the command that helps. That never ends a guest which may still work.
     #[must_use]
     pub fn hang(&self, domain: &str) -> Option<(String, String)> {
         let host = Some(&self.held.get(domain)?.node).filter(|host| self.is_member(host))?;
@@ -31,6 +34,7 @@ impl Situation {
             Some(_) => format!("ssh {host} xen-domctl destroy --again {domain}"),
             None => format!("xen-domctl destroy {domain} && xen-domctl create {domain}"),
         };
+        let console = format!("xen-domctl console {domain}");
         let hung = &self.report(host)?.hung;
         // A report has room for only some of the guests on a bridge without a link.
         let mut bridges = self.wanted(domain).into_iter().flat_map(|enrolment| enrolment.bridges());
@@ -40,14 +44,11 @@ impl Situation {
             Hang::Offline if is_unplugged => ("its bridge has no way to the network", format!("ssh {host} ip link")),
             Hang::Offline => ("its network port is down, or in no bridge", format!("ssh {host} ip link")),
             Hang::Suspended => ("a failed save or migration has left it suspended", restart),
-            Hang::Silent => ("it does not answer its probe", restart),
-            Hang::Loops => ("it reboots again and again", format!("xen-domctl console {domain}")),
-            Hang::Deaf if self.wanted(domain).is_none() => (DEAF, format!("xen-domctl destroy {domain}")),
-            Hang::Deaf => (DEAF, restart),
+            Hang::Silent => ("it does not answer its probe", console),
+            Hang::Loops => ("it reboots again and again", console),
+            Hang::Deaf => (DEAF, console),
             Hang::ShutDown => ("it has shut down, and xl neither removes nor restarts it", restart),
-            Hang::Dying => {
-                ("it has ended, but Xen cannot remove it, and its disks stay open", format!("ssh {host} reboot"))
-            }
+            Hang::Dying => (DYING, format!("ssh {host} xl list")),
             Hang::Unseen => ("xl does not answer, so it may be down", format!("ssh {host} xl list")),
             Hang::Starting => ("its start stands still, perhaps for a slow disk", format!("ssh {host} dmesg")),
             Hang::Paused => ("it does not run until it is unpaused", format!("ssh {host} xen-domctl unpause {domain}")),

@@ -8,6 +8,7 @@
 mod balance;
 mod cold;
 mod exposure;
+mod failovers;
 mod forecast;
 mod hung;
 mod keeper;

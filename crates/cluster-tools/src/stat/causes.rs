@@ -7,10 +7,12 @@ use nines_cli::{clean, trade_words};
 use nines_proto::ctl::Note;
 
 use super::check::Finding;
-use super::survey::Survey;
+use super::screen::explains_absence;
 
 /// This many findings or guests of one kind are always shown each on its own.
 pub const FEW: usize = 2;
+/// How many names a list has where there is only one screen or one line.
+pub const NAMES: usize = 8;
 
 #[derive(Debug, Clone)]
 pub struct Cause {
@@ -18,74 +20,98 @@ pub struct Cause {
     pub effects: Vec<Note>,
 }
 
-/// `findings` have the worst first, and so have the causes. With `is_short`, one line stands for many findings of a kind.
-pub fn of(survey: &Survey, findings: &[Finding], is_short: bool) -> Vec<Cause> {
-    let absences = Vec::from_iter(findings.iter().filter_map(|it| Some((it.cause.strip_prefix("away ")?, it))));
+/// What becomes of a long [`Series`](super::check::Series).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Length {
+    /// Each finding has its own line.
+    Whole,
+    /// The first finding stands for all, and names the others.
+    Short,
+    /// The same, with at most [`NAMES`] names.
+    Screen,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Account {
+    /// The worst comes first.
+    pub causes: Vec<Cause>,
+    /// The notices that follow from none of the causes.
+    pub notices: Vec<Note>,
+}
+
+/// `findings` have the worst first.
+pub fn of(findings: &[Finding], notices: &[Finding], length: Length) -> Account {
+    let absence_of = |finding: &Finding| absence(findings, finding.absent_host.as_deref()?);
     let mut groups: Vec<(Option<&Finding>, Vec<&Finding>)> = Vec::new();
     for finding in findings {
-        let absence = absences.iter().find(|(host, _)| is_due_to(survey, finding, host)).map(|(_, it)| *it);
+        let absence = absence_of(finding);
         let is_its = |(other, members): &&mut (_, Vec<&Finding>)| {
-            *other == absence && (absence.is_some() || kind(survey, members[0]) == kind(survey, finding))
+            *other == absence && (absence.is_some() || members[0].is_in_series_with(finding))
         };
         match groups.iter_mut().find(is_its) {
             Some((_, members)) => members.push(finding),
             None => groups.push((absence, vec![finding])),
         }
     }
-    let causes = |(absence, mut members): (Option<&Finding>, Vec<&Finding>)| {
-        members.retain(|member| Some(*member) != absence);
-        let notes =
-            if is_short { shortened(survey, &members) } else { members.iter().map(|it| it.note.clone()).collect() };
+    let mut causes = Vec::new();
+    for (absence, members) in groups {
         let Some(Finding { note, .. }) = absence else {
-            return notes.into_iter().map(|note| Cause { note, effects: Vec::new() }).collect();
+            causes.extend(lines(members, length).into_iter().map(|note| Cause { note, effects: Vec::new() }));
+            continue;
         };
+        // Where the guests run now comes first, because a chat cuts a long alert.
+        let failovers = notices.iter().filter(|notice| absence_of(notice) == absence);
+        let effects = lines(failovers.chain(members.into_iter().filter(|member| Some(*member) != absence)), length);
         let history = || Some(format!("cluster-stat log --node {} --since 1d", note.node.as_ref()?));
-        vec![Cause { note: Note { command: note.command.clone().or_else(history), ..note.clone() }, effects: notes }]
-    };
-    groups.into_iter().flat_map(causes).collect()
-}
-
-/// Whether the finding is about the absence of `host`, or is expected to end with its return.
-fn is_due_to(survey: &Survey, finding: &Finding, host: &str) -> bool {
-    let situation = &survey.situation;
-    let ran_guests = !situation.witnesses.contains(host);
-    match finding.cause.split_once(' ').unwrap_or((&finding.cause, "")) {
-        ("away", subject) => subject == host,
-        ("no-majority", _) => situation.voters.contains(host),
-        ("no-room" | "disk-away", _) => ran_guests,
-        ("down", domain) => match situation.standing(domain).0 {
-            "lost" => situation.is_on(domain, host),
-            "waits" => {
-                situation.ledgers.get(domain).and_then(|it| it.value.place.as_ref()).is_some_and(|it| it.host == host)
-            }
-            _ => false,
-        },
-        _ => finding.absent_host.as_deref() == Some(host),
+        causes.push(Cause { note: Note { command: note.command.clone().or_else(history), ..note.clone() }, effects });
     }
+    // Notices come with a healthy cluster, whose findings need no shortening.
+    let length = if length == Length::Whole { Length::Screen } else { length };
+    Account { causes, notices: lines(notices.iter().filter(|notice| absence_of(notice).is_none()), length) }
 }
 
-fn kind<'a>(survey: &Survey, finding: &'a Finding) -> (&'a str, Option<&'static str>) {
-    let (word, subject) = finding.cause.split_once(' ').unwrap_or((&finding.cause, ""));
-    (word, (word == "down").then(|| survey.situation.standing(subject).0))
+/// The finding that tells of the absence of `host` itself.
+fn absence<'a>(findings: &'a [Finding], host: &str) -> Option<&'a Finding> {
+    let mut of_host = findings.iter().filter(|it| it.absent_host.as_deref() == Some(host));
+    let explanation = of_host.clone().find(|it| explains_absence(&it.note, host));
+    explanation.or_else(|| of_host.find(|it| it.note.node.as_deref() == Some(host)))
 }
 
-fn shortened(survey: &Survey, findings: &[&Finding]) -> Vec<Note> {
-    let mut kinds: Vec<(_, Vec<Note>)> = Vec::new();
+/// The notes of the findings, with one for each long series.
+pub fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>, length: Length) -> Vec<Note> {
+    let mut all: Vec<Vec<&Finding>> = Vec::new();
     for finding in findings {
-        let own = kind(survey, finding);
-        match kinds.iter_mut().find(|(other, _)| *other == own) {
-            Some((_, alike)) => alike.push(finding.note.clone()),
-            None => kinds.push((own, vec![finding.note.clone()])),
+        match all.iter_mut().find(|series| series[0].is_in_series_with(finding)) {
+            Some(series) => series.push(finding),
+            None => all.push(vec![finding]),
         }
     }
-    let shorten = |(_, mut alike): (_, Vec<Note>)| {
-        if alike.len() > FEW {
-            alike[0].what = format!("{}. There are {} more like this", alike[0].what, alike.len() - 1);
-            alike.truncate(1);
+    let mut notes = Vec::new();
+    for series in all {
+        if length == Length::Whole || series.len() <= FEW {
+            notes.extend(series.iter().map(|finding| finding.note.clone()));
+            continue;
         }
-        alike
-    };
-    kinds.into_iter().flat_map(shorten).collect()
+        let others: Vec<_> = series[1..].iter().map(|finding| finding.subject.as_str()).collect();
+        let others = listed(&others, if length == Length::Screen { NAMES } else { usize::MAX });
+        let first = &series[0].note;
+        notes.push(Note { what: format!("{}. Likewise {others}", first.what), ..first.clone() });
+    }
+    notes
+}
+
+/// At most `most` of the names, and the number of the others: "a, b and 3 more".
+pub fn listed(names: &[&str], most: usize) -> String {
+    match names.split_at_checked(most) {
+        Some((named, others)) if !others.is_empty() => format!("{} and {} more", named.join(", "), others.len()),
+        _ => names.join(", "),
+    }
+}
+
+/// The notices as lines under a heading. It is empty if there are none.
+pub fn notices_text(notices: Vec<Note>) -> String {
+    let causes: Vec<_> = notices.into_iter().map(|note| Cause { note, effects: Vec::new() }).collect();
+    if causes.is_empty() { String::new() } else { format!("\nnotices\n{}", text(&causes)) }
 }
 
 /// The causes as lines. A command is shown only once.

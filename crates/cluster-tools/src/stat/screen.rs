@@ -15,7 +15,9 @@ const REBOOT: u64 = 900;
 pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
     let mut notes = status.notes.clone();
     let has_note = |name: &str| status.notes.iter().any(|note| note.node.as_deref() == Some(name));
-    for operation in fences.pending.iter().filter(|operation| !has_note(&operation.node)) {
+    // A note about the disk or the configuration of a host must not hide that it has died.
+    let is_explained = |name: &str| status.notes.iter().any(|note| explains_absence(note, name));
+    for operation in fences.pending.iter().filter(|operation| !is_explained(&operation.node)) {
         let state = if operation.state.is_empty() { "" } else { ": " };
         let what = format!(
             "{} is being fenced for {} (operation {}, attempt {}){state}{}",
@@ -26,21 +28,29 @@ pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
             operation.state
         );
         let note = Note::new(NoteKind::Lost, what).about(&operation.node);
-        // During the first fencing attempt the administrator need not act, so the note suggests no command.
-        notes.push(if operation.attempts == 0 {
+        let has_watchdog = fences.nodes.iter().any(|it| it.node == operation.node && it.armed && it.bound.is_some());
+        // The host may still write while its watchdog counts or the agents first run, and nobody needs to act.
+        notes.push(if operation.attempts == 0 || has_watchdog {
             note
         } else {
-            note.with(format!("cluster-fence --ack {}", operation.node))
+            let what = format!("{}; switch it off, and only when it is certainly off, confirm that:", note.what);
+            Note { what, ..note }.with(format!("cluster-fence --ack {}", operation.node))
         });
     }
     let pending = |name: &str| fences.pending.iter().any(|operation| operation.node == name);
-    for member in status.members.iter().filter(|member| !has_note(&member.name) && !pending(&member.name)) {
+    let is_told = |member: &Member| match member.state {
+        MemberState::Lost | MemberState::Fenced | MemberState::Held => is_explained(&member.name),
+        MemberState::Member | MemberState::Left | MemberState::Absent => has_note(&member.name),
+    };
+    for member in status.members.iter().filter(|member| !is_told(member) && !pending(&member.name)) {
         let name = &member.name;
         let note = |kind: NoteKind, what: String| Note::new(kind, what).about(name);
         match member.state {
             MemberState::Member | MemberState::Left => {}
             MemberState::Lost if status.quorate => {
-                notes.push(note(NoteKind::Lost, format!("{name} is lost; it is fenced if it held a lock or a key")));
+                let what =
+                    format!("{name} is lost: it has died or is cut off; it is fenced if it held a lock or a key");
+                notes.push(note(NoteKind::Lost, what));
             }
             MemberState::Lost => notes.push(note(NoteKind::Lost, format!("{name} is lost"))),
             MemberState::Absent if *name == status.node && !status.quorate => {}
@@ -50,8 +60,16 @@ pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
             MemberState::Absent => {
                 notes.push(note(NoteKind::Lost, format!("{name} has not joined: is cluster-join running there?")));
             }
+            MemberState::Fenced if member.links.iter().any(|link| link.up) => {
+                notes.push(note(
+                    NoteKind::Lost,
+                    format!("{name} was fenced, and is heard again: it joins after a reboot"),
+                ));
+            }
             MemberState::Fenced => {
-                let what = format!("{name} was fenced and has not come back: switch it on, or reboot it");
+                let what = format!(
+                    "{name} has died or is cut off; it was fenced and has not come back: switch it on, or reboot it"
+                );
                 notes.push(note(NoteKind::Lost, what));
             }
             MemberState::Held => {
@@ -70,7 +88,7 @@ pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
         let (name, disk) = (&member.name, if member.witness { "" } else { ":/dev/NEW" });
         let is_away = matches!(member.state, MemberState::Lost | MemberState::Fenced);
         let is_long = member.since.is_some_and(|since| now.saturating_sub(since) >= REBOOT);
-        let is_its = |note: &&mut Note| note.node.as_ref() == Some(name) && note.command.is_none();
+        let is_its = |note: &&mut Note| explains_absence(note, name) && note.command.is_none();
         if let Some(note) = notes.iter_mut().find(is_its).filter(|_| is_away && is_long) {
             note.what += "; if it is dead for good, give its place to a new machine";
             note.command = Some(format!("cluster-setup replace --write {name} NEW{disk}"));
@@ -84,6 +102,12 @@ pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
         notes.push(Note::new(NoteKind::Devices, what).about(&node.node).with(command));
     }
     notes
+}
+
+/// Whether the note says why the node `name`, which is not a member, is missing. The daemon has no notes about the single
+/// links of such a node, only about what keeps it from joining.
+pub fn explains_absence(note: &Note, name: &str) -> bool {
+    note.node.as_deref() == Some(name) && matches!(note.kind, NoteKind::Lost | NoteKind::Held | NoteKind::Network)
 }
 
 /// What is wrong, in the form for the one who reads the overview.

@@ -105,7 +105,12 @@ impl Survey {
     /// An older member knows other findings, and would answer each of our alerts for the cluster with one of its own, without
     /// end. So each new host then sends its own alerts.
     pub fn has_older_member(&self) -> bool {
-        self.status.members.iter().any(|member| member.state == MemberState::Member && member.is_before_0_6())
+        self.status.members.iter().any(|member| member.state == MemberState::Member && member.is_before_0_7())
+    }
+
+    /// The nodes that are not members.
+    pub fn absent_hosts(&self) -> impl Iterator<Item = &str> {
+        self.situation.nodes.keys().map(String::as_str).filter(|host| !self.situation.is_member(host))
     }
 
     /// All domains, enrolled or not.
@@ -114,9 +119,10 @@ impl Survey {
         domains.keys().chain(held.keys()).map(String::as_str).collect()
     }
 
-    /// The backup records of all existing domains.
+    /// The backup records of all existing domains, except those that only say that the domain is skipped.
     pub fn backups(&self) -> impl Iterator<Item = (&str, &Backup)> {
-        self.domains().into_iter().filter_map(|domain| Some((domain, self.backups.get(domain)?)))
+        let records = self.domains().into_iter().filter_map(|domain| Some((domain, self.backups.get(domain)?)));
+        records.filter(|(_, backup)| !backup.skipped || backup.time.is_some() || backup.expected.is_some())
     }
 
     /// How many mirror copies of the domain are in sync, and how many there should be.
@@ -158,7 +164,7 @@ impl Survey {
                 _ => continue,
             };
             let note = Note::new(NoteKind::Domain, format!("{domain} does not run: {}", situation.standing(domain).1));
-            notes.push(Finding::critical(format!("down {domain}"), Note { command, ..note }));
+            notes.push(check::of_down(situation, domain, Note { command, ..note }));
         }
         notes.extend(check::of_hangs(self));
         notes.extend(self.disks.iter().cloned().chain(check::of_copies(self)));

@@ -107,7 +107,7 @@ votes    3 of 3, 2 needed
 leader   xen2.san (term 7, entry 812)
 
 to look at
-  xen3.san is being fenced for 1m15s (operation 9, attempt 3): agent fence_ipmilan exited 1: no route
+  xen3.san is being fenced for 1m15s (operation 9, attempt 3): agent fence_ipmilan exited 1: no route; switch it off, and only when it is certainly off, confirm that:
       # cluster-fence --ack xen3.san
   the link to xen2.san at 10.1.0.2:5405 is down for 30s
 
@@ -143,7 +143,7 @@ fn a_terminal_gets_80_columns_and_each_command_once() {
     let mut fences = pending();
     (fences.pending[0].node, fences.pending[0].operation) = ("xen2.san".into(), 1 << 52 | 2);
     let survey = survey::Survey { status, fences, now: NOW, ..Default::default() };
-    let causes = causes::of(&survey, &check::overview(&survey), false);
+    let causes = causes::of(&check::overview(&survey), &[], causes::Length::Whole).causes;
     let wanted = "\
 cluster  build (config 3), seen from xen1.san
 healthy  no: without quorum, no guest can start or move
@@ -312,7 +312,7 @@ fn changes_are_printed_and_growing_numbers_are_not() {
     changes::write(&mut out, NOW, &facts(&before), &facts(&after)).unwrap();
     let wanted = "\
 2026-11-22 17:20:01 UTC\tnode xen3.san\tmember voter run 46\tlost voter run 46
-2026-11-22 17:20:01 UTC\tnote xen3.san is lost; it is fenced if it held a lock or a key; if it is dead for good, \
+2026-11-22 17:20:01 UTC\tnote xen3.san is lost: it has died or is cut off; it is fenced if it held a lock or a key; if it is dead for good, \
 give its place to a new machine\t-\tcluster-setup replace --write xen3.san NEW:/dev/NEW
 ";
     assert_eq!(String::from_utf8(out).unwrap(), wanted);

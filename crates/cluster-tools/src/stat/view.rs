@@ -5,6 +5,7 @@ use nines_cli::trade_words;
 use nines_proto::ctl::{Client, Fences, Member, Status};
 use serde::Serialize;
 
+use super::causes::Length;
 use super::picture::Picture;
 use super::screen::Problems;
 use super::survey::Survey;
@@ -115,13 +116,17 @@ fn overview(client: &mut Client, is_terminal: bool, now: u64) -> anyhow::Result<
     let tables = |is_terminal| {
         domains::text(&survey, is_terminal) + &domains::old_copies(&survey, is_terminal) + &domains::backups(&survey)
     };
+    let notices = check::notices(&survey);
     let text = if is_terminal {
         let is_crowded = brief::is_due(&survey, &notes);
-        let causes = causes::of(&survey, &check::overview(&survey), is_crowded);
+        let length = if is_crowded { Length::Screen } else { Length::Whole };
+        let account = causes::of(&check::overview(&survey), &notices, length);
         let tables = if is_crowded { brief::tables(&survey) } else { tables(true) };
-        narrow::wrapped(&(screen::text(status, fences, Problems::Terminal(&causes), now) + &trade_words(&tables)))
+        let head = screen::text(status, fences, Problems::Terminal(&account.causes), now);
+        narrow::wrapped(&(head + &trade_words(&tables) + &causes::notices_text(account.notices)))
     } else {
-        screen::text(status, fences, Problems::Pipe(&notes), now) + &tables(false)
+        let notices = causes::notices_text(notices.into_iter().map(|notice| notice.note).collect());
+        screen::text(status, fences, Problems::Pipe(&notes), now) + &tables(false) + &notices
     };
     let mut facts = changes::of_status(status, &notes);
     facts.extend(domains::facts(&survey));

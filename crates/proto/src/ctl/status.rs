@@ -168,6 +168,11 @@ impl Member {
     pub fn is_before_0_6(&self) -> bool {
         self.is_before_0_5() || self.version.as_ref().is_some_and(|version| version.starts_with("0.5."))
     }
+
+    #[must_use]
+    pub fn is_before_0_7(&self) -> bool {
+        self.is_before_0_6() || self.version.as_ref().is_some_and(|version| version.starts_with("0.6."))
+    }
 }
 
 /// A node's role in the consensus.

@@ -25,6 +25,9 @@ pub struct Backup {
     /// Since when `domu-backup --all` is to back the domain up. `None`: it is not, and no backup is overdue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected: Option<u64>,
+    /// SKIP names the domain, so it is without backups on purpose. `expected` overrules this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skipped: bool,
     /// When its backups in restic were last read back: all their data has been read since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verified: Option<u64>,

@@ -47,7 +47,7 @@ pub use registry::{Access, Registration, Use, Volume};
 pub use report::{Boot, Defect, Part, Refusal, Report, Tied, hosts_by_owner};
 pub use saved::{Fingerprint, Saved};
 pub use scrub::{SCRUB_EVERY, SCRUB_LOCK, Scrub};
-pub use told::{Level, Told};
+pub use told::{Failovers, Level, Told};
 pub use twin::{NoTwin, Twin};
 pub use wrong_disks::WrongDisk;
 

@@ -130,6 +130,16 @@ pub struct CableMove {
     pub bridge: String,
 }
 
+/// A start of a domain after the loss of its host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failover {
+    /// When `to` got the domain's lock.
+    pub time: u64,
+    pub from: String,
+    /// The same as `from` if that host was back first.
+    pub to: String,
+}
+
 /// All outages of a domain.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Ledger {
@@ -149,6 +159,9 @@ pub struct Ledger {
     /// The last move because of an unplugged network cable. It is written before the move begins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cable_move: Option<CableMove>,
+    /// The last failover. It is written together with `place`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failover: Option<Failover>,
     /// The times in which a mirror of the domain had only one copy in sync, recorded like outages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub one_copy: Option<Box<Ledger>>,

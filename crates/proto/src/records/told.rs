@@ -28,15 +28,31 @@ impl Level {
     }
 }
 
+/// Stands for a list of failovers. Each further failover makes it greater, and a guest's removal never does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Failovers {
+    /// When the newest one began, in seconds since 1970.
+    pub newest: u64,
+    /// How many began in the hour up to then. The guests of a host do not come up in the order of their starts.
+    pub count: usize,
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Told {
     /// The CRC32 of the sorted causes of the problems, each followed by a newline. 0: there is no problem.
+    /// Problems that have the same cause but are independent of each other count each.
     pub mark: u32,
     pub level: Level,
     /// The level of the previous event.
     pub before: Level,
     /// When the programs were last run, in seconds since 1970.
     pub time: u64,
+    /// When the event was first given to the programs. Unlike `time`, it does not change with a retry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first: Option<u64>,
+    /// The last failovers that an event has told of.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failovers: Option<Failovers>,
     /// The names of the programs that have not succeeded yet.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub pending: BTreeSet<String>,

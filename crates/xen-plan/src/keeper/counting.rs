@@ -194,7 +194,7 @@ fn next(view: View<'_>, domain: &str, ledger: Option<&Ledger>, seen: Seen) -> Op
             let now =
                 ledger.map_or_else(|| Ledger::begin(view.here.time), |ledger| running(view, domain, ledger, since));
             let now = now.with_one_copy(view.situation.on_one_copy_since(domain), view.here.time);
-            Some(Ledger { place, ..now }).filter(|now| Some(now) != ledger)
+            Some(Ledger { place, failover: view.situation.failover(domain), ..now }).filter(|now| Some(now) != ledger)
         }
         Seen::Stuck => Some(ledger?.up(view.here.time).down(view.here.time, Why::Unknown)),
         Seen::Down(from, why) => {

@@ -1,11 +1,13 @@
 //! Findings about mirrors that lack a copy.
 
+use std::mem::discriminant;
+
 use nines_cli::{age, clean};
 use nines_proto::ctl::{Note, NoteKind};
 use nines_proto::records::copies::{Copy, State};
 use xen_plan::{Outlook, Rebuild};
 
-use super::Finding;
+use super::{Finding, Series};
 use crate::stat::survey::Survey;
 
 pub fn of_copies(survey: &Survey) -> Vec<Finding> {
@@ -13,14 +15,17 @@ pub fn of_copies(survey: &Survey) -> Vec<Finding> {
     let (rebuilds, domains, mut findings) = (survey.situation.rebuilds(survey.now, None), survey.domains(), Vec::new());
     for rebuild in rebuilds.iter().filter(|rebuild| rebuild.lost.is_none() && !survey.situation.is_alone()) {
         let Rebuild { domain, volume, outlook, .. } = rebuild;
-        findings.push(warning("degraded", format!("{domain} is to have one more copy of {volume}; {outlook}")));
+        let finding = warning("degraded", format!("{domain} is to have one more copy of {volume}; {outlook}"));
+        findings.push(finding.in_series(Series::NewCopy(discriminant(outlook)), format!("{domain} ({volume})")));
     }
     for (owner, copies) in survey.mirrors() {
         for copy in copies.iter().filter(|copy| copy.state.is_stale()) {
             let rebuild = rebuilds.iter().find(|rebuild| rebuild.lost.as_ref() == Some(&copy.id));
             let is_away = survey.situation.nodes.contains_key(&copy.home) && !survey.situation.is_member(&copy.home);
-            let absent_host = is_away.then(|| copy.home.clone());
-            findings.push(Finding { absent_host, ..of_stale(survey, owner, copy, rebuild) });
+            let finding = of_stale(survey, owner, copy, rebuild).due_to(is_away.then_some(copy.home.as_str()));
+            let rebuild = rebuild.map(|rebuild| discriminant(&rebuild.outlook));
+            let series = Series::StaleCopy { home: copy.home.clone(), why: copy.why.clone(), rebuild };
+            findings.push(finding.in_series(series, format!("{owner} ({})", copy.volume)));
         }
         for copy in copies.iter().filter(|copy| copy.state == State::Blank) {
             let what = format!("{owner} could not start again: {} has no md superblock any more", copy.volume);

@@ -1,9 +1,12 @@
 //! Collects the findings: all problems that an administrator should know about, each with its severity.
 
+use std::mem::Discriminant;
+
 use nines_proto::ctl::{Fill, Member, MemberState, Note, NoteKind};
 use nines_proto::records::groups::METADATA_WARNING;
 use nines_proto::records::{Level, room};
 use serde::Serialize;
+use xen_plan::{Outlook, Situation};
 
 use crate::stat::survey::Survey;
 
@@ -18,16 +21,41 @@ pub struct Finding {
     /// Only this host knows about the problem.
     #[serde(skip)]
     pub is_local: bool,
-    /// The host whose absence is the reason.
+    /// The host whose absence is the problem, or its reason.
     #[serde(skip)]
     pub absent_host: Option<String>,
+    /// `None`: no other finding can stand for this one.
+    #[serde(skip)]
+    pub series: Option<Series>,
+    /// What tells this finding from the others of its series.
+    #[serde(skip)]
+    pub subject: String,
     #[serde(flatten)]
     pub note: Note,
 }
 
+/// Findings of one series have one reason, and say the same about different guests or volumes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Series {
+    Down { why: String },
+    Failover { from: String, to: String, host: Option<String> },
+    StaleCopy { home: String, why: String, rebuild: Option<Discriminant<Outlook>> },
+    NewCopy(Discriminant<Outlook>),
+    Resync { home: String },
+    Misplaced { host: String },
+    BackupOverdue { has_backup: bool },
+    ScrubOverdue,
+}
+
 impl Finding {
     pub fn warning(cause: impl Into<String>, note: Note) -> Self {
-        Self { level: Level::Warning, cause: cause.into(), is_local: false, absent_host: None, note }
+        Self { level: Level::Warning, ..Self::notice(cause, note) }
+    }
+
+    /// Worth knowing, but no problem.
+    pub fn notice(cause: impl Into<String>, note: Note) -> Self {
+        let (level, cause, subject) = (Level::Ok, cause.into(), String::new());
+        Self { level, cause, is_local: false, absent_host: None, series: None, subject, note }
     }
 
     pub fn critical(cause: impl Into<String>, note: Note) -> Self {
@@ -36,6 +64,18 @@ impl Finding {
 
     pub fn local(self) -> Self {
         Self { is_local: true, ..self }
+    }
+
+    pub fn due_to(self, absent_host: Option<&str>) -> Self {
+        Self { absent_host: absent_host.map(str::to_owned), ..self }
+    }
+
+    pub fn in_series(self, series: Series, subject: impl Into<String>) -> Self {
+        Self { series: Some(series), subject: subject.into(), ..self }
+    }
+
+    pub fn is_in_series_with(&self, other: &Self) -> bool {
+        self.series.is_some() && self.series == other.series
     }
 }
 
@@ -76,7 +116,7 @@ fn of_hosts(survey: &Survey) -> Vec<Finding> {
             NoteKind::Reset => Finding::critical(cause, note).local(),
             NoteKind::Devices => Finding::warning(cause, note),
             // Hosts know different details about a missing node. All use this `cause`, so it is reported only once.
-            _ if is_away(&node) => Finding::warning(format!("away {node}"), note),
+            _ if is_away(&node) => Finding::warning(format!("away {node}"), note).due_to(Some(&node)),
             _ => Finding::warning(cause, note).local(),
         });
     }
@@ -101,7 +141,7 @@ fn of_running_domains(survey: &Survey) -> Vec<Finding> {
     for domain in survey.domains() {
         if let ("lost", why) = survey.situation.standing(domain) {
             let note = Note::new(NoteKind::Domain, format!("{domain} is lost {why}"));
-            findings.push(Finding::critical(format!("down {domain}"), note));
+            findings.push(of_down(&survey.situation, domain, note));
         }
         let situation = &survey.situation;
         if situation.wants_twin(domain) && !situation.twins.contains_key(domain) {
@@ -113,10 +153,25 @@ fn of_running_domains(survey: &Survey) -> Vec<Finding> {
         for copy in copies.filter(|copy| copy.state.is_settling()) {
             let progress = copy.progress().map(|progress| format!(": {progress}")).unwrap_or_default();
             let what = format!("{domain} is degraded until the resync of {}{progress}", copy.volume);
-            findings.push(Finding::warning("degraded", Note::new(NoteKind::Domain, what)));
+            let finding = Finding::warning("degraded", Note::new(NoteKind::Domain, what));
+            let series = Series::Resync { home: copy.home.clone() };
+            findings.push(finding.in_series(series, format!("{domain} ({})", copy.volume)));
         }
     }
     findings
+}
+
+/// The finding about an enrolled domain that does not run: it is lost with its host, waits for one, or was given up.
+pub fn of_down(situation: &Situation, domain: &str, note: Note) -> Finding {
+    let last_place = || Some(&situation.ledgers.get(domain)?.value.place.as_ref()?.host);
+    let host = match situation.held.get(domain) {
+        Some(holder) => Some(&holder.node),
+        None if situation.wanted(domain).is_some() => last_place(),
+        None => None,
+    };
+    let absent_host = host.map(String::as_str).filter(|host| !situation.is_member(host));
+    let series = Series::Down { why: situation.standing(domain).1 };
+    Finding::critical(format!("down {domain}"), note).due_to(absent_host).in_series(series, domain)
 }
 
 pub fn of_hangs(survey: &Survey) -> Vec<Finding> {
@@ -124,17 +179,22 @@ pub fn of_hangs(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (host, node) in situation.nodes.iter().filter(|(host, _)| situation.is_member(host)) {
         if node.report.as_ref().is_some_and(|report| report.value.xl_fails) {
-            let what =
-                format!("xl does not answer on {host}, so no domain can start or move there; is xenstored dead?");
-            let note = Note::new(NoteKind::Domain, what).about(host).with(format!("ssh {host} reboot"));
+            let what = format!(
+                "xl does not answer on {host}, so no domain can start or move there; if xenstored is dead, only a \
+                 reboot helps, which ends the host's guests"
+            );
+            let note = Note::new(NoteKind::Domain, what).about(host).with(format!("ssh {host} pgrep -a xenstored"));
             findings.push(Finding::critical(format!("no-xl {host}"), note));
         }
     }
-    for domain in situation.held.keys() {
+    for (domain, holder) in &situation.held {
         if let Some((how, command)) = situation.hang(domain) {
             let verb = if situation.is_paused(domain) { "is paused" } else { "hangs" };
             let note = Note::new(NoteKind::Domain, format!("{domain} {verb} {how}")).with(command);
-            findings.push(Finding::critical(format!("down {domain}"), note));
+            let finding = Finding::critical(format!("down {domain}"), note);
+            // Guests hang each for a reason of its own, unless their host has a fault.
+            let is_of_host = situation.report(&holder.node).is_some_and(|it| it.xl_fails || !it.unplugged.is_empty());
+            findings.push(if is_of_host { finding.in_series(Series::Down { why: how }, domain) } else { finding });
         }
     }
     findings
@@ -161,12 +221,15 @@ fn of_groups(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
     for group in survey.situation.groups.values() {
         let name = &group.name;
+        if !group.behind.is_empty() {
+            let what = format!("{name} was changed without its PV {}", group.behind.join(", "));
+            let note = Note::new(NoteKind::Disk, what).with(format!("vg-tool vgck {name}"));
+            let absent_host = survey.absent_hosts().find(|host| group.hosts.contains_key(*host));
+            findings.push(Finding::warning(format!("disk-away {name}"), note).due_to(absent_host));
+        }
         let mut warn = |cause: &str, what: String, command: String| {
             findings.push(Finding::warning(format!("{cause} {name}"), Note::new(NoteKind::Disk, what).with(command)));
         };
-        if let Some(id) = group.behind.first() {
-            warn("disk-away", format!("{name} was changed without its PV {id}"), format!("vg-tool vgck {name}"));
-        }
         if let Some(free) = group.free.saturating_mul(100).checked_div(group.size).filter(|free| *free < LEAST_FREE) {
             warn("group-full", format!("{name} has {free} % free"), "vg-tool pvs".into());
         }

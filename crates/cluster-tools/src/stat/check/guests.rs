@@ -4,7 +4,7 @@ use nines_cli::age;
 use nines_proto::ctl::{Note, NoteKind};
 use nines_proto::records::outages::Why;
 
-use super::Finding;
+use super::{Finding, Series};
 use crate::stat::survey::Survey;
 
 /// For how many seconds a crash is a finding. Nagios looks every five minutes, and repeats that before it tells anybody.
@@ -12,8 +12,8 @@ const RECENT: u64 = 600;
 
 pub fn of_guests(survey: &Survey) -> Vec<Finding> {
     let (situation, mut findings) = (&survey.situation, Vec::new());
-    let mut warn = |cause: String, what: String, command: String| {
-        findings.push(Finding::warning(cause, Note::new(NoteKind::Domain, what).with(command)));
+    let warning = |cause: String, what: String, command: String| {
+        Finding::warning(cause, Note::new(NoteKind::Domain, what).with(command))
     };
     for (domain, ledger) in situation.ledgers.iter().filter(|(domain, _)| situation.wanted(domain).is_some()) {
         let mut all = ledger
@@ -24,7 +24,7 @@ pub fn of_guests(survey: &Survey) -> Vec<Finding> {
             .chain(ledger.value.open.map(|it| (it.why, it.from)));
         if let Some((_, time)) = all.rfind(|(why, time)| *why == Why::Crash && survey.now.abs_diff(*time) < RECENT) {
             let what = format!("{domain} crashed {} ago", age(survey.now, time));
-            warn(format!("crashed {domain}"), what, format!("xen-domctl history {domain}"));
+            findings.push(warning(format!("crashed {domain}"), what, format!("xen-domctl history {domain}")));
         }
     }
     // After a maintenance the guests return by themselves.
@@ -36,8 +36,13 @@ pub fn of_guests(survey: &Survey) -> Vec<Finding> {
         let what = format!("{} is misplaced on {}: {}", it.domain, it.from, it.why);
         // A guest with devices of its host cannot migrate.
         let is_bound = situation.wanted(&it.domain).is_some_and(|enrolment| enrolment.devices);
-        let command = if is_bound { format!("xen-domctl restart {}", it.domain) } else { "xen-domctl balance".into() };
-        warn(format!("misplaced {}", it.domain), what, command);
+        let cause = format!("misplaced {}", it.domain);
+        findings.push(if is_bound {
+            let what = format!("{what}; it cannot migrate, so choose a time for xen-domctl restart {}", it.domain);
+            warning(cause, what, format!("xen-domctl explain {}", it.domain))
+        } else {
+            warning(cause, what, "xen-domctl balance".into()).in_series(Series::Misplaced { host: it.from }, it.domain)
+        });
     }
     findings
 }

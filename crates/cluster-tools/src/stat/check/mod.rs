@@ -1,10 +1,12 @@
 //! `--check` and `--notify`: one verdict on the cluster's health, for a monitoring system and for alert programs.
 
 mod alerts;
+mod backups;
 mod copies;
 mod disks;
 mod findings;
 mod guests;
+mod notices;
 mod notify;
 mod protection;
 
@@ -13,21 +15,22 @@ use std::path::Path;
 
 use nines_cli::{Exit, clean};
 use nines_proto::ctl::{Client, Note, NoteKind};
-use nines_proto::records::{Keyed, Level, Told};
+use nines_proto::records::{Failovers, Keyed, Level, Told};
 use nix::errno::Errno;
 use serde::Serialize;
 
-use super::causes;
+use super::causes::{self, Length};
 use super::survey::Survey;
 pub use alerts::{UNDELIVERED, of_alerts};
 pub use copies::of_copies;
 pub use disks::of_disks;
-pub use findings::{Finding, all, of_hangs, of_keys, overview};
+pub use findings::{Finding, Series, all, of_down, of_hangs, of_keys, overview};
 pub use guests::of_guests;
+pub use notices::notices;
 pub use notify::{notify, own_record};
 pub use protection::{of_protection, of_readiness};
 
-/// How many findings the summary line names.
+/// How many findings the summary line spells out.
 const NAMED: usize = 3;
 /// The exit status UNKNOWN of a Nagios plugin: the state could not be determined.
 pub const UNKNOWN: u8 = 3;
@@ -48,6 +51,14 @@ pub struct Verdict {
     summary: String,
     /// The findings, the most severe first.
     findings: Vec<Finding>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notices: Vec<Finding>,
+    /// The failovers among the notices.
+    #[serde(skip)]
+    failovers: Option<Failovers>,
+    /// Each host sends its own alerts: see [`Survey::has_older_member`].
+    #[serde(skip)]
+    is_mixed: bool,
     /// The findings by their causes, for an alert.
     #[serde(skip)]
     report: String,
@@ -90,6 +101,9 @@ impl Verdict {
             node: status.node.clone(),
             figures: format!(" | votes={votes};;;0;{expected} domains={up};;;0;{enrolled} stale_copies={stale};;;0"),
             told: (status.quorate && !survey.has_older_member()).then(|| survey.told.clone()),
+            notices: notices(survey),
+            failovers: notices::failovers(survey),
+            is_mixed: survey.has_older_member(),
             ..Self::default()
         };
         verdict.with(all(survey), &format!("{votes} of {expected} votes, {up} of {enrolled} domains up"), survey)
@@ -97,15 +111,21 @@ impl Verdict {
 
     /// Adds the findings, and sets the level and the summary. `otherwise` is the summary if there is no finding.
     fn with(self, findings: Vec<Finding>, otherwise: &str, survey: &Survey) -> Self {
-        let mut named: Vec<_> = findings.iter().take(NAMED).map(|finding| finding.note.what.clone()).collect();
-        named.extend((findings.len() > NAMED).then(|| format!("and {} more", findings.len() - NAMED)));
-        let summary = if named.is_empty() { otherwise.into() } else { clean(&named.join("; ")).to_string() };
-        let text = causes::text(&causes::of(survey, &findings, true));
-        let report = if findings.is_empty() {
-            summary.clone()
-        } else {
-            format!("{}(seen from {})", text.trim_start(), clean(&self.node))
-        };
+        let mut parts: Vec<_> = findings.iter().take(NAMED).map(|finding| finding.note.what.clone()).collect();
+        if parts.is_empty() {
+            parts.push(otherwise.into());
+            // "OK" must not promise that a guest would survive its host.
+            parts.extend(notices::of_one_host(survey).map(|notice| notice.note.what));
+        }
+        // A mail's subject has only the beginning of the summary.
+        let failovers = causes::lines(&notices::of_failovers(survey), Length::Screen);
+        parts.splice(1..1, failovers.into_iter().take(NAMED).map(|note| note.what));
+        parts.extend(findings.get(NAMED..).and_then(the_others));
+        let summary = clean(&parts.join("; ")).to_string();
+        let account = causes::of(&findings, &self.notices, Length::Short);
+        let problems = if findings.is_empty() { format!("{otherwise}\n") } else { causes::text(&account.causes) };
+        let notices = causes::notices_text(account.notices);
+        let report = format!("{}{notices}(seen from {})", problems.trim_start(), clean(&self.node));
         Self { level: findings.first().map_or(Level::Ok, |worst| worst.level), summary, report, findings, ..self }
     }
 
@@ -113,6 +133,12 @@ impl Verdict {
         // Nagios reads everything after a `|` as performance data, so the summary must not contain one.
         format!("CLUSTER {} - {}{}", self.level.word().to_uppercase(), self.summary.replace('|', "/"), self.figures)
     }
+}
+
+/// The end of a summary, which only names the findings. `None`: there are none.
+fn the_others(findings: &[Finding]) -> Option<String> {
+    let names: Vec<_> = findings.iter().map(|it| if it.series.is_some() { &*it.subject } else { &*it.cause }).collect();
+    (!names.is_empty()).then(|| format!("see also {}", causes::listed(&names, causes::NAMES)))
 }
 
 /// Prints the verdict, and returns the exit status of a Nagios plugin.

@@ -1,4 +1,5 @@
-//! Runs the alert programs in `notify.d` when the findings have changed.
+//! Runs the alert programs in `notify.d` when the findings have changed, after a failover, and daily while a finding
+//! lasts.
 //!
 //! Cluster-wide findings are reported by only one host: the first that changes the key [`TOLD`]. Each host reports its
 //! local findings itself, such as a loss of quorum, and records that in a file.
@@ -31,12 +32,14 @@ const MOST_WAITS: usize = 6;
 const LIMIT: Duration = Duration::from_secs(30);
 /// After this many seconds, the programs that have not succeeded are run again.
 const AGAIN: u64 = 300;
+/// After this many seconds, findings that have lasted are reported again.
+const REMINDER: u64 = 86_400;
 /// The characters of an error that are recorded, because the size of a key is limited.
 const LONGEST_ERROR: usize = 200;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-enum Scope {
+pub(super) enum Scope {
     Cluster,
     Host,
 }
@@ -61,8 +64,9 @@ pub fn notify(socket: Option<&Path>) -> anyhow::Result<Exit> {
     let path = Client::path(socket);
     let file = own_file(&path);
     let due = |verdict: &Verdict| {
-        let shared = verdict.told.as_ref().and_then(|told| next(verdict, Scope::Cluster, &told.value, &programs));
-        (shared, next(verdict, Scope::Host, &own_record(&path), &programs))
+        let shared =
+            verdict.told.as_ref().and_then(|told| next(verdict, Scope::Cluster, &told.value, &programs, now()));
+        (shared, next(verdict, Scope::Host, &own_record(&path), &programs, now()))
     };
     if programs.is_empty() {
         return Ok(Exit::Ok);
@@ -74,7 +78,7 @@ pub fn notify(socket: Option<&Path>) -> anyhow::Result<Exit> {
         }
         thread::sleep(SETTLING);
         let former = std::mem::replace(&mut verdict, Verdict::take(socket, Purpose::Alert)?);
-        if mark(former.findings.iter()) == mark(verdict.findings.iter()) {
+        if mark(former.findings.iter()) == mark(verdict.findings.iter()) && former.failovers == verdict.failovers {
             break;
         }
     }
@@ -124,23 +128,46 @@ pub fn programs(folder: &Path) -> std::io::Result<BTreeSet<String>> {
 
 /// A checksum of the findings' causes. Their texts do not count, because they contain times and percentages.
 fn mark<'a>(findings: impl Iterator<Item = &'a Finding>) -> u32 {
-    let causes: BTreeSet<_> = findings.map(|finding| format!("{}\n", finding.cause)).collect();
-    crc32fast::hash(causes.into_iter().collect::<String>().as_bytes())
+    // A host's second failing disk is news, and the end of one resync among many is not.
+    let (single, related): (Vec<_>, Vec<_>) = findings.partition(|it| it.series.is_none() && it.absent_host.is_none());
+    let related: BTreeSet<_> = related.into_iter().map(|finding| &finding.cause).collect();
+    let mut causes: Vec<_> = single.into_iter().map(|finding| &finding.cause).chain(related).collect();
+    causes.sort_unstable();
+    crc32fast::hash(causes.into_iter().flat_map(|cause| [cause, "\n"]).collect::<String>().as_bytes())
 }
 
-/// Returns the record for the next notification, if the findings have changed or a retry is due.
-fn next(verdict: &Verdict, scope: Scope, former: &Told, programs: &BTreeSet<String>) -> Option<Told> {
+/// Returns the record for the next notification, if there is news, or a reminder or a retry is due.
+pub(super) fn next(
+    verdict: &Verdict,
+    scope: Scope,
+    former: &Told,
+    programs: &BTreeSet<String>,
+    now: u64,
+) -> Option<Told> {
     let findings = || verdict.findings.iter().filter(|finding| finding.is_local == (scope == Scope::Host));
     let mark = mark(findings());
     let level = findings().map(|finding| finding.level).max().unwrap_or_default();
-    // A host of 0.5.0 that delivers the alert leaves the errors in the record.
-    let mut former = former.clone();
-    former.failed.retain(|name, _| former.pending.contains(name));
-    if mark != former.mark {
-        return Some(Told { mark, level, before: former.level, time: now(), pending: programs.clone(), ..former });
+    let tells_failovers = verdict.is_mixed == (scope == Scope::Host);
+    let failovers = if tells_failovers { verdict.failovers.max(former.failovers) } else { former.failovers };
+    let is_news = (mark, level, failovers) != (former.mark, former.level, former.failovers);
+    let has_lasted = level != Level::Ok && now.abs_diff(former.first.unwrap_or(former.time)) >= REMINDER;
+    let former = former.clone();
+    if is_news || has_lasted {
+        let pending = programs.clone();
+        return Some(Told {
+            mark,
+            level,
+            before: former.level,
+            time: now,
+            first: Some(now),
+            failovers,
+            pending,
+            ..former
+        });
     }
-    let is_late = now().abs_diff(former.time) >= AGAIN && !former.pending.is_disjoint(programs);
-    is_late.then(|| Told { time: now(), pending: &former.pending & programs, ..former })
+    let is_late = now.abs_diff(former.time) >= AGAIN && !former.pending.is_disjoint(programs);
+    let first = former.first.or(Some(former.time));
+    is_late.then(|| Told { time: now, first, pending: &former.pending & programs, ..former })
 }
 
 /// Runs the pending programs, unless `record` returns false. The event is first recorded with all programs pending, so

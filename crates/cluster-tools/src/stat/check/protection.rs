@@ -4,29 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nines_cli::age;
 use nines_proto::ctl::{MemberState, Note, NoteKind};
-use nines_proto::records::{Backup, Part, SCRUB_EVERY};
+use nines_proto::records::{Part, SCRUB_EVERY};
 use xen_plan::{Exposure, Gap, Situation};
 
-use super::Finding;
+use super::backups::of_backups;
+use super::{Finding, Series};
+use crate::stat::causes::{NAMES, listed};
 use crate::stat::survey::Survey;
 
 /// A scrub is overdue after this many seconds. The timer runs daily, and a scrub can be interrupted.
 const OVERDUE: u64 = SCRUB_EVERY + SCRUB_EVERY / 2;
-/// A nightly backup is overdue after this many seconds. That leaves a day for a long backup, and for further tries.
-const BACKUP_OVERDUE: u64 = 2 * 86_400;
 
 pub fn of_protection(survey: &Survey) -> Vec<Finding> {
     let situation = &survey.situation;
-    let failovers = [of_one_host(situation), of_failovers(situation), of_homes(situation)].concat();
+    let failovers = [of_failovers(survey), of_homes(situation)].concat();
     [failovers, of_scrubs(situation, survey.now), of_backups(survey), of_reports(situation), of_limits(survey)].concat()
-}
-
-/// A single node that only hands out locks needs no second one.
-fn of_one_host(situation: &Situation) -> Vec<Finding> {
-    let is_for_guests = !situation.domains.is_empty() || situation.nodes.values().any(|node| node.report.is_some());
-    let what = format!("nothing is redundant yet: {} is the only host", situation.node);
-    let note = Note::new(NoteKind::Domain, what).with("cluster-setup add --write HOST:DISK --witness HOST");
-    Vec::from_iter((situation.is_alone() && is_for_guests).then(|| Finding::warning("one-host", note)))
 }
 
 /// An older keeper knows no limits, so it cannot report that it applies none.
@@ -73,7 +65,8 @@ fn is_degraded(situation: &Situation, domain: &str, volume: &str) -> Option<bool
 }
 
 /// One finding for each host and each reason why domains would not survive its loss.
-fn of_failovers(situation: &Situation) -> Vec<Finding> {
+fn of_failovers(survey: &Survey) -> Vec<Finding> {
+    let situation = &survey.situation;
     // During a failover it is not known yet where its domains will be.
     let is_settled = situation.quorate && situation.held.values().all(|holder| situation.is_member(&holder.node));
     let exposures = if is_settled { situation.clone().exposures() } else { [].into() };
@@ -98,13 +91,15 @@ fn of_failovers(situation: &Situation) -> Vec<Finding> {
     }
     let finding = |(cause, all): (String, Vec<Exposure>)| {
         let first = all.first()?;
-        let others = all.iter().map(|it| &it.domain).collect::<BTreeSet<_>>().len() - 1;
-        let more = if others == 0 { String::new() } else { format!(" and {others} more") };
+        let others: BTreeSet<_> = all.iter().map(|it| it.domain.as_str()).filter(|it| *it != first.domain).collect();
+        let others: Vec<_> = others.into_iter().collect();
+        let more = if others.is_empty() { String::new() } else { format!(", likewise {}", listed(&others, NAMES)) };
         let note = Note::new(NoteKind::Domain, format!("{first}{more}"));
+        let absent_voter = survey.absent_hosts().find(|host| situation.voters.contains(*host));
         let command = match &first.gap {
             // The finding about the absent voter has the command.
-            Gap::Majority | Gap::Stall if situation.voters.iter().any(|voter| !situation.is_member(voter)) => {
-                return Some(Finding::warning(cause, note));
+            Gap::Majority | Gap::Stall if absent_voter.is_some() => {
+                return Some(Finding::warning(cause, note).due_to(absent_voter));
             }
             Gap::Fencing | Gap::Power if situation.voters.len() > 2 => {
                 format!("cluster-setup fence --write {} AGENT NAME=VALUE...", first.lost.as_ref()?)
@@ -119,9 +114,19 @@ fn of_failovers(situation: &Situation) -> Vec<Finding> {
             Gap::UnknownHome(_) => "vg-tool pvs -o +pv_host".to_owned(),
             _ => format!("xen-domctl explain {}", first.domain),
         };
-        Some(Finding::warning(cause, note.with(command)))
+        let absent_host =
+            survey.absent_hosts().find(|host| first.gap == Gap::Host && has_room_with(situation, host, first));
+        Some(Finding::warning(cause, note.with(command)).due_to(absent_host))
     };
     groups.into_iter().filter_map(finding).collect()
+}
+
+/// Whether the return of the absent `host` would end this lack of room.
+fn has_room_with(situation: &Situation, host: &str, exposure: &Exposure) -> bool {
+    let mut later = situation.clone();
+    let Some(node) = later.nodes.get_mut(host).filter(|node| node.report.is_some()) else { return false };
+    node.state = MemberState::Member;
+    !later.exposures().iter().any(|it| it.gap == Gap::Host && it.lost == exposure.lost)
 }
 
 fn of_scrubs(situation: &Situation, now: u64) -> Vec<Finding> {
@@ -129,14 +134,15 @@ fn of_scrubs(situation: &Situation, now: u64) -> Vec<Finding> {
     let is_mirrored = |domain: &&String| situation.copies.get(*domain).is_some_and(|copies| !copies.is_empty());
     for domain in situation.held.keys().filter(is_mirrored) {
         let scrub = format!("xen-domctl scrub {domain}");
-        let mut warn = |cause: &str, what: String, command: &str| {
-            findings.push(Finding::warning(cause, Note::new(NoteKind::Disk, what).with(command.to_owned())));
-        };
         let last = situation.scrubs.get(domain);
         let since = last.map(|last| last.time).or(situation.ledgers.get(domain).map(|ledger| ledger.value.from));
         if let Some(since) = since.filter(|since| now.saturating_sub(*since) > OVERDUE) {
-            warn("scrub-overdue", format!("{domain} was not scrubbed for {}", age(now, since)), &scrub);
+            let note = Note::new(NoteKind::Disk, format!("{domain} was not scrubbed for {}", age(now, since)));
+            findings.push(Finding::warning("scrub-overdue", note.with(&scrub)).in_series(Series::ScrubOverdue, domain));
         }
+        let mut warn = |cause: &str, what: String, command: &str| {
+            findings.push(Finding::warning(cause, Note::new(NoteKind::Disk, what).with(command.to_owned())));
+        };
         if let Some(last) = last.filter(|last| last.unexplained > 0) {
             let what = format!("the last scrub of {domain} found {} KiB that differ", last.unexplained.div_ceil(1024));
             // Only a person can choose the right copy, so the advice is never the repair itself.
@@ -149,37 +155,6 @@ fn of_scrubs(situation: &Situation, now: u64) -> Vec<Finding> {
         for volume in last.iter().flat_map(|last| &last.unreadable) {
             warn("scrub-unreadable", format!("the last scrub of {domain} could not read all of {volume}"), &scrub);
         }
-    }
-    findings
-}
-
-fn of_backups(survey: &Survey) -> Vec<Finding> {
-    let finding = |(domain, backup): (&str, &Backup)| {
-        let since = backup.time.unwrap_or(backup.expected?);
-        let what = format!("{domain} was not backed up for {}", age(survey.now, since));
-        let note = Note::new(NoteKind::Domain, what).with("domu-backup --all");
-        (survey.now.saturating_sub(since) > BACKUP_OVERDUE).then(|| Finding::warning("backup-overdue", note))
-    };
-    let mut findings = Vec::from_iter(survey.backups().filter_map(finding));
-    let note = |what: String, command: &str| Note::new(NoteKind::Domain, what).with(command);
-    let is_recent = |time: u64| survey.now.saturating_sub(time) < 7 * 86_400;
-    for (domain, _) in survey.backups().filter(|(_, it)| it.suspect.is_some_and(|suspect| is_recent(suspect.time))) {
-        let what = format!("a volume of {domain} has changed without a known write, so earlier backups are suspect");
-        findings.push(Finding::warning("backup-suspect", note(what, &format!("domu-restore --list {domain}"))));
-    }
-    let repository = &survey.repository;
-    let last = repository.checked.iter().copied().max().or(repository.since);
-    if survey.backups().all(|(_, backup)| backup.expected.is_none()) {
-        return findings;
-    }
-    if repository.damaged.is_some() {
-        findings.push(Finding::critical(
-            "backup-damaged",
-            note("the repository of backups is damaged".into(), "journalctl -u domu-backup"),
-        ));
-    } else if let Some(last) = last.filter(|last| !is_recent(*last)) {
-        let what = format!("the repository of backups was not verified for {}", age(survey.now, last));
-        findings.push(Finding::warning("backup-unverified", note(what, "journalctl -u domu-backup")));
     }
     findings
 }

@@ -8,6 +8,8 @@ use xen_plan::{Holder, Situation};
 use super::*;
 use crate::stat::tests::{NOW, pending, status};
 
+mod alerts;
+
 fn survey(status: Status) -> Survey {
     Survey { now: NOW, status, fences: Fences { pending: Vec::new(), ..pending() }, ..Survey::default() }
 }
@@ -106,12 +108,12 @@ fn an_alert_has_a_dead_host_once_with_all_that_follows() {
     survey.backups.insert("web".into(), nines_proto::records::Backup { expected: Some(0), ..Default::default() });
     let verdict = Verdict::of(&survey);
     let wanted = "\
-xen2.san was fenced and has not come back: switch it on, or reboot it; if it is dead for good, give its place to a new machine
+xen2.san has died or is cut off; it was fenced and has not come back: switch it on, or reboot it; if it is dead for good, give its place to a new machine
       # cluster-setup replace --write xen2.san NEW:/dev/NEW
     - web has a stale copy, vg/1, for 20779d17h; no rebuild: no other host has a disk
     - if xen1.san fails, the other hosts have no majority, which stops web
     - if xen3.san fails, no majority is left to restart web
-  web was not backed up for 20779d17h
+  web was not backed up for 20779d17h, and has no backup at all
       # domu-backup --all
 (seen from xen1.san)";
     assert_eq!(verdict.report, wanted);
@@ -121,7 +123,7 @@ xen2.san was fenced and has not come back: switch it on, or reboot it; if it is 
 #[test]
 fn beside_an_older_member_each_host_sends_its_own_alerts() {
     let mut status = status([Member, Lost], true);
-    status.members[1].version = Some("0.5.0".into());
+    status.members[1].version = Some("0.6.0".into());
     let mut mixed = survey(status);
     assert_eq!(causes(&mixed), ["warning away xen3.san here"]);
     assert!(Verdict::of(&mixed).told.is_none());
@@ -282,7 +284,7 @@ fn what_would_go_wrong_next_is_told_with_its_cause() {
 }
 
 #[test]
-fn a_backup_is_overdue_after_two_days_if_one_is_expected() {
+fn a_backup_is_overdue_after_two_days_if_one_is_expected_or_there_is_a_repository() {
     let (old, recent) = (NOW - 49 * 3600, NOW - 47 * 3600);
     for (domain, record, is_overdue) in [
         ("web", json!({"time": old, "expected": 1}), true),
@@ -290,7 +292,12 @@ fn a_backup_is_overdue_after_two_days_if_one_is_expected() {
         ("web", json!({"time": recent, "expected": 1}), false),
         ("web", json!({"expected": recent}), false),
         ("web", json!({"time": old}), false),
-        ("removed", json!({"expected": old}), false),
+        ("removed", json!({"expected": recent}), false),
+        ("other", json!({"time": old, "since": old}), true),
+        ("other", json!({"time": recent, "since": recent}), false),
+        ("other", json!({"time": recent, "nightly": recent, "since": old}), false),
+        ("web", json!({"skipped": true, "since": old}), false),
+        ("web", json!({"skipped": true, "expected": old}), true),
     ] {
         let survey = with_web(status([Member; 2], true), &[(keys::backup(domain), record.clone())]);
         assert_eq!(causes(&survey), Vec::from_iter(is_overdue.then_some("warning backup-overdue")), "{record}");
@@ -306,7 +313,8 @@ fn groups_are_told_of_from_their_limits_on_and_names_stay_in_the_line() {
     survey.situation.groups = groups.into_iter().map(|group| (group.name.clone(), group)).collect();
     let line = Verdict::of(&survey).line();
     assert!(
-        line.starts_with("CLUSTER WARNING - a/b") && line.contains("; c has 0 % free; and 1 more | votes"),
+        line.starts_with("CLUSTER WARNING - a/b")
+            && line.contains("; c has 0 % free; see also metadata-full c | votes"),
         "{line}"
     );
     assert_eq!((line.lines().count(), line.matches('|').count()), (1, 1));

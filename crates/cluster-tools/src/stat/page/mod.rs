@@ -10,7 +10,7 @@ use nines_proto::records::copies::State;
 use xen_plan::Board;
 
 use super::availability::percent;
-use super::causes::{self, Cause};
+use super::causes::{self, Account, Cause, Length};
 use super::check;
 use super::domains::downtime;
 use super::screen::state;
@@ -24,13 +24,14 @@ const STYLE: &str = include_str!("style.css");
 /// The page about the cluster.
 pub fn html(survey: &Survey) -> String {
     let Survey { status, now, .. } = survey;
-    let causes = causes::of(survey, &check::overview(survey), true);
+    let Account { causes, notices } = causes::of(&check::overview(survey), &check::notices(survey), Length::Short);
     let (class, verdict) = verdict(status, causes.len());
     let mut page = begin(&status.cluster, &verdict);
     page.add("<header><h1>").text(&status.cluster).add("</h1><p class=\"verdict ").add(class).add("\">");
     page.text(&verdict).add("</p><p class=facts>").text(votes(status));
     page.add(" Seen from ").text(&status.node).add(" at <time>").text(utc(*now)).add("</time>.</p></header>\n<main>\n");
     notes(&mut page, &status.danger, &causes);
+    add_notices(&mut page, &notices);
     domains(&mut page, survey);
     hosts(&mut page, survey);
     events::add(&mut page, survey);
@@ -110,6 +111,12 @@ fn notes(page: &mut Markup, dangers: &[Note], causes: &[Cause]) {
         page.add("</li>\n");
     }
     page.add("</ul></section>\n");
+}
+
+fn add_notices(page: &mut Markup, notices: &[Note]) {
+    for notice in notices {
+        page.add("<p class=facts>Notice: ").text(&notice.what).add("</p>\n");
+    }
 }
 
 fn domains(page: &mut Markup, survey: &Survey) {

@@ -124,7 +124,7 @@ fn a_domain_that_could_not_fail_over_is_a_thing_to_look_at() {
     survey.situation = without_keeper;
     let mut failing_over = survey.situation.clone();
     failing_over.held.get_mut("shop").unwrap().node = "xen3.san".into();
-    assert_eq!(told(&survey), ["if xen1.san fails, no other host can take db and 1 more # xen-domctl explain db"]);
+    assert_eq!(told(&survey), ["if xen1.san fails, no other host can take db, likewise web # xen-domctl explain db"]);
     survey.situation = failing_over;
     assert_eq!(told(&survey), [""; 0], "a failover is under way");
 }

@@ -13,15 +13,18 @@ use crate::cluster::Cluster;
 /// A backup that is this many seconds after the start of the night was recorded with a wrong clock, and does not count.
 const FUTURE: u64 = 2 * 86_400;
 
-/// Marks the domains of all hosts as expected, so that cluster-stat notices a host that makes no backups.
+/// Marks the domains of all hosts as expected or skipped, so that cluster-stat notices a host that makes no backups.
 pub fn expect(cluster: &mut Cluster, is_skipped: impl Fn(&str) -> bool) -> anyhow::Result<()> {
     let (recorded, situation) = (records::all(cluster)?, cluster.situation()?);
     let present = domains(&situation);
     for name in present.union(&recorded.keys().collect()) {
-        let is_expected = present.contains(name) && !is_skipped(name);
-        if is_expected != recorded.get(*name).is_some_and(|backup| backup.expected.is_some()) {
+        let skipped = present.contains(name) && is_skipped(name);
+        let is_expected = present.contains(name) && !skipped;
+        let former = recorded.get(*name).map(|backup| (backup.expected.is_some(), backup.skipped));
+        if (is_expected, skipped) != former.unwrap_or_default() {
             records::change(cluster, &keys::backup(name), |backup: &mut Backup| {
-                backup.expected = is_expected.then(now);
+                backup.expected = is_expected.then(|| backup.expected.unwrap_or_else(now));
+                backup.skipped = skipped;
             })?;
         }
     }

@@ -69,6 +69,10 @@ pub fn run(context: &Context, snapshot_size: Option<u64>) -> anyhow::Result<()> 
         _ => {}
     }
     let (settings, mut outcome) = (settings?, Outcome::default());
+    // That is how an administrator who makes backups in another way tells cluster-stat.
+    if !settings.has_repository() && settings.lists("SKIP", "*") {
+        return Ok(());
+    }
     DirBuilder::new().recursive(true).mode(0o700).create(MEMORY).context(MEMORY)?;
     let Ok(_alone) = Flock::lock(File::create(format!("{MEMORY}/lock"))?, FlockArg::LockExclusiveNonblock) else {
         log(format_args!("an earlier domu-backup --all is still at work"));

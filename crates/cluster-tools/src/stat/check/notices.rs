@@ -1,0 +1,72 @@
+//! Collects the notices: what is worth knowing, but is no problem. They leave the level of the check as it is.
+
+use nines_cli::age;
+use nines_proto::ctl::{Note, NoteKind};
+use nines_proto::records::Failovers;
+use nines_proto::records::outages::{CLOCKS, Failover};
+
+use super::{Finding, Series, backups};
+use crate::stat::survey::Survey;
+
+/// For how many seconds a failover is told of, once the lost host is back.
+const RECENT: u64 = 86_400;
+/// See [`Failovers::count`].
+const TOGETHER: u64 = 3600;
+
+pub fn notices(survey: &Survey) -> Vec<Finding> {
+    let mut notices = of_failovers(survey);
+    notices.extend(of_one_host(survey));
+    notices.extend(backups::of_no_repository(survey));
+    notices
+}
+
+/// A single node that only hands out locks needs no second one.
+pub fn of_one_host(survey: &Survey) -> Option<Finding> {
+    let situation = &survey.situation;
+    let is_for_guests = !situation.domains.is_empty() || situation.nodes.values().any(|node| node.report.is_some());
+    let what = format!("nothing is redundant yet: {} is the only host", situation.node);
+    let note = Note::new(NoteKind::Domain, what).with("cluster-setup add --write HOST:DISK --witness HOST");
+    (situation.is_alone() && is_for_guests).then(|| Finding::notice("one-host", note))
+}
+
+pub fn of_failovers(survey: &Survey) -> Vec<Finding> {
+    let situation = &survey.situation;
+    let notice = |(domain, Failover { time, from, to }): (&str, Failover)| {
+        // A twin goes on without a boot.
+        let verb = if situation.wants_twin(domain) { "has failed over to" } else { "has booted on" };
+        let loss = if from == to { "that host was down".into() } else { format!("the loss of {from}") };
+        let host = situation.held.get(domain).map(|holder| holder.node.clone());
+        let place = match &host {
+            Some(host) if *host == to => String::new(),
+            Some(host) => format!(", and is on {host} now"),
+            None => ", and does not run now".into(),
+        };
+        let what = format!("{domain} {verb} {to} after {loss}, {} ago{place}", age(survey.now, time));
+        let notice = Finding::notice(format!("failover {domain}"), Note::new(NoteKind::Domain, what));
+        notice
+            .due_to(is_still_away(survey, &from, time).then_some(&from))
+            .in_series(Series::Failover { from, to, host }, domain)
+    };
+    recent_failovers(survey).map(notice).collect()
+}
+
+/// What an alert remembers of the failovers that it tells of. `None`: there are none.
+pub fn failovers(survey: &Survey) -> Option<Failovers> {
+    let times: Vec<_> = recent_failovers(survey).map(|(_, failover)| failover.time).collect();
+    let newest = *times.iter().max()?;
+    Some(Failovers { newest, count: times.iter().filter(|time| newest - **time < TOGETHER).count() })
+}
+
+fn recent_failovers(survey: &Survey) -> impl Iterator<Item = (&str, Failover)> {
+    let situation = &survey.situation;
+    // A start that is still in the plan may yet fail.
+    let started = situation.domains.keys().filter(|domain| !situation.plan.value.starts.contains_key(*domain));
+    let all = started.filter_map(|domain| Some((domain.as_str(), situation.failover(domain)?)));
+    all.filter(|(_, it)| survey.now.abs_diff(it.time) < RECENT || is_still_away(survey, &it.from, it.time))
+}
+
+/// Whether the present absence of `host` had begun at `time`.
+fn is_still_away(survey: &Survey, host: &str, time: u64) -> bool {
+    let since = survey.situation.nodes.get(host).and_then(|node| node.since);
+    !survey.situation.is_member(host) && since.is_some_and(|since| since <= time.saturating_add(CLOCKS))
+}
