@@ -14,6 +14,7 @@ setup
 shut_out
 reconnected
 other_writer
+late_answer
 strangers
 killed
 last_copy
@@ -87,6 +88,20 @@ other_writer() {
     wait_for 10 is_idle
     equal 'the disk' "$(page_on_disk)" third
     sees node1 e0.2
+}
+
+# node1 is a member whose kernel uses the disk. Only its daemon is late.
+late_answer() {
+    before=$(connection node1 e0.2)
+    on node1 'kill -STOP $(cat /run/target.pid)'
+    start settle asks node3 '"settle","export":"e0.2"'
+    settle=$pid
+    await node2 30 'grep "node1: is a member that answers late" /run/target.log'
+    writes_page node1 busy
+    kill -0 "$settle" || fail 'nobody has waited for the answer'
+    on node1 'kill -CONT $(cat /run/target.pid)'
+    wait "$settle" || fail "the wait for late writes: $(cat "$tmp/settle")"
+    equal 'the connection' "$(connection node1 e0.2)" "$before"
 }
 
 strangers() {

@@ -9,6 +9,7 @@
 //! medium      an exported disk: its lock and its label
 //! nvmet       the kernel's target, in configfs
 //! target      admits hosts, shuts them out, and waits for their late writes
+//! vouch       asks a host whether its connection is unbroken
 //! lost_cache  what follows when a crash has emptied a disk's write cache
 //! initiator   connects the disks of one other host
 //! devices     their nodes in /dev/etherd
@@ -31,6 +32,7 @@ mod nvmet;
 mod state;
 pub mod table;
 mod target;
+mod vouch;
 pub mod wire;
 
 use std::io::Write;

@@ -9,20 +9,18 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use nines_cli::log;
 use nines_proto::aoe::control::Refused;
-use nines_sys::poll::Polling;
 use transport::nvme::Name;
 
 use crate::daemon::Daemon;
 use crate::medium::Medium;
 use crate::state::Writer;
 use crate::table::Line;
-use crate::wire::{Call, Link, PROMPT, Reply, Ticket};
+use crate::vouch::is_unbroken;
+use crate::wire::{Call, Link, Reply, Ticket};
 use crate::{locked, lost_cache, nvmet};
 
 /// How long a host may take to connect with its ticket.
 const CONNECTS: Duration = Duration::from_secs(90);
-/// How long a host's daemon may be away before its connections count as broken. Init starts it again in that time.
-const VOUCHES: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub struct Export {
@@ -129,8 +127,9 @@ impl Export {
             nvmet::connections(&self.address)
         };
         used.retain(|name| !nvmet::is_offered(name));
+        let hosts = &*daemon.hosts();
         let broken: Vec<_> = thread::scope(|scope| {
-            let asked = Vec::from_iter(used.iter().map(|name| (name, scope.spawn(move || is_unbroken(daemon, name)))));
+            let asked = Vec::from_iter(used.iter().map(|name| (name, scope.spawn(move || is_unbroken(hosts, name)))));
             asked.into_iter().filter_map(|(name, answer)| (!answer.join().unwrap_or(false)).then_some(name)).collect()
         });
         self.close(|name| broken.contains(&name))?;
@@ -192,26 +191,6 @@ impl Export {
         };
         offer().map(|()| Reply::Yes).or_else(|error| self.close(|it| *it == name).and(Err(error)))
     }
-}
-
-fn is_unbroken(daemon: &Daemon, name: &Name) -> bool {
-    let (hosts, patience) = (daemon.hosts(), Polling::new(VOUCHES, Duration::from_millis(200)));
-    while nvmet::is_served(name) {
-        match Link::to(&hosts, &name.initiator).and_then(|mut link| link.call(&Call::Has(name.to_string()), PROMPT)) {
-            Ok(reply) => return reply == Reply::Yes,
-            Err(_) if patience.again() => {}
-            Err(error) => {
-                log(format_args!(
-                    "{}: cannot be reached, so its NVMe/TCP connections are closed: {error:#}",
-                    name.initiator
-                ));
-                // So the other exports need not wait for it too. Each drains its own when it settles.
-                nvmet::all().iter().filter(|it| it.initiator == name.initiator).for_each(|it| drop(nvmet::cut(it)));
-                break;
-            }
-        }
-    }
-    false
 }
 
 fn random<const N: usize>() -> anyhow::Result<[u8; N]> {
