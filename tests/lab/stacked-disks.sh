@@ -109,8 +109,10 @@ late_key() {
     await node2 120 'cluster-stat --json | jq -e ".votes == 3"'
     goes_on web
     wait_for 30 are_current 'true false'
-    await node1 30 'cluster-stat | grep "node2 cannot read 1 of its own disks"'
-    on node2 'cryptsetup open --key-file /root/key /dev/vdb data'
+    await node1 30 'cluster-stat | grep "node2 cannot read 1 of its own disks.* unlock it"'
+    ! on node1 cluster-stat | grep 'cluster-setup replace' || fail 'a locked disk is to be replaced'
+    unlock=$(on node1 'cluster-stat --check --json || :' | jq -r '.findings[] | select(.cause == "disk-locked node2") | .command')
+    on node2 "${unlock#on node2: } --key-file /root/key"
     is_in_sync
     await node1 60 'cluster-stat --check'
     end "$writer"

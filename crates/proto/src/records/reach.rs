@@ -4,6 +4,7 @@
 //! nothing. So the members vote, through these reports, on who may change a group while disks are missing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +44,41 @@ pub struct Disks {
     /// The model and serial number of the disks in `own` and `failed`. A dead disk does not tell them any more.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub models: BTreeMap<String, String>,
+    /// The disks in `failed` that have returned no error, with what is wrong instead.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub without_error: BTreeMap<String, Absence>,
+    /// The disks in `own` and `failed` that lie on a LUKS device.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub encrypted: BTreeMap<String, Luks>,
+}
+
+/// Why a host cannot read a disk that has returned no error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Absence {
+    /// It has requests, and ends none of them.
+    Silent,
+    /// Its LUKS device is there, but not open.
+    Locked,
+    /// No device has its label. A cause that only later versions know counts as this one.
+    #[serde(other)]
+    Missing,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Luks {
+    /// The UUID in the header.
+    pub uuid: String,
+    /// The name in /dev/mapper that the open device had.
+    pub name: String,
+}
+
+impl Luks {
+    /// udev's link to the encrypted device.
+    #[must_use]
+    pub fn device(&self) -> PathBuf {
+        format!("/dev/disk/by-uuid/{}", self.uuid).into()
+    }
 }
 
 impl Disks {
@@ -55,6 +91,15 @@ impl Disks {
             if is_own { &mut next.own } else { &mut next.remote }.insert(id);
         }
         next
+    }
+
+    /// Notes that the failed disk `id` returns no error now. If it has returned one in the view `former`, that stays the
+    /// cause: a dying disk often falls silent or vanishes afterwards.
+    pub fn explain(&mut self, former: &Self, id: &str, absence: Absence) {
+        let had_error = former.failed.contains(id) && !former.without_error.contains_key(id);
+        if !had_error || absence == Absence::Locked {
+            self.without_error.insert(id.to_owned(), absence);
+        }
     }
 
     /// Gives this view, which follows `former`, its time.
@@ -287,6 +332,21 @@ mod tests {
                 assert!(locked_out.count() < 2, "host {node} of {hosts}");
             }
         }
+    }
+
+    #[test]
+    fn an_error_stays_the_cause_unless_the_disk_is_only_locked() {
+        let text = include_str!("../../../../tests/golden/records/reach-causes.json").trim_end();
+        let reach: Reach = serde_json::from_str(text).unwrap();
+        assert_eq!(serde_json::to_string(&reach).unwrap(), text);
+        let former = &reach.groups["g"];
+        let mut next = former.next([]);
+        for id in ["broken", "silent"] {
+            next.explain(former, id, Absence::Missing);
+        }
+        assert_eq!(next.without_error, [("silent".into(), Absence::Missing)].into());
+        next.explain(former, "broken", Absence::Locked);
+        assert_eq!(next.without_error["broken"], Absence::Locked);
     }
 
     #[test]

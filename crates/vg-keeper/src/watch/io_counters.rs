@@ -32,7 +32,8 @@ impl Load {
         Self::read(Path::new(&format!("/sys/dev/block/{major}:{minor}")))
     }
 
-    fn read(device: &Path) -> Option<Self> {
+    /// `device` is a folder in sysfs.
+    pub(crate) fn read(device: &Path) -> Option<Self> {
         let numbers = numbers_in(&device.join("stat"))?;
         let [reads, _, _, reading, writes, _, _, writing, under_way, ..] = numbers[..] else { return None };
         Some(Self { ended: reads.wrapping_add(writes), millis: reading.wrapping_add(writing), under_way })

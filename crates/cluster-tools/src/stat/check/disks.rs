@@ -8,7 +8,7 @@ use nines_proto::records::copies::Copy;
 use nines_proto::records::groups::{Group, group_of};
 use nines_proto::records::keys::STALLS;
 use nines_proto::records::mirrors::{Stored, whole_name};
-use nines_proto::records::reach::{SHORT_ID, Views};
+use nines_proto::records::reach::{Absence, Disks, SHORT_ID, Views};
 use nines_proto::records::stalls::{Stall, Stalled, UNFLUSHED};
 use nines_proto::records::unreadable::Unreadable;
 use xen_plan::Situation;
@@ -47,21 +47,42 @@ fn of_reach(Group { name, unwritable, .. }: &Group, views: &Views) -> Vec<Findin
         Finding::warning(format!("{cause} {node}"), note)
     };
     let failed = views.failing().flat_map(|(node, disks)| disks.failed.iter().map(move |id| (node, disks, id)));
-    let failing = failed.map(|(node, disks, id)| {
-        let (verb, count) = (if unwritable.contains(id) { "write" } else { "read" }, disks.failed.len());
-        let which = disks.models.get(id).cloned().unwrap_or_else(|| format!("PV {id}"));
-        let what = format!("{node} cannot {verb} {count} of its own disks in {group}: {}", clean(&which));
-        Finding::warning(
-            format!("disk-failing {node}"),
-            Note::new(NoteKind::Disk, what).about(node).with(replacement(node, id)),
-        )
-    });
+    let failing = failed.map(|(node, disks, id)| of_own_disk(node, &group, disks, id, unwritable.contains(id)));
     let outvoted = views.outvoted().map(|node| {
         let others = views.against(node).collect::<Vec<_>>().join(", ");
         let what = format!("{node} misses disks of {group} that work on {others}, and may not change the group");
         finding("no-storage", node, format!("{what}; look at its storage link"), "vg-tool pvs")
     });
     failing.chain(outvoted).collect()
+}
+
+/// The finding for the failed disk `id` of `node`. Only an error condemns a disk.
+fn of_own_disk(node: &str, group: &str, disks: &Disks, id: &str, is_unwritable: bool) -> Finding {
+    let which = clean(&disks.models.get(id).cloned().unwrap_or_else(|| format!("PV {id}"))).to_string();
+    let cannot =
+        |verb: &str| format!("{node} cannot {verb} {} of its own disks in {group}: {which}", disks.failed.len());
+    let (cause, what, command) = match (disks.without_error.get(id), disks.encrypted.get(id)) {
+        (None, _) => ("disk-failing", cannot(if is_unwritable { "write" } else { "read" }), replacement(node, id)),
+        (Some(Absence::Silent), _) => (
+            "disk-silent",
+            format!("a disk of {group} in {node} answers late, and has returned no error: {which}"),
+            format!("on {node}: dmesg"),
+        ),
+        (Some(Absence::Locked), Some(luks)) => (
+            "disk-locked",
+            format!("{} is encrypted and locked; unlock it", cannot("read")),
+            format!("on {node}: {}", clean(&format!("cryptsetup open {} {}", luks.device().display(), luks.name))),
+        ),
+        (Some(Absence::Locked | Absence::Missing), _) => (
+            "disk-failing",
+            format!(
+                "{} is missing; look at its cables, or see \"A missing disk\" in fivenines-trouble(7)",
+                cannot("read")
+            ),
+            format!("on {node}: lsblk -o +SERIAL"),
+        ),
+    };
+    Finding::warning(format!("{cause} {node}"), Note::new(NoteKind::Disk, what).about(node).with(command))
 }
 
 /// The command that replaces the disk of `node` with the physical volume `id`.
@@ -159,6 +180,29 @@ fn of_stall(node: &str, Stall { kind, volume, detail }: &Stall, may_abort: bool)
         Stalled::Other => {
             let what = format!("{volume} stands still on {node}; a later version of vg-keeper knows why");
             Finding::warning(format!("stalled {volume}"), note(what, format!("on {node}: cluster-stat")))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nines_proto::records::reach::Reach;
+
+    use super::*;
+
+    #[test]
+    fn only_a_disk_that_has_returned_an_error_is_to_be_replaced() {
+        let text = include_str!("../../../../../tests/golden/records/reach-causes.json");
+        let disks = &serde_json::from_str::<Reach>(text).unwrap().groups["g"];
+        let unlock = "on n1: cryptsetup open /dev/disk/by-uuid/0f1e2d3c-4b5a-6978-8796-a5b4c3d2e1f0 data";
+        for (id, cause, command) in [
+            ("broken", "disk-failing n1", "cluster-setup replace --write n1:broken /dev/NEW"),
+            ("silent", "disk-silent n1", "on n1: dmesg"),
+            ("locked", "disk-locked n1", unlock),
+            ("missing", "disk-failing n1", "on n1: lsblk -o +SERIAL"),
+        ] {
+            let finding = of_own_disk("n1", "vg", disks, id, false);
+            assert_eq!((&*finding.cause, finding.note.command.as_deref()), (cause, Some(command)));
         }
     }
 }

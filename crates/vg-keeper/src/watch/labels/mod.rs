@@ -1,6 +1,7 @@
 //! Identifies remote disks by their LVM2 labels. The driver assumes that the disk at an address is always the same.
 
 mod dying;
+mod luks;
 pub mod reach;
 mod read;
 pub mod report;

@@ -13,12 +13,13 @@ use std::{fs, io, thread};
 use nines_proto::ctl::{Client, ClientError};
 use nines_proto::records::groups::Group;
 use nines_proto::records::keys;
-use nines_proto::records::reach::{Reach, SHORT_ID};
+use nines_proto::records::reach::{Absence, Disks, Luks, Reach, SHORT_ID};
 use nines_sys::blk;
 use nines_sys::proc::unblock_signals;
 
 use super::dying::Probes;
-use super::read::Readings;
+use super::luks;
+use super::read::{Answer, Readings};
 use crate::cluster::keep_following;
 use crate::log_once::Trouble;
 
@@ -26,8 +27,6 @@ use crate::log_once::Trouble;
 const LOOK: Duration = Duration::from_secs(2);
 /// How long one look waits for a label, or for a search.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// A disk that has not answered for this long cannot be read.
-const SILENT: Duration = Duration::from_secs(10);
 /// Time between two searches while a disk is missing.
 const SEARCH: Duration = Duration::from_secs(10);
 /// A report names at most this many lost volumes, so that it fits into its key. The others follow as these are rebuilt.
@@ -39,8 +38,39 @@ struct Disk {
     /// `None`: the disk is missing.
     device: Option<PathBuf>,
     model: Option<String>,
+    luks: Option<Luks>,
     /// The short ids of the volumes and legs on it.
     volumes: BTreeSet<String>,
+}
+
+/// What one look at a disk has found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    Works {
+        is_own: bool,
+    },
+    /// It fails reads or writes.
+    Fails,
+    Absent(Absence),
+}
+
+impl Disk {
+    /// `former` is this host's last report. A disk of which nothing new is known stays as it was there.
+    fn state(&self, id: &str, former: &Disks, readings: &mut Readings) -> State {
+        let Some(device) = &self.device else { return State::Absent(Absence::Missing) };
+        let is_own = !device.starts_with(transport::devices());
+        if is_own && blk::sysfs_of(device).is_some_and(|it| blk::is_read_only(&it)) {
+            return State::Fails;
+        }
+        match readings.answer(&device.to_string_lossy(), PATIENCE) {
+            Answer::Label(Some(label)) if label.id.to_string() == id => State::Works { is_own },
+            Answer::Label(_) | Answer::NoDevice => State::Absent(Absence::Missing),
+            Answer::Silent => State::Absent(Absence::Silent),
+            Answer::Error => State::Fails,
+            Answer::Unknown if former.own.contains(id) || former.remote.contains(id) => State::Works { is_own },
+            Answer::Unknown => State::Absent(former.without_error.get(id).copied().unwrap_or(Absence::Silent)),
+        }
+    }
 }
 
 /// The disks, by the ids of their group and of themselves.
@@ -152,20 +182,17 @@ impl Watch {
             let listed: BTreeMap<_, _> = (self.devices.iter().flatten())
                 .filter_map(|((of, id), disk)| (of == group).then_some((id, disk)))
                 .collect();
-            let read = listed.iter().filter_map(|(id, disk)| {
-                let device = disk.device.as_ref()?;
-                let is_own = !device.starts_with(transport::devices());
-                if self.unwritable.contains(*id)
-                    || is_own && blk::sysfs_of(device).is_some_and(|it| blk::is_read_only(&it))
-                {
-                    return None;
-                }
-                let reading = self.readings.get(device.to_str()?, false, PATIENCE)?;
-                let works = reading.began.elapsed() < SILENT && reading.identity?.id.to_string() == **id;
-                works.then(|| ((*id).clone(), is_own))
-            });
             let former = former.groups.get(group).cloned().unwrap_or_default();
-            let mut disks = former.next(read);
+            let mut states = BTreeMap::new();
+            for (id, disk) in &listed {
+                let is_unwritable = self.unwritable.contains(*id);
+                let state = if is_unwritable { State::Fails } else { disk.state(id, &former, &mut self.readings) };
+                states.insert(*id, state);
+            }
+            let mut disks = former.next(states.iter().filter_map(|(id, state)| match state {
+                State::Works { is_own } => Some(((*id).clone(), *is_own)),
+                State::Fails | State::Absent(_) => None,
+            }));
             disks.failed.retain(|id| listed.is_empty() || listed.contains_key(id));
             let failed = disks.failed.iter().filter_map(|id| listed.get(id));
             disks.lost = failed.flat_map(|disk| &disk.volumes).take(room).cloned().collect();
@@ -175,12 +202,31 @@ impl Watch {
                 let present = listed.get(id).filter(|_| disks.own.contains(id)).and_then(|disk| disk.model.as_ref());
                 disks.models.extend(present.or(former.models.get(id)).map(|model| (id.clone(), model.clone())));
             }
+            for id in &disks.own {
+                disks.encrypted.extend(listed.get(id).and_then(|disk| Some((id.clone(), disk.luks.clone()?))));
+            }
+            for id in disks.failed.clone() {
+                explain(&mut disks, &former, &id, states.get(&id).copied());
+            }
             disks.date(&former, nines_cli::now());
             is_whole &= !listed.is_empty() && disks.own.len() + disks.remote.len() == listed.len();
             reach.groups.insert(group.clone(), disks);
         }
         self.is_whole = is_whole;
         reach
+    }
+}
+
+/// Notes why the disk `id` is among the failed ones. It has no `state` if no disk of its group is found.
+fn explain(disks: &mut Disks, former: &Disks, id: &str, state: Option<State>) {
+    let luks = former.encrypted.get(id);
+    disks.encrypted.extend(luks.map(|luks| (id.to_owned(), luks.clone())));
+    match state.unwrap_or(State::Absent(Absence::Missing)) {
+        State::Absent(Absence::Missing) if luks.is_some_and(luks::is_locked) => {
+            disks.explain(former, id, Absence::Locked);
+        }
+        State::Absent(absence) => disks.explain(former, id, absence),
+        State::Works { .. } | State::Fails => {}
     }
 }
 
@@ -198,7 +244,8 @@ fn list() -> Result<Devices, String> {
         let device = || fs::canonicalize(name).ok().filter(|_| name.starts_with('/'));
         let disk = disks.entry((group.replace('-', ""), id.to_owned()));
         let model = || blk::model_and_serial(&blk::sysfs_of(&device()?)?);
-        let disk = disk.or_insert_with(|| Disk { device: device(), model: model(), ..Disk::default() });
+        let luks = || luks::under(&device()?);
+        let disk = disk.or_insert_with(|| Disk { device: device(), model: model(), luks: luks(), ..Disk::default() });
         disk.volumes.extend(volume.get(..SHORT_ID).map(str::to_owned));
     }
     Ok(disks)

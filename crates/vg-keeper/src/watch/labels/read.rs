@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use lvm2_format::identity::START;
 use lvm2_format::mda::Header;
 use lvm2_format::{Identity, Label, SECTOR, Vg};
-use nines_sys::blk::Disk;
+use nines_sys::blk::{self, Disk};
+use nix::libc::{EACCES, EMFILE, ENFILE, ENODEV, ENOENT, ENOMEM, ENXIO, EPERM};
 use replica::dying;
+
+use crate::decide::slow_copies::Load;
 
 /// A label is read again after this time.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -18,6 +21,43 @@ const AGAIN: Duration = Duration::from_secs(1);
 /// A disk is slow when each read has taken [`SLOW`] for this time.
 const LASTING: Duration = Duration::from_secs(8);
 const SLOW: Duration = Duration::from_secs(1);
+
+/// A disk is silent when it has had requests for this time, and has ended none.
+const SILENT: Duration = Duration::from_secs(10);
+/// It is silent in any case when one read takes this long. Not every device counts its requests.
+const LONGEST_READ: Duration = Duration::from_secs(120);
+
+/// What the reads of a disk's label have shown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Answer {
+    /// `None`: the disk has no label.
+    Label(Option<Identity>),
+    /// No read has ended yet, or this host lacks the means for one. That says nothing about the disk.
+    Unknown,
+    Silent,
+    NoDevice,
+    Error,
+}
+
+/// Tells a silent disk from a busy host by the kernel's counters. A late thread makes a read late too, but leaves the disk
+/// without requests.
+#[derive(Debug, Default)]
+struct Standstill {
+    /// How many requests the disk had ended, and when it was first seen with that number and with further requests.
+    since: Option<(u64, Instant)>,
+}
+
+impl Standstill {
+    /// For how long the disk has been seen to stand still.
+    fn observe(&mut self, load: Option<Load>, now: Instant) -> Duration {
+        let Some(load) = load.filter(|load| load.under_way > 0) else {
+            self.since = None;
+            return Duration::ZERO;
+        };
+        self.since.take_if(|(ended, _)| *ended != load.ended);
+        now - self.since.get_or_insert((load.ended, now)).1
+    }
+}
 
 /// The result of reading a disk's label.
 #[derive(Debug)]
@@ -40,9 +80,12 @@ struct Reads {
     /// A caller has asked for the metadata since the disk appeared.
     with_group: bool,
     last: Option<Reading>,
+    /// Why there is no `last`, if a read has failed.
+    failure: Option<Answer>,
+    standstill: Standstill,
     /// When the first of the slow reads in a row began.
     slow_since: Option<Instant>,
-    under_way: Option<(Instant, Receiver<Option<Reading>>)>,
+    under_way: Option<(Instant, Receiver<Result<Reading, Answer>>)>,
 }
 
 impl Readings {
@@ -62,6 +105,20 @@ impl Readings {
         }
         reads.collect(patience);
         reads.last.as_ref().filter(serves)
+    }
+
+    /// As [`Self::get`], but also says why there is no label. Call it regularly, so that it notices a silent disk.
+    pub fn answer(&mut self, path: &str, patience: Duration) -> Answer {
+        let label = self.get(path, false, patience).map(|reading| Answer::Label(reading.identity));
+        let reads = self.0.entry(path.to_owned()).or_default();
+        let waited = reads.under_way.as_ref().map(|(began, _)| began.elapsed());
+        let load = waited.and_then(|_| Load::read(&blk::sysfs_of(path.as_ref())?));
+        let is_silent = reads.standstill.observe(load, Instant::now()) >= SILENT || waited >= Some(LONGEST_READ);
+        match reads.failure {
+            Some(Answer::Error) => Answer::Error,
+            _ if is_silent => Answer::Silent,
+            failure => label.or(failure).unwrap_or(Answer::Unknown),
+        }
     }
 
     /// The first block of a disk, if that is slow.
@@ -88,28 +145,43 @@ impl Reads {
         let Some((began, answer)) = &self.under_way else { return };
         match answer.recv_timeout(patience.saturating_sub(began.elapsed())) {
             Err(RecvTimeoutError::Timeout) => {}
-            answer => (self.last, self.under_way) = (answer.unwrap_or_default(), None),
+            answer => {
+                let answer = answer.unwrap_or(Err(Answer::Unknown));
+                self.failure = answer.as_ref().err().copied();
+                self.last = answer.ok();
+                self.under_way = None;
+            }
         }
         let slow = self.last.as_ref().filter(|last| last.took >= SLOW);
         self.slow_since = slow.map(|last| self.slow_since.unwrap_or(last.began));
     }
 }
 
-fn read(path: &Path, with_group: bool) -> Option<Reading> {
+fn read(path: &Path, with_group: bool) -> Result<Reading, Answer> {
     if dying::is_noted(path) {
-        return None;
+        return Err(Answer::Error);
     }
     let began = Instant::now();
-    let disk = Disk::open_killable(path).ok()?;
+    let disk = Disk::open_killable(path).map_err(|error| meaning_of(&error))?;
+    let start = disk.read(0, START).map_err(|error| {
+        dying::note_failure(path, began.elapsed());
+        meaning_of(&error)
+    })?;
     // A read can be empty, because the driver finds a disk before it knows the disk's size.
-    let start = disk
-        .read(0, START)
-        .inspect_err(|_| dying::note_failure(path, began.elapsed()))
-        .ok()
-        .filter(|start| !start.is_empty())?;
+    if start.is_empty() {
+        return Err(Answer::NoDevice);
+    }
     let took = began.elapsed();
     let group = with_group.then(|| group(&disk, &Label::find(&start).ok()?));
-    Some(Reading { began, took, identity: Identity::find(&start), start, group })
+    Ok(Reading { began, took, identity: Identity::find(&start), start, group })
+}
+
+fn meaning_of(error: &io::Error) -> Answer {
+    match error.raw_os_error() {
+        Some(ENOENT | ENXIO | ENODEV) => Answer::NoDevice,
+        Some(ENOMEM | EMFILE | ENFILE | EPERM | EACCES) => Answer::Unknown,
+        _ => Answer::Error,
+    }
 }
 
 fn group(disk: &Disk, label: &Label) -> Option<Vg> {
@@ -122,4 +194,34 @@ fn group(disk: &Disk, label: &Label) -> Option<Vg> {
         }
         Vg::parse(slot.check(&text).ok()?).ok()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_stands_still_only_while_it_has_requests_and_ends_none() {
+        let began = Instant::now();
+        let mut standstill = Standstill::default();
+        for (second, ended, under_way, still) in
+            [(0, 5, 0, 0), (30, 5, 0, 0), (60, 5, 1, 0), (71, 5, 3, 11), (90, 6, 3, 0), (92, 6, 3, 2), (99, 6, 0, 0)]
+        {
+            let load = Load { ended, millis: 0, under_way };
+            assert_eq!(standstill.observe(Some(load), began + Duration::from_secs(second)).as_secs(), still);
+        }
+    }
+
+    #[test]
+    fn a_read_that_has_not_ended_is_no_failure_and_an_old_label_still_counts() {
+        let (_done, pending) = mpsc::channel();
+        let began = Instant::now().checked_sub(3 * SILENT).unwrap();
+        let mut readings = Readings::default();
+        readings.0.insert("late".into(), Reads { under_way: Some((began, pending)), ..Reads::default() });
+        assert_eq!(readings.answer("late", Duration::ZERO), Answer::Unknown);
+        let last = Reading { began, took: SILENT, start: Vec::new(), identity: None, group: None };
+        readings.0.get_mut("late").unwrap().last = Some(last);
+        assert_eq!(readings.answer("late", Duration::ZERO), Answer::Label(None));
+        assert_eq!(readings.answer("/dev/no such disk", LONGEST_READ), Answer::NoDevice);
+    }
 }
