@@ -1,5 +1,6 @@
 #!/bin/sh
-# A volume that an enrolled domain names is removed or renamed. That shows at once, and not at the domain's next start.
+# No command harms a volume of an enrolled domain without a question. If it is removed or renamed nevertheless, that shows at
+# once, and not at the domain's next start.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lvm.sh"
 . "$top/tests/lib/cluster.sh"
@@ -22,19 +23,52 @@ gone() { { cluster-stat --check --json || :; } | grep -c 'v/data is gone, which 
 
 ours lvremove -q -y v/other
 equal 'after the removal of another volume' "$(gone)" 0
-fails 0 ours lvrename v data old
+echo y | fails 0 ours lvrename v data old
 grep -q 'The enrolled domain web still has v/data' "$tmp/err" || fail "$(cat "$tmp/err")"
 equal 'after a rename' "$(gone)" 1
 ours lvrename -q v old data
 equal 'when it is back' "$(gone)" 0
 
-echo 'the volume of a protected domain stays whole'
-enroll true
+echo 'the volume of a stopped domain counts as in use'
 ours vgcfgbackup -q -f "$tmp/smaller" v
 ours lvextend -q -l 2 v/data
+ours vgcfgbackup -q -f "$tmp/unmoved" v
+ours pvmove -q --alloc anywhere "$disk:0-1" "$disk:8-9"
 ours lvcreate -q -an -l 1 -n other v 2>/dev/null
-ours lvremove -q -y v/other
-for command in 'lvremove -f v/data' 'lvreduce -f -l 1 v/data' "vgcfgrestore -f $tmp/smaller v" 'vgremove -f v'; do
+first=$disk
+new_disk spare 8M
+ours vgextend -q --metadatasize 124k --dataalignment 128k v "$disk"
+before=$(ours lvs -o +devices v)
+# asks ANSWERS COMMAND...
+asks() {
+    answers=$1
+    shift
+    printf '%b' "$answers" | fails 5 ours "$@"
+    grep -q 'v/data, a disk of the enrolled domain web' "$tmp/err" || fail "$*: $(cat "$tmp/err")"
+    equal "the volumes after $*" "$(ours lvs -o +devices v)" "$before"
+}
+asks '' lvremove v
+asks 'n\n' lvremove v/data
+asks '' lvresize -l 1 v/data
+asks '' lvreduce -l -1 v/data
+asks '' lvrename v data old
+asks '' vgrename v w
+asks '' vgsplit v w "$first"
+asks '' vgcfgrestore --force -f "$tmp/smaller" v
+asks '' vgcfgrestore -f "$tmp/unmoved" v
+asks 'y\nn\n' vgremove v
+asks '' pvremove -ff "$first"
+ours vgreduce -q v "$disk"
+disk=$first
+ours lvremove -q v/other </dev/null
+ours lvextend -q -l 4 v/data </dev/null
+ours lvreduce -q -f -l 3 v/data </dev/null
+ours lvresize -q -y -l 2 v/data </dev/null
+
+echo 'the volume of a protected domain stays whole'
+enroll true
+for command in 'lvremove -f v/data' 'lvreduce -f -l 1 v/data' "vgcfgrestore -y -f $tmp/smaller v" 'vgremove -f v' \
+    'lvrename -y v data old' 'vgrename -y v w' 'lvchange -aey --accept-stale why v/data' "pvremove -ff -y $disk"; do
     # shellcheck disable=SC2086 # words
     fails 5 ours $command
     grep -q 'xen-domctl set web --reset protect' "$tmp/err" || fail "$command: $(cat "$tmp/err")"

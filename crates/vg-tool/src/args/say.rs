@@ -2,6 +2,12 @@
 
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
+static HAS_TIMED_OUT: AtomicBool = AtomicBool::new(false);
 
 /// How much a command prints.
 #[derive(Debug, Clone, Copy, Default)]
@@ -54,7 +60,39 @@ pub fn error(lines: impl Display) {
 /// Asks a yes-or-no question on stderr, and reads the answer from stdin. End of input counts as no.
 #[must_use]
 pub fn ask(question: impl Display) -> bool {
+    if !is_stdin_free() {
+        return false;
+    }
     eprint!("{question} [y/n]: ");
+    read_answer()
+}
+
+/// As [`ask`], for a command that must not keep its locks for long. No answer within `limit` counts as no.
+#[must_use]
+pub fn ask_within(question: impl Display, limit: Duration) -> bool {
+    if !is_stdin_free() {
+        return false;
+    }
+    eprint!("{question} [y/n]: ");
+    let (sender, answer) = mpsc::channel();
+    let reader = thread::spawn(move || sender.send(read_answer()));
+    let Ok(is_yes) = answer.recv_timeout(limit) else {
+        eprintln!("[n]");
+        error(format_args!("No answer in {} seconds, and other hosts may need the group's lock.", limit.as_secs()));
+        HAS_TIMED_OUT.store(true, Relaxed);
+        return false;
+    };
+    // The thread must have ended before the command blocks signals, or it would still get them.
+    let _ = reader.join();
+    is_yes
+}
+
+/// After a question has timed out, its thread still waits at stdin, and would take the answer to the next one.
+fn is_stdin_free() -> bool {
+    !HAS_TIMED_OUT.load(Relaxed)
+}
+
+fn read_answer() -> bool {
     let mut answer = String::new();
     let read = io::stdin().read_line(&mut answer);
     if read.is_err() || answer.is_empty() {

@@ -1,6 +1,7 @@
 //! One run of a command: its options, the settings of lvm.conf, and device-mapper.
 
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use lvm2_format::{Lv, Vg};
@@ -29,6 +30,8 @@ pub struct Session {
     /// Test mode: the command checks and prints as usual, and changes no disk, device, key or backup.
     pub is_test: bool,
     pub selection: Option<Box<dyn Selection>>,
+    /// The disks of enrolled domains, as VG/LV, that the user has allowed this command to harm.
+    pub confirmed: RefCell<BTreeSet<String>>,
     driver: Rc<Driver>,
 }
 
@@ -95,6 +98,7 @@ impl Session {
             is_test,
             conf,
             selection: None,
+            confirmed: RefCell::default(),
             driver: Rc::default(),
         })
     }

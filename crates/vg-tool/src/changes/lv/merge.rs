@@ -14,7 +14,8 @@ use crate::changes::guest_md::Alone;
 use crate::changes::in_use;
 use crate::changes::opened::Opened;
 use crate::changes::session::Session;
-use crate::changes::transaction::{Change, change_group, protected};
+use crate::changes::transaction::enrolled::{self, Harm, full_name};
+use crate::changes::transaction::{Change, change_group};
 use crate::cluster::lock::resizing;
 use crate::devices::{has_expired, is_merging, mappable, usage};
 
@@ -36,7 +37,10 @@ pub fn merge(session: &Session, group: &str, name: &str) -> Result<()> {
             cluster.check_unsaved(&vg, &[origin, lv])?;
         }
         let is_new = !vg.snapshot(lv).is_some_and(|snapshot| snapshot.is_merging);
-        origin.filter(|_| is_new).map_or(Ok(()), |origin| protected::check_volume(opened, &vg, origin))?;
+        if is_new && let Some(origin) = origin {
+            let harms = [(full_name(&vg, origin), Harm::Merge), (full_name(&vg, lv), Harm::Removal)];
+            enrolled::confirm(session, &vg, &harms)?;
+        }
         let alone = origin.filter(|_| is_new).map(|origin| Alone::for_merge(opened, origin)).transpose()?.flatten();
         let change = mark(session, opened, &vg, lv)?;
         if let Some(alone) = alone {

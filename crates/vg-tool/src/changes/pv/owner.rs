@@ -10,6 +10,7 @@ use crate::args::say::ask;
 use crate::args::stop::{Result, Stop};
 use crate::changes::forecast;
 use crate::changes::session::Session;
+use crate::changes::transaction::enrolled::{self, Harm, full_name};
 use crate::disks::dev::member::check_whole;
 use crate::disks::dev::{Device, foreign};
 use crate::disks::groups::World;
@@ -94,20 +95,28 @@ impl Owner {
 }
 
 /// Says what the volumes of a clustered group lose with the disk. Their guests may run on any host.
-pub fn warn_of_volumes(session: &Session, world: &World, device: &Device) {
+///
+/// # Errors
+/// The disk has the only copy of a protected domain's volume.
+pub fn warn_of_volumes(session: &Session, world: &World, device: &Device) -> Result<()> {
     let found = world.pv_on(device).and_then(|pv| world.group_of(pv)).filter(|(group, _)| group.vg.is_clustered());
-    let Some((vg, at)) = found.map(|(group, at)| (&group.vg, at)) else { return };
+    let Some((vg, at)) = found.map(|(group, at)| (&group.vg, at)) else { return Ok(()) };
     let parts = volumes_on(vg, &[vg.pvs[at].id]);
     let is_elsewhere = |leg: &Leg<'_>| leg.parts().all(|part| !parts.contains(&part.name));
     let volumes = parts.iter().filter_map(|part| vg.lv(part)).map(|part| vg.whole(part).unwrap_or(part));
     let volumes: BTreeMap<_, _> = volumes.filter(|lv| lv.is_visible()).map(|lv| (&lv.name, lv)).collect();
+    let mut harms = Vec::new();
     for (name, lv) in volumes {
         let has_leg = Mirrored::of(vg, lv).is_some_and(|mirrored| mirrored.legs.iter().any(is_elsewhere));
         let what = if has_leg { "one of its legs" } else { "its data" };
         session.say.warning(format_args!("{}/{name} loses {what} with {}.", vg.name, device.name()));
+        if !has_leg {
+            harms.extend(vg.with_dependents(lv).into_iter().map(|lost| (full_name(vg, lost), Harm::Wiping)));
+        }
     }
     let is_whole = |lv: &&Lv| Mirrored::of(vg, lv).is_some();
     forecast::before_losing(session, vg, parts.iter().filter_map(|part| vg.lv(part)).filter(|lv| !is_whole(lv)));
+    enrolled::confirm(session, vg, &harms)
 }
 
 /// Checks that no other device has the same label. The two devices may be a disk and its clone, or one disk under two
@@ -154,7 +163,7 @@ pub fn check_free(session: &Session, world: &World, device: &Device) -> Result<(
             );
         }
     }
-    warn_of_volumes(session, world, device);
+    warn_of_volumes(session, world, device)?;
     if !owner.overruled(session, "INITIALIZE", &name) {
         return Err(Stop::failed(format_args!("{name}: physical volume not initialized.")));
     }

@@ -2,7 +2,7 @@
 //! always in this order:
 //!
 //! 1. lock the group and read it,
-//! 2. let the command edit it,
+//! 2. let the command edit it, and ask if that harms a disk of an enrolled domain,
 //! 3. archive the old metadata,
 //! 4. prepare the devices, so that none maps an extent that becomes free (`restack`),
 //! 5. write the new metadata, and record its number in the cluster,
@@ -17,8 +17,8 @@
 //! deactivated for a removal stay inactive, and a volume that has grown keeps its new extents.
 
 pub mod commit;
+pub mod enrolled;
 pub mod lost_volumes;
-pub mod protected;
 pub mod restack;
 pub mod separation;
 pub mod write;
@@ -98,8 +98,10 @@ pub fn change_opened<T>(
 fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
     if let Change::Write(vg) | Change::WriteAndActivate(vg, _) = &change {
         separation::check(session, &opened.vg(), vg)?;
-        protected::check_change(opened, vg)?;
         erase::check_undisturbed(session, opened, vg)?;
+    }
+    if let Change::Write(vg) | Change::WriteAndActivate(vg, _) | Change::Reactivate(vg, _) = &change {
+        enrolled::confirm_change(session, &opened.vg(), vg)?;
     }
     if session.is_test {
         let (Change::Write(vg), old) = (&change, opened.vg()) else { return Ok(()) };
@@ -235,8 +237,8 @@ fn remove(session: &Session, opened: &mut Opened) -> Result<()> {
     opened.archive(session)?;
     let old = opened.vg();
     let empty = Vg { lvs: Default::default(), ..Vg::clone(&old) };
-    protected::check_change(opened, &empty)?;
     erase::check_undisturbed(session, opened, &empty)?;
+    enrolled::confirm_change(session, &old, &empty)?;
     guest_md::prepare(session, opened.cluster.as_mut(), &opened.world, &old, &empty)?;
     // Erase the outdated disks first. Otherwise, after a crash, their old metadata would bring the group back.
     let outdated = opened.world.unowned(&opened.group().outdated);

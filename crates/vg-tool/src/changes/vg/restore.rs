@@ -8,7 +8,7 @@ use nines_proto::ctl::Mode;
 use crate::args::stop::{Result, Stop};
 use crate::changes::opened::check_known;
 use crate::changes::session::Session;
-use crate::changes::transaction::protected;
+use crate::changes::transaction::enrolled;
 use crate::changes::transaction::write::rewrite;
 use crate::changes::{guest_md, in_use};
 use crate::cluster::lock::{Cluster, Kind};
@@ -52,8 +52,8 @@ pub fn restore(session: &Session, vg: Vg, is_chosen: bool) -> Result<()> {
                 .then("If it is gone for good, see vgreduce --removemissing."));
             }
             in_use::everywhere(session, cluster.as_mut(), now, &changed_volumes(now, &vg))?;
-            protected::check_restore(cluster.as_mut(), now, &vg)?;
             guest_md::check_places(cluster.as_mut(), &world, now, &vg)?;
+            enrolled::confirm_restore(session, now, &vg)?;
             guest_md::prepare(session, cluster.as_mut(), &world, now, &vg)?;
         }
         None => {

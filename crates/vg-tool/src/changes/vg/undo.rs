@@ -16,6 +16,7 @@ use crate::args::say::ask;
 use crate::args::stop::{Context, Result, Stop};
 use crate::changes::opened::Opened;
 use crate::changes::session::Session;
+use crate::changes::transaction::enrolled::{self, Harm, full_name};
 use crate::cluster::lock::lv_resource;
 use crate::cluster::reach::{Reached, Vote};
 use crate::cluster::seqno::Newest;
@@ -83,6 +84,7 @@ pub fn prepare(session: &Session, opened: &mut Opened) -> Result<()> {
     if session.is_test {
         return Ok(());
     }
+    confirm_for_domains(session, &vg, &newest, &moved)?;
     if !moved.is_empty() && !session.options.has("yes") && !ask("Are the disks with the newer metadata gone for good?")
     {
         return Err(Stop::failed(format_args!("VG {name} is not changed.")));
@@ -96,6 +98,17 @@ pub fn prepare(session: &Session, opened: &mut Opened) -> Result<()> {
     let moved: Vec<_> = moved.iter().map(|lv| vg.id_of(lv)).collect();
     mark_stale(&mut cluster.client, (domains, mirrors), &moved, (&blank, &whole))
         .map_err(|stop| stop.then(format_args!("VG {name} is not changed. Run this command again.")))
+}
+
+/// The newer metadata cannot be read. So a disk of a domain counts as lost if `vg` lacks it, and it was not lacking before.
+fn confirm_for_domains(session: &Session, vg: &Vg, newest: &Newest, moved: &[&Lv]) -> Result<()> {
+    let is_intact = |volume: &String| {
+        vg.lvs.iter().any(|lv| full_name(vg, lv) == *volume && moved.iter().all(|other| other.id != lv.id))
+    };
+    let volumes = enrolled::disks(vg)?.into_iter().map(|disk| disk.volume);
+    let harmed = volumes.filter(|volume| !is_intact(volume) && !newest.lacks().contains(volume));
+    let harms: Vec<_> = harmed.map(|volume| (volume, Harm::Rollback)).collect();
+    enrolled::confirm(session, vg, &harms)
 }
 
 /// Whether the superblock of this half, or of this leg of a `raid1`, says that its last resync has ended.

@@ -20,7 +20,7 @@ use crate::changes::properties::PROFILE_OPTIONS;
 use crate::changes::properties::volume::{self, Properties};
 use crate::changes::session::Session;
 use crate::changes::target::{Named, Selection};
-use crate::changes::transaction::{Change, change_opened};
+use crate::changes::transaction::{Change, change_opened, enrolled};
 use crate::cluster::legs;
 use crate::cluster::lock::resizing;
 use crate::commands::Command;
@@ -137,7 +137,10 @@ fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<Lv
             let switch = |opened: &mut Opened| switch(session, opened, lv, wanted);
             // `--accept-stale` discards a mirror's other copies, so it applies only to explicitly named volumes.
             match session.options.value("accept-stale").filter(|_| wanted.is_some() && selection.lvs.is_some()) {
-                Some(reason) => Alone::for_writing(session, &mut opened, (lv, reason), switch)?,
+                Some(reason) => {
+                    enrolled::refuse_protected(&opened.vg(), lv)?;
+                    Alone::for_writing(session, &mut opened, (lv, reason), switch)?;
+                }
                 None => switch(&mut opened)?,
             }
         }

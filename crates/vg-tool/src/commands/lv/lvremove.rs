@@ -21,7 +21,7 @@ pub const COMMAND: Command = Command {
     about: "remove logical volumes",
     usage: "[-f] VG|VG/LV...",
     examples: &[
-        ("lvremove pool/web-00", "one volume; asks if it is active"),
+        ("lvremove pool/web-00", "one volume; asks if it is active, or a domain's disk"),
         ("lvremove -y pool", "all volumes of a group"),
     ],
     options: &[&[opt("force", Some('f'), None, "do not ask")], AUTOBACKUP],

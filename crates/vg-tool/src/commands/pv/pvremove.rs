@@ -58,7 +58,7 @@ fn remove(session: &Session, world: &World, path: &str) -> Result<()> {
         }
         _ => {
             session.say.warning(owner.claim(&name));
-            warn_of_volumes(session, world, device);
+            warn_of_volumes(session, world, device)?;
             if !owner.overruled(session, "WIPE LABELS from", &name) {
                 return Err(Stop::failed(not_removed));
             }

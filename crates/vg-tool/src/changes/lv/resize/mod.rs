@@ -25,7 +25,7 @@ use crate::changes::lv::erase::{self, Erased};
 use crate::changes::mirror::hosts;
 use crate::changes::opened::Opened;
 use crate::changes::session::Session;
-use crate::changes::transaction::{Change, change_group, protected};
+use crate::changes::transaction::{Change, change_group, enrolled};
 use crate::changes::{in_use, ranges};
 use crate::cluster::legs::Record;
 use crate::cluster::lock::resizing;
@@ -96,7 +96,7 @@ fn resize(session: &Session, request: &Request, direction: Direction) -> Result<
             }
             let plan = first_plan(opened)?;
             // The file system shrinks before the volume does.
-            protected::check_change(opened, &plan.vg)?;
+            enrolled::confirm_change(session, &vg, &plan.vg)?;
             Ok((Change::Nothing, (lock, plan)))
         })?;
         with_file_system(session, request, &plan)

@@ -22,7 +22,7 @@ pub const OPTIONS: &[Opt] = &[
     opt("resizefs", Some('r'), None, "also resize the ext2, ext3, ext4 or XFS file system on the active volume"),
     opt("fs", None, Some("ignore|resize"), "resize: the same as --resizefs"),
     opt("nofsck", Some('n'), None, "with --resizefs: do not check the file system first"),
-    opt("force", Some('f'), None, "do not ask before an active volume shrinks"),
+    opt("force", Some('f'), None, "do not ask before an active volume or a domain's disk shrinks"),
 ];
 
 /// The options of the commands that can make a volume longer.

@@ -21,6 +21,7 @@ use crate::args::stop::{Context, Result, Stop};
 use crate::changes::opened::{Opened, Purpose};
 use crate::changes::session::Session;
 use crate::changes::transaction::commit::Writer;
+use crate::changes::transaction::enrolled::{self, Harm, full_name};
 use crate::changes::transaction::lost_volumes;
 use crate::changes::transaction::write::precommit;
 use crate::changes::{guest_md, in_use, moving};
@@ -75,6 +76,8 @@ pub fn give_disks(session: &Session, from: &mut Opened, to: Vg, lock: Option<&Cl
     let rest = Some(rest).filter(|rest| !rest.pvs.is_empty());
     let moved = if rest.is_some() { inseparable(&old, &volumes_on(&old, ids)) } else { old.lvs.iter().collect() };
     check_unbound(session, from, &moved)?;
+    let harms: Vec<_> = moved.iter().map(|lv| (full_name(&old, lv), Harm::Renaming)).collect();
+    enrolled::confirm(session, &old, &harms)?;
     hand_over(session, from, rest, new.clone(), lock)?;
     if !session.is_test {
         lost_volumes::note(session, &before, &new);
