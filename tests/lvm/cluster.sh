@@ -85,7 +85,7 @@ echo end >"$tmp/end"
 wait "$holder" "$waiter" || fail "the change that waited"
 equal "afterwards" "$(on 2 lvs --noheadings -o lv_name v | wc -l)" 3
 
-# Changes from both at once.
+# Changes from both at once. Each lvcreate writes the group twice, because it erases in between.
 jobs=
 for number in 1 2 3 4; do
     for node in 1 2; do
@@ -94,7 +94,7 @@ for number in 1 2 3 4; do
     done
 done
 for job in $jobs; do wait "$job" || fail "a change failed: $(cat "$tmp"/err?.?)"; done
-equal "all changes" "$(on 1 vgs --noheadings -o lv_count,vg_seqno v | tr -s ' ')" " 11 16"
+equal "all changes" "$(on 1 vgs --noheadings -o lv_count,vg_seqno v | tr -s ' ')" " 11 28"
 
 # A volume active on one node is not removed by the other.
 resource=$(on 1 lvs --noheadings -o vg_uuid,lv_uuid v/one | tr -d ' -')

@@ -1,5 +1,6 @@
 #!/bin/sh
-# With --erase a volume gets only zeros, and no other byte of a disk changes. A reserve cannot be taken away meanwhile.
+# In a clustered group, or with --erase, a volume gets only zeros, and no other byte of a disk changes. A reserve cannot be
+# taken away meanwhile.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lvm.sh"
 . "$top/tests/lib/cluster.sh"
@@ -25,34 +26,40 @@ for clustered in n y; do
     echo "clustered: $clustered"
     ours vgcreate -q -c $clustered -s 1m v "$a" "$b"
     for disk in "$a" "$b"; do yes | dd of="$disk" bs=1M seek=1 count=12 iflag=fullblock oflag=direct status=none; done
-    ours lvcreate -qq -an -l 1 -n old v "$a:1" 2>/dev/null
-    ours lvcreate -q -an --erase -l 2 -n new v "$a:0-2"
-    ours lvextend -q --erase -l +1 v/old "$a:4"
-    ours lvcreate -q --test -an --erase -l 2 -n tried v "$b" 2>/dev/null
-    ours lvcreate -q -an --erase -m 1 -l 1 -n both v "$a:6-7" "$b:1-2" 2>/dev/null
-    ours lvextend -q --erase -l +1 v/both "$a:9" "$b:4"
+    if [ $clustered = y ]; then erase=-q keep=--no-erase; else erase=--erase keep=-q; fi
+    ours lvcreate -qq -an -Zn -l 1 -n old v "$a:1" 2>/dev/null
+    ours lvcreate -q -an $erase -l 2 -n new v "$a:0-2"
+    ours lvextend -q $erase -l +1 v/old "$a:4"
+    ours lvcreate -q --test -an $erase -l 2 -n tried v "$b" 2>/dev/null
+    ours lvcreate -q -an $erase -m 1 -l 1 -n both v "$a:6-7" "$b:1-2" 2>/dev/null
+    ours lvresize -q $erase -l 2 v/both "$a:9" "$b:4"
+    ours lvcreate -q -an $keep -l 1 -n recovered v "$a:3" 2>/dev/null
+    ours lvextend -q $keep -l +1 v/recovered "$a:5"
+    ours lvremove -q v/recovered
+    fails 3 ours lvextend --erase --no-erase -l +1 v/old
     equal 'the disks' "$(extents "$a") $(extents "$b")" '0x0x0x00x0xx x00x0xxxxxxx'
     fails 5 ours lvchange --erase-from 0 v/old
 
     slow() {
         start slow.log strace -f -o "$tmp/calls" -e trace=fallocate -e inject=fallocate:signal=STOP:when=1 \
-            vg-tool lvcreate --driverloaded n -an --erase -l 1 -n "$1" v "$b:$2"
+            vg-tool lvcreate --driverloaded n -an $erase -l 1 ${1:+-n "$1"} v "$b:$2"
         wait_for 10 grep 'stopped by' "$tmp/calls"
         rm "$tmp/calls"
         reserve=v/$(has_reserve)
     }
-    slow late 6
+    slow '' 6
     fails 5 ours lvremove -y "$reserve"
-    ours lvcreate -q -an --erase -l 1 -n meanwhile v "$b:6-7"
+    ours lvcreate -q -an $erase -l 1 v "$b:6-7"
     pkill -CONT -P "$pid"
     wait "$pid"
     fails 5 ours lvchange --erase-from 0 "$reserve"
     slow killed 9
     pkill -KILL -P "$pid"
     wait "$pid" || :
-    ours lvcreate -q -an --erase -l 1 -n next v "$b:9"
-    equal 'the volumes' "$(volumes)" 'both late meanwhile new next old'
+    ours lvcreate -q -an $erase -l 1 -n next v "$b:9"
+    equal 'the volumes' "$(volumes)" 'both lvol0 lvol1 new next old'
     equal 'the second disk' "$(extents "$b")" x00x0x00x0xx
+    ! grep -rF fivenines.erasing "$LVM_SYSTEM_DIR/archive" || fail 'a restore would bring a reserve back'
     [ $clustered = y ] || lvm2 vgck v
     ours vgremove -qq -f v
 done

@@ -86,7 +86,7 @@ echo 'an interrupted change that only one disk has does not win later'
 # dies DISK NAME: the volume is on that disk, and the cluster has not heard of the commit.
 dies() {
     only "$1"
-    fails 137 strace -qq -o "$tmp/trace" -e trace=fdatasync -e inject=fdatasync:signal=KILL:when=3 vg-tool lvcreate -an -l 1 -n "$2" v
+    fails 137 strace -qq -o "$tmp/trace" -e trace=fdatasync -e inject=fdatasync:signal=KILL:when=3 vg-tool lvcreate -an -Zn -l 1 -n "$2" v
     names | grep -qw "$2" || fail "$2 was not committed"
 }
 dies "$b" lost

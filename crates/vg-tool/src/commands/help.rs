@@ -32,7 +32,7 @@ pub fn overview() {
         "\nFrom two hosts' disks to a mirrored volume:\n\
          \x20 vg-tool pvcreate /dev/etherd/e0.1 /dev/etherd/e1.1\n\
          \x20 vg-tool vgcreate pool /dev/etherd/e0.1 /dev/etherd/e1.1\n\
-         \x20 vg-tool lvcreate --type raid1 -m 1 --erase -L 10g -n web-00 pool\n\
+         \x20 vg-tool lvcreate --type raid1 -m 1 -L 10g -n web-00 pool\n\
          \x20 vg-tool lvs pool\n\n\
          `vg-tool help COMMAND' explains one command. Called by a command's name (a symbolic link\n\
          lvs, or lvm), the program is that command.\n",

@@ -89,6 +89,11 @@ pub fn copy(from: &Side, to: &Side, zeros: Zeros, progress: &Progress) -> Result
         progress.show(done.fetch_add(block.len() as u64, Relaxed) + block.len() as u64);
         Ok(())
     })?;
+    // The target is longer if its group has larger extents.
+    let rest = usize::try_from(to.size()?.saturating_sub(size)).at(&to.name)?;
+    if rest > 0 && zeros == Zeros::Write {
+        to.zero(size, rest).at(&to.name)?;
+    }
     to.file.sync_data().at(&to.name)?;
     Ok(data.into_inner())
 }
@@ -140,16 +145,26 @@ mod tests {
     use super::*;
     use crate::args::say::Say;
 
+    fn side(bytes: &[u8]) -> Side {
+        let file = tempfile::tempfile().unwrap();
+        file.write_all_at(bytes, 0).unwrap();
+        Side { file, name: "side".into() }
+    }
+
+    #[test]
+    fn a_longer_target_keeps_no_old_data_at_its_end() {
+        let (from, to) = (side(&[7; 512]), side(&[1; 1024]));
+        copy(&from, &to, Zeros::Write, &Progress::new(Say::default(), "", 0)).unwrap();
+        let mut target = [9; 1024];
+        to.file.read_exact_at(&mut target, 0).unwrap();
+        assert_eq!(target[..], [[7; 512], [0; 512]].concat());
+    }
+
     #[test]
     fn old_data_of_the_target_stays_only_where_zeros_are_skipped() {
         let mut source = vec![0; 2 * BLOCK + 512];
         let places = [0, 3 * PIECE - 1, BLOCK + PIECE, 2 * BLOCK + 511];
         places.iter().for_each(|at| source[*at] = 7);
-        let side = |bytes: &[u8]| {
-            let file = tempfile::tempfile().unwrap();
-            file.write_all_at(bytes, 0).unwrap();
-            Side { file, name: "side".into() }
-        };
         let data = 3 * PIECE + 512;
         for (zeros, old) in [(Zeros::Write, 0), (Zeros::Skip, source.len() - data)] {
             let (from, to) = (side(&source), side(&vec![1; source.len()]));

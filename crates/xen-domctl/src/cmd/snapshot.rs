@@ -135,7 +135,8 @@ fn take(context: &Context, name: &str, label: &str) -> anyhow::Result<()> {
 
 /// Mirrors the volume if possible, so that a rollback works after the loss of a host.
 fn create_volume(context: &Context, name: &str, volume: &Volume, bytes: u64) -> anyhow::Result<()> {
-    let options = ["--yes", "--name", &volume.lv, "--size", &format!("{bytes}b"), "--addtag", &tag(name)];
+    // The backup overwrites the volume, and no guest reads it.
+    let options = ["--yes", "--no-erase", "--name", &volume.lv, "--size", &format!("{bytes}b"), "--addtag", &tag(name)];
     let create = |kind: &[&str]| {
         context.vg_tool.change("lvcreate", &[&options, kind].concat(), std::slice::from_ref(&volume.vg))
     };

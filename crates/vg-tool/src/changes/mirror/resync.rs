@@ -32,7 +32,7 @@ pub const OPTIONS: &[Opt] = &[
     opt("rebuild", None, Some("DEVICE"), "overwrite the leg or the half on this disk with the data of the others"),
     opt("zero-unreadable", None, None, "give bad sectors the bytes of a stale leg, or else zeros"),
     opt("maxrecoveryrate", None, Some("SIZE"), "limit resyncs of a raid1 volume to so many KiB a second; 0: no limit"),
-    opt("erase-from", None, Some("BYTE"), "one step of another host's --erase; prints the next byte"),
+    opt("erase-from", None, Some("BYTE"), "one step of an erasure for another host; prints the next byte"),
 ];
 
 /// Carries out the one of [`OPTIONS`] that the command line has.

@@ -5,7 +5,7 @@ mod voting;
 
 use std::rc::Rc;
 
-use lvm2_edit::mark_missing;
+use lvm2_edit::{is_reserve, mark_missing};
 use lvm2_format::{Id, Lv, Vg};
 use nines_proto::ctl::Mode;
 use nines_proto::records::groups::Standing;
@@ -299,7 +299,12 @@ impl Opened {
     /// The copy cannot be written, so nothing may be changed.
     pub fn archive(&mut self, session: &Session) -> Result<()> {
         if !self.is_archived && !self.is_test {
-            archive::archive(&session.conf, &session.host, &self.vg())?;
+            let mut vg = self.vg();
+            if vg.lvs.iter().any(|lv| is_reserve(&lv)) {
+                // A restore that undoes the command must not bring its reserve back.
+                Rc::make_mut(&mut vg).lvs.retain(|lv| !is_reserve(&lv));
+            }
+            archive::archive(&session.conf, &session.host, &vg)?;
             self.is_archived = true;
         }
         Ok(())

@@ -23,7 +23,7 @@ pub mod restack;
 pub mod separation;
 pub mod write;
 
-use lvm2_edit::{find, remove_volumes};
+use lvm2_edit::{find, is_reserve, remove_volumes};
 use lvm2_format::{Lv, Vg};
 
 use crate::args::keep_going::each;
@@ -180,10 +180,11 @@ fn commit(session: &Session, opened: &mut Opened, mut vg: Vg) -> Result<()> {
     recorded.and(finished)
 }
 
-/// Whether only transient snapshots have come, gone or changed. Each night's backups would fill the archive with that.
+/// Whether only transient snapshots or reserves have come, gone or changed. Each night's backups would fill the archive
+/// with that.
 fn differ_in_transients_alone(old: &Vg, new: &Vg) -> bool {
     let changed = |of: &Vg, other: &Vg| -> Vec<bool> {
-        let is_tagged = |lv: &Lv| lv.tags.iter().any(|tag| tag == TRANSIENT);
+        let is_tagged = |lv: &Lv| lv.tags.iter().any(|tag| tag == TRANSIENT) || is_reserve(&lv);
         let is_transient = |lv: &Lv| is_tagged(lv) || of.snapshot(lv).is_some_and(|snapshot| is_tagged(snapshot.store));
         of.lvs.iter().filter(|lv| other.lvs.with_id(lv.id) != Some(lv)).map(is_transient).collect()
     };

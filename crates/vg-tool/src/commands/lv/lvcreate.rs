@@ -3,7 +3,7 @@
 use crate::args::options::{Opt, opt};
 use crate::args::stop::{OK, Result};
 use crate::changes::lv::create::{Request, create};
-use crate::changes::lv::stripes;
+use crate::changes::lv::{erase, stripes};
 use crate::changes::properties::{PROFILE_OPTIONS, volume};
 use crate::changes::session::Session;
 use crate::commands::Command;
@@ -14,10 +14,7 @@ pub const COMMAND: Command = Command {
     about: "create a logical volume",
     usage: "-L SIZE|-l EXTENTS [-n NAME] [OPTION...] VG [DEVICE[:EXTENTS]...]; with -s VG/ORIGIN, with -T VG/POOL",
     examples: &[
-        (
-            "lvcreate --type raid1 -m 1 --erase -L 10g -n web-00 pool",
-            "a guest's disk: mirrored over two hosts, and zeroed",
-        ),
+        ("lvcreate --type raid1 -m 1 -L 10g -n web-00 pool", "a guest's disk: mirrored over two hosts"),
         ("lvcreate -L 10g -n scratch pool /dev/etherd/e0.1", "not mirrored: 10 GiB on one disk of the group"),
         ("lvcreate -l 100%FREE -n rest pool", "as large as the free space"),
         ("lvcreate -an -L 1g -n later pool", "create it and do not activate it"),
@@ -26,7 +23,7 @@ pub const COMMAND: Command = Command {
         ("lvcreate -T -V 10g -n web-01 pool/thin", "a thin volume, which gets space from the pool as it is written"),
         ("lvcreate -s -n copy pool/web-01", "a thin snapshot of a thin volume"),
     ],
-    options: &[OPTIONS, stripes::OPTIONS, volume::OPTIONS, PROFILE_OPTIONS, AUTOBACKUP],
+    options: &[OPTIONS, erase::OPTIONS, stripes::OPTIONS, volume::OPTIONS, PROFILE_OPTIONS, AUTOBACKUP],
     run,
 };
 
@@ -35,8 +32,7 @@ const OPTIONS: &[Opt] = &[
     opt("extents", Some('l'), Some("N"), "size in extents, or in percent: 50%VG, 100%FREE, 100%PVS, 20%ORIGIN"),
     opt("name", Some('n'), Some("NAME"), "name of the volume; default lvol0, lvol1, ..."),
     opt("activate", Some('a'), Some("y|n|ey|sy"), "y, ey: for this host alone; sy: shared; n: not activated"),
-    opt("zero", Some('Z'), Some("y|n"), "y: clear the first 4 KiB; default y if the volume is activated"),
-    crate::changes::lv::erase::OPTION,
+    opt("zero", Some('Z'), Some("y|n"), "y: clear the first 4 KiB, the default if it is activated; n: erase nothing"),
     opt("wipesignatures", Some('W'), Some("y|n"), "y: erase signatures of old file systems; default as --zero"),
     opt("addtag", None, Some("TAG"), "give the volume a tag; may be repeated"),
     opt("ignoreactivationskip", Some('K'), None, "activate a new thin snapshot"),

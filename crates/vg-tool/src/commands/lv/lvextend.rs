@@ -1,7 +1,7 @@
 //! lvextend: makes a volume larger.
 
 use crate::changes::lv::resize::{Direction, GROW_OPTIONS, OPTIONS, run};
-use crate::changes::lv::stripes;
+use crate::changes::lv::{erase, stripes};
 use crate::commands::Command;
 use crate::disks::backup::AUTOBACKUP;
 
@@ -13,6 +13,6 @@ pub const COMMAND: Command = Command {
         ("lvextend -L +1g pool/web-00 /dev/etherd/e0.1", "1 GiB more, on this disk"),
         ("lvextend -r -l +100%FREE local/home", "all free space, also for its file system"),
     ],
-    options: &[OPTIONS, GROW_OPTIONS, stripes::OPTIONS, AUTOBACKUP],
+    options: &[OPTIONS, GROW_OPTIONS, erase::OPTIONS, stripes::OPTIONS, AUTOBACKUP],
     run: |session| run(session, Direction::Grow),
 };

@@ -7,8 +7,8 @@ pub use mirrored::MOST_LEGS;
 pub use request::{Kind, Request};
 
 use lvm2_edit::{
-    NewPool, NewVolume, Policy, Run, Shape, VolumeProperty, create_pool, create_snapshot, create_thin, create_volume,
-    free, longest_store, set_volume, unused_name,
+    NewPool, NewVolume, Policy, Refusal, Run, Shape, VolumeProperty, create_pool, create_snapshot, create_thin,
+    create_volume, free, longest_store, set_volume, unused_name,
 };
 use lvm2_format::{Lv, Vg};
 
@@ -19,11 +19,11 @@ use crate::args::stop::{Result, Stop, wrong_usage};
 use crate::args::values;
 use crate::changes::lv::erase::{self, Erased};
 use crate::changes::lv::switch;
-use crate::changes::opened::Opened;
+use crate::changes::opened::{Opened, Purpose};
 use crate::changes::properties::volume::DISCARDS;
 use crate::changes::ranges;
 use crate::changes::session::Session;
-use crate::changes::transaction::{Change, change_group};
+use crate::changes::transaction::{Change, change_opened};
 use crate::cluster::lock::resizing;
 use crate::devices::{FirstActivation, mappable};
 
@@ -35,23 +35,45 @@ const CHUNK: u64 = 8;
 /// # Errors
 /// There is no new volume.
 pub fn create(session: &Session, request: &Request) -> Result<(String, bool)> {
-    if !session.options.has("erase") {
-        return make(session, request, request.name.clone(), None);
-    }
-    if !matches!(request.kind, Kind::Linear | Kind::Mirrored(_)) {
+    if session.options.has("erase") && !request.kind.has_old_data() {
         return Err(wrong_usage("lvcreate", "--erase is not for snapshots and thin volumes, which show no old data."));
     }
-    let plan = |opened: &mut Opened| {
-        let name = request.name.clone().unwrap_or_else(|| unused_name(&opened.vg()));
-        Ok((edit(session, opened, request, &name)?, Some(name)))
-    };
-    erase::before(session, &request.vg, plan, |name, erased| Ok((make(session, request, name, erased)?.0, true)))
+    let open = || Opened::lock_and_read(session, &request.vg, Purpose::Change);
+    let opened = open()?;
+    let name = request.name.clone().unwrap_or_else(|| unused_name(&opened.vg()));
+    let erases = erase::is_wanted(session, &opened.vg(), request.kind.has_old_data())?;
+    if !erases || session.is_test || request.stripes.is_virtual() {
+        let (name, is_cleared) = make(session, opened, request, name, None)?;
+        return Ok((name, is_cleared || erases));
+    }
+    let plan = |opened: &mut Opened| Ok((edit(session, opened, request, &name)?, name.clone()));
+    erase::before(session, opened, plan, |mut name, mut erased| {
+        let opened = open()?;
+        if opened.vg().lv(&name).is_some() {
+            // Another command has taken the name while the group was unlocked.
+            if request.name.is_some() {
+                return Err(Refusal::VolumeExists { vg: request.vg.clone(), lv: name }.into());
+            }
+            let unused = unused_name(&opened.vg());
+            if let Some(erased) = &mut erased {
+                erased.rename(&name, &unused)?;
+            }
+            name = unused;
+        }
+        let (name, _) = make(session, opened, request, name, erased)?;
+        Ok((name, true))
+    })
 }
 
-fn make(session: &Session, request: &Request, name: Option<String>, erased: Option<Erased>) -> Result<(String, bool)> {
-    change_group(session, &request.vg, |opened| {
+fn make(
+    session: &Session,
+    opened: Opened,
+    request: &Request,
+    name: String,
+    erased: Option<Erased>,
+) -> Result<(String, bool)> {
+    change_opened(session, opened, |opened| {
         let (old, is_erased) = (opened.vg(), erased.is_some());
-        let name = name.unwrap_or_else(|| unused_name(&old));
         let mut vg = match erased {
             Some(erased) => erased.hand_out(opened)?,
             None => edit(session, opened, request, &name)?,

@@ -1,4 +1,5 @@
-//! `--erase`: a volume gets its new extents only when they hold zeros, so that it never shows another volume's data.
+//! A volume gets its new extents only when they hold zeros, so that it never shows another volume's data. That is the
+//! default in a clustered group. In a local group it takes `--erase`, because LVM2 does not erase.
 //!
 //! The extents first go to a reserve volume. Each disk's own host erases them, a few seconds at a time and without the
 //! group's lock. Whoever works on a reserve holds its lock, and no command changes a reserve that is locked. So an order
@@ -13,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
-use lvm2_edit::{VolumeProperty, hand_out, is_reserve, reserve};
+use lvm2_edit::{VolumeProperty, hand_out, is_reserve, rename_volume, reserve};
 use lvm2_format::{Lv, Vg};
 use nines_proto::ctl::Mode;
 use nines_proto::records::{Order, keys};
@@ -22,21 +23,25 @@ use samples::Samples;
 
 use crate::args::options::{Opt, opt};
 use crate::args::progress::Progress;
-use crate::args::stop::{OK, Result, Stop};
+use crate::args::stop::{OK, Result, Stop, wrong_usage};
 use crate::changes::forward;
 use crate::changes::lv::create::new_volume;
 use crate::changes::mirror::hosts;
-use crate::changes::opened::Opened;
+use crate::changes::opened::{Opened, Purpose};
 use crate::changes::session::Session;
-use crate::changes::transaction::{Change, change_group, separation};
+use crate::changes::transaction::{Change, change_group, change_opened, separation};
 use crate::cluster::homes::nodes_by_owner;
 use crate::cluster::lock::{Cluster, FileLock, Kind, still_locked};
 
-pub const OPTION: Opt =
-    opt("erase", None, None, "fill the new extents with zeros first; a new raid1 then needs no resync");
+pub const OPTIONS: &[Opt] = &[
+    opt("erase", None, None, "fill the new extents with zeros first; the default in a clustered group"),
+    opt("no-erase", None, None, "leave the old data in the new extents, as for a recovery"),
+];
 
 /// How often another host is asked for one step.
 const TRIES: u32 = 5;
+/// Up to this many bytes, the zeros cross the network sooner than the disk's host could take an order.
+const SMALL: u64 = 32 << 20;
 
 /// A planned change whose new extents hold zeros.
 pub struct Erased {
@@ -81,6 +86,21 @@ fn is_held(session: &Session, opened: &mut Opened, reserve: &Lv) -> bool {
         || opened.cluster.as_mut().is_some_and(|it| !it.other_holders(&vg, reserve).is_ok_and(|all| all.is_empty()))
 }
 
+/// Whether the command erases the extents that it gives to a volume of `vg`. `shows_old_data`: a user of the volume could
+/// read them before writing them.
+///
+/// # Errors
+/// The options contradict each other.
+pub fn is_wanted(session: &Session, vg: &Vg, shows_old_data: bool) -> Result<bool> {
+    let options = &session.options;
+    match (options.has("erase"), options.has("no-erase")) {
+        (true, true) => Err(wrong_usage(session.command, "Please specify either --erase or --no-erase but not both.")),
+        (true, false) => Ok(true),
+        (false, true) => Ok(false),
+        (false, false) => Ok(vg.is_clustered() && shows_old_data && options.yes_no("zero")? != Some(false)),
+    }
+}
+
 /// Checks that the metadata `new` leaves all extents alone that are being erased.
 ///
 /// # Errors
@@ -112,18 +132,24 @@ pub fn free_abandoned(session: &Session, group: &str) -> Result<()> {
 }
 
 /// Makes a change in two steps. `plan` returns the changed group. Once its new extents are erased, `finish` gets the rest
-/// of that result, and makes the change with [`Erased::hand_out`]. It gets `None` if there was nothing to erase.
+/// of that result, and makes the change with [`Erased::hand_out`]. It gets `None` if there was nothing to erase. The group
+/// is unlocked in between.
 ///
 /// # Errors
 /// No volume has got any extent.
 pub fn before<P, T>(
     session: &Session,
-    group: &str,
+    mut opened: Opened,
     plan: impl FnOnce(&mut Opened) -> Result<(Vg, P)>,
     finish: impl FnOnce(P, Option<Erased>) -> Result<T>,
 ) -> Result<T> {
-    free_abandoned(session, group)?;
-    let (rest, work) = change_group(session, group, |opened| {
+    let group = &opened.vg().name.clone();
+    if opened.vg().lvs.iter().any(|lv| is_reserve(&lv)) {
+        drop(opened);
+        free_abandoned(session, group)?;
+        opened = Opened::lock_and_read(session, group, Purpose::Change)?;
+    }
+    let (rest, work) = change_opened(session, opened, |opened| {
         let (old, (planned, rest)) = (Vg::clone(&opened.vg()), plan(opened)?);
         separation::check(session, &old, &planned)?;
         let mut reserve = reserve(&old, &planned, new_volume(session, "", 0)?)?;
@@ -143,11 +169,20 @@ pub fn before<P, T>(
         erased.erase(session, &hosts)?;
         samples.check().map(|()| erased)
     });
-    // If the reserve stays, vg-keeper or the next command with --erase frees it.
+    // If the reserve stays, vg-keeper or the next command that erases frees it.
     erased.transpose().and_then(|erased| finish(rest, erased)).inspect_err(|_| drop(free_abandoned(session, group)))
 }
 
 impl Erased {
+    /// Gives a planned volume another name.
+    ///
+    /// # Errors
+    /// The planned group has that name.
+    pub fn rename(&mut self, old: &str, new: &str) -> Result<()> {
+        self.planned = rename_volume(self.planned.clone(), old, new)?;
+        Ok(())
+    }
+
     /// The group with the planned change.
     ///
     /// # Errors
@@ -161,12 +196,13 @@ impl Erased {
     /// `hosts` has the host of each disk.
     fn erase(&self, session: &Session, hosts: &[String]) -> Result<()> {
         let (vg, reserve) = (&self.old, &self.reserve);
-        let nodes = if vg.is_clustered() { nodes_by_owner() } else { BTreeMap::new() };
+        let total = vg.sectors(reserve) * 512;
+        let nodes = if vg.is_clustered() && total > SMALL { nodes_by_owner() } else { BTreeMap::new() };
         let mut work: BTreeMap<Option<&String>, Vec<Range<u64>>> = BTreeMap::new();
         for (bytes, pv, _) in piece::places(vg, reserve) {
             work.entry(nodes.get(&hosts[pv])).or_default().push(bytes);
         }
-        let progress = Progress::new(session.say, "erasing", vg.sectors(reserve) * 512);
+        let progress = Progress::new(session.say, "erasing", total);
         let (done, has_failed) = (&AtomicU64::new(0), &AtomicBool::new(false));
         let here = |mut ranges: Vec<Range<u64>>| {
             advance(&mut ranges, done, |from| {

@@ -40,7 +40,7 @@ pub fn erase_from(session: &Session, group: &str, volume: &str, from: u64) -> Re
     let (vg, name) = (opened.vg(), format!("{group}/{volume}"));
     let reserve = vg.lv(volume).filter(is_reserve);
     let reserve = reserve
-        .ok_or_else(|| Stop::failed(format_args!("Cannot erase {name}: no command with --erase has reserved it.")))?;
+        .ok_or_else(|| Stop::failed(format_args!("Cannot erase {name}: no command has reserved it for that.")))?;
     let (bytes, pv, start) =
         places(&vg, reserve).find(|it| it.0.contains(&from)).ok_or("ends before the range to erase").at(&name)?;
     let device = opened.world.pvs[opened.group().devices[pv].ok_or("its disk is missing").at(&name)?].device.clone();

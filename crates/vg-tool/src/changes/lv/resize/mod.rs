@@ -23,9 +23,9 @@ use crate::args::size::in_words;
 use crate::args::stop::{OK, Result, Stop};
 use crate::changes::lv::erase::{self, Erased};
 use crate::changes::mirror::hosts;
-use crate::changes::opened::Opened;
+use crate::changes::opened::{Opened, Purpose};
 use crate::changes::session::Session;
-use crate::changes::transaction::{Change, change_group, enrolled};
+use crate::changes::transaction::{Change, change_group, change_opened, enrolled};
 use crate::changes::{in_use, ranges};
 use crate::cluster::legs::Record;
 use crate::cluster::lock::resizing;
@@ -135,8 +135,12 @@ fn with_file_system(session: &Session, request: &Request, first: &Plan) -> Resul
 }
 
 fn carry_out(session: &Session, request: &Request, make: impl FnOnce(&mut Opened) -> Result<Plan>) -> Result<()> {
-    if !session.options.has("erase") {
-        return commit(session, request, make);
+    let open = || Opened::lock_and_read(session, &request.vg, Purpose::Change);
+    let opened = open()?;
+    let vg = opened.vg();
+    let may_show_old_data = request.size.sign != Sign::Minus && shows_its_extents(&vg, find(&vg, request)?);
+    if !erase::is_wanted(session, &vg, may_show_old_data)? {
+        return commit(session, opened, request, make);
     }
     let first = |opened: &mut Opened| {
         let (plan, vg) = (make(opened)?, opened.vg());
@@ -146,12 +150,17 @@ fn carry_out(session: &Session, request: &Request, make: impl FnOnce(&mut Opened
         }
         Ok((plan.vg, (plan.lv, (plan.extents, plan.shape))))
     };
-    erase::before(session, &request.vg, first, |(lv, size), erased| {
-        commit(session, request, |opened| {
+    erase::before(session, opened, first, |(lv, size), erased| {
+        commit(session, open()?, request, |opened| {
             check_unchanged(opened, request, &lv)?;
             plan(session, opened, request, size, erased)
         })
     })
+}
+
+/// A snapshot or a thin pool shows only what it has written. So vg-extender, which is in a hurry, never waits for zeros.
+fn shows_its_extents(vg: &Vg, lv: &Lv) -> bool {
+    vg.snapshot(lv).is_none() && !vg.root(lv).is_pool()
 }
 
 fn check_unchanged(opened: &Opened, request: &Request, former: &Lv) -> Result<()> {
@@ -163,8 +172,13 @@ fn check_unchanged(opened: &Opened, request: &Request, former: &Lv) -> Result<()
     Err(Stop::failed(format_args!("Another command has changed {}/{} meanwhile. Try again.", vg.name, lv.name)))
 }
 
-fn commit(session: &Session, request: &Request, make: impl FnOnce(&mut Opened) -> Result<Plan>) -> Result<()> {
-    let sizes = change_group(session, &request.vg, |opened| {
+fn commit(
+    session: &Session,
+    opened: Opened,
+    request: &Request,
+    make: impl FnOnce(&mut Opened) -> Result<Plan>,
+) -> Result<()> {
+    let sizes = change_opened(session, opened, |opened| {
         let plan = make(opened)?;
         if plan.extents == plan.lv.extents() {
             return Ok((Change::Nothing, None));

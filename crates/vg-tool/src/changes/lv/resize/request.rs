@@ -27,7 +27,6 @@ pub const OPTIONS: &[Opt] = &[
 
 /// The options of the commands that can make a volume longer.
 pub const GROW_OPTIONS: &[Opt] = &[
-    crate::changes::lv::erase::OPTION,
     opt(
         "alloc",
         None,
