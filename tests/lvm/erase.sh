@@ -63,3 +63,15 @@ for clustered in n y; do
     [ $clustered = y ] || lvm2 vgck v
     ours vgremove -qq -f v
 done
+
+echo 'no volume of a clustered group gets the last MiB of a disk'
+counts() { ours pvs --noheadings -o pv_pe_count "$@" | xargs; }
+ours vgcreate -q -c n -s 1m v "$a"
+equal 'a local group' "$(counts "$a")" 12
+ours vgchange -q -c y v
+ours vgextend -q v "$b"
+ours pvresize -q "$b"
+equal 'after a take-over and vgextend' "$(counts "$a" "$b")" '11 11'
+for disk in "$a" "$b"; do yes | dd of="$disk" bs=1M seek=1 count=12 iflag=fullblock oflag=direct status=none; done
+ours lvcreate -q -an -l 100%FREE -n all v
+equal 'the disks' "$(extents "$a") $(extents "$b")" '00000000000x 00000000000x'

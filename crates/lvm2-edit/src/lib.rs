@@ -18,6 +18,7 @@
 //! resize     make logical volumes longer and shorter
 //! rename     give groups and volumes other names
 //! member     add, resize and remove physical volumes
+//! tail       keep volumes out of the last MiB of a disk
 //! property   switch properties of groups and volumes on and off
 //! dimensions the size of extents, and the limits of a group
 //! regroup    move disks and their volumes to another group
@@ -49,6 +50,7 @@ mod shape;
 mod snapshot;
 mod space;
 mod tags;
+mod tail;
 mod thin;
 mod volume;
 
@@ -73,6 +75,7 @@ pub use shape::Shape;
 pub use snapshot::{create_snapshot, longest_store, merge_snapshot};
 pub use space::{Run, allocatable, free};
 pub use tags::Retag;
+pub use tail::without_tails;
 pub use thin::{
     NewPool, create_pool, create_thin, forget_messages, merge_thin, renew_metadata, set_discards, set_zeroing,
 };

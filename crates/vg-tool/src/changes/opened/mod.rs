@@ -5,7 +5,7 @@ mod voting;
 
 use std::rc::Rc;
 
-use lvm2_edit::{is_reserve, mark_missing};
+use lvm2_edit::{is_reserve, mark_missing, without_tails};
 use lvm2_format::{Id, Lv, Vg};
 use nines_proto::ctl::Mode;
 use nines_proto::records::groups::Standing;
@@ -189,6 +189,10 @@ impl Opened {
             check(session, opened.group(), purpose)?;
             if purpose.writes() {
                 claims::check_unshared(&opened.world, opened.group())?;
+                // LVM2 or an earlier version may have written the group last.
+                if let Some(vg) = without_tails(&opened.vg()) {
+                    opened.replace(vg);
+                }
             }
             return Ok(opened);
         }

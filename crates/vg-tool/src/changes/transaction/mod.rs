@@ -23,7 +23,7 @@ pub mod restack;
 pub mod separation;
 pub mod write;
 
-use lvm2_edit::{find, is_reserve, remove_volumes};
+use lvm2_edit::{find, is_reserve, remove_volumes, without_tails};
 use lvm2_format::{Lv, Vg};
 
 use crate::args::keep_going::each;
@@ -135,7 +135,8 @@ pub fn check_change(session: &Session, opened: &Opened, new: &Vg) -> Result<()> 
 }
 
 /// Writes the group, and updates the devices of the volumes that are active here to match it.
-fn commit(session: &Session, opened: &mut Opened, mut vg: Vg) -> Result<()> {
+fn commit(session: &Session, opened: &mut Opened, vg: Vg) -> Result<()> {
+    let mut vg = without_tails(&vg).unwrap_or(vg);
     check_change(session, opened, &vg)?;
     let old = opened.vg();
     if !differ_in_transients_alone(&old, &vg) {
@@ -275,7 +276,8 @@ pub fn create_group(
     if world.groups.iter().any(|group| group.vg.name == name) {
         return Err(Stop::failed(format_args!("A volume group called {name} already exists.")));
     }
-    let mut vg = build(&world)?;
+    let vg = build(&world)?;
+    let mut vg = without_tails(&vg).unwrap_or(vg);
     if session.is_test {
         return Ok(());
     }
