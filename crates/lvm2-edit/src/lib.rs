@@ -72,7 +72,7 @@ pub use rename::{rename_group, rename_volume};
 pub use reserve::{hand_out, is_reserve, reserve};
 pub use resize::{longest_useful, resize_volume};
 pub use shape::Shape;
-pub use snapshot::{create_snapshot, longest_store, merge_snapshot};
+pub use snapshot::{INVALID, TRANSIENT, create_snapshot, invalidate_snapshots, longest_store, merge_snapshot};
 pub use space::{Run, allocatable, free};
 pub use tags::Retag;
 pub use tail::without_tails;

@@ -10,6 +10,22 @@ use crate::refusal::Refusal;
 use crate::space::Run;
 use crate::volume::{NewVolume, create_volume};
 
+/// A snapshot with this tag is valid only as long as its origin stays active. So the origin can be activated without
+/// the snapshot's disk, and no record of that activation is needed.
+pub const TRANSIENT: &str = "vg-tool.transient";
+/// A snapshot with this tag has missed writes to its origin. It has the tag [`TRANSIENT`] too, which does the work.
+pub const INVALID: &str = "vg-tool.invalid";
+
+/// Marks the snapshots with these ids as invalid for good.
+#[must_use]
+pub fn invalidate_snapshots(mut vg: Vg, stores: &[Id]) -> Vg {
+    for store in vg.lvs.iter_mut().filter(|lv| stores.contains(&lv.id)) {
+        store.tags.retain(|tag| tag != TRANSIENT && tag != INVALID);
+        store.tags.extend([INVALID, TRANSIENT].map(str::to_owned));
+    }
+    vg
+}
+
 /// The size in extents of a snapshot store that can hold its whole origin. See [`full_store`].
 #[must_use]
 pub fn longest_store(vg: &Vg, sectors: u64, chunk: u64) -> u64 {

@@ -56,9 +56,34 @@ pub struct Group {
     /// that change. The size of a key is limited, so a volume goes by the first letters of its own id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub moved: BTreeMap<String, u32>,
+    /// Read it with [`Group::remarks`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remarks: Option<Remarks>,
     /// Fields that only later versions know. They are written back unchanged.
     #[serde(flatten)]
     pub other: Map<String, serde_json::Value>,
+}
+
+/// The volumes of a group that need an administrator's attention. Names are without that of the group.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Remarks {
+    /// The sequence number of the metadata that these lists describe.
+    pub seqno: u32,
+    /// One snapshot of each origin, except those of backups.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub snapshots: Vec<Snapshot>,
+    /// The volumes with the writes that `--accept-stale` has given up.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub given_up: Vec<String>,
+}
+
+/// A copy-on-write snapshot. Its origin can be active on one host only.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Snapshot {
+    pub name: String,
+    pub origin: String,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub invalid: bool,
 }
 
 /// The total and the free space of one host's disks in a group, in bytes.
@@ -99,6 +124,12 @@ fn is_zero(number: &usize) -> bool {
 }
 
 impl Group {
+    /// The remarks about the committed metadata. A host of 0.6.0 changes the group, and keeps the remarks as they were.
+    #[must_use]
+    pub fn remarks(&self) -> Option<&Remarks> {
+        self.remarks.as_ref().filter(|remarks| remarks.seqno == self.committed)
+    }
+
     /// Whether vg-tool may be copying data between the group's disks.
     #[must_use]
     pub fn is_copying(&self) -> bool {
@@ -143,6 +174,15 @@ mod tests {
         assert_eq!([4, 5, 6, 7].map(|seqno| group.standing(seqno)), wanted);
         assert_eq!(Group { begun: 5, ..group }.standing(5), Standing::Newest);
         assert_eq!(Group::default().standing(1), Standing::Unrecorded, "a group of an earlier version has no key");
+    }
+
+    #[test]
+    fn remarks_keep_the_names_of_their_fields_and_hold_for_one_sequence_number() {
+        let text = include_str!("../../../../tests/golden/records/group-remarks.json").trim_end();
+        let group: Group = serde_json::from_str(text).unwrap();
+        assert_eq!(serde_json::to_string(&group).unwrap(), text);
+        assert!(group.remarks().is_some_and(|it| it.snapshots[1].invalid && it.given_up == ["db_given_up"]));
+        assert_eq!(Group { committed: 8, ..group }.remarks(), None);
     }
 
     #[test]

@@ -30,6 +30,7 @@ pub mod vg {
 pub mod lv {
     pub mod create;
     pub mod erase;
+    pub mod lost_snapshots;
     pub mod merge;
     pub mod pool_part;
     pub mod removal;

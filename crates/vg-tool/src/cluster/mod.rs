@@ -5,5 +5,6 @@ pub mod legs;
 pub mod lock;
 mod pause;
 pub mod reach;
+mod remarks;
 pub mod seqno;
 pub mod unwritable;

@@ -13,6 +13,7 @@ use nines_proto::records::{hosts_by_owner, keys};
 use crate::args::stop::{Context, Result, Stop};
 use crate::cluster::homes::host_of;
 use crate::cluster::reach::Vote;
+use crate::cluster::remarks::remarks;
 use crate::disks::groups::World;
 
 /// The cluster's record of a group's newest sequence number, as this command has read it.
@@ -165,6 +166,7 @@ impl Newest {
             moves: lvm2_edit::Move::all(vg).count(),
             erasing: vg.lvs.iter().filter(lvm2_edit::is_reserve).count(),
             rebuilds: lvm2_edit::Lost::all(vg).count(),
+            remarks: remarks(vg),
             size: bytes(vg.extent_count()),
             free: bytes(vg.extent_count().saturating_sub(used)),
             ..std::mem::take(&mut self.record)
@@ -173,6 +175,15 @@ impl Newest {
             // A conflict is harmless if another host has just recorded the same metadata during an activation.
             Err(error) if is_changed(&error) && Self::read(vg)?.standing(vg) == Standing::Newest => Ok(()),
             put => put.map_err(|error| failed(&vg.name, &error)),
+        }
+    }
+
+    /// Brings the remarks up to date if a host of 0.6.0 has committed `vg`. If that fails, the next command does it.
+    pub fn update_remarks(mut self, vg: &Vg) {
+        let remarks = remarks(vg);
+        if self.record.remarks != remarks {
+            self.record.remarks = remarks;
+            let _ = self.put();
         }
     }
 

@@ -291,6 +291,9 @@ impl<'a> Activation<'a> {
     }
 
     pub(super) fn own(&self, layer: &Layer<'_>) -> Result<Own> {
+        if let Some(present) = self.stranded_store(layer)? {
+            return Ok(present);
+        }
         let (vg, lv) = (&self.group.vg, layer.lv);
         let extents =
             if layer.table == Table::Extents { targets(self.world, self.group, lv, flush::sink)? } else { Vec::new() };

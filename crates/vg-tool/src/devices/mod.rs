@@ -60,7 +60,7 @@ pub use kernel::{Kernel, Udev, Undisturbed};
 pub use mirror::{legs_uuid, numbers, top};
 pub use moving::{Writes, held};
 pub use nodes::Nodes;
-pub use snapshot::{TRANSIENT, has_expired, is_merging};
+pub use snapshot::{has_expired, is_merging};
 pub use stack::mappable;
 pub use table::targets;
 pub use thin::TPOOL;

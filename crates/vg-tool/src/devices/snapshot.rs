@@ -8,11 +8,13 @@
 
 use std::io;
 
+use lvm2_edit::TRANSIENT;
 use lvm2_format::family::Snapshot;
 use lvm2_format::{Lv, Vg};
-use nines_sys::dm::Usage;
+use nines_sys::dm::{Target, Usage};
 use replica::gate::BEHIND;
 
+use super::settle::Own;
 use super::stack::{Layer, Stack, Table};
 use super::wipe::invalidate_on_disk;
 use super::{Activation, Mapper, dm_uuid, working_uuid};
@@ -20,9 +22,6 @@ use crate::args::stop::{Context, Result};
 
 pub const REAL: &str = "-real";
 pub const COW: &str = "-cow";
-/// A snapshot with this tag is valid only as long as its origin stays active. So the origin can be activated without
-/// the snapshot's disk, and no record of that activation is needed.
-pub const TRANSIENT: &str = "vg-tool.transient";
 
 impl<'a> Stack<'a> {
     /// Adds the layers of a volume's snapshots, and returns the volume's own layer. `table` maps the volume's data.
@@ -82,6 +81,21 @@ impl<'a> Stack<'a> {
 }
 
 impl Activation<'_> {
+    /// The present table of `layer`, if that maps the extents of an active snapshot whose disk is missing. It stays as it
+    /// is, so that the origin can still get new tables: it may have to drop or to rebuild a leg on the same disk.
+    pub(super) fn stranded_store(&self, layer: &Layer<'_>) -> Result<Option<Own>> {
+        let vg = &*self.group.vg;
+        if layer.table != Table::Extents || vg.snapshot(layer.lv).is_none() || !self.is_missing(vg, layer.lv) {
+            return Ok(None);
+        }
+        if self.mapper.status(&layer.uuid).at(&layer.name)?.is_none_or(|info| !info.live_table) {
+            return Ok(None);
+        }
+        let trimmed = |target: Target| Target { params: target.params.trim_end().into(), ..target };
+        let extents = self.mapper.table(&layer.uuid).at(&layer.name)?.into_iter().map(trimmed).collect();
+        Ok(Some(Own { extents, disks: self.mapper.disks(&layer.uuid), read_only: false }))
+    }
+
     /// Writes the invalid flag into the on-disk header of each invalid snapshot of `origin`. The kernel cannot do that
     /// while the disk has failed, and would treat the snapshot as valid at its next activation.
     pub(super) fn note_invalid(&self, origin: &Lv) {

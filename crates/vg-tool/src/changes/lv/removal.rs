@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use lvm2_edit::Move;
+use lvm2_edit::{Move, TRANSIENT};
 use lvm2_format::roles::{Role, Roles};
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Usage;
@@ -12,7 +12,6 @@ use crate::args::stop::{Context, Result, Stop};
 use crate::changes::forecast;
 use crate::changes::opened::Opened;
 use crate::changes::session::Session;
-use crate::devices::TRANSIENT;
 use crate::devices::{is_merging, mappable, usage};
 
 /// Deactivates the volumes `names` and their dependents, all of which the command then removes from the group. Asks

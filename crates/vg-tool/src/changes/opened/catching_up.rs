@@ -34,6 +34,7 @@ impl Opened {
         let absent = vg.pvs.iter().zip(&self.group().devices).filter(|(_, device)| device.is_none());
         let behind = absent.map(|(pv, _)| pv.id.to_string()).collect();
         if standing != Standing::Unrecorded {
+            newest.update_remarks(&vg);
             return Ok(());
         }
         if newest.is_interrupted(&vg) {

@@ -23,7 +23,7 @@ pub mod restack;
 pub mod separation;
 pub mod write;
 
-use lvm2_edit::{find, is_reserve, remove_volumes, without_tails};
+use lvm2_edit::{TRANSIENT, find, is_reserve, remove_volumes, without_tails};
 use lvm2_format::{Lv, Vg};
 
 use crate::args::keep_going::each;
@@ -38,7 +38,7 @@ use crate::changes::{guest_md, sectors};
 use crate::cluster::legs;
 use crate::cluster::lock::{Cluster, Kind};
 use crate::cluster::seqno::Newest;
-use crate::devices::{FirstActivation, TRANSIENT};
+use crate::devices::FirstActivation;
 use crate::disks::groups::World;
 use crate::disks::{backup, missing};
 

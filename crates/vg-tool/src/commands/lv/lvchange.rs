@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use lvm2_edit::Retag;
+use lvm2_edit::{Retag, TRANSIENT};
 use lvm2_format::roles::Roles;
 use lvm2_format::{Lv, Vg};
 use replica::host_raid::parked;
@@ -12,8 +12,8 @@ use crate::args::options::{Opt, opt};
 use crate::args::stop::{Context, OK, Result, Stop, no_such_syntax, wrong_usage};
 use crate::args::values::{self, LvMode, TAG_OPTIONS};
 use crate::changes::guest_md::Alone;
-use crate::changes::lv::pool_part;
 use crate::changes::lv::switch::{OPTIONS, switch};
+use crate::changes::lv::{lost_snapshots, pool_part};
 use crate::changes::mirror::{differences, resync};
 use crate::changes::opened::{Opened, Purpose};
 use crate::changes::properties::PROFILE_OPTIONS;
@@ -24,7 +24,7 @@ use crate::changes::transaction::{Change, change_opened, enrolled};
 use crate::cluster::legs;
 use crate::cluster::lock::resizing;
 use crate::commands::Command;
-use crate::devices::{TRANSIENT, has_expired, mappable};
+use crate::devices::{has_expired, mappable};
 use crate::disks::backup::AUTOBACKUP;
 
 pub const COMMAND: Command = Command {
@@ -132,7 +132,16 @@ fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<Lv
     let with_parts = is_off || is_plain && wanted.is_some() && pool_part::is_confirmed(session);
     let purpose = if is_off { Purpose::Deactivate } else { Purpose::Activate };
     let mut opened = Opened::lock_and_read(session, &selection.vg, purpose)?;
-    Ok(each_visible(&opened.vg(), selection, with_parts, |lv| {
+    // No snapshot is given up for the activation of a whole group.
+    if let (Some(Some(_)), Some(names)) = (wanted, &selection.lvs) {
+        opened = lost_snapshots::give_up_missing(session, opened, names)?;
+    }
+    let vg = opened.vg();
+    let mut broken = Vec::new();
+    if is_off || session.options.has("refresh") {
+        broken = lost_snapshots::broken(session, &opened, &selection.volumes(&vg), is_off)?;
+    }
+    let complete = each_visible(&vg, selection, with_parts, |lv| {
         if let Some(wanted) = wanted {
             let switch = |opened: &mut Opened| switch(session, opened, lv, wanted);
             // `--accept-stale` discards a mirror's other copies, so it applies only to explicitly named volumes.
@@ -164,7 +173,13 @@ fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<Lv
             }
         }
         Ok(())
-    }))
+    });
+    // This comes last, because a guest may be waiting for the refresh.
+    if !broken.is_empty() {
+        drop(opened);
+        lost_snapshots::invalidate(session, &selection.vg, |_| Ok(broken));
+    }
+    Ok(complete)
 }
 
 /// Does `work` for each selected volume. Returns whether all of them exist, none is hidden, and `work` never failed.

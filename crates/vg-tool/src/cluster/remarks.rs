@@ -1,0 +1,43 @@
+//! Finds the volumes that cluster-stat reports, which cannot read the metadata itself.
+
+use lvm2_edit::{INVALID, TRANSIENT};
+use lvm2_format::{Lv, Vg};
+use nines_proto::records::groups::{Remarks, Snapshot};
+
+/// The size of a cluster key is limited, so each list ends when it has this many bytes.
+const LONGEST_LIST: usize = 3 << 10;
+/// What an entry needs beside its names, at most.
+const OVERHEAD: usize = 40;
+
+/// `None`: there is nothing to report.
+#[must_use]
+pub fn remarks(vg: &Vg) -> Option<Remarks> {
+    let snapshots = vg.lvs.iter().filter_map(|lv| snapshot_of(vg, lv));
+    let snapshots = limited(snapshots, |snapshot| snapshot.name.len() + snapshot.origin.len());
+    let given_up = Vec::new();
+    if snapshots.is_empty() && given_up.is_empty() {
+        return None;
+    }
+    Some(Remarks { seqno: vg.seqno, snapshots, given_up })
+}
+
+/// Prefers an invalid snapshot, which can be removed at once.
+fn snapshot_of(vg: &Vg, origin: &Lv) -> Option<Snapshot> {
+    let stores = vg.snapshots_of(origin).into_iter().map(|snapshot| snapshot.store);
+    let lasting = stores.filter(|store| has_tag(store, INVALID) || !has_tag(store, TRANSIENT));
+    let store = lasting.max_by_key(|store| has_tag(store, INVALID))?;
+    Some(Snapshot { name: store.name.clone(), origin: origin.name.clone(), invalid: has_tag(store, INVALID) })
+}
+
+fn has_tag(lv: &Lv, tag: &str) -> bool {
+    lv.tags.iter().any(|other| other == tag)
+}
+
+fn limited<T>(entries: impl Iterator<Item = T>, length: impl Fn(&T) -> usize) -> Vec<T> {
+    let mut bytes = 0;
+    let fits = |entry: &T| {
+        bytes += length(entry) + OVERHEAD;
+        bytes <= LONGEST_LIST
+    };
+    entries.take_while(fits).collect()
+}
