@@ -13,6 +13,7 @@
 //! mirror     create, resize and repair mirrored volumes
 //! legs       add and remove mirror legs
 //! lost       keep the extents of a lost copy during its rebuild
+//! given_up   keep a leg whose newer writes were given up
 //! moves      move the extents of volumes to other disks
 //! new_size   how many extents a volume gets when it is resized
 //! resize     make logical volumes longer and shorter
@@ -29,6 +30,7 @@
 
 mod dimensions;
 mod earlier;
+mod given_up;
 mod keys;
 mod legs;
 mod length;
@@ -56,6 +58,7 @@ mod volume;
 
 pub use dimensions::{set_extent_size, set_limits};
 pub use earlier::{changed_volumes, check_fit, moved_volumes};
+pub use given_up::{given_up_name, is_given_up, keep_former_leg, keep_leg, reveal_given_up};
 pub use keys::find;
 pub use legs::{add_legs, renumber_legs, set_max_rate, take_legs};
 pub use length::Length;

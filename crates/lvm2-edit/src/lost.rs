@@ -86,7 +86,12 @@ pub fn forget_lost(vg: &mut Vg, is_blank: impl Fn(&Vg, &Lv) -> bool) {
     let has_none = |lost: &Lost<'_>| lost.successor.filter(|_| lost.has_returned).is_some_and(|lv| is_blank(vg, lv));
     let kept = Lost::all(vg).filter(|lost| has_none(lost) || !lost.has_returned && is_blank(vg, lost.holder));
     let blank: Vec<_> = kept.map(|lost| lost.holder.id).collect();
-    vg.lvs.iter_mut().filter(|lv| blank.contains(&lv.id)).for_each(|lv| lv.tags = vec![format!("{LOST}off")]);
+    vg.lvs.iter_mut().filter(|lv| blank.contains(&lv.id)).for_each(disown);
+}
+
+/// Makes a holder one without a successor.
+pub(crate) fn disown(holder: &mut Lv) {
+    holder.tags = vec![format!("{LOST}off")];
 }
 
 #[cfg(test)]

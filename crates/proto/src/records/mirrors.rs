@@ -45,6 +45,9 @@ pub struct Leg {
     /// bit, so nothing names the writes that the other disk's cache can lose.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub split: bool,
+    /// The leg's `since` when its newer writes were given up. Read it with [`Leg::has_given_up_writes`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub given_up: Option<u64>,
     /// The hidden volume with the leg's data. Its field `array` is the id of the whole mirrored volume.
     #[serde(flatten)]
     pub copy: Copy,
@@ -72,12 +75,21 @@ impl Leg {
         std::iter::once(&self.copy.id).chain(&self.meta)
     }
 
+    /// Whether this stale leg still has writes that `--accept-stale` has given up. A host of 0.6.0 keeps `given_up` as it is
+    /// when it overwrites the leg, but then `fill` or `since` change.
+    #[must_use]
+    pub fn has_given_up_writes(&self) -> bool {
+        let copy = &self.copy;
+        self.given_up == Some(copy.since) && !copy.is_in_sync() && copy.has_had_all() && copy.fill.is_none()
+    }
+
     /// Marks the leg as in sync or stale. The time and the reason are updated only if the state changes.
     pub fn mark(&mut self, current: bool, now: u64, why: &str) {
         self.copy.mark(State::in_sync_if(current), now, why);
         self.rebuild &= !current;
         self.rests &= !current;
         self.rest.take_if(|_| current);
+        self.given_up.take_if(|_| current);
         self.copy.lost_cache &= !current;
     }
 }
@@ -127,12 +139,13 @@ impl Mirror {
         self.has_current() && !self.legs[index].copy.is_in_sync()
     }
 
-    /// Which of the reachable legs (`in_reach`) may be used. A leg whose host is in maintenance is left out only if an
-    /// in-sync leg is reachable. Otherwise an administrator may need that leg.
+    /// Which of the reachable legs (`in_reach`) may be used. A leg whose host is in maintenance, or whose newer writes
+    /// are yet to be kept, is left out only if an in-sync leg is reachable. Otherwise an administrator may need that leg.
     #[must_use]
     pub fn usable(&self, in_reach: &[bool]) -> Vec<bool> {
         let has_current = (0..in_reach.len()).any(|index| in_reach[index] && !self.is_old(index));
-        self.legs.iter().zip(in_reach).map(|(leg, in_reach)| *in_reach && !(has_current && leg.rests)).collect()
+        let stays_out = |leg: &Leg| has_current && (leg.rests || leg.has_given_up_writes());
+        self.legs.iter().zip(in_reach).map(|(leg, in_reach)| *in_reach && !stays_out(leg)).collect()
     }
 
     /// Returns the record for running with only the `usable` legs: all other legs become stale.
@@ -169,7 +182,11 @@ impl Mirror {
     pub fn accepting(&self, index: usize, now: u64, reason: &str) -> Self {
         let mut next = self.clone();
         for (place, leg) in next.legs.iter_mut().enumerate() {
+            let is_newer = leg.copy.is_in_sync() || !self.has_current() || leg.copy.since > self.legs[index].copy.since;
             leg.mark(place == index, now, &format!("--accept-stale: {reason}"));
+            if place != index && is_newer {
+                leg.given_up = Some(leg.copy.since);
+            }
             leg.rebuild = place != index;
         }
         next.log_is_old = true;
@@ -264,6 +281,24 @@ mod tests {
         assert_eq!((next.legs[1].rebuild, next.legs[1].copy.why.as_str()), (true, "--accept-stale: burnt"));
         next.legs[1].mark(true, 11, "");
         assert!(!next.legs[1].rebuild);
+    }
+
+    #[test]
+    fn only_a_leg_that_may_be_newer_has_writes_that_were_given_up() {
+        let given_up = |mirror: &Mirror| mirror.legs.iter().map(Leg::has_given_up_writes).collect::<Vec<_>>();
+        let mut next = mirror(&[false, true, false]).accepting(0, 9, "burnt");
+        assert_eq!(given_up(&next), [false, true, false]);
+        assert_eq!(next.usable(&[true; 3]), [true, false, true]);
+        let text = include_str!("../../../../tests/golden/records/leg-given-up.json").trim_end();
+        assert_eq!(serde_json::to_string(&next.legs[1]).unwrap(), text);
+        assert_eq!(serde_json::from_str::<Leg>(text).unwrap(), next.legs[1]);
+        assert_eq!(given_up(&next.accepting(1, 10, "back")), [true, false, false]);
+        assert_eq!(given_up(&mirror(&[false, false]).accepting(0, 9, "no record")), [false, true]);
+
+        // As a host of 0.6.0 does it: the leg is resynced, and fails later.
+        next.legs[1].copy.mark(State::InSync, 10, "");
+        next.legs[1].copy.mark(State::Stale, 11, "its disk failed");
+        assert_eq!(given_up(&next), [false; 3]);
     }
 
     #[test]

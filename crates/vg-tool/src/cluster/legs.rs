@@ -214,6 +214,7 @@ impl<'a> Record<'a> {
             (Err(_), Some(best), Some(reason)) => self.mirror.accepting(best, now(), reason),
             (Err(why), Some(best), None) => return Err(self.refusal(&why, usable, best)),
         };
+        order.retain(|leg| !self.mirror.legs[*leg].has_given_up_writes());
         order.sort_by_key(|leg| (!self.mirror.legs[*leg].copy.is_in_sync(), self.is_replaced(*leg)));
         Ok(order)
     }

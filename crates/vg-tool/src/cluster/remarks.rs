@@ -1,6 +1,6 @@
 //! Finds the volumes that cluster-stat reports, which cannot read the metadata itself.
 
-use lvm2_edit::{INVALID, TRANSIENT};
+use lvm2_edit::{INVALID, TRANSIENT, is_given_up};
 use lvm2_format::{Lv, Vg};
 use nines_proto::records::groups::{Remarks, Snapshot};
 
@@ -14,7 +14,8 @@ const OVERHEAD: usize = 40;
 pub fn remarks(vg: &Vg) -> Option<Remarks> {
     let snapshots = vg.lvs.iter().filter_map(|lv| snapshot_of(vg, lv));
     let snapshots = limited(snapshots, |snapshot| snapshot.name.len() + snapshot.origin.len());
-    let given_up = Vec::new();
+    let given_up = vg.lvs.iter().filter(|lv| is_given_up(lv) && lv.is_visible());
+    let given_up = limited(given_up.map(|lv| lv.name.clone()), String::len);
     if snapshots.is_empty() && given_up.is_empty() {
         return None;
     }

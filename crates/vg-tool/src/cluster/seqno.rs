@@ -165,7 +165,7 @@ impl Newest {
             hosts,
             moves: lvm2_edit::Move::all(vg).count(),
             erasing: vg.lvs.iter().filter(lvm2_edit::is_reserve).count(),
-            rebuilds: lvm2_edit::Lost::all(vg).count(),
+            rebuilds: lvm2_edit::Lost::all(vg).filter(|lost| !lvm2_edit::is_given_up(lost.holder)).count(),
             remarks: remarks(vg),
             size: bytes(vg.extent_count()),
             free: bytes(vg.extent_count().saturating_sub(used)),

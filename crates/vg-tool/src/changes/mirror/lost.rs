@@ -1,7 +1,7 @@
 //! Keeps the extents of a lost copy until its successor is in sync, and gives them back if the rebuild cannot end. See
 //! `lvm2_edit::Lost`.
 
-use lvm2_edit::{Lost, Move, Refusal, call_off_move, keep_lost, remove_volumes, take_back};
+use lvm2_edit::{Lost, Move, Refusal, call_off_move, is_given_up, keep_lost, remove_volumes, take_back};
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
 use nines_cli::now;
@@ -159,7 +159,7 @@ pub fn free(session: &Session, mut opened: Opened) -> Result<()> {
 
 fn needless(opened: &mut Opened) -> Result<Vec<String>> {
     let (vg, mut names) = (opened.vg(), Vec::new());
-    for lost in Lost::all(&vg) {
+    for lost in Lost::all(&vg).filter(|lost| !is_given_up(lost.holder)) {
         let all = lost.successor.map(|part| copies(opened, &vg, part)).transpose()?.unwrap_or_default();
         let is_own =
             |parts: &&Parts<'_>| lost.successor.is_some_and(|own| parts.volumes.iter().any(|it| it.id == own.id));

@@ -5,6 +5,7 @@
 //! last_leg     converts a degraded mirror of a local group to linear
 //! repair       new extents for a copy whose disk is lost
 //! lost         keeps that copy's former extents until the rebuild has ended
+//! given_up     keeps a leg with the newer writes that --accept-stale gave up
 //! fill         resyncs the new leg of a volume that is not active
 //! resync       a scrub, a full resync of one copy, and the resync rate limit
 //! differences  overwrites what differs from a chosen leg
@@ -14,6 +15,7 @@
 pub mod convert;
 pub mod differences;
 pub mod fill;
+pub mod given_up;
 mod hosts;
 mod last_leg;
 pub mod lost;

@@ -5,7 +5,7 @@ use lvm2_edit::{Places, repair_mirror};
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
 
-use super::{clustered, home_of, hosts, lost, warn_of_one_host};
+use super::{clustered, given_up, home_of, hosts, lost, warn_of_one_host};
 use crate::args::stop::{Context, Result, Stop};
 use crate::args::values;
 use crate::changes::opened::{Opened, Purpose};
@@ -66,6 +66,7 @@ fn legs(
     if moved.is_empty() {
         return Ok(None);
     }
+    let vg = given_up::keep_former_legs(vg, &old, (lv, mirrored), &moved)?;
     opened.lock_alone(lv)?;
     warn_of_one_host(session, &vg, &lv.name, places.hosts);
     if session.is_test {

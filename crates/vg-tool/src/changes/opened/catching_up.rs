@@ -1,6 +1,6 @@
 //! Brings the disks of a clustered group up to date, before a command uses the group. See [`crate::cluster::seqno`].
 
-use lvm2_edit::mark_missing;
+use lvm2_edit::{disks, mark_missing, reveal_given_up};
 use lvm2_format::{Pv, Vg};
 use nines_proto::records::groups::Standing;
 
@@ -53,7 +53,9 @@ impl Opened {
         claims::check_unshared(&self.world, self.group())?;
         let old = self.vg();
         Reached::of(&self.world, &old).check()?;
-        let mut vg = in_reach(self.group()).fold(Vg::clone(&old), |vg, pv| mark_missing(vg, pv.id, false));
+        let back: Vec<_> = in_reach(self.group()).map(|pv| pv.id).collect();
+        let vg = back.iter().fold(Vg::clone(&old), |vg, id| mark_missing(vg, *id, false));
+        let mut vg = reveal_given_up(vg, |lv| disks(&old, lv).iter().all(|pv| back.contains(&old.pvs[*pv].id)));
         missing::check_change(&self.world, self.group(), &vg)?;
         let written = self.write(session, &mut vg)?;
         self.replace(vg);

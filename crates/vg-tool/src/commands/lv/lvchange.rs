@@ -14,7 +14,7 @@ use crate::args::values::{self, LvMode, TAG_OPTIONS};
 use crate::changes::guest_md::Alone;
 use crate::changes::lv::switch::{OPTIONS, switch};
 use crate::changes::lv::{lost_snapshots, pool_part};
-use crate::changes::mirror::{differences, resync};
+use crate::changes::mirror::{differences, given_up, resync};
 use crate::changes::opened::{Opened, Purpose};
 use crate::changes::properties::PROFILE_OPTIONS;
 use crate::changes::properties::volume::{self, Properties};
@@ -60,7 +60,7 @@ const DEVICE_OPTIONS: &[Opt] = &[
         "accept-stale",
         None,
         Some("REASON"),
-        "with -a: go on with the leg in reach, or write to one half of a guest's mirror; the others are overwritten",
+        "with -a: go on with the leg in reach, or write to one half of a guest's mirror; the others are resynced",
     ),
 ];
 
@@ -135,6 +135,10 @@ fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<Lv
     // No snapshot is given up for the activation of a whole group.
     if let (Some(Some(_)), Some(names)) = (wanted, &selection.lvs) {
         opened = lost_snapshots::give_up_missing(session, opened, names)?;
+    }
+    if session.options.has("refresh") {
+        let volumes: Vec<_> = selection.volumes(&opened.vg()).iter().map(|lv| lv.id).collect();
+        opened = given_up::keep_returned(session, opened, &volumes)?;
     }
     let vg = opened.vg();
     let mut broken = Vec::new();

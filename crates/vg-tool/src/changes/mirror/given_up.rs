@@ -1,0 +1,119 @@
+//! `--accept-stale` gives up writes that only an absent leg has. If that leg returns after all, somebody will want them.
+//! So it stays out of the mirror until its data has become a volume, and it has got other extents for its resync.
+
+use lvm2_edit::{Places, given_up_name, keep_former_leg, keep_leg};
+use lvm2_format::mirrored::{Leg, Mirrored};
+use lvm2_format::{Id, Lv, Vg};
+
+use super::{home_of, hosts};
+use crate::args::stop::{Context, Result};
+use crate::changes::lv::create::new_volume;
+use crate::changes::opened::{Opened, Purpose};
+use crate::changes::ranges;
+use crate::changes::session::Session;
+use crate::changes::transaction::{Change, change_group, check_change, separation};
+use crate::cluster::legs::{self, Record};
+use crate::devices::{clear_on_disk, dm_uuid, top};
+
+/// Keeps each such leg of these volumes that is back, if its volume is active here. Returns the group, locked as before.
+///
+/// # Errors
+/// The group cannot be locked again.
+pub fn keep_returned(session: &Session, opened: Opened, volumes: &[Id]) -> Result<Opened> {
+    let vg = opened.vg();
+    // A guest may be waiting for the refresh, so nothing here must fail it.
+    let is_due = |id: &&Id| returned(session, &opened, &vg, **id).is_ok_and(|leg| leg.is_some());
+    let due: Vec<_> = volumes.iter().filter(is_due).collect();
+    if due.is_empty() || session.is_test {
+        return Ok(opened);
+    }
+    drop(opened);
+    for id in due {
+        match change_group(session, &vg.name, |opened| keep(session, opened, *id)) {
+            Ok(Some(message)) => session.say.warning(message),
+            Ok(None) => {}
+            Err(stop) => session.say.warning(format_args!("Cannot keep writes that were given up: {}", stop.message)),
+        }
+    }
+    Opened::lock_and_read(session, &vg.name, Purpose::Activate)
+}
+
+/// The first such leg of the volume that is back, beside a leg in sync.
+fn returned<'a>(session: &Session, opened: &Opened, vg: &'a Vg, volume: Id) -> Result<Option<(&'a Lv, Leg<'a>)>> {
+    let Some(lv) = vg.lvs.with_id(volume).filter(|_| vg.is_clustered()) else { return Ok(None) };
+    let Some(mirrored) = Mirrored::of(vg, lv) else { return Ok(None) };
+    if top(session.need_mapper()?, vg, lv)?.is_none_or(|top| top.is_parked) {
+        return Ok(None);
+    }
+    let failed = opened.group().failed();
+    let works = |leg: &Leg<'_>| !leg.parts().flat_map(|part| lvm2_edit::disks(vg, part)).any(|pv| failed.contains(&pv));
+    let record = Record::read(vg, lv, &mirrored)?;
+    let mut present = mirrored.legs.iter().zip(&record.mirror().legs).filter(|(leg, _)| works(leg));
+    if !present.clone().any(|(_, known)| known.copy.is_in_sync()) {
+        return Ok(None);
+    }
+    let Some((leg, _)) = present.find(|(_, known)| known.has_given_up_writes()) else { return Ok(None) };
+    // A host of 0.6.0 may have mapped the leg already. Its devices would not follow to other extents.
+    let is_mapped = session.need_mapper()?.status(&dm_uuid(vg, leg.image)).at(&leg.image.name)?.is_some();
+    Ok(if is_mapped { None } else { Some((lv, *leg)) })
+}
+
+/// Also returns what to tell the user.
+fn keep(session: &Session, opened: &mut Opened, volume: Id) -> Result<(Change, Option<String>)> {
+    let old = opened.vg();
+    let Some((lv, leg)) = returned(session, opened, &old, volume)? else { return Ok((Change::Nothing, None)) };
+    let Some(mirrored) = Mirrored::of(&old, lv) else { return Ok((Change::Nothing, None)) };
+    let new = new_volume(session, &given_up_name(&old, &lv.name), 0)?;
+    let kept = format!("{}/{}", old.name, new.name);
+    let within = ranges::named(opened, &[])?;
+    let hosts = hosts(opened);
+    let plan = || -> Result<Vg> {
+        let vg = keep_leg(&old, &lv.name, leg.image.id, new, Places { within: &within, hosts: &hosts })?;
+        separation::check(session, &old, &vg).map(|()| vg)
+    };
+    let what = format!("The newer writes that {}/{} gave up", old.name, lv.name);
+    let vg = match plan() {
+        Ok(vg) => vg,
+        Err(stop) => {
+            // The second copy of today's data matters more.
+            release(&old, lv, &mirrored, leg.image)?;
+            return Ok((Change::Nothing, Some(format!("{what} are overwritten: {}", stop.message))));
+        }
+    };
+    check_change(session, opened, &vg)?;
+    opened.archive(session)?;
+    let mut homes = Vec::new();
+    for part in leg.parts().filter_map(|part| vg.lvs.with_id(part.id)) {
+        clear_on_disk(&opened.world, &vg, part)?;
+        homes.push((vg.id_of(part), home_of(opened, &hosts, &vg, part)));
+    }
+    // The record comes first. In the other order a kill would leave empty extents recorded as a complete leg.
+    legs::replace(&old, lv, &mirrored, &homes)?;
+    Ok((Change::Write(vg), Some(format!("{what} are kept in {kept}."))))
+}
+
+/// Lets the resync overwrite the leg `image`.
+fn release(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, image: &Lv) -> Result<()> {
+    Record::update(vg, lv, mirrored, |record| {
+        record.change(|leg| {
+            if leg.copy.id == vg.id_of(image) && leg.given_up.take().is_some() {
+                leg.copy.why += "; there was no room to keep its newer writes";
+            }
+        })
+    })
+}
+
+/// Keeps the former extents of such legs among the parts `moved`, which a rebuild has given other extents in `vg`.
+///
+/// # Errors
+/// The cluster has no majority.
+pub fn keep_former_legs(mut vg: Vg, old: &Vg, (lv, mirrored): (&Lv, &Mirrored<'_>), moved: &[String]) -> Result<Vg> {
+    let record = Record::read(old, lv, mirrored)?;
+    for (leg, known) in mirrored.legs.iter().zip(&record.mirror().legs) {
+        if known.has_given_up_writes() && moved.contains(&leg.image.name) {
+            let name = given_up_name(&vg, &lv.name);
+            vg = keep_former_leg(vg, &leg.image.name, name)?;
+        }
+    }
+    Ok(vg)
+}
