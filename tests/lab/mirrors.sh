@@ -118,7 +118,7 @@ reads node2 last 5
 writes node2 newest 7
 has_legs node2 'old current' || fail "$(legs node2)"
 
-echo 'an old leg is not activated, unless a person says so; then it overwrites the newer one'
+echo 'an old leg is not activated, unless a person says so; then the newer one is kept as a volume'
 on node2 'vg-tool vgchange -an vg'
 returns node1
 "$LAB" kill node2
@@ -132,6 +132,9 @@ legs_are_equal node1
 reads node1 accepted 9
 on node1 'vg-tool lvs vg/backup | grep swi-I && vg-tool lvremove -y vg/backup'
 ! on node1 'dd if=/dev/vg/raid bs=1M skip=7 count=1 iflag=direct' | grep -q newest || fail 'the two legs were mixed'
+equal 'the writes that were given up' 'newest newest newest' "$(on node1 "for lv in $all; do vg-tool lvchange -ay vg/\${lv}_given_up &&
+    dd if=/dev/vg/\${lv}_given_up bs=1M skip=7 count=1 iflag=direct status=none | head -n 1; done" | xargs)"
+on node1 'vg-tool lvremove -y @vg-tool.given-up'
 
 echo 'a disk that is lost for good is replaced'
 "$LAB" break node2 vdc

@@ -234,7 +234,7 @@ throttled() {
     echo 'a resync is slowed down while the volume is written, and md gets its former limit back'
     limits=/proc/sys/dev/raid/speed_limit lv=throttled
     on node1 "echo 5000 >${limits}_max"
-    a_raid $lv 128
+    a_raid $lv 128 --no-erase
     daemon node1 writer "sh -c 'until [ -e /run/enough ]; do dd if=/dev/zero of=/dev/vg/$lv bs=4k count=64 oflag=direct; done'"
     await node1 30 "[ \$(cat ${limits}_max) -lt 5000 ] && dmesg | grep 'resyncs are limited'"
     # As vg-keeper(8) says, this lets it loose.

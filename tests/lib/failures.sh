@@ -189,6 +189,9 @@ ask() {
 all_joined() { lets_in && ask cluster-stat --json | jq -e '.quorate and all(.members[]; .state == "member")' | grep -q true; }
 # stands PATTERN: xen-domctl explain says that of the domain.
 stands() { ask xen-domctl explain web | grep "$1" >/dev/null; }
+# check_says TEXT: waits for a finding with that text.
+check_says() { wait_for 60 has_finding "$1"; }
+has_finding() { { ask cluster-stat --check --json || :; } | jq -r '.findings[].what' | grep -F -- "$1"; }
 # half HOST: the volume or the leg on its disk.
 half() { echo "vg/$(is_raid && echo root_rimage_ || echo m)$((${1#node} - 1))"; }
 # copies_of DOMAIN [OPTION]: what xen-domctl copies prints. That reads through the cluster's log, which costs each host two

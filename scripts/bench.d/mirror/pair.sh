@@ -35,7 +35,7 @@ a_group() {
 
 # a_large_raid NAME: it is not active.
 a_large_raid() {
-    a_raid "$1" 65536
+    a_raid "$1" 65536 -Zn
     on node1 "vg-tool lvchange -an vg/$1"
     # dm-raid's superblock says that the resync is done, and its bitmap that no region is dirty.
     for leg in 0 1; do
@@ -51,7 +51,7 @@ a_large_raid() {
 # vg/m is mirrored by its host, and vg/m0 and vg/m1 by md, as domu-new does it for a guest.
 our_mirrors() {
     a_large_raid m
-    on node1 'set -e; vg-tool lvcreate -n m0 -L 64G vg /dev/vdc; vg-tool lvcreate -n m1 -L 64G vg /dev/etherd/e0.1
+    on node1 'set -e; vg-tool lvcreate -Zn -n m0 -L 64G vg /dev/vdc; vg-tool lvcreate -Zn -n m1 -L 64G vg /dev/etherd/e0.1
         mdadm --create /dev/md0 --run --level=1 --raid-devices=2 --metadata=1.0 --bitmap=internal --assume-clean /dev/vg/m[01]
         mdadm --stop /dev/md0; vg-tool vgchange -an vg'
 }

@@ -163,21 +163,21 @@ mirrors() {
 }
 
 # In a clustered group they have gates and a record. LVM2 does not read such a group.
-# The cluster also knows that the image is older than the last change.
+# The cluster also knows that the image is older than the last change. lvm/erase kills a command while it erases.
 clustered() {
     lvm2() { vg-tool "$@"; }
     clustered=y
     new_group 1M y
     image
     data=newest
-    killed clustered written lvcreate -y -m 1 --alloc anywhere -n m -L 2M v
+    killed clustered written lvcreate -y --no-erase -m 1 --alloc anywhere -n m -L 2M v
     restore
     vg-tool lvremove -q -y v/other
     vg-tool lvcreate -q -y -m 1 --alloc anywhere -n m -L 2M v 2>/dev/null
     put m old
     image
     data=old
-    killed clusteredextend mirrored lvextend -L 3M v/m
+    killed clusteredextend mirrored lvextend --no-erase -L 3M v/m
     parked=v-m
     # The first command that parks a volume makes the host's flush sink, and so has more ioctls than the later ones.
     restore

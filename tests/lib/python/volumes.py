@@ -98,7 +98,7 @@ def repair(volume, disks):
         return
     [source] = set(volume.readable()) - volume.stale()
     text = volume.text(source)
-    vg_tool("lvremove", "--driverloaded", "n", volume.name)
+    vg_tool("lvremove", "-y", "--driverloaded", "n", volume.name)
     make(volume.name, [volume.copies[source]["pv_name"], disks[0]], text)
 
 
