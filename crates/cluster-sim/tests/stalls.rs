@@ -122,6 +122,55 @@ fn a_node_of_a_pair_is_fenced_after_a_quarter_of_its_peers_time() {
 }
 
 #[test]
+fn a_pair_without_fence_devices_keeps_its_leases_through_any_stall() {
+    for (slow, other) in [(1, 2), (2, 1)] {
+        let mut plan = Plan::pair(11);
+        plan.conf.nodes.iter_mut().for_each(|node| node.methods.clear());
+        let mut world = running(plan, 30, 2);
+        world.stall_disk(slow, 120_000);
+        world.ask_for_lock(other, "new");
+        world.run_for(125_000);
+        expect(&world, no_lease_has_ended(&world) && holds(&world, slow) && world.holds_lock(other, "new"));
+    }
+}
+
+#[test]
+fn the_idle_node_of_such_a_pair_takes_over_after_45_seconds() {
+    let mut plan = Plan::pair(12);
+    plan.conf.nodes.iter_mut().for_each(|node| node.methods.clear());
+    let mut world = running(plan, 30, 1);
+    world.stall_disk(1, 1_000_000);
+    world.ask_for_lock(1, "new");
+    world.run_for(44_000);
+    expect(&world, !logged(&world, "falls silent"));
+    world.run_for(30_000);
+    expect(&world, logged(&world, "falls silent"));
+    // Such a host does not boot again.
+    world.cut_power(1);
+    world.run_for(20_000);
+    world.ask_for_lock(2, "r1");
+    world.run_for(3000);
+    expect(&world, world.holds_lock(2, "r1"));
+}
+
+#[test]
+fn without_the_third_vote_a_stalled_node_falls_silent_only_when_that_vote_is_back() {
+    for slow in 0..2 {
+        let (mut world, hosts) = three(13);
+        let wanted = format!("r{}", hosts[slow]);
+        world.cut_power(hosts[2]);
+        world.run_for(30_000);
+        world.stall_disk(hosts[slow], 1_000_000);
+        world.ask_for_lock(hosts[1 - slow], &wanted);
+        world.run_for(120_000);
+        expect(&world, no_lease_has_ended(&world) && holds(&world, hosts[slow]));
+        world.switch_on(hosts[2]);
+        world.run_for(30_000);
+        expect(&world, world.holds_lock(hosts[1 - slow], &wanted));
+    }
+}
+
+#[test]
 fn a_stalled_leader_hands_over_when_the_third_vote_is_back() {
     let (mut world, [slow, other, third]) = three(10);
     world.cut_power(third);

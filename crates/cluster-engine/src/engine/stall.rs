@@ -14,6 +14,7 @@
 //! are not, it stays: an election would need its vote, and all leases would end.
 //!
 //! A node whose write takes longer than [`LONGEST_STALL`] falls silent, and neither feeds its watchdog nor seals itself.
+//! That costs its guests their host, so it does so only while another host could take them over.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +38,6 @@ pub(super) struct Stall {
     wait: Option<Wait>,
     /// The nodes whose stall has been logged.
     logged: BTreeSet<NodeId>,
-    has_logged_silence: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -45,12 +45,14 @@ struct Wait {
     since: u64,
     /// When the disk last answered, even if only that it is full.
     answered: u64,
+    /// The node has given the disk up. That lasts until the disk answers, although the node no longer hears the others.
+    is_silent: bool,
 }
 
 impl Engine {
     /// Starts the clock of a stall at `at`, if a write has just begun.
     pub(super) fn note_wait(&mut self, at: u64) {
-        let wait = self.stall.wait.unwrap_or(Wait { since: at, answered: at });
+        let wait = self.stall.wait.unwrap_or(Wait { since: at, answered: at, is_silent: false });
         self.stall.wait = (!self.is_durable()).then_some(wait);
     }
 
@@ -61,12 +63,15 @@ impl Engine {
     }
 
     /// Tells the engine that the disk is full, and that the write under way is tried again. Returns whether the cluster
-    /// can bear that for long: a leader with a majority still answers this node. A pair commits nothing meanwhile.
+    /// can bear that for long: a leader with a majority still answers this node. A pair commits nothing meanwhile,
+    /// which is acceptable only if the other node cannot take over.
     pub fn write_refused(&mut self, now: Now) -> bool {
         if let Some(wait) = &mut self.stall.wait {
             wait.answered = now.ms;
+            wait.is_silent = false;
         }
-        self.leases.has_lease(now, &self.view) && self.view.peer_of_pair().is_none()
+        let peer_takes_over = self.view.peer_of_pair().is_some() && self.can_be_replaced(now);
+        self.leases.has_lease(now, &self.view) && !peer_takes_over
     }
 
     fn waited_ms(&self, now: Now) -> u64 {
@@ -80,13 +85,34 @@ impl Engine {
     }
 
     fn limit_ms(&self) -> u64 {
-        ms(if self.view.peer_of_pair().is_some() { longest_silence(&self.view.conf) } else { LONGEST_STALL })
+        let is_fenced_by_peer = self.view.peer_of_pair().is_some() && self.has_fence_device();
+        ms(if is_fenced_by_peer { longest_silence(&self.view.conf) } else { LONGEST_STALL })
+    }
+
+    fn has_fence_device(&self) -> bool {
+        self.view.conf.node(self.view.me()).is_some_and(|node| !node.methods.is_empty())
+    }
+
+    /// Whether another host would get this node's locks without a person's help, if this node fell silent.
+    fn can_be_replaced(&self, now: Now) -> bool {
+        let view = &self.view;
+        let is_working_host = |node: NodeId| {
+            let is_host = view.conf.node(node).is_some_and(|node| !node.witness);
+            is_host && view.present(now, node) && view.can_write(now, node)
+        };
+        let is_armed = view.is_armed(view.me());
+        if let Some(peer) = view.peer_of_pair() {
+            // A peer with an armed watchdog loses its own lease, and is sealed or reset before this host is.
+            return is_working_host(peer) && (self.has_fence_device() || is_armed && !view.is_armed(peer));
+        }
+        let frees_its_locks = is_armed || self.has_fence_device() || !view.state.holds_anything(view.me());
+        frees_its_locks && view.peers.nodes().any(is_working_host) && self.is_dispensable(now)
     }
 
     /// Whether this node has given its disk up, and lets the others take it for dead.
     #[must_use]
     pub fn is_silent(&self) -> bool {
-        self.stall.wait.is_some_and(|wait| self.view.peers.last_ms() >= wait.answered + self.limit_ms())
+        self.stall.wait.is_some_and(|wait| wait.is_silent)
     }
 
     /// The actions to carry out now, in this order. Those that depend on a write come when it has ended.
@@ -168,8 +194,12 @@ impl Engine {
         for node in stalled.difference(&std::mem::replace(&mut self.stall.logged, stalled.clone())) {
             self.log(self.stall_text(*node));
         }
-        let is_silent = self.is_silent();
-        if !std::mem::replace(&mut self.stall.has_logged_silence, is_silent) && is_silent {
+        if let Some(wait) = self.stall.wait
+            && !wait.is_silent
+            && now.ms >= wait.answered + self.limit_ms()
+            && self.can_be_replaced(now)
+        {
+            self.stall.wait = Some(Wait { is_silent: true, ..wait });
             let seconds = self.limit_ms() / 1000;
             self.log(format!(
                 "no write to the system disk has completed for {seconds} s: this node falls silent, so that the \
