@@ -6,7 +6,7 @@ use crate::Conf;
 
 /// The longest time that the watchdog's feeder, slowed by a busy host or disk, needs to notice that its lease has
 /// ended.
-const DECIDE: Duration = Duration::from_millis(1000);
+pub const DECIDE: Duration = Duration::from_millis(1000);
 /// The longest time from the watchdog's timeout until the machine writes nothing more.
 const RESET: Duration = Duration::from_millis(1000);
 /// The largest error of a clock, in parts per million.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use cluster_conf::NodeId;
-use cluster_engine::engine::{Caller, Engine, Event, Now};
+use cluster_engine::engine::{Caller, Engine, Event, Now, Sources, read_input};
 use cluster_engine::log::Write;
 use nines_cli::{Exit, log};
 use nines_proto::ctl::{Call, Request};
@@ -57,6 +57,14 @@ struct Found {
     accept: bool,
 }
 
+/// The input of one turn of the main loop.
+pub struct Arrived {
+    writes: Vec<Done>,
+    /// From other nodes, fence agents, the hook and the watchdog.
+    events: Vec<Event>,
+    calls: Vec<Heard>,
+}
+
 pub struct Daemon {
     pub engine: Engine,
     pub writer: Writer,
@@ -68,6 +76,8 @@ pub struct Daemon {
     pub arrivals: Receiver<Event>,
     pub wakeup: Wakeup,
     pub control: Control,
+    /// What the clients have said since the last turn.
+    pub heard: Vec<Heard>,
     pub counters: Arc<Counters>,
     pub keys: PathBuf,
     pub file: ConfFile,
@@ -91,6 +101,8 @@ pub struct Daemon {
     pub realtime: bool,
     /// The watchdog, while it is armed.
     pub watchdog: Option<Guard>,
+    /// The result of opening the watchdog, until the next turn gives it to the engine.
+    pub armed: Option<Result<(), String>>,
     pub hook: Hook,
     pub leftovers: Receiver<Vec<String>>,
     /// Reports the programs that still use locks of the previous run.
@@ -99,6 +111,25 @@ pub struct Daemon {
     /// Wakes the main loop for the threads that write, run fence agents or the hook, or look for leftovers and surviving programs.
     pub helped: Wakeup,
     pub waker: Arc<Waker>,
+}
+
+impl Sources for Daemon {
+    type Arrived = Arrived;
+
+    fn take_arrived(&mut self) -> Arrived {
+        let writes = std::iter::from_fn(|| self.writer.next_result()).collect();
+        let mut events: Vec<Event> = self.armed.take().map(Event::Armed).into_iter().collect();
+        events.extend(self.arrivals.try_iter());
+        for (number, end) in self.agents.ended() {
+            events.push(Event::Fenced { number, end });
+        }
+        events.extend(self.hook.ended().map(Event::Sealed));
+        Arrived { writes, events, calls: std::mem::take(&mut self.heard) }
+    }
+
+    fn read_clock(&mut self) -> Now {
+        self.now()
+    }
 }
 
 impl Daemon {
@@ -145,44 +176,44 @@ impl Daemon {
             if found.file {
                 self.file_done()?;
             }
-            let mut heard = Vec::new();
             self.control.accept(found.accept)?;
             for id in readable {
-                self.control.read(id, &mut heard);
+                self.control.read(id, &mut self.heard);
             }
             for id in writable.into_iter().chain(self.control.finished()) {
-                self.control.write(id, &mut heard);
+                self.control.write(id, &mut self.heard);
             }
-            now = self.now();
-            self.writes_done(now)?;
-            self.engine.step(now, Event::Tick);
             if found.net {
                 self.wakeup.clear();
             }
-            for event in self.arrivals.try_iter() {
-                self.engine.step(now, event);
-            }
-            for (number, end) in self.agents.ended() {
-                self.engine.step(now, Event::Fenced { number, end });
-            }
-            if let Some(result) = self.hook.ended() {
-                self.engine.step(now, Event::Sealed(result));
-            }
-            if let Some(found) = self.leftovers.try_iter().last() {
-                self.engine.change_leftovers(found);
-            }
-            self.note_survivors()?;
-            for heard in heard {
-                match heard {
-                    Heard::Call { caller, call } => self.engine.step(now, Event::Call { caller, call }),
-                    Heard::Closed { connection } => self.closed(now, connection),
-                    Heard::Abandoned(holder) => self.abandoned.add(holder),
-                }
-            }
-            for connection in self.abandoned.take_ended() {
-                self.closed(now, connection);
+            let (arrived, read_at) = read_input(self);
+            now = read_at;
+            self.take(now, arrived)?;
+        }
+    }
+
+    /// Gives the input of a turn to the engine.
+    fn take(&mut self, now: Now, arrived: Arrived) -> anyhow::Result<()> {
+        self.writes_done(now, arrived.writes)?;
+        self.engine.step(now, Event::Tick);
+        for event in arrived.events {
+            self.engine.step(now, event);
+        }
+        if let Some(found) = self.leftovers.try_iter().last() {
+            self.engine.change_leftovers(found);
+        }
+        self.note_survivors()?;
+        for heard in arrived.calls {
+            match heard {
+                Heard::Call { caller, call } => self.engine.step(now, Event::Call { caller, call }),
+                Heard::Closed { connection } => self.closed(now, connection),
+                Heard::Abandoned(holder) => self.abandoned.add(holder),
             }
         }
+        for connection in self.abandoned.take_ended() {
+            self.closed(now, connection);
+        }
+        Ok(())
     }
 
     fn closed(&mut self, now: Now, connection: u64) {
@@ -277,8 +308,8 @@ impl Daemon {
     /// Tells the engine of the writes that have ended. If the disk is full, the write is tried again later, as long as the
     /// cluster still counts this host as a member. If the daemon ended instead, the other nodes would fence the host, and
     /// its domains would end.
-    fn writes_done(&mut self, now: Now) -> anyhow::Result<()> {
-        while let Some(done) = self.writer.next_result() {
+    fn writes_done(&mut self, now: Now, results: Vec<Done>) -> anyhow::Result<()> {
+        for done in results {
             match done {
                 Done::Log { room } => {
                     self.disk.written();
@@ -312,16 +343,10 @@ impl Daemon {
         if let Some((write, _)) = self.unwritten.take_if(|(_, again)| now.ms >= *again) {
             self.writer.begin(Job::Log(write));
         }
-        // An action can create a new event for the engine, so repeat until no action is left.
-        loop {
-            let write = self.engine.turn(now)?;
-            let has_told = self.perform()?;
-            if let Some(write) = write {
-                self.writer.begin(Job::Log(write));
-            }
-            if !has_told {
-                break;
-            }
+        let write = self.engine.turn(now)?;
+        self.perform()?;
+        if let Some(write) = write {
+            self.writer.begin(Job::Log(write));
         }
         self.net.set_silent(self.engine.is_silent());
         self.greet(now)?;

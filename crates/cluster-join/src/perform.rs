@@ -15,8 +15,8 @@ use crate::watchdog::Guard;
 use crate::writer::Job;
 
 impl Daemon {
-    /// Carries out an order for the watchdog. Returns whether the engine got an event.
-    fn watchdog(&mut self, order: Watchdog) -> bool {
+    /// Carries out an order for the watchdog.
+    fn watchdog(&mut self, order: Watchdog) {
         match order {
             Watchdog::Arm { until_ms } => {
                 // The other nodes use the configuration in force to calculate when this host has been reset. So this
@@ -35,10 +35,9 @@ impl Daemon {
                     }
                     None => Err(anyhow::anyhow!("cluster.conf has no <watchdog>")),
                 };
-                let now = self.now();
                 let armed = result.map(|guard| self.watchdog = Some(guard));
-                self.engine.step(now, Event::Armed(armed.map_err(|error| format!("{error:#}"))));
-                return true;
+                self.armed = Some(armed.map_err(|error| format!("{error:#}")));
+                self.waker.wake();
             }
             Watchdog::Feed { until_ms } => {
                 if let Some(guard) = &self.watchdog {
@@ -53,12 +52,10 @@ impl Daemon {
                 }
             }
         }
-        false
     }
 
-    /// Carries out the engine's actions. Returns whether the engine got an event from one of them.
-    pub fn perform(&mut self) -> anyhow::Result<bool> {
-        let mut told = false;
+    /// Carries out the engine's actions.
+    pub fn perform(&mut self) -> anyhow::Result<()> {
         for action in self.engine.take_actions() {
             match action {
                 Action::Send { to, bytes } => self.net.send(to, &bytes),
@@ -76,7 +73,7 @@ impl Daemon {
                     self.net.reconnect();
                 }
                 Action::Fence(job) => self.agents.start(job),
-                Action::Watchdog(order) => told |= self.watchdog(order),
+                Action::Watchdog(order) => self.watchdog(order),
                 Action::Seal(call) => self.hook.start(call),
                 Action::Reset(reset) => self.writer.begin(Job::Reset(reset)),
                 Action::Configuration { version, text } => self.file.store(version, text),
@@ -94,7 +91,7 @@ impl Daemon {
                 }
             }
         }
-        Ok(told)
+        Ok(())
     }
 
     /// Handles the results of the thread that writes cluster.conf.

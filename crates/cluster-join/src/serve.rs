@@ -243,6 +243,8 @@ impl Daemon {
             agents,
             realtime,
             watchdog: None,
+            armed: None,
+            heard: Vec::new(),
             hook,
             leftovers,
             survivors,

@@ -16,6 +16,8 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use cluster_conf::bound::DECIDE;
+use cluster_engine::ms;
 use nines_sys::watchdog as device;
 use nix::libc::O_NONBLOCK;
 
@@ -264,6 +266,13 @@ fn feed(file: File, path: &Path, period: Duration, clock: Clock, shared: &Shared
             }
             well = fed.is_ok();
             orders = shared.orders();
+            if clock.ms() > orders.until_ms.saturating_add(ms(DECIDE)) {
+                // This thread was held up between the clock and the write. A whole timeout from now would end after
+                // the time from which the other nodes count this host as reset.
+                file.iter().for_each(shorten);
+                nines_cli::log(format_args!("{}: was fed too late, so it resets this host at once", path.display()));
+                return Err(io::Error::other("it was fed too late"));
+            }
             if orders.end.is_some() {
                 continue;
             }
@@ -414,6 +423,23 @@ mod tests {
         guard.feed_until(0);
         guard.disarm().unwrap();
         assert_eq!(read(&mut reader).last(), Some(&b'V'));
+    }
+
+    #[test]
+    fn a_feeding_that_was_held_up_beyond_the_margin_is_the_last() {
+        let (mut reader, mut writer) = io::pipe().unwrap();
+        let capacity = nix::fcntl::fcntl(&writer, nix::fcntl::FcntlArg::F_GETPIPE_SZ).unwrap();
+        let mut filling = vec![1; usize::try_from(capacity).unwrap()];
+        writer.write_all(&filling).unwrap();
+        let clock = Clock::start();
+        let until_ms = clock.ms() + 500;
+        let shared = Shared { orders: Mutex::new(Orders { until_ms, end: None }), changed: Condvar::new() };
+        let device = File::from(std::os::fd::OwnedFd::from(writer));
+        let feeder = thread::spawn(move || feed(device, Path::new("pipe"), Duration::from_secs(60), clock, &shared));
+        // The full pipe holds the write up.
+        thread::sleep(Duration::from_millis(550) + DECIDE);
+        reader.read_exact(&mut filling).unwrap();
+        assert_eq!(feeder.join().unwrap().unwrap_err().to_string(), "it was fed too late");
     }
 
     #[test]

@@ -4,13 +4,14 @@
 use std::collections::VecDeque;
 
 use cluster_conf::{Conf, NodeId};
-use cluster_engine::engine::{Action, Engine, Event, LogLength};
+use cluster_engine::engine::{Action, Engine, Event, LogLength, Now};
 use cluster_engine::log::Identity;
 
 use crate::check::Fencing;
 use crate::check::{Consensus, Membership, Truth};
 
 use crate::clock::{MS, SECOND};
+use crate::hold_up::HoldUp;
 use crate::host::{ClientState, Daemon, Host};
 use crate::kept::Kept;
 use crate::seal::Seal;
@@ -99,6 +100,7 @@ impl World {
             timer: 0,
             stopped: false,
             inbox: Vec::new(),
+            hold_up: HoldUp::None,
             writing: VecDeque::new(),
             is_waiting: false,
             applied,
@@ -280,19 +282,16 @@ impl World {
     }
 
     pub(crate) fn resume_daemon(&mut self, id: u64, run: u64) {
+        let (time, clock) = (self.time, self.host(id).clock);
         let Some(daemon) = self.host(id).daemon.as_mut().filter(|daemon| daemon.run == run) else { return };
         daemon.stopped = false;
-        let inbox = std::mem::take(&mut daemon.inbox);
+        let now = clock.read(daemon.started, time);
         self.trace.note(self.time, || format!("n{id}'s daemon goes on"));
         self.feed_watchdog(id);
-
-        // After a pause, the daemon first reads its clock, then all queued events, and only then acts on them.
-        let (time, clock) = (self.time, self.host(id).clock);
+        self.end_hold_up(id, now);
         let Some(daemon) = self.host(id).daemon.as_mut() else { return };
-        let now = clock.read(daemon.started, time);
-        daemon.read_at = now;
-        [Event::Tick].into_iter().chain(inbox).for_each(|event| daemon.engine.step(now, event));
-        self.work(id);
+        let inbox = std::mem::take(&mut daemon.inbox);
+        self.take_turn(id, now, inbox);
     }
 
     /// Gives an event to a node's daemon. If the daemon is stopped, the event waits until the daemon goes on.
@@ -306,8 +305,18 @@ impl World {
             return;
         }
         let now = clock.read(daemon.started, time);
+        if let Some(event) = self.hold_up_reads(id, event, now) {
+            self.take_turn(id, now, [event]);
+        }
+    }
+
+    pub(crate) fn take_turn(&mut self, id: u64, now: Now, events: impl IntoIterator<Item = Event>) {
+        let Some(daemon) = self.host(id).daemon.as_mut() else { return };
         daemon.read_at = now;
-        daemon.engine.step(now, event);
+        daemon.engine.step(now, Event::Tick);
+        for event in events {
+            daemon.engine.step(now, event);
+        }
         self.work(id);
     }
 
@@ -337,8 +346,9 @@ impl World {
                 self.begin_write(id, write.map(Job::Log));
                 return self.crash(id);
             }
-            self.perform(id, actions);
-            self.begin_write(id, write.map(Job::Log));
+            if !self.finish_turn(id, actions, write) {
+                return;
+            }
             if !self.write_next(id) {
                 break;
             }
@@ -351,7 +361,7 @@ impl World {
         self.set_timer(id);
     }
 
-    fn begin_write(&mut self, id: u64, job: Option<Job>) {
+    pub(crate) fn begin_write(&mut self, id: u64, job: Option<Job>) {
         if let Some(daemon) = self.host(id).daemon.as_mut() {
             daemon.writing.extend(job);
         }
@@ -440,12 +450,30 @@ impl World {
         }
     }
 
+    /// A node that had lost its log may record that it has caught up only when its disk has the log.
+    fn check_caught_up(&mut self, id: u64, identity: &Identity) {
+        let host = &self.hosts[at(id)];
+        let Some(daemon) = &host.daemon else { return };
+        let mut queued = daemon.writing.iter().rev().filter_map(Job::identity);
+        let previous = queued.next().unwrap_or(&host.disk.identity);
+        if !previous.catching_up || identity.catching_up {
+            return;
+        }
+        let (applied, on_disk) = (daemon.engine.probe().applied, host.disk.last);
+        self.check.record(crate::check::must("c2_nothing_forgotten", on_disk >= applied, || {
+            format!("node {id} records that it has caught up to entry {applied}, but its disk ends at {on_disk}")
+        }));
+    }
+
     pub(crate) fn perform(&mut self, id: u64, actions: Vec<Action>) {
         for action in actions {
             match action {
                 Action::Send { to, bytes } => self.send(id, to.0, &bytes),
                 Action::Answer { connection, answer } => self.answered(id, connection, answer),
-                Action::Identity(identity) => self.begin_write(id, Some(Job::Identity(identity))),
+                Action::Identity(identity) => {
+                    self.check_caught_up(id, &identity);
+                    self.begin_write(id, Some(Job::Identity(identity)));
+                }
                 Action::Fence(job) => self.agents(id, job),
                 Action::Watchdog(order) => self.watchdog_order(id, order),
                 Action::Seal(call) => self.call_hook(id, call.verb),

@@ -28,6 +28,7 @@ impl World {
         self.watch_paths();
         let id = self.random.between(1, self.hosts.len() as u64);
         self.host_fault(id);
+        self.hold_up_fault(id);
         if self.random.one_in(20) {
             self.operator_acts(id);
         }

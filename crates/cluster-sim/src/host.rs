@@ -8,6 +8,7 @@ use nines_proto::ctl::Mode;
 
 use crate::clock::Clock;
 use crate::disk::Disk;
+use crate::hold_up::HoldUp;
 use crate::kept::Kept;
 use crate::programs::Program;
 use crate::seal::Seal;
@@ -107,6 +108,7 @@ pub struct Daemon {
     /// The daemon is stopped for a while. Its events wait in `inbox`.
     pub stopped: bool,
     pub inbox: Vec<Event>,
+    pub hold_up: HoldUp,
     /// The writes that have not reached the disk yet, and whether the first of them is slow.
     pub writing: VecDeque<Job>,
     pub is_waiting: bool,

@@ -17,6 +17,7 @@ mod disk;
 mod domains;
 mod faults;
 mod heal;
+mod hold_up;
 mod host;
 mod kept;
 mod lost_majority;
@@ -37,6 +38,7 @@ mod years;
 
 pub use check::Violation;
 pub use count::Counts;
+pub use hold_up::Point;
 pub use plan::{Faults, Plan};
 pub use world::World;
 pub use years::Years;

@@ -114,6 +114,8 @@ pub(crate) enum Happening {
     PortIsUp {
         host: u64,
     },
+    /// All nodes reach each other again.
+    PathsMended,
     /// A fence device cuts a host's power.
     PowerCut {
         host: u64,
@@ -411,6 +413,7 @@ impl World {
                 self.report(host, run, Event::Sealed(if is_done { Ok(()) } else { Err("it has failed".into()) }));
             }
             Happening::PortIsUp { host } => self.plug_in(host),
+            Happening::PathsMended => self.severed.clear(),
             Happening::PowerCut { host } => self.power_cut(host),
             Happening::PortCloses { host } => self.port_closes(host),
             Happening::PortOpens { host, by, run } => self.port_opens(host, by, run),

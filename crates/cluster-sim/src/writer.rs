@@ -14,9 +14,18 @@ pub enum Job {
     Identity(Identity),
 }
 
+impl Job {
+    pub(crate) fn identity(&self) -> Option<&Identity> {
+        match self {
+            Self::Log(_) => None,
+            Self::Identity(identity) => Some(identity),
+        }
+    }
+}
+
 impl Daemon {
     pub(crate) fn writes_identity(&self) -> bool {
-        self.writing.iter().any(|job| matches!(job, Job::Identity(_)))
+        self.writing.iter().any(|job| job.identity().is_some())
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_conf::Watchdog;
-use cluster_sim::{Faults, Plan, World};
+use cluster_sim::{Faults, Plan, Point, World};
 
 /// The bound is 28 s.
 fn with_watchdogs(mut plan: Plan) -> Plan {
@@ -85,6 +85,47 @@ fn the_smaller_part_of_a_split_cluster_is_fenced_at_the_bound_and_never_opens() 
     world.mend_networks();
     world.run_for(3000);
     expect(&world, !holds(&world, 4) && !holds(&world, 5) && world.counts.get("seals removed") == 0);
+}
+
+#[test]
+fn a_leader_that_is_held_up_at_any_point_of_its_loop_does_not_open_a_fenced_host() {
+    for point in Point::ALL {
+        let mut world = running(Plan::with(11, 5, Faults::none()), &[]);
+        let leader = (1..=5).find(|id| world.leads(*id)).unwrap();
+        let (holder, heir) = (leader % 5 + 1, (leader + 1) % 5 + 1);
+        world.ask_for_lock(holder, "web");
+        world.run_for(1000);
+        world.hold_up(leader, point, 36_000);
+        for other in (1..=5).filter(|other| ![leader, holder].contains(other)) {
+            world.cut_path(leader, other);
+            world.cut_path(holder, other);
+        }
+        world.run_for(4000);
+        world.ask_for_lock(heir, "web");
+        world.run_for(36_000);
+        expect(&world, world.holds_lock(heir, "web") && world.counts.get("seals removed") == 0);
+    }
+}
+
+#[test]
+fn a_host_that_is_held_up_while_it_opens_is_reset_or_stays_sealed_once_it_is_fenced() {
+    // The seal lets the watchdog be fed for between half a timeout and a whole one, depending on its last check.
+    for (point, away_ms) in [Point::BeforeWatchdogOrder, Point::BeforeHookCall]
+        .into_iter()
+        .flat_map(|point| [6500, 11_000, 11_500].map(|away_ms| (point, away_ms)))
+    {
+        let mut world = with_short_grace(12);
+        let host = (1..=3).find(|id| !world.leads(*id)).unwrap();
+        let heir = host % 3 + 1;
+        world.unplug(host);
+        world.run_for(away_ms);
+        expect(&world, world.is_sealed(host));
+        world.plug_in(host);
+        world.hold_up(host, point, 18_400);
+        world.ask_for_lock(heir, &format!("r{host}"));
+        world.run_for(25_000);
+        expect(&world, world.holds_lock(heir, &format!("r{host}")));
+    }
 }
 
 #[test]

@@ -110,10 +110,7 @@ impl Engine {
             self.adopt_current(now);
             // If the test result cannot be recorded in the log now, the client still gets it.
             self.calls.new_leader();
-            if self.view.identity.catching_up {
-                self.change_identity(|identity| identity.catching_up = false);
-                self.log("caught up with the cluster's log: this node votes again");
-            }
+            self.writes.note_own_join();
         }
     }
 

@@ -3,7 +3,7 @@
 //! and carries out the actions and writes that it returns.
 //!
 //! ```text
-//! step(event)...  then  turn() may return a write;  take_actions();  when the write is durable: written(), and again
+//! read_input();  step(event)...;  turn() may return a write;  take_actions();  when the write is durable: written()
 //! ```
 //!
 //! Events go on during a write. `stall.rs` says what waits for it.
@@ -23,6 +23,7 @@ mod forced;
 mod former;
 mod greeting;
 mod holding;
+mod input;
 mod lease;
 mod membership;
 mod old_copies;
@@ -63,6 +64,7 @@ use way_back::WayBack;
 use crate::log::Identity;
 use crate::peer::Hello;
 use crate::state::State;
+pub use input::{Sources, read_input};
 pub use lease::{Reset, SealCall, Verb, Watchdog};
 pub use probe::Probe;
 pub use shorten::LogLength;

@@ -15,6 +15,8 @@ pub(super) struct Writes {
     in_flight: Option<InFlight>,
     /// How many changes of the identity are not durable yet.
     identities: usize,
+    /// The log has this run's join when the write under way has ended.
+    has_own_join: bool,
 }
 
 /// A write that is under way. [`Engine::written`] reports its end.
@@ -34,7 +36,7 @@ enum InFlight {
 impl Writes {
     /// Starts with no write under way. `batch` is the last batch in the log file.
     pub(super) fn new(batch: u64) -> Self {
-        Self { batch, in_flight: None, identities: 0 }
+        Self { batch, in_flight: None, identities: 0, has_own_join: false }
     }
 
     pub(super) fn batch(&self) -> u64 {
@@ -54,9 +56,14 @@ impl Writes {
         self.identities == 0
     }
 
+    pub(super) fn note_own_join(&mut self) {
+        self.has_own_join = true;
+    }
+
     /// Starts again after the log was replaced: the file ends with `batch`, and a write under way promises nothing.
     pub(super) fn restart(&mut self, batch: u64) {
         self.batch = batch;
+        self.has_own_join = false;
         self.in_flight = self.in_flight.take().map(|_| InFlight::Plain);
     }
 }
@@ -205,10 +212,23 @@ impl Engine {
         self.send(messages)?;
         self.view.raw.on_persist_ready(number);
         self.view.raw.advance_apply();
+        if std::mem::take(&mut self.writes.has_own_join) {
+            self.end_catching_up();
+        }
         self.watch_leader(now);
         self.ask_after_entries(now);
         self.spread_elections();
         Ok(())
+    }
+
+    /// Gives a node that had lost its log its vote back. That must not reach the disk before the log does, or the node
+    /// would vote with a part of the log after a crash.
+    fn end_catching_up(&mut self) {
+        let identity = &self.view.identity;
+        if identity.catching_up && !identity.start_over && self.view.admitted() {
+            self.change_identity(|identity| identity.catching_up = false);
+            self.log("caught up with the cluster's log: this node votes again");
+        }
     }
 
     pub(super) fn send(&mut self, messages: Vec<Message>) -> anyhow::Result<()> {

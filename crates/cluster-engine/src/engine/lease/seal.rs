@@ -6,7 +6,8 @@
 //! * The watchdog is fed past the grace only after a call has found the host sealed. So at the bound the host is sealed
 //!   or reset.
 //! * The seal is removed only with a lease that shows that the log has this host as a member. So nobody has got its
-//!   locks, and the bound begins anew. Before that, the daemon cuts the feeding back to the lease and the grace.
+//!   locks, and the bound begins anew. In an earlier turn the daemon has cut the feeding back to the lease and the
+//!   grace. So if it is held up before `unseal` takes effect, the watchdog resets the host by the bound.
 //! * Calls come one at a time, so a late `unseal` cannot undo a `seal`.
 
 use std::time::Duration;
@@ -125,28 +126,29 @@ impl Leases {
         let is_over = self.is_open() && now.ms >= self.fed_until + respite;
         let is_near = self.is_open() && now.ms + CALL_MS >= self.fed_until + respite && !self.has_lease(now, view);
         let is_due = now.ms >= self.seal.next;
-        let mut actions = Vec::new();
         let verb = match self.seal.stage {
             Stage::Open if is_over => Verb::Seal,
             Stage::Open if is_near && self.seal.prepared_for != self.fed_until => {
                 self.seal.prepared_for = self.fed_until;
                 Verb::Prepare
             }
-            Stage::Open => return actions,
+            Stage::Open => return Vec::new(),
             Stage::Sealed { .. } | Stage::Unknown if self.is_proven_member(now, view) => {
                 let was_sealed = self.is_sealed();
                 self.seal.stage = Stage::Opening { since: now.ms };
-                actions.extend(self.feed().filter(|_| was_sealed));
+                if was_sealed {
+                    self.seal.next = now.ms + 1;
+                    return self.feed().into_iter().collect();
+                }
                 Verb::Unseal
             }
             Stage::Sealed { since, .. } if is_due && now.ms < since + LONGEST_MS => Verb::Check,
             Stage::Opening { .. } if self.is_proven_member(now, view) && is_due => Verb::Unseal,
             Stage::Opening { .. } if is_over && !self.seal.is_stuck(now) => Verb::Seal,
-            Stage::Sealed { .. } | Stage::Unknown | Stage::Opening { .. } => return actions,
+            Stage::Sealed { .. } | Stage::Unknown | Stage::Opening { .. } => return Vec::new(),
         };
         self.seal.call = Some((verb, now.ms));
-        actions.push(Action::Seal(SealCall { verb, facts: facts(view) }));
-        actions
+        vec![Action::Seal(SealCall { verb, facts: facts(view) })]
     }
 
     /// Handles the end of a call of the hook.
