@@ -108,6 +108,8 @@ fn a_host_of_a_pair_does_not_go_on_beside_a_newer_third_one() {
     (host.snapshot, host.log) = old;
     world.start(1);
     world.wait(5);
+    assert_eq!(commands(&mut world, 3), [""; 0], "its agents run");
+    world.end_job(3, false);
     only_the_newest_goes_on(&mut world, (1, 3), &[2]);
 }
 

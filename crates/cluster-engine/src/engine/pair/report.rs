@@ -38,9 +38,12 @@ impl Pair {
         };
         let methods = view.conf.node(peer).is_some_and(|node| !node.methods.is_empty());
         Some(if !methods {
-            format!("{name} has no fence method; if it is on, start cluster-join there; {acknowledge}")
+            format!(
+                "{name} has died or is cut off, and has no fence method; if it is on, start cluster-join there; {acknowledge}"
+            )
         } else if work.attempts > 0 {
-            format!("{name} is not fenced after attempt {} ({}); {acknowledge}", work.attempts, work.last)
+            let (attempts, last) = (work.attempts, &work.last);
+            format!("{name} has died or is cut off, and is not fenced after attempt {attempts} ({last}); {acknowledge}")
         } else if fencer.runs(view.pair_operation()) {
             format!("{name} has died or is cut off; it is being fenced, then this node goes on alone")
         } else {
