@@ -16,9 +16,19 @@ messages() { on node1 "curl -s '$topic/json?poll=1'" | jq -r .message; }
 has_message() { messages | grep -- "$1"; }
 advice() { on node1 'cluster-stat --check --json' | jq -er --arg cause "$1" '.findings[] | select(.cause == $cause) | .command'; }
 
+echo "the manual's line for a dead man's switch works with one host"
+job=$(example --print cluster-setup.8 dead-man | cut -d ' ' -f 7- | sed "s|https://[^ ]*|$topic/trigger|")
+# This host has no mailer.
+on node1 'rm -f /etc/cluster/notify.d/mail'
+wait_for 20 on node1 "$job"
+has_message '^triggered'
+
 git -C "$top" show d07b36e9:scripts/dist/examples/webhook | sed "s|^to=.*|to='$topic'|" >"$tmp/shared/webhook"
 on node1 'install -D -m 700 /mnt/webhook /etc/cluster/notify.d/webhook'
-wait_for 20 has_message '^{"time"'
+on node1 'systemctl stop xen-keeper; cluster-stat --notify'
+has_message '^{"time"'
+on node1 'systemctl start xen-keeper'
+wait_for 20 has_message '^{"time".*"level":"ok"'
 on node1 "$(advice old-webhook)"
 has_message '^xen ok: a test of the alerts from node1 '
 [ "$(messages | tail -n 1 | wc -c)" -ge 1790 ] || fail 'the test is smaller than an alert can be'
@@ -29,12 +39,9 @@ has_message '^xen warning: [a-z]'
 has_message '^(seen from node1)$'
 has_message '^      # on node1: xend start'
 
-echo "the manual's line for a dead man's switch tells only of a healthy cluster"
-job=$(example --print cluster-setup.8 dead-man | cut -d ' ' -f 7- | sed "s|https://[^ ]*|$topic/trigger|")
+echo "a fault silences the dead man's line"
 on node1 "$job" || :
-! has_message '^triggered' || fail 'a warning counts as a sign of life'
-on node1 "mkdir /run/healthy; ln -s /bin/true /run/healthy/cluster-stat; $(echo "$job" | sed 's|[^ ]*cluster-stat|/run/healthy/cluster-stat|')"
-has_message '^triggered'
+equal 'signs of life' "$(messages | grep -c '^triggered')" 1
 
 echo 'a server that is gone'
 on node1 'systemctl stop ntfy; systemctl start xen-keeper'

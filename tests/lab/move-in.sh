@@ -97,7 +97,7 @@ move_in() {
     [ "$amount" -lt 4096 ] || fail 'data was copied'
     equal 'the volumes' "$(places)" "$before"
     on node1 'grep -a "kernel on Xen PVH" /var/log/xen/console/guest-mail.log' || fail 'as PVH, the guest of pygrub has no console'
-    equal 'the findings' "$(on node1 'cluster-stat --check --json || :' | jq -r '.findings[].cause' | xargs)" one-host
+    equal 'the findings' "$(on node1 'cluster-stat --check --json || :' | jq -r '(.findings + .notices)[].cause' | xargs)" 'one-host no-backups'
     note alone
 }
 

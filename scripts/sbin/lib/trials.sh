@@ -21,7 +21,8 @@ try_size() {
     [ "$fits" != "$mtu" ] || return 0
     [ -n "$fits" ] || return 1
     what="packets of $mtu bytes do not reach $1, but those of $fits do: a switch or that host has a smaller MTU"
-    how="ip link set $interface mtu $fits    # on each host, and in /etc/network/interfaces; or raise the MTU on the way"
+    # A host that lowers its MTU alone drops the large packets of all others.
+    how="ping -c 3 -M $whole -s $((mtu - headers)) $1    # raise the MTU on the way, or give $interface the MTU $fits on all hosts"
     return 1
 }
 
@@ -55,7 +56,7 @@ try_kernel() {
     kernel=$(uname -v | sed -n 's/.* Debian \([0-9][0-9.]*\).*/\1/p')
     case $kernel in '') return 0 ;; 6.1.*) mended=6.1.147 ;; *) mended=6.12.37 ;; esac
     what="the aoe driver of Linux $kernel can crash this host when another one dies: it needs $mended or later"
-    how='apt-get update; apt-get install linux-image-amd64; reboot'
+    how='apt-get update; apt-get install linux-image-amd64    # then reboot, one host at a time'
     ! is_older "$kernel" "$mended"
 }
 

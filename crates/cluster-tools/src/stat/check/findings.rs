@@ -45,6 +45,7 @@ pub enum Series {
     Misplaced { host: String },
     BackupOverdue { has_backup: bool },
     ScrubOverdue,
+    Unenrolled { host: String },
 }
 
 impl Finding {

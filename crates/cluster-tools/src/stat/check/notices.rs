@@ -4,6 +4,7 @@ use nines_cli::age;
 use nines_proto::ctl::{Note, NoteKind};
 use nines_proto::records::Failovers;
 use nines_proto::records::outages::{CLOCKS, Failover};
+use xen_plan::Holder;
 
 use super::{Finding, Series, backups};
 use crate::stat::survey::Survey;
@@ -15,8 +16,23 @@ const TOGETHER: u64 = 3600;
 
 pub fn notices(survey: &Survey) -> Vec<Finding> {
     let mut notices = of_failovers(survey);
+    notices.extend(of_unenrolled(survey));
     notices.extend(of_one_host(survey));
     notices.extend(backups::of_no_repository(survey));
+    notices
+}
+
+/// The cluster knows of these guests only until their host is fenced.
+fn of_unenrolled(survey: &Survey) -> Vec<Finding> {
+    let situation = &survey.situation;
+    let mut notices = Vec::new();
+    for (domain, Holder { node, .. }) in &situation.held {
+        if !situation.domains.contains_key(domain) && !situation.is_member(node) {
+            let what = format!("{domain} was on {node}, and is not enrolled, so nothing starts it elsewhere");
+            let notice = Finding::notice(format!("unenrolled {domain}"), Note::new(NoteKind::Domain, what));
+            notices.push(notice.due_to(Some(node)).in_series(Series::Unenrolled { host: node.clone() }, domain));
+        }
+    }
     notices
 }
 

@@ -173,7 +173,7 @@ fn of_reports(situation: &Situation) -> Vec<Finding> {
         for failing in &report.failing_disks {
             let disk = failing.split(" # ").next().unwrap_or_default();
             let what = format!("SMART says that {} of {host} is failing", failing.replace(" # ", " "));
-            let command = replacement(failing).unwrap_or_else(|| format!("smartctl -a {disk}"));
+            let command = replacement(failing).unwrap_or_else(|| format!("on {host}: smartctl -a {disk}"));
             findings.push(Finding::warning(
                 format!("disk-failing {host}"),
                 Note::new(NoteKind::Disk, what).about(host).with(command),
@@ -181,7 +181,8 @@ fn of_reports(situation: &Situation) -> Vec<Finding> {
         }
         for defect in &report.defects {
             let note = Note::new(NoteKind::Other, format!("on {host}, {}", defect.what)).about(host);
-            let command = replacement(&defect.what).unwrap_or_else(|| defect.command.clone());
+            // On another host the command would show or change the wrong thing.
+            let command = replacement(&defect.what).unwrap_or_else(|| format!("on {host}: {}", defect.command));
             findings.push(Finding::warning(format!("{} {host}", defect.cause), note.with(command)));
         }
     }

@@ -114,6 +114,7 @@ fn each_failing_disk_is_a_cause_and_news() {
     assert!(page.contains("3 things to look at"));
     for text in [Verdict::of(&survey).report, page] {
         assert!(["sda of xen1", "sdb of xen2", "sdc of xen3"].iter().all(|disk| text.contains(disk)), "{text}");
+        assert!(text.contains("# on xen2.san: smartctl -a /dev/sdb"), "{text}");
     }
     let told = sent(&survey, &Told::default(), NOW).unwrap();
     assert!(sent(&with_failing_disks([&["/dev/sda", "/dev/sdd"], &["/dev/sdb"], &["/dev/sdc"]]), &told, NOW).is_some());
@@ -126,7 +127,9 @@ fn the_guests_of_a_lost_host_share_a_line_that_names_them_all() {
     let mut survey = changed(|status| (status.votes, status.members[1].state) = (2, Lost), &enrolled);
     let holder = Holder { node: "xen2.san".into(), since: 0, moving: false };
     survey.situation.held.extend(names.iter().map(|name| (name.clone(), holder.clone())));
+    survey.situation.held.insert("trial".into(), holder);
     let report = Verdict::of(&survey).report;
+    assert!(report.contains("    - trial was on xen2.san, and is not enrolled"), "{report}");
     let line = report.lines().find(|line| line.starts_with("    - g10 is lost")).expect(&report);
     assert!(names.iter().all(|name| line.contains(name)), "{report}");
 }
