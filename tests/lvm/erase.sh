@@ -22,7 +22,7 @@ while data := sys.stdin.buffer.read(1 << 20): print({0: "x", 1 << 20: "0"}.get(d
 volumes() { ours lvs --noheadings -o lv_name v | xargs; }
 has_reserve() { volumes | grep -o 'erasing_[^ ]*'; }
 
-for clustered in n y; do
+for clustered in y n; do
     echo "clustered: $clustered"
     ours vgcreate -q -c $clustered -s 1m v "$a" "$b"
     for disk in "$a" "$b"; do yes | dd of="$disk" bs=1M seek=1 count=12 iflag=fullblock oflag=direct status=none; done
@@ -33,11 +33,12 @@ for clustered in n y; do
     ours lvcreate -q --test -an $erase -l 2 -n tried v "$b" 2>/dev/null
     ours lvcreate -q -an $erase -m 1 -l 1 -n both v "$a:6-7" "$b:1-2" 2>/dev/null
     ours lvresize -q $erase -l 2 v/both "$a:9" "$b:4"
+    equal 'the disks' "$(extents "$a") $(extents "$b")" '0x0x0x00x0xx x00x0xxxxxxx'
     ours lvcreate -q -an $keep -l 1 -n recovered v "$a:3" 2>/dev/null
     ours lvextend -q $keep -l +1 v/recovered "$a:5"
     ours lvremove -q v/recovered
     fails 3 ours lvextend --erase --no-erase -l +1 v/old
-    equal 'the disks' "$(extents "$a") $(extents "$b")" '0x0x0x00x0xx x00x0xxxxxxx'
+    equal 'the first disk after a recovery' "$(extents "$a")" 0x0x0x00x0xx
     fails 5 ours lvchange --erase-from 0 v/old
 
     slow() {
