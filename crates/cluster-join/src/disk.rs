@@ -108,7 +108,8 @@ impl Disk {
             (Some((why, _)), short) => {
                 let finds = short.as_ref().map_or("du -xah", |short| short.finds);
                 let command = if self.read_only {
-                    format!("dmesg | tail; mount -o remount,rw {root}")
+                    // The kernel may have found damage, which further writes would spread.
+                    format!("dmesg | tail    # only if that shows no damage: mount -o remount,rw {root}")
                 } else {
                     format!("{finds} {root} | sort -h | tail")
                 };
