@@ -103,18 +103,19 @@ answers_probe
 wait_for 20 outage_is null
 equal "starts" "$(started)" "$starts"
 
-echo 'a domain that xl cannot build anywhere is given up after three tries'
+echo 'a domain that xl cannot build anywhere is critical, and is tried until it runs'
 guest bad 64 xen/guest
 for number in 1 2 3; do : >"$tmp/h$number/xl/fail-create"; done
 on 1 xen-domctl enroll "$tmp/bad.cfg"
-given_up() { on 1 xen-domctl list --cluster --json | jq -r 'select(.name == "bad").kept' | grep -qx given-up; }
-wait_for 60 given_up
-# The last try of another keeper may not have ended yet, and has the lock until then.
-says_why() { on 1 xen-domctl explain bad | grep 'given-up: 3 starts in ten minutes have failed: .*; xen-domctl start bad tries again'; }
-wait_for 20 says_why
-on 1 xen-domctl history bad | grep 'is given up: 3 starts'
-for number in 1 2 3; do rm "$tmp/h$number/xl/fail-create"; done
-wait_for 20 on 2 xen-domctl create bad
+waits_for_try() {
+    on 1 xen-domctl explain bad >"$tmp/out"
+    [ "$(grep -c "^$net.* could not start it" "$tmp/out")" = 3 ] && grep 'the next try is in [0-9]* s, on ' "$tmp/out"
+}
+wait_for 60 waits_for_try
+fails 2 on 1 cluster-stat --check
+rm "$tmp/h2/xl/fail-create"
+wait_for 60 runs bad 2
+rm "$tmp/h1/xl/fail-create" "$tmp/h3/xl/fail-create"
 equal "state of bad" "$(kept bad)" up
 
 echo 'an unenrolled domain runs on, and leaves no key'
@@ -129,6 +130,7 @@ runs bad 2 || fail "bad is on $(place bad)"
 for number in 1 3; do kill -KILL "$(cat "$tmp/h$number/keeper.pid")"; done
 on 2 cluster-leave --force --wait >/dev/null 2>"$tmp/err"
 grep -q 'D_bad.*: this lock is released' "$tmp/err" || fail "$(cat "$tmp/err")"
+given_up() { on 1 xen-domctl list --cluster --json | jq -r 'select(.name == "bad").kept' | grep -qx given-up; }
 wait_for 20 given_up
 for number in 1 3; do keeper "$number"; done
 on 1 xen-domctl explain bad | grep -q "$net.2 has left the cluster while it had the domain" || fail "$(on 1 xen-domctl explain bad)"

@@ -183,6 +183,13 @@ fn the_fields_for_a_faulty_host_are_stable() {
 }
 
 #[test]
+fn the_times_of_the_next_tries_are_stable() {
+    let (_, value) = include_str!("../../../tests/golden/records/retries.txt").trim_end().split_once(' ').unwrap();
+    assert_eq!(again::<Report>(value).unwrap(), value);
+    assert_eq!(serde_json::from_str::<Report>(value).unwrap().retries["db"], 1_800_000_020);
+}
+
+#[test]
 fn the_fields_for_hangs_are_stable() {
     let lines = include_str!("../../../tests/golden/records/hangs.txt").lines();
     let values: Vec<_> = lines.map(|line| line.split_once(' ').unwrap().1).collect();

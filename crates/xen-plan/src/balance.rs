@@ -50,6 +50,8 @@ impl Situation {
                 format!("its cable is out on {from}")
             } else if then < now && (then.misses_data, then.odd) < (now.misses_data, now.odd) {
                 format!("{from} misses disks that {to} reaches")
+            } else if then < now && now.faulty && !then.faulty {
+                format!("starts have failed on {from}")
             } else if then < now && then.near < now.near {
                 format!("is to run apart from a domain on {from}")
             } else if then < now && then.liked < now.liked {

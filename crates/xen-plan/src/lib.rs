@@ -19,6 +19,7 @@ mod protection;
 mod reach;
 mod readiness;
 mod rebuild;
+mod retries;
 mod situation;
 mod spread;
 mod twins;

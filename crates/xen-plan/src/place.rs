@@ -20,8 +20,8 @@ pub enum Hindrance {
     /// The host's keeper did not begin to start the domains that were planned for it.
     Silent,
     Maintenance,
-    /// The host refuses to start any domain, for this reason.
-    NoStarts(String),
+    /// xl does not answer on the host.
+    NoXl,
     /// The host could not start this domain, for this reason.
     Refused(String),
     /// The host lacks something that each boot of the domain needs.
@@ -47,7 +47,7 @@ impl fmt::Display for Hindrance {
             Self::NoKeeper => f.write_str("xen-keeper has not run there"),
             Self::Silent => f.write_str("its xen-keeper does not answer"),
             Self::Maintenance => f.write_str("is in maintenance"),
-            Self::NoStarts(why) => write!(f, "starts no domains: {why}"),
+            Self::NoXl => f.write_str("starts no domains: xl does not answer"),
             Self::Refused(why) => write!(f, "could not start it: {why}"),
             Self::Lacks(what) => write!(f, "has no {what}"),
             Self::Processor(mismatch) => write!(f, "could start it, but it cannot move there: {mismatch}"),
@@ -63,6 +63,8 @@ pub(crate) struct Rank {
     pub misses_data: bool,
     /// One of the domain's bridges has no link on the host.
     pub unplugged: bool,
+    /// See [`Situation::fault`].
+    pub faulty: bool,
     /// See [`Situation::is_odd_for`].
     pub odd: bool,
     /// How many domains on the host have an anti-affinity rule (`--apart`) with this domain.
@@ -178,16 +180,18 @@ impl<'a> Board<'a> {
         }
         let report = &report.value;
         if report.xl_fails {
-            return Some(Hindrance::NoStarts("xl does not answer".into()));
-        }
-        if !report.no_starts.is_empty() {
-            return Some(Hindrance::NoStarts(report.no_starts.clone()));
+            return Some(Hindrance::NoXl);
         }
         if let Some(refusal) = report.refused.get(domain) {
             return Some(Hindrance::Refused(refusal.why.clone()));
         }
         if let Some(need) = enrolment.needs.iter().find(|need| report.lacks.contains(need)) {
             return Some(Hindrance::Lacks(format!("{} {}", need.what, need.name)));
+        }
+        // Crashes are no reason to give a guest whatever another host has at the addresses of its PCI cards.
+        let has_devices = || enrolment.prefer.iter().any(|host| host == node) || report.crash_loops.contains(domain);
+        if enrolment.devices && !has_devices() && self.situation.has_crash_loop(domain) {
+            return Some(Hindrance::Lacks("devices that are known to suit it: see --prefer".into()));
         }
         if let Some(mismatch) = self.situation.mismatch(domain, node) {
             return Some(Hindrance::Processor(mismatch));
@@ -199,7 +203,8 @@ impl<'a> Board<'a> {
     /// Whether no host can take the domain, and on at least one host the only obstacle is too little memory.
     pub(crate) fn lacks_room(&self, domain: &str, enrolment: &Enrolment) -> bool {
         let mut hindrances = self.situation.nodes.keys().map(|node| self.hindrance(domain, enrolment, node));
-        hindrances.clone().all(|hindrance| hindrance.is_some())
+        !self.situation.has_crash_loop(domain)
+            && hindrances.clone().all(|hindrance| hindrance.is_some())
             && hindrances.any(|hindrance| matches!(hindrance, Some(Hindrance::NoRoom { .. })))
     }
 
@@ -237,6 +242,7 @@ impl<'a> Board<'a> {
         Rank {
             misses_data: self.situation.misses_data(domain, node),
             unplugged: self.situation.unplugged(enrolment, node).is_some(),
+            faulty: self.situation.fault(node).is_some(),
             odd: self.situation.is_odd_for(domain, node),
             near: apart.filter(|other| self.places.get(*other) == Some(&node)).count(),
             liked: enrolment.prefer.iter().position(|liked| liked == node).unwrap_or(usize::MAX),

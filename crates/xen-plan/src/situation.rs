@@ -351,7 +351,11 @@ impl Situation {
                     Some(node) => {
                         ("waits", format!("up to {COLD_START} s for {node} to boot, which has a copy of its data"))
                     }
-                    None => ("waits", "no host can take it now".into()),
+                    None => {
+                        let refusal =
+                            self.refusal(name).map(|(host, why)| format!("; {host} could not start it: {why}"));
+                        ("waits", format!("no host can take it now{}", refusal.unwrap_or_default()))
+                    }
                 },
             },
         }

@@ -24,7 +24,7 @@ fn size(text: &str) -> u64 {
     }
 }
 
-/// `domain NAME SIZE [on HOST] [class N] [delay S] [prefer HOST] [apart DOMAIN] [bridge NAME] [best-effort]
+/// `domain NAME SIZE [on HOST] [class N] [delay S] [prefer HOST] [apart DOMAIN] [bridge NAME] [best-effort] [devices]
 /// [copies N] [rebuild-after S] [probe-restart S]`
 fn enrolment(words: &[&str]) -> (Enrolment, Option<String>) {
     let mut enrolment = Enrolment { memory: size(words[0]), delay: 120, class: 5, ..Enrolment::default() };
@@ -41,6 +41,7 @@ fn enrolment(words: &[&str]) -> (Enrolment, Option<String>) {
             "copies" => enrolment.copies = value().parse().ok(),
             "rebuild-after" => enrolment.rebuild_after = Some(value().parse().unwrap_or(records::NEVER)),
             "probe-restart" => enrolment.probe_restart = value().parse().ok(),
+            "devices" => enrolment.devices = true,
             "best-effort" => enrolment.best_effort = true,
             other => panic!("{other}"),
         }
@@ -108,6 +109,8 @@ fn command(world: &mut World, line: &str) {
         }
         ["power-off", name] => world.end(name, Cause::PoweredOff),
         ["crash", name] => world.end(name, Cause::Crashed),
+        // As `xen-domctl start` of a domain that waits.
+        ["start", name] => world.set_state(name, Wanted::Up),
         ["stop", name] => world.stop(name),
         // As `xen-domctl restart`. The guest obeys at `power-off`.
         ["ask", name] => {
@@ -269,6 +272,22 @@ fn check(world: &mut World, words: &[&str]) {
         ["hindrance", name, "on", host, kind] => {
             let hindrance = Board::new(&world.situation(host)).hindrance(name, &world.enrolment(name).unwrap(), host);
             assert!(format!("{hindrance:?}").contains(kind), "{name}: {hindrance:?}");
+        }
+        ["failing", name, answer] => assert_eq!(world.situation("n1").keeps_failing(name), answer == "yes", "{name}"),
+        // Lets time pass until a keeper starts the domain, and compares the time with the one that was announced.
+        ["next-try", name, "on", host, "in", seconds] => {
+            let situation = world.situation(host);
+            let (announced_host, announced) = situation.next_try(name).unwrap();
+            assert_eq!((announced_host, announced - EPOCH - world.now.as_secs()), (host, seconds.parse().unwrap()));
+            world.actions.clear();
+            while world.actions.is_empty() {
+                assert!(EPOCH + world.now.as_secs() < announced + 5, "{name} is not tried");
+                world.pass(1);
+                assert!(world.situation(host).keeps_failing(name), "{name}");
+            }
+            assert!(EPOCH + world.now.as_secs() >= announced, "{:?}", world.actions);
+            assert_eq!(std::mem::take(&mut world.actions), [format!("{host} starts {name}")]);
+            world.pass(5);
         }
         ["key", key, "lacks", text] => assert!(!world.keys[key].1.contains(text), "{:?}", world.keys[key]),
         ["late-writes", count] => assert_eq!(world.late_writes.to_string(), count),

@@ -95,14 +95,13 @@ impl Domains {
         must("d3_never_loses_the_last", left > 0, || format!("{domain} has lost all its copies"))
     }
 
-    /// D5: keepers leave a domain stopped only after a power-off, repeated failed starts or exits, or a forced leave.
+    /// D5: keepers leave a domain stopped only after a power-off or a forced leave.
     ///
     /// # Errors
     /// The enrolment names another reason.
     pub fn d5_stops_have_a_cause(&self, domain: &str, why: &str) -> Verdict {
         let has_left = self.left.iter().any(|host| why == left_with(&format!("n{host}")));
-        let reasons = ["it was powered off inside", "3 starts in ten minutes have failed", "it has ended by itself "];
-        must("d5_stops_have_a_cause", has_left || reasons.iter().any(|reason| why.starts_with(reason)), || {
+        must("d5_stops_have_a_cause", has_left || why == "it was powered off inside", || {
             format!("{domain} does not run: {why}")
         })
     }

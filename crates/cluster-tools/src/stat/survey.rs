@@ -8,7 +8,7 @@ use nines_proto::records::copies;
 use nines_proto::records::copies::Copy;
 use nines_proto::records::copies::State;
 use nines_proto::records::history::Event;
-use nines_proto::records::{self, Backup, Keyed, Repository, Told, Wanted, keys, room};
+use nines_proto::records::{self, Backup, Keyed, Repository, Told, keys, room};
 use xen_host::presence::Daemon;
 use xen_plan::Situation;
 
@@ -154,31 +154,33 @@ impl Survey {
     pub fn findings_on_domains(&self) -> Vec<Finding> {
         let situation = &self.situation;
         let mut notes: Vec<_> = self.wrong_disks.iter().map(|it| Finding::warning("wrong-disk", it.clone())).collect();
-        for (domain, enrolled) in situation.domains.iter().filter(|(domain, _)| !situation.held.contains_key(*domain)) {
-            let command = match enrolled.value.state {
-                Wanted::Up if !situation.plan.value.starts.contains_key(domain) => {
-                    Some(format!("xen-domctl explain {domain}"))
+        for domain in situation.domains.keys() {
+            let explain = format!("xen-domctl explain {domain}");
+            let note = |what: String| Note::new(NoteKind::Domain, format!("{domain} {what}"));
+            let note = match situation.standing(domain) {
+                ("waits", why) => note(format!("does not run: {why}")).with(explain),
+                // The text already names the command.
+                ("given-up", why) if !situation.held.contains_key(domain) => note(format!("does not run: {why}")),
+                // A try is no recovery.
+                ("starts" | "up", place) if situation.keeps_failing(domain) => {
+                    note(format!("has failed to run, and is being tried again {place}")).with(explain)
                 }
-                // For given-up domains, the text of the note already names the command.
-                Wanted::GivenUp => None,
                 _ => continue,
             };
-            let note = Note::new(NoteKind::Domain, format!("{domain} does not run: {}", situation.standing(domain).1));
-            notes.push(check::of_down(situation, domain, Note { command, ..note }));
+            notes.push(check::of_down(situation, domain, note));
         }
         notes.extend(check::of_hangs(self));
         notes.extend(self.disks.iter().cloned().chain(check::of_copies(self)));
         for (name, node) in &situation.nodes {
-            let no_starts = node.report.as_ref().map(|report| &report.value.no_starts).filter(|why| !why.is_empty());
             if node.is_in_maintenance() {
                 let note = Note::new(NoteKind::Domain, format!("{name} is in maintenance, and takes no domains"));
                 let note = note.about(name).with(format!("xen-domctl maintenance {name}"));
                 notes.push(Finding::warning(format!("maintenance {name}"), note));
-            } else if let Some(why) = no_starts {
-                let note = Note::new(NoteKind::Domain, format!("{name} starts no domains: {why}")).about(name);
-                notes.push(Finding::warning(format!("no-starts {name}"), note));
-            } else {
-                notes.extend(check::of_readiness(self, name));
+            } else if let Some(finding) = check::of_readiness(self, name) {
+                notes.push(finding);
+            } else if let Some(why) = situation.fault(name) {
+                let note = Note::new(NoteKind::Domain, format!("{name} is the last choice for domains: {why}"));
+                notes.push(Finding::warning(format!("no-starts {name}"), note.about(name)));
             }
         }
         notes.extend(check::of_protection(self));

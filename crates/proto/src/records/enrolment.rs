@@ -123,7 +123,8 @@ pub enum Wanted {
     Up,
     /// A person has stopped the domain, or the guest has powered itself off.
     Stopped,
-    /// The domain has failed too often, so the keepers no longer start it.
+    /// The domain may still run on a host that has left the cluster, so the keepers do not start it. Up to 0.6.0, they
+    /// also gave up a domain that had failed too often.
     GivenUp,
 }
 

@@ -28,7 +28,11 @@ pub struct Report {
     /// Domains that this host could not start.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub refused: BTreeMap<String, Refusal>,
-    /// Why this host starts no domain at all.
+    /// The domains that keep failing on this host, each with the time of the next try here, in seconds since 1970. Unlike
+    /// in `refused`, a domain stays listed during that try, until it runs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub retries: BTreeMap<String, u64>,
+    /// Why this host is the last choice for domains.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub no_starts: String,
     /// With `no_starts`, the domains that run here. Any other that the next keeper finds here has come meanwhile.
@@ -81,7 +85,7 @@ pub struct Report {
     /// xl does not answer on this host, in most cases because xenstored is dead.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub xl_fails: bool,
-    /// The domains that this host has recently left to other hosts, because they kept crashing here.
+    /// The domains that have kept crashing here, and have not run for ten minutes in one go since.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub crash_loops: BTreeSet<String>,
     #[serde(flatten)]

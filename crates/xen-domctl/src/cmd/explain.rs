@@ -18,6 +18,10 @@ pub fn explain(context: &Context, name: &str) -> anyhow::Result<Exit> {
     let mut out = nines_cli::stdout();
     let (state, why) = situation.standing(name);
     writeln!(out, "{name}: {state}: {}", clean(&why))?;
+    if let Some((host, time)) = situation.next_try(name).filter(|_| state == "waits") {
+        let left = time.saturating_sub(now());
+        writeln!(out, "{name}: the next try is in {left} s, on {host}; xen-domctl start {name} tries now")?;
+    }
     if let Some(reason) = Some(&situation).filter(|situation| !situation.quorate) {
         writeln!(out, "{}: nothing starts while the cluster has no majority", reason.node)?;
     }
@@ -33,12 +37,14 @@ pub fn explain(context: &Context, name: &str) -> anyhow::Result<Exit> {
     let board = Board::new(&situation);
     for node in situation.nodes.keys() {
         let is_odd = situation.is_odd_for(name, node);
+        let fault = situation.fault(node);
         let told = match (board.hindrance(name, &enrolled.value, node), situation.unplugged(&enrolled.value, node)) {
             (_, Some(bridge)) if situation.is_on(name, node) => format!("has it, but the cable of {bridge} is out"),
             _ if situation.is_on(name, node) && is_odd => "has it, but reaches fewer disks than the others".to_owned(),
             _ if situation.is_on(name, node) => "has it".to_owned(),
             (Some(hindrance), _) => hindrance.to_string(),
             (None, Some(bridge)) => format!("is the last choice: the cable of {bridge} is out"),
+            (None, None) if fault.is_some() => format!("is the last choice: {}", fault.unwrap_or_default()),
             (None, None) if is_odd => "is a late choice: it reaches fewer disks than the others".to_owned(),
             (None, None) => format!("can take it: {} MiB free", board.free(node)),
         };

@@ -95,7 +95,9 @@ fn write(cluster: &mut Cluster, order: &Order, wish: Wish, began: Instant) -> an
             Wish::Start | Wish::Restart => (Wanted::Up, String::new()),
         };
         let asked = ending.map(|holder| holder.since);
-        if former.state == state && (asked.is_none() && !takes_back || asked == former.asked) {
+        // A new revision of the enrolment ends the keepers' pauses between their tries.
+        let retries = wish != Wish::Stop && !situation.is_started(name) && situation.refusal(name).is_some();
+        if former.state == state && !retries && (asked.is_none() && !takes_back || asked == former.asked) {
             return Ok((false, asked));
         }
         let value = serde_json::to_string(&Enrolment { state, why, asked, ..former.clone() })?;

@@ -15,7 +15,7 @@ pub fn as_enrolled(text: &str) -> String {
         Value::Text(value) => Some(value.as_str()),
         _ => None,
     };
-    // The cluster restarts a crashed domain, and gives up at a limit. xl would have none.
+    // The cluster restarts a crashed domain, after growing pauses. xl would make none.
     let mut added: Vec<_> = ["on_crash", "on_watchdog"]
         .into_iter()
         .filter_map(|key| match get(key)? {

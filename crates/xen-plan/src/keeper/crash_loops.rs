@@ -1,5 +1,5 @@
-//! Leaves a guest that keeps crashing to another host, because the cause may be this host, such as its memory. If the
-//! guest keeps crashing there too, the cause is the guest, and it is given up.
+//! A guest that keeps crashing is restarted here only after growing pauses. Meanwhile another host may take it, because
+//! the cause may be this host, such as its memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,68 +7,128 @@ use std::time::Duration;
 use nines_proto::records::Refusal;
 
 use super::View;
-use crate::place::Board;
+use super::backoff::Backoff;
+use super::ended::Ended;
 
-/// How long this host refuses the domain. If no other host has started it by then, this host tries once more.
-const REFUSED: Duration = Duration::from_secs(300);
-/// How long a crash loop is published. That covers the refusal, and a crash loop on the next host.
-const MEMORY: Duration = Duration::from_secs(1200);
-/// At most this many domains are passed on at a time, because the size of a key is limited.
-const MOST: usize = 24;
+/// It follows the quick restarts of [`Ended`].
+const FIRST_PAUSE: Duration = Duration::from_secs(120);
+/// A guest that has run for this time since its last start is no longer reported as failing.
+const HOPEFUL: Duration = Duration::from_secs(180);
+/// A crash loop is over when the guest has run for this time, on any host.
+const STEADY: Duration = Duration::from_secs(600);
+/// At most this many crash loops are published, because the size of a key is limited.
+const PUBLISHED: usize = 24;
+
+#[derive(Debug, Clone, Default)]
+struct CrashLoop {
+    backoff: Backoff,
+    run: Run,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Run {
+    /// The guest has crashed here, and that crash has been counted.
+    Crashed,
+    /// The guest runs on no host.
+    #[default]
+    Down,
+    Here {
+        since: Duration,
+    },
+    Elsewhere {
+        since: Duration,
+    },
+}
 
 #[derive(Debug, Clone, Default)]
 pub struct CrashLoops {
-    /// When each domain was passed on.
-    passed: BTreeMap<String, Duration>,
-    /// Those of them that do not run elsewhere yet.
-    refused: BTreeSet<String>,
+    loops: BTreeMap<String, CrashLoop>,
     has_looked: bool,
+    now: Duration,
 }
 
 impl CrashLoops {
-    /// `exhausted` are the domains that have crashed here and have no restart left.
-    pub fn look<'a>(&mut self, view: View<'_>, exhausted: impl Iterator<Item = &'a String>) {
+    pub fn counts_time(&self) -> bool {
+        !self.loops.is_empty()
+    }
+
+    pub fn look(&mut self, view: View<'_>, ended: &Ended) {
         let (situation, now) = (view.situation, view.now);
+        self.now = now;
         if !std::mem::replace(&mut self.has_looked, true)
             && let Some(report) = situation.report(&situation.node)
         {
-            self.passed = report.crash_loops.iter().map(|domain| (domain.clone(), now)).collect();
+            self.loops = report.crash_loops.iter().map(|domain| (domain.clone(), CrashLoop::default())).collect();
         }
-        self.passed.retain(|domain, since| now < *since + MEMORY && situation.wanted(domain).is_some());
-        self.refused.retain(|domain| {
-            let is_elsewhere = situation.held.contains_key(domain) && !view.is_here(domain);
-            let runs = view.runs_here(domain) || is_elsewhere && !situation.plan.value.starts.contains_key(domain);
-            !runs && self.passed.get(domain).is_some_and(|since| now < *since + REFUSED)
-        });
-        for domain in exhausted {
-            if self.passed.len() < MOST && !self.passed.contains_key(domain) && is_worth_a_try(view, domain) {
-                self.passed.insert(domain.clone(), now);
-                self.refused.insert(domain.clone());
+        for domain in view.here.domains.keys().filter(|domain| view.has_crashed(domain)) {
+            if ended.is_exhausted(domain) || self.loops.contains_key(domain) {
+                self.loops.entry(domain.clone()).or_default().count_crash(now);
             }
+        }
+        self.loops.retain(|domain, crash_loop| {
+            crash_loop.follow(view, domain);
+            crash_loop.backoff.look(view, domain) && crash_loop.age(now) < STEADY
+        });
+    }
+
+    /// Records that this keeper has started the domain. The guest may crash before a look has seen it run.
+    pub fn started(&mut self, now: Duration, domain: &str) {
+        if let Some(crash_loop) = self.loops.get_mut(domain) {
+            crash_loop.run = Run::Here { since: now };
         }
     }
 
+    /// Whether this host must not start the domain now. While it runs elsewhere, this host stays a place for its failover.
     pub fn refuses(&self, domain: &str) -> bool {
-        self.refused.contains(domain)
+        let refuses = |it: &CrashLoop| matches!(it.run, Run::Crashed | Run::Down) && it.backoff.pauses(self.now);
+        self.loops.get(domain).is_some_and(refuses)
     }
 
     pub fn refusals(&self) -> impl Iterator<Item = (String, Refusal)> {
         let refusal = || Refusal { why: "it keeps crashing there".into(), failures: 0 };
-        self.refused.iter().map(move |domain| (domain.clone(), refusal()))
+        let refused = self.loops.keys().filter(|domain| self.refuses(domain));
+        refused.take(PUBLISHED).map(move |domain| (domain.clone(), refusal()))
+    }
+
+    /// See [`nines_proto::records::Report::retries`].
+    pub fn retries(&self) -> impl Iterator<Item = (String, u64)> {
+        let failing = self.loops.iter().take(PUBLISHED).filter(|(_, it)| it.is_failing(self.now));
+        failing.map(|(domain, it)| (domain.clone(), it.backoff.next_try()))
     }
 
     pub fn published(&self) -> BTreeSet<String> {
-        self.passed.keys().cloned().collect()
+        self.loops.keys().take(PUBLISHED).cloned().collect()
     }
 }
 
-/// Whether another host could take the domain, and no host has passed it on before.
-fn is_worth_a_try(view: View<'_>, domain: &str) -> bool {
-    let situation = view.situation;
-    let Some(enrolment) = situation.wanted(domain) else { return false };
-    let members = situation.nodes.keys().filter(|node| situation.is_member(node));
-    let is_second = members.filter_map(|node| situation.report(node)).any(|it| it.crash_loops.contains(domain));
-    let next = Board::new(situation).choose_except(domain, enrolment, |node| node == situation.node);
-    // Only the preferred hosts are known to have the domain's PCI cards and similar devices.
-    !is_second && next.is_some_and(|next| !enrolment.devices || enrolment.prefer.iter().any(|node| node == next))
+impl CrashLoop {
+    fn count_crash(&mut self, now: Duration) {
+        if self.run != Run::Crashed {
+            self.run = Run::Crashed;
+            self.backoff.extend(now, FIRST_PAUSE);
+        }
+    }
+
+    fn follow(&mut self, view: View<'_>, domain: &str) {
+        self.run = match self.run {
+            Run::Here { since } if view.runs_here(domain) => Run::Here { since },
+            _ if view.runs_here(domain) => Run::Here { since: view.now },
+            Run::Elsewhere { since } if view.runs_elsewhere(domain) => Run::Elsewhere { since },
+            _ if view.runs_elsewhere(domain) => Run::Elsewhere { since: view.now },
+            Run::Crashed if view.is_here(domain) => Run::Crashed,
+            _ => Run::Down,
+        };
+    }
+
+    /// For how long the guest has been running.
+    fn age(&self, now: Duration) -> Duration {
+        match self.run {
+            Run::Here { since } | Run::Elsewhere { since } => now.saturating_sub(since),
+            Run::Crashed | Run::Down => Duration::ZERO,
+        }
+    }
+
+    fn is_failing(&self, now: Duration) -> bool {
+        !matches!(self.run, Run::Elsewhere { .. }) && self.age(now) < HOPEFUL
+    }
 }

@@ -1,5 +1,5 @@
 //! What happens to a domain that has ended on this host. A guest that was powered off stays off. A guest that crashed
-//! is started again on the same host, but only a few times.
+//! is started again on the same host. After a few times, that is a crash loop.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::{Cause, Decision, Found, Outcome, REST, View, longer};
 
 /// The pauses before the first, the second and the third restart.
 const PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(10), Duration::from_secs(60)];
-/// A restart stops counting toward the limit of restarts after this time.
+/// A restart stops counting toward a crash loop after this time.
 const MEMORY: Duration = Duration::from_secs(600);
 /// How long the keeper waits before it handles an ended domain, because a person's command may be working on it. The
 /// keeper does not wait if the domain should run and the cause of its end is known.
@@ -47,18 +47,9 @@ impl Ended {
         self.stuck.contains_key(domain)
     }
 
-    /// The domains that have crashed and have no restart left on this host.
-    pub fn exhausted<'a>(&'a self, view: View<'a>) -> impl Iterator<Item = &'a String> {
-        let has_crashed = move |domain: &&String| {
-            matches!(view.here.domains.get(*domain), Some(Found::Ended(Cause::Crashed | Cause::Unknown)))
-                && view.is_here(domain)
-                && !view.work.is_on(domain)
-        };
-        self.restarts
-            .iter()
-            .filter(|(_, times)| times.len() >= PAUSES.len())
-            .map(|(domain, _)| domain)
-            .filter(has_crashed)
+    /// Whether the domain has had all its quick restarts on this host.
+    pub fn is_exhausted(&self, domain: &str) -> bool {
+        self.restarts.get(domain).is_some_and(|times| times.len() >= PAUSES.len())
     }
 
     /// `is_refused` says whether this host must not start a domain now.
@@ -116,19 +107,14 @@ impl Ended {
             Cause::Rebooted | Cause::Crashed | Cause::Unknown => {}
         }
         if !may_start {
-            return Some(release(domain, Wanted::Up, "it cannot start here again"));
+            return Some(release(domain, Wanted::Up, "it cannot start here now"));
         }
         if cause == Cause::Rebooted {
             return Some(start());
         }
         let times = self.restarts.get(domain).map_or(0, Vec::len);
-        match PAUSES.get(times) {
-            Some(pause) => (age >= *pause).then(start),
-            None => {
-                let why = format!("it has ended by itself {} times in ten minutes", times + 1);
-                Some(release(domain, Wanted::GivenUp, &why))
-            }
-        }
+        // The pauses before further restarts are those of a crash loop, during which `may_start` is false.
+        PAUSES.get(times).is_none_or(|pause| age >= *pause).then(start)
     }
 
     /// Records the outcome of a start. A start counts as a restart if the domain had ended on this host.

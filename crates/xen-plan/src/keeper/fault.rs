@@ -1,18 +1,18 @@
-//! Finds out whether this host is to blame when domains cannot be started here. If it is, the host starts no domains
-//! until a person has started a domain here or has moved one here.
+//! Finds out whether this host is to blame when domains cannot be started here. If it is, the host is the last choice
+//! until a domain has started here or has moved here.
 
 use std::collections::BTreeSet;
 
-use super::{Outcome, View};
+use super::View;
 
 /// A report lists the domains of a faulty host only up to this many, because the size of a key is limited.
 const LISTED: usize = 32;
 
 #[derive(Debug, Clone, Default)]
 pub struct Fault {
-    /// Why this host starts no domains. Empty if it starts them normally.
+    /// Why this host is the last choice. Empty if it is not.
     why: String,
-    /// Domains that ran here at the last look, or that this keeper has started since. `None`: there was no look yet.
+    /// Domains that ran here at the last look. `None`: there was no look yet.
     known: Option<BTreeSet<String>>,
 }
 
@@ -26,9 +26,8 @@ impl Fault {
     }
 
     /// `failed` are the domains whose start has failed here. If two of them run elsewhere, this host is at fault. The
-    /// fault is cleared, and this returns true, when a person starts a domain here or migrates one to this host.
+    /// fault is cleared, and this returns true, when a domain starts here or migrates to this host.
     pub fn look<'a>(&mut self, view: View<'_>, failed: impl Iterator<Item = &'a String>) -> bool {
-        let situation = view.situation;
         let known = self.known.take().unwrap_or_else(|| self.take_over(view));
         // Without xl, domains seem to be gone, and would seem new afterwards.
         let running = view.here.domains.keys().filter(|domain| view.runs_here(domain));
@@ -38,7 +37,7 @@ impl Fault {
         if is_mended {
             self.why.clear();
         } else if self.why.is_empty() {
-            let elsewhere = failed.filter(|domain| situation.held.contains_key(*domain) && !view.is_here(domain));
+            let elsewhere = failed.filter(|domain| view.runs_elsewhere(domain));
             if let [one, other] = elsewhere.take(2).collect::<Vec<_>>()[..] {
                 self.why = format!(
                     "{one} and {other} could not be started there, but run on other hosts; to end this, create a \
@@ -62,12 +61,5 @@ impl Fault {
         }
         let here = || situation.held.keys().filter(|domain| view.is_here(domain)).cloned().collect();
         report.still_runs.clone().unwrap_or_else(here)
-    }
-
-    /// Records the outcome of a start by this keeper, so that it is not mistaken for a start by a person.
-    pub fn ended(&mut self, domain: &str, outcome: &Outcome) {
-        if let (Some(known), Outcome::Done) = (&mut self.known, outcome) {
-            known.insert(domain.to_owned());
-        }
     }
 }

@@ -1,6 +1,7 @@
 //! The decisions of one keeper, from the cluster's situation and the state of its own host. Each evaluation is a
 //! "look". Between looks, the keeper remembers only timers and what it has tried.
 
+mod backoff;
 mod cables;
 mod clocks;
 mod counting;
@@ -268,6 +269,20 @@ impl View<'_> {
             && self.situation.stays_saved(domain).is_none()
     }
 
+    /// Whether another host has started the domain.
+    fn runs_elsewhere(&self, domain: &str) -> bool {
+        self.situation.is_started(domain) && !self.is_here(domain)
+    }
+
+    /// Whether the domain has ended on this host against everybody's wish, and nothing has been done about it yet.
+    fn has_crashed(&self, domain: &str) -> bool {
+        matches!(self.here.domains.get(domain), Some(Found::Ended(Cause::Crashed | Cause::Unknown)))
+            && self.is_here(domain)
+            && !self.work.is_on(domain)
+            && !self.is_moving(domain)
+            && !self.situation.is_asked_to_end(domain)
+    }
+
     /// Whether the domain is being migrated. An old lock offer does not count, because a killed migration leaves its
     /// offer open. This is safe: while a migration still runs, xen-domctl refuses other commands for the domain.
     fn is_moving(&self, domain: &str) -> bool {
@@ -329,20 +344,20 @@ impl Keeper {
         let mut decisions = self.hangs.look(View { now, situation, here, work: &self.work }, &self.ended);
         self.work.begin(&decisions);
         let view = View { now, situation, here, work: &self.work };
-        self.crash_loops.look(view, self.ended.exhausted(view));
+        self.crash_loops.look(view, &self.ended);
         self.order.look(view);
         self.refusals.look(view);
         if self.fault.look(view, self.refusals.failed()) {
             self.refusals.forget_failures();
         }
         decisions.extend(self.departed.look(view));
-        decisions.extend(self.refusals.give_up(view));
         let troubles = self.troubles(now);
         decisions.extend(self.reporting.look(view, troubles));
         decisions.extend(self.planning.look(view, &self.order, &self.departed));
-        decisions.extend(self.ended.look(view, |domain| self.refusals.has(domain) || self.crash_loops.refuses(domain)));
+        let is_refused = |domain: &str| self.refusals.has(domain) || self.crash_loops.refuses(domain);
+        decisions.extend(self.ended.look(view, is_refused));
         decisions.extend(saved::look(view));
-        decisions.extend(starts::look(view, &self.order, &self.refusals, &self.departed));
+        decisions.extend(starts::look(view, &self.order, is_refused, &self.departed));
         let for_maintenance = self.moves.look(view);
         decisions.extend(self.cables.look(view, for_maintenance.is_none()));
         decisions.extend(for_maintenance);
@@ -362,6 +377,7 @@ impl Keeper {
     fn troubles(&self, now: Duration) -> Report {
         Report {
             refused: self.refusals.published().into_iter().chain(self.crash_loops.refusals()).collect(),
+            retries: self.refusals.retries().chain(self.crash_loops.retries()).collect(),
             no_starts: self.fault.why().to_owned(),
             still_runs: self.fault.still_runs(),
             not_rebuilt: self.rebuilds.failed(),
@@ -379,6 +395,7 @@ impl Keeper {
             || self.order.counts_time()
             || self.planning.counts_time()
             || self.refusals.counts_time()
+            || self.crash_loops.counts_time()
             || self.ended.counts_time()
             || self.hangs.counts_time()
             || self.reporting.counts_time()
@@ -416,7 +433,9 @@ impl Keeper {
         match command {
             Decision::Start { .. } => {
                 self.ended.restarted(now, domain, &outcome);
-                self.fault.ended(domain, &outcome);
+                if outcome == Outcome::Done {
+                    self.crash_loops.started(now, domain);
+                }
                 self.refusals.ended(now, domain, outcome);
             }
             Decision::Move { to, .. } => self.moves.ended(domain, to, outcome),

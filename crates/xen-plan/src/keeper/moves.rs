@@ -163,6 +163,7 @@ impl Moves {
                 || is_late(self.waiting.entry((*domain).clone()).or_insert(view.now));
             let is_able = is_whole
                 && board.hindrance(domain, enrolment, node).is_none()
+                && situation.fault(node).is_none()
                 && situation.unplugged(enrolment, node).is_none()
                 && !situation.is_odd_for(domain, node);
             view.work.moves() == 0 && movable(view, domain) && is_able

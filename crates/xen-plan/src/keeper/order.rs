@@ -17,15 +17,14 @@ pub struct Order {
 impl Order {
     pub fn look(&mut self, view: View<'_>) {
         let (situation, now) = (view.situation, view.now);
-        // A domain is up when its host has removed it from the plan.
-        let up =
-            |domain: &str| situation.held.contains_key(domain) && !situation.plan.value.starts.contains_key(domain);
+        let up = |domain: &str| situation.is_started(domain);
         self.down.retain(|domain, _| situation.wanted(domain).is_some() && !up(domain));
         self.turn = u32::MAX;
         for domain in situation.domains.keys().filter(|domain| !up(domain)) {
             let Some(enrolment) = situation.wanted(domain) else { continue };
             let since = *self.down.entry(domain.clone()).or_insert(now);
-            if now.saturating_sub(since) < Duration::from_secs(enrolment.delay) {
+            // A guest that keeps crashing would hold the others' failovers up again and again.
+            if now.saturating_sub(since) < Duration::from_secs(enrolment.delay) && !situation.has_crash_loop(domain) {
                 self.turn = self.turn.min(enrolment.class);
             }
         }

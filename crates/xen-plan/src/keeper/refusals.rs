@@ -1,30 +1,26 @@
-//! The domains that this host could not start, and when it tries again. A refused start is not the domain's fault: the
-//! keeper retries with exponential backoff and after each change in the cluster, and never gives up. A failed start is
-//! counted, and after too many failures the domain is given up.
+//! The domains that this host could not start, and when it tries again. It never gives up. A start is refused if
+//! something is missing, such as a disk, and has failed if xl could not build the domain. Only failures can be the fault
+//! of this host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use nines_proto::records::Refusal;
 
-use super::{Decision, Outcome, View, give_up, longer};
+use super::backoff::Backoff;
+use super::{Outcome, View};
 
-/// The delay before the first retry. Each further delay is twice as long.
-const PAUSE: Duration = Duration::from_secs(10);
+const FIRST_PAUSE: Duration = Duration::from_secs(10);
 /// Failures are forgotten after this time.
 const MEMORY: Duration = Duration::from_secs(600);
-/// After this many failures on all hosts together, the domain is given up.
-const FAILURES: usize = 3;
 /// At most this many refusals are published, because the size of a key is limited.
 const PUBLISHED: usize = 24;
 
-/// A domain that this host could not start.
+/// A domain that this host could not start, and that has not run anywhere since.
 #[derive(Debug, Clone, Default)]
 struct Tried {
     why: String,
-    times: u32,
-    /// This host does not try again before this time.
-    again: Duration,
+    backoff: Backoff,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -32,10 +28,8 @@ pub struct Refusals {
     tried: BTreeMap<String, Tried>,
     /// For each domain, the times at which its start has failed on this host.
     failures: BTreeMap<String, Vec<Duration>>,
-    /// The cause of each domain's last failed start. `tried` forgets the cause as soon as another host tries.
-    causes: BTreeMap<String, String>,
-    /// The members of the cluster at the last look, and the domains that were up.
-    known: Option<(BTreeSet<String>, BTreeSet<String>)>,
+    /// The domains that were up at the last look.
+    up: Option<BTreeSet<String>>,
     now: Duration,
 }
 
@@ -46,7 +40,7 @@ impl Refusals {
 
     /// Whether this host must not try to start the domain now.
     pub fn has(&self, domain: &str) -> bool {
-        self.tried.get(domain).is_some_and(|tried| tried.again > self.now)
+        self.tried.get(domain).is_some_and(|tried| tried.backoff.pauses(self.now))
     }
 
     /// Records the outcome of a start.
@@ -59,79 +53,51 @@ impl Refusals {
             Outcome::Refused(why) => why,
             Outcome::Failed(why) => {
                 self.failures.entry(domain.to_owned()).or_default().push(now);
-                self.causes.insert(domain.to_owned(), why.clone());
                 why
             }
         };
+        self.postpone(now, domain, why);
+    }
+
+    fn postpone(&mut self, now: Duration, domain: &str, why: String) {
         let tried = self.tried.entry(domain.to_owned()).or_default();
         tried.why = why;
-        tried.again = now + longer(PAUSE, tried.times);
-        tried.times += 1;
+        tried.backoff.extend(now, FIRST_PAUSE);
     }
 
     pub fn look(&mut self, view: View<'_>) {
         let (situation, now) = (view.situation, view.now);
         self.now = now;
-        let members: BTreeSet<_> = situation.nodes.keys().filter(|name| situation.is_member(name)).cloned().collect();
-        // A domain that is still being started does not count as up. Otherwise a start that fails would look like a
-        // domain that ends and leaves its memory to others.
-        let up = situation.held.keys().filter(|domain| !situation.plan.value.starts.contains_key(*domain));
-        let up: BTreeSet<_> = up.cloned().collect();
-        match &self.known {
+        let up: BTreeSet<_> = situation.held.keys().filter(|domain| situation.is_started(domain)).cloned().collect();
+        match self.up.take() {
             None => self.adopt(view),
-            Some((before, were_up)) => {
-                // A host has joined, or a domain has ended, so a start that was refused may be possible now.
-                if !members.is_subset(before) || !were_up.is_subset(&up) {
-                    let failures = &self.failures;
-                    let refused = self.tried.iter_mut().filter(|(domain, _)| !failures.contains_key(*domain));
-                    refused.for_each(|(_, tried)| tried.again = now);
-                }
+            // A domain has ended, and may have freed the memory or the volume that a refused start lacked.
+            Some(before) if !before.is_subset(&up) => {
+                let refused = self.tried.iter_mut().filter(|(domain, _)| !self.failures.contains_key(*domain));
+                refused.for_each(|(_, tried)| tried.backoff.cut_short(now));
             }
+            Some(_) => {}
         }
-        self.known = Some((members, up));
-        let is_up = |domain: &String| match situation.held.get(domain) {
-            Some(holder) => holder.node != situation.node || view.runs_here(domain),
-            None => false,
-        };
-        self.tried.retain(|domain, _| situation.wanted(domain).is_some() && !is_up(domain));
+        self.up = Some(up);
+        // Another host's try ends no pause here. Otherwise the hosts would take turns without any pause.
+        let runs = |domain: &str| view.runs_here(domain) || view.runs_elsewhere(domain);
+        self.tried.retain(|domain, tried| tried.backoff.look(view, domain) && !runs(domain));
         self.failures.retain(|domain, times| {
             times.retain(|then| now.saturating_sub(*then) < MEMORY);
             // Forget the failures of a domain that runs here now.
             !times.is_empty() && situation.wanted(domain).is_some() && !view.runs_here(domain)
         });
-        self.causes.retain(|domain, _| self.failures.contains_key(domain));
     }
 
     /// Takes over the refusals that an earlier keeper of this host has published.
     fn adopt(&mut self, view: View<'_>) {
         let Some(report) = view.situation.report(&view.situation.node) else { return };
         for (domain, refusal) in &report.refused {
-            self.tried.insert(domain.clone(), Tried { why: refusal.why.clone(), times: 1, again: view.now + PAUSE });
+            self.postpone(view.now, domain, refusal.why.clone());
             if refusal.failures > 0 {
-                self.failures.insert(domain.clone(), vec![view.now; refusal.failures.min(FAILURES)]);
-                self.causes.insert(domain.clone(), refusal.why.clone());
+                self.failures.insert(domain.clone(), vec![view.now]);
             }
         }
-    }
-
-    /// Gives up a domain whose starts have failed too often on all hosts together.
-    pub fn give_up(&self, view: View<'_>) -> Vec<Decision> {
-        let situation = view.situation;
-        let others = |domain: &str| -> usize {
-            let others = situation.nodes.iter().filter(|(name, _)| **name != situation.node);
-            let reports = others.filter_map(|(_, node)| node.report.as_ref());
-            reports
-                .filter_map(|report| report.value.refused.get(domain))
-                .fold(0usize, |sum, refusal| sum.saturating_add(refusal.failures))
-        };
-        let waits = |domain: &&String| !situation.held.contains_key(*domain);
-        let hopeless = self.failures.iter().filter(|(domain, _)| waits(domain));
-        let hopeless = hopeless.filter(|(domain, failures)| failures.len().saturating_add(others(domain)) >= FAILURES);
-        let given_up = hopeless.filter_map(|(domain, _)| {
-            let why = self.causes.get(domain).map_or("", String::as_str);
-            give_up(situation, domain, format!("{FAILURES} starts in ten minutes have failed: {why}"))
-        });
-        given_up.collect()
     }
 
     /// The domains whose start has failed here in the last ten minutes, and that have not run here since.
@@ -150,6 +116,11 @@ impl Refusals {
             let failures = self.failures.get(domain).map_or(0, Vec::len);
             (domain.clone(), Refusal { why: tried.why.clone(), failures })
         };
-        self.tried.iter().filter(|(_, tried)| tried.again > self.now).take(PUBLISHED).map(told).collect()
+        self.tried.iter().filter(|(domain, _)| self.has(domain)).take(PUBLISHED).map(told).collect()
+    }
+
+    /// See [`nines_proto::records::Report::retries`].
+    pub fn retries(&self) -> impl Iterator<Item = (String, u64)> {
+        self.tried.iter().take(PUBLISHED).map(|(domain, tried)| (domain.clone(), tried.backoff.next_try()))
     }
 }

@@ -4,14 +4,13 @@ use std::cmp::Reverse;
 
 use super::departed::Departed;
 use super::order::Order;
-use super::refusals::Refusals;
 use super::{Decision, View};
 
 /// At most this many domains are started at a time. More would not be faster: when domain 0 has to give up memory, xl
 /// builds one domain after the other.
 const AT_A_TIME: usize = 4;
 
-pub fn look(view: View<'_>, order: &Order, refusals: &Refusals, departed: &Departed) -> Vec<Decision> {
+pub fn look(view: View<'_>, order: &Order, is_refused: impl Fn(&str) -> bool, departed: &Departed) -> Vec<Decision> {
     if view.is_in_maintenance() {
         return Vec::new();
     }
@@ -22,7 +21,7 @@ pub fn look(view: View<'_>, order: &Order, refusals: &Refusals, departed: &Depar
         let ready = !situation.held.contains_key(domain)
             && order.may_start(enrolment.class)
             && work.is_free(domain, view.now)
-            && !refusals.has(domain)
+            && !is_refused(domain)
             && !departed.doubtful().contains_key(domain);
         ready.then_some((enrolment.class, Reverse(enrolment.memory), domain))
     });

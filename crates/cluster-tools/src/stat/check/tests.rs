@@ -206,6 +206,18 @@ fn the_move_of_a_copy_is_no_alarm_but_the_host_of_the_other_copy_stays_on() {
 }
 
 #[test]
+fn a_guest_that_keeps_failing_is_critical_during_its_next_try_too() {
+    let is_critical = |more: &[(String, serde_json::Value)]| {
+        causes(&with_web(status([Member; 2], true), more)).contains(&"critical down web".to_owned())
+    };
+    let planned = || (keys::PLAN.to_owned(), json!({"starts": {"web": "xen3.san"}}));
+    let failed = || (keys::host("xen1.san"), json!({"room": 1024, "retries": {"web": NOW}}));
+    let crashed = |host| (keys::host(host), json!({"room": 1024, "retries": {"web": NOW}, "crash_loops": ["web"]}));
+    assert!(is_critical(&[planned(), failed()]) && is_critical(&[crashed("xen3.san")]));
+    assert!(!is_critical(&[planned()]) && !is_critical(&[failed()]) && !is_critical(&[crashed("xen1.san")]));
+}
+
+#[test]
 fn a_report_of_a_former_boot_promises_nothing() {
     let old = |host: &str| (keys::host(host), json!({"room": 1024, "boot": {"id": "former"}}));
     let booted = |status: &mut Status| status.members.iter_mut().for_each(|member| member.boot = "now".into());
