@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
-use nines_cli::{Exit, No, log};
+use nines_cli::{Exit, No, clean, log};
 use nines_proto::records::copies::Record;
 use nines_proto::records::outages::{Ledger, Why};
 use nines_proto::records::{Access, Use, keys};
@@ -57,6 +57,10 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
     }
     for warning in &domain.warnings {
         log(format_args!("{}:{warning}", path.display()));
+    }
+    // For a keeper, only Xen itself decides.
+    if !context.kept {
+        domain.check_buildable().map_err(|why| No(format!("{}: {}", domain.name, clean(&why))))?;
     }
     if is_emulated() {
         domain.suit_emulation();

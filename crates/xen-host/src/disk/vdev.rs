@@ -15,6 +15,11 @@ fn parts(vdev: &str) -> Option<(&'static str, u32, u32)> {
     ((1..=disks).contains(&disk) && partition <= partitions).then_some((prefix, disk, partition))
 }
 
+/// The place of a whole disk on an HVM guest's IDE or AHCI controller, from 0 on, if that has so many.
+pub(crate) fn ata_position(vdev: &str) -> Option<u32> {
+    parts(vdev).filter(|(prefix, _, partition)| *prefix != "sd" && *partition == 0).map(|(_, disk, _)| disk - 1)
+}
+
 /// A number as C reads it: decimal, octal or hexadecimal.
 fn number(text: &str) -> Option<u32> {
     match text.strip_prefix("0x").or(text.strip_prefix("0X")) {

@@ -1,6 +1,7 @@
 //! Turns a domain file into a configuration for xl.
 
 mod boot;
+mod buildable;
 mod edit;
 mod keys;
 #[cfg(test)]

@@ -5,32 +5,21 @@ use std::io::Write;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use nines_cli::{No, clean, log};
 use nines_sys::child::Running;
 use nix::sys::memfd::{MFdFlags, memfd_create};
-use xen_host::disk::vdev;
 use xen_host::domain::Domain;
 
 use crate::context::Context;
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// Xen's `HVM_MAX_VCPUS`, which xl does not check.
-const MOST_PROCESSORS: u64 = 128;
 /// If xl refuses this too, the fault is the host's.
 const SOUND: &str = "name = \"trial\"\nkernel = \"/dev/null\"\n";
 
 pub fn check(context: &Context, domain: &Domain) -> anyhow::Result<()> {
     let name = &domain.name;
-    ensure!(
-        domain.is_pv() || domain.number("vcpus").max(domain.number("maxvcpus")) <= Some(MOST_PROCESSORS),
-        No(format!("{name}: Xen gives a guest at most {MOST_PROCESSORS} CPUs"))
-    );
-    for (index, disk) in domain.disks.iter().enumerate() {
-        let is_new = domain.disks[..index].iter().all(|earlier| earlier.vdev != disk.vdev);
-        ensure!(is_new, No(format!("{name}: Xen cannot start a guest with two disks named {}", clean(&disk.vdev))));
-        vdev::check(&disk.vdev).map_err(|why| No(format!("{name}: {}", clean(&why))))?;
-    }
+    domain.check_buildable().map_err(|why| No(format!("{name}: {}", clean(&why))))?;
     match objection(context, &domain.to_xl()) {
         Ok(None) => {}
         Ok(Some(why)) if matches!(objection(context, SOUND), Ok(None)) => {
