@@ -12,7 +12,7 @@ a_raid_guest
 on node1 'vg-tool lvchange -aey vg/root'
 await node1 60 'vg-tool lvconvert -y -m 0 vg/root /dev/etherd/e0.1'
 on node1 'vg-tool lvchange -an vg/root'
-enroll xenU
+enroll_with '--copies 1' xenU
 goes_on
 is_mirrored() { wait_for 60 are_current vg/root_rimage_0 vg/root_rimage_1 && runs_on; }
 step() { echo "$1" && mark; }
@@ -22,7 +22,7 @@ on node2 'vg-tool lvconvert -y -m 1 vg/root'
 is_mirrored
 
 step 'it migrates'
-on node1 'xen-domctl enroll web --reset prefer --rebuild-after 10 && xen-domctl migrate web node2'
+on node1 'xen-domctl enroll web --reset prefer,copies --rebuild-after 10 && xen-domctl migrate web node2'
 here=node2 other=node1
 is_mirrored
 equal 'devices on the host that it has left' 'No devices found' "$(on node1 'dmsetup ls')"

@@ -25,7 +25,7 @@ on node1 "PATH=$lvm_names:\$PATH; xen-create-image --hostname web --lvm vg --siz
     --install-method copy --install-source /run/system || { cat /var/log/xen-tools/web.log; exit 1; }"
 equal 'its volumes' "$(on node2 'vg-tool lvs --noheadings -o lv_name,lv_size' | xargs)" 'web-disk 32.00m web-swap 8.00m'
 
-on node1 "sed -i 's/elevator=noop/$guest_arguments/' /etc/xen/web.cfg; xen-domctl enroll /etc/xen/web.cfg --prefer node1"
+on node1 "sed -i 's/elevator=noop/$guest_arguments/' /etc/xen/web.cfg; xen-domctl enroll /etc/xen/web.cfg --prefer node1 --copies 1"
 writes node1 web
 on node1 'xen-domctl migrate web node2'
 writes node2 web

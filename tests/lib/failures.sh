@@ -131,9 +131,13 @@ ${3-}
 END
 }
 # enroll [INITRD [DISKS [LINE]]]: the domain's next start is with this file.
-enroll() {
+enroll() { enroll_with '' "$@"; }
+# enroll_with OPTIONS [INITRD [DISKS [LINE]]]
+enroll_with() {
+    enroll_options=$1
+    shift
     domain_file "$@" | on "$here" 'cat >/root/web'
-    await "$here" 20 "xen-domctl enroll /root/web --prefer $here"
+    await "$here" 20 "xen-domctl enroll /root/web --prefer $here $enroll_options"
 }
 
 # $stopping adds up the seconds from the guest's last record to the end of the command.
@@ -145,7 +149,7 @@ shuts_down() {
 # The other failures want a domain that needs no particular host.
 without_more_disks() {
     shuts_down
-    enroll
+    enroll_with --yes
     mark
     on "$here" 'xen-domctl create web'
     comes_back "$here"

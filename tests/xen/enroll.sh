@@ -111,7 +111,7 @@ fails 0 at a xen-domctl enroll "$tmp/web.cfg"
 says "web: is enrolled with $options;"
 fails 0 at b xen-domctl enroll web --reset probe
 fails 0 at a xen-domctl unenroll web
-says "web: was enrolled with ${options% --probe*}, which is forgotten now"
+says "web: the cluster forgets ${options% --probe*}$"
 
 echo "a host's device is no reason to refuse, but to warn"
 { cat "$tmp/web.cfg" && echo 'pci = ["03:00.0"]'; } >"$tmp/card.cfg"

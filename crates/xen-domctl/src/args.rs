@@ -134,9 +134,16 @@ pub(crate) enum Command {
         /// Print one JSON object that says whether anything has changed
         #[arg(long)]
         json: bool,
+        #[command(flatten)]
+        answer: Answer,
     },
     /// Make the cluster forget a domain, and with --volumes erase its data
-    Remove(Removal),
+    Remove {
+        #[command(flatten)]
+        removal: Removal,
+        #[command(flatten)]
+        answer: Answer,
+    },
     /// List the copies of the domains' data, and which ones are in sync
     Copies {
         domain: Option<String>,
@@ -310,9 +317,15 @@ pub(crate) enum Command {
         files: Vec<PathBuf>,
         #[command(flatten)]
         rules: Rules,
+        #[command(flatten)]
+        answer: Answer,
     },
     /// Stop keeping a domain running; the domain is not shut down
-    Unenroll { domain: String },
+    Unenroll {
+        domain: String,
+        #[command(flatten)]
+        answer: Answer,
+    },
     /// Say for each host why it can or cannot run an enrolled domain
     Explain { domain: String },
     /// Move the enrolled domains that would be better placed on another host, and their data
@@ -387,6 +400,14 @@ pub(crate) enum Command {
     Passed(Vec<OsString>),
 }
 
+/// For the commands that ask before they take a guest's data or settings away.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Answer {
+    /// Do not ask before data or settings are taken away
+    #[arg(short, long)]
+    yes: bool,
+}
+
 /// How a guest is asked to shut down.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Patience {
@@ -413,6 +434,16 @@ pub(crate) struct Session {
 }
 
 impl Command {
+    pub fn is_confirmed(&self) -> bool {
+        match self {
+            Self::Enroll { answer, .. }
+            | Self::Unenroll { answer, .. }
+            | Self::Remove { answer, .. }
+            | Self::Rollback { answer, .. } => answer.yes,
+            _ => false,
+        }
+    }
+
     /// The domain whose history gets this command. Those that may change nothing, or that read the name from a file, note
     /// themselves.
     pub fn domain_to_note(&self) -> Option<&str> {

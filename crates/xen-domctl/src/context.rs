@@ -31,13 +31,23 @@ pub struct Context {
     pub kept: bool,
     /// Whether the command's changes outlast the running domain, as those of `set` and `grow` do.
     pub is_lasting: bool,
+    /// `--yes` has answered the question of [`crate::question`].
+    pub is_confirmed: bool,
 }
 
 impl Context {
     /// The context of a person's command that handles the signals `stoppable`.
     pub fn new(socket: Option<PathBuf>, stoppable: &[Signal]) -> anyhow::Result<Self> {
         let signals = nines_sys::proc::signal_fd(stoppable)?;
-        Ok(Self { socket, xl: Xl::from_env(), vg_tool: VgTool::from_env(), signals, kept: false, is_lasting: false })
+        Ok(Self {
+            socket,
+            xl: Xl::from_env(),
+            vg_tool: VgTool::from_env(),
+            signals,
+            kept: false,
+            is_lasting: false,
+            is_confirmed: false,
+        })
     }
 
     /// Says, for a message, where the domain is now and whether it runs.

@@ -21,6 +21,7 @@ mod migrate;
 mod names;
 mod pause;
 mod progress;
+mod question;
 mod remote;
 mod running;
 mod saved;

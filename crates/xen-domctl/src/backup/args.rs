@@ -87,6 +87,9 @@ pub struct Restore {
     /// Overwrite the volumes of the stopped domain that the backup was made of
     #[arg(long, conflicts_with = "reads")]
     pub(super) in_place: bool,
+    /// Do not ask before the volumes are overwritten
+    #[arg(short, long, requires = "in_place")]
+    pub(super) yes: bool,
     /// Go on after damage in the backup, list the lost ranges, and exit with 1 if there are any
     #[arg(long, conflicts_with_all = ["list", "extract"])]
     pub(super) salvage: bool,

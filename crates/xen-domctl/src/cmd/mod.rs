@@ -91,7 +91,8 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         args.command,
         Command::Set(_) | Command::Grow { .. } | Command::Backup { .. } | Command::Snapshot { .. }
     );
-    let context = Context { kept, is_lasting, ..Context::new(args.socket, stoppable)? };
+    let is_confirmed = args.command.is_confirmed();
+    let context = Context { kept, is_lasting, is_confirmed, ..Context::new(args.socket, stoppable)? };
     if let Command::Set(changes) = &args.command {
         set::refuse_slip(&context, changes)?;
     }
@@ -136,8 +137,8 @@ fn run(context: &Context, command: Command, is_here: bool) -> anyhow::Result<Exi
         Command::Grow { domain, vdev, size, json } => grow::grow(context, &domain, vdev.as_deref(), size, json),
         Command::Snapshot { domain, label, remove, json } => snapshot::snapshot(context, &domain, &label, remove, json),
         Command::Snapshots { domain, json } => snapshot::list(context, &domain, json),
-        Command::Rollback { domain, label, json } => snapshot::rollback(context, &domain, &label, json),
-        Command::Remove(removal) => remove::remove(context, &removal),
+        Command::Rollback { domain, label, json, .. } => snapshot::rollback(context, &domain, &label, json),
+        Command::Remove { removal, .. } => remove::remove(context, &removal),
         Command::Copies { domain: Some(domain), forget: true, .. } => guest_md::forget::forget(context, &domain),
         Command::Copies { domain: Some(domain), record: true, .. } => guest_md::record::record(context, &domain),
         Command::Copies { domain, json, .. } => copies::show(context, domain.as_deref(), json),
@@ -171,15 +172,15 @@ fn run(context: &Context, command: Command, is_here: bool) -> anyhow::Result<Exi
         Command::NetworkAttach { domain, vif } => network::attach(context, &domain, &vif),
         Command::NetworkDetach { domain, card } => network::detach(context, &domain, &card),
         Command::Rename { domain, name } => rename::rename(context, &domain, &name),
-        Command::Migrate { domain, node, live: _, kept: _, max_pause, port, session: Session { conf, key } } => {
+        Command::Migrate { domain, node, max_pause, port, session: Session { conf, key }, .. } => {
             move_to(context, &domain, &node, &Options { port, conf, key, max_pause })
         }
         Command::Receive(options) => {
             let Some(_presence) = Daemon::Receive.attend(&context.signals)? else { return Ok(Exit::Ok) };
             receive::receive(context, &options)
         }
-        Command::Enroll { files, rules } => enroll::enroll_all(context, &files, &rules),
-        Command::Unenroll { domain } => enroll::unenroll(context, &domain),
+        Command::Enroll { files, rules, .. } => enroll::enroll_all(context, &files, &rules),
+        Command::Unenroll { domain, .. } => enroll::unenroll(context, &domain),
         Command::Explain { domain } => explain::explain(context, &domain),
         Command::Balance { data, dry_run, json } => balance::balance(context, data, dry_run, json),
         Command::Cpuid { json } => cpuid::cpuid(context, json),

@@ -54,7 +54,7 @@ pub struct Rules {
     /// Keep a paused twin on another host, so that a failover needs no boot; see xen-standby(8)
     #[arg(long)]
     standby: bool,
-    /// Give each volume this many copies, each on another host [default: as many as it has]
+    /// Give each volume this many copies, each on another host [default: 2, if there is a place for them]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=8))]
     copies: Option<u8>,
     /// Rebuild the copies of a host that has been away for this many seconds, or `never' [default: 3600]
@@ -130,9 +130,12 @@ impl Rules {
         }
     }
 
-    /// These options, with two copies unless they name a number.
-    pub fn with_mirrors(&self) -> Self {
-        Self { copies: self.copies.or(Some(2)), ..self.clone() }
+    pub fn names_copies(&self) -> bool {
+        self.copies.is_some()
+    }
+
+    pub fn with_two_copies(&self) -> Self {
+        Self { copies: Some(2), ..self.clone() }
     }
 
     /// Checks only the names on this command line. A name from an earlier enrolment may be that of a removed host.

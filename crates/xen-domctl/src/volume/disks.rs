@@ -109,6 +109,12 @@ impl Disks {
         disks.filter(|disk| wanted(&disk.pv_host)).map(|disk| disk.pv_name.as_str()).collect()
     }
 
+    /// How many bytes are free in this group on the disks of `host`.
+    pub fn free_bytes(&self, group: &str, host: &str) -> u64 {
+        let disks = self.allocatable().filter(|disk| disk.vg_name == group && disk.pv_host == host);
+        disks.filter_map(|disk| disk.pv_free.parse::<u64>().ok()).sum()
+    }
+
     /// The disks that can take more data of this volume on the hosts that have it now, and their free bytes.
     pub fn room_beside(&self, volume: &str) -> (Vec<&str>, u64) {
         let has_it = |host: &str| self.of_host(host).any(|disk| disk.volumes.contains(volume));

@@ -39,13 +39,20 @@ fn command(args: &Restore, backup: &Stored) -> String {
         check,
         extract,
         in_place,
+        yes,
         salvage,
         only,
         keep_mac,
         vg,
         disks,
     } = args;
-    let flags = [("--check", check), ("--in-place", in_place), ("--salvage", salvage), ("--keep-mac", keep_mac)];
+    let flags = [
+        ("--check", check),
+        ("--in-place", in_place),
+        ("--yes", yes),
+        ("--salvage", salvage),
+        ("--keep-mac", keep_mac),
+    ];
     let values = [
         ("--cluster", cluster.clone()),
         ("--extract", extract.as_ref().map(|path| path.display().to_string())),

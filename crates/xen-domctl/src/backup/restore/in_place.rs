@@ -14,6 +14,7 @@ use crate::backup::plan::Part;
 use crate::backup::survey::{hold_stopped, plan};
 use crate::backup::work::Work;
 use crate::cluster::registry::other_user;
+use crate::question::Loss;
 use crate::volume::UNFINISHED;
 
 /// `chosen` has indexes of the backup's volumes. Returns the message for the user.
@@ -54,6 +55,9 @@ pub fn restore(work: &Work<'_>, source: &mut Source<'_>, name: &str, chosen: &[u
         work.activate(volume)?;
         targets.push((*index, part, Lacking::default()));
     }
+    let names: Vec<_> = targets.iter().map(|(_, part, _)| part.saved.copies[0].to_string()).collect();
+    let action = format!("{} replaces the data on", contents.summary());
+    Loss { domain: name, action: &action, items: &names }.confirm_intended(context)?;
     for (index, part, lacking) in &mut targets {
         *lacking = Lacking::find(work, part, (contents.volumes[*index].bytes, source.hashes(*index)))?;
         source.check(*index, &lacking.wanted)?;
@@ -66,7 +70,6 @@ pub fn restore(work: &Work<'_>, source: &mut Source<'_>, name: &str, chosen: &[u
             None,
         )?;
     }
-    let names = Vec::from_iter(targets.iter().map(|(_, part, _)| part.saved.copies[0].to_string()));
     context.vg_tool.change("lvchange", &["--addtag", UNFINISHED], &names)?;
     source.rewind()?;
     for (index, part, mut lacking) in targets {

@@ -38,7 +38,8 @@ pub fn restore(args: &Restore) -> anyhow::Result<Exit> {
     if let Some(name) = &args.name {
         check_name(name).map_err(anyhow::Error::msg).and_then(|()| needs_root())?;
     }
-    let (context, input) = (super::context()?, args.input.clone().unwrap_or_default());
+    let context = Context { is_confirmed: args.yes, ..super::context()? };
+    let input = args.input.clone().unwrap_or_default();
     let job = |work: &Work<'_>| {
         if args.restic || args.list {
             return from_restic(work, args, &input.to_string_lossy());

@@ -26,7 +26,8 @@ const RE_ADD: &str = r#"  In the guest:
     service mdmonitor restart || service mdadm restart"#;
 
 /// Prints what happens when a disk of the domain is lost and returns. The domain may run on any host, or nowhere.
-pub fn advise(cluster: &mut Cluster, domain: &Domain, surveyed: &[Surveyed]) -> anyhow::Result<()> {
+/// `gets_copies`: its keeper mirrors the plain volumes.
+pub fn advise(cluster: &mut Cluster, domain: &Domain, surveyed: &[Surveyed], gets_copies: bool) -> anyhow::Result<()> {
     let (by_host, surveyed): (Vec<_>, Vec<_>) = surveyed.iter().partition(|disk| disk.on.mirrored);
     for Surveyed { on, .. } in by_host {
         writeln!(nines_cli::stdout(), "{}: {} is mirrored by its host, and heals by itself", domain.name, on.volume)?;
@@ -37,10 +38,10 @@ pub fn advise(cluster: &mut Cluster, domain: &Domain, surveyed: &[Surveyed]) -> 
     let entry = Entry::get(&mut cluster.client, &domain.name).map_err(anyhow::Error::msg)?;
     let volumes = inactive::volumes(domain, &surveyed)?;
     let record = entry.map(|entry| entry.record).unwrap_or_default();
-    Ok(write(&mut nines_cli::stdout(), &domain.name, &record, &volumes)?)
+    Ok(write(&mut nines_cli::stdout(), &domain.name, &record, &volumes, gets_copies)?)
 }
 
-fn write(out: &mut impl Write, domain: &str, record: &Record, volumes: &[Volume]) -> io::Result<()> {
+fn write(out: &mut impl Write, domain: &str, record: &Record, volumes: &[Volume], gets_copies: bool) -> io::Result<()> {
     let array = |volume: &Volume| array(Some(record), volumes, volume);
     let has_partner = |own: &Volume| {
         array(own).is_some() && volumes.iter().any(|other| other.id != own.id && array(other) == array(own))
@@ -58,7 +59,9 @@ fn write(out: &mut impl Write, domain: &str, record: &Record, volumes: &[Volume]
             _ => singles.push(name),
         }
     }
-    if !singles.is_empty() {
+    if !singles.is_empty() && gets_copies {
+        writeln!(out, "{domain}: its host is to mirror {} while it runs: see xen-domctl copies", singles.join(", "))?;
+    } else if !singles.is_empty() {
         writeln!(out, "{domain}: no mirror is seen on {}", singles.join(", "))?;
         writeln!(out, "  While such a disk is away, the guest waits and the domain cannot start.")?;
         writeln!(out, "  That includes mirrors that the host cannot read, as inside LUKS or in ZFS.")?;

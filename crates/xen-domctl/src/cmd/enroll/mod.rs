@@ -2,7 +2,10 @@
 //! and a domain that would break N+1: the memory of the other hosts must suffice when any one host is lost.
 
 pub mod advice;
+mod copies;
+mod files;
 mod limits;
+pub mod losses;
 mod lost;
 pub mod rivals;
 mod trial;
@@ -11,10 +14,9 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::anyhow;
 use nines_cli::{Exit, No, clean, log};
 use nines_proto::records::copies::Entry;
-use nines_proto::records::{Access, BEING_ENROLLED, Enrolment, Keyed, MAX_ENROLMENT, Need, Wanted, keys};
+use nines_proto::records::{BEING_ENROLLED, Enrolment, Keyed, MAX_ENROLMENT, Need, Wanted, keys};
 use nines_sys::poll::Polling;
 use xen_host::disk::Backing;
 use xen_host::domain::Domain;
@@ -32,8 +34,9 @@ use crate::enrolled::old_files;
 use crate::enrolled::protect::keep_disk;
 use crate::enrolled::room::check_place;
 use crate::enrolled::rules::{Rules, typed};
-use crate::names::look_up;
+use crate::question::Loss;
 use crate::volume::{Removed, Surveyed};
+use files::DomainFile;
 
 /// How long the other hosts may take to check whether they have what the domain needs, such as files and bridges.
 const CHECK: Duration = Duration::from_secs(10);
@@ -43,10 +46,8 @@ const LOOK: Duration = Duration::from_millis(100);
 /// Where the text of a domain file comes from.
 #[derive(Debug, Clone, Copy)]
 pub enum Source<'a> {
-    /// A path on the command line, or the enrolment itself.
-    Named,
-    /// A file in /etc/xen that has the domain's name.
-    Found,
+    /// A person's file, or the enrolment itself.
+    File,
     /// `xen-domctl set` has made it from the enrolled text `from`.
     Set { from: &'a str },
 }
@@ -54,38 +55,34 @@ pub enum Source<'a> {
 /// A file that is refused does not keep the others from being enrolled.
 pub fn enroll_all(context: &Context, files: &[PathBuf], rules: &Rules) -> anyhow::Result<Exit> {
     if let [file] = files {
-        return enroll(context, file, rules);
+        return enroll(context, &DomainFile::read(context, file)?, rules);
     }
+    let read: Vec<_> = files.iter().map(|file| DomainFile::read(context, file)).collect();
     let (mut left, mut has_failed) = (Vec::new(), false);
-    for file in files {
-        if context.is_interrupted() {
-            has_failed = true;
-        } else if let Err(error) = enroll(context, file, rules) {
-            nines_cli::report(&error);
+    for (typed, file) in files.iter().zip(&read) {
+        let mut report = |error: &anyhow::Error| {
+            nines_cli::report(error);
             has_failed |= !error.is::<No>();
-        } else {
-            continue;
+        };
+        match file {
+            _ if context.is_interrupted() => {}
+            Err(error) => report(error),
+            Ok(file) => match file.refuse_namesake(read.iter().flatten()).and_then(|()| enroll(context, file, rules)) {
+                Ok(_) => continue,
+                Err(error) => report(&error),
+            },
         }
-        left.push(file.display().to_string());
+        left.push(typed.display().to_string());
     }
     if left.is_empty() {
         return Ok(Exit::Ok);
     }
     log(format_args!("{} of {} files are not enrolled: {}", left.len(), files.len(), left.join(" ")));
-    Ok(if has_failed { Exit::Error } else { Exit::No })
+    Ok(if has_failed || context.is_interrupted() { Exit::Error } else { Exit::No })
 }
 
-fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<Exit> {
-    let ((path, bytes), source) = match look_up(file) {
-        Ok(path) => {
-            let bytes = notes::read_bounded(&path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
-            ((path, bytes), if file.is_file() { Source::Named } else { Source::Found })
-        }
-        // The file is often on one host only. Use the enrolled text, so that options can be changed on any host.
-        Err(error) => (crate::enrolled::file(context, file)?.ok_or(error)?, Source::Named),
-    };
-    let domain = notes::parse(&bytes, &path, Path::exists)?;
-    if enroll_text(context, &path, &old_files::as_enrolled(&nines_cli::decode(&bytes)), rules, source)? {
+fn enroll(context: &Context, DomainFile { path, text, domain }: &DomainFile, rules: &Rules) -> anyhow::Result<Exit> {
+    if enroll_text(context, path, text, rules, Source::File)? {
         crate::history::typed(context, &domain.name);
     }
     // The domain is enrolled now. The checks below only print advice, so their errors are not fatal.
@@ -97,14 +94,13 @@ fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<Exit>
              fivenines(7)"
         ));
     }
+    let gets_copies = cluster.enrolment(name, true).is_ok_and(|it| it.is_some_and(|it| it.value.copies > Some(1)));
     // The warning above has said that a single host has no mirrors.
-    let awaits_mirrors = |situation: Situation| {
-        situation.is_alone() && situation.domains.get(name).is_some_and(|it| it.value.copies > Some(1))
-    };
-    if cluster.situation().is_ok_and(awaits_mirrors) {
+    if gets_copies && cluster.situation().is_ok_and(|situation| situation.is_alone()) {
         return Ok(Exit::Ok);
     }
-    let advice = survey(context, &domain).and_then(|(surveyed, _)| advice::advise(&mut cluster, &domain, &surveyed));
+    let advice =
+        survey(context, domain).and_then(|(surveyed, _)| advice::advise(&mut cluster, domain, &surveyed, gets_copies));
     if let Err(error) = advice {
         log(format_args!("{name}: is enrolled, but its mirrors cannot be checked: {error:#}"));
     }
@@ -131,7 +127,7 @@ pub fn enroll_text(
     }
     let lost = match source {
         Source::Set { from } => lost::leave_out(context, &mut domain, from)?,
-        Source::Named | Source::Found => Vec::new(),
+        Source::File => Vec::new(),
     };
     let name = &domain.name;
     check_endings(&domain)?;
@@ -146,10 +142,10 @@ pub fn enroll_text(
     rivals::refuse(context, &mut cluster, &situation, &domain, &surveyed)?;
     check_lock(context, &situation, &domain)?;
     let former = situation.domains.get(name);
-    // So the keeper mirrors the volumes when a second host comes.
-    let awaits_mirrors = situation.is_alone() && former.is_none() && surveyed.iter().any(|disk| !disk.on.mirrored);
-    let rules =
-        &if awaits_mirrors && shared(&domain, &surveyed).is_none() { rules.with_mirrors() } else { rules.clone() };
+    let gets_copies = former.is_none()
+        && !rules.names_copies()
+        && copies::are_wanted(context, &mut cluster, &situation, (&domain, &surveyed))?;
+    let rules = &if gets_copies { rules.with_two_copies() } else { rules.clone() };
     if rules.applied_to(former.map(|former| &former.value)).has_disk_limit()
         && let Some(disk) = domain.disks.iter().find(|disk| disk.avoids_blkback)
     {
@@ -170,7 +166,7 @@ pub fn enroll_text(
     kept.retain(|need| !all_others_lack(&situation, need));
     let mut enrolment = Enrolment {
         file: text.into(),
-        edited: check_source(name, former.map(|former| &former.value), (path, text), source)?,
+        edited: check_source(name, former.map(|former| &former.value), text, source)?,
         // If the file does not set these numbers, xl's defaults apply.
         memory: domain.number("memory").unwrap_or(32),
         vcpus: domain.number("vcpus").unwrap_or(1),
@@ -179,18 +175,15 @@ pub fn enroll_text(
         devices: needs::devices(&domain).next().is_some(),
         ..rules.applied_to(former.map(|former| &former.value))
     };
-    // `set` has asked before it took the disk from the guest. A volume that is renamed or gone is not dropped.
-    if let Some(former) = former.map(|former| &former.value).filter(|former| former.protect && !is_set) {
-        let exists =
-            |volume: &str| volume.parse().is_ok_and(|it| context.vg_tool.id_of(&it).is_ok_and(|id| id.is_some()));
-        let dropped = former.volumes.iter().find(|volume| !enrolment.volumes.contains(volume) && exists(volume));
-        keep_disk(name, Some(former), rules, dropped)?;
-    }
+    // `set` has checked before it took the disk from the guest.
+    let replaced = former.map(|former| &former.value).filter(|former| !is_set && former.file != text);
+    let dropped = replaced.map(|former| losses::dropped_volumes(context, former, &enrolment)).unwrap_or_default();
+    keep_disk(name, replaced, rules, dropped.first())?;
     // A domain that a person has stopped stays stopped.
     if situation.held.contains_key(name) && !is_set || enrolment.why == BEING_ENROLLED {
         (enrolment.state, enrolment.why) = (Wanted::Up, String::new());
     }
-    check_copies(&domain, &surveyed, &enrolment)?;
+    copies::check(&domain, &surveyed, &enrolment)?;
     if enrolment.standby {
         crate::enrolled::twin::check(&domain, &surveyed).map_err(|No(why)| No(format!("{name}: {why}")))?;
     }
@@ -209,6 +202,9 @@ pub fn enroll_text(
     if is_set && former.is_some_and(|former| former.value == enrolment) {
         return Ok(false);
     }
+    if let Some(former) = replaced {
+        losses::confirm_replacement(context, former, (path, &domain), dropped)?;
+    }
     let (answers, revision) = ask_others(&mut cluster, &situation, name, &asked, &enrolment.needs)?;
     // The only host that has one of the former needs may be away just now.
     let was_needed =
@@ -226,23 +222,12 @@ pub fn enroll_text(
     Ok(former.is_none_or(|former| former.value != enrolment))
 }
 
-/// Whether the new enrolment counts as changed by `set`. Refuses a text that would undo another command's change unseen.
-fn check_source(
-    name: &str,
-    former: Option<&Enrolment>,
-    (path, text): (&Path, &str),
-    source: Source<'_>,
-) -> Result<bool, No> {
+/// Whether the new enrolment counts as changed by `set`. Refuses a `set` that would undo another command's change.
+fn check_source(name: &str, former: Option<&Enrolment>, text: &str, source: Source<'_>) -> Result<bool, No> {
     match (source, former) {
         (Source::Set { from }, Some(former)) if former.file == from => Ok(former.edited || text != from),
         (Source::Set { .. }, _) => Err(overtaken(name)),
-        (_, Some(former)) if former.file == text => Ok(former.edited),
-        (Source::Found, Some(former)) if former.edited => Err(No(format!(
-            "{name}: was changed with xen-domctl set, and {path} differs; `xen-domctl show --file {name} >{path}' updates \
-             that file, and `xen-domctl enroll {path}' enrolls it as it is",
-            path = path.display()
-        ))),
-        _ => Ok(false),
+        (Source::File, former) => Ok(former.is_some_and(|former| former.edited && former.file == text)),
     }
 }
 
@@ -253,22 +238,6 @@ fn survey(context: &Context, domain: &Domain) -> anyhow::Result<(Vec<Surveyed>, 
             context.cluster().ok().and_then(|mut cluster| Entry::get(&mut cluster.client, &domain.name).ok()?);
         context.vg_tool.survey_degraded(domain, &entry.ok_or(error)?.record.copies)
     })
-}
-
-/// A plain volume that other domains may use too.
-fn shared<'a>(domain: &Domain, surveyed: &'a [Surveyed]) -> Option<&'a Surveyed> {
-    surveyed.iter().find(|disk| domain.disks[disk.disk].access != Access::Write && !disk.on.mirrored)
-}
-
-/// Refuses `--copies` for a domain that shares a volume. A volume that its host mirrors is active on one host only.
-fn check_copies(domain: &Domain, surveyed: &[Surveyed], enrolment: &Enrolment) -> Result<(), No> {
-    match shared(domain, surveyed).filter(|_| enrolment.copies.is_some_and(|copies| copies > 1)) {
-        None => Ok(()),
-        Some(Surveyed { on, .. }) => Err(No(format!(
-            "{}: --copies would mirror {}, which other hosts may use too; use vg-tool lvconvert -m for the other volumes",
-            domain.name, on.volume
-        ))),
-    }
 }
 
 /// Warns of host devices that the domain uses. This is no error, because other hosts may have the same devices.
@@ -366,13 +335,9 @@ pub fn unenroll(context: &Context, name: &str) -> anyhow::Result<Exit> {
         let Some(enrolled) = cluster.enrolment(name, false)? else {
             return Err(No(format!("{name}: is not enrolled")).into());
         };
+        let items = losses::settings(name, &enrolled.value);
+        Loss { domain: name, action: "the cluster forgets", items: &items }.confirm_intended(context)?;
         if cluster.replace(keys::domain(name), None, enrolled.revision)? {
-            if let Some(options) = typed(&enrolled.value) {
-                log(format_args!(
-                    "{name}: was enrolled with {}, which is forgotten now that it is unenrolled",
-                    clean(&options)
-                ));
-            }
             return Ok(Exit::Ok);
         }
     }

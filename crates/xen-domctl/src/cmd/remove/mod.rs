@@ -15,12 +15,14 @@ use serde_json::json;
 use xen_host::domain::check_name;
 use xen_host::notes::RunDir;
 
+use super::enroll::losses;
 use super::stop;
 use crate::backup::lock::clear_away;
 use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::definition::{Definition, copies};
 use crate::migrate;
+use crate::question::Loss;
 use crate::remote::client::Host;
 
 #[derive(Debug, clap::Args)]
@@ -52,7 +54,17 @@ pub fn remove(context: &Context, removal: &Removal) -> anyhow::Result<Exit> {
     } else {
         refuse_stale(context, &mut cluster, name).map(|()| Vec::new())?
     };
-    let mut changed = end(context, &mut cluster, removal)?;
+    let state = state(&mut cluster, name)?;
+    if let Some(state) = state.as_ref().filter(|_| !removal.force) {
+        return Err(No(format!("{name}: {state}: shut it down first, or use --force")).into());
+    }
+    let mut items: Vec<_> = doomed.iter().map(|volume| format!("all data on {volume}")).collect();
+    items.extend(cluster.enrolment(name, false)?.iter().flat_map(|enrolled| losses::settings(name, &enrolled.value)));
+    Loss { domain: name, action: "this removes", items: &items }.confirm_intended(context)?;
+    let mut changed = state.is_some();
+    if changed {
+        destroy(context, name)?;
+    }
     let _guard = RunDir::open()?.guard(name)?;
     // A keeper may have begun to start the domain until it was marked as stopped.
     changed |= cluster.want(name, Wanted::Stopped, "xen-domctl remove")?;
@@ -114,29 +126,24 @@ fn delete_files(context: &Context, cluster: &mut Cluster, name: &str) -> anyhow:
     Ok(has_deleted)
 }
 
-/// Destroys the domain if it runs or is saved, and the command line allows that. Returns whether it did.
-fn end(
-    context: &Context,
-    cluster: &mut Cluster,
-    Removal { domain: name, force, .. }: &Removal,
-) -> anyhow::Result<bool> {
-    let state = match (cluster.holder(name)?, cluster.saved(name)?) {
-        (None, None) => return Ok(false),
-        (_, Some(_)) => "is saved".into(),
-        (Some(holder), None) => format!("is on {}", holder.node),
-    };
-    if !force {
-        return Err(No(format!("{name}: {state}: shut it down first, or use --force")).into());
+/// Whether the domain runs or is saved, for a message. `None`: neither.
+fn state(cluster: &mut Cluster, name: &str) -> anyhow::Result<Option<String>> {
+    if cluster.saved(name)?.is_some() {
+        return Ok(Some("is saved".into()));
     }
+    Ok(cluster.holder(name)?.map(|holder| format!("is on {}", holder.node)))
+}
+
+fn destroy(context: &Context, name: &str) -> anyhow::Result<()> {
     let exit = match Host::of(context, name) {
         Some(host) => {
             let session = host.connect(&migrate::Options::default())?;
-            host.run(session, vec!["destroy".into(), name.clone()], false, &context.signals)?
+            host.run(session, vec!["destroy".into(), name.into()], false, &context.signals)?
         }
         None => stop::destroy(context, name, false)?,
     };
     if !matches!(exit, Exit::Ok | Exit::Code(0)) {
         bail!("{name}: is not removed");
     }
-    Ok(true)
+    Ok(())
 }
