@@ -185,6 +185,7 @@ impl Survey {
         }
         notes.extend(check::of_protection(self));
         notes.extend(check::of_guests(self));
+        notes.extend(check::of_volumes(situation));
         notes.extend(check::of_keys(self));
         notes.extend(self.alerts.iter().cloned());
         notes

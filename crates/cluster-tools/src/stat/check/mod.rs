@@ -9,6 +9,7 @@ mod guests;
 mod notices;
 mod notify;
 mod protection;
+mod volumes;
 
 use std::io::Write;
 use std::path::Path;
@@ -29,6 +30,7 @@ pub use guests::of_guests;
 pub use notices::notices;
 pub use notify::{notify, own_record};
 pub use protection::{of_protection, of_readiness};
+pub use volumes::of_volumes;
 
 /// How many findings the summary line spells out.
 const NAMED: usize = 3;
