@@ -18,7 +18,7 @@ use nines_proto::aoe::control::FOLDER;
 use nines_proto::session::lobby::{Lobby, Seat};
 use nines_proto::session::{Keyring, Session};
 use nines_sys::poll::poll_until;
-use nines_sys::proc::signal_fd;
+use nines_sys::proc::{Realtime, signal_fd};
 use nix::poll::{PollFd, PollFlags};
 use nix::sys::signal::Signal;
 use transport::folder::entries;
@@ -206,6 +206,8 @@ impl Daemon {
             spawn("call", move || drop(self.serve(stream, seat)))
         };
         spawn("callers", move || {
+            // The other hosts' starts wait for this host's answers, also while it is busy.
+            let _priority = Realtime::begin();
             loop {
                 if take().is_err() {
                     thread::sleep(ROUND);
@@ -217,6 +219,8 @@ impl Daemon {
 
     fn serve(&self, stream: TcpStream, seat: Seat) -> anyhow::Result<()> {
         let (hosts, from) = (self.hosts(), stream.peer_addr()?.ip());
+        let is_host = hosts.others.values().any(|address| *address == Some(from));
+        let _priority = if is_host { Realtime::begin() } else { None };
         let keys = Keyring::load(&hosts.key)?;
         let mut link = Link(Session::accept_any(wire::prepare(stream)?, keys.keys(), PURPOSE, hosts.own.as_bytes())?);
         drop(seat);
