@@ -4,6 +4,7 @@
 pub mod bad_sectors;
 pub mod dead_disks;
 pub mod deny;
+pub mod error_recovery;
 pub mod error_table;
 pub mod failed_flushes;
 pub mod grown_volumes;

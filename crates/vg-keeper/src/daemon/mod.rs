@@ -27,7 +27,9 @@ use crate::act::guest_md::Pauses;
 use crate::act::mirrors::{Mirrors, Refreshes, hold, tables_with_gaps};
 use crate::act::reconnect::{close_exchanged, close_idle, revive};
 use crate::act::resync_speed::Throttle;
-use crate::act::{bad_sectors, dead_disks, deny, failed_flushes, grown_volumes, pending_moves, remote_commands};
+use crate::act::{
+    bad_sectors, dead_disks, deny, error_recovery, failed_flushes, grown_volumes, pending_moves, remote_commands,
+};
 use crate::cluster::Cluster;
 use crate::cluster::stalls::Stalls;
 use crate::daemon::gates::Watched;
@@ -65,6 +67,7 @@ pub fn run(socket: Option<&Path>, ready_fd: Option<u32>) -> anyhow::Result<()> {
     Ready::new(ready_fd).announce().context("ready-fd")?;
     let targets = dead_disks::start(socket.clone()).context("cannot start the thread that watches remote disks")?;
     deny::start(socket.clone()).context("cannot start the thread that denies fenced hosts")?;
+    error_recovery::start().context("cannot start the thread that limits the disks' time for bad sectors")?;
     grown_volumes::start(socket.clone()).context("cannot start the thread that reloads grown volumes")?;
     let stalls = Stalls::start(socket.clone()).context("cannot start the thread that reports stalled volumes")?;
     pending_moves::start(socket.clone(), stalls.clone())

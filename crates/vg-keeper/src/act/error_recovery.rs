@@ -1,0 +1,124 @@
+//! Limits how long this host's disks try to read a bad sector (SCT Error Recovery Control). A desktop disk tries for minutes
+//! and answers nothing else meanwhile, so its mirrors would drop all its legs for one sector.
+//!
+//! A disk forgets the limit with its power. So it is set whenever a disk appears below an export, of either transport.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+use std::{fs, io, thread};
+
+use nines_cli::log;
+use nines_sys::child::output;
+use serde_json::Value;
+use transport::folder::below;
+use transport::target::Target;
+
+/// In tenths of a second. Disks for RAID come with this limit, and the transports give a silent disk 8 seconds or more.
+const LIMIT: u64 = 70;
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
+const SMARTCTL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Starts the thread. It ends with the process.
+///
+/// # Errors
+/// The system allows no more threads.
+pub fn start() -> io::Result<()> {
+    let run = || {
+        let mut done = BTreeSet::new();
+        loop {
+            for (disk, plugging) in exported_disks() {
+                if !done.contains(&(disk.clone(), plugging.clone())) && try_to_limit(&disk) {
+                    done.insert((disk, plugging));
+                }
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+    };
+    thread::Builder::new().name("recovery".into()).spawn(run).map(drop)
+}
+
+/// The SCSI and SATA disks below this host's exports, each with the kernel's number for this plugging of it.
+fn exported_disks() -> Vec<(PathBuf, String)> {
+    let targets = Target::all().unwrap_or_default();
+    let exports = targets.iter().filter_map(|target| target.exports(POLL_INTERVAL).ok()).flat_map(|(served, _)| served);
+    let folders = exports.flat_map(|export| below(Path::new(&export.path)));
+    let disk = |folder: PathBuf| {
+        let plugging = fs::read_to_string(folder.join("diskseq")).unwrap_or_default();
+        Some((Path::new("/dev").join(folder.file_name()?), plugging))
+    };
+    folders.filter(|folder| folder.join("device/scsi_disk").exists()).filter_map(disk).collect()
+}
+
+/// Returns false if smartctl is not installed, or has not ended.
+fn try_to_limit(disk: &Path) -> bool {
+    let smartctl = |setting: &str| {
+        let ended =
+            output(Command::new("smartctl").args(["--json", "-l", setting]).arg(disk), 1 << 16, SMARTCTL_TIMEOUT);
+        let (_, answer) = ended.ok()??;
+        Some(serde_json::from_slice(&answer).unwrap_or_default())
+    };
+    match limit(smartctl) {
+        Some(Outcome::Set) => log(format_args!("{}: now gives up on a bad sector within 7 seconds", disk.display())),
+        Some(Outcome::Refused) => {
+            log(format_args!("{}: refuses a time limit for bad sectors, so one may cost its legs", disk.display()));
+        }
+        Some(Outcome::Unchanged) => {}
+        None => return false,
+    }
+    true
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Outcome {
+    /// The disk has no such setting, or has short limits already.
+    Unchanged,
+    Set,
+    Refused,
+}
+
+/// `smartctl` returns the answer to `smartctl --json -l SETTING`.
+fn limit(mut smartctl: impl FnMut(&str) -> Option<Value>) -> Option<Outcome> {
+    let short = |answer: &Value| {
+        ["read", "write"].map(|kind| answer["ata_sct_erc"][kind]["deciseconds"].as_u64().filter(|it| *it <= LIMIT))
+    };
+    let before = smartctl("scterc")?;
+    if before["ata_sct_erc"].is_null() || !short(&before).contains(&None) {
+        return Some(Outcome::Unchanged);
+    }
+    let [read, write] = short(&before).map(|limit| limit.unwrap_or(LIMIT));
+    smartctl(&format!("scterc,{read},{write}"))?;
+    Some(if short(&smartctl("scterc")?).contains(&None) { Outcome::Refused } else { Outcome::Set })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn answer(read: u64, write: u64) -> Value {
+        let timer =
+            |time| if time == 0 { json!({"enabled": false}) } else { json!({"enabled": true, "deciseconds": time}) };
+        json!({"ata_sct_erc": {"read": timer(read), "write": timer(write)}})
+    }
+
+    #[test]
+    fn a_missing_or_long_limit_is_set_and_a_short_one_stays() {
+        for (before, after, set, outcome) in [
+            (answer(0, 0), answer(70, 70), Some("scterc,70,70"), Outcome::Set),
+            (answer(30, 900), answer(30, 70), Some("scterc,30,70"), Outcome::Set),
+            (answer(0, 0), answer(0, 0), Some("scterc,70,70"), Outcome::Refused),
+            (answer(70, 20), Value::Null, None, Outcome::Unchanged),
+            (json!({}), Value::Null, None, Outcome::Unchanged),
+        ] {
+            let mut asked = Vec::new();
+            let found = limit(|setting| {
+                asked.push(setting.to_owned());
+                Some(if asked.len() == 1 { before.clone() } else { after.clone() })
+            });
+            assert_eq!((found, asked.get(1).map(String::as_str)), (Some(outcome), set));
+        }
+    }
+}
