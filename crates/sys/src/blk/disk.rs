@@ -3,12 +3,14 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
 use nix::fcntl::OFlag;
 
-use super::{Aligned, PAGE, killable, logical_block_size, size};
+use super::{Aligned, PAGE, ioctl, killable, logical_block_size, size};
 
 /// An open block device or, in tests, a regular file.
 #[derive(Debug)]
@@ -112,6 +114,17 @@ impl Disk {
     /// As pwrite(2).
     pub fn write_aligned(&self, offset: u64, memory: &[u8]) -> io::Result<()> {
         self.file.write_all_at(memory, offset)
+    }
+
+    /// Tells a block device that these bytes are unused. They may read as anything afterwards.
+    ///
+    /// # Errors
+    /// `EOPNOTSUPP`: the device takes no discards. `EINVAL`: the range is not of whole blocks, or goes past the end.
+    pub fn discard(&self, bytes: &Range<u64>) -> io::Result<()> {
+        let range = [bytes.start, bytes.end - bytes.start];
+        // SAFETY: BLKDISCARD reads two u64 through the pointer, which is to `range`.
+        unsafe { ioctl::blkdiscard(self.file.as_raw_fd(), &raw const range) }?;
+        Ok(())
     }
 
     /// Waits until everything that was written is on stable storage, and not only in the device's cache.

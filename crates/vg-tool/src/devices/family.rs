@@ -320,6 +320,7 @@ impl<'a> Activation<'a> {
             work.pause(&self.front(vg, legs.lv)?, false)?;
         }
         let built = self.mirror(work, vg, legs).and_then(|()| work.build(vg, layers, |layer| self.own(layer)));
+        self.limit_discards(vg, legs.lv);
         // With one copy the old gate of a converted volume keeps queueing. One bad sector would fail all requests otherwise.
         let top = top(self.mapper, vg, legs.lv)?.unwrap_or_default();
         let built = built.and_then(|()| match top.whole_legs() {

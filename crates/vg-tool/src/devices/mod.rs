@@ -8,6 +8,7 @@
 //! moving     the device of a volume whose extents move to another disk
 //! park       the device of a mirrored volume while its domain moves
 //! dropped    chooses a leg when md and the cluster have each given up another one
+//! discards   lets a mirror pass discards only if they leave its legs equal
 //! ending     keeps the orderly end of a mirror from looking like a crash
 //! written    where a mirrored volume was written since its last backup
 //! settle     makes the kernel's devices agree with the layers
@@ -16,6 +17,7 @@
 //! kernel     device-mapper and udev
 //! ```
 
+mod discards;
 mod dropped;
 mod ending;
 mod family;
