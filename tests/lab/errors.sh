@@ -13,6 +13,8 @@ grown_writes
 flush
 flush_of_another
 last_flush
+late_keeper
+final_flush
 forced_zeros
 crossed_drops
 failed_growth
@@ -155,14 +157,46 @@ last_flush() {
     loses node2 data "$sector"
     rewrites 6
     finds 'critical unflushed .* had the only copy of vg/data: flushed writes may be lost'
-    echo 'the next vg-keeper still says so'
-    for host in node1 node2; do stop $host vg-keeper && daemon $host vg-keeper vg-keeper; done
+    echo 'that outlasts vg-keeper, and the files that a reboot would remove'
+    for host in node1 node2; do stop $host vg-keeper && on $host 'rm -f /run/vg-keeper/unflushed' && daemon $host vg-keeper vg-keeper; done
     reads data 0
     revive_disk node1
     has_legs data node1 node2
     is_told 'critical unflushed .* vg/data'
     has_pattern data "$sector" node1 node2
     is_removed data
+}
+
+keepers_get() { for host in node1 node2; do on $host "kill -$1 \$(cat /run/vg-keeper.pid)"; done; }
+# The volume is released before any vg-keeper has read the kernel's log.
+late_keeper() {
+    a_volume data node1 node2
+    loses node2 data "$sector"
+    keepers_get STOP
+    rewrites 6
+    vg lvchange -an vg/data
+    keepers_get CONT
+    is_told 'warning unflushed .* has failed to flush'
+    has_legs data node1 node2
+    has_pattern data '' node1 node2
+    is_removed data
+}
+
+# The flush that fails is vg-tool's own, after the volume's device is gone. No vg-keeper looks.
+final_flush() {
+    a_volume data node1
+    a_guest db data
+    on node1 'xen-domctl destroy db; vg-tool lvchange -aey vg/data'
+    loses node1 data "$sector"
+    keepers_get STOP
+    on node1 'zcat /var/pattern.gz | dd of=/dev/vg/data bs=1M skip=6 seek=6 count=1 iflag=fullblock oflag=direct status=none'
+    fails 0 vg lvchange -an vg/data
+    says 'vg/data may have lost writes'
+    has_finding 'critical unflushed node1: .* only copy of vg/data'
+    keepers_get CONT
+    vg lvrename vg/data kept
+    is_told 'critical unflushed node1: .* only copy of vg/kept'
+    is_removed kept
 }
 
 # The sector is in a region that nobody has written while the other leg was away.

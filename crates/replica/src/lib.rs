@@ -11,6 +11,7 @@
 //! host_raid    a mirror of the host: the state of its legs, and the plan for its next table
 //! sectors      finds bad sectors, and collects their bytes from other copies
 //! kernel_log   reads the kernel's log, which alone tells of a resync that has skipped a bad sector
+//! lost_cache   what a failed flush means for the copies on its disk
 //! legs         reads and writes single legs of an active raid1
 //! counters     which areas of a device are read and written
 //! changes      where a raid1 volume was written since its last backup
@@ -31,6 +32,7 @@ pub mod host_raid;
 mod keeper_lock;
 pub mod kernel_log;
 pub mod legs;
+pub mod lost_cache;
 pub mod mapped;
 pub mod sectors;
 pub mod slow;

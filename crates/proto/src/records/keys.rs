@@ -20,6 +20,7 @@ pub const SCRUBS: &str = "xen/scrubs/";
 pub const STALLS: &str = "xen/stalls/";
 pub const TOLD: &str = "xen/told";
 pub const TWINS: &str = "xen/twins/";
+pub const UNFLUSHED: &str = "xen/unflushed/";
 pub const UNREADABLE: &str = "xen/unreadable/";
 pub const WRONG_DISKS: &str = "xen/wrong-disks/";
 pub const HISTORY: &str = "history/";

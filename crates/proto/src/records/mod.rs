@@ -31,6 +31,7 @@ pub mod scrub;
 pub mod stalls;
 mod told;
 mod twin;
+pub mod unflushed;
 pub mod unreadable;
 mod wrong_disks;
 

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The file in which vg-keeper lists the failed flushes of the last day. Its removal ends their reports.
+/// The file with the disks whose failed flush has cost a resync in the last day. Its removal ends their reports.
 pub const UNFLUSHED: &str = "/run/vg-keeper/unflushed";
 
 /// One volume that stands still. The key's value is a list of these entries.
@@ -29,7 +29,8 @@ pub enum Stalled {
     Resync,
     /// A move or a rebuild, which `vg-tool vgchange --poll y` carries out, keeps failing.
     Work,
-    /// A disk has failed to flush its cache. The detail has the volumes of which no other copy has the lost writes.
+    /// A disk has failed to flush its cache. Version 0.6.0 lists in the detail the volumes that later ones record in
+    /// [`super::unflushed`].
     Flush,
     /// A mirror stays suspended, because the vg-tool that changes it does not end.
     Change,

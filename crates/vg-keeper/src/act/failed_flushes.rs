@@ -2,41 +2,38 @@
 //! a gate sends the flush again, which then succeeds. The lost writes may be those of any volume on the disk, on any host.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, io, thread};
 
 use anyhow::anyhow;
 use nines_cli::{log, now};
-use nines_proto::ctl::{Client, MemberState};
-use nines_proto::records::copies::Entry;
-use nines_proto::records::mirrors::Stored;
+use nines_proto::ctl::Client;
 use nines_proto::records::stalls::{Stall, Stalled, UNFLUSHED};
-use nines_proto::records::{domain_lock, keys};
 use nines_sys::blk;
 use nines_sys::dm::Control;
 use replica::gate::Gate;
 use replica::kernel_log::{KernelLog, number};
+use replica::lost_cache::{Cost, Loss, Records, Written, held_locks};
 use replica::sectors::works_beside;
 use transport::Disk;
 use transport::folder::below;
 use transport::target::Target;
 
 use crate::cluster::stalls::Stalls;
-use crate::decide::lost_cache::{Loss, Written};
 use crate::log_once::Trouble;
 use crate::watch::failed_requests::{Failure, Request};
 
 /// The number of the last line of the kernel's log that was read, and then the devices whose failures are not recorded yet.
 /// The next vg-keeper goes on there.
 const POSITION: &str = "/run/vg-keeper/log-position";
-/// For how long the check tells of the last failed flush.
+/// For how long the check tells of a failed flush that has cost only a resync.
 const TOLD: Duration = Duration::from_secs(86_400);
 const LOOK: Duration = Duration::from_secs(1);
+/// Time between two reads of the cluster's locks. A volume counts as in use for this long after its release.
+const LOCKS_INTERVAL: Duration = Duration::from_secs(2);
 /// Time between two looks at a dead disk. Each takes lines of the kernel's log, of which there are ten in five seconds.
 const DEAD: Duration = Duration::from_secs(10);
 const ASK: Duration = Duration::from_secs(3);
@@ -55,7 +52,7 @@ pub fn start(socket: Option<PathBuf>, stalls: Stalls) -> io::Result<Arc<AtomicBo
             let told = told();
             let is_busy = !told.is_empty() || !flushes.failed.is_empty();
             stalls.tell("flushes", told);
-            if is_busy { thread::sleep(LOOK) } else { flushes.log.wait(TOLD) }
+            if is_busy { thread::sleep(LOOK) } else { flushes.log.wait(LOCKS_INTERVAL) }
         }
     };
     thread::Builder::new().name("flushes".into()).spawn(run).map(|_| has_changed)
@@ -64,6 +61,8 @@ pub fn start(socket: Option<PathBuf>, stalls: Stalls) -> io::Result<Arc<AtomicBo
 /// A failure that is not recorded yet.
 #[derive(Default)]
 struct Pending {
+    /// The locks that were held shortly before the failure.
+    locks: BTreeSet<String>,
     /// The copies that were being written at the first look.
     written: Option<Written>,
     /// When the disk was last found dead.
@@ -80,6 +79,10 @@ struct Flushes {
     saved: String,
     /// By the name of the device.
     failed: BTreeMap<String, Pending>,
+    /// The locks that were held before the log was last read, and when they were asked for. A flush may fail at the very end
+    /// of a deactivation, and then its volume has no lock any more when the line is read.
+    locks: BTreeSet<String>,
+    locks_read: Option<Instant>,
     has_changed: Arc<AtomicBool>,
     trouble: Trouble,
 }
@@ -96,6 +99,7 @@ impl Flushes {
 
     fn look(&mut self) {
         let mut has_news = self.saved.is_empty() || !self.failed.is_empty();
+        let locks = self.read_locks();
         for line in self.log.news() {
             if number(&line) <= self.position {
                 continue;
@@ -104,17 +108,21 @@ impl Flushes {
             // A remote disk keeps its cache when only the connection fails. Its own host sees its other errors.
             let failure = Failure::parse(&line).filter(|failure| failure.request == Request::Flush);
             if let Some(Failure { device, .. }) = failure.filter(|it| it.passes || remote(&it.device).is_none()) {
-                self.failed.entry(device).or_default();
+                let held = self.locks.iter().chain(locks.iter().flatten()).cloned();
+                self.failed.entry(device).or_default().locks.extend(held);
                 has_news = true;
             }
         }
+        if let Some(locks) = locks {
+            self.locks = locks;
+        }
         let (mut failed, mut errors) = (std::mem::take(&mut self.failed), Vec::new());
-        failed.retain(|device, Pending { written, tried }| {
-            if tried.is_some_and(|tried| tried.elapsed() < DEAD) {
+        failed.retain(|device, pending| {
+            if pending.tried.is_some_and(|tried| tried.elapsed() < DEAD) {
                 return true;
             }
-            let recorded = self.record(device, written).inspect_err(|why| errors.push(format!("{device}: {why:#}")));
-            *tried = recorded.is_ok().then(Instant::now);
+            let recorded = self.record(device, pending).inspect_err(|why| errors.push(format!("{device}: {why:#}")));
+            pending.tried = recorded.is_ok().then(Instant::now);
             !recorded.unwrap_or(false)
         });
         self.failed = failed;
@@ -128,66 +136,43 @@ impl Flushes {
         }
     }
 
+    /// `None`: it is too early for that, or cluster-join does not answer.
+    fn read_locks(&mut self) -> Option<BTreeSet<String>> {
+        if self.locks_read.is_some_and(|read| read.elapsed() < LOCKS_INTERVAL) {
+            return None;
+        }
+        self.locks_read = Some(Instant::now());
+        held_locks(&mut Client::connect(self.socket.as_deref()).ok()?).ok()
+    }
+
     /// Takes the copies on a device out of their mirrors. Returns false if that has to wait until the disk answers again.
-    fn record(&self, device: &str, written: &mut Option<Written>) -> anyhow::Result<bool> {
+    fn record(&self, device: &str, pending: &mut Pending) -> anyhow::Result<bool> {
         let path = Path::new("/dev").join(device);
         let Some((name, mut loss)) = locate(&path)? else { return Ok(true) };
         let mut client = Client::connect(self.socket.as_deref())?;
-        let entries = client.keys(keys::XEN, false)?.1;
-        let (locks, status) = (client.locks()?, client.status()?);
-        let members = status.members.into_iter().filter(|member| member.state == MemberState::Member);
-        loss.members = members.map(|member| member.name).collect();
-        let domains = BTreeSet::from_iter(locks.iter().filter_map(domain_lock::held).map(|(domain, _)| domain));
-        let records = entries.iter().filter(|entry| entry.key.starts_with(keys::COPIES)).flat_map(Entry::read);
-        let records = Vec::from_iter(records);
-        let running = Vec::from_iter(records.iter().filter(|entry| domains.contains(&*entry.domain)));
-        // The last flush of a migration comes just before the volume is parked, and then only its domain has a lock.
-        let granted = locks.iter().filter(|lock| !lock.granted.is_empty()).map(|lock| &lock.resource);
-        let used =
-            BTreeSet::from_iter(granted.chain(running.iter().flat_map(|it| &it.record.singles).map(|it| &it.id)));
-        let mirrors = Vec::from_iter(entries.iter().filter_map(|entry| Stored::read(entry)?.ok()));
-        let active = Vec::from_iter(mirrors.iter().filter(|stored| used.contains(&stored.id)));
+        let records = Records::read(&mut client)?;
+        if pending.written.is_none() {
+            pending.locks.extend(held_locks(&mut client)?);
+        }
         // What was in use at the first look has lost writes, also if it has stopped since.
-        loss.written = written.get_or_insert_with(|| loss.written_now(&active, &running)).clone();
+        loss.written = pending.written.get_or_insert_with(|| records.written(&loss, &pending.locks)).clone();
         // A dead disk gets no more writes, so most of its legs are dropped with all their bits, and need no full resync.
         if !device.starts_with("dm-") && remote(device).is_none() && !answers(&path) {
             return Ok(false);
         }
-        let mirrored = BTreeSet::from_iter(mirrors.iter().map(|stored| stored.id.clone()));
-        for mut stored in mirrors {
-            let (next, lost) = loss.of_mirror(&stored.mirror, now());
-            let has_changed = next != stored.mirror;
-            if has_changed {
-                stored.put(&mut client, Some(next))?;
-            }
-            self.tell(&name, has_changed, &lost)?;
-        }
-        for mut entry in records {
-            let (next, lost) = loss.of_domain(&entry.record, &mirrored, now());
-            let has_changed = next != entry.record;
-            if has_changed {
-                entry.put(&mut client, next)?;
-            }
-            self.tell(&name, has_changed, &lost)?;
-        }
+        records.apply(&mut client, loss, &name, now(), |cost| self.tell(&name, &cost))?;
         Ok(true)
     }
 
-    /// Notes in [`UNFLUSHED`] that a record `has_changed` for the failure of `disk`, and which volumes have `lost` writes.
-    fn tell(&self, disk: &str, has_changed: bool, lost: &[String]) -> io::Result<()> {
-        if !has_changed && lost.is_empty() {
-            return Ok(());
-        }
-        self.has_changed.store(true, Relaxed);
-        let lost = lost.join(" ");
-        let fate = if lost.is_empty() {
-            "a copy on this disk is stale, and will be resynced".into()
-        } else {
-            format!("{lost} may have lost writes")
+    fn tell(&self, disk: &str, cost: &Cost) {
+        let fate = match cost {
+            Cost::Writes(volume) => format!("{volume} may have lost writes"),
+            Cost::Resync => {
+                self.has_changed.store(true, Relaxed);
+                "a copy on this disk is stale, and will be resynced".into()
+            }
         };
         log(format_args!("{disk}: has failed to flush its cache: {fate}"));
-        create(UNFLUSHED)?;
-        File::options().append(true).create(true).open(UNFLUSHED)?.write_all(format!("{disk} {lost}\n").as_bytes())
     }
 }
 
@@ -222,7 +207,7 @@ fn create(file: &str) -> io::Result<()> {
     Path::new(file).parent().map_or(Ok(()), fs::create_dir_all)
 }
 
-/// What [`UNFLUSHED`] has to tell. Each line has a disk, and the volumes that may have lost writes there.
+/// What [`UNFLUSHED`] has to tell. Each line has a disk. Version 0.6.0 has added the volumes that may have lost writes.
 fn told() -> Vec<Stall> {
     if fs::metadata(UNFLUSHED).and_then(|file| file.modified()).is_ok_and(|at| at.elapsed().is_ok_and(|age| age > TOLD))
     {

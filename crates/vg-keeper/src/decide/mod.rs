@@ -6,7 +6,6 @@ pub(crate) mod failing_moves;
 pub mod gates;
 pub(crate) mod guest_md;
 pub mod legs;
-pub(crate) mod lost_cache;
 pub mod rounds;
 pub mod silent_disks;
 pub mod slow_copies;

@@ -14,6 +14,7 @@ pub mod sectors;
 pub mod session;
 pub mod target;
 pub mod transaction;
+pub mod unflushed;
 pub mod pv {
     pub mod inspect;
     pub mod label;

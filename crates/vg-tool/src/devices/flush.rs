@@ -12,13 +12,16 @@
 //! flush. The sink gets nothing but flushes, and cannot fail as a disk could.
 
 use std::cell::LazyCell;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use nines_proto::ctl::{Client, ClientError, ErrorKind};
 use nines_sys::blk;
 use nix::fcntl::{Flock, FlockArg};
+use replica::lost_cache::{Cost, Loss, Records};
 
 use crate::args::say;
 use crate::disks::dev::Device;
@@ -36,20 +39,49 @@ pub fn has_write_cache(device: &Device) -> bool {
 }
 
 /// Flushes the write caches of the group's disks before this host releases a volume. The next host can read the cached
-/// data, but its flushes do not reach these caches. A failure is only a warning, so that the domain can still migrate.
+/// data, but its flushes do not reach these caches. A failure is recorded, and does not keep the domain from moving.
 pub fn empty_caches(world: &World, group: &Group, family: &[String]) {
-    // Other hosts' disks count only if a device of the `family` is on them, because one of many may be slow.
-    let own = LazyCell::new(|| {
-        let parts = group.vg.lvs.iter().filter(|lv| family.contains(&super::dm_uuid(&group.vg, lv)));
-        Vec::from_iter(parts.flat_map(|lv| lvm2_edit::disks(&group.vg, lv)))
-    });
-    let devices = group.devices.iter().enumerate().filter_map(|(pv, index)| {
-        Some(&world.pvs[(*index)?].device)
-            .filter(|it| it.remote.as_ref().is_none_or(|it| it.needs_flushes() && own.contains(&pv)))
-    });
-    for device in devices.filter(|device| has_write_cache(device)) {
-        if let Err(error) = File::open(&device.path).and_then(|file| file.sync_data()) {
-            say::error(format_args!("WARNING: Cannot flush the write cache of {}: {error}.", device.name()));
+    let vg = &group.vg;
+    let parts =
+        LazyCell::new(|| vg.lvs.iter().filter(|lv| family.contains(&super::dm_uuid(vg, lv))).collect::<Vec<_>>());
+    let ids_on = |pv: usize| -> BTreeSet<String> {
+        parts.iter().filter(|lv| lvm2_edit::disks(vg, lv).contains(&pv)).map(|lv| vg.id_of(lv)).collect()
+    };
+    for (pv, index) in group.devices.iter().enumerate() {
+        let Some(device) = index.map(|index| &world.pvs[index].device) else { continue };
+        // Other hosts' disks count only if a device of the `family` is on them, because one of many may be slow.
+        let counts = device.remote.as_ref().is_none_or(|remote| remote.needs_flushes() && !ids_on(pv).is_empty());
+        if !counts || !has_write_cache(device) {
+            continue;
+        }
+        let Ok(Err(error)) = File::open(&device.path).map(|file| file.sync_data()) else { continue };
+        say::error(format_args!("WARNING: Cannot flush the write cache of {}: {error}.", device.name()));
+        // A broken connection has cost no cache, and vg-keeper waits for the return of a dead disk.
+        let answers = blk::Disk::open_killable(&device.path).is_ok_and(|disk| disk.read(0, 4096).is_ok());
+        if answers && let Err(error) = record_failure(device, &ids_on(pv)) {
+            say::error(format_args!("WARNING: Cannot record that in the cluster: {error}."));
+        }
+    }
+}
+
+/// Records that the volumes `ids` have lost writes on `device`. vg-keeper does so for the disk's other volumes, but these may
+/// be released before it looks, and it may be about to end with its host.
+fn record_failure(device: &Device, ids: &BTreeSet<String>) -> Result<(), ClientError> {
+    let name = device.path.file_name().unwrap_or_default().to_string_lossy();
+    let mut client = Client::connect(None)?;
+    loop {
+        let records = Records::read(&mut client)?;
+        let mut loss = Loss { ids: ids.clone(), ..Loss::default() };
+        loss.written = records.all_written(&loss);
+        let tell = |cost| {
+            if let Cost::Writes(volume) = cost {
+                say::error(format_args!("WARNING: {volume} may have lost writes."));
+            }
+        };
+        match records.apply(&mut client, loss, &name, nines_cli::now(), tell) {
+            // vg-keeper has recorded the same failure.
+            Err(error) if error.refusal().is_some_and(|failure| failure.kind == ErrorKind::Changed) => {}
+            recorded => return recorded,
         }
     }
 }

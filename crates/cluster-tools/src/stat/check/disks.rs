@@ -10,6 +10,7 @@ use nines_proto::records::keys::STALLS;
 use nines_proto::records::mirrors::{Stored, whole_name};
 use nines_proto::records::reach::{Absence, Disks, SHORT_ID, Views};
 use nines_proto::records::stalls::{Stall, Stalled, UNFLUSHED};
+use nines_proto::records::unflushed::Unflushed;
 use nines_proto::records::unreadable::Unreadable;
 use xen_plan::Situation;
 
@@ -33,6 +34,7 @@ pub fn of_disks(situation: &Situation, entries: &[KeyEntry]) -> Vec<Finding> {
             });
         }
     }
+    findings.extend(entries.iter().filter_map(Unflushed::read).map(|record| of_lost_writes(&record)));
     findings.extend(stalls.into_values());
     for (id, views) in &situation.reach {
         findings.extend(situation.groups.get(id).into_iter().flat_map(|group| of_reach(group, views)));
@@ -125,6 +127,16 @@ fn of_sectors(
     Some(Finding::critical(format!("unreadable {}", clean(whole)), note))
 }
 
+fn of_lost_writes(Unflushed { volume, disk, host, time, .. }: &Unflushed) -> Finding {
+    let what = format!(
+        "the disk {disk} has failed to flush its cache on {host} at {}, and had the only copy of {volume}: flushed writes may \
+         be lost, so check the guest's data. Then this ends the report",
+        utc(*time)
+    );
+    let command = format!("vg-tool lvchange --clear-unflushed {}", clean(volume));
+    Finding::critical(format!("unflushed {}", clean(host)), Note::new(NoteKind::Disk, clean(&what)).with(command))
+}
+
 fn of_stall(node: &str, Stall { kind, volume, detail }: &Stall, may_abort: bool) -> Finding {
     let (volume, detail) = (clean(volume), clean(detail));
     let disk = if detail.is_empty() { "its disk".to_owned() } else { format!("its disk in {detail}") };
@@ -186,9 +198,19 @@ fn of_stall(node: &str, Stall { kind, volume, detail }: &Stall, may_abort: bool)
 
 #[cfg(test)]
 mod tests {
+    use nines_proto::records::keys;
     use nines_proto::records::reach::Reach;
 
     use super::*;
+
+    #[test]
+    fn lost_writes_are_told_until_they_are_cleared_whatever_became_of_their_host() {
+        let value = include_str!("../../../../../tests/golden/records/unflushed.json").into();
+        let entry = KeyEntry { key: format!("{}id", keys::UNFLUSHED), value, revision: 1, owner: None };
+        let [finding] = &of_disks(&Situation::default(), &[entry])[..] else { panic!("one finding") };
+        assert_eq!((finding.level.word(), &*finding.cause), ("critical", "unflushed node2"));
+        assert_eq!(finding.note.command.as_deref(), Some("vg-tool lvchange --clear-unflushed vg/db"));
+    }
 
     #[test]
     fn only_a_disk_that_has_returned_an_error_is_to_be_replaced() {

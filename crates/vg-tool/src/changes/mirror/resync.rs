@@ -13,10 +13,10 @@ use crate::args::size;
 use crate::args::stop::{Context, Result, Stop};
 use crate::changes::lv::erase::erase_from;
 use crate::changes::opened::{Opened, Purpose};
-use crate::changes::sectors::zero_unreadable;
+use crate::changes::sectors::{mend_unreadable, zero_unreadable};
 use crate::changes::session::Session;
 use crate::changes::transaction::{Change, change_opened};
-use crate::changes::{forward, guest_md, ranges};
+use crate::changes::{forward, guest_md, ranges, unflushed};
 use crate::cluster::legs::{self, Record};
 use crate::devices::{legs_uuid, top};
 use crate::disks::missing;
@@ -31,6 +31,8 @@ pub const OPTIONS: &[Opt] = &[
     ),
     opt("rebuild", None, Some("DEVICE"), "overwrite the leg or the half on this disk with the data of the others"),
     opt("zero-unreadable", None, None, "give bad sectors the bytes of a stale leg, or else zeros"),
+    opt("mend-unreadable", None, None, "write the bad sectors of an inactive volume again from another copy in sync"),
+    opt("clear-unflushed", None, None, "end the report that a failed flush may have cost this volume writes"),
     opt("maxrecoveryrate", None, Some("SIZE"), "limit resyncs of a raid1 volume to so many KiB a second; 0: no limit"),
     opt("erase-from", None, Some("BYTE"), "one step of an erasure for another host; prints the next byte"),
 ];
@@ -52,6 +54,8 @@ pub fn change(session: &Session, group: &str, volume: &str) -> Result<()> {
         (Some(other), _) => Err(bad_value("syncaction", other)),
         (None, Some(rate)) => limit(session, group, volume, rate),
         (None, None) if session.options.has("zero-unreadable") => zero_unreadable(session, group, volume),
+        (None, None) if session.options.has("mend-unreadable") => mend_unreadable(session, group, volume),
+        (None, None) if session.options.has("clear-unflushed") => unflushed::clear(session, group, volume),
         (None, None) => rebuild(session, group, volume),
     }
 }

@@ -3,9 +3,11 @@
 //! ```text
 //! others   reads the bytes of a bad sector from another copy
 //! older    or from a stale leg
+//! mend     lvchange --mend-unreadable: writes them again from another copy, in an inactive volume
 //! zero     lvchange --zero-unreadable: gives up the sectors that no copy has
 //! ```
 
+mod mend;
 mod older;
 mod others;
 mod zero;
@@ -18,6 +20,7 @@ use nines_proto::records::unreadable::{Searched, Unreadable};
 
 use crate::args::stop::{Context, Result, Stop};
 use crate::changes::opened::Opened;
+pub use mend::mend_unreadable;
 pub use others::Others;
 pub use zero::zero_unreadable;
 

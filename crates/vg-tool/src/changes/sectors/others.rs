@@ -50,6 +50,17 @@ impl Others {
     /// Collects a page of `own` that has a bad sector.
     #[must_use]
     pub fn page(&self, own: &Extents, page: u64) -> Page {
+        collect(own, page, &self.sources(own, page))
+    }
+
+    /// The bytes that another copy has for a page of `own`. Nothing may be writing to the copies.
+    #[must_use]
+    pub fn page_elsewhere(&self, own: &Extents, page: u64) -> Option<Vec<u8>> {
+        let mut read = self.sources(own, page).into_iter().filter_map(|(other, place)| other.read(place, PAGE).ok());
+        read.find(|bytes| bytes.len() as u64 == PAGE)
+    }
+
+    fn sources(&self, own: &Extents, page: u64) -> Vec<Source<'_>> {
         let place = |other: &Extents| {
             if !self.are_halves {
                 return Some(page);
@@ -58,9 +69,7 @@ impl Others {
             Superblock::of(other).ok()?.filter(|superblock| !superblock.lacks_data())?;
             same_place([own, other], page..page + PAGE).ok()?
         };
-        let sources: Vec<Source<'_>> =
-            self.copies.iter().filter_map(|other| Some((other as &dyn Medium, place(other)?))).collect();
-        collect(own, page, &sources)
+        self.copies.iter().filter_map(|other| Some((other as &dyn Medium, place(other)?))).collect()
     }
 
     /// Reads these bytes of `own`, and takes those of bad sectors from the other copies.

@@ -167,6 +167,7 @@ fn commit(session: &Session, opened: &mut Opened, vg: Vg) -> Result<()> {
     legs::forget(&old, &opened.vg());
     crate::changes::mirror::record_homes(opened, &old);
     sectors::forget(opened, &old);
+    crate::changes::unflushed::follow(opened, &old);
     lost_volumes::note(session, &old, &opened.vg());
     if old.is_clustered() && !opened.vg().is_clustered() {
         Newest::forget(&old);

@@ -30,7 +30,7 @@ use crate::disks::backup::AUTOBACKUP;
 pub const COMMAND: Command = Command {
     name: "lvchange",
     about: "activate or deactivate logical volumes, change their properties, or scrub and resync mirrors",
-    usage: "-a y|n|ey|sy|--gate|--park|--refresh|PROPERTY... VG|VG/LV..., or --syncaction|--repair-from|--rebuild|--maxrecoveryrate VALUE VG/LV..., or --zero-unreadable VG/LV...",
+    usage: "-a y|n|ey|sy|--gate|--park|--refresh|PROPERTY... VG|VG/LV..., or --syncaction|--repair-from|--rebuild|--maxrecoveryrate VALUE VG/LV..., or --zero-unreadable|--mend-unreadable|--clear-unflushed VG/LV...",
     examples: &[
         ("lvchange -aey pool/web-00", "make /dev/pool/web-00, for this host alone"),
         ("lvchange -asy pool/web-00", "share it with other hosts, while a domain moves"),

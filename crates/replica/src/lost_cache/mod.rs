@@ -3,16 +3,27 @@
 //! No bitmap is sure to name the lost writes, because md clears a bit after the next flush that succeeds. So a copy is
 //! overwritten in full, if another one can be its source.
 
+mod records;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use nines_proto::records::copies::{Copy, Entry, Record};
 use nines_proto::records::mirrors::{Mirror, Stored, whole_name};
+pub use records::{Cost, Records, held_locks};
 
 const WHY: &str = "its disk has failed to flush";
 
 /// The copies and volumes that get writes, by id. A copy has the time of its last change of state, if its bitmap keeps the
 /// lost writes once it is dropped.
 pub type Written = BTreeMap<String, Option<u64>>;
+
+/// A volume of which no other copy has the lost writes.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Lost {
+    id: String,
+    /// As VG/LV.
+    volume: String,
+}
 
 #[derive(Debug, Default)]
 pub struct Loss {
@@ -21,13 +32,13 @@ pub struct Loss {
     /// The disk's addresses, by which the records of other hosts' volumes name it.
     pub exports: BTreeSet<String>,
     pub members: BTreeSet<String>,
-    /// See [`Self::written_now`].
+    /// See [`Records::written`].
     pub written: Written,
 }
 
 impl Loss {
     /// The copies on the disk that are in sync or being resynced, and the domains' volumes there.
-    pub fn written_now(&self, mirrors: &[&Stored], domains: &[&Entry]) -> Written {
+    fn written_now(&self, mirrors: &[&Stored], domains: &[&Entry]) -> Written {
         let legs = mirrors.iter().flat_map(|stored| &stored.mirror.legs).map(|leg| (&leg.copy, leg.split));
         let halves = domains.iter().flat_map(|entry| &entry.record.copies).map(|copy| (copy, false));
         let copies = legs.chain(halves).filter(|(copy, _)| self.has(&copy.id, &copy.exports) && is_written(copy));
@@ -37,8 +48,8 @@ impl Loss {
         singles.map(|single| (single.id.clone(), None)).chain(copies).collect()
     }
 
-    /// The next record of a mirrored volume, and its name if no other leg has the writes.
-    pub fn of_mirror(&self, mirror: &Mirror, now: u64) -> (Mirror, Vec<String>) {
+    /// The next record of a mirrored volume, and the volume if no other leg has the writes.
+    fn of_mirror(&self, mirror: &Mirror, now: u64) -> (Mirror, Vec<Lost>) {
         let (spoiled, lost) = self.sort(&Vec::from_iter(mirror.legs.iter().map(|leg| &leg.copy)));
         let mut next = mirror.after_distrusting(&spoiled, now).unwrap_or_else(|_| mirror.clone());
         next.legs.iter_mut().filter(|leg| spoiled.contains(&leg.copy.id)).for_each(|leg| leg.copy.why = WHY.into());
@@ -46,11 +57,11 @@ impl Loss {
     }
 
     /// The same for a guest's own mirrors, and for its volumes that are not `mirrored` by the host either.
-    pub fn of_domain(&self, record: &Record, mirrored: &BTreeSet<String>, now: u64) -> (Record, Vec<String>) {
+    fn of_domain(&self, record: &Record, mirrored: &BTreeSet<String>, now: u64) -> (Record, Vec<Lost>) {
         let (spoiled, mut lost) = self.sort(&Vec::from_iter(&record.copies));
         let singles =
             record.singles.iter().filter(|it| !mirrored.contains(&it.id) && self.written.contains_key(&it.id));
-        lost.extend(singles.map(|single| single.volume.clone()));
+        lost.extend(singles.map(|single| Lost { id: single.id.clone(), volume: single.volume.clone() }));
         (spoiled.iter().fold(record.clone(), |next, id| next.with_spoiled(id, now, WHY)), lost)
     }
 
@@ -58,8 +69,8 @@ impl Loss {
         self.ids.contains(id) || !exports.is_disjoint(&self.exports)
     }
 
-    /// The ids of the copies to overwrite, and the names of the volumes that have no source for that.
-    fn sort(&self, copies: &[&Copy]) -> (Vec<String>, Vec<String>) {
+    /// The ids of the copies to overwrite, and the volumes that have no source for that.
+    fn sort(&self, copies: &[&Copy]) -> (Vec<String>, Vec<Lost>) {
         let is_source = |it: &Copy| {
             it.is_in_sync()
                 && !self.has(&it.id, &it.exports)
@@ -72,10 +83,12 @@ impl Loss {
         let is_hit =
             |copy: &&&Copy| self.written.get(&copy.id).is_some_and(|it| it.is_none_or(|since| has_stayed(copy, since)));
         let (spoiled, last): (Vec<&Copy>, Vec<&Copy>) = copies.iter().filter(is_hit).partition(can_go);
-        (
-            spoiled.iter().map(|it| it.id.clone()).collect(),
-            last.iter().map(|it| whole_name(&it.volume).into()).collect(),
-        )
+        let lost = |copy: &Copy| {
+            let volume = whole_name(&copy.volume);
+            let id = if volume == copy.volume { &copy.id } else { &copy.array };
+            Lost { id: id.clone(), volume: volume.into() }
+        };
+        (spoiled.iter().map(|it| it.id.clone()).collect(), last.into_iter().map(lost).collect())
     }
 }
 
@@ -95,7 +108,15 @@ mod tests {
         let leg = |(id, state, home): (&str, State, &str)| {
             let (volume, exports) = (format!("vg/db_rimage_{id}"), [format!("e0.{id}")].into());
             Leg {
-                copy: Copy { id: id.into(), volume, state, home: home.into(), exports, ..Copy::default() },
+                copy: Copy {
+                    id: id.into(),
+                    array: "db".into(),
+                    volume,
+                    state,
+                    home: home.into(),
+                    exports,
+                    ..Copy::default()
+                },
                 ..Leg::default()
             }
         };
@@ -110,7 +131,8 @@ mod tests {
         loss.written = loss.written_now(&[at_failure], &[]);
         let (next, lost) = loss.of_mirror(&at_return.mirror, 9);
         assert_eq!(next.legs[1], at_return.mirror.legs[1]);
-        (next.legs[0].copy.state, lost)
+        assert!(lost.iter().all(|lost| lost.id == "db"));
+        (next.legs[0].copy.state, lost.into_iter().map(|lost| lost.volume).collect())
     }
 
     #[test]

@@ -1,0 +1,126 @@
+//! Writes a failed flush into the cluster's records.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+
+use nines_proto::ctl::{Client, ClientError, MemberState};
+use nines_proto::records::copies::Entry;
+use nines_proto::records::mirrors::Stored;
+use nines_proto::records::stalls;
+use nines_proto::records::unflushed::Unflushed;
+use nines_proto::records::{domain_lock, keys};
+
+use super::{Loss, Lost, Written};
+
+/// The names of the locks that are held in the cluster, and so of the volumes and domains in use.
+///
+/// # Errors
+/// cluster-join does not answer.
+pub fn held_locks(client: &mut Client) -> Result<BTreeSet<String>, ClientError> {
+    Ok(client.locks()?.into_iter().filter(|lock| !lock.granted.is_empty()).map(|lock| lock.resource).collect())
+}
+
+/// The records of all copies.
+#[derive(Debug)]
+pub struct Records {
+    node: String,
+    members: BTreeSet<String>,
+    mirrors: Vec<Stored>,
+    domains: Vec<Entry>,
+}
+
+/// What a failed flush has cost one volume or domain.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Cost {
+    /// A copy is stale now, and will be overwritten from another one.
+    Resync,
+    /// This volume has no other copy with the writes.
+    Writes(String),
+}
+
+impl Records {
+    /// # Errors
+    /// The cluster has no majority.
+    pub fn read(client: &mut Client) -> Result<Self, ClientError> {
+        let (_, entries) = client.keys(keys::XEN, false)?;
+        let status = client.status()?;
+        let members = status.members.into_iter().filter(|member| member.state == MemberState::Member);
+        Ok(Self {
+            node: status.node,
+            members: members.map(|member| member.name).collect(),
+            mirrors: entries.iter().filter_map(|entry| Stored::read(entry)?.ok()).collect(),
+            domains: entries.iter().filter(|entry| entry.key.starts_with(keys::COPIES)).flat_map(Entry::read).collect(),
+        })
+    }
+
+    /// What gets writes on the disk of `loss` while these locks are held.
+    #[must_use]
+    pub fn written(&self, loss: &Loss, locks: &BTreeSet<String>) -> Written {
+        let running = self.domains.iter().filter(|entry| locks.contains(&domain_lock::resource(&entry.domain)));
+        let running: Vec<_> = running.collect();
+        // The last flush of a migration comes just before the volume is parked, and then only its domain has a lock.
+        let is_used = |id: &String| locks.contains(id) || running.iter().any(|entry| entry.record.is_single(id));
+        let active: Vec<_> = self.mirrors.iter().filter(|stored| is_used(&stored.id)).collect();
+        loss.written_now(&active, &running)
+    }
+
+    /// The same if all volumes of `loss` are in use.
+    #[must_use]
+    pub fn all_written(&self, loss: &Loss) -> Written {
+        loss.written_now(&self.mirrors.iter().collect::<Vec<_>>(), &self.domains.iter().collect::<Vec<_>>())
+    }
+
+    /// Takes the written copies on `disk` out of their mirrors, and notes the volumes that have no other copy. `tell` learns
+    /// of each record that is written.
+    ///
+    /// # Errors
+    /// The cluster has no majority, or a record has changed since it was read. Read them again, and repeat the call.
+    pub fn apply(
+        self,
+        client: &mut Client,
+        mut loss: Loss,
+        disk: &str,
+        now: u64,
+        mut tell: impl FnMut(Cost),
+    ) -> Result<(), ClientError> {
+        loss.members = self.members;
+        let mirrored = self.mirrors.iter().map(|stored| stored.id.clone()).collect();
+        let mirrors: Vec<_> = self.mirrors.into_iter().map(|it| (loss.of_mirror(&it.mirror, now), it)).collect();
+        let domains: Vec<_> =
+            self.domains.into_iter().map(|it| (loss.of_domain(&it.record, &mirrored, now), it)).collect();
+        let lost = mirrors.iter().flat_map(|((_, lost), _)| lost).chain(domains.iter().flat_map(|((_, lost), _)| lost));
+        for Lost { id, volume } in lost.collect::<BTreeSet<_>>() {
+            let host = self.node.clone();
+            Unflushed { volume: volume.clone(), disk: disk.into(), host, time: now, ..Unflushed::default() }
+                .put(client, id)?;
+            tell(Cost::Writes(volume.clone()));
+        }
+        let mut tell_resync = || {
+            // Without the file, the check still reports the stale copy.
+            let _ = note_disk(disk);
+            tell(Cost::Resync);
+        };
+        for ((next, _), mut stored) in mirrors {
+            if next != stored.mirror {
+                stored.put(client, Some(next))?;
+                tell_resync();
+            }
+        }
+        for ((next, _), mut entry) in domains {
+            if next != entry.record {
+                entry.put(client, next)?;
+                tell_resync();
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Adds the disk to the file from which this host's vg-keeper reports it.
+fn note_disk(disk: &str) -> io::Result<()> {
+    let file = Path::new(stalls::UNFLUSHED);
+    file.parent().map_or(Ok(()), fs::create_dir_all)?;
+    File::options().append(true).create(true).open(file)?.write_all(format!("{disk} \n").as_bytes())
+}
