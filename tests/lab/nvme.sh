@@ -186,7 +186,7 @@ without_second_group() {
     for host in $hosts; do await "$host" 10 '! aoe-stat e1'; done
 }
 # samples HOST: the bytes other than zero in some megabytes of its SSD.
-sampled='6 4097 1048577 2097155'
+sampled='6 4097 524289 1048579'
 samples() { on "$1" "for at in $sampled; do"' dd if=/dev/vdd bs=1M skip=$at count=1 iflag=direct status=none; done' | tr -d '\0' | wc -c; }
 
 terabytes() {
@@ -195,13 +195,20 @@ terabytes() {
         on $host "for at in $sampled; do"' echo secret | dd of=/dev/vdd bs=1M seek=$at conv=sync,fsync oflag=direct status=none; done'
         equal "old bytes on $host" "$(samples $host)" 28
     done
+    began=$(date +%s%3N)
+    vg lvcreate -m 1 -L 1T -n large more
+    took=$(($(date +%s%3N) - began))
+    echo "    a terabyte of zeros after $took ms"
+    equal 'old bytes' "$(samples node1) $(samples node2)" '0 0'
+    [ $took -lt 10000 ] || fail 'that is ten seconds or more'
+    on node1 'dmsetup status more-large-real' | grep ' AA 2147483648/2147483648 idle'
+    vg lvremove -y more/large
     began=$(date +%s)
-    vg lvcreate --erase -m 1 -L 2T -n large more
+    vg lvcreate -m 1 -L 2T -n large more
     on node1 'dmsetup status more-large-real' | grep ' AA 4294967296/4294967296 idle'
     echo "    whole after $(($(date +%s) - began)) s"
     [ $(($(date +%s) - began)) -le 60 ] || fail 'that is more than a minute'
     on node2 'grep -m 1 erase-from /run/vg-keeper.log'
-    equal 'old bytes' "$(samples node1) $(samples node2)" '0 0'
     vg lvchange -an more/large
     on node3 'vg-tool lvchange -aey more/large; dmsetup status more-large-real; vg-tool lvchange -an more/large' | grep ' AA .* idle'
     without_second_group /dev/vdd
@@ -214,12 +221,12 @@ long_zeros() {
     a_second_group /dev/vdd
     strews node2
     on node2 'kill -STOP $(cat /run/vg-keeper.pid)'
-    vg lvcreate --erase -m 1 -L 8G -n crossed more 2>"$tmp/err"
+    vg lvcreate -m 1 -L 8G -n crossed more 2>"$tmp/err"
     on node2 'kill -CONT $(cat /run/vg-keeper.pid)'
     says 'the zeros cross the network'
-    equal 'old bytes after --erase' "$(strewn node2)" 0
+    equal 'old bytes in a new volume' "$(strewn node2)" 0
     legs_in_sync_are_equal
-    on node1 'vg-tool lvremove -qq -y more/crossed; vg-tool lvcreate -qq -y -L 8G -n plain more /dev/etherd/e1.2'
+    on node1 'vg-tool lvremove -qq -y more/crossed; vg-tool lvcreate -qq -y --no-erase -L 8G -n plain more /dev/etherd/e1.2'
     strews node2
     # busybox's cannot zero.
     "$LAB" push node1 "$(command -v blkdiscard)" /run/
