@@ -39,10 +39,10 @@ side_by_side() {
     alone=$(sort -n "$tmp/pause.ms" | sed -n 30p) beside=$(sort -n "$tmp/unpause.ms" | sed -n 30p)
     echo "    a durable write of web takes $alone ms alone, and $beside ms beside flood"
 }
-# written HOST [DISK]: the KiB that flood writes in a second there, measured over 15 s.
+# written HOST [DISK [SECONDS]]: the KiB that flood writes in a second there, measured over 15 s by default.
 written() {
-    on "$1" "counter=/sys/devices/vbd-\$(xl domid flood)-${2:-51728}/statistics/wr_sect"'
-        for look in 1 2; do echo $(cut -d " " -f 1 /proc/uptime) $(cat $counter); [ $look = 2 ] || sleep 15; done' |
+    on "$1" "counter=/sys/devices/vbd-\$(xl domid flood)-${2:-51728}/statistics/wr_sect seconds=${3:-15}"'
+        for look in 1 2; do echo $(cut -d " " -f 1 /proc/uptime) $(cat $counter); [ $look = 2 ] || sleep $seconds; done' |
         awk 'NR == 2 { printf "%d\n", ($2 - sectors) / 2 / ($1 - time) } { time = $1; sectors = $2 }'
 }
 writes() { await "$1" 90 "[ \$(cat /sys/devices/vbd-\$(xl domid flood)-${2:-51728}/statistics/wr_sect) -gt 2048 ]"; }
@@ -116,8 +116,15 @@ new_disk() {
     disk=51744
 }
 
+# The first round of the copy takes longer than the measurement.
 move() {
-    on node1 'xen-domctl migrate flood node2'
+    start migrate.log on node1 'xen-domctl migrate flood node2'
+    moving=$pid
+    await node2 30 'xl list | grep flood--incoming'
+    rate=$(written node1 "${disk-}" 4)
+    echo "    while its memory is copied, flood writes $rate KiB a second"
+    [ "$rate" -le $((2 * limit)) ] || fail "the migration has lifted its limit of $limit"
+    wait "$moving" || fail "$(cat "$tmp/migrate.log")"
     keeps_limit node2 "${disk-}"
     await node1 30 '! ls -d /sys/fs/cgroup/fivenines/*/'
     on node2 'xen-domctl set flood --reset disk-rate'

@@ -7,6 +7,8 @@
 has() { head -c "$1" /dev/urandom >"$(memory "$here")"; }
 said() { sed -n "s/.*$1 \([0-9]*\).*/\1/p" "$tmp/err"; }
 cap() { cat "$tmp/$1/xl/cap"; }
+# is_unlimited HOST: a migration holds the lock that keeps xen-keeper from limiting the guest's disks.
+is_unlimited() { [ -e "$tmp/$1/run/.limits.lock" ] && grep -q "^[0-9]*: OFDLCK .*:$(stat -c %i "$tmp/$1/run/.limits.lock") " /proc/locks; }
 # put KEY JSON: as a keeper or `enroll' would.
 put() { ask a "$(jq -cn --arg key "xen/$1/$domain" --arg value "$2" '{id: 1, op: "put", $key, $value}')" | grep '"ok"'; }
 
@@ -21,6 +23,7 @@ buffers=$(at a cat /proc/sys/net/ipv4/tcp_wmem)
 echo '4096 16384 524288' | at a tee /proc/sys/net/ipv4/tcp_wmem
 before=$(port bytes)
 held b built
+is_unlimited a || fail 'a disk limit would hide requests from the drain'
 sleep 2
 release
 echo "$buffers" | at a tee /proc/sys/net/ipv4/tcp_wmem
@@ -45,6 +48,8 @@ has 45M
 writes 11520 3500
 echo 90 >"$tmp/b/xl/cap"
 begin
+wait_for 30 test -e "$tmp/a/xl/domains/$domain--incoming"
+! is_unlimited b || fail 'its disks have no limit while its memory is copied'
 queue=$(queue_during "$moving")
 arrives
 cat "$tmp/err"

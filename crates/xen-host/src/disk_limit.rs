@@ -2,7 +2,7 @@
 //!
 //! The cgroup has the guest's threads of xen-blkback, and its qemu. The limit is on the device that the guest is given, so
 //! a resync below it is free. A request that the limit holds has not reached device-mapper: it is not in flight there, and
-//! no drain would wait for it. So [`lift`] comes before each suspension.
+//! no drain would wait for it. So [`lift`] comes before each suspension, but only just before it.
 
 use std::fs::{self, File};
 use std::io;
@@ -126,13 +126,20 @@ fn let_go(cgroup: &Path) -> anyhow::Result<()> {
     devices.try_for_each(|device| write(cgroup, "io.max", &Limit::default().line(device)))
 }
 
+/// While this value exists, xen-keeper does not apply a domain's limit.
+#[derive(Debug)]
+pub struct Lifted {
+    _turn: Option<File>,
+}
+
 /// The domain `id` has no limit until the result is dropped.
 ///
 /// # Errors
 /// The kernel refuses.
-pub fn lift(id: u32) -> anyhow::Result<Option<File>> {
+pub fn lift(id: u32) -> anyhow::Result<Lifted> {
     let turn = turn(id, true)?;
-    let_go(&cgroup(id)).map(|()| turn)
+    let_go(&cgroup(id))?;
+    Ok(Lifted { _turn: turn })
 }
 
 /// Ends the limits of all domains but those that `stays` names. Returns whether a cgroup is left to remove later.

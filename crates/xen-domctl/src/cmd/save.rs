@@ -14,7 +14,7 @@ use nines_proto::records::{Access, Saved, keys};
 use xen_host::blkfront::queues::Queues;
 use xen_host::blkfront::{MID_FLUSH, TRIES, Watch, tell_retry};
 use xen_host::notes::Mark;
-use xen_host::{needs, processor};
+use xen_host::{disk_limit, needs, processor};
 
 use crate::cluster::registry::new_uuid;
 use crate::cluster::{Cluster, about};
@@ -92,6 +92,7 @@ fn write(
     tried: u32,
 ) -> anyhow::Result<Option<(File, Queues)>> {
     let watch = Watch::begin(&running.domain, &running.row, tried)?;
+    let _lifted = disk_limit::lift(running.row.id)?;
     running.run.mark(&running.name, Mark::Paused, "")?;
     let file = image.write(context, running, &["save", "-p"])?;
     let written = running.domain.disks.iter().filter(|disk| disk.access != Access::Read);

@@ -12,7 +12,6 @@ use nines_sys::gntdev;
 use super::frontend::Frontend;
 use super::queues::Queues;
 use super::requests::{Requests, avoids_reads};
-use crate::disk_limit;
 use crate::domain::Domain;
 use crate::row::Row;
 
@@ -41,8 +40,6 @@ pub struct Watch {
     avoids_reads: bool,
     /// `None` for a guest that has no disks, or is not Linux.
     counter: Option<Counter>,
-    /// A limit would delay the suspension, and hide requests from the drain.
-    _lifted: Option<File>,
 }
 
 #[derive(Debug)]
@@ -57,9 +54,9 @@ impl Watch {
     /// Begins to watch a running guest, for try number `tried`.
     pub fn begin(domain: &Domain, row: &Row, tried: u32) -> anyhow::Result<Self> {
         let (id, avoids_reads) = (row.id, avoids_reads(row.vcpus, tried));
-        let (disks, lifted) = (Frontend::all(id)?, disk_limit::lift(id)?);
+        let disks = Frontend::all(id)?;
         if disks.is_empty() || !domain.may_be_linux() {
-            return Ok(Self { id, disks, avoids_reads, counter: None, _lifted: lifted });
+            return Ok(Self { id, disks, avoids_reads, counter: None });
         }
         let gntdev = File::open(gntdev::DEVICE)
             .with_context(|| format!("cannot open {} (modprobe xen-gntdev?)", gntdev::DEVICE))?;
@@ -75,7 +72,7 @@ impl Watch {
             look();
             disks
         })?;
-        Ok(Self { id, disks, avoids_reads, counter: Some(Counter { gntdev, stop, thread }), _lifted: lifted })
+        Ok(Self { id, disks, avoids_reads, counter: Some(Counter { gntdev, stop, thread }) })
     }
 
     pub fn queues(&self) -> Queues {

@@ -65,12 +65,23 @@ pub struct Pacer {
     /// `None` also once the copy is over.
     limit: Option<Duration>,
     is_overdue: bool,
+    /// The stream has a format that this version cannot follow.
+    is_unreadable: bool,
     pause: Option<Pause>,
 }
 
 impl Pacer {
     pub fn new(limit: Option<Duration>, throttle: Throttle) -> Self {
-        Self { reader: Reader::default(), rounds: Rounds::new(limit), throttle, limit, is_overdue: false, pause: None }
+        let rounds = Rounds::new(limit);
+        Self {
+            reader: Reader::default(),
+            rounds,
+            throttle,
+            limit,
+            is_overdue: false,
+            is_unreadable: false,
+            pause: None,
+        }
     }
 
     /// Looks at the next piece of the stream. An error is the reason to call the migration off.
@@ -79,7 +90,11 @@ impl Pacer {
             let edge = match self.reader.advance(&mut piece) {
                 Ok(Some(edge)) => edge,
                 Err(unknown) if self.limit.is_some() => return Err(format!("--max-pause cannot be kept: {unknown}")),
-                Ok(None) | Err(_) => return Ok(()),
+                Err(_) => {
+                    self.is_unreadable = true;
+                    return Ok(());
+                }
+                Ok(None) => return Ok(()),
             };
             match self.rounds.step(edge, Instant::now()) {
                 Some(Advice::Slow(divisor)) => self.throttle.set(divisor),
@@ -91,6 +106,11 @@ impl Pacer {
 
     pub fn is_suspended(&self) -> bool {
         self.rounds.suspended().is_some()
+    }
+
+    /// Whether xl has suspended the guest, or may do so without further notice.
+    pub fn may_be_suspended(&self) -> bool {
+        self.is_unreadable || self.rounds.is_ending()
     }
 
     /// When the pause of the suspended guest reaches its limit.

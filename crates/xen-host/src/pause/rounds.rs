@@ -17,6 +17,8 @@ const AIM: Duration = Duration::from_secs(2);
 const SLOWEST: u32 = 32;
 /// Replaces [`SLOWEST`] in the second round, which is long and says little about the later ones.
 const SLOWEST_AT_FIRST: u32 = 4;
+/// During a shorter round the guest may write no page. xl then suspends it, and the stream does not show that.
+const QUICK: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Advice {
@@ -45,11 +47,12 @@ pub struct Rounds {
     rounds: Vec<Round>,
     divisor: u32,
     suspended: Option<Instant>,
+    has_had_quick_round: bool,
 }
 
 impl Rounds {
     pub fn new(limit: Option<Duration>) -> Self {
-        Self { limit, rounds: Vec::new(), divisor: 1, suspended: None }
+        Self { limit, rounds: Vec::new(), divisor: 1, suspended: None, has_had_quick_round: false }
     }
 
     /// How many rounds have begun.
@@ -60,6 +63,11 @@ impl Rounds {
     /// When xl asked the guest to suspend.
     pub fn suspended(&self) -> Option<Instant> {
         self.suspended
+    }
+
+    /// Whether xl has asked the guest to suspend, or may do so at any moment.
+    pub fn is_ending(&self) -> bool {
+        self.suspended.is_some() || self.has_had_quick_round
     }
 
     /// Whether the guest has obeyed, so that the last round has begun.
@@ -99,6 +107,7 @@ impl Rounds {
     }
 
     fn end_round(&mut self) {
+        self.has_had_quick_round |= self.rounds.last().is_some_and(|round| round.ended - round.began < QUICK);
         let last_live = self.rounds.last().filter(|round| self.rounds.len() == LIVE_ROUNDS || round.pages < TINY);
         self.suspended = self.suspended.or(last_live.map(|round| round.ended));
     }
@@ -163,6 +172,25 @@ mod tests {
         rounds.step(Edge::Start(Record::Libxc(8)), now);
         assert_eq!(rounds.suspended(), suspended);
         (slowest, suspended.map(|since| (now - since).as_secs_f64()))
+    }
+
+    /// Whether the copy is ending after each of these rounds, which have 500 pages and take so many milliseconds.
+    fn is_ending_after<const N: usize>(milliseconds: [u64; N]) -> [bool; N] {
+        let mut rounds = Rounds::new(None);
+        let mut now = Instant::now();
+        let record = Record::Pages { count: 500, first: 0, last: 499 };
+        milliseconds.map(|length| {
+            rounds.step(Edge::Start(record), now);
+            now += Duration::from_millis(length);
+            rounds.step(Edge::End(record), now);
+            rounds.is_ending()
+        })
+    }
+
+    #[test]
+    fn a_copy_is_ending_only_after_a_quick_round_or_the_last_live_one() {
+        assert_eq!(is_ending_after([90_000, 9000, 5000, 5000, 5000]), [false, false, false, false, true]);
+        assert_eq!(is_ending_after([90_000, 2000, 300]), [false, false, true]);
     }
 
     #[test]

@@ -15,6 +15,7 @@ use nines_proto::records::Use;
 use nines_proto::session::Receiver;
 use nix::poll::{PollFd, PollFlags};
 use xen_host::blkfront::{MID_FLUSH, Watch};
+use xen_host::disk_limit::{self, Lifted};
 use xen_host::handshake;
 use xen_host::notes::RunDir;
 use xen_host::pause::throttle::Throttle;
@@ -79,6 +80,10 @@ pub struct SourceDriver {
     patience: Duration,
     /// All disks that the domain may write to.
     disks: Vec<PathBuf>,
+    /// xl's id of the domain.
+    id: u32,
+    /// Set from just before the guest's suspension until the migration ends or is called off.
+    lifted: Option<Lifted>,
     watch: Option<Watch>,
     mid_flush: bool,
     transport: Option<Transport>,
@@ -141,6 +146,8 @@ impl SourceDriver {
                 .map(|used| format!("/dev/{}", used.volume).into())
                 .chain(start.caches.keys().map(Into::into))
                 .collect(),
+            id: row.id,
+            lifted: None,
             watch: Some(watch),
             mid_flush: false,
             transport: Some(transport),
@@ -215,7 +222,10 @@ impl SourceDriver {
                 let (disks, Some(watch)) = (self.disks.clone(), self.watch.take()) else {
                     bail!("internal error in the migration: the domain's disks are drained twice")
                 };
-                driver.later(move |domain| {
+                if let Err(why) = self.lift_disk_limit() {
+                    return Ok(self.driver.later(|_| Event::Drained(Err(why)))?);
+                }
+                self.driver.later(move |domain| {
                     match drain(&disks, &domain.volumes, WRITTEN).and_then(|()| told(watch.can_resume())) {
                         Ok(true) => Event::Drained(told(domain.set_mirrored(Active::Parked))).into(),
                         Ok(false) => Input::MidFlush,
@@ -240,6 +250,12 @@ impl SourceDriver {
                 self.objection = self.pacer.follow(&piece).err();
                 self.sent += driver.send_piece(&mut piece, self.window.is_backed_up()) as u64;
                 self.window.note_sent(piece, self.pacer.is_suspended());
+                if self.pacer.may_be_suspended()
+                    && !self.closed
+                    && let Err(why) = self.lift_disk_limit()
+                {
+                    self.objection = Some(why);
+                }
             }
             Action::Send(message) => driver.send(&message.encode()),
             Action::StartXl => {
@@ -261,6 +277,7 @@ impl SourceDriver {
             Action::CloseXl => {
                 self.closed = true;
                 self.stream = None;
+                self.lifted = None;
                 self.window.close();
                 self.pacer.end_copy();
             }
@@ -268,6 +285,16 @@ impl SourceDriver {
             Action::DestroyAway => driver.later(|domain| Event::AwayDestroyed(domain.destroy()))?,
             Action::Log(text) => log(format_args!("{}: {text}", driver.domain.name)),
             Action::Finish(_) => {}
+        }
+        Ok(())
+    }
+
+    /// The limit would delay the guest's suspension, and hide its requests from the drain. While the memory is copied, the
+    /// other guests still need it.
+    fn lift_disk_limit(&mut self) -> Result<(), String> {
+        if self.lifted.is_none() {
+            let lifted = disk_limit::lift(self.id).map_err(|error| format!("cannot lift its disk limit: {error:#}"))?;
+            self.lifted = Some(lifted);
         }
         Ok(())
     }
