@@ -1,5 +1,7 @@
 //! Writes the guests' history, and shows it. A failed write is told, and fails no command.
 
+mod setbacks;
+
 use std::io::Write;
 use std::path::Path;
 use std::{env, fs};
@@ -69,15 +71,23 @@ fn note(context: &Context, domain: &str, host: Option<&str>, user: String, what:
 
 /// `xen-domctl history`.
 pub fn show(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Result<Exit> {
-    let (mut events, mut out) = (Event::all(&mut context.cluster()?.client)?, nines_cli::stdout());
+    let mut cluster = context.cluster()?;
+    let mut events = Event::all(&mut cluster.client)?;
+    events.retain(|event| domain.is_none_or(|domain| event.domain == domain));
+    // The stored events keep their order, which is right even if the hosts' clocks differ.
+    for setback in setbacks::all(&cluster.situation()?, domain) {
+        let after = events.iter().rposition(|event| event.time <= setback.time);
+        events.insert(after.map_or(0, |index| index + 1), setback);
+    }
+    let mut out = nines_cli::stdout();
     if let Some(domain) = domain {
-        events.retain(|event| event.domain == domain);
         anyhow::ensure!(!events.is_empty(), No(format!("{}: has no history; see xen-domctl history", clean(domain))));
     }
     if json {
         events.iter().try_for_each(|event| writeln!(out, "{}", serde_json::to_string(event)?))?;
     } else {
-        let rows = events.into_iter().map(|it| [utc(it.time), it.domain, it.host, it.user, it.what]);
+        let or_dash = |host: String| if host.is_empty() { "-".into() } else { host };
+        let rows = events.into_iter().map(|it| [utc(it.time), it.domain, or_dash(it.host), it.user, it.what]);
         let rows = std::iter::once(["Time", "Domain", "Host", "User", "Event"].map(String::from)).chain(rows);
         let rows = Vec::from_iter(rows.map(|row| row.map(|cell| clean(&cell).into_owned()).to_vec()));
         write!(out, "{}", aligned(&rows, &[0, 1, 2, 3, 4]))?;
