@@ -1,7 +1,8 @@
-//! Findings about guests that run: a recent crash, and a rule of placement that does not hold.
+//! Findings about guests that run: a recent crash, a long wait for a disk, and a rule of placement that does not hold.
 
 use nines_cli::age;
 use nines_proto::ctl::{Note, NoteKind};
+use nines_proto::records::Level;
 use nines_proto::records::outages::Why;
 
 use super::{Finding, Series};
@@ -9,6 +10,8 @@ use crate::stat::survey::Survey;
 
 /// For how many seconds a crash is a finding. Nagios looks every five minutes, and repeats that before it tells anybody.
 const RECENT: u64 = 600;
+/// After this many seconds a wait for a disk is a finding. vg-keeper has reported the causes that it knows by then.
+const LONG_WAIT: u64 = 60;
 
 pub fn of_guests(survey: &Survey) -> Vec<Finding> {
     let (situation, mut findings) = (&survey.situation, Vec::new());
@@ -27,6 +30,7 @@ pub fn of_guests(survey: &Survey) -> Vec<Finding> {
             findings.push(warning(format!("crashed {domain}"), what, format!("xen-domctl history {domain}")));
         }
     }
+    findings.extend(situation.held.keys().filter_map(|domain| of_wait(survey, domain)));
     // After a maintenance the guests return by themselves.
     let returns = |domain: &str| {
         situation.nodes.values().flat_map(|node| &node.maintenance).any(|it| it.value.moves.contains_key(domain))
@@ -45,4 +49,23 @@ pub fn of_guests(survey: &Survey) -> Vec<Finding> {
         });
     }
     findings
+}
+
+/// A wait that nothing else explains, as for a plain volume that stays suspended, or for a disk outside all groups.
+fn of_wait(survey: &Survey, domain: &str) -> Option<Finding> {
+    let situation = &survey.situation;
+    let host = &situation.held.get(domain)?.node;
+    let wait = situation.ledgers.get(domain)?.value.open?;
+    let is_long = wait.why == Why::Storage && survey.now.saturating_sub(wait.from) >= LONG_WAIT;
+    let is_explained = || {
+        !situation.is_member(host)
+            || situation.hang(domain).is_some()
+            || survey.disks.iter().any(|finding| finding.level == Level::Critical)
+    };
+    if !is_long || is_explained() {
+        return None;
+    }
+    let what = format!("{domain} has waited for a disk on {host} for {}", age(survey.now, wait.from));
+    let note = Note::new(NoteKind::Domain, what).with(format!("on {host}: dmsetup info -c"));
+    Some(Finding::critical(format!("down {domain}"), note))
 }

@@ -218,6 +218,16 @@ fn a_guest_that_keeps_failing_is_critical_during_its_next_try_too() {
 }
 
 #[test]
+fn a_guest_that_has_waited_a_minute_for_a_disk_is_down_whatever_the_disk_is() {
+    let is_down = |seconds: u64| {
+        let ledger = json!({"from": NOW - 900, "open": {"from": NOW - seconds, "why": "storage"}});
+        let survey = with_web(status([Member; 2], true), &[(keys::outages("web"), ledger)]);
+        causes(&survey).contains(&"critical down web".to_owned())
+    };
+    assert_eq!([59, 60].map(is_down), [false, true]);
+}
+
+#[test]
 fn a_report_of_a_former_boot_promises_nothing() {
     let old = |host: &str| (keys::host(host), json!({"room": 1024, "boot": {"id": "former"}}));
     let booted = |status: &mut Status| status.members.iter_mut().for_each(|member| member.boot = "now".into());
