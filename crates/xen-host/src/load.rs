@@ -7,18 +7,16 @@ use crate::blkfront::frontend::BACK_ENDS;
 
 /// What is counted, its file in a device's `statistics`, and the factor.
 pub type Counter = (&'static str, &'static str, u64);
-pub const DISK: [Counter; 4] = [
-    ("read_bytes", "rd_sect", 512),
-    ("written_bytes", "wr_sect", 512),
-    ("reads", "rd_req", 1),
-    ("writes", "wr_req", 1),
-];
+pub const READS: Counter = ("reads", "rd_req", 1);
+pub const WRITES: Counter = ("writes", "wr_req", 1);
+pub const SENT_PACKETS: Counter = ("sent_packets", "rx_packets", 1);
+pub const DISK: [Counter; 4] = [("read_bytes", "rd_sect", 512), ("written_bytes", "wr_sect", 512), READS, WRITES];
 /// What the host's end of a card sends, the guest receives.
 pub const CARD: [Counter; 4] = [
     ("received_bytes", "tx_bytes", 1),
     ("sent_bytes", "rx_bytes", 1),
     ("received_packets", "tx_packets", 1),
-    ("sent_packets", "rx_packets", 1),
+    SENT_PACKETS,
 ];
 
 /// A disk or a network card of the domain `id`.

@@ -212,6 +212,7 @@ impl RunDir {
         self.unmark(domain, Mark::FormerName)?;
         self.unmark(domain, Mark::Hung)?;
         self.unmark(domain, Mark::Slowed)?;
+        self.unmark(domain, Mark::Resumed)?;
         remove(&self.config(domain))
     }
 
@@ -233,6 +234,20 @@ impl RunDir {
 
     pub fn unmark(&self, domain: &str, mark: Mark) -> anyhow::Result<()> {
         remove(&self.path_of(domain, mark))
+    }
+
+    /// Notes that the guest of the domain `id` goes on from a copy of its memory. A failure is only logged, because the guest
+    /// matters more than its account.
+    pub fn mark_resumed(&self, domain: &str, id: u32) {
+        if let Err(error) = self.mark(domain, Mark::Resumed, &id.to_string()) {
+            nines_cli::log(format_args!("{error:#}"));
+        }
+    }
+
+    /// See [`Self::mark_resumed`]. After a reboot the domain has another id.
+    #[must_use]
+    pub fn resumed_id(&self, domain: &str) -> Option<u32> {
+        self.marked(domain, Mark::Resumed)?.parse().ok()
     }
 
     /// The names of all domains that have this mark.
@@ -262,6 +277,8 @@ pub enum Mark {
     Arriving,
     /// A migration has slowed the guest. The mark has the guest's own cap.
     Slowed,
+    /// The guest has not booted in the domain with this id, so xen-keeper expects no write of it.
+    Resumed,
     /// The domain was destroyed because it hung. In xl's log that looks like a person's `xl destroy`.
     Hung,
     /// The domain runs here, and xen-standby may be holding its output.
@@ -279,6 +296,7 @@ impl Mark {
             Self::Moving => ".moving",
             Self::Arriving => ".arriving",
             Self::Slowed => ".slowed",
+            Self::Resumed => ".resumed",
             Self::Hung => ".hung",
             Self::Standby => ".standby",
             Self::Twin => ".twin",

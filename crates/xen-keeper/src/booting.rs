@@ -1,100 +1,232 @@
-//! Finds out whether a guest is still booting. A guest counts as booted after its first write to a disk or, if it has a
-//! probe, after its first answer to the probe.
+//! Finds out when a guest has booted: at its first write or frame or, if it has a probe, at its first answer.
+//!
+//! A guest that does neither is calm, or stuck. It counts as stuck only if an earlier boot of it has written.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
-/// A guest that has not written to any disk counts as booted after this time.
+use nines_proto::records::outages::{LISTED, Stall, Why};
+
+use crate::activity::Activity;
+
+/// After this time without a write or a frame, a guest is stuck, or counts as booted.
 pub const LONG: Duration = Duration::from_secs(120);
 /// A guest without a xen-blkback disk counts as booted after this time, once a listing has shown its domain as built.
 const SHORT: Duration = Duration::from_secs(10);
-/// Linux's xen-blkback has a folder for each disk of each domain here, `vbd-ID-DISK`.
-const DISKS: &str = "/sys/bus/xen-backend/devices";
 
-/// When each booting domain was first seen, by xl's id of the domain. `None`: its guest has booted.
+/// What one look has shown of a guest's domain.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Evidence {
+    pub uptime: Duration,
+    pub id: u32,
+    /// xl lists a new domain before it adds the disks, and on a busy host long before.
+    pub is_built: bool,
+    /// The result of its probe, if it has one.
+    pub answers: Option<bool>,
+    pub activity: Option<Activity>,
+    /// The domain was made by a migration, a restore or a hot standby, so its guest does not boot.
+    pub is_resumed: bool,
+    /// An earlier boot of the guest has written.
+    pub is_writer: bool,
+    /// The guest was stuck before it came here, or before this keeper started.
+    pub was_stuck: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Phase {
+    Boots,
+    Stuck,
+    Booted,
+}
+
+/// The boots of one guest, while this host has its lock.
 #[derive(Debug, Default)]
-pub struct Booting(BTreeMap<u32, Option<Duration>>);
+pub struct Booting {
+    /// The present domain, or the last one.
+    run: Option<Run>,
+    /// The reboot that is under way.
+    reboot: Option<Stall>,
+    /// `xen-domctl reboot` has asked for it.
+    is_ordered: bool,
+    reboots: Vec<Stall>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Run {
+    id: u32,
+    since: Duration,
+    phase: Phase,
+    has_ended: bool,
+}
 
 impl Booting {
-    /// Whether the domain with this id still boots. `answers` is the result of its probe, if it has one.
-    pub fn is(&mut self, now: Duration, id: u32, is_built: bool, answers: Option<bool>) -> bool {
-        // xl lists a new domain before it adds the disks, and on a busy host long before.
-        self.look(now, id, |id| answers.or_else(|| has_written(Path::new(DISKS), id)).or((!is_built).then_some(false)))
+    /// xl's id of the present domain, or of the last one.
+    pub fn id(&self) -> Option<u32> {
+        self.run.map(|run| run.id)
     }
 
-    fn look(&mut self, now: Duration, id: u32, has_written: impl Fn(u32) -> Option<bool>) -> bool {
-        let since = self.0.entry(id).or_insert(Some(now));
-        let has_booted = |since| match has_written(id) {
-            Some(has_written) => has_written || now.saturating_sub(since) >= LONG,
-            None => now.saturating_sub(since) >= SHORT,
-        };
-        if since.is_some_and(has_booted) {
-            *since = None;
+    pub fn phase(&self) -> Option<Phase> {
+        self.run.filter(|run| !run.has_ended).map(|run| run.phase)
+    }
+
+    /// When the reboot began that is under way, in seconds since 1970.
+    pub fn reboots_since(&self) -> Option<u64> {
+        self.reboot.map(|reboot| reboot.from)
+    }
+
+    /// The last reboots, each from the end of one domain to the first write or frame of the next.
+    pub fn stalls(&self) -> &[Stall] {
+        &self.reboots
+    }
+
+    /// The domain has ended, so the next one is a start and no reboot.
+    pub fn note_end(&mut self) {
+        self.run = self.run.map(|run| Run { has_ended: true, ..run });
+        self.reboot = None;
+    }
+
+    pub fn note_order(&mut self) {
+        self.is_ordered = true;
+    }
+
+    /// `former` is the activity of the domain [`Self::id`]. Returns when the boot has ended, in seconds since 1970, if this
+    /// look is the first to show that and the time is known.
+    pub fn look(&mut self, evidence: Evidence, former: Option<Activity>) -> Option<u64> {
+        if self.id() != Some(evidence.id) && self.phase().is_some() && !evidence.is_resumed && self.reboot.is_none() {
+            self.reboot = former.map(|former| Stall { from: former.last_seen, until: None, why: Why::Unknown });
         }
-        since.is_some()
-    }
-
-    /// Forgets all domains except those with these ids.
-    pub fn keep(&mut self, ids: &BTreeSet<u32>) {
-        self.0.retain(|id, _| ids.contains(id));
+        let phase = if evidence.was_stuck { Phase::Stuck } else { Phase::Boots };
+        let new = Run { id: evidence.id, since: evidence.uptime, phase, has_ended: false };
+        let mut run = self.run.filter(|run| run.id == evidence.id).unwrap_or(new);
+        // A guest cannot boot while xl builds its domain, or while it is paused.
+        if !evidence.is_built && evidence.activity.is_some_and(|activity| activity.has_disks) {
+            run.since = evidence.uptime;
+        }
+        let (phase, booted) = judge(run, evidence);
+        self.run = Some(Run { phase, has_ended: false, ..run });
+        if phase == Phase::Booted {
+            if let Some((reboot, until)) = self.reboot.take().zip(booted) {
+                let why = if self.is_ordered { Why::Planned } else { reboot.why };
+                self.reboots.push(Stall { until: Some(until.max(reboot.from)), why, ..reboot });
+                self.reboots.drain(..self.reboots.len().saturating_sub(LISTED));
+            }
+            self.is_ordered &= !evidence.is_built;
+        }
+        booted
     }
 }
 
-/// Whether the domain has written to one of its disks. `None`: xen-blkback serves no disk of the domain, or not yet.
-fn has_written(disks: &Path, id: u32) -> Option<bool> {
-    let prefix = format!("vbd-{id}-");
-    let entries = fs::read_dir(disks).into_iter().flatten().flatten();
-    let ours = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix));
-    let mut writes = ours.filter_map(|entry| {
-        let text = fs::read_to_string(entry.path().join("statistics/wr_req")).ok()?;
-        text.trim().parse::<u64>().ok()
-    });
-    let first = writes.next()?;
-    Some(first > 0 || writes.any(|count| count > 0))
+/// The run's next phase, and the time at which it has just booted.
+fn judge(run: Run, evidence: Evidence) -> (Phase, Option<u64>) {
+    let age = evidence.uptime.saturating_sub(run.since);
+    let booted_if = |has_booted| (if has_booted { Phase::Booted } else { Phase::Boots }, None);
+    if run.phase == Phase::Booted {
+        return (Phase::Booted, None);
+    }
+    if let Some(answers) = evidence.answers {
+        return booted_if(answers || age >= LONG);
+    }
+    let activity = evidence.activity.unwrap_or_default();
+    if let Some(first) = activity.first_write.into_iter().chain(activity.first_frame).min() {
+        return (Phase::Booted, Some(first));
+    }
+    if run.phase == Phase::Stuck {
+        (Phase::Stuck, None)
+    } else if evidence.is_resumed {
+        booted_if(evidence.is_built)
+    } else if !activity.has_disks {
+        booted_if(age >= if evidence.is_built { SHORT } else { LONG })
+    } else if age < LONG {
+        (Phase::Boots, None)
+    } else if evidence.is_writer {
+        (Phase::Stuck, None)
+    } else {
+        // Nothing shows that this calm guest was down since its domain was built.
+        (Phase::Booted, Some(activity.last_seen.saturating_sub(age.as_secs()).max(activity.first_seen)))
+    }
+}
+
+/// Whether this boot is one of a guest that can be expected to write in each boot.
+pub fn has_written_early(activity: Activity) -> bool {
+    activity.first_write.is_some_and(|first| first.saturating_sub(activity.first_seen) < LONG.as_secs())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_guest_boots_until_it_writes_but_not_for_ever() {
+    const SILENT: Activity = Activity {
+        first_seen: 3,
+        last_seen: 3,
+        has_disks: true,
+        first_write: None,
+        first_frame: None,
+        last_sign: None,
+    };
+
+    fn writer(second: u64, activity: Activity) -> Evidence {
+        let uptime = Duration::from_secs(second);
+        Evidence { uptime, id: 1, is_built: true, activity: Some(activity), is_writer: true, ..Evidence::default() }
+    }
+
+    /// The phase after each look, and the time of the boot that the look has returned.
+    fn follow<const N: usize>(looks: [Evidence; N]) -> [(Phase, Option<u64>); N] {
         let mut booting = Booting::default();
-        let second = Duration::from_secs;
-        assert!(booting.look(second(4), 1, |_| None), "it has no disks yet");
-        assert!(booting.look(second(5), 1, |_| Some(false)));
-        assert!(!booting.look(second(9), 1, |_| Some(true)));
-        assert!(!booting.look(second(10), 1, |_| Some(false)), "it has booted");
-        assert!(booting.look(second(10), 2, |_| Some(false)));
-        assert!(!booting.look(second(130), 2, |_| Some(false)), "it only reads");
-        booting.keep(&BTreeSet::from([2]));
-        assert!(booting.look(second(131), 1, |_| None), "another domain has the number now");
-        assert!(!booting.look(second(141), 1, |_| None), "nothing shows its disks");
+        looks.map(|evidence| {
+            let booted = booting.look(evidence, None);
+            (booting.phase().unwrap(), booted)
+        })
+    }
+
+    #[test]
+    fn a_guest_that_has_always_written_is_stuck_until_it_writes_or_sends() {
+        for active in [Activity { first_write: Some(898), ..SILENT }, Activity { first_frame: Some(898), ..SILENT }] {
+            let reads = Activity { last_sign: Some(100), ..SILENT };
+            let looks = [writer(5, SILENT), writer(124, reads), writer(125, reads), writer(900, active)];
+            let wanted = [(Phase::Boots, None), (Phase::Boots, None), (Phase::Stuck, None), (Phase::Booted, Some(898))];
+            assert_eq!(follow(looks), wanted);
+        }
+    }
+
+    #[test]
+    fn a_calm_guest_is_never_stuck() {
+        let reader = |second| Evidence { is_writer: false, ..writer(second, SILENT) };
+        assert_eq!(follow([5, 125, 900].map(reader))[1..], [(Phase::Booted, Some(3)), (Phase::Booted, None)]);
+        let arrived = |second| Evidence { is_resumed: true, ..writer(second, SILENT) };
+        assert_eq!(follow([5, 900].map(arrived)), [(Phase::Booted, None); 2]);
+        let unseen = |second| writer(second, Activity { has_disks: false, ..SILENT });
+        assert_eq!(follow([5, 15].map(unseen)), [(Phase::Boots, None), (Phase::Booted, None)]);
+        assert!(has_written_early(Activity { first_write: Some(60), ..SILENT }));
+        assert!(!has_written_early(Activity { first_write: Some(86_400), ..SILENT }), "it only writes at night");
+    }
+
+    #[test]
+    fn a_stuck_guest_stays_so_after_a_migration() {
+        let arrived = Evidence { is_resumed: true, was_stuck: true, ..writer(5, SILENT) };
+        assert_eq!(follow([arrived, Evidence { was_stuck: false, ..arrived }]), [(Phase::Stuck, None); 2]);
     }
 
     #[test]
     fn a_guest_has_not_booted_while_xl_builds_its_domain() {
-        let (mut booting, second, id) = (Booting::default(), Duration::from_secs, u32::MAX);
-        assert!(booting.is(second(0), id, false, None));
-        assert!(booting.is(second(60), id, false, None), "its disks may still come");
-        assert!(!booting.is(second(61), id, true, None), "it runs without any");
+        let looks = [(0, false), (60, false), (61, true)];
+        let looks = looks.map(|(second, is_built)| Evidence { is_built, activity: None, ..writer(second, SILENT) });
+        assert_eq!(follow(looks).map(|(phase, _)| phase), [Phase::Boots, Phase::Boots, Phase::Booted]);
+        let looks = [(0, false), (900, false), (901, true)];
+        let paused = looks.map(|(second, is_built)| Evidence { is_built, ..writer(second, SILENT) });
+        assert_eq!(follow(paused), [(Phase::Boots, None); 3]);
     }
 
     #[test]
-    fn writes_to_any_disk_of_the_domain_count() {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = |name: &str, writes: &str| {
-            let statistics = folder.path().join(name).join("statistics");
-            fs::create_dir_all(&statistics).unwrap();
-            fs::write(statistics.join("wr_req"), writes).unwrap();
-        };
-        assert_eq!(has_written(folder.path(), 1), None);
-        disk("vbd-1-51713", "0\n");
-        disk("vbd-11-51713", "7\n");
-        assert_eq!(has_written(folder.path(), 1), Some(false));
-        disk("vbd-1-51714", "3\n");
-        assert_eq!(has_written(folder.path(), 1), Some(true));
+    fn a_reboot_lasts_from_the_end_of_one_domain_to_the_first_write_of_another() {
+        let active = |time| Activity { first_write: Some(time), last_seen: 50, ..SILENT };
+        let mut booting = Booting::default();
+        booting.look(writer(5, active(4)), None);
+        booting.look(Evidence { id: 2, ..writer(53, SILENT) }, Some(active(4)));
+        booting.look(Evidence { id: 3, ..writer(70, active(69)) }, Some(SILENT));
+        booting.note_order();
+        booting.look(Evidence { id: 4, ..writer(90, active(88)) }, Some(Activity { last_seen: 80, ..SILENT }));
+        booting.note_end();
+        booting.look(Evidence { id: 5, ..writer(99, active(98)) }, Some(SILENT));
+        let reboots = [(50, 69, Why::Unknown), (80, 88, Why::Planned)];
+        assert_eq!(booting.stalls(), reboots.map(|(from, until, why)| Stall { from, until: Some(until), why }));
     }
 }

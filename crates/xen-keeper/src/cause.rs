@@ -11,6 +11,16 @@ use xen_plan::Cause;
 
 /// How much of the log's end is read, in bytes.
 const END: u64 = 16 << 10;
+/// `SHUTDOWN_watchdog`.
+const WATCHDOG: u8 = 4;
+
+/// An end of a domain in xl's log.
+#[derive(Debug, PartialEq, Eq)]
+enum End {
+    Destroyed,
+    /// It has shut down, with this code of Xen's `public/sched.h`.
+    Reason(u8),
+}
 
 /// Why `domain` has ended on this host.
 #[must_use]
@@ -18,17 +28,27 @@ pub fn of(domain: &str) -> Cause {
     if RunDir::from_env().marked(domain, Mark::Hung).is_some() {
         return Cause::Crashed;
     }
-    noted_at(domain).map_or(Cause::Unknown, |started| in_folder(&log_folder(), domain, started))
+    read(&present_log(domain))
 }
 
-/// Reads the cause from the newest log, unless that log is older than `started`. After an interrupted start, the newest
+/// Whether xl's log says that Xen's watchdog has ended `domain`.
+#[must_use]
+pub fn is_watchdog(domain: &str) -> bool {
+    last_end(&present_log(domain)) == Some(End::Reason(WATCHDOG))
+}
+
+fn present_log(domain: &str) -> String {
+    noted_at(domain).and_then(|started| newest_log(&log_folder(), domain, started)).unwrap_or_default()
+}
+
+/// Reads the end of the newest log, unless that log is older than `started`. After an interrupted start, the newest
 /// log belongs to an earlier run, which a person may have ended.
-fn in_folder(folder: &Path, domain: &str, started: SystemTime) -> Cause {
+fn newest_log(folder: &Path, domain: &str, started: SystemTime) -> Option<String> {
     let files = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let logs = files.filter(|file| is_log(file, domain));
     let newest = logs.filter_map(|log| Some((fs::metadata(&log).ok()?.modified().ok()?, log))).max();
     let newest = newest.filter(|(written, _)| *written >= started);
-    newest.and_then(|(_, log)| end_of(&log).ok()).map_or(Cause::Unknown, |text| read(&text))
+    newest.and_then(|(_, log)| end_of(&log).ok())
 }
 
 fn end_of(log: &Path) -> std::io::Result<String> {
@@ -40,29 +60,35 @@ fn end_of(log: &Path) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Finds in the text of xl's log why the domain has ended. If it has ended several times, the last end counts. The
-/// reason codes are those of Xen's `public/sched.h`, the texts those of `tools/xl/xl_vmcontrol.c` in Xen 4.17.
+/// Finds in the text of xl's log why the domain has ended.
 fn read(text: &str) -> Cause {
-    let cause = |line: &str| {
+    match last_end(text) {
+        Some(End::Reason(0)) => Cause::PoweredOff,
+        Some(End::Reason(1)) => Cause::Rebooted,
+        // Code 2 is "suspended": a person has saved the domain, or destroyed it after a failed migration.
+        Some(End::Destroyed | End::Reason(2)) => Cause::Destroyed,
+        Some(End::Reason(3 | WATCHDOG)) => Cause::Crashed,
+        Some(End::Reason(_)) | None => Cause::Unknown,
+    }
+}
+
+/// The texts are those of `tools/xl/xl_vmcontrol.c` in Xen 4.17.
+fn last_end(text: &str) -> Option<End> {
+    text.lines().rev().find_map(|line| {
         if line.contains("has been destroyed") {
-            return Some(Cause::Destroyed);
+            return Some(End::Destroyed);
         }
-        let code = line.split_once("reason code ")?.1.split_whitespace().next()?;
-        Some(match code {
-            "0" => Cause::PoweredOff,
-            "1" => Cause::Rebooted,
-            // Code 2 is "suspended": a person has saved the domain, or destroyed it after a failed migration.
-            "2" => Cause::Destroyed,
-            "3" | "4" => Cause::Crashed,
-            _ => Cause::Unknown,
-        })
-    };
-    text.lines().rev().find_map(cause).unwrap_or(Cause::Unknown)
+        line.split_once("reason code ")?.1.split_whitespace().next()?.parse().ok().map(End::Reason)
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn in_folder(folder: &Path, domain: &str, started: SystemTime) -> Cause {
+        read(&newest_log(folder, domain, started).unwrap_or_default())
+    }
 
     #[test]
     fn the_last_end_in_the_log_counts() {
@@ -76,6 +102,7 @@ mod tests {
         assert_eq!(read(&end(0)), Cause::PoweredOff);
         assert_eq!(read(&(rebooted.clone() + &end(3))), Cause::Crashed);
         assert_eq!(read(&end(4)), Cause::Crashed);
+        assert_eq!(last_end(&(end(3) + &end(4))), Some(End::Reason(WATCHDOG)));
         assert_eq!(read(&(rebooted.clone() + &end(2))), Cause::Destroyed, "saved");
         assert_eq!(read(&(rebooted + "Domain 5 has been destroyed.\n")), Cause::Destroyed);
         assert_eq!(read("Waiting for domain g (domid 4) to die [pid 7]\n"), Cause::Unknown);

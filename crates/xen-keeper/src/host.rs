@@ -14,9 +14,10 @@ use xen_host::disk_limit::Limit;
 use xen_host::memory::Memory;
 use xen_host::notes::{Mark, RunDir};
 use xen_host::{arrivals, monitor, needs, standby};
-use xen_plan::{Found, Here, Situation, Symptom};
+use xen_plan::{Cause, Found, Here, SLOW_START, Situation, Symptom};
 
-use crate::booting::{self, Booting};
+use crate::activity::Activities;
+use crate::booting::{self, Phase};
 use crate::commands::Domctl;
 use crate::disk_limits::{DiskLimits, UNLIMITED};
 use crate::listing::{self, Listed, found};
@@ -27,6 +28,7 @@ use crate::probes::{Answers, Probes};
 use crate::processors::Processors;
 use crate::scarcity::Scarcity;
 use crate::shutdowns::Shutdowns;
+use crate::signs::{self, Facts};
 use crate::smart::{DISK_WORN, Health, Smart};
 use crate::stalls::Stalls;
 use crate::trials::Trials;
@@ -52,7 +54,9 @@ pub struct Host {
     built: BTreeSet<u32>,
     /// Whether a guest has stopped answering its probe.
     has_silent: bool,
-    booting: Booting,
+    /// Whether the guests have been looked at since the keeper's start.
+    has_looked: bool,
+    activities: Activities,
     lives: BTreeMap<String, Life>,
     /// What the guests' history lacks so far.
     pub events: Vec<Event>,
@@ -72,7 +76,6 @@ pub struct Host {
 impl Host {
     /// `last_alive` is the last heartbeat timestamp on this host's disk, see [`Here::last_alive`].
     pub fn new(stalls: Stalls, socket: Option<PathBuf>, sender: &Sender<News>, last_alive: Option<u64>) -> Self {
-        let (booting, processors) = Default::default();
         Self {
             domains: Vec::new(),
             free: None,
@@ -81,11 +84,12 @@ impl Host {
             answered: BTreeSet::new(),
             built: BTreeSet::new(),
             has_silent: false,
-            booting,
+            has_looked: false,
+            activities: Activities::watch(sender.clone()),
             lives: BTreeMap::new(),
             events: Vec::new(),
             shutdowns: Shutdowns::default(),
-            processors,
+            processors: Processors::default(),
             stalls,
             probes: Probes::new(sender.clone()),
             ports: news::watch_ports(sender.clone()),
@@ -113,8 +117,7 @@ impl Host {
             return Ok(());
         };
         (self.domains, self.awaits_xl) = (domains, None);
-        let ids = self.domains.iter().filter_map(|listed| listed.id).collect();
-        self.booting.keep(&ids);
+        let ids: BTreeSet<u32> = self.domains.iter().filter_map(|listed| listed.id).collect();
         self.answered.retain(|id| ids.contains(id));
         self.built.retain(|id| ids.contains(id));
         self.processors
@@ -186,7 +189,8 @@ impl Host {
         if situation.quorate {
             self.trials.begin();
         }
-        let is_of_trials = |it: &Defect| ![HOST_FULL, HOST_TIGHT, DISK_WORN, UNLIMITED].contains(&&*it.cause);
+        let is_of_trials =
+            |it: &Defect| ![HOST_FULL, HOST_TIGHT, DISK_WORN, UNLIMITED, SLOW_START].contains(&&*it.cause);
         let tried = self.trials.defects(reported().filter(is_of_trials).collect());
         let unlimited = self.disk_limits.defects(reported().filter(|it| it.cause == UNLIMITED).collect());
         (failing, [self.scarcity.defects(), worn, tried, unlimited].concat())
@@ -202,6 +206,7 @@ impl Host {
             .look(running.filter_map(|(name, _)| Some((name.clone(), situation.wanted(name)?.probe?))).collect());
         self.lives.retain(|name, _| situation.is_on(name, &situation.node));
         self.has_silent = false;
+        let is_first_look = !std::mem::replace(&mut self.has_looked, true);
         for listed in &self.domains {
             let (name, time, mut symptom) = (&listed.name, here.time, listed.symptom());
             let (life, mut is_cut_off) = (self.lives.entry(name.clone()).or_default(), self.stalls.is_sealed());
@@ -222,6 +227,7 @@ impl Host {
             let answers = probes.get(name).filter(|_| planned.is_none());
             planned.into_iter().for_each(|stall| stall.why = Why::Planned);
             let is_up = answers.is_some_and(|answers| answers.is_up);
+            let silence = stalls.last().filter(|it| it.until.is_none()).map_or(0, |it| time.saturating_sub(it.from));
             if let Some(id) = listed.id {
                 let mut bridges = situation.wanted(name).into_iter().flat_map(|it| it.bridges());
                 // The host's own probe passes no cable, but it does pass a port.
@@ -229,13 +235,6 @@ impl Host {
                 {
                     (symptom, is_cut_off) =
                         (symptom.or(Some(Symptom { hang: Hang::Offline, restartable: None })), true);
-                }
-                // Further boots do not excuse a long silence.
-                let silence =
-                    stalls.last().filter(|it| it.until.is_none()).map_or(0, |it| time.saturating_sub(it.from));
-                let is_booting = self.booting.is(now, id, listed.is_built(), answers.map(|_| is_up));
-                if is_booting && silence < booting::LONG.as_secs() {
-                    here.booting.insert(name.clone());
                 }
                 self.answered.extend(is_up.then_some(id));
                 if answers.is_some_and(Answers::is_down) {
@@ -253,8 +252,25 @@ impl Host {
             }
             let found = here.domains.get(name).copied();
             let obeys = !listed.is_built() && !life.loops() && RunDir::from_env().is_guarded(name);
-            let sight = Sight { uptime: now, time, id: listed.id, found, answers: is_up, obeys, is_cut_off };
-            if let Some(what) = life.look(sight) {
+            let has_crashed = found == Some(Found::Ended(Cause::Crashed));
+            let by_watchdog = has_crashed && (listed.is_ended_by_watchdog() || cause::is_watchdog(name));
+            let sight =
+                Sight { uptime: now, time, id: listed.id, found, answers: is_up, obeys, is_cut_off, by_watchdog };
+            let ledger = situation.ledgers.get(name).map(|ledger| &ledger.value);
+            let facts =
+                Facts { name, ledger, is_built: listed.is_built(), answers: answers.map(|_| is_up), is_first_look };
+            let former_phase = life.booting.phase();
+            here.signs.insert(name.clone(), signs::look(&mut life.booting, &self.activities, sight, facts));
+            let phase = life.booting.phase();
+            // Further boots do not excuse a long silence.
+            if listed.id.is_some() && phase.is_some_and(|it| it != Phase::Booted) && silence < booting::LONG.as_secs() {
+                here.booting.insert(name.clone());
+            }
+            if phase == Some(Phase::Stuck) && listed.is_built() {
+                symptom = symptom.or(Some(Symptom { hang: Hang::Boot, restartable: None }));
+            }
+            let has_got_stuck = former_phase == Some(Phase::Boots) && phase == Some(Phase::Stuck);
+            for what in life.look(sight).into_iter().chain(has_got_stuck.then_some("is stuck in its boot")) {
                 nines_cli::log(format_args!("{name}: {what}"));
                 let (domain, host) = (name.clone(), situation.node.clone());
                 self.events.push(Event { time, domain, host, user: KEEPER.into(), what: what.into() });

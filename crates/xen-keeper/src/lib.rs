@@ -1,6 +1,7 @@
 //! Keeps the cluster's domains running. `xen-plan` decides; this program observes, writes keys and runs `xen-domctl`.
 #![forbid(unsafe_code)]
 
+mod activity;
 mod alive;
 mod booting;
 mod cause;
@@ -21,10 +22,12 @@ mod ports;
 mod probes;
 mod processors;
 mod restarts;
+mod rings;
 mod room;
 mod scarcity;
 mod serve;
 mod shutdowns;
+mod signs;
 mod smart;
 mod stalls;
 mod tending;

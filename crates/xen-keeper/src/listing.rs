@@ -53,6 +53,11 @@ impl Listed {
         self.state.as_ref().is_some_and(|state| state.ends_with("----"))
     }
 
+    /// Whether xl still lists the domain that Xen's watchdog has ended.
+    pub fn is_ended_by_watchdog(&self) -> bool {
+        self.state.as_ref().is_some_and(|state| state.get(3..5) == Some("sw"))
+    }
+
     /// The kind of hang that the domain's state would be if it lasted.
     pub fn symptom(&self) -> Option<Symptom> {
         let letters = self.state.as_ref().and_then(|state| state.as_bytes().get(3..5));

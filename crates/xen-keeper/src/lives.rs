@@ -6,6 +6,7 @@ use std::time::Duration;
 use nines_proto::records::outages::{Stall, Why};
 use xen_plan::{Cause, Found};
 
+use crate::booting::Booting;
 use crate::stalls::update;
 
 /// This many short runs in a row are a loop. An HVM Linux reboots after a panic, so Xen reports no crash.
@@ -29,6 +30,14 @@ pub struct Sight {
     /// It obeys `xen-domctl reboot`.
     pub obeys: bool,
     pub is_cut_off: bool,
+    /// Xen's watchdog has ended it.
+    pub by_watchdog: bool,
+}
+
+impl Sight {
+    pub fn has_ended(self) -> bool {
+        matches!(self.found, Some(Found::Ended(_)))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -42,6 +51,7 @@ pub struct Life {
     told: Vec<Duration>,
     /// Since when the guest is asked to shut down, in seconds since 1970.
     pub asked: Option<u64>,
+    pub booting: Booting,
     loops: Vec<Stall>,
     cuts: Vec<Stall>,
 }
@@ -59,10 +69,12 @@ impl Life {
     pub fn look(&mut self, sight: Sight) -> Option<&'static str> {
         update(&mut self.cuts, sight.time, sight.is_cut_off.then_some(sight.time), Why::Network);
         let had_crashed = std::mem::replace(&mut self.has_crashed, sight.found == Some(Found::Ended(Cause::Crashed)));
-        if let Some(Found::Ended(_)) = sight.found {
+        if sight.has_ended() {
             self.run = None;
             self.end_series(sight.time);
-            return (self.has_crashed && !had_crashed).then_some("has crashed");
+            let what =
+                if sight.by_watchdog { "has crashed: it hung until its watchdog ended it" } else { "has crashed" };
+            return (self.has_crashed && !had_crashed).then_some(what);
         }
         let run = *self.run.get_or_insert(sight.id.map(|_| sight)?);
         let (age, was_looping) = (sight.uptime.saturating_sub(run.uptime), self.loops());
@@ -102,7 +114,7 @@ impl Life {
     }
 
     pub fn stalls(&self) -> impl Iterator<Item = &Stall> {
-        self.loops.iter().chain(&self.cuts).filter(|stall| stall.until != Some(stall.from))
+        self.loops.iter().chain(&self.cuts).chain(self.booting.stalls()).filter(|stall| stall.until != Some(stall.from))
     }
 }
 

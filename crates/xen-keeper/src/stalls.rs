@@ -1,8 +1,9 @@
 //! Detects I/O stalls of guests: a disk has requests in flight, and completes none for over a second. Requests that a
-//! gate holds count as in flight too. Stalls are kept in memory, because the cluster often has no quorum to record them
-//! while they last.
+//! gate or a suspended volume holds count as in flight too. Stalls are kept in memory, because the cluster often has no
+//! quorum to record them while they last.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::DirEntryExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,6 +14,7 @@ use nines_proto::records::outages::{LISTED, Stall, Why};
 use xen_host::load::device_behind;
 
 use crate::news::{News, tell};
+use crate::rings::Rings;
 
 /// How often the disks' statistics are read.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -29,8 +31,12 @@ impl Stalls {
     pub fn watch(&self, seal: PathBuf, news: Sender<News>) {
         let guests = self.0.clone();
         thread::spawn(move || {
+            let mut devices = Devices::default();
+            let mut rings = Rings::default();
             loop {
-                let disks = disks(Path::new("/sys"));
+                let mut disks = devices.read(Path::new("/sys"));
+                count_queued(&mut disks, |disk| rings.has_requests(disk.domain, disk.number));
+                rings.retain(|id| disks.iter().any(|disk| disk.domain == id && disk.is_suspended));
                 let is_sealed = fs::metadata(&seal).is_ok_and(|file| file.len() > 0);
                 let mut guests = guests.lock().unwrap_or_else(PoisonError::into_inner);
                 let was_sealed = std::mem::replace(&mut guests.is_sealed, is_sealed);
@@ -58,6 +64,10 @@ struct Disk {
     folder: PathBuf,
     /// xl's id of the domain.
     domain: u32,
+    /// The disk's number in xenstore.
+    number: u32,
+    /// The volume is suspended, and has finished the requests from before.
+    is_suspended: bool,
     /// The sum of the kernel's counters of reads, writes and discards.
     counted: u64,
     under_way: u64,
@@ -129,36 +139,82 @@ pub fn update(stalls: &mut Vec<Stall>, time: u64, since: Option<u64>, why: Why) 
     true
 }
 
-/// The disks that Linux's xen-blkback serves. It has a folder `vbd-ID-DISK` for each one.
-fn disks(sys: &Path) -> Vec<Disk> {
-    let read = |folder: PathBuf| {
-        let domain = folder.file_name()?.to_str()?.strip_prefix("vbd-")?.split('-').next()?.parse().ok()?;
-        let stat = fs::read_to_string(sys.join("dev/block").join(device_behind(&folder)?).join("stat")).ok()?;
-        let fields: Vec<u64> = stat.split_whitespace().map_while(|field| field.parse().ok()).collect();
-        // Fields 0, 4 and 11 count reads, writes and discards; 8 is in flight (Linux, Documentation/block/stat.rst).
-        let counted = [0, 4, 11].iter().filter_map(|at| fields.get(*at)).sum();
-        Some(Disk { folder, domain, counted, under_way: *fields.get(8)? })
-    };
-    let folders = fs::read_dir(sys.join("bus/xen-backend/devices")).into_iter().flatten().flatten();
-    folders.filter_map(|entry| read(entry.path())).collect()
+/// Counts the requests that wait at a suspended volume as one request in flight.
+fn count_queued(disks: &mut [Disk], mut has_requests: impl FnMut(&Disk) -> bool) {
+    for disk in disks.iter_mut().filter(|disk| disk.is_suspended) {
+        disk.under_way = has_requests(disk).into();
+    }
+}
+
+/// The folder of the block device behind each back end, by the inode of the back end's entry. A back end never changes its
+/// device, and looking that up at each sample would double the cost.
+#[derive(Debug, Default)]
+struct Devices(BTreeMap<u64, PathBuf>);
+
+impl Devices {
+    /// The disks that Linux's xen-blkback serves. It has a folder `vbd-ID-DISK` for each one.
+    fn read(&mut self, sys: &Path) -> Vec<Disk> {
+        let mut known = std::mem::take(&mut self.0);
+        let read = |entry: fs::DirEntry| {
+            let folder = entry.path();
+            let (domain, number) = folder.file_name()?.to_str()?.strip_prefix("vbd-")?.split_once('-')?;
+            let (domain, number) = (domain.parse().ok()?, number.parse().ok()?);
+            let look_up = || Some(sys.join("dev/block").join(device_behind(&folder)?));
+            let device = known.remove(&entry.ino()).or_else(look_up)?;
+            let stat = fs::read_to_string(device.join("stat")).ok()?;
+            let fields: Vec<u64> = stat.split_whitespace().map_while(|field| field.parse().ok()).collect();
+            // Fields 0, 4 and 11 count reads, writes and discards; 8 is in flight (Linux, Documentation/block/stat.rst).
+            let counted = [0, 4, 11].iter().filter_map(|at| fields.get(*at)).sum();
+            let under_way = *fields.get(8)?;
+            let is_suspended = under_way == 0 && fs::read(device.join("dm/suspended")).is_ok_and(|flag| flag == b"1\n");
+            self.0.insert(entry.ino(), device);
+            Some(Disk { folder, domain, number, is_suspended, counted, under_way })
+        };
+        fs::read_dir(sys.join("bus/xen-backend/devices")).into_iter().flatten().flatten().filter_map(read).collect()
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn write(folder: &Path, file: &str, text: &str) {
+        fs::create_dir_all(folder).unwrap();
+        fs::write(folder.join(file), text).unwrap();
+    }
+
+    #[test]
+    fn a_suspended_volume_stalls_only_a_guest_whose_ring_has_requests() {
+        let sys = tempfile::tempdir().unwrap();
+        let volume = sys.path().join("dev/block/254:26");
+        write(&sys.path().join("bus/xen-backend/devices/vbd-7-51712"), "physical_device", "fe:1a\n");
+        write(&volume, "stat", " 5 0 40 3 20 0 8 9 0 9 9 0 0 0 0 0 0\n");
+        let mut guests = Guests::default();
+        let mut devices = Devices::default();
+        // At first the disk limit holds the requests, and then the guest is calm.
+        for (times, suspended, has_requests) in
+            [(0..9, 0, true), (9..20, 1, false), (20..30, 1, true), (30..32, 0, true)]
+        {
+            write(&volume.join("dm"), "suspended", &format!("{suspended}\n"));
+            for time in times {
+                let mut disks = devices.read(sys.path());
+                count_queued(&mut disks, |disk| (disk.domain, disk.number) == (7, 51712) && has_requests);
+                guests.look(time, &disks);
+            }
+        }
+        assert_eq!(guests.stalls[&7], [Stall { from: 20, until: Some(30), why: Why::Storage }]);
+    }
+
     #[test]
     fn a_guest_waits_while_a_disk_has_requests_and_finishes_none() {
         let sys = tempfile::tempdir().unwrap();
-        let write = |folder: &str, file: &str, text: &str| {
-            fs::create_dir_all(sys.path().join(folder)).unwrap();
-            fs::write(sys.path().join(folder).join(file), text).unwrap();
-        };
+        let write = |folder, file, text: &str| write(&sys.path().join(folder), file, text);
         write("bus/xen-backend/devices/vbd-7-51712", "physical_device", "fe:1a\n");
         let mut guests = Guests::default();
+        let mut devices = Devices::default();
         let mut look = |time, writes: u64, under_way: u64| {
             write("dev/block/254:26", "stat", &format!(" 5 0 40 3 {writes} 0 8 9 {under_way} 9 9 0 0 0 0 0 0\n"));
-            guests.look(time, &disks(sys.path()))
+            guests.look(time, &devices.read(sys.path()))
         };
         assert!(!(0..5).any(|time| look(time, 0, 0)), "the disk is idle");
         assert!(!(5..10).any(|time| look(time, time, 4)), "the disk works");

@@ -46,6 +46,7 @@ impl Situation {
             Hang::Suspended => ("a failed save or migration has left it suspended", restart),
             Hang::Silent => ("it does not answer its probe", console),
             Hang::Loops => ("it reboots again and again", console),
+            Hang::Boot => ("it is stuck in its boot: it has neither written to a disk nor sent a frame", console),
             Hang::Deaf => (DEAF, console),
             Hang::ShutDown => ("it has shut down, and xl neither removes nor restarts it", restart),
             Hang::Dying => (DYING, format!("ssh {host} xl list")),

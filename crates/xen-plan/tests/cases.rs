@@ -204,6 +204,7 @@ fn hangs(world: &mut World, words: &[&str]) {
             let (hang, restartable) = (serde_json::from_value(json!(kind)).unwrap(), id.concat().parse().ok());
             world.hang(name, Some(Symptom { hang, restartable }));
         }
+        ["starts-take", seconds] => world.start_time = Some(Duration::from_secs(seconds.parse().unwrap())),
         ["recover", name] => world.hang(name, None),
         ["xl", how, "on", host] => world.hosts.get_mut(host).unwrap().xl_fails = how == "fails",
         ["crash-loop", name] => {

@@ -75,7 +75,22 @@ pub enum Hang {
     Deaf,
     /// The guest should run, and somebody has paused it.
     Paused,
+    /// The guest has always written in its boot, and this time has neither written nor sent a frame.
+    Boot,
     /// A later version knows this kind of hang.
+    #[serde(other)]
+    Other,
+}
+
+/// What the keepers have seen of a guest's boots.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Boot {
+    /// A boot has written to a disk. So a boot without any write or frame is stuck, and not calm.
+    Writes,
+    /// As `Writes`, and the last boot was stuck. A migration or a restart of the keeper does not end that.
+    Stuck,
+    /// A later version knows more.
     #[serde(other)]
     Other,
 }
@@ -162,6 +177,9 @@ pub struct Ledger {
     /// The last failover. It is written together with `place`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failover: Option<Failover>,
+    /// `None`: no boot was seen to write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot: Option<Boot>,
     /// The times in which a mirror of the domain had only one copy in sync, recorded like outages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub one_copy: Option<Box<Ledger>>,
@@ -181,13 +199,21 @@ impl Ledger {
         self.outages.last().map_or(self.from, Outage::end)
     }
 
+    /// Version 0.6.0 ends the outage of such a guest, and leaves `boot` as it is.
+    #[must_use]
+    pub fn is_stuck_in_boot(&self) -> bool {
+        self.boot == Some(Boot::Stuck) && self.open.is_some()
+    }
+
     /// Adds the new ones among `stalls` to the ledger of a running domain, in the order of their start times. Where two
-    /// stalls overlap, the time counts for the earlier stall.
+    /// stalls overlap, the time counts for the earlier stall. A stall replaces the last outages if it covers them and has
+    /// their reason, as a reboot loop does with its first reboots.
     #[must_use]
     pub fn stalled(mut self, stalls: &[Stall]) -> Self {
         for stall in stalls {
             if stall.until.is_none_or(|until| until > self.last_end()) {
                 let from = self.open.map_or(stall.from, |open| open.from);
+                while self.outages.pop_if(|last| last.why == stall.why && last.from > from).is_some() {}
                 self = self.down(from, stall.why);
                 let Some(until) = stall.until else { break };
                 self = self.up(until);
@@ -197,20 +223,25 @@ impl Ledger {
     }
 
     /// Adds the pause of a migration to the ledger of a running domain. Source and destination each add their part, in
-    /// any order. Parts that touch become one outage.
+    /// any order. Parts that touch become one outage. A keeper may have booked a later stall already, such as the wait
+    /// for a parked volume. No second counts twice.
     #[must_use]
     pub fn paused(mut self, from: u64, until: u64) -> Self {
-        let mut parts = vec![(from, until)];
-        if let Some(last) = self.outages.pop_if(|last| last.why == Why::Migration) {
-            if last.from <= until && from <= last.end() {
-                parts[0] = (from.min(last.from), until.max(last.end()));
+        let mut pause = Stall { from, until: Some(until), why: Why::Migration };
+        let mut stalls = Vec::new();
+        while let Some(last) = self.outages.pop_if(|last| from <= last.end()) {
+            if last.why == Why::Migration && last.from <= until {
+                pause.from = pause.from.min(last.from);
+                pause.until = pause.until.max(Some(last.end()));
             } else {
-                parts.push((last.from, last.end()));
-                parts.sort_unstable();
+                stalls.push(Stall { from: last.from, until: Some(last.end()), why: last.why });
             }
         }
-        let stall = |(from, until)| Stall { from, until: Some(until), why: Why::Migration };
-        self.stalled(&parts.into_iter().map(stall).collect::<Vec<_>>())
+        stalls.push(pause);
+        stalls.sort_by_key(|stall| stall.from);
+        let open = self.open.take();
+        let ledger = self.stalled(&stalls);
+        open.map_or_else(|| ledger.clone(), |open| ledger.down(open.from, open.why))
     }
 
     /// Returns the ledger with an open outage that began at the time `from`.
@@ -359,6 +390,38 @@ mod tests {
             assert_eq!(pauses(parts), [(50, 1), (100, 10)]);
         }
         assert_eq!(pauses([(112, 115), (100, 107)]), [(50, 1), (100, 7), (112, 3)], "the hosts' clocks differ");
+    }
+
+    #[test]
+    fn a_pause_and_the_wait_for_its_parked_volume_count_once_in_any_order() {
+        let wait = |until| [Stall { from: 105, until, why: Why::Storage }];
+        let new = || Ledger::begin(0);
+        for ledger in [
+            new().paused(100, 107).stalled(&wait(Some(112))),
+            new().stalled(&wait(Some(112))).paused(100, 107),
+            new().stalled(&wait(None)).paused(100, 107).stalled(&wait(Some(112))),
+        ] {
+            assert_eq!(away(&ledger.share(0, 200)), [(Why::Storage, 5), (Why::Migration, 7)]);
+        }
+    }
+
+    #[test]
+    fn a_reboot_loop_replaces_its_first_reboots() {
+        let stall = |from, until| Stall { from, until, why: Why::Unknown };
+        let ledger = Ledger::begin(0).stalled(&[stall(5, Some(9)), stall(120, Some(130)), stall(150, Some(160))]);
+        assert_eq!(ledger.stalled(&[stall(100, None)]).share(0, 200).lost(), 104);
+    }
+
+    #[test]
+    fn the_field_for_boots_is_stable() {
+        for (text, boot) in
+            include_str!("../../../../tests/golden/records/boots.txt").lines().zip([Boot::Writes, Boot::Stuck])
+        {
+            let value = text.split_once(' ').unwrap().1;
+            let ledger: Ledger = serde_json::from_str(value).unwrap();
+            assert_eq!((ledger.boot, serde_json::to_string(&ledger).unwrap().as_str()), (Some(boot), value));
+        }
+        assert_eq!(serde_json::to_string(&Hang::Boot).unwrap(), r#""boot""#);
     }
 
     #[test]

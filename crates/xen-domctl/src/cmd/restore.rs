@@ -77,6 +77,7 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
         let Some(id) = context.xl.find(&identity)?.first().map(|row| row.id) else {
             bail!("xl does not list the restored domain")
         };
+        run.mark_resumed(name, id);
         queues::offer(id, &trailer.queues).context("cannot give its disks the same number of queues as before")?;
         keep_running(&mut cluster, name)?;
         cluster.discard_saved(name)

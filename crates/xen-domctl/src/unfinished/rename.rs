@@ -55,6 +55,9 @@ fn rename_here(context: &Context, run: &RunDir, identity: &Identity, to: &str) -
     if run.marked(name, Mark::Paused).is_some() {
         run.mark(to, Mark::Paused, "")?;
     }
+    if let Some(id) = run.resumed_id(name) {
+        run.mark_resumed(to, id);
+    }
     // At a reboot, xl's monitor process gives a migrated domain the name it arrived with. Record the old name.
     run.mark(to, Mark::FormerName, &run.marked(name, Mark::FormerName).unwrap_or_else(|| name.clone()))?;
     for row in context.xl.find(identity)?.iter().filter(|row| row.name != to) {

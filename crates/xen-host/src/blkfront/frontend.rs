@@ -107,6 +107,15 @@ impl Frontend {
         Ok((pending, slots))
     }
 
+    /// Whether the guest `id` waits for a response of this disk. A ring that cannot be read is gone, with its requests.
+    #[must_use]
+    pub fn has_unanswered(&self, gntdev: &File, id: u32) -> bool {
+        let Ok(id) = id.try_into() else { return false };
+        let first_pages = self.rings.iter().filter_map(|grants| grants.first());
+        let mut pages = first_pages.filter_map(|grant| gntdev::read_page(gntdev, id, *grant).ok());
+        pages.any(|bytes| Ring { bytes: &bytes, is_32_bit: self.is_32_bit }.has_unanswered())
+    }
+
     /// The folder of the disk's back end in sysfs.
     pub fn back_end(&self, id: u32) -> PathBuf {
         format!("{BACK_ENDS}/vbd-{id}-{}", self.device).into()

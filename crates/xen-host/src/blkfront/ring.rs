@@ -53,14 +53,23 @@ impl Ring<'_> {
         self.untaken().unwrap_or_else(|| [Pending::Flush].into())
     }
 
+    /// Whether the back end owes the guest a response. This needs only the ring's first page, and the guest may run.
+    #[must_use]
+    pub fn has_unanswered(self) -> bool {
+        self.number(0).zip(self.number(8)).is_some_and(|(requests, responses)| requests != responses)
+    }
+
+    fn number(self, at: usize) -> Option<u32> {
+        Some(u32::from_le_bytes(*self.bytes.get(at..)?.first_chunk()?))
+    }
+
     fn untaken(self) -> Option<BTreeSet<Pending>> {
-        let number = |at: usize| Some(u32::from_le_bytes(*self.bytes.get(at..)?.first_chunk()?));
-        let (requests, responses, taken) = (number(0)?, number(8)?, number(12)?.wrapping_sub(1));
+        let (responses, taken) = (self.number(8)?, self.number(12)?.wrapping_sub(1));
         let (count, slots) = (responses.wrapping_sub(taken), self.slots());
         if slots == 0 || count as usize > slots {
             return None;
         }
-        if requests != responses {
+        if self.has_unanswered() {
             return Some([Pending::Unanswered].into());
         }
         let kinds = (0..count).map(|index| {

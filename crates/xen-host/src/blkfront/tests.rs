@@ -24,6 +24,15 @@ fn ring(slot: usize, taken: u32, operations: &[u8]) -> Vec<u8> {
     bytes
 }
 
+#[test]
+fn a_running_guest_waits_only_while_a_request_has_no_response() {
+    let mut bytes = ring(112, u32::MAX, &[1]);
+    assert!(!Ring { bytes: &bytes, is_32_bit: false }.has_unanswered());
+    bytes[0] += 1;
+    assert!(Ring { bytes: &bytes, is_32_bit: false }.has_unanswered());
+    assert!(!Ring { bytes: &bytes[..9], is_32_bit: false }.has_unanswered());
+}
+
 fn listing(frontend: &Frontend) -> String {
     let mut keys = vec![("state".to_owned(), "4".to_owned())];
     let (queues, order) = (frontend.rings.len(), frontend.rings[0].len().ilog2());

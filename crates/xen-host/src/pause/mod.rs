@@ -43,7 +43,7 @@ impl Pause {
         while let (_, Some(entry)) = client.get(&key, false)? {
             let ledger: Ledger = serde_json::from_str(&entry.value).with_context(|| key.clone())?;
             // A keeper counts this time already, for example because the guest's probe has failed.
-            if ledger.open.is_some() {
+            if ledger.open.is_some_and(|open| open.from <= from) {
                 break;
             }
             let ledger = ledger.paused(from, self.ended);

@@ -10,6 +10,7 @@ use nines_proto::records::outages::{CLOCKS, Hang, Ledger, Open, Place, Stall, Wh
 use nines_proto::records::{self, Enrolment, Wanted, keys};
 
 use super::hangs::Hangs;
+use super::signs;
 use super::{Cause, Change, Decision, Found, View};
 use crate::place::Board;
 use crate::situation::Situation;
@@ -28,6 +29,8 @@ enum Seen {
     Down(u64, Why),
     /// The domain should run, and nobody is going to start it. That is not planned, even if its end was.
     Stuck,
+    /// The guest has been stuck in its boot since this time, in seconds since 1970.
+    InBoot(u64),
 }
 
 #[derive(Debug, Clone, Default)]
@@ -128,7 +131,10 @@ impl Counting {
             Some(holder) if holder.node == situation.node => match view.here.domains.get(domain)? {
                 Found::Running { .. } if view.here.booting.contains(domain) => None,
                 Found::Running { .. } => Some(Seen::Up(holder.since)),
-                Found::Ended(cause) => Some(Seen::Down(time, why(*cause))),
+                Found::Ended(cause) => {
+                    let ledger = situation.ledgers.get(domain).map(|ledger| &ledger.value);
+                    Some(Seen::Down(view.signs(domain).end_began(ledger, time), why(*cause)))
+                }
             },
             _ if !is_first => None,
             Some(holder) => lost(&holder.node, None),
@@ -160,6 +166,7 @@ fn hung(view: View<'_>, hangs: &Hangs, domain: &str) -> Option<Seen> {
     let from = view.here.time.saturating_sub(age.as_secs());
     match hang {
         Hang::Suspended => Some(Seen::Down(from, Why::Crash)),
+        Hang::Boot => Some(Seen::InBoot(view.signs(domain).down_since.unwrap_or(from))),
         Hang::ShutDown | Hang::Unseen | Hang::Offline | Hang::Paused | Hang::Other => {
             Some(Seen::Down(from, Why::Unknown))
         }
@@ -194,9 +201,11 @@ fn next(view: View<'_>, domain: &str, ledger: Option<&Ledger>, seen: Seen) -> Op
             let now =
                 ledger.map_or_else(|| Ledger::begin(view.here.time), |ledger| running(view, domain, ledger, since));
             let now = now.with_one_copy(view.situation.on_one_copy_since(domain), view.here.time);
+            let now = Ledger { boot: view.signs(domain).boot(now.boot), ..now };
             Some(Ledger { place, failover: view.situation.failover(domain), ..now }).filter(|now| Some(now) != ledger)
         }
         Seen::Stuck => Some(ledger?.up(view.here.time).down(view.here.time, Why::Unknown)),
+        Seen::InBoot(from) => Some(signs::stuck(ledger?, from)).filter(|now| Some(now) != ledger),
         Seen::Down(from, why) => {
             // There may be no ledger yet: the guest or its host can fail during the first boot.
             let first = matches!(why, Why::Host | Why::Crash).then(|| Ledger::begin(from));
@@ -218,13 +227,14 @@ fn running(view: View<'_>, domain: &str, ledger: &Ledger, since: u64) -> Ledger 
     let stalls = view.here.stalls.get(domain).map_or(&[][..], Vec::as_slice);
     let is_part = |stall: &Stall, open: Open| stall.why == open.why && stall.until.is_none_or(|end| end > open.from);
     let may_be_host = ledger.open.is_none_or(|open| matches!(open.why, Why::Host | Why::Unknown));
+    let up = |from: u64| view.signs(domain).booted.filter(|booted| (from..time).contains(booted)).unwrap_or(time);
     let ledger = match (ledger.open, view.situation.all_off_since(ledger).filter(|_| may_be_host)) {
         // All hosts were off, so no keeper could record the beginning of this outage.
-        (open, Some(off)) => ledger.down(open.map_or(off, |open| open.from.min(off)), Why::Host).up(time),
+        (open, Some(off)) => ledger.down(open.map_or(off, |open| open.from.min(off)), Why::Host).up(up(off)),
         // The host already had the lock before the outage. So the host was only silent, and the domain went on running.
         (Some(open), _) if open.why == Why::Host && since.saturating_add(CLOCKS) < open.from => ledger.cancelled(),
         (Some(open), _) if stalls.iter().any(|stall| is_part(stall, open)) => ledger.clone(),
-        (Some(_), _) => ledger.up(time),
+        (Some(open), _) => ledger.up(up(open.from)),
         (None, _) => ledger.corrected(time).unwrap_or_else(|| ledger.clone()),
     };
     ledger.stalled(stalls)

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use nines_proto::records::Defect;
 use nines_proto::records::outages::{Hang, Why};
 
 use super::ended::Ended;
@@ -15,6 +16,11 @@ const LASTING: Duration = Duration::from_secs(10);
 const REBOOT: Duration = Duration::from_secs(60);
 /// A start that takes longer stands still.
 const START: Duration = Duration::from_secs(60);
+/// Such a start is still reported for this long after its end. If a disk is slow, vg-keeper needs a minute of the guest's
+/// writes to find it, and the check must not say OK in between.
+const AFTER_START: Duration = Duration::from_secs(90);
+/// The cause of that defect.
+pub const SLOW_START: &str = "slow-start";
 /// At most this many hangs are published, because the size of a key is limited.
 const PUBLISHED: usize = 24;
 
@@ -34,17 +40,40 @@ struct Case {
     waits_since: Duration,
 }
 
+impl Case {
+    /// A hang that this host has reported goes on, although the keeper was restarted or has had no quorum.
+    fn begin(view: View<'_>, domain: &str, symptom: Symptom) -> Self {
+        let report = view.situation.report(&view.situation.node);
+        let is_reported = report.is_some_and(|report| report.hung.get(domain) == Some(&symptom.hang));
+        let since = if is_reported { view.now.saturating_sub(counts_after(symptom.hang)) } else { view.now };
+        Self { symptom, since, waits_since: view.now }
+    }
+}
+
+#[derive(Debug, Clone)]
+struct SlowStart {
+    domain: String,
+    seconds: u64,
+    ended: Duration,
+}
+
 #[derive(Debug, Clone, Default)]
 pub struct Hangs {
     cases: BTreeMap<String, Case>,
     xl_fails_since: Option<Duration>,
     /// Since when the keeper has been starting or releasing each domain that is to run.
     starting: BTreeMap<String, Duration>,
+    /// The last start that stood still, while it is reported.
+    slow_start: Option<SlowStart>,
+    last_look: Duration,
 }
 
 impl Hangs {
     pub fn counts_time(&self) -> bool {
-        !self.cases.is_empty() || self.xl_fails_since.is_some() || !self.starting.is_empty()
+        !self.cases.is_empty()
+            || self.xl_fails_since.is_some()
+            || !self.starting.is_empty()
+            || self.slow_start.is_some()
     }
 
     pub fn look(&mut self, view: View<'_>, ended: &Ended) -> Vec<Decision> {
@@ -56,7 +85,7 @@ impl Hangs {
         let mut decisions = Vec::new();
         for domain in view.here.symptoms.keys() {
             let Some(&symptom) = symptom(domain) else { continue };
-            let case = self.cases.entry(domain.clone()).or_insert(Case { symptom, since: now, waits_since: now });
+            let case = self.cases.entry(domain.clone()).or_insert_with(|| Case::begin(view, domain, symptom));
             if let Some(id) = symptom.restartable
                 && restart_after(view, domain, symptom.hang).is_some_and(|wait| now >= case.waits_since + wait)
                 && view.work.is_free(domain, now)
@@ -74,14 +103,29 @@ impl Hangs {
         let starts =
             commands.filter(|(_, command)| matches!(command, Decision::Start { .. } | Decision::Release { .. }));
         let since = |domain: &String| self.starting.get(domain).copied().unwrap_or(view.now);
-        self.starting = starts.map(|(domain, _)| (domain.clone(), since(domain))).collect();
+        let starting = starts.map(|(domain, _)| (domain.clone(), since(domain))).collect();
+        // The last look is the last proof that a start was under way. The keeper itself may have been held up since.
+        let last_look = std::mem::replace(&mut self.last_look, view.now);
+        for (domain, since) in std::mem::replace(&mut self.starting, starting) {
+            let taken = last_look.saturating_sub(since);
+            if taken >= START && !self.starting.contains_key(&domain) && view.runs_here(&domain) {
+                self.slow_start = Some(SlowStart { domain, seconds: taken.as_secs(), ended: view.now });
+            }
+        }
+        self.slow_start.take_if(|start| view.now >= start.ended + AFTER_START);
+    }
+
+    pub fn defect(&self) -> Option<Defect> {
+        let SlowStart { domain, seconds, .. } = self.slow_start.as_ref()?;
+        let what = format!("the start of {domain} has just taken {seconds} s; a slow disk may hold the guest up too");
+        Some(Defect { cause: SLOW_START.into(), what, command: "dmesg".into() })
     }
 
     /// How the domain hangs, and for how long.
     pub fn of(&self, domain: &str, now: Duration) -> Option<(Hang, Duration)> {
         let case = self.cases.get(domain)?;
         let (hang, age) = (case.symptom.hang, now.saturating_sub(case.since));
-        (age >= if matches!(hang, Hang::Silent | Hang::ShutDown) { REBOOT } else { LASTING }).then_some((hang, age))
+        (age >= counts_after(hang)).then_some((hang, age))
     }
 
     pub fn published(&self, now: Duration) -> BTreeMap<String, Hang> {
@@ -97,6 +141,11 @@ impl Hangs {
     pub fn xl_fails(&self, now: Duration) -> bool {
         self.xl_fails_since.is_some_and(|since| now >= since + LASTING)
     }
+}
+
+/// How long a symptom must last before it counts as a hang.
+fn counts_after(hang: Hang) -> Duration {
+    if matches!(hang, Hang::Silent | Hang::ShutDown) { REBOOT } else { LASTING }
 }
 
 /// Whether a symptom has no other explanation.
@@ -119,6 +168,7 @@ fn counts(view: View<'_>, ended: &Ended, domain: &str, hang: Hang) -> bool {
         | Hang::Loops
         | Hang::Deaf
         | Hang::Paused
+        | Hang::Boot
         | Hang::Other => false,
     };
     !is_explained && view.is_here(domain) && view.situation.stays_saved(domain).is_none()
@@ -138,6 +188,7 @@ fn restart_after(view: View<'_>, domain: &str, hang: Hang) -> Option<Duration> {
         | Hang::Loops
         | Hang::Deaf
         | Hang::Paused
+        | Hang::Boot
         | Hang::Other => None,
     }
 }

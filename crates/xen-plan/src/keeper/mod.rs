@@ -17,6 +17,7 @@ mod rebuilds;
 mod refusals;
 mod report;
 mod saved;
+mod signs;
 mod starts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,13 +35,14 @@ use departed::Departed;
 use ended::Ended;
 use fault::Fault;
 use hangs::Hangs;
-pub use hangs::Symptom;
+pub use hangs::{SLOW_START, Symptom};
 use moves::Moves;
 use order::Order;
 use planning::Planning;
 use rebuilds::Rebuilds;
 use refusals::Refusals;
 use report::Reporting;
+pub use signs::Signs;
 
 /// Longest reason that is written to a key, in characters.
 const WHY: usize = 200;
@@ -72,8 +74,10 @@ pub struct Here {
     pub cpu: Option<HostCpu>,
     /// The processor features that each running domain has booted with.
     pub guest_cpus: BTreeMap<String, GuestCpu>,
-    /// Domains that run, but whose guests have not written to their disks yet, or have not answered their probe.
+    /// Domains that run, but whose guests have neither written nor sent anything yet, or have not answered their probe.
     pub booting: BTreeSet<String>,
+    /// What the guests' disk requests and frames show.
+    pub signs: BTreeMap<String, Signs>,
     /// The latest periods in which each running guest was stalled, the newest last.
     pub stalls: BTreeMap<String, Vec<Stall>>,
     /// The domains that may hang.
@@ -289,6 +293,10 @@ impl View<'_> {
         self.work.offered.get(domain).is_some_and(|since| self.now < *since + MOVING)
     }
 
+    fn signs(&self, domain: &str) -> Signs {
+        self.here.signs.get(domain).copied().unwrap_or_default()
+    }
+
     fn is_in_maintenance(&self) -> bool {
         self.situation.is_in_maintenance(&self.situation.node)
     }
@@ -383,6 +391,7 @@ impl Keeper {
             not_rebuilt: self.rebuilds.failed(),
             hung: self.hangs.published(now),
             xl_fails: self.hangs.xl_fails(now),
+            defects: self.hangs.defect().into_iter().collect(),
             crash_loops: self.crash_loops.published(),
             ..Report::default()
         }

@@ -77,7 +77,7 @@ impl Reporting {
             time: former.and_then(|former| former.time),
             clocks: self.clocks.ahead(),
             failing_disks: view.here.failing_disks.clone(),
-            defects: view.here.defects.clone(),
+            defects: view.here.defects.iter().chain(&troubles.defects).cloned().collect(),
             found: former.and_then(|former| former.found),
             unknown: former.map(|former| former.unknown.clone()).unwrap_or_default(),
             ..troubles

@@ -73,6 +73,8 @@ pub struct World {
     /// The processor features that each domain has booted with.
     cpus: BTreeMap<String, GuestCpu>,
     pub storage: storage::Storage,
+    /// How long a start takes, if that is not the usual time.
+    pub start_time: Option<Duration>,
     pub writes: usize,
     /// Writes that were refused because another keeper had changed the key before.
     pub late_writes: usize,
@@ -372,6 +374,7 @@ impl World {
                 if free && wanted && !self.hosts[name].refuses.contains(domain) && self.has_data(domain, name) {
                     self.locks.insert(domain.clone(), (name.to_owned(), false));
                     self.find(domain, name, Found::Running { memory: 0 });
+                    takes = self.start_time.unwrap_or(takes);
                 } else {
                     takes = Duration::ZERO;
                 }

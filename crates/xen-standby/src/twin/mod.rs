@@ -235,6 +235,7 @@ impl<'a> Twin<'a> {
 
     fn build(&mut self) -> anyhow::Result<()> {
         self.xl.build(&self.last.state)?;
+        self.run.mark_resumed(&self.domain.name, self.id);
         queues::offer(self.id, &self.start.queues)?;
         self.hotplug.find_disks(self.id, &self.start.queues)
     }

@@ -80,13 +80,17 @@ fn check_and_note(run: &RunDir, name: &str, start: &Start) -> anyhow::Result<()>
     run.write(name, &domain.to_xl()).map(drop)
 }
 
-/// Offers the new, still paused domain the same number of queues for each disk as it had on the source.
+/// Offers the new, still paused domain the same number of queues for each disk as it had on the source, and notes
+/// that its guest will not boot.
 fn keep_queues(domain: &Moving, queues: &Queues) -> anyhow::Result<Option<u32>> {
     if queues.is_empty() {
         return Ok(None);
     }
     let rows = domain.xl.find(&domain.identity()?.by_uuid())?;
-    rows.iter().try_for_each(|row| queues::offer(row.id, queues))?;
+    for row in &rows {
+        domain.run.mark_resumed(&domain.name, row.id);
+        queues::offer(row.id, queues)?;
+    }
     Ok(rows.last().map(|row| row.id))
 }
 

@@ -1,0 +1,75 @@
+//! Judges a guest by its signs of life: whether it boots, is stuck in its boot, or has hung before its end.
+
+use nines_proto::records::outages::{Boot, Ledger};
+use xen_host::notes::RunDir;
+use xen_plan::Signs;
+
+use crate::activity::Activities;
+use crate::booting::{self, Booting, Evidence, Phase};
+use crate::lives::Sight;
+
+/// The seconds after which the watchdog of guest-setup ends a guest. The host cannot read a guest's own setting.
+const WATCHDOG_TIMEOUT: u64 = 120;
+
+/// What else is known of the guest at a look.
+#[derive(Debug, Clone, Copy)]
+pub struct Facts<'a> {
+    pub name: &'a str,
+    pub ledger: Option<&'a Ledger>,
+    pub is_built: bool,
+    /// The result of its probe, if it has one.
+    pub answers: Option<bool>,
+    /// This keeper has not seen the host's domains before.
+    pub is_first_look: bool,
+}
+
+/// Updates `booting`, and returns what the guest's account needs.
+pub fn look(booting: &mut Booting, activities: &Activities, sight: Sight, facts: Facts<'_>) -> Signs {
+    let former = booting.id().and_then(|id| activities.of(id));
+    if sight.has_ended() {
+        booting.note_end();
+        let ended = former.map_or(sight.time, |former| former.last_seen.min(sight.time));
+        let down_since = if sight.by_watchdog { hang_began(former.and_then(|it| it.last_sign), ended) } else { ended };
+        return Signs { down_since: Some(down_since), ..Signs::default() };
+    }
+    if sight.obeys {
+        booting.note_order();
+    }
+    let Some(id) = sight.id else { return Signs::default() };
+    let has_booted = booting.id() == Some(id) && booting.phase() == Some(Phase::Booted);
+    let is_resumed = !has_booted && RunDir::from_env().resumed_id(facts.name) == Some(id);
+    let activity = activities.of(id);
+    let evidence = Evidence {
+        uptime: sight.uptime,
+        id,
+        is_built: facts.is_built,
+        answers: facts.answers,
+        activity,
+        is_resumed,
+        is_writer: facts.ledger.is_some_and(|ledger| matches!(ledger.boot, Some(Boot::Writes | Boot::Stuck))),
+        was_stuck: (is_resumed || facts.is_first_look) && facts.ledger.is_some_and(Ledger::is_stuck_in_boot),
+    };
+    let booted = booting.look(evidence, former);
+    let began = booting.reboots_since().or(activity.map(|activity| activity.first_seen));
+    Signs {
+        down_since: if booting.phase() == Some(Phase::Stuck) { began } else { None },
+        booted,
+        has_written_early: activity.is_some_and(booting::has_written_early),
+    }
+}
+
+/// When a guest began to hang that its watchdog has `ended`. A calm guest's last sign may be much older than its
+/// hang, but the guest has fed the watchdog since.
+fn hang_began(last_sign: Option<u64>, ended: u64) -> u64 {
+    last_sign.unwrap_or(0).clamp(ended.saturating_sub(WATCHDOG_TIMEOUT), ended)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hang_begins_at_the_last_sign_of_life_but_not_before_the_watchdog_was_last_fed() {
+        assert_eq!([Some(980), Some(100), None].map(|last_sign| hang_began(last_sign, 1000)), [980, 880, 880]);
+    }
+}
