@@ -341,3 +341,22 @@ fn groups_are_told_of_from_their_limits_on_and_names_stay_in_the_line() {
     );
     assert_eq!((line.lines().count(), line.matches('|').count()), (1, 1));
 }
+
+#[test]
+fn a_snapshot_of_a_guests_volume_and_writes_that_were_given_up_are_told() {
+    let web = (keys::domain("web"), json!({"file": "", "memory": 64, "volumes": ["vg/web"]}));
+    let told = |remarks: serde_json::Value| {
+        let group = (keys::group("g"), json!({"name": "vg", "committed": 2, "begun": 2, "remarks": remarks}));
+        let survey = with_web(status([Member; 2], true), &[web.clone(), group]);
+        let findings = all(&survey).into_iter().filter(|finding| finding.cause.contains(" vg/"));
+        findings.map(|finding| serde_json::to_string(&finding).unwrap()).collect::<String>()
+    };
+    let snapshot = |origin: &str, invalid: bool| json!([{"name": "before", "origin": origin, "invalid": invalid}]);
+
+    let working = told(json!({"seqno": 2, "snapshots": snapshot("web", false)}));
+    assert!(working.contains("web cannot migrate while") && !working.contains("lvremove"), "{working}");
+    assert!(told(json!({"seqno": 2, "snapshots": snapshot("web", true)})).contains("vg-tool lvremove vg/before"));
+    assert!(told(json!({"seqno": 2, "given_up": ["web_given_up"]})).contains("given-up-writes vg/web_given_up"));
+    assert_eq!(told(json!({"seqno": 2, "snapshots": snapshot("template", false)})), "");
+    assert_eq!(told(json!({"seqno": 1, "snapshots": snapshot("web", false)})), "", "0.6.0 has changed the group");
+}
