@@ -273,13 +273,7 @@ discards() {
     equal 'written bytes' "$(samples node1) $(samples node2)" '1048576 1048576'
     on node1 'blkdiscard -l 4194304 /dev/more/trim'
     equal 'bytes after the discard' "$(samples node1) $(samples node2)" '0 0'
-    keeps() { on node2 "echo kept | dd of=/dev/vdd bs=512 seek=$(($1 << 11)) conv=sync,fsync oflag=direct status=none"; }
-    keeps 6
-    on node1 'xen-domctl scrub trim'
-    keeps 12
-    fails 1 on node1 'xen-domctl scrub trim'
-    on node1 'xen-domctl destroy trim'
-    only_ranges_count more/trim 0+1M 2M+5M 8M+4M
+    on node1 'xen-domctl scrub trim && xen-domctl destroy trim'
     without_second_group /dev/vdd
 }
 

@@ -17,6 +17,7 @@ wrong_choice
 past_the_size
 bad_source
 mended_meanwhile
+stopped
 discards
 END
 
@@ -137,6 +138,42 @@ mended_meanwhile() {
     scrubs_take 0
 }
 
+# node3 has no leg, and scrubs the stopped guest from the other hosts' disks.
+stopped() {
+    damage 1 zero 100 1
+    damage 1 zero 20000 1
+    on node1 'xen-domctl destroy db'
+    spoil node2 db $((5 << 20))
+    fails 1 on node3 'xen-domctl scrub db'
+    prints 'vg/db: offset 51200, length 512: blank on vg/db_rimage_1 (node2)'
+    prints 'vg/db: offset 10240000, length 512: blank on vg/db_rimage_1 (node2)'
+    prints 'vg/db_rimage_1 had bad sectors in 4 KiB, which are written again'
+    has_pattern db '51200 10240000' node2
+    is_flawless
+
+    echo 'as after a crash, one bitmap says that the first region may differ'
+    bits=$((($(segments node2 db_rmeta_1 | cut -d ' ' -f 1) + 4096) / 512))
+    on node2 "set -e; dd if=/dev/vdc of=/run/bits skip=$bits count=1 iflag=direct status=none
+        printf '\\001' | dd of=/run/bits bs=1 seek=256 conv=notrunc status=none
+        dd if=/run/bits of=/dev/vdc seek=$bits oflag=direct conv=fsync status=none"
+    fails 1 on node3 'xen-domctl scrub --json db'
+    equal 'the places' "$(jq -c '[.volumes[].places[].offset]' "$tmp/out")" '[10240000]'
+
+    echo 'a scrub that stands still keeps no guest from starting'
+    start scrub on node3 'xen-domctl scrub db & echo $! >/run/scrub.pid
+        until pidof vg-tool >/dev/null && cluster-stat locks | grep -q S_node2; do :; done; kill -STOP $!; touch /run/scrub.stands; wait $!'
+    scrub=$pid
+    await node3 20 'test -e /run/scrub.stands'
+    on node1 'timeout 60 xen-domctl create db'
+    on node3 'kill -CONT $(cat /run/scrub.pid)'
+    ! wait "$scrub" || fail 'the scrub has gone on beside the guest'
+    grep 'db: not scrubbed: it has started' "$tmp/scrub"
+    writes_pattern
+    has_legs db node1 node2
+    wait_for 30 on node1 'xen-domctl scrub db'
+}
+
+discard_limit() { on node1 "cat /sys/block/dm-\$(dmsetup info -c --noheadings -o minor more-$1-real)/queue/discard_max_bytes"; }
 # The volume's data begin at megabyte 5 of each disk.
 discards() {
     for number in 1 2; do on node$number "echo 1 $number eth1 /dev/vdd >>/etc/cluster/exports; kill -HUP \$(cat /run/target.pid)"; done
@@ -145,13 +182,30 @@ discards() {
         vg-tool lvcreate -qq --erase -m 1 -L 12M -n trim more /dev/vdd /dev/etherd/e1.2; vg-tool lvchange -an more/trim
         sed "s,vg/db,more/trim,; s,db,trim," /etc/xen/db.cfg >/etc/xen/trim.cfg; xen-domctl create trim'
     on node2 'echo old | dd of=/dev/vdd bs=512 seek=12288 conv=sync,fsync oflag=direct status=none'
-    fails 0 on node1 'xen-domctl scrub --json trim'
+    [ "$(discard_limit trim)" != 0 ] || fail 'equal SSDs get no discards'
+    fails 1 on node1 'xen-domctl scrub --json trim'
     equal 'the result' "$(jq -c '[.different, (.volumes[] | .maybe_discarded, (.places[] | .offset, .length, .blank))]' "$tmp/out")" \
-        '[0,512,1048576,512,[0]]'
-    ! has_finding scrub-differs || fail 'a discard is a finding'
+        '[512,0,1048576,512,[0]]'
+    finds scrub-differs
     vg lvchange -y --repair-from trim_rimage_0 more/trim
     legs_in_sync_are_equal more/trim
-    on node1 'xen-domctl destroy trim'
+    on node1 'xen-domctl scrub trim && xen-domctl destroy trim'
+
+    echo 'a loop device also zeroes what is too short for the SSD, so their mirror passes no discard'
+    on node1 'modprobe loop; truncate -s 24M /run/unlike; $(which losetup) /dev/loop7 /run/unlike'
+    also_exports node1 2 1 /dev/loop7
+    for host in node2 node3; do await $host 30 'aoe-stat e2.1'; done
+    on node1 'set -e; vg-tool vgextend more /dev/loop7; vg-tool lvcreate -qq --erase -m 1 -L 12M -n mixed more /dev/loop7 /dev/etherd/e1.2
+        zcat /var/pattern.gz | dd of=/dev/more/mixed bs=1M iflag=fullblock oflag=direct conv=fsync status=none'
+    for how in --refresh '--maxrecoveryrate 50m'; do
+        vg lvchange "$how" more/mixed
+        equal "its limit after $how" "$(discard_limit mixed)" 0
+    done
+    on node1 'blkdiscard -o 4096 -l 2097152 /dev/more/mixed || :'
+    for leg in 0 1; do
+        equal "leg $leg" "$(on node1 "dd if=/dev/mapper/more-mixed_rimage_$leg-path bs=1M iflag=direct status=none | cksum")" "$(cksum <"$tmp/pattern")"
+    done
+    vg lvremove -qq -y more/mixed
 }
 
 run_steps

@@ -14,6 +14,7 @@ a_move
 no_mirror
 md_read
 md_scrub md_read
+md_stopped md_read
 md_rebuild md_read
 END
 . "$top/tests/lib/lab.sh"
@@ -143,6 +144,17 @@ md_scrub() {
     is_flawless
     half_has_pattern node2 web_mirror0 '' && half_has_pattern node3 web_mirror1 ''
     wait_for 60 is_well
+}
+
+md_stopped() {
+    on node1 'xen-domctl destroy web'
+    spoil node3 web_mirror1 "$second"
+    fails 1 on node2 'xen-domctl scrub web'
+    grep 'web_mirror1 had bad sectors in 4 KiB, which are written again' "$tmp/out"
+    is_flawless
+    half_has_pattern node3 web_mirror1 ''
+    on node1 'xen-domctl create web'
+    is_whole web
 }
 
 md_rebuild() {

@@ -20,6 +20,7 @@ mod reach;
 mod readiness;
 mod rebuild;
 mod retries;
+mod scrubs;
 mod situation;
 mod spread;
 mod twins;

@@ -52,7 +52,7 @@ impl Located {
     #[must_use]
     pub fn new(time: u64, volumes: &[Differences]) -> Option<Self> {
         let shorten = |found: &Differences| {
-            let places = found.places.iter().filter(|place| !place.may_be_discard).take(RECORDED).cloned().collect();
+            let places = found.places.iter().take(RECORDED).cloned().collect();
             Differences { places, ..found.clone() }
         };
         let volumes = Vec::from_iter(volumes.iter().filter(|found| found.different > 0).take(RECORDED).map(shorten));
@@ -65,8 +65,8 @@ impl Located {
 #[serde(default)]
 pub struct Differences {
     pub volume: String,
-    /// The differences that no discard explains.
     pub different: u64,
+    /// Further differences, which a scrub of version 0.6.0 has taken for discards. Later versions count them in `different`.
     pub maybe_discarded: u64,
     pub legs: Vec<ScrubbedLeg>,
     /// The first places, in rising order.
@@ -89,6 +89,7 @@ pub struct Place {
     pub length: u64,
     /// The indexes of the legs whose sectors have only zeros or only ones here.
     pub blank: Vec<usize>,
+    /// Always false in a record. Scripts may read it.
     pub may_be_discard: bool,
     /// The indexes of the legs that agree with the last backup here, if no write since then is known.
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -1,7 +1,7 @@
 //! Tells which leg of a raid1 has rotted. A mirror cannot know that. But the last backup has a hash for each piece, and the
 //! map of changes says whether the piece was written since.
 //!
-//! Nothing is repaired here: the hash may be that of the wrong leg, and a blank leg may only show a discard.
+//! Nothing is repaired here: the hash may be that of the wrong leg.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -25,7 +25,7 @@ use crate::context::Context;
 const LISTED: usize = 32;
 /// And remembers this many pieces, in a table of contents that may have a megabyte.
 const REMEMBERED: usize = 4096;
-/// Of one place of a scrub, at most this many pieces are judged, in at most this many runs. Discards can cover terabytes.
+/// Of one place of a scrub, at most this many pieces are judged, in at most this many runs. A place can cover terabytes.
 const JUDGED: (usize, usize) = (256, 4);
 
 /// The command that overwrites these `ranges` of the other legs.

@@ -34,24 +34,27 @@ pub fn volumes(domain: &Domain, surveyed: &[&Surveyed]) -> anyhow::Result<Vec<Vo
 }
 
 /// vg-tool's reports of the segments of all volumes, and of the disks.
-struct Layout {
+pub struct Layout {
     segments: String,
     disks: String,
 }
 
 impl Layout {
-    fn read() -> anyhow::Result<Self> {
-        let report = |command, columns| {
-            let arguments = [command, "--units", "b", "--nosuffix", "--noheadings", "--separator", "|", "-o", columns];
+    pub fn read() -> anyhow::Result<Self> {
+        let report = |command: &[&str], columns| {
+            let format = ["--units", "b", "--nosuffix", "--noheadings", "--separator", "|", "-o", columns];
+            let arguments = [command, &format].concat();
             let output = Program::from_env("VG_TOOL", "vg-tool").run(&arguments, LIMIT, None)?;
             anyhow::Ok(String::from_utf8_lossy(&output).into_owned())
         };
-        let segments = report("lvs", "vg_name,lv_name,segtype,vg_extent_size,seg_size,devices")?;
-        Ok(Self { segments, disks: report("pvs", "pv_name,pe_start")? })
+        let segments = report(&["lvs", "-a"], "vg_name,lv_name,segtype,vg_extent_size,seg_size,devices")?;
+        // The names of hidden volumes, such as legs, come in brackets.
+        let segments = segments.replace(['[', ']'], "");
+        Ok(Self { segments, disks: report(&["pvs"], "pv_name,pe_start")? })
     }
 
     /// The volume VG/LV. `None`: it is not linear, or one of its disks is missing.
-    fn volume(&self, name: &str) -> Option<Extents> {
+    pub fn volume(&self, name: &str) -> Option<Extents> {
         let segment = |row: &str| {
             let ["linear", extent, size, device] = row.split('|').collect::<Vec<_>>()[..] else { return None };
             let (disk, first) = device.strip_suffix(')')?.rsplit_once('(').filter(|(disk, _)| disk.starts_with('/'))?;

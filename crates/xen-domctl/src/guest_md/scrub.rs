@@ -4,11 +4,12 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow};
+use md_format::Medium;
 use md_format::scrub::{Piece, pieces};
 use nines_proto::ctl::ClientError;
 use nines_proto::records::copies::Copy;
 use nines_proto::records::keys;
-use nines_proto::records::unreadable::{Searched, Unreadable};
+use nines_proto::records::unreadable::Searched;
 use nines_sys::blk::Disk;
 use replica::sectors::search;
 
@@ -17,18 +18,27 @@ use crate::gates::all_gates;
 use crate::progress;
 
 /// With more unreadable pieces than this, the whole disk is failing. The scrub ends, and leaves the disk to vg-keeper.
-const MOST_BAD: usize = 64;
+pub const MOST_BAD: usize = 64;
 pub const INTERRUPTED: &str = "a copy has failed, or the domain has moved";
 /// How long vg-keeper may take to notice bad sectors in their record, and to write them again.
-const MENDS: Duration = Duration::from_secs(120);
+pub const MENDS: Duration = Duration::from_secs(120);
 
-/// A half, and its pages that cannot be read.
+/// A copy, and its pages that cannot be read.
 pub type Bad<'a> = (&'a Copy, Searched);
 
-/// Records the bad sectors, and waits until vg-keeper has written them again. Returns the halves for which it has not.
-pub fn mend<'a>(cluster: &mut Cluster, bad: &[Bad<'a>]) -> anyhow::Result<Vec<&'a Copy>> {
-    let (client, until, mut unmended) = (&mut cluster.client, Instant::now() + MENDS, Vec::new());
-    bad.iter().try_for_each(|(half, searched)| Unreadable::note(client, (&half.id, &half.volume), searched))?;
+pub fn add_bad<'a>(bad: &mut Vec<Bad<'a>>, copy: &'a Copy, found: Searched) {
+    match bad.iter_mut().find(|(known, _)| known.id == copy.id) {
+        Some((_, searched)) => {
+            searched.ranges.extend(found.ranges);
+            searched.pages.extend(found.pages);
+        }
+        None => bad.extend((!found.pages.is_empty()).then_some((copy, found))),
+    }
+}
+
+/// Waits up to `patience` until the recorded bad sectors are written again. Returns the copies for which they are not.
+pub fn unmended<'a>(cluster: &mut Cluster, bad: &[Bad<'a>], patience: Duration) -> anyhow::Result<Vec<&'a Copy>> {
+    let (client, until, mut unmended) = (&mut cluster.client, Instant::now() + patience, Vec::new());
     for (half, _) in bad {
         let key = format!("{}{}", keys::UNREADABLE, half.id);
         while let (revision, Some(_)) = client.get(&key, false)? {
@@ -45,16 +55,22 @@ pub fn mend<'a>(cluster: &mut Cluster, bad: &[Bad<'a>]) -> anyhow::Result<Vec<&'
     Ok(unmended)
 }
 
-pub fn compare_halves<'a>(halves: [&'a Copy; 2], bad: &mut Vec<Bad<'a>>) -> anyhow::Result<u64> {
-    // The devices are opened for each piece, so that the domain can stop or move meanwhile.
-    let open = || {
-        let gates = all_gates();
-        let open = |half: &Copy| {
-            let gate = gates.iter().find(|gate| gate.id == half.id && gate.holds && !gate.failed);
-            anyhow::Ok(Disk::open_killable(&gate.context(INTERRUPTED)?.device())?)
-        };
-        anyhow::Ok([open(halves[0])?, open(halves[1])?])
+/// Opens the devices behind the gates of two halves.
+pub fn open_active(halves: [&Copy; 2]) -> anyhow::Result<[Disk; 2]> {
+    let gates = all_gates();
+    let open = |half: &Copy| {
+        let gate = gates.iter().find(|gate| gate.id == half.id && gate.holds && !gate.failed);
+        anyhow::Ok(Disk::open_killable(&gate.context(INTERRUPTED)?.device())?)
     };
+    Ok([open(halves[0])?, open(halves[1])?])
+}
+
+/// Returns how many bytes differ. The halves are opened for each piece, so that the domain can start, stop or move meanwhile.
+pub fn compare_halves<'a, M: Medium>(
+    halves: [&'a Copy; 2],
+    open: &impl Fn() -> anyhow::Result<[M; 2]>,
+    bad: &mut Vec<Bad<'a>>,
+) -> anyhow::Result<u64> {
     let read = |piece: &Piece| open().map(|[first, second]| piece.different([&first, &second]));
     let all = open().and_then(|[first, second]| Ok(pieces([&first, &second])?))?;
     let (total, done) = (all.clone().map(|piece| piece.length).sum::<u64>(), AtomicU64::new(0));
@@ -75,14 +91,7 @@ pub fn compare_halves<'a>(halves: [&'a Copy; 2], bad: &mut Vec<Bad<'a>>) -> anyh
         for piece in &unread {
             let fails = read(piece)?.map(|bytes| different += bytes).err().unwrap_or_default();
             for (index, disk) in open()?.iter().enumerate().filter(|(index, _)| fails[*index]) {
-                let found = search(disk, &[piece.on(index)], |_| true);
-                match bad.iter_mut().find(|(half, _)| half.id == halves[index].id) {
-                    Some((_, searched)) => {
-                        searched.ranges.extend(found.ranges);
-                        searched.pages.extend(found.pages);
-                    }
-                    None => bad.extend((!found.pages.is_empty()).then_some((halves[index], found))),
-                }
+                add_bad(bad, halves[index], search(disk, &[piece.on(index)], |_| true));
             }
         }
         Ok(different)

@@ -131,8 +131,7 @@ fn has_room_with(situation: &Situation, host: &str, exposure: &Exposure) -> bool
 
 fn of_scrubs(situation: &Situation, now: u64) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let is_mirrored = |domain: &&String| situation.copies.get(*domain).is_some_and(|copies| !copies.is_empty());
-    for domain in situation.held.keys().filter(is_mirrored) {
+    for domain in situation.scrubbed_domains() {
         let scrub = format!("xen-domctl scrub {domain}");
         let last = situation.scrubs.get(domain);
         let since = last.map(|last| last.time).or(situation.ledgers.get(domain).map(|ledger| ledger.value.from));

@@ -1,9 +1,10 @@
-//! `xen-domctl scrub`: reads all copies of a running domain's data, to find bad sectors while a good copy exists.
+//! `xen-domctl scrub`: reads all copies of a domain's data, to find bad sectors while a good copy exists.
 
 mod locate;
 mod report;
+mod stopped;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::thread;
 use std::time::Duration;
@@ -12,35 +13,45 @@ use anyhow::{Context as _, anyhow};
 use nines_cli::{Exit, No, clean, log, now};
 use nines_proto::ctl::Mode;
 use nines_proto::records::copies::{Copy, Last, State};
-use nines_proto::records::mirrors::Stored;
+use nines_proto::records::mirrors::{Stored, whole_name};
 use nines_proto::records::scrub::{Differences, Located};
-use nines_proto::records::unreadable::PAGE;
+use nines_proto::records::unreadable::{PAGE, Unreadable};
 use nines_proto::records::{SCRUB_EVERY, SCRUB_LOCK, Scrub, keys};
 use nines_sys::dm::Control;
 use replica::host_raid::Top;
-use xen_plan::Situation;
+use replica::legs::Legs;
 
 use crate::backup::rot;
 use crate::cluster::Cluster;
 use crate::context::Context;
-use crate::guest_md::scrub::{Bad, INTERRUPTED, compare_halves, mend};
+use crate::guest_md::scrub::{Bad, INTERRUPTED, MENDS, compare_halves, open_active, unmended};
 use crate::progress;
 
 /// How often the progress of the kernel's scrub is polled.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Scrubs `domain`. Without one, scrubs all domains of this host whose scrub is due.
+/// What the comparison of a domain's copies has found.
+#[derive(Default)]
+struct Compared<'a> {
+    /// How many bytes differ between halves.
+    in_halves: u64,
+    /// The volumes whose legs differ.
+    volumes: Vec<Differences>,
+    bad: Vec<Bad<'a>>,
+}
+
+/// Scrubs `domain`. Without one, scrubs all domains whose scrub is due, and is this host's job.
 pub fn scrub(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Result<Exit> {
     if let Some(name) = domain {
         return scrub_one(context, name, json);
     }
     let situation = context.cluster()?.situation()?;
-    let is_due = |name: &&String| {
+    let is_due = |name: &&str| {
         let is_recent = situation.scrubs.get(*name).is_some_and(|last| now().abs_diff(last.time) < SCRUB_EVERY);
-        situation.is_on(name, &situation.node) && !situation.copies[*name].is_empty() && !is_recent
+        situation.scrubber(name) == Some(&situation.node) && !is_recent
     };
     let mut exit = Exit::Ok;
-    for name in situation.copies.keys().filter(is_due) {
+    for name in situation.scrubbed_domains().filter(is_due) {
         match scrub_one(context, name, json) {
             Ok(Exit::Ok) => {}
             Ok(worse) => exit = worse,
@@ -61,10 +72,15 @@ pub fn show_last(context: &Context, name: &str, json: bool) -> anyhow::Result<Ex
 
 fn scrub_one(context: &Context, name: &str, json: bool) -> anyhow::Result<Exit> {
     let mut cluster = context.cluster()?;
-    let generation = cluster.require_ours(name)?.generation;
+    let generation = match cluster.holder(name)? {
+        Some(_) => Some(cluster.require_ours(name)?.generation),
+        None => None,
+    };
     let situation = cluster.situation()?;
-    let copies = situation.copies.get(name).filter(|copies| !copies.is_empty());
-    let copies = copies.ok_or_else(|| No(format!("{name}: has no mirror")))?;
+    let copies = situation.copies_to_scrub(name);
+    if copies.is_empty() {
+        return Err(No(format!("{name}: has no mirror")).into());
+    }
     if let Some(stale) = copies.iter().find(|copy| !copy.is_in_sync()) {
         return Err(No(format!("{name}: not scrubbed: {} is not in sync", stale.volume)).into());
     }
@@ -72,12 +88,15 @@ fn scrub_one(context: &Context, name: &str, json: bool) -> anyhow::Result<Exit> 
     for host in copies.iter().map(|copy| &copy.home).collect::<BTreeSet<_>>() {
         cluster.client.lock(&format!("{SCRUB_LOCK}{host}"), Mode::Ex, None, &format!("scrub of {name}"))?;
     }
-    let (in_halves, volumes, bad) =
-        compare(context, &mut cluster, &situation, name).with_context(|| format!("{name}: not scrubbed"))?;
-    if cluster.require_ours(name)?.generation != generation {
+    let compared = match generation {
+        Some(_) => compare_running(context, &mut cluster, name, &copies),
+        None => stopped::compare(context, name, &copies),
+    };
+    let Compared { in_halves, volumes, bad } = compared.with_context(|| format!("{name}: not scrubbed"))?;
+    if generation.is_some() && Some(cluster.require_ours(name)?.generation) != generation {
         return Err(No(format!("{name}: not scrubbed: {INTERRUPTED}")).into());
     }
-    let unmended = mend(&mut cluster, &bad)?;
+    let unmended = mend(context, &mut cluster, &bad, generation.is_some())?;
     let former = situation.scrubs.get(name);
     let (time, in_legs) = (now(), volumes.iter().map(|found| found.different).sum::<u64>());
     let scrub = Scrub {
@@ -90,14 +109,14 @@ fn scrub_one(context: &Context, name: &str, json: bool) -> anyhow::Result<Exit> 
     };
     let (_, entry) = cluster.client.get(&keys::scrub(name), false)?;
     cluster.replace(keys::scrub(name), Some(serde_json::to_string(&scrub)?), entry.map_or(0, |it| it.revision))?;
-    report::print(name, Some(&situation.node), &scrub, &volumes, json)?;
+    report::print(name, generation.map(|_| situation.node.as_str()), &scrub, &volumes, json)?;
     let mut out: Box<dyn Write> = if json { Box::new(std::io::stderr()) } else { Box::new(nines_cli::stdout()) };
     for (half, searched) in bad.iter().filter(|(half, _)| !unmended.contains(half)) {
         let (volume, kib) = (clean(&half.volume), searched.pages.len() as u64 * PAGE / 1024);
         writeln!(out, "{name}: {volume} had bad sectors in {kib} KiB, which are written again from another copy")?;
     }
     // If several halves have bad sectors, none may be overwritten: each may have the only good copy of a sector.
-    if let [Copy { id, volume, .. }] = &unmended[..] {
+    if let ([Copy { id, volume, .. }], Some(_)) = (&unmended[..], generation) {
         cluster.change_copies(name, |record| {
             if record.without(id, State::Stale, now(), "") != Err(Last) {
                 *record = record.with_spoiled(id, now(), "a scrub could not read it");
@@ -105,39 +124,63 @@ fn scrub_one(context: &Context, name: &str, json: bool) -> anyhow::Result<Exit> 
         })?;
         writeln!(out, "{name}: {} has unreadable sectors, and is resynced", clean(volume))?;
     } else if !unmended.is_empty() {
-        writeln!(out, "{name}: {} have unreadable sectors", clean(&scrub.unreadable.join(" and ")))?;
+        writeln!(out, "{name}: unreadable sectors remain in {}", clean(&scrub.unreadable.join(" and ")))?;
     }
     Ok(if scrub.unexplained == 0 && bad.is_empty() { Exit::Ok } else { Exit::No })
 }
 
-/// How many bytes differ between halves, the volumes whose legs differ, and the halves with unreadable sectors.
-fn compare<'a>(
-    context: &Context,
-    cluster: &mut Cluster,
-    situation: &'a Situation,
-    name: &str,
-) -> anyhow::Result<(u64, Vec<Differences>, Vec<Bad<'a>>)> {
-    let (copies, mut in_halves, mut in_legs, mut bad) = (&situation.copies[name], 0, Vec::new(), Vec::new());
-    for copy in copies {
-        let first = copies.iter().find(|first| first.array == copy.array).unwrap_or(copy);
-        let volume = situation.volume_of(name, copy);
-        match (volume == copy.volume, first.id == copy.id) {
-            (false, true) => in_legs.extend(compare_legs(context, cluster, (name, volume), &copy.array, copies)?),
-            (true, false) => in_halves += compare_halves([first, copy], &mut bad)?,
-            _ => {}
+/// Has the bad sectors written again from another copy. Returns the copies for which that has failed.
+fn mend<'a>(context: &Context, cluster: &mut Cluster, bad: &[Bad<'a>], runs: bool) -> anyhow::Result<Vec<&'a Copy>> {
+    for (copy, searched) in bad {
+        Unreadable::note(&mut cluster.client, (&copy.id, &copy.volume), searched)?;
+    }
+    if runs {
+        // vg-keeper follows the record.
+        return unmended(cluster, bad, MENDS);
+    }
+    for volume in bad.iter().map(|(copy, _)| whole_name(&copy.volume)).collect::<BTreeSet<_>>() {
+        if let Err(error) = context.vg_tool.change("lvchange", &["--mend-unreadable"], &[volume.to_owned()]) {
+            log(format_args!("{volume}: {error:#}"));
         }
     }
-    Ok((in_halves, in_legs, bad))
+    unmended(cluster, bad, Duration::ZERO)
+}
+
+/// The copies of each mirror.
+fn arrays<'a>(copies: &[&'a Copy]) -> impl Iterator<Item = Vec<&'a Copy>> + use<'a> {
+    let mut arrays = BTreeMap::<_, Vec<_>>::new();
+    copies.iter().for_each(|copy| arrays.entry(&copy.array).or_default().push(*copy));
+    arrays.into_values()
+}
+
+fn compare_running<'a>(
+    context: &Context,
+    cluster: &mut Cluster,
+    name: &str,
+    copies: &[&'a Copy],
+) -> anyhow::Result<Compared<'a>> {
+    let mut compared = Compared::default();
+    for array in arrays(copies) {
+        if whole_name(&array[0].volume) != array[0].volume {
+            compared.volumes.extend(compare_legs(context, cluster, name, &array)?);
+            continue;
+        }
+        for other in &array[1..] {
+            let halves = [array[0], other];
+            compared.in_halves += compare_halves(halves, &|| open_active(halves), &mut compared.bad)?;
+        }
+    }
+    Ok(compared)
 }
 
 /// Lets the kernel compare the legs. A bad sector is written again from another leg on the way.
 fn compare_legs(
     context: &Context,
     cluster: &mut Cluster,
-    (name, volume): (&str, &str),
-    id: &str,
-    copies: &[Copy],
+    name: &str,
+    legs: &[&Copy],
 ) -> anyhow::Result<Option<Differences>> {
+    let (volume, id) = (whole_name(&legs[0].volume), &legs[0].array);
     // A reload of the dm table aborts the scrub. It also changes the record's revision, which is how we detect it.
     let mut revision = || Stored::get(&mut cluster.client, id).map(|it| it.revision).map_err(anyhow::Error::msg);
     let (control, before) = (Control::open()?, revision()?);
@@ -158,8 +201,12 @@ fn compare_legs(
     let mut found = None;
     if mismatches > 0 {
         log(format_args!("{volume}: is read once more, to find where its legs differ"));
-        let legs = Vec::from_iter(copies.iter().filter(|copy| copy.array == id));
-        found = Some(locate::locate(&control, (volume, id), &legs, sectors * 512)?).filter(|it| !it.places.is_empty());
+        let ids: Vec<_> = legs.iter().map(|leg| leg.id.clone()).collect();
+        let read = |piece: &std::ops::Range<u64>| {
+            let legs = Legs::find(&control, id, &ids).context(INTERRUPTED)?;
+            legs.read(piece).with_context(|| format!("{volume}: cannot read all legs after byte {}", piece.start))
+        };
+        found = Some(locate::locate(volume, legs, sectors * 512, read, |_| true)?).filter(|it| it.different > 0);
     }
     anyhow::ensure!(revision()? == before, INTERRUPTED);
     if let Some(Err(error)) = found.as_mut().map(|found| rot::judge(context, name, id, found)) {

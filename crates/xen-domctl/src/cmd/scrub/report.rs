@@ -25,6 +25,9 @@ pub fn print(name: &str, host: Option<&str>, scrub: &Scrub, volumes: &[Differenc
         }
     }
     if volumes.iter().any(|found| found.different > 0) {
+        if host.is_none() {
+            writeln!(out, "{name}: a repair needs an active volume: start the guest, and type it on the guest's host")?;
+        }
         writeln!(out, "{name}: fivenines-trouble(7) says under \"Scrub\" how to tell which leg is right")?;
         writeln!(out, "{name}: after the repair, type {}xen-domctl scrub {name}", clean(&on))?;
     }
@@ -37,14 +40,13 @@ fn leg_name(leg: &ScrubbedLeg) -> String {
 
 fn describe(found: &Differences) -> Vec<String> {
     let (volume, mut lines) = (&found.volume, Vec::new());
-    let mut unlisted = found.different.saturating_add(found.maybe_discarded);
+    let mut unlisted = found.different;
     for place in &found.places {
         let blank = Vec::from_iter(place.blank.iter().filter_map(|leg| found.legs.get(*leg)).map(leg_name));
         let what =
             if blank.is_empty() { "no leg is blank".into() } else { format!("blank on {}", blank.join(" and ")) };
-        let doubt = if place.may_be_discard { ", may be a discard" } else { "" };
         let verdict = verdict(found, place).unwrap_or_default();
-        lines.push(format!("{volume}: offset {}, length {}: {what}{doubt}{verdict}", place.offset, place.length));
+        lines.push(format!("{volume}: offset {}, length {}: {what}{verdict}", place.offset, place.length));
         unlisted = unlisted.saturating_sub(place.length);
     }
     if unlisted > 0 {
@@ -53,11 +55,11 @@ fn describe(found: &Differences) -> Vec<String> {
             lines.push(format!("{volume}: in all, {} KiB are blank on {}", leg.blank.div_ceil(1024), leg_name(leg)));
         }
     }
-    if found.maybe_discarded > 0 {
-        let kib = found.maybe_discarded.div_ceil(1024);
-        lines.push(format!(
-            "{volume}: {kib} KiB may be discards and do not count; they are damage if the guest never discards"
-        ));
+    let mut with_data = found.legs.iter().filter(|leg| leg.blank < found.different);
+    if let (Some(leg), None) = (with_data.next(), with_data.next())
+        && leg.blank == 0
+    {
+        lines.push(format!("{volume}: only {} has data in these places, so it is most likely right", leg_name(leg)));
     }
     lines
 }
