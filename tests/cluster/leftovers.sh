@@ -85,6 +85,7 @@ fails 1 fence test "$net.1" --really --yes
 grep -q 'a host does not switch itself off' "$tmp/err" || fail "$(cat "$tmp/err")"
 equal 'switched' "$(cat "$tmp/room/log")" 'status 3'
 kill -0 "$plugged" || fail 'it was switched off all the same'
+daemon 3 >>"$tmp/room/3.power"
 fence test "$net.3" --really --yes >"$tmp/out" 2>&1 || fail "$(cat "$tmp/out")"
 equal 'switched' "$(cat "$tmp/room/log")" 'status 3
 off 3

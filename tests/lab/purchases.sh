@@ -6,6 +6,7 @@
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/containers.sh"
 . "$top/tests/lib/fresh-hosts.sh"
+. "$top/tests/lib/proofs.sh"
 requires nft
 between_looks=0.5
 stand_in aoe-stat '[ $# != 0 ] || set -- --interface "$(cut -d " " -f 3 /etc/cluster/exports | head -n 1)" --timeout 0.2
@@ -85,6 +86,10 @@ firewall accept
 sets_up "$create"
 said 'try the port for migrations'
 for host in $hosts; do sets_up "fence $host idrac port=$host"; done
+said 'a lost host is fenced by its watchdog'
+warns 'has not been seen to reset node1'
+on node1 "$vouches_for_devices"
+sets_up 'fence node3 idrac port=node3'
 said 'by its fence device, or else fenced by its watchdog'
 wait_for 10 knows_address node2 020000000002
 a_guest_on node3
@@ -148,8 +153,10 @@ for name in 7 8; do a_disk $name; done
 hosts_are node7 node8 node9
 for host in node7 node8; do on $host "ip link set eth1 mtu 1400 up; ip address add 10.0.1.${host#node}/24 dev eth1"; done
 sets_up 'create --transport aoe --network eth1 node7:/dev/sd7 node8:/dev/sd8'
-for host in node7 node8; do sets_up "fence $host idrac port=$host"; done
+# This switch would fail a trial, and no host begins its own.
+for host in node7 node8; do fails 0 on $host "cluster-setup fence --write $host idrac port=$host"; done
 said 'IPMI loses power with its host'
+on node7 "$vouches_for_devices"
 switch link set node9eth0 nomaster
 switch address add 198.51.100.1/24 dev node9eth0
 switch address add 192.0.2.254/24 dev eth0

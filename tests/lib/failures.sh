@@ -95,7 +95,7 @@ configuration() {
     echo '<clusternodes>'
     for id in 1 2; do
         echo "<clusternode name='node$id' nodeid='$id'><altname name='192.168.100.$id'/>"
-        ! has_switch || echo "<fence><method name='power'><device name='switch' plug='node$id' action='off'/></method></fence>"
+        ! has_switch || echo "<fence><method name='power'><device name='switch' plug='node$id' action='off'/><proof/></method></fence>"
         echo '</clusternode>'
     done
     [ "$votes" = 2 ] ||

@@ -52,7 +52,7 @@ exit 0
 SH
 chmod +x "$tmp/agents/fence_room"
 
-# fence_conf COUNT: as base.sh's conf, every node on its switch.
+# fence_conf COUNT: as base.sh's conf, every node on its switch, which counts as proven.
 fence_conf() {
     conf "$1"
     {
@@ -61,7 +61,7 @@ fence_conf() {
         printf '<fence_daemon post_join_delay="-1" post_fail_delay="0" override_time="1"/>\n<clusternodes>\n'
         for number in $(seq "$1"); do
             printf '<clusternode name="%s.%s" nodeid="%s"><fence><method name="switch">' "$net" "$number" "$number"
-            printf '<device name="room" port="%s" action="off"/></method></fence></clusternode>\n' "$number"
+            printf '<device name="room" port="%s" action="off"/><proof/></method></fence></clusternode>\n' "$number"
             : >"$tmp/room/$number.power"
         done
         printf '</clusternodes>\n<fencedevices><fencedevice name="room" agent="fence_room" room="%s"/></fencedevices>\n' \

@@ -22,7 +22,7 @@ three_hosts() {
         echo '<clusternodes>'
         for host in $hosts; do
             echo "<clusternode name='$host' nodeid='${host#node}'>"
-            [ "$fencing" = watchdog ] || echo "<fence><method name='power'><device name='switch' plug='$host' action='off'/></method></fence>"
+            [ "$fencing" = watchdog ] || echo "<fence><method name='power'><device name='switch' plug='$host' action='off'/><proof/></method></fence>"
             echo '</clusternode>'
         done
         echo '</clusternodes><fencedevices><fencedevice name="switch" agent="fence_lab" ip="192.168.100.254"/></fencedevices></cluster>'

@@ -163,6 +163,9 @@ says 0 'password="***"' "fence ${fence#*--write}"
 equal cluster.conf "$(on node1 'cluster-conf show')" "$version"
 says 0 'node4: the fence device answers that the power is on' "$fence"
 on node4 'cluster-fence test node2'
+grep -q 'a lost host is fenced by its watchdog' "$tmp/out" || fail "$(cat "$tmp/out")"
+equal 'the methods that count' "$(on node4 'cluster-stat fences --json' | jq -c '[.nodes[].methods[]]')" '[]'
+on node4 'cluster-stat --check --json || :' | grep -qF '"cluster-fence test --really node2"' || fail 'the check does not name the trial'
 says 1 'is used for node1 too' "$(echo "$fence" | sed s/node2/node1/)"
 
 echo 'the target stops its units, and the host leaves with its watchdog disarmed'

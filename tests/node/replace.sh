@@ -17,6 +17,7 @@ $(grep "^$1 " "$top/tests/lib/replacements.txt")
 END
 [ -n "$name" ] || fail "no case $1"
 . "$top/tests/lib/machines.sh"
+. "$top/tests/lib/proofs.sh"
 
 volumes() { on 1 "python3 -B $LIB/python/volumes.py $*"; }
 node() { on 1 'cluster-stat nodes --json' | jq -r "select(.name == \"$1\").$2"; }
@@ -43,8 +44,10 @@ esac
 for number in $hosts $witnesses 4; do a_machine "$number"; done
 named=$(for number in $hosts; do echo "node$number:/dev/sd$number"; done | xargs)
 on 1 "cluster-setup create --write --no-watchdog --transport aoe --network eth1 $named ${witnesses:+--witness node${witnesses% *}}
-    [ '$meanwhile' != reboot ] || cluster-setup add --write --no-watchdog --witness node7
-    for n in 1 2; do cluster-setup fence --write node\$n outlet plug=\$n; done" >"$tmp/out" 2>&1 || fail "$(cat "$tmp/out")"
+    [ '$meanwhile' != reboot ] || cluster-setup add --write --no-watchdog --witness node7" >"$tmp/out" 2>&1 || fail "$(cat "$tmp/out")"
+# These outlets would fail a trial, and no host begins its own.
+for n in 1 2; do on $n "cluster-setup fence --write node$n outlet plug=$n" >"$tmp/out" 2>&1 || fail "$(cat "$tmp/out")"; done
+on 1 "$vouches_for_devices" >"$tmp/out" 2>&1 || fail "$(cat "$tmp/out")"
 volumes make vg/bystander /dev/sd1
 case $holds in
     mirror) volumes make vg/web /dev/sd1 /dev/etherd/e0.2 ;;

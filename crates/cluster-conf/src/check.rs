@@ -192,8 +192,17 @@ fn node_of<'c>(conf: &'c Conf, element: Node<'_, '_>) -> Option<&'c ClusterNode>
 }
 
 fn methods<'a, 'input>(clusternode: Node<'a, 'input>) -> impl Iterator<Item = Node<'a, 'input>> {
+    in_fence(clusternode, "method")
+}
+
+/// In the order of [`crate::ClusterNode::all_methods`].
+fn all_methods<'a, 'input>(clusternode: Node<'a, 'input>) -> impl Iterator<Item = Node<'a, 'input>> {
+    in_fence(clusternode, "unproven").chain(methods(clusternode))
+}
+
+fn in_fence<'a, 'input>(clusternode: Node<'a, 'input>, tag: &'static str) -> impl Iterator<Item = Node<'a, 'input>> {
     let fence = clusternode.children().filter(|child| child.has_tag_name("fence"));
-    fence.flat_map(|fence| fence.children().filter(|child| child.has_tag_name("method")))
+    fence.flat_map(move |fence| fence.children().filter(move |child| child.has_tag_name(tag)))
 }
 
 /// The `device`s of a method, or of `<unfence>`.

@@ -62,6 +62,9 @@ pub struct ClusterNode {
     pub altnet: bool,
     /// The fence methods, in the order in which they are tried.
     pub methods: Vec<Method>,
+    /// The methods that fence nobody before a trial, see [`crate::proof`].
+    pub unproven: Vec<Method>,
+    pub proofs: Vec<crate::proof::Proof>,
     /// The devices of `<unfence>`. The node runs their agents itself, before it gets its first lock.
     pub unfence: Vec<Device>,
 }
@@ -70,8 +73,18 @@ impl ClusterNode {
     /// A node with one vote and default settings.
     #[must_use]
     pub fn plain(id: NodeId, name: impl Into<String>) -> Self {
-        let (methods, unfence) = (Vec::new(), Vec::new());
-        Self { id, name: name.into(), votes: 1, altname: None, witness: false, altnet: false, methods, unfence }
+        Self {
+            id,
+            name: name.into(),
+            votes: 1,
+            altname: None,
+            witness: false,
+            altnet: false,
+            methods: Vec::new(),
+            unproven: Vec::new(),
+            proofs: Vec::new(),
+            unfence: Vec::new(),
+        }
     }
 
     /// The node's addresses on the first network, and on the second one if the node has an `altname`. Loopback

@@ -85,7 +85,7 @@ pub fn with_grace_of_at_least(text: &str, grace: Duration) -> anyhow::Result<Str
 }
 
 /// Extends `range`, which is about to be removed, by the indent and line end before it, so that no empty line is left.
-fn with_indent(text: &str, range: Range<usize>) -> Range<usize> {
+pub(crate) fn with_indent(text: &str, range: Range<usize>) -> Range<usize> {
     let before = text[..range.start].trim_end_matches([' ', '\t']);
     before.strip_suffix('\n').map_or(before, |line| line.strip_suffix('\r').unwrap_or(line)).len()..range.end
 }

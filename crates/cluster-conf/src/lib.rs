@@ -11,6 +11,7 @@ pub mod file;
 pub mod job;
 mod node_id;
 mod pair;
+pub mod proof;
 mod reader;
 pub mod schema;
 pub mod secret;

@@ -10,6 +10,7 @@ use roxmltree::{Attribute, Document, Node};
 use crate::conf::{ClusterNode, Conf, ConfError, MAX_NODES};
 use crate::fence::{Device, Method, Watchdog, agent_name, leaves_running};
 use crate::node_id::NodeId;
+use crate::proof::Proof;
 use crate::schema;
 use crate::syntax::document;
 
@@ -318,8 +319,13 @@ impl<'a, 'input> Reader<'a, 'input> {
                 "fence" => {
                     for method in child.children().filter(|child| child.has_tag_name("method")) {
                         let name = self.required(method, "name")?.to_owned();
+                        known.proofs.extend(proof_of(method, &name));
                         known.methods.push(Method { name, devices: self.devices(method, devices)? });
                         methods.push(method);
+                    }
+                    for method in child.children().filter(|child| child.has_tag_name("unproven")) {
+                        let name = self.required(method, "name")?.to_owned();
+                        known.unproven.push(Method { name, devices: self.devices(method, devices)? });
                     }
                 }
                 "unfence" => known.unfence = self.devices(child, devices)?,
@@ -375,6 +381,15 @@ impl<'a, 'input> Reader<'a, 'input> {
         }
         Ok(found)
     }
+}
+
+fn proof_of(method: Node<'_, '_>, name: &str) -> Option<Proof> {
+    let proof = method.children().find(|child| child.has_tag_name("proof"))?;
+    Some(Proof {
+        method: name.into(),
+        fingerprint: proof.attribute("fingerprint").map(str::to_owned),
+        is_required: proof.attribute("required") == Some("1"),
+    })
 }
 
 /// The key file that <cman> names.

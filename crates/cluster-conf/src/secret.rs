@@ -27,10 +27,14 @@ fn is_secret(name: &str) -> bool {
     SECRET.iter().any(|word| name.contains(word))
 }
 
-/// Whether the attribute `name` of `node` is a secret. A token is a kind of password for a fence agent, but the `token`
-/// of `<totem>` is a time.
+/// Whether this option of a fence agent is a secret. A token is a kind of password there.
+pub(crate) fn is_secret_option(name: &str) -> bool {
+    is_secret(name) || name.to_ascii_lowercase().contains("token")
+}
+
+/// Whether the attribute `name` of `node` is a secret. The `token` of `<totem>` is a time.
 pub(crate) fn is_secret_of(node: Node<'_, '_>, name: &str) -> bool {
-    is_secret(name) || name.to_ascii_lowercase().contains("token") && !node.has_tag_name("totem")
+    if node.has_tag_name("totem") { is_secret(name) } else { is_secret_option(name) }
 }
 
 /// Replaces each secret in `text` by `***`. A comment that mentions a secret is replaced as a whole, because it

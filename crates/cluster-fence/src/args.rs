@@ -24,7 +24,7 @@ pub struct Args {
     /// The reason, for the audit log
     #[arg(long, value_name = "TEXT")]
     pub why: Option<String>,
-    /// Stop waiting after this many seconds; the cluster goes on trying
+    /// Stop waiting after this many seconds, for a fencing or for the boot after a test; the cluster goes on trying
     #[arg(long, value_name = "SECS", conflicts_with = "ack")]
     pub timeout: Option<u64>,
     /// Confirm that this node, which waits to be fenced, is off; with --i-am-the-newest, repeat for each lost voter
@@ -63,7 +63,7 @@ pub enum Command {
     Test {
         /// The node's name in cluster.conf
         node: String,
-        /// Really switch the node off and on, with its first fence method
+        /// Really switch the node off and on, and so prove a fence method
         #[arg(long)]
         really: bool,
     },

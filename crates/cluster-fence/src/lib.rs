@@ -7,6 +7,7 @@ mod args;
 mod ask;
 mod show;
 mod stakes;
+mod trial;
 
 pub use args::{Args, Command, Task};
 
@@ -18,6 +19,7 @@ use anyhow::{Context, bail};
 use cluster_conf::Conf;
 use nines_cli::{Exit, log};
 use nines_proto::ctl::{Client, ClientError, ErrorKind, Fences, Request, Value};
+use trial::Trial;
 
 /// The time limit of calls that the daemon answers without asking other nodes.
 const ANSWER: Duration = Duration::from_secs(10);
@@ -70,16 +72,30 @@ fn list(args: &Args, show: impl Fn(&Fences, bool) -> serde_json::Result<String>)
 
 fn test(args: &Args, node: &str, really: bool) -> anyhow::Result<Exit> {
     let mut client = Client::connect(args.socket.as_deref())?;
+    let mut trial = None;
     if really {
         let what = format!(
             "{node} will be switched off and on by its fence devices now. Mirror copies on its disks become\n\
-             stale, and guests that have no other copy in sync wait until it is back."
+             stale, and guests that have no other copy in sync wait until it is back.\n\
+             A device that is wired wrongly switches another machine instead, perhaps this one with its guests."
         );
-        let warning = stakes::of_fencing(args.socket.as_deref(), &client.status()?, node);
-        ask::confirm(args, node, &[vec![what], warning.lines].concat().join("\n"))?;
+        let status = client.status()?;
+        let mut lines = vec![what];
+        lines.extend(stakes::of_fencing(args.socket.as_deref(), &status, node).lines);
+        lines.extend(stakes::of_first_trial(&status, &fences(&mut client)?, node));
+        ask::confirm(args, node, &lines.join("\n"))?;
+        trial = Trial::prepare(&mut client, node)?;
     }
     match client.call(Request::FenceTest { node: node.into(), really }, None)? {
-        Value::Tested(tested) => {
+        Value::Tested(mut tested) => {
+            let boot_timeout = args.timeout.map_or(trial::BOOT_TIMEOUT, Duration::from_secs);
+            if tested.good
+                && let Some(trial) = trial
+                && let Some(why) = trial.watch(&mut client, boot_timeout)?
+            {
+                tested.good = false;
+                tested.what = why;
+            }
             let line = if args.json { serde_json::to_string(&tested)? } else { show::tested(node, &tested) };
             writeln!(nines_cli::stdout(), "{line}").context("stdout")?;
             Ok(if tested.good { Exit::Ok } else { Exit::No })

@@ -72,7 +72,7 @@ pub enum Command {
         #[arg(value_name = "ADDRESS|URL")]
         to: String,
     },
-    /// Test a fence device, and give it to a node
+    /// Give a node a fence device; in a pair, this resets the node to prove the device
     Fence(Device),
     /// Change the transport of the running cluster, one host at a time
     Transport { to: Transport },

@@ -29,6 +29,8 @@ pub struct Facts {
     pub has_log: bool,
     /// The host is a member of a quorate cluster, and has its vote.
     pub has_joined: bool,
+    /// Its cluster-join is of a version that can test a fence method before its trial.
+    pub knows_proofs: bool,
     /// A cluster-setup on this host has its turn, see [`crate::turn`].
     pub is_busy: bool,
     pub has_keeper: bool,

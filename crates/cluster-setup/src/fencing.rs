@@ -9,14 +9,15 @@ use anyhow::{Context, Result, ensure};
 use cluster_conf::check::Severity;
 use cluster_conf::edit::with_grace_of_at_least;
 use cluster_conf::fence::is_a_person;
+use cluster_conf::proof::with_proof;
 use cluster_conf::{Bound, ClusterNode, Conf, Device, grace_of_pair};
 use fence::Agents;
 use nines_cli::log;
 use nines_proto::ctl::FenceNode;
 
 use crate::network::Links;
-use crate::plan::Plan;
-use crate::survey::Survey;
+use crate::plan::{Plan, next_version};
+use crate::survey::{Host, Survey};
 use crate::{args, require};
 
 const MAX_PASSWORD: u64 = 1024;
@@ -93,7 +94,35 @@ pub fn verdict(conf: &Conf) -> Vec<String> {
     let is_hasty = has_devices && conf.fence_daemon.post_fail_delay < SHORT_FLAP;
     let warning =
         "A link that is down for a few seconds gets a host switched off: see post_fail_delay in cluster.conf(5).";
-    is_hasty.then(|| warning.to_owned()).into_iter().chain([failover(conf)]).collect()
+    let mut notes = Vec::new();
+    if is_hasty {
+        notes.push(warning.to_owned());
+    }
+    for ClusterNode { name, .. } in conf.nodes.iter().filter(|node| !node.unproven.is_empty()) {
+        notes.push(format!(
+            "A fence device of {name} counts only once it has been seen to reset {name}. When no guest runs there, \
+             type on another host: cluster-fence test --really {name}"
+        ));
+    }
+    let has_watchdog = conf.watchdog.is_some() && conf.voters().len() >= 3;
+    if has_watchdog || conf.nodes.iter().all(|node| node.unproven.is_empty()) {
+        notes.push(failover(conf));
+    } else {
+        notes.push(format!(
+            "Until then, a failover may wait for cluster-fence --ack. Afterwards: {}",
+            failover(&all_proven(conf))
+        ));
+    }
+    notes
+}
+
+/// The configuration as it would work after all trials. Its text stays as it is.
+fn all_proven(conf: &Conf) -> Conf {
+    let mut conf = conf.clone();
+    for node in &mut conf.nodes {
+        node.methods.append(&mut node.unproven);
+    }
+    conf
 }
 
 /// Says whether guests fail over without a person, or what is missing for that.
@@ -146,15 +175,41 @@ pub fn plan_device(survey: &Survey, args: &args::Device) -> Result<Plan> {
     plan.update(survey.local(), &mut conf, &device.name, |xml| xml.set_device(&node, &device.name, &attributes))?;
 
     check_power(survey, &device, &node)?;
-    if let Some(host) = survey.xen_hosts().find(|host| host.name != node) {
-        plan.step(host, format!("cluster-fence test {node}"), &["record_test", &node]);
-    }
-    if conf.may_become_pair() {
-        let grace = grace_of_pair(conf.fence_daemon.post_fail_delay);
-        raise_grace(&mut plan, survey, &mut conf, grace)?;
+    match survey.xen_hosts().find(|host| host.name != node && host.facts.knows_proofs) {
+        Some(tester) => {
+            plan.step(tester, format!("cluster-fence test {node}"), &["record_test", &node]);
+            if conf.two_node {
+                plan_trial(&mut plan, survey, tester, &node, &mut conf)?;
+            }
+        }
+        None => plan.notes.push("The trial of a fence device needs another host that runs version 0.7.0.".into()),
     }
     plan.notes.extend(verdict(&conf));
     Ok(plan)
+}
+
+/// A pair has no watchdog to rely on, so its device is proven at once. `conf` becomes the configuration after that.
+fn plan_trial(plan: &mut Plan, survey: &Survey, tester: &Host, node: &str, conf: &mut Conf) -> Result<()> {
+    let Some(method) = conf.find(node).ok().and_then(|it| it.unproven.first()) else { return Ok(()) };
+    let Some(host) = survey.hosts.iter().find(|host| host.name == node) else { return Ok(()) };
+    if survey.local().name == node {
+        plan.notes.push(format!("The trial is left out, because it would end this command: {node} is this host."));
+        return Ok(());
+    }
+    // The other host has no majority during the trial, and it is the one that a wrong plug would switch off.
+    if survey.xen_hosts().any(|host| host.facts.guests > 0) {
+        plan.notes.push("The trial is left out, because the guests of both hosts would stand still for it.".into());
+        return Ok(());
+    }
+    plan.losses.push(format!(
+        "To prove the device, it switches {node} off and on. If {} goes off instead, the device is wired wrongly.",
+        tester.name
+    ));
+    plan.step(host, "write its caches to its disks", &["sync"]);
+    plan.step(tester, format!("cluster-fence test --really {node}, and wait for its boot"), &["prove_device", node]);
+    let text = with_proof(&next_version(conf)?.0, node, method)?;
+    *conf = Conf::parse("the new cluster.conf", &text)?;
+    Ok(())
 }
 
 /// Refuses the device unless it tells each other host that the power of `node` is on.
@@ -222,7 +277,7 @@ mod tests {
         } else {
             xml.add_watchdog(10, SHORT_FLAP, Duration::from_secs(10)).unwrap();
         }
-        failover(&Conf::parse("", &xml.0).unwrap())
+        failover(&all_proven(&Conf::parse("", &xml.0).unwrap()))
     }
 
     #[test]

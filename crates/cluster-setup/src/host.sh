@@ -33,7 +33,7 @@ call() {
     exec 9>/run/cluster-setup.lock
     flock -w 300 9 || refuse 'another cluster-setup is at work'
     # These may take hours, and the programs that they run have their own locks.
-    case $1 in empty_disk | empty_host | rebuild | await_unneeded) exec 9>&- ;; esac
+    case $1 in empty_disk | empty_host | rebuild | await_unneeded | prove_device) exec 9>&- ;; esac
     "$@" 9>&-
 }
 
@@ -79,6 +79,9 @@ is_voter() {
     cluster-stat --json | jq -en 'input | .node as $me | (.members | length > 7) as $is_large | select(.quorate).members[] |
         select(.name == $me) | .state == "member" and ((.role // "voter") == "voter" or .votes == 0 or $is_large)'
 }
+knows_proofs() {
+    cluster-stat --json | jq -en 'input | .node as $me | .members[] | select(.name == $me).version | startswith("0.6.") | not'
+}
 
 guest_states() { xl list 2>/dev/null | awk 'NR > 2 { print $(NF - 1) }'; }
 has_no_remains() { ! guest_states | grep '[sd]'; }
@@ -107,6 +110,7 @@ facts() {
         --argjson is_conf_public "$(is test -n "$(find -L $conf -perm -o=r 2>/dev/null)")" \
         --argjson has_log "$(is test -e /var/lib/cluster/identity)" \
         --argjson has_joined "$(is is_voter)" \
+        --argjson knows_proofs "$(is knows_proofs)" \
         --argjson is_busy "$(is is_busy)" \
         --argjson has_keeper "$(is systemctl is-enabled xen-keeper)" \
         --argjson has_xendomains "$(is systemctl is-enabled xendomains)" \
@@ -325,6 +329,7 @@ hide_conf() { chmod go= $conf; }
 # The exit status is 1 also if a node has not stored the file, and a new node never has.
 update_conf() { printf %s "$1" | cluster-conf update - >&2 || [ "$(cluster-conf show)" = "$(printf %s "$1")" ]; }
 record_test() { cluster-fence test -- "$1" >&2; }
+prove_device() { result=$(cluster-fence test --really --yes -- "$1" 2>&1) || refuse "$(echo "$result" | tail -n 1)"; }
 make_key() { [ -e "$1" ] || put 600 "$1" '' head -c 64 /dev/urandom; }
 put_key() {
     [ ! -e "$1" ] || refuse "$1: another program has just created this key file"

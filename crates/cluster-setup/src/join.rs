@@ -212,6 +212,10 @@ fn start(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) -> Result<
         start_together(plan, &conf, &survey.hosts.iter().collect::<Vec<_>>());
         return Ok(conf);
     };
+    if let Some(node) = &survey.moved {
+        let what = format!("{} without its former fence devices", node.name);
+        plan.update(survey.local(), &mut conf, &what, |xml| xml.remove_devices(node))?;
+    }
     routes::move_members(plan, hosts, &mut conf)?;
     for (host, links) in hosts.iter().filter(|(host, _)| host.is_alone) {
         if let Some(second) = links.second.filter(|_| conf.nodes[0].altname.is_none()) {

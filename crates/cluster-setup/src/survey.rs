@@ -64,6 +64,8 @@ pub struct Survey {
     /// For `replace`: the node whose place the new one takes at once, and whether its fence devices go.
     pub replaced: Option<ClusterNode>,
     pub drops_devices: bool,
+    /// For `replace`: the node that stays, but runs on another machine now, so that its fence devices go.
+    pub moved: Option<ClusterNode>,
     /// For `replace`: the node that stays beside the new one until that has taken over.
     pub leaving: Option<ClusterNode>,
     /// For `replace`: the ids of the disks that go with the node.

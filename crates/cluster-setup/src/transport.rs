@@ -87,7 +87,8 @@ pub fn convert(survey: &Survey, wanted: Transport) -> Result<Plan> {
 }
 
 fn begin_nvme(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) -> Result<()> {
-    let mut devices = survey.conf.iter().flat_map(|it| &it.nodes).flat_map(|it| &it.methods).flat_map(|it| &it.devices);
+    let mut devices =
+        survey.conf.iter().flat_map(|it| &it.nodes).flat_map(|it| it.all_methods()).flat_map(|it| &it.devices);
     require!(
         !devices.any(|device| device.agent.ends_with("fence_aoemask")),
         "fence_aoemask fences only AoE: give the nodes other fence devices first"

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use cluster_conf::bound::grace_of_pair;
+use cluster_conf::proof::with_unproven;
+use cluster_conf::{Conf, Method};
 use roxmltree::{Document, Node};
 
 /// The link that `host.sh` makes for the device of `xen_wdt`.
@@ -117,14 +119,29 @@ impl Xml {
         Ok(())
     }
 
-    /// Gives the node a method with this device, after its other methods. A device of the same name is replaced.
+    /// Gives the node a method with this device, after its other methods, which waits for its trial. A device of the same
+    /// name is replaced, and its method goes on counting only if it still switches the same machine.
     pub fn set_device(&mut self, node: &str, name: &str, attributes: &[(&str, &str)]) -> Result<()> {
+        let former = self.counting_method(node, name)?;
         self.set(&[("fencedevices", None), ("fencedevice", Some(name))], attributes)?;
+        if let Some((former, present)) = former.zip(self.counting_method(node, name)?) {
+            if present.fingerprint() != former.fingerprint() {
+                self.0 = with_unproven(&self.0, node, &present)?;
+            }
+            return Ok(());
+        }
         let (node, name) = (Some(node), Some(name));
         self.ensure(
-            &[("clusternodes", None), ("clusternode", node), ("fence", None), ("method", name), ("device", name)],
+            &[("clusternodes", None), ("clusternode", node), ("fence", None), ("unproven", name), ("device", name)],
             &[],
         )
+    }
+
+    /// The node's method that counts, and has this device.
+    fn counting_method(&self, node: &str, device: &str) -> Result<Option<Method>> {
+        let conf = Conf::parse("the new cluster.conf", &self.0)?;
+        let mut methods = conf.nodes.into_iter().filter(|it| it.name == node).flat_map(|it| it.methods);
+        Ok(methods.find(|method| method.devices.iter().any(|it| it.name == device)))
     }
 
     fn look<T>(&self, path: Path<'_>, read: impl FnOnce(Node<'_, '_>) -> T) -> Result<Option<T>> {
@@ -176,7 +193,6 @@ fn escaped(value: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use cluster_conf::Conf;
     use cluster_conf::check::check;
 
     use super::*;
@@ -214,6 +230,17 @@ mod tests {
         assert!(xml.0.contains("<!-- größe -->\r\n<cman port='5500'/>"), "{}", xml.0);
     }
 
+    #[test]
+    fn a_device_keeps_counting_with_a_new_password_but_not_with_another_plug() {
+        let mut xml = Xml(include_str!("../../../tests/golden/cluster/proofs.conf").into());
+        for (plug, wanted) in [("1", (1, 0)), ("7", (0, 1)), ("1", (0, 1))] {
+            let options = [("agent", "fence_apc"), ("plug", plug), ("ip", "192.0.2.9"), ("password", "new")];
+            xml.set_device("n1", "apc-n1", &options).unwrap();
+            let node = &Conf::parse("", &xml.0).unwrap().nodes[0];
+            assert_eq!((node.methods.len(), node.unproven.len()), wanted, "{}", xml.0);
+        }
+    }
+
     proptest::proptest! {
         #[test]
         fn any_password_replaces_the_old_one(password in "[ -~äß]{1,40}", node in "[ab]") {
@@ -222,7 +249,7 @@ mod tests {
                 xml.set_device(&node, "d", &[("agent", "fence_x"), ("password", password)]).unwrap();
             }
             let conf = Conf::parse("", &xml.0).unwrap();
-            let [method] = &conf.find(&node).unwrap().methods[..] else { panic!("{}", xml.0) };
+            let [method] = &conf.find(&node).unwrap().unproven[..] else { panic!("{}", xml.0) };
             assert_eq!(method.devices[0].attributes, [("password".to_owned(), password)]);
         }
     }

@@ -11,6 +11,7 @@ mod freshness;
 mod host;
 mod listing;
 mod lives;
+mod machine;
 mod network;
 mod news;
 mod notify;

@@ -17,6 +17,18 @@ pub fn addresses() -> BTreeSet<String> {
     addresses_in(Path::new(INTERFACES), &String::from_utf8_lossy(&storage).replace('\0', ""))
 }
 
+/// The cards' own addresses, which a bond hides behind one that may move with the system. A container has no cards, and
+/// is known by its [`addresses`].
+pub fn card_addresses() -> BTreeSet<String> {
+    let own = |(_, card): (String, PathBuf)| {
+        let present = card_address(&card)?;
+        let permanent = fs::read_to_string(card.join("bonding_slave/perm_hwaddr"));
+        Some(permanent.map_or(present, |text| text.trim().replace(':', "")))
+    };
+    let cards: BTreeSet<String> = entries(Path::new(INTERFACES)).filter_map(own).collect();
+    if cards.is_empty() { addresses() } else { cards }
+}
+
 /// The addresses of the cards, of the interfaces that `storage` names, and of the bridges, bonds and VLANs above a
 /// card. Other interfaces are left out, because several hosts may use the same address for them.
 fn addresses_in(interfaces: &Path, storage: &str) -> BTreeSet<String> {

@@ -63,6 +63,7 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
     let stalls = Stalls::default();
     stalls.watch(Client::path(socket.as_deref()).with_extension("sealed"), sender.clone());
     crate::room::keep(socket.clone());
+    crate::machine::check_in_background(socket.clone());
     let notifier = Notifier::start(socket.clone());
     let mut serving = Serving {
         domctl: Domctl::from_env(socket.clone()),

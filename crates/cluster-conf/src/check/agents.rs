@@ -2,7 +2,7 @@
 
 use roxmltree::Node;
 
-use super::{Findings, Severity, child, clusternodes, methods, node_of};
+use super::{Findings, Severity, all_methods, child, clusternodes, node_of};
 use crate::fence::is_a_person;
 use crate::{Conf, Device, Method};
 
@@ -29,7 +29,7 @@ pub fn check<'a>(root: Node<'a, '_>, conf: &Conf, agents: &dyn Agents, findings:
             }
         }
         // `node` has the same methods and devices as the element, in the same order.
-        for (at, method) in methods(element).zip(&node.methods) {
+        for (at, method) in all_methods(element).zip(node.all_methods()) {
             if let Some(why) = agents.method(method).filter(|_| !method.devices.is_empty()) {
                 findings.error(at, format!("method `{}' of {}: {why}", method.name, node.name));
             }

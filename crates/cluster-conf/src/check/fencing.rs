@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use roxmltree::Node;
 
-use super::{Findings, Severity, child, clusternodes, devices, methods, node_of};
+use super::{Findings, Severity, all_methods, child, clusternodes, devices, methods, node_of};
 use crate::Conf;
 use crate::bound::grace_of_pair;
 use crate::fence::{ADDRESS, PLUG, Watchdog, is_a_person, leaves_running};
@@ -41,8 +41,9 @@ pub fn leave_running<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
         let agents = |of| -> Vec<String> { devices(of).map(|device| findings.agent_of(device).to_owned()).collect() };
         let unfence = child(element, "unfence").map(agents).unwrap_or_default();
         let name = element.attribute("name").unwrap_or_default();
-        let faults: Vec<_> =
-            methods(element).filter_map(|method| Some((method, leaves_running(&agents(method), &unfence)?))).collect();
+        let faults: Vec<_> = all_methods(element)
+            .filter_map(|method| Some((method, leaves_running(&agents(method), &unfence)?)))
+            .collect();
         for (method, why) in faults {
             let label = method.attribute("name").unwrap_or_default();
             findings.error(method, format!("method `{label}' of {name}: {why}"));
@@ -59,7 +60,7 @@ fn wrong_nodes<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
     for element in clusternodes(root) {
         let Some(node) = element.attribute("name") else { continue };
         let own = [Some(node), child(element, "altname").and_then(|alt| alt.attribute("name"))];
-        for device in methods(element).flat_map(devices) {
+        for device in all_methods(element).flat_map(devices) {
             let (agent, name) = (findings.agent_of(device), device.attribute("name").unwrap_or_default());
             if let Some(other) = findings.option(device, &["nodename"]).filter(|other| *other != node) {
                 let what = format!("fence device `{name}' of {node} has nodename=\"{other}\": it would fence {other}");
@@ -103,7 +104,7 @@ fn wrong_nodes<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
 
 /// Reports agents that may report success without switching anything off. Then a lost node's domains run twice.
 fn false_agents<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
-    for device in clusternodes(root).flat_map(methods).flat_map(devices) {
+    for device in clusternodes(root).flat_map(all_methods).flat_map(devices) {
         let agent = findings.agent_of(device);
         let why = match agent {
             _ if PRETEND.contains(&agent) => "switches nothing off",

@@ -135,7 +135,9 @@ impl Engine {
         name: &str,
         really: bool,
     ) -> Result<Reply, Refused> {
-        let ClusterNode { id: node, name, methods, .. } = self.named_node(caller, name)?;
+        let known = self.named_node(caller, name)?;
+        let methods = known.methods_to_test();
+        let ClusterNode { id: node, name, .. } = known;
         if methods.is_empty() {
             return Err((ErrorKind::Invalid, format!("{name}: cluster.conf has no fence method for this node")));
         }
@@ -170,7 +172,7 @@ impl Engine {
 
     /// Starts to power-cycle a node as a test, after the log has recorded the test.
     pub(super) fn test_devices(&mut self, call: &Waiting, node: NodeId, name: &str) -> Result<Reply, Refused> {
-        let methods = self.view.conf.node(node).map(|node| node.methods.clone()).unwrap_or_default();
+        let methods = self.view.conf.node(node).map(ClusterNode::methods_to_test).unwrap_or_default();
         let purpose = Purpose::Test { node, really: true, connection: call.connection, id: call.id };
         self.run_job(name.to_owned(), purpose, job::Action::Test(methods, true))
     }

@@ -6,10 +6,13 @@ use anyhow::Result;
 use cluster_conf::fence::is_a_person;
 use cluster_conf::{ClusterNode, Device};
 use fence::Agents;
+use nines_proto::records::machine::{Machine, lasting};
 
 use super::records::Records;
 use crate::survey::Survey;
 use crate::{fencing, require};
+
+pub const OTHER_MACHINE: &str = "they may switch another machine";
 
 /// For `add`: accepts the named disks with the cluster's data, if no node has them and nobody serves them.
 pub fn adopt(survey: &mut Survey) -> Result<()> {
@@ -59,12 +62,12 @@ fn keep_addresses(Survey { hosts, pvs, .. }: &mut Survey, records: &Records) {
 /// switches another machine would report success while this one runs.
 pub fn against_devices(survey: &Survey, old: &ClusterNode, records: &Records) -> Result<Option<String>> {
     let new = survey.named();
-    let mut devices = old.methods.iter().flat_map(|method| &method.devices).chain(&old.unfence).peekable();
+    let mut devices = old.all_methods().flat_map(|method| &method.devices).chain(&old.unfence).peekable();
     if devices.peek().is_none() {
         return Ok(None);
     }
     if new.name != old.name || !has_same_cards(&records.macs_of(&old.name), &new.shell.call(&["macs"])?) {
-        return Ok(Some("they may switch another machine".into()));
+        return Ok(Some(OTHER_MACHINE.into()));
     }
     // A switch's port stays off until the node has unfenced itself.
     let can_tell = |device: &&Device| {
@@ -89,14 +92,29 @@ pub fn is_another_machine(survey: &Survey, node: &ClusterNode, records: &Records
     Ok(true)
 }
 
-/// One card proves nothing, because it may have moved with the disk. An address that no maker has given out, such as a
-/// bridge's, changes with the installation, and counts only if there is no other.
+/// The node whose system has moved to the named machine, if it has brought fence devices of the former one.
+pub fn moved_with_devices(survey: &Survey, name: &str, records: &Records) -> Result<Option<ClusterNode>> {
+    let host = survey.named();
+    let node = survey.conf.as_ref().and_then(|conf| conf.find(name).ok());
+    let Some(node) = node.filter(|node| node.name == host.name && !host.is_new && host.facts.has_log) else {
+        return Ok(None);
+    };
+    let has_device = node.all_methods().flat_map(|method| &method.devices).any(|device| !is_a_person(&device.agent));
+    if !has_device {
+        return Ok(None);
+    }
+    // Once the node has joined from the new machine, its report has the new cards. Its keeper has noted the move then.
+    let reported = Machine { cards: records.macs_of(name), ..Machine::default() };
+    let present = host.shell.call(&["macs"])?.lines().map(str::to_owned).collect();
+    let doubted = records.doubted_methods(name);
+    let is_doubted =
+        node.all_methods().any(|method| !node.is_proven(method) && doubted.contains(&method.fingerprint()));
+    Ok((is_doubted || reported.differs_from(&present)).then(|| node.clone()))
+}
+
+/// One card proves nothing, because it may have moved with the disk.
 fn has_same_cards(former: &BTreeSet<String>, present: &str) -> bool {
-    let is_makers =
-        |mac: &&String| mac.get(..2).and_then(|it| u8::from_str_radix(it, 16).ok()).is_some_and(|it| it & 2 == 0);
-    let has_makers = former.iter().any(|mac| is_makers(&mac));
-    let mut cards = former.iter().filter(|mac| !has_makers || is_makers(mac));
-    !former.is_empty() && cards.all(|mac| present.lines().any(|it| it == mac))
+    !former.is_empty() && lasting(former).iter().all(|mac| present.lines().any(|it| it == mac))
 }
 
 #[cfg(test)]

@@ -28,7 +28,12 @@ pub fn plan(args: &Replacement) -> Result<Plan> {
     kept::disks(&mut survey, name, &records)?;
     let parting = disks::Parting::find(&survey, name, args, &records)?;
     let old = survey.replaced.clone().or_else(|| survey.leaving.clone());
-    let against_devices = old.as_ref().map(|old| kept::against_devices(&survey, old, &records)).transpose()?.flatten();
+    let is_for_machine = old.is_none() && !args.new.target.is_empty();
+    survey.moved = if is_for_machine { kept::moved_with_devices(&survey, name, &records)? } else { None };
+    let against_devices = match &old {
+        Some(old) => kept::against_devices(&survey, old, &records)?,
+        None => survey.moved.as_ref().map(|_| kept::OTHER_MACHINE.to_owned()),
+    };
     survey.drops_devices = against_devices.is_some();
     survey.old_disks.clone_from(&parting.ids);
     survey.dropped = parting.dead_exports(&survey);

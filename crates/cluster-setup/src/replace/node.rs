@@ -93,7 +93,7 @@ pub fn retire(plan: &mut Plan, survey: &Survey, old: &ClusterNode, conf: &mut Co
     }
     let groups = host.facts.groups.iter().filter(|group| group.is_clustered()).map(|group| group.vg_name.as_str());
     plan.step(host, "cluster-leave --remove, and switch its units off", &["retire", &Vec::from_iter(groups).join(" ")]);
-    if !old.methods.is_empty() {
+    if old.all_methods().next().is_some() {
         plan.update_late(survey.local(), format!("take the fence devices of {name} out of cluster.conf"), remove);
     }
     Ok(())

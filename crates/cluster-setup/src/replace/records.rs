@@ -6,6 +6,7 @@ use anyhow::Result;
 use cluster_conf::Conf;
 use nines_proto::ctl::{Client, Fences, KeyEntry, LockState, MemberState, Status};
 use nines_proto::records::copies::{Copy, Entry};
+use nines_proto::records::machine::Machine;
 use nines_proto::records::mirrors::Stored;
 use nines_proto::records::reach::Views;
 use nines_proto::records::{self, Report, domain_lock, keys};
@@ -22,6 +23,7 @@ pub struct Records {
     /// As `views`, without the reports that former nodes have left.
     views_of_nodes: BTreeMap<String, Views>,
     entries: Vec<KeyEntry>,
+    machines: Vec<KeyEntry>,
     domains: Vec<Entry>,
     /// The legs of each raid1, and the halves of each guest's own mirror.
     pub mirrors: Vec<Vec<Copy>>,
@@ -43,7 +45,19 @@ impl Records {
         let is_of_node = |entry: &&KeyEntry| status.members.iter().any(|node| entry.key == keys::reach(&node.name));
         let of_nodes = Vec::from_iter(entries.iter().filter(is_of_node).cloned());
         let [views, views_of_nodes] = [&entries, &of_nodes].map(|it| Views::all(&status, it, |_| Vec::new()));
-        Ok(Self { status, locks, fences: client.fences()?, former, views, views_of_nodes, entries, domains, mirrors })
+        let machines = client.keys(keys::MACHINES, true)?.1;
+        Ok(Self {
+            status,
+            locks,
+            fences: client.fences()?,
+            former,
+            views,
+            views_of_nodes,
+            entries,
+            machines,
+            domains,
+            mirrors,
+        })
     }
 
     pub fn state_of(&self, node: &str) -> Option<MemberState> {
@@ -58,6 +72,12 @@ impl Records {
     pub fn macs_of(&self, node: &str) -> BTreeSet<String> {
         let entry = self.entries.iter().find(|entry| entry.key == keys::host(node));
         entry.and_then(|it| serde_json::from_str::<Report>(&it.value).ok()).unwrap_or_default().macs
+    }
+
+    /// The fingerprints of the fence methods that the node has brought from another machine.
+    pub fn doubted_methods(&self, node: &str) -> BTreeSet<String> {
+        let entry = self.machines.iter().find(|entry| entry.key == keys::machine(node));
+        entry.and_then(|it| serde_json::from_str::<Machine>(&it.value).ok()).unwrap_or_default().doubted
     }
 
     pub fn is_being_fenced(&self, node: &str) -> bool {

@@ -107,7 +107,7 @@ impl Xml {
     }
 
     fn remove_unused_devices(&mut self, of: &ClusterNode) -> Result<()> {
-        for device in of.methods.iter().flat_map(|method| &method.devices).chain(&of.unfence) {
+        for device in of.all_methods().flat_map(|method| &method.devices).chain(&of.unfence) {
             let name = Some(device.name.as_str());
             let is_use = |it: Node<'_, '_>| it.has_tag_name("device") && it.attribute("name") == name;
             if self.look(&[], |root| root.descendants().any(is_use))? == Some(false) {
@@ -155,7 +155,7 @@ mod tests {
             }
             xml.replace_node("n2", ("new", 3), Some(Ipv4Addr::new(192, 0, 2, 9))).unwrap();
             let conf = Conf::parse("", &xml.0).unwrap();
-            let nodes = Vec::from_iter(conf.nodes.iter().map(|it| (&*it.name, it.id.0, it.methods.len())));
+            let nodes = Vec::from_iter(conf.nodes.iter().map(|it| (&*it.name, it.id.0, it.unproven.len())));
             assert_eq!((conf.two_node, nodes), (true, vec![("n1", 1, 1), ("new", 3, is_same_machine.into())]));
             assert_eq!(
                 ["apc-n2", "192.0.2.2", "192.0.2.9"].map(|it| xml.0.contains(it)),

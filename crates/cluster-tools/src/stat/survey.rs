@@ -44,6 +44,8 @@ pub struct Survey {
     pub told: Keyed<Told>,
     /// Findings about the alerts themselves.
     pub alerts: Vec<Finding>,
+    /// Findings about fence devices without a trial.
+    pub proofs: Vec<Finding>,
     /// The last records of the audit log, the newest first.
     pub log: Vec<AuditRecord>,
     /// What has happened to the guests, the oldest first.
@@ -97,8 +99,15 @@ impl Survey {
         let repository = repository.and_then(|entry| serde_json::from_str(&entry.value).ok()).unwrap_or_default();
         let needed_keys = room::needed(client, status.fill)?;
         let alerts = check::of_alerts([&told.value, &check::own_record(client.socket())], now);
-        let survey =
-            Self { alerts, repository, needed_keys, keeper_has_ended: Daemon::Keeper.has_ended(), ..Self::default() };
+        let proofs = check::of_proofs(client);
+        let survey = Self {
+            alerts,
+            proofs,
+            repository,
+            needed_keys,
+            keeper_has_ended: Daemon::Keeper.has_ended(),
+            ..Self::default()
+        };
         Ok(Self { now, status, situation, copies, absent, wrong_disks, disks, backups, told, ..survey })
     }
 
@@ -188,6 +197,7 @@ impl Survey {
         notes.extend(check::of_volumes(situation));
         notes.extend(check::of_keys(self));
         notes.extend(self.alerts.iter().cloned());
+        notes.extend(self.proofs.iter().cloned());
         notes
     }
 }

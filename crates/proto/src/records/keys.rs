@@ -27,6 +27,7 @@ pub const HISTORY: &str = "history/";
 pub const REGISTRY: &str = "xen-domctl/";
 /// Hosts that were shut down in an orderly way. cluster-join writes these keys itself.
 pub const HOSTS_DOWN: &str = "cluster/hosts-down/";
+pub const MACHINES: &str = "fence/machines/";
 pub const CHANGES: &str = "lvm/changes/";
 pub const GROUPS: &str = "lvm/groups/";
 pub const ORDERS: &str = "lvm/orders/";
@@ -64,6 +65,11 @@ pub fn group(id: &str) -> String {
 #[must_use]
 pub fn host(node: &str) -> String {
     format!("{HOST}{node}")
+}
+
+#[must_use]
+pub fn machine(node: &str) -> String {
+    format!("{MACHINES}{node}")
 }
 
 #[must_use]

@@ -16,6 +16,7 @@ pub mod groups;
 pub mod history;
 pub mod keys;
 mod loss;
+pub mod machine;
 mod maintenance;
 pub mod mirrors;
 mod order;

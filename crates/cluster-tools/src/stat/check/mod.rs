@@ -8,6 +8,7 @@ mod findings;
 mod guests;
 mod notices;
 mod notify;
+mod proofs;
 mod protection;
 mod volumes;
 
@@ -29,6 +30,7 @@ pub use findings::{Finding, Series, all, of_down, of_hangs, of_keys, overview};
 pub use guests::of_guests;
 pub use notices::notices;
 pub use notify::{notify, own_record};
+pub use proofs::of_proofs;
 pub use protection::{of_protection, of_readiness};
 pub use volumes::of_volumes;
 

@@ -1,0 +1,69 @@
+//! The key `fence/machines/NODE`: the hardware on which a node runs, as far as its fence devices depend on that. Only the
+//! node's own xen-keeper writes it.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Map;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Machine {
+    /// The Ethernet addresses of the cards that the machine has had, without colons.
+    pub cards: BTreeSet<String>,
+    /// The fingerprints of the fence methods that the node had when it came to this machine from another one.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub doubted: BTreeSet<String>,
+    /// Fields that only later versions know. They are written back unchanged.
+    #[serde(flatten)]
+    pub other: Map<String, serde_json::Value>,
+}
+
+impl Machine {
+    /// Whether a host with these cards may be another machine. One card that stays proves nothing, because it may have
+    /// moved with the disk. A card that is only added, or only dead or given to a guest, makes no other machine.
+    #[must_use]
+    pub fn differs_from(&self, cards: &BTreeSet<String>) -> bool {
+        let (former, present) = (lasting(&self.cards), lasting(cards));
+        !former.is_subset(&present) && !present.is_subset(&former)
+    }
+}
+
+/// The addresses by which a machine is known. One that no maker has given out, such as a bridge's, changes with the
+/// installation or with each boot, and counts only if there is no other.
+#[must_use]
+pub fn lasting(addresses: &BTreeSet<String>) -> BTreeSet<String> {
+    let first_byte = |address: &str| u8::from_str_radix(address.get(..2)?, 16).ok();
+    let is_makers = |address: &&String| first_byte(address).is_some_and(|byte| byte & 2 == 0);
+    let makers: BTreeSet<String> = addresses.iter().filter(is_makers).cloned().collect();
+    if makers.is_empty() { addresses.clone() } else { makers }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_card_in_place_of_another_makes_another_machine() {
+        let set = |text: &str| text.split_whitespace().map(String::from).collect::<BTreeSet<_>>();
+        for (former, present, wanted) in [
+            ("00aa 3cbb", "00ab 3cbc", true),
+            ("00aa 3cbb", "00ab 3cbb", true),
+            ("52aa", "52ab", true),
+            ("00aa 3cbb", "00aa", false),
+            ("00aa", "00aa 3cbb", false),
+            ("00aa 9ecc", "00aa 9edd", false),
+            ("", "00aa", false),
+        ] {
+            let machine = Machine { cards: set(former), ..Machine::default() };
+            assert_eq!(machine.differs_from(&set(present)), wanted, "{former} and {present}");
+        }
+    }
+
+    #[test]
+    fn the_golden_record_is_written_back_unchanged() {
+        let text = include_str!("../../../../tests/golden/records/machine.json").trim_end();
+        let machine: Machine = serde_json::from_str(text).unwrap();
+        assert_eq!((machine.cards.len(), machine.doubted.len()), (2, 1));
+        assert_eq!(serde_json::to_string(&machine).unwrap(), text);
+    }
+}

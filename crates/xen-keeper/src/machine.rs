@@ -1,0 +1,64 @@
+//! Voids the proofs of this node's fence devices if its system has moved to another machine. The devices would switch the
+//! former one, and report success while the guests run on here. A move takes a boot, so one look at the start is enough.
+
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::Result;
+use cluster_conf::edit::with_version;
+use cluster_conf::proof::without_proofs;
+use cluster_conf::{Conf, Method};
+use nines_cli::log;
+use nines_proto::ctl::Client;
+use nines_proto::records::keys;
+use nines_proto::records::machine::{Machine, lasting};
+
+use crate::network;
+
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// This has a thread of its own, because it needs a majority.
+pub fn check_in_background(socket: Option<PathBuf>) {
+    thread::spawn(move || {
+        // The main loop logs it if cluster-join does not answer, or has no majority.
+        while check(socket.as_deref()).is_err() {
+            thread::sleep(RETRY_DELAY);
+        }
+    });
+}
+
+fn check(socket: Option<&Path>) -> Result<()> {
+    let cards = lasting(&network::card_addresses());
+    if cards.is_empty() {
+        return Ok(());
+    }
+    let mut client = Client::connect(socket)?;
+    let node = client.status()?.node;
+    let key = keys::machine(&node);
+    let entry = client.get(&key, false)?.1;
+    let former: Machine = entry.as_ref().and_then(|it| serde_json::from_str(&it.value).ok()).unwrap_or_default();
+    let present = if former.differs_from(&cards) {
+        // The record comes last, because it is the sign that this is done.
+        let methods = void_proofs(&mut client, &node)?;
+        Machine { cards, doubted: methods.iter().map(Method::fingerprint).collect(), ..former.clone() }
+    } else {
+        Machine { cards: &former.cards | &cards, ..former.clone() }
+    };
+    if present != former {
+        client.replace(&key, Some(serde_json::to_string(&present)?), entry.map_or(0, |it| it.revision))?;
+    }
+    Ok(())
+}
+
+/// Returns the node's fence methods.
+fn void_proofs(client: &mut Client, node: &str) -> Result<Vec<Method>> {
+    let conf = Conf::parse("cluster.conf", &client.conf(None)?.text.unwrap_or_default())?;
+    let text = without_proofs(&conf.text, node)?;
+    if text != conf.text {
+        client.conf_update(&with_version(&text, conf.version.saturating_add(1))?, Some(UPDATE_TIMEOUT))?;
+        log(format_args!("{node} has other NICs now, so its fence devices need a new trial: see cluster-stat"));
+    }
+    Ok(conf.nodes.iter().filter(|it| it.name == node).flat_map(|it| it.all_methods()).cloned().collect())
+}
