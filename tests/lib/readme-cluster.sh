@@ -98,7 +98,7 @@ for mail in mailbox.mbox(sys.argv[1]):
 sys.exit(1)' "$tmp/mbox" "$@"
 }
 # Whichever survivor notices a change first tells of it.
-root_is_told() { for host in "$to" node3; do ! has_mail "$host" "$from.* (died|dead)" "web.* on $to" || return 0; done && return 1; }
+root_is_told() { for host in "$to" node3; do ! has_mail "$host" "$from.* has died" "web has booted on $to" || return 0; done && return 1; }
 
 power_cut() {
     for host in node1 node2 node3; do on $host 'rm -f /var/mail/root /var/mail/mail'; done

@@ -62,6 +62,8 @@ echo 'alerts'
 grep -q 'No alerts come from node2 yet: cluster-setup alerts' "$tmp/out"
 grep -q 'type on node2: apt-get install bsd-mailx' "$tmp/out"
 has_test_mail node1 root
+notices() { on "$1" 'cluster-stat --check --json || :' | jq -r '.notices[]?.cause' | grep -c no-alerts || :; }
+equal 'notices that a node sends no alerts' "$(notices node1) $(notices node2)" '0 1'
 on node1 'cp -p /etc/cluster/notify.d/mail /run/default-mail'
 gets_mailer node2
 example --on node1 fivenines-guide.7 alerts

@@ -100,6 +100,8 @@ inherit_backups() {
 }
 
 finish_setup() {
+    # While this folder is empty, cluster-stat says so.
+    mkdir -p "$alerts"
     rm -f "$unfinished"
     sync "${unfinished%/*}"
 }

@@ -14,6 +14,16 @@ const OLD_WEBHOOKS: [u32; 2] = [0x60c3_99f4, 0x1b3f_eb3f];
 const OVERDUE: u64 = 120;
 pub const UNDELIVERED: &str = "undelivered";
 
+/// cluster-setup leaves the folder empty on a node that cannot send mail. Without the folder, no alerts are meant.
+pub fn of_no_program(node: &str) -> Option<Finding> {
+    if !programs(&cluster_conf::file::notify_folder()).ok()?.is_empty() {
+        return None;
+    }
+    let what = format!("{node} sends no alerts; for mail it needs a mailer, such as the package bsd-mailx");
+    let note = Note::new(NoteKind::Other, what).with("cluster-setup alerts --write ADDRESS");
+    Some(Finding::notice("no-alerts", note))
+}
+
 /// `records` are those of the cluster's alerts and of this host's own.
 pub fn of_alerts(records: [&Told; 2], now: u64) -> Vec<Finding> {
     let folder = cluster_conf::file::notify_folder();

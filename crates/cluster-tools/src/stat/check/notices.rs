@@ -6,7 +6,7 @@ use nines_proto::records::Failovers;
 use nines_proto::records::outages::{CLOCKS, Failover};
 use xen_plan::Holder;
 
-use super::{Finding, Series, backups};
+use super::{Finding, Series, alerts, backups};
 use crate::stat::survey::Survey;
 
 /// For how many seconds a failover is told of, once the lost host is back.
@@ -18,6 +18,7 @@ pub fn notices(survey: &Survey) -> Vec<Finding> {
     let mut notices = of_failovers(survey);
     notices.extend(of_unenrolled(survey));
     notices.extend(of_one_host(survey));
+    notices.extend(alerts::of_no_program(&survey.status.node));
     notices.extend(backups::of_no_repository(survey));
     notices
 }
