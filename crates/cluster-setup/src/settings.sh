@@ -36,10 +36,12 @@ try_alerts() {
     said=$(send_test "$@" 2>&1) || echo "note: $1 could not send a test: $(echo "$said" | tail -n 1)"
 }
 
-# mail_to_root TEXT CLUSTER NODE
+# mail_to_root TEXT CLUSTER NODE: the program gets its name last, because that is the sign that the step is done.
 mail_to_root() {
-    put 700 "$alerts/mail" "$1"
-    try_alerts "$alerts/mail" "$2" "$3"
+    put 700 "$alerts/.mail" "$1"
+    try_alerts "$alerts/.mail" "$2" "$3"
+    mv "$alerts/.mail" "$alerts/mail"
+    sync "$alerts"
 }
 
 # pack <PATHS: prints a line with the mode, the content and the path of each file. Only root can read the copies, because
