@@ -63,7 +63,8 @@ pub fn plan(plan: &mut Plan, survey: &Survey) {
 /// The last lines of the commands that bring nodes: who is told of trouble.
 pub fn advice(survey: &Survey) -> Vec<String> {
     let (mut to_root, mut mute, mut without_mailer) = (Vec::new(), Vec::new(), Vec::new());
-    for host in &survey.hosts {
+    let stays = |host: &&Host| survey.leaver().is_none_or(|leaver| leaver.id != host.id);
+    for host in survey.hosts.iter().filter(stays) {
         let name = host.name.as_str();
         match alerts_of(survey, host) {
             Alerts::MailToRoot => to_root.push(name),
