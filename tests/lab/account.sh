@@ -17,22 +17,23 @@ web_moves
 idle
 END
 
-away() { ask cluster-stat availability --json | jq -c "select(.domain == \"$1\").away"; }
+# away NAME [SINCE]: its downtime by cause.
+away() { ask cluster-stat availability --json ${2:+--since "$(($(date +%s) - $2))s"} | jq -c "select(.domain == \"$1\").away"; }
 ledger() { ask cluster-stat keys --json "xen/outages/$1" | jq -e ".value | fromjson | $2"; }
-requests_of_idle() { on node1 'cd /sys/devices/vbd-$(xl domid idle)-2049/statistics && cat rd_req wr_req f_req' | xargs; }
+requests_of_idle() { on node1 'cd /sys/devices/vbd-$(xl domid idle)-*/statistics && cat rd_req wr_req f_req' | xargs; }
 
 setup() {
     hosts_up 2
     cleanup clues
-    cleanup '[ "$status" = 0 ] || ask cluster-stat keys xen/outages/'
     start client "$LAB" net "$lab_bin/records" listen 192.168.100.254:9999
     a_kept_cluster 'xen-domctl receive' xen-keeper
+    cleanup '[ "$status" = 0 ] || ask cluster-stat keys xen/outages/'
     a_raid_guest
     # Each half of a guest's mirror is a whole file system. These two write in their boot, and never again.
     on node1 'sh -e' <<'END'
-vg-tool lvcreate -qq -m 1 -n idle -L 24M vg
-vg-tool lvcreate -qq -m 1 -n calm -L 24M vg
-/usr/lib/fivenines/make-guest /dev/vg/idle /dev/vg/calm
+vg-tool lvcreate -qq -m 1 -n idle -L 32M vg </dev/null
+vg-tool lvcreate -qq -m 1 -n calm -L 32M vg </dev/null
+/usr/lib/fivenines/make-guest /dev/vg/idle /dev/vg/calm </dev/null
 for name in idle calm; do
     mdadm --zero-superblock /dev/vg/$name
     mount -t ext4 /dev/vg/$name /mnt
@@ -132,8 +133,8 @@ web_moves() { agrees migrates; }
 idle() {
     until [ "$(date +%s)" -ge $((idle_since + 600)) ] && [ "$(date +%s)" -ge $((${calm_since-0} + 150)) ]; do sleep 1; done
     equal 'the requests of idle' "$(requests_of_idle)" "$idle_requests"
-    equal 'the account of idle' "$(away idle)" '{}'
-    equal 'the account of calm, without its move' "$(away calm | jq -c 'del(.migration)')" '{}'
+    equal 'the account of idle' "$(away idle "$idle_since")" '{}'
+    equal 'the account of calm, without its move' "$(away calm "$idle_since" | jq -c 'del(.migration)')" '{}'
     for name in idle calm; do ask xen-domctl explain $name | grep "^$name: up"; done
 }
 

@@ -10,6 +10,8 @@ use crate::lives::Sight;
 
 /// The seconds after which the watchdog of guest-setup ends a guest. The host cannot read a guest's own setting.
 const WATCHDOG_TIMEOUT: u64 = 120;
+/// The end of a domain is seen when its devices go. On a busy host that can be so many seconds later.
+const TEARDOWN: u64 = 15;
 
 /// What else is known of the guest at a look.
 #[derive(Debug, Clone, Copy)]
@@ -61,7 +63,8 @@ pub fn look(booting: &mut Booting, activities: &Activities, sight: Sight, facts:
 /// When a guest began to hang that its watchdog has `ended`. A calm guest's last sign may be much older than its
 /// hang, but the guest has fed the watchdog since.
 fn hang_began(last_sign: Option<u64>, ended: u64) -> u64 {
-    last_sign.unwrap_or(0).clamp(ended.saturating_sub(WATCHDOG_TIMEOUT), ended)
+    let last_fed = ended.saturating_sub(WATCHDOG_TIMEOUT);
+    last_sign.filter(|sign| last_fed.saturating_sub(*sign) <= TEARDOWN).unwrap_or(last_fed).min(ended)
 }
 
 #[cfg(test)]
@@ -70,6 +73,7 @@ mod tests {
 
     #[test]
     fn a_hang_begins_at_the_last_sign_of_life_but_not_before_the_watchdog_was_last_fed() {
-        assert_eq!([Some(980), Some(100), None].map(|last_sign| hang_began(last_sign, 1000)), [980, 880, 880]);
+        let last_signs = [Some(980), Some(875), Some(100), None];
+        assert_eq!(last_signs.map(|last_sign| hang_began(last_sign, 1000)), [980, 875, 880, 880]);
     }
 }
