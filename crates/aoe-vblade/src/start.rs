@@ -12,7 +12,7 @@ use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use nines_cli::{Ready, log};
+use nines_cli::{Pulse, Ready, log};
 use nines_sys::poll::poll_until;
 use nines_sys::proc::signal_fd;
 use nix::poll::{PollFd, PollFlags};
@@ -68,10 +68,18 @@ pub fn serve(options: Options) -> anyhow::Result<()> {
         table,
     };
     let mut server = Server::new(setup, &signals)?;
+    // Only the target of a cluster's host has a table and a state. Its pulse must begin before the sandbox closes.
+    let is_clustered = server.has_table() && process.state.is_some();
+    let mut pulse = if is_clustered { Pulse::start("aoe-vblade", None) } else { Pulse::default() };
     match start(&mut server, &exports, sandbox.as_ref(), &signals) {
         Ok(true) => {}
-        Ok(false) => return Ok(()),
+        Ok(false) => {
+            pulse.end();
+            return Ok(());
+        }
         Err(error) => {
+            // Waiting for an administrator is no hang.
+            pulse.end();
             drop(server);
             return give_up(error, &signals);
         }
@@ -79,7 +87,7 @@ pub fn serve(options: Options) -> anyhow::Result<()> {
     server.advertise();
     ready.announce().context("ready")?;
     nines_cli::never_wait_for_stderr();
-    server.run(&signals)
+    server.run(&signals, &mut pulse)
 }
 
 /// Raises the limit of open files: an export needs up to four, and a table may have a thousand exports.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use dlm_host::presence::Presence;
 use dlm_host::{lockspaces, name};
-use nines_cli::{Ready, log};
+use nines_cli::{Pulse, Ready, log};
 use nines_sys::poll::poll_until;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags};
@@ -40,13 +40,16 @@ pub fn run(args: &Args, presence: &Presence) -> anyhow::Result<()> {
         waits: BTreeMap::new(),
         trouble: String::new(),
     };
+    let mut pulse = Pulse::start("cluster-dlm", args.socket.as_deref());
     while signals.read_signal()?.is_none() {
         let pause = daemon.turn()?;
+        pulse.beat();
         let watch = daemon.link.as_ref().map(|link| link.watch.as_fd());
         let fds = [signals.as_fd(), daemon.events.as_fd()].into_iter().chain(watch);
         let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
-        poll_until(&mut fds, pause.map(|pause| Instant::now() + pause)).context("poll")?;
+        poll_until(&mut fds, Some(Instant::now() + pause)).context("poll")?;
     }
+    pulse.end();
     for space in lockspaces() {
         log(format_args!("{space}: this lockspace is blocked until cluster-dlm runs again"));
     }
@@ -71,7 +74,7 @@ struct Daemon<'a> {
 
 impl Daemon<'_> {
     /// Runs the loop's body once. Returns the longest time that may pass before the next call.
-    fn turn(&mut self) -> anyhow::Result<Option<Duration>> {
+    fn turn(&mut self) -> anyhow::Result<Duration> {
         let cluster = match self.look_at_cluster() {
             Ok((me, cluster)) => self.introduce(&me).map(|()| cluster)?,
             Err(error) => {
@@ -95,7 +98,10 @@ impl Daemon<'_> {
             self.trouble.clear();
         }
         let is_idle = kernel.spaces.is_empty() && self.link.is_some() && cluster.is_some_and(|cluster| cluster.quorate);
-        Ok(if has_news { Some(Duration::ZERO) } else { (!is_idle).then_some(AGAIN) })
+        if has_news {
+            return Ok(Duration::ZERO);
+        }
+        Ok(if is_idle { Pulse::LONGEST_WAIT } else { AGAIN })
     }
 
     fn look_at_cluster(&mut self) -> anyhow::Result<(Identity, Option<Cluster>)> {

@@ -11,7 +11,7 @@ use anyhow::Context;
 use cluster_conf::NodeId;
 use cluster_engine::engine::{Caller, Engine, Event, Now, Sources, read_input};
 use cluster_engine::log::Write;
-use nines_cli::{Exit, log};
+use nines_cli::{Exit, Pulse, log};
 use nines_proto::ctl::{Call, Request};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -137,13 +137,14 @@ impl Daemon {
         self.clock.now()
     }
 
-    pub fn run(&mut self) -> anyhow::Result<Exit> {
+    pub fn run(&mut self, pulse: &mut Pulse) -> anyhow::Result<Exit> {
         let mut stop_by: Option<Instant> = None;
         let mut leave_by: Option<Instant> = None;
         let mut goes_down: Option<Receiver<Option<Duration>>> = None;
         let mut now = self.now();
         loop {
             self.work(now)?;
+            pulse.beat();
             if let Some(deadline) = stop_by
                 && (!self.engine.is_ending() || Instant::now() >= deadline)
                 && !self.waits_for_disk(now)

@@ -16,7 +16,7 @@ use cluster_conf::conf::KEY;
 use cluster_conf::{ClusterNode, Conf, NodeId};
 use cluster_engine::engine::Engine;
 use cluster_engine::log::Identity;
-use nines_cli::{Exit, Ready, log, wait_until_there};
+use nines_cli::{Exit, Pulse, Ready, log, wait_until_there};
 use nines_proto::session::Keyring;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
@@ -125,7 +125,10 @@ pub fn serve(args: &Args) -> anyhow::Result<Exit> {
     let mut daemon = Daemon::start(args, &conf, me.id, realtime, signals)?;
     log(format_args!("node {} of cluster {}", me.name, conf.name));
     Ready::new(args.ready_fd).announce().context("--ready-fd")?;
-    daemon.run()
+    let mut pulse = Pulse::start("cluster-join", Some(&args.socket));
+    let exit = daemon.run(&mut pulse)?;
+    pulse.end();
+    Ok(exit)
 }
 
 /// Locks the memory, and gives this thread real-time priority, so that it runs even if the host is busy. Returns

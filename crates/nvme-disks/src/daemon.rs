@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use anyhow::{Context, bail, ensure};
-use nines_cli::{Ready, log};
+use nines_cli::{Pulse, Ready, log};
 use nines_proto::aoe::control::FOLDER;
 use nines_proto::session::lobby::{Lobby, Seat};
 use nines_proto::session::{Keyring, Session};
@@ -77,8 +77,10 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     daemon.listen(callers)?;
     spawn("hosts", || daemon.follow_hosts())?;
     Ready::new(args.ready_fd).announce().context("ready-fd")?;
+    let mut pulse = Pulse::start("nvme-disks", None);
     loop {
         daemon.devices.tidy();
+        pulse.beat();
         if !poll_until(&mut [PollFd::new(signals.as_fd(), PollFlags::POLLIN)], Some(Instant::now() + ROUND))? {
             continue;
         }
@@ -86,8 +88,14 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
             None => {}
             Some(Signal::SIGHUP) => daemon.load(&args.config)?,
             // For a restart: the kernel goes on serving.
-            Some(Signal::SIGUSR1) => return Ok(()),
-            Some(_) => return daemon.end(),
+            Some(Signal::SIGUSR1) => {
+                pulse.end();
+                return Ok(());
+            }
+            Some(_) => {
+                pulse.end();
+                return daemon.end();
+            }
         }
     }
 }

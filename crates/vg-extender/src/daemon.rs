@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use nines_cli::{No, NotYet, Ready, log, wait_until_there};
+use nines_cli::{No, NotYet, Pulse, Ready, log, wait_until_there};
 use nines_sys::dm::{CONTROL, Control};
 use nines_sys::file::open_lock;
 use nines_sys::poll::poll_until;
@@ -58,6 +58,7 @@ fn serve(
     patience: Duration,
 ) -> anyhow::Result<()> {
     let mut threads: BTreeMap<Space, JoinHandle<()>> = BTreeMap::new();
+    let mut pulse = Pulse::start("vg-extender", None);
     loop {
         // Arm the event notification before the scan, so that any later event ends the wait below.
         control.await_event().context(CONTROL)?;
@@ -79,7 +80,9 @@ fn serve(
             let _ = started.recv_timeout(ROUND);
             left.clear();
         }
+        pulse.beat();
         if !wait(signals, Some(control.as_fd()))? {
+            pulse.end();
             return Ok(());
         }
     }

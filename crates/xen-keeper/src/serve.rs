@@ -7,7 +7,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use nines_cli::{Exit, Ready, log};
+use nines_cli::{Exit, Pulse, Ready, log};
 use nines_proto::ctl::{Client, ClientError, ErrorKind};
 use nines_proto::records;
 use nines_proto::records::Wanted;
@@ -34,7 +34,7 @@ use crate::tending::Tending;
 /// Longest wait of the main loop while a timer runs, or while xenstored does not report the ends of domains.
 const TICK: Duration = Duration::from_secs(3);
 /// Longest wait of the main loop while no timer runs and events report all changes.
-const IDLE: Duration = Duration::from_secs(15);
+const IDLE: Duration = Pulse::LONGEST_WAIT;
 /// How long a listing of this host is cached. A change of free memory causes no event, so it may be seen this late.
 const LISTING: Duration = Duration::from_secs(60);
 /// Replaces [`LISTING`] while the keeper checks whether a change of the free memory lasts.
@@ -82,6 +82,7 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
         sender,
     };
     let mut ready = Some(Ready::new(ready_fd));
+    let mut pulse = Pulse::start("xen-keeper", serving.socket.as_deref());
     loop {
         match serving.look() {
             Ok(trouble) => {
@@ -94,7 +95,9 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
             Err(error) => serving.report(&format!("{error:#}")),
         }
         notifier.look();
+        pulse.beat();
         if !serving.wait(&news)? {
+            pulse.end();
             parts::report_end(serving.socket.take());
             return Ok(Exit::Ok);
         }
@@ -146,11 +149,11 @@ impl Serving {
         if let Some(stalls) = self.until_alive.take_if(|_| now.quorate && now.has_reported_boot()) {
             alive::keep_writing(stalls);
         }
-        for domain in self.overdue.look(begun, &now) {
+        for domain in self.overdue.look(uptime()?, &now) {
             overdue::ask_for(socket.clone(), &domain);
         }
         let untended = self.host.untended().map(str::to_owned).chain(interrupted()).collect();
-        for domain in self.tending.look(begun, untended) {
+        for domain in self.tending.look(uptime()?, untended) {
             let name = domain.clone();
             self.domctl.spawn(&["tend", &name], self.sender.clone(), |outcome| News::Tended(Ended { domain, outcome }));
         }

@@ -8,7 +8,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
-use nines_cli::{Exit, Ready, log, warn_of_stranger};
+use nines_cli::{Exit, Pulse, Ready, log, warn_of_stranger};
 use nines_proto::ctl::{Client, Status};
 use nines_proto::records::keys;
 use nines_proto::session::lobby::{Lobby, SEATS};
@@ -58,11 +58,13 @@ pub fn serve(args: Args) -> anyhow::Result<Exit> {
     daemon.take_over()?;
     Ready::new(args.ready_fd).announce()?;
     let mut said = String::new();
+    let mut pulse = Pulse::start("xen-standby", None);
     loop {
         let trouble = daemon.look().err().map(|error| format!("{error:#}")).unwrap_or_default();
         if std::mem::replace(&mut said, trouble) != said && !said.is_empty() {
             log(format_args!("{said}"));
         }
+        pulse.beat();
         let fds = [Some(signals.as_fd()), daemon.listener.as_ref().map(AsFd::as_fd)].into_iter().flatten();
         let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
         let is_idle = daemon.listener.is_none() && daemon.feeds.is_empty() && said.is_empty();
@@ -72,6 +74,7 @@ pub fn serve(args: Args) -> anyhow::Result<Exit> {
         }
         daemon.accept();
     }
+    pulse.end();
     daemon.feeds.values().for_each(|fed| fed.call_off.because("xen-standby ends".into()));
     daemon.feeds.into_values().try_for_each(|fed| {
         fed.thread.join().map(drop).map_err(|_| anyhow!("internal error: a thread that sends checkpoints has crashed"))

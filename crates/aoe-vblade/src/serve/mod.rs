@@ -34,7 +34,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use nines_cli::log;
+use nines_cli::{Pulse, log};
 use nines_proto::aoe::control::Answer;
 use nines_sys::disk::Kind;
 use nines_sys::packet::link::LinkWatch;
@@ -157,8 +157,9 @@ impl Server {
     ///
     /// # Errors
     /// The kernel refuses to wait, which should not happen.
-    pub fn run(&mut self, signals: &SignalFd) -> anyhow::Result<()> {
+    pub fn run(&mut self, signals: &SignalFd, pulse: &mut Pulse) -> anyhow::Result<()> {
         while !self.ending {
+            pulse.beat();
             let found = self.wait()?;
             if found.signal {
                 self.take_signals(signals)?;
@@ -185,6 +186,7 @@ impl Server {
             // Run the I/O loop after every event, because any event may have made requests ready or freed frames.
             self.busy()?;
         }
+        pulse.end();
         self.finish()?;
         self.labels.look();
         self.report();
@@ -196,7 +198,7 @@ impl Server {
         self.requests.frames.grow()?;
         self.events.follow_interfaces(self.requests.frames.can_receive(), &self.interfaces)?;
         self.events.follow_control(self.control.as_ref())?;
-        let addresses = Some(self.addresses.due_in());
+        let addresses = Some(self.addresses.due_in().min(Pulse::LONGEST_WAIT));
         let times =
             [addresses, self.arrivals.due_in(), self.unsaved.due_in(), self.shell.due_in(), self.settling.due_in()];
         self.events.wait(times.into_iter().flatten().min())

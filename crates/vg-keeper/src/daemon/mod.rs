@@ -12,7 +12,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use nines_cli::{NotYet, Ready, log, now, wait_until_there};
+use nines_cli::{NotYet, Pulse, Ready, log, now, wait_until_there};
 use nines_sys::dm::{CONTROL, Control};
 use nines_sys::poll::poll_until;
 use nines_sys::proc::{signal_fd, unblock_signals};
@@ -101,6 +101,7 @@ pub fn run(socket: Option<&Path>, ready_fd: Option<u32>) -> anyhow::Result<()> {
     };
     daemon.watched.sectors.begin_trace();
     let mut throttle = Throttle::new();
+    let mut pulse = Pulse::start("vg-keeper", socket.as_deref());
     loop {
         // Arm the poll before the round, so that a device-mapper event during the round also ends the wait below.
         let began = processor_time();
@@ -120,8 +121,10 @@ pub fn run(socket: Option<&Path>, ready_fd: Option<u32>) -> anyhow::Result<()> {
             }
         }
         throttle.adjust(&daemon.control, rest.pause == CALM);
+        pulse.beat();
         if daemon.rest(&signals, &rest, processor_time().saturating_sub(began))? == Woken::Signal {
             daemon.watched.sectors.end();
+            pulse.end();
             return Ok(());
         }
     }

@@ -6,11 +6,11 @@ mod server;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use anyhow::{Context as _, anyhow};
-use nines_cli::{Exit, No, Ready, log, warn_of_stranger};
+use nines_cli::{Exit, No, Pulse, Ready, log, warn_of_stranger};
 use nines_proto::session::lobby::{Lobby, Seat, speaks};
 use nines_proto::session::{Keyring, Session};
 use nines_sys::poll::poll_until;
@@ -86,7 +86,8 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
             let later = || sweep_later(context, &run, &stopped);
             thread::Builder::new().name("sweep".into()).spawn_scoped(scope, later)?;
         }
-        while let Some(listener) = next_caller(context, &mut listeners) {
+        let mut pulse = Pulse::start("xen-receive", context.socket.as_deref());
+        while let Some(listener) = next_caller(context, &mut listeners, &mut pulse) {
             let (stream, peer) = match listener.accept() {
                 Ok(accepted) => accepted,
                 // The connection may be gone already, or there is no file descriptor left. The next one may succeed.
@@ -126,6 +127,7 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
                 warn_of_stranger(format_args!("{peer}: refused: {error}"));
             }
         }
+        pulse.end();
         lobby.clear();
         drop(stop);
         anyhow::Ok(())
@@ -134,12 +136,15 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
 }
 
 /// Waits for a listener that has a connection. `None`: a signal asks this program to end.
-fn next_caller<'a>(context: &Context, listeners: &'a mut [TcpListener]) -> Option<&'a TcpListener> {
+fn next_caller<'a>(context: &Context, listeners: &'a mut [TcpListener], pulse: &mut Pulse) -> Option<&'a TcpListener> {
     // They take turns, so that a crowd at one address does not keep the callers of another one waiting.
     listeners.rotate_left(1);
     let fds = std::iter::once(context.signals.as_fd()).chain(listeners.iter().map(AsFd::as_fd));
     let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
-    poll_until(&mut fds, None).ok()?;
+    pulse.beat();
+    while !poll_until(&mut fds, Some(Instant::now() + Pulse::LONGEST_WAIT)).ok()? {
+        pulse.beat();
+    }
     listeners.get(fds.iter().position(|fd| fd.any().unwrap_or(false))?.checked_sub(1)?)
 }
 
