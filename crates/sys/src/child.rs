@@ -96,10 +96,8 @@ impl Running {
     /// As poll(2) and wait(2).
     pub fn wait(&mut self, until: Instant) -> io::Result<Option<ExitStatus>> {
         loop {
-            if Instant::now() >= until {
-                self.kill();
-                return Ok(None);
-            }
+            // This process may have been held up while the child ended in time. So a last poll follows the deadline.
+            let is_late = Instant::now() >= until;
             if self.poll(until)? {
                 for stream in &mut self.streams {
                     stream.read(REST);
@@ -108,6 +106,10 @@ impl Running {
             }
             for stream in &mut self.streams {
                 stream.read(64 << 10);
+            }
+            if is_late {
+                self.kill();
+                return Ok(None);
             }
             self.write_input();
         }

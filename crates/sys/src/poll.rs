@@ -1,5 +1,6 @@
 //! Waiting with a deadline: for an event with poll(2), or by looking again and again where there is none.
 
+use std::cell::Cell;
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -26,9 +27,11 @@ pub fn poll_until(fds: &mut [PollFd<'_>], until: Option<Instant>) -> io::Result<
 }
 
 /// How long to wait for something that sends no event, and how often to look at it.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub struct Polling {
     began: Instant,
+    /// When the last look began, counted from `began`.
+    looked: Cell<Duration>,
     limit: Duration,
     pause: Duration,
 }
@@ -36,17 +39,23 @@ pub struct Polling {
 impl Polling {
     #[must_use]
     pub fn new(limit: Duration, pause: Duration) -> Self {
-        Self { began: Instant::now(), limit, pause }
+        Self { began: Instant::now(), looked: Cell::default(), limit, pause }
     }
 
-    /// Sleeps until the next look. `false`: the time is up.
+    /// Sleeps until the next look. `false`: the time was up before the last look began. So a process that was held up
+    /// after a look gets another one.
     #[must_use]
-    pub fn again(self) -> bool {
-        (self.began.elapsed() < self.limit).then(|| std::thread::sleep(self.pause)).is_some()
+    pub fn again(&self) -> bool {
+        if self.looked.get() >= self.limit {
+            return false;
+        }
+        std::thread::sleep(self.pause);
+        self.looked.set(self.began.elapsed());
+        true
     }
 
     /// Whether `is_done` becomes true in time. It is called at least once.
-    pub fn until(self, mut is_done: impl FnMut() -> bool) -> bool {
+    pub fn until(&self, mut is_done: impl FnMut() -> bool) -> bool {
         self.try_until(|| Ok::<_, ()>(is_done())) == Ok(true)
     }
 
@@ -54,7 +63,7 @@ impl Polling {
     ///
     /// # Errors
     /// The first error of `is_done`.
-    pub fn try_until<E>(self, mut is_done: impl FnMut() -> Result<bool, E>) -> Result<bool, E> {
+    pub fn try_until<E>(&self, mut is_done: impl FnMut() -> Result<bool, E>) -> Result<bool, E> {
         while !is_done()? {
             if !self.again() {
                 return Ok(false);
@@ -69,6 +78,18 @@ mod tests {
     use super::*;
     use nix::poll::PollFlags;
     use std::os::fd::AsFd;
+
+    #[test]
+    fn polling_looks_again_after_a_look_that_has_outlasted_the_limit() {
+        let limit = Duration::from_millis(1);
+        let mut looks = 0;
+        let is_done = Polling::new(limit, Duration::ZERO).until(|| {
+            std::thread::sleep(2 * limit);
+            looks += 1;
+            looks == 2
+        });
+        assert!(is_done);
+    }
 
     #[test]
     fn polling_looks_once_without_any_time_and_stops_at_the_first_answer() {

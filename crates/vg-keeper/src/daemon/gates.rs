@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nines_cli::log;
 use nines_proto::records::mirrors::whole_name;
@@ -71,7 +71,7 @@ impl Watched {
     pub fn look(
         &mut self,
         control: &Control,
-        now: Duration,
+        started: Instant,
         keeper: &mut Rounds,
         targets: &Targets,
     ) -> io::Result<Gates> {
@@ -96,6 +96,7 @@ impl Watched {
             }
         }
         let is_cut_off = gates.iter().any(|gate| gate.failed) && is_cut_off(&keeper.view.known, &targets.states());
+        let now = started.elapsed();
         keeper.note_cut_off(now, is_cut_off);
         let (needless, mut all) = (Gate::needless(&gates), Gates::new());
         for gate in gates {
@@ -182,7 +183,7 @@ impl Watched {
         };
         let disks = gates.iter().filter(|(_, seen)| seen.gate.holds).filter_map(|(id, seen)| match () {
             () if seen.failing >= STALLED.as_secs() => stall(Stalled::Gate, id, seen.home.as_ref()),
-            () if keeper.stands_still(now, id) >= STALLED => stall(Stalled::Driver, id, seen.home.as_ref()),
+            () if keeper.stands_still(id) >= STALLED => stall(Stalled::Driver, id, seen.home.as_ref()),
             () => None,
         });
         let resyncs = self.progress.stalled(now).filter_map(|id| stall(Stalled::Resync, id, None));

@@ -373,8 +373,7 @@ impl Daemon {
     }
 
     fn look(&mut self) -> io::Result<Gates> {
-        let now = self.started.elapsed();
-        self.watched.look(&self.control, now, &mut self.keeper, &self.targets)
+        self.watched.look(&self.control, self.started, &mut self.keeper, &self.targets)
     }
 
     fn volumes(&mut self) -> Volumes {

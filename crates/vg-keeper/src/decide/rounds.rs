@@ -91,7 +91,10 @@ impl Rounds {
             self.unreached.remove(&gate.id);
         }
         if gate.failed {
-            self.failing.entry(gate.id.clone()).or_insert((now, now)).1 = now;
+            let (first, last) = self.failing.entry(gate.id.clone()).or_insert((now, now));
+            // While this keeper was held up, nobody has tried whether the disk is back.
+            *first += now.saturating_sub(*last).saturating_sub(RELAPSE);
+            *last = now;
         } else if self.failing.get(&gate.id).is_some_and(|(_, last)| now >= *last + RELAPSE) {
             self.failing.remove(&gate.id);
         }
@@ -177,8 +180,8 @@ impl Rounds {
 
     /// For how long the disk behind this open gate has not finished any of its requests.
     #[must_use]
-    pub fn stands_still(&self, now: Duration, id: &str) -> Duration {
-        self.paces.stands_still(now, id)
+    pub fn stands_still(&self, id: &str) -> Duration {
+        self.paces.stands_still(id)
     }
 
     /// Whether the gate must stay closed until the loss of another leg is recorded.

@@ -95,10 +95,10 @@ impl Paces {
         self.drops.retain(|_, (_, last)| now < *last + FORGIVEN);
     }
 
-    /// For how long the gate has had requests under way, of which none has ended.
+    /// For how long the gate has had requests under way, of which none has ended, when its counters were last read.
     #[must_use]
-    pub fn stands_still(&self, now: Duration, id: &str) -> Duration {
-        self.gates.get(id).map_or(Duration::ZERO, |pace| now.saturating_sub(pace.moved.0))
+    pub fn stands_still(&self, id: &str) -> Duration {
+        self.gates.get(id).map_or(Duration::ZERO, |pace| pace.noted.saturating_sub(pace.moved.0))
     }
 
     /// If the copy `id` is slow and one of the copies `others` is much faster: the seconds for which to do without it.
@@ -281,7 +281,7 @@ mod tests {
         let mut paces = Paces::default();
         let looks = [(0, 7, 0), (10, 7, 0), (11, 7, 1), (50, 7, 2), (51, 8, 1)].map(|(second, ended, under_way)| {
             paces.note(Duration::from_secs(second), "a", Some(Load { ended, millis: 0, under_way }), false);
-            paces.stands_still(Duration::from_secs(second), "a").as_secs()
+            paces.stands_still("a").as_secs()
         });
         assert_eq!(looks, [0, 0, 1, 40, 0]);
     }

@@ -1,6 +1,7 @@
 //! Reads the tables of this host's mirrored volumes from the kernel.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use nines_sys::dm::{By, Control};
 use replica::gate::BEHIND;
@@ -21,8 +22,9 @@ pub struct Device {
 }
 
 /// This host's volumes that have a table with legs, or may need one.
-#[derive(Default)]
 pub struct Volumes {
+    /// No table was read before this time.
+    pub read_at: Instant,
     pub mirrored: Vec<Device>,
     /// The ids and the paths of the parked volumes.
     pub parked: Vec<(String, String)>,
@@ -33,6 +35,7 @@ pub struct Volumes {
 impl Volumes {
     /// Asks the kernel. A volume that is just being removed may be missing.
     pub fn read(control: &Control) -> Self {
+        let read_at = Instant::now();
         let listed = control.list().unwrap_or_default();
         let by_id = listed.iter().filter_map(|it| Some((it.uuid.as_deref()?.strip_prefix("LVM-")?, it)));
         let by_id: BTreeMap<_, _> = by_id.collect();
@@ -42,7 +45,7 @@ impl Volumes {
                 && matches!(control.status(By::Uuid(&format!("LVM-{id}"))), Ok(Some(it)) if it.suspended)
         };
         let others = by_id.iter().map(|(id, it)| ((*id).to_owned(), format!("/dev/mapper/{}", it.name))).collect();
-        let mut volumes = Self { others, ..Self::default() };
+        let mut volumes = Self { read_at, mirrored: Vec::new(), parked: Vec::new(), others };
         for (id, legs) in by_id.iter().filter_map(|(id, legs)| Some((id.strip_suffix(LEGS)?, legs))) {
             // While a linear volume is converted to a mirror, the suspended device is the one behind its old gate.
             let is_changing = [BEHIND, "", LEGS].iter().any(|layer| is_suspended(&format!("{id}{layer}")));

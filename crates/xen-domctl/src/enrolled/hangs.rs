@@ -2,6 +2,7 @@
 //! seconds old, so everything that forbids this is checked again under the domain's guard.
 
 use std::net::TcpStream;
+use std::time::Duration;
 
 use nines_cli::{Exit, No, log};
 use xen_host::identity::Identity;
@@ -11,6 +12,9 @@ use xen_host::{monitor, standby};
 use crate::context::Context;
 use crate::gates::held_volume;
 use crate::migrate::source::killed::withdraw_offer;
+
+/// How long a guest has for its last chance to answer.
+const LAST_PROBE: Duration = Duration::from_secs(1);
 
 /// `id` is the domain's id in xl's table. The domain must be suspended, unless its probe `is_silent`.
 pub fn end_hung(context: &Context, typed: &str, id: u32, is_silent: bool) -> anyhow::Result<Exit> {
@@ -31,10 +35,12 @@ pub fn end_hung(context: &Context, typed: &str, id: u32, is_silent: bool) -> any
         return refuse(&format!("{}: requests wait for its disk", held.volume));
     }
     let mut cluster = context.cluster()?;
-    // The guard has ended its twin, which may have been all that kept it silent.
-    if was_held
+    // The keeper may have been held up since its probe. And the guard has ended a twin, which may have been all that kept
+    // the guest silent.
+    let timeout = if was_held { standby::LONGEST_HOLD } else { LAST_PROBE };
+    if (was_held || is_silent)
         && let Some(probe) = cluster.enrolment(&name, true)?.and_then(|enrolled| enrolled.value.probe)
-        && TcpStream::connect_timeout(&probe, standby::LONGEST_HOLD).is_ok()
+        && TcpStream::connect_timeout(&probe, timeout).is_ok()
     {
         return refuse("it answers its probe again");
     }

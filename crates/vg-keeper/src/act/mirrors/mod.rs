@@ -177,7 +177,8 @@ impl Mirrors {
             self.due.insert(stored.id.clone(), (stored.revision, step.clone(), since));
             let passes_errors = |id: &String| gates.get(id).is_some_and(|seen| !seen.gate.holds);
             match step {
-                Step::Confirm(..) if since.elapsed() < STEADY => {}
+                // What counts is when the table was read. Other volumes' records may have taken seconds since.
+                Step::Confirm(..) if volumes.read_at < since + STEADY => {}
                 Step::Record(mirror, why) | Step::Confirm(mirror, why) => match cluster.mirror(stored, mirror) {
                     Ok(()) => {
                         log(format_args!("{path}: {}", nines_cli::trade_words(&why)));

@@ -47,10 +47,12 @@ impl Feed {
     pub fn write_next(&mut self) -> io::Result<Option<Vec<u8>>> {
         let Some(piece) = self.backlog.front() else { return Ok(None) };
         while self.written < piece.len() {
+            let is_late = self.full_since.is_some_and(|since| since.elapsed() > self.patience);
             match self.pipe.write(&piece[self.written..]) {
                 Ok(length) => (self.written, self.full_since) = (self.written + length, None),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    if self.full_since.get_or_insert_with(Instant::now).elapsed() > self.patience {
+                    self.full_since.get_or_insert_with(Instant::now);
+                    if is_late {
                         let why = format!("has read nothing for {} s", self.patience.as_secs());
                         return Err(io::Error::new(io::ErrorKind::TimedOut, why));
                     }

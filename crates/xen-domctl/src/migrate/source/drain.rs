@@ -92,8 +92,9 @@ fn settle(
     let until = Instant::now() + limit;
     let mut quiet = 0;
     while quiet < QUIET {
+        let is_late = Instant::now() >= until;
         match counters.iter().find(|(_, counter)| is_busy(counter)) {
-            Some((disk, _)) if Instant::now() >= until => {
+            Some((disk, _)) if is_late => {
                 let seconds = limit.as_secs();
                 return Err(format!("{}: writes have been under way for more than {seconds} s", disk.display()));
             }
