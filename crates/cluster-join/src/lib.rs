@@ -19,6 +19,7 @@ mod leftovers;
 pub mod net;
 mod notice;
 mod perform;
+mod pulses;
 mod reserve;
 mod seal;
 mod seal_filter;

@@ -125,6 +125,7 @@ pub fn serve(args: &Args) -> anyhow::Result<Exit> {
     let mut daemon = Daemon::start(args, &conf, me.id, realtime, signals)?;
     log(format_args!("node {} of cluster {}", me.name, conf.name));
     Ready::new(args.ready_fd).announce().context("--ready-fd")?;
+    crate::pulses::watch(args.socket.clone()).context("cannot start the thread that watches this host's daemons")?;
     let mut pulse = Pulse::start("cluster-join", Some(&args.socket));
     let exit = daemon.run(&mut pulse)?;
     pulse.end();

@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 
 use nines_proto::ctl::{FenceNode, Fences};
+use nines_proto::records::daemons::Trouble;
 use nines_proto::records::{Enrolment, Part};
 
-use crate::situation::Situation;
+use crate::situation::{Node, Situation};
 
 /// What becomes of a host that is lost.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -17,6 +18,12 @@ pub struct Fencing {
     pub(crate) by_hand_without_power: BTreeSet<String>,
     /// A host without a majority ends its guests.
     pub(crate) has_watchdog: bool,
+}
+
+impl Node {
+    fn acute_trouble(&self, daemon: &str) -> Option<Trouble> {
+        self.daemons.get(daemon).copied().filter(|trouble| trouble.is_acute())
+    }
 }
 
 impl Situation {
@@ -42,6 +49,9 @@ impl Situation {
         if is_of_former_boot || report.missing.contains(&Part::XenKeeper) {
             return Some(format!("xen-keeper does not run on {host}"));
         }
+        if let Some(trouble) = node.acute_trouble("xen-keeper") {
+            return Some(trouble.describe("xen-keeper", host));
+        }
         report.missing.contains(&Part::Watchdog).then(|| format!("{host} lacks the watchdog device of cluster.conf"))
     }
 
@@ -55,7 +65,8 @@ impl Situation {
     pub(crate) fn unkept(&self, host: &str, domain: &str) -> Option<String> {
         let is_mirrored = self.copies.get(domain).is_some_and(|copies| !copies.is_empty());
         let is_missing = self.report(host)?.missing.contains(&Part::VgKeeper);
-        (is_mirrored && is_missing).then(|| format!("vg-keeper does not run on {host}"))
+        let trouble = if is_missing { Trouble::Gone } else { self.nodes.get(host)?.acute_trouble("vg-keeper")? };
+        is_mirrored.then(|| trouble.describe("vg-keeper", host))
     }
 
     /// Whether `host` has a disk of the group with this id. `None`: it has not said so, as a host of an older version.

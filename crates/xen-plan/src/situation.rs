@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use nines_proto::ctl::{KeyEntry, LockState, Member, MemberState, Role, Status};
 use nines_proto::records::Keyed;
 use nines_proto::records::copies::{Copy, Record, Single};
+use nines_proto::records::daemons::{Daemons, Trouble};
 use nines_proto::records::domain_lock::held;
 use nines_proto::records::groups::Group;
 use nines_proto::records::mirrors::{Mirror, Stored, whole_name};
@@ -32,6 +33,8 @@ pub struct Node {
     /// What the node's keeper has reported. None: no keeper has ever run there.
     pub report: Option<Keyed<Report>>,
     pub maintenance: Option<Keyed<Maintenance>>,
+    /// Its daemons that do not work, or have just been restarted, by their names.
+    pub daemons: BTreeMap<String, Trouble>,
 }
 
 impl Node {
@@ -109,6 +112,7 @@ impl Situation {
             met: member.links.is_empty() || member.links.iter().any(|link| link.up || link.since.is_some()),
             report: None,
             maintenance: None,
+            daemons: Daemons::of(member, entries),
         };
         // The daemon counts the vote of a node that has left for as long as its last message is fresh.
         let staying = status.members.iter().filter(|it| it.role == Role::Voter && it.state == MemberState::Member);

@@ -27,6 +27,7 @@ fuzz_target!(|text: &str| {
         let _ = (situation.rebuilds(1, None), situation.spread(), situation.exposures());
     }
     let _ = (serde_json::from_str::<Order>(text), serde_json::from_str::<Vec<Stall>>(text));
+    let _ = nines_cli::pulse::Beat::parse(text);
     let _ = replica::counters::areas(text);
     // The kernel's lines about a mirrored volume.
     let (table, status) = text.split_once('\n').unwrap_or((text, text));

@@ -1,5 +1,7 @@
 //! What happens to hosts and disks in the course of years.
 
+use std::collections::BTreeMap;
+
 use nines_proto::ctl::MemberState;
 use nines_proto::records::{Keyed, Report};
 use xen_plan::Node;
@@ -43,9 +45,10 @@ impl Years {
         let report =
             Some(Keyed { revision: 1, value: Report { room: 1 << 20, time: Some(self.now), ..Report::default() } });
         let (state, since, boot) = (MemberState::Member, Some(self.now), String::new());
-        self.situation
-            .nodes
-            .insert(name.into(), Node { id: 0, state, since, boot, met: true, report, maintenance: None });
+        self.situation.nodes.insert(
+            name.into(),
+            Node { id: 0, state, since, boot, met: true, report, maintenance: None, daemons: BTreeMap::new() },
+        );
     }
 
     fn lose(&mut self, name: &str, returns: Option<u64>) {

@@ -28,6 +28,8 @@ pub const REGISTRY: &str = "xen-domctl/";
 /// Hosts that were shut down in an orderly way. cluster-join writes these keys itself.
 pub const HOSTS_DOWN: &str = "cluster/hosts-down/";
 pub const MACHINES: &str = "fence/machines/";
+/// Daemons that do not work. cluster-join writes these keys too.
+pub const DAEMONS: &str = "cluster/daemons/";
 pub const CHANGES: &str = "lvm/changes/";
 pub const GROUPS: &str = "lvm/groups/";
 pub const ORDERS: &str = "lvm/orders/";
@@ -45,6 +47,11 @@ pub fn backup(domain: &str) -> String {
 #[must_use]
 pub fn copies(domain: &str) -> String {
     format!("{COPIES}{domain}")
+}
+
+#[must_use]
+pub fn daemons(node: &str) -> String {
+    format!("{DAEMONS}{node}")
 }
 
 #[must_use]

@@ -8,6 +8,7 @@
 
 mod backup;
 pub mod copies;
+pub mod daemons;
 pub mod denials;
 pub mod dlm;
 pub mod domain_lock;
@@ -60,13 +61,14 @@ pub struct Keyed<T> {
     pub value: T,
 }
 
-/// Takes a [`Client::snapshot`] of the keys about domains, and adds the keys of the volume groups.
+/// Takes a [`Client::snapshot`] of the keys about domains, and adds the keys of the volume groups and of the daemons.
 ///
 /// # Errors
 /// cluster-join does not answer.
 pub fn snapshot(client: &mut Client) -> Result<(Status, Vec<KeyEntry>, Vec<LockState>), ClientError> {
     let (status, mut entries, locks) = client.snapshot(keys::XEN)?;
     entries.extend(client.keys(keys::GROUPS, true)?.1);
+    entries.extend(client.keys(keys::DAEMONS, true)?.1);
     Ok((status, entries, locks))
 }
 

@@ -3,6 +3,7 @@
 mod alerts;
 mod backups;
 mod copies;
+mod daemons;
 mod disks;
 mod findings;
 mod guests;

@@ -1,0 +1,101 @@
+//! Watches the main loops of this host's daemons. It kills one that hangs, so that init starts it again, and tells the
+//! other nodes of those that do not work.
+//!
+//! systemd's watchdog would kill a daemon that only waits for a disk or a CPU, and sysvinit has none.
+
+mod activity;
+mod judge;
+
+use std::collections::BTreeMap;
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::{fs, io, thread};
+
+use nines_cli::log;
+use nines_cli::pulse::{self, Beat};
+use nines_proto::ctl::Client;
+use nines_proto::records::daemons::{Daemons, Trouble};
+use nines_proto::records::keys;
+use nines_sys::proc::{kill_process, open_process};
+
+use activity::Observer;
+use judge::{Judge, SAMPLE_INTERVAL, Verdict};
+
+/// Starts the thread. It touches only /proc, the socket's folder and the socket, so a stalled disk does not stop it.
+///
+/// # Errors
+/// The thread cannot be made.
+pub fn watch(socket: PathBuf) -> io::Result<()> {
+    thread::Builder::new().name("pulses".into()).spawn(move || {
+        let folder = pulse::folder(Some(&socket));
+        let mut watched = BTreeMap::new();
+        let mut published = None;
+        loop {
+            thread::sleep(SAMPLE_INTERVAL);
+            let troubles = sample_all(&folder, &mut watched);
+            // Without a majority the next sample tries again.
+            if published.as_ref() != Some(&troubles) && publish(&socket, &troubles).is_ok() {
+                published = Some(troubles);
+            }
+        }
+    })?;
+    Ok(())
+}
+
+#[derive(Default)]
+struct Watched {
+    judge: Judge,
+    observer: Observer,
+}
+
+fn sample_all(folder: &Path, watched: &mut BTreeMap<String, Watched>) -> BTreeMap<String, Trouble> {
+    let mut troubles = BTreeMap::new();
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let path = entry.path();
+        let Some(beat) = fs::read_to_string(&path).ok().as_deref().and_then(Beat::parse) else {
+            watched.remove(&name);
+            continue;
+        };
+        let Watched { judge, observer } = watched.entry(name.clone()).or_default();
+        let observe = || has_file_open(beat, &path).then(|| observer.observe(beat));
+        let now = nines_cli::now();
+        if judge.sample(now, beat, observe) == Verdict::Hangs {
+            let process = beat.process;
+            match kill(beat, &path) {
+                Ok(()) => log(format_args!("{name} hangs: process {process} is killed, so that init restarts it")),
+                Err(error) => log(format_args!("{name} hangs, and process {process} cannot be killed: {error}")),
+            }
+        }
+        troubles.extend(judge.trouble(now).map(|trouble| (name, trouble)));
+    }
+    troubles
+}
+
+fn has_file_open(beat: Beat, path: &Path) -> bool {
+    let identity = |path: &Path| fs::metadata(path).map(|file| (file.dev(), file.ino())).ok();
+    let open = PathBuf::from(format!("/proc/{}/fd/{}", beat.process, beat.descriptor));
+    identity(&open).is_some_and(|open| Some(open) == identity(path))
+}
+
+fn kill(beat: Beat, path: &Path) -> io::Result<()> {
+    // The descriptor keeps naming this process, even if another one gets its number after the check.
+    let process = open_process(beat.process)?;
+    if has_file_open(beat, path) { kill_process(process.as_fd()) } else { Ok(()) }
+}
+
+fn publish(socket: &Path, troubles: &BTreeMap<String, Trouble>) -> anyhow::Result<()> {
+    let mut client = Client::connect(Some(socket))?;
+    let status = client.status()?;
+    let own = status.members.iter().find(|member| member.name == status.node);
+    let Some(own) = own.filter(|_| status.quorate) else { anyhow::bail!("no majority") };
+    let record = Daemons { boot: own.boot.clone(), troubles: troubles.clone() };
+    let value = if troubles.is_empty() { None } else { Some(serde_json::to_string(&record)?) };
+    let key = keys::daemons(&status.node);
+    let (_, stored) = client.get(&key, true)?;
+    if stored.as_ref().map(|entry| &entry.value) != value.as_ref() {
+        client.replace(&key, value, stored.map_or(0, |entry| entry.revision))?;
+    }
+    Ok(())
+}
