@@ -131,6 +131,21 @@ impl Daemon {
         }
     }
 
+    /// Unlike other changes, this one holds only if it is saved. After a crash nothing else tells whose writes a cache
+    /// has lost.
+    pub fn record_writer(&self, writer: Writer) -> anyhow::Result<()> {
+        let (state, _) = &mut *locked(&self.state);
+        if state.writers.contains(&writer) {
+            return Ok(());
+        }
+        let mut changed = state.clone();
+        changed.writers.retain(|it| (&it.export, &it.node) != (&writer.export, &writer.node));
+        changed.writers.insert(writer);
+        changed.save()?;
+        *state = changed;
+        Ok(())
+    }
+
     /// Gives each export its line. An export that has none any more stays in the list, until the daemon ends.
     fn load(&'static self, table: &Path) -> anyhow::Result<()> {
         let choice = fs::read_to_string(table.with_file_name("transport")).unwrap_or_default();

@@ -173,10 +173,7 @@ impl Export {
             ensure!(!daemon.denies(&name), "{} is denied until it has joined again", writer.node);
             let medium = self.served().context("is not exported")?;
             if medium.has_write_cache() {
-                daemon.change(|state| {
-                    state.writers.retain(|it| (&it.export, &it.node) != (&writer.export, &writer.node));
-                    state.writers.insert(writer);
-                });
+                daemon.record_writer(writer).context("cannot record who writes to this disk's cache")?;
             }
             nvmet::open(&name, &mut ticket, &medium.path, hosts.address, queues)?;
             drop((turn, medium));
