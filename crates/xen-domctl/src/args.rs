@@ -56,6 +56,8 @@ pub(crate) enum Command {
         kept: bool,
         #[command(flatten)]
         losses: Losses,
+        #[command(flatten)]
+        spare: Spare,
     },
     /// List the domains of this host, or of the cluster
     List {
@@ -225,6 +227,8 @@ pub(crate) enum Command {
         /// Leave the domain paused
         #[arg(short, long)]
         paused: bool,
+        #[command(flatten)]
+        spare: Spare,
     },
     /// Release the lock of a saved domain; the domain stays saved
     Release { domain: String },
@@ -237,6 +241,8 @@ pub(crate) enum Command {
         /// In MiB, or with a unit: 512, 2g
         #[arg(value_parser = mebibytes)]
         size: u32,
+        #[command(flatten)]
+        spare: Spare,
     },
     /// Set the most memory that a domain may have
     MemMax {
@@ -307,6 +313,8 @@ pub(crate) enum Command {
         kept: bool,
         #[command(flatten)]
         session: Session,
+        #[command(flatten)]
+        spare: Spare,
     },
     /// Receive domains from other hosts, in the foreground
     Receive(receive::Options),
@@ -408,6 +416,14 @@ pub(crate) struct Answer {
     yes: bool,
 }
 
+/// For the commands that give a domain memory on some host.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Spare {
+    /// Let a domain that is not enrolled take the memory that a failover of the enrolled ones needs
+    #[arg(long)]
+    best_effort: bool,
+}
+
 /// How a guest is asked to shut down.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Patience {
@@ -440,6 +456,16 @@ impl Command {
             | Self::Unenroll { answer, .. }
             | Self::Remove { answer, .. }
             | Self::Rollback { answer, .. } => answer.yes,
+            _ => false,
+        }
+    }
+
+    pub fn is_best_effort(&self) -> bool {
+        match self {
+            Self::Create { spare, .. }
+            | Self::Restore { spare, .. }
+            | Self::MemSet { spare, .. }
+            | Self::Migrate { spare, .. } => spare.best_effort,
             _ => false,
         }
     }

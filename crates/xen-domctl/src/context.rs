@@ -33,6 +33,8 @@ pub struct Context {
     pub is_lasting: bool,
     /// `--yes` has answered the question of [`crate::question`].
     pub is_confirmed: bool,
+    /// `--best-effort` lets a domain that is not enrolled take the memory for a failover.
+    pub is_best_effort: bool,
 }
 
 impl Context {
@@ -47,6 +49,7 @@ impl Context {
             kept: false,
             is_lasting: false,
             is_confirmed: false,
+            is_best_effort: false,
         })
     }
 

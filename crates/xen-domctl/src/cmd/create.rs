@@ -23,6 +23,7 @@ use xen_host::{NOT_BUILT, monitor};
 use crate::cluster::late_writes::{wait_for_denials, wait_for_late_writes};
 use crate::cluster::{Cluster, Held, registry};
 use crate::context::Context;
+use crate::enrolled::strangers::Arrival;
 use crate::migrate::source::drain::await_bare_disks;
 use crate::names::look_up;
 use crate::volume::{Active, CLOSE, Surveyed, UNFINISHED, use_own_names, uses};
@@ -84,6 +85,8 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
     if losses.accept_stale.is_some() {
         cluster.refuse_protected(&domain.name, "losing its newest writes")?;
     }
+    let arrival = Arrival { name: &domain.name, host: None, memory: domain.memory() };
+    let crowding = arrival.admit(context, &mut cluster)?;
     let uuid = domain.uuid().map_or_else(|| cluster.uuid_of(&domain.name), Ok)?;
     domain.set_uuid(&uuid);
     cards::fix_addresses(&mut domain, &uuid);
@@ -108,6 +111,9 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
     let mut started = Started { guard: &guard, active: Vec::new(), halfway: false };
     let Err(error) = started.start(context, &mut cluster, &mut domain, &run, losses) else {
         cards::announce(&domain);
+        if let Some(crowding) = crowding {
+            crowding.publish(&mut cluster);
+        }
         return Ok(domain.name);
     };
     match started.undo(context, &mut cluster, &identity, &run) {

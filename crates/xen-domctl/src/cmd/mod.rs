@@ -53,6 +53,7 @@ use xen_host::xl::Xl;
 
 use crate::args::{Args, Command, Session};
 use crate::context::{Context, ending_signals};
+use crate::enrolled::strangers::Arrival;
 use crate::guest_md::heal;
 use crate::migrate::Options;
 use crate::remote::client::{Host, own_words};
@@ -91,8 +92,8 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         args.command,
         Command::Set(_) | Command::Grow { .. } | Command::Backup { .. } | Command::Snapshot { .. }
     );
-    let is_confirmed = args.command.is_confirmed();
-    let context = Context { kept, is_lasting, is_confirmed, ..Context::new(args.socket, stoppable)? };
+    let (is_confirmed, is_best_effort) = (args.command.is_confirmed(), args.command.is_best_effort());
+    let context = Context { kept, is_lasting, is_confirmed, is_best_effort, ..Context::new(args.socket, stoppable)? };
     if let Command::Set(changes) = &args.command {
         set::refuse_slip(&context, changes)?;
     }
@@ -159,10 +160,10 @@ fn run(context: &Context, command: Command, is_here: bool) -> anyhow::Result<Exi
         Command::Pause { domain } => pause::pause(context, &domain),
         Command::Unpause { domain } => pause::unpause(context, &domain),
         Command::Save { domain, file } => save::save(context, &domain, &file),
-        Command::Restore { domain, file, paused } => restore::restore(context, domain.as_deref(), &file, paused),
+        Command::Restore { domain, file, paused, .. } => restore::restore(context, domain.as_deref(), &file, paused),
         Command::Release { domain } => stop::release(context, &domain),
         Command::DumpCore { domain, file } => image::dump_core(context, &domain, &file),
-        Command::MemSet { domain, size } => sizes::mem_set(context, &domain, size),
+        Command::MemSet { domain, size, .. } => sizes::mem_set(context, &domain, size),
         Command::MemMax { domain, size } => sizes::mem_max(context, &domain, size),
         Command::VcpuSet { domain, count, ignore_host } => sizes::vcpu_set(context, &domain, count, ignore_host),
         Command::BlockAttach { domain, disk } => block::attach(context, &domain, &disk),
@@ -247,12 +248,22 @@ fn move_to(context: &Context, domain: &str, typed: &str, options: &Options) -> a
     let node = names::node(&nodes, typed);
     // A migration that will be refused calls no backup off.
     let name = names::called(&RunDir::from_env(), &context.xl, domain).unwrap_or_default();
+    let crowding = match RunDir::from_env().read(&name) {
+        Ok(Some(note)) => {
+            Arrival { name: &name, host: Some(node), memory: note.memory() }.admit(context, &mut context.cluster()?)?
+        }
+        // The migration itself says what is wrong.
+        _ => None,
+    };
     if migrate::destination(&status.members, &status.node, node).is_ok()
         && !context.cluster()?.situation()?.is_asked_to_end(&name)
     {
         backup::lock::call_off(context, "migrate", domain);
     }
     let exit = migrate::migrate(context, domain, node, options)?;
+    if let Some(crowding) = crowding.filter(|_| exit == Exit::Ok) {
+        crowding.publish(&mut context.cluster()?);
+    }
     if context.kept {
         history::happened(context, domain, &format!("has moved to {node}"));
     }

@@ -20,6 +20,7 @@ use crate::cluster::Cluster;
 use crate::cluster::late_writes::{wait_for_denials, wait_for_late_writes};
 use crate::cmd::create::refuse_running;
 use crate::context::Context;
+use crate::enrolled::strangers::Arrival;
 use crate::progress;
 use crate::saved::fingerprint::Written;
 use crate::saved::refuse_merges;
@@ -50,6 +51,7 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
         refuse_foreign_disks(&domain, &saved)?;
     }
     cluster.refuse_maintenance(name, &node)?;
+    let crowding = Arrival { name, host: None, memory: domain.memory() }.admit(context, &mut cluster)?;
     write_cache::check(&trailer.caches).map_err(|why| No(format!("{name}: {why}")))?;
     crate::cards::prepare(name, &domain.vifs())?;
     cluster.take_saved(name)?;
@@ -83,6 +85,9 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
         cluster.discard_saved(name)
     };
     conclude(context, &run, name, &guard, steps().with_context(|| format!("{name}: not restored")))?;
+    if let Some(crowding) = crowding {
+        crowding.publish(&mut cluster);
+    }
     if let Some(missing) = needs::missing(&trailer.needs, &node) {
         log(format_args!("{name}: its next boot will fail without {missing}"));
     }

@@ -8,6 +8,7 @@ use nines_proto::records::Registration;
 use xen_host::domain::Domain;
 
 use crate::context::Context;
+use crate::enrolled::strangers::Arrival;
 use crate::enrolled::{check_growth, note_growth};
 use crate::names::is_host;
 
@@ -100,6 +101,9 @@ fn set(
     }
     let more = memory.map_or(0, |size| u64::from(size).saturating_sub(running.row.memory));
     if more > 0 {
+        // `note_growth` publishes the outcome.
+        let arrival = Arrival { name: &running.name, host: None, memory: running.row.memory + more };
+        arrival.admit(context, &mut running.cluster)?;
         context.check_room(&running.run, &running.name, more)?;
     }
     let changed = context.xl.change(&[verb, &[&running.id(), value]].concat(), &running.guard);

@@ -9,6 +9,7 @@ pub mod room;
 pub mod rules;
 pub mod starts;
 pub mod stops;
+pub mod strangers;
 pub mod twin;
 
 use anyhow::Context as _;

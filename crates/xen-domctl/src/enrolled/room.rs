@@ -34,7 +34,7 @@ fn crowd(situation: &Situation, name: &str, enrolment: &Enrolment) -> Option<Str
 }
 
 /// Names the domains that fit on some host in `now`, and on no host in `next`.
-fn displaced(now: &Situation, next: Situation) -> Option<String> {
+pub fn displaced(now: &Situation, next: Situation) -> Option<String> {
     named(&now.clone().crowded_out_in(next))
 }
 
