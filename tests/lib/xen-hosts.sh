@@ -81,6 +81,15 @@ guest() {
     shift 2
     echo "disk = [ $(printf "'%s', " "$@")]" >>"$file"
 }
+# data VOLUME NAME: the volume gets the content of that disk in tests/golden/md.
+data() {
+    python3 -c 'import sys
+with open(sys.argv[1], "wb") as disk:
+    disk.truncate(int(input()))
+    for offset, digits in map(str.split, sys.stdin):
+        disk.seek(int(offset))
+        disk.write(bytes.fromhex(digits))' "$tmp/vg/data-${1#vg/}" <"$top/tests/golden/md/$2.hex"
+}
 # says TEXT: check that the last command of `fails` has printed that on stderr.
 says() { grep -q -- "$1" "$tmp/err" || fail "not said: $1: $(cat "$tmp/err")"; }
 # ask HOST JSON: send one request to its cluster-join, and print the answer.

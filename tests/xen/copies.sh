@@ -15,15 +15,6 @@ VG_KEEPER_LOCK=$tmp/vg-keeper.lock
 mkdir -p "$tmp/vg"
 m0=vg/${domain}_mirror0 m1=vg/${domain}_mirror1
 
-# data VOLUME NAME: the volume gets the content of that disk in tests/golden/md.
-data() {
-    python3 -c 'import sys
-with open(sys.argv[1], "wb") as disk:
-    disk.truncate(int(input()))
-    for offset, digits in map(str.split, sys.stdin):
-        disk.seek(int(offset))
-        disk.write(bytes.fromhex(digits))' "$tmp/vg/data-${1#vg/}" <"$top/tests/golden/md/$2.hex"
-}
 # record FILTER: change the record of web with jq.
 record() {
     value=$(ask a '{"id":1,"op":"get","key":"xen/copies/web"}' | jq ".ok.key.entry.value | fromjson | $1 | tojson")
