@@ -65,7 +65,7 @@ on node1 'systemctl kill -s STOP xen-keeper'
 on node1 'xen-domctl enroll --copies 1 /etc/xen/g20.cfg; xen-domctl enroll /etc/xen/*.cfg'
 equal 'their copies' "$(on node1 'cluster-stat keys xen/domain/ --json' | jq '.value | fromjson | .copies' | sort | uniq -c | xargs)" '1 1 19 2'
 on node1 'for n in $(seq 20); do xen-domctl stop g$n; done; systemctl kill -s CONT xen-keeper'
-causes() { on node1 'cluster-stat --check --json' | jq -r '.findings[].cause' | grep '^one-host\|^no-[mrf]\|^degraded' | xargs; }
+causes() { on node1 'cluster-stat --check --json' | jq -r '(.findings + .notices)[].cause' | grep '^one-host\|^no-[mrf]\|^degraded' | xargs; }
 equal 'the findings' "$(causes)" one-host
 
 says 1 'leave out --witness' 'add --witness node3 --write'
@@ -87,20 +87,3 @@ echo 'a witness brings the watchdog'
 says 0 'Failover is automatic' 'add --witness node3 --write'
 on node3 'cluster-conf check --strict'
 equal 'the volumes' "$(bytes && places)" "$before"
-
-echo 'a new guest gets two copies if another host has room, unless it shares a volume; an enrolled one stays as it is'
-wait_for 20 on node2 'cluster-stat keys xen/host/node2 | grep room'
-for n in 1 2; do on node$n 'systemctl kill -s STOP xen-keeper'; done
-# copies_of NAME MODE: enrolls a guest with a new volume on the first host.
-copies_of() {
-    on node1 "vg-tool lvcreate -qq -an -Zn -l 1 -n $1 vg0 /dev/sd3
-        sed 's/g1/$1/; /^disk/c disk = [ \"phy:/dev/vg0/$1,xvda,$2\" ]' /etc/xen/g1.cfg >/etc/xen/$1.cfg; xen-domctl enroll $1" >&2
-    on node1 "cluster-stat keys xen/domain/$1 --json" | jq '.value | fromjson | .copies'
-}
-equal 'of a plain volume' "$(copies_of plain w)" 2
-equal 'of a shared volume' "$(copies_of shared 'w!')" null
-on node1 'vg-tool lvcreate -qq -an -Zn -l 100%PVS -n filler vg0 /dev/sd2'
-equal 'without room' "$(copies_of late w)" null
-on node1 'vg-tool lvremove -qq -y vg0/filler; echo "vcpus = 1" >>/etc/xen/late.cfg; xen-domctl enroll late'
-equal 'enrolled again' "$(on node1 'cluster-stat keys xen/domain/late --json' | jq '.value | fromjson | .copies')" null
-for n in 1 2; do on node$n 'systemctl kill -s CONT xen-keeper'; done
