@@ -29,7 +29,7 @@ describe() {
             ;;
         xen)
             about='Xen domains that move live, and start again when their host is lost' needs='fivenines-vg mdadm debootstrap'
-            recommends='busybox, fuse3, genisoimage, grub-common, grub-xen-host, nftables, python3-yaml, qemu-utils, seabios, smartmontools'
+            recommends='busybox, fuse3, genisoimage, grub-common, grub-xen-host, nftables, python3-yaml, qemu-utils, seabios, smartmontools, xfsprogs'
             programs='xen-domctl xen-keeper xen-standby'
             scripts='domu-new fire-drill node-layout rolling-upgrade'
             libraries='boot-guard boot.sh cards.sh copy debian.sh disks.sh domains.sh drill-guest extract guest-setup

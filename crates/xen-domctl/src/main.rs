@@ -13,6 +13,7 @@ fn main() -> ExitCode {
         Some("domu-backup") => Ok(nines_cli::run_parsed("domu-backup", |args| backup::back_up(&args))),
         Some("domu-restore") => Ok(nines_cli::run_parsed("domu-restore", |args| backup::restore(&args))),
         Some(backup::READER) => Ok(nines_cli::run("domu-restore", backup::read_for_nbdkit)),
+        Some(backup::EXTRACTOR) => Ok(nines_cli::run("domu-restore", backup::extract_unprivileged)),
         Some(backup::GUARDIAN) => Ok(nines_cli::run(backup::GUARDIAN, backup::guardian)),
         name => {
             let is_step = std::env::args_os().nth(1).is_some_and(|verb| verb == "new-domain");

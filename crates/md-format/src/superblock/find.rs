@@ -131,7 +131,7 @@ fn find(volume: &impl Medium) -> io::Result<(Vec<Member>, usize)> {
 }
 
 /// Looks for a superblock at the offsets of the versions 1.0, 1.1 and 1.2.
-fn find_v1(volume: &impl Medium, within: &Range<u64>) -> io::Result<Option<Member>> {
+pub(super) fn find_v1(volume: &impl Medium, within: &Range<u64>) -> io::Result<Option<Member>> {
     let Some(last) = v1::at_end(within.end - within.start) else { return Ok(None) };
     for offset in [last, 0, 4096] {
         let place = within.start + offset;
@@ -144,7 +144,7 @@ fn find_v1(volume: &impl Medium, within: &Range<u64>) -> io::Result<Option<Membe
     Ok(None)
 }
 
-fn find_v0(volume: &impl Medium, within: &Range<u64>) -> io::Result<Option<Member>> {
+pub(super) fn find_v0(volume: &impl Medium, within: &Range<u64>) -> io::Result<Option<Member>> {
     let Some(offset) = v0::place(within.end - within.start) else { return Ok(None) };
     let place = within.start + offset;
     let member = v0::parse(&volume.read(place, LENGTH as u64)?);

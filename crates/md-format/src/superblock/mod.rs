@@ -4,6 +4,7 @@
 //! does md acknowledge the write.
 
 mod find;
+mod membership;
 mod rewrite;
 #[cfg(any(test, feature = "samples"))]
 mod samples;
@@ -13,6 +14,7 @@ pub mod v1;
 use std::ops::Range;
 
 pub(crate) use find::{Member, members};
+pub use membership::Membership;
 pub use rewrite::Patch;
 pub use v1::at_end;
 

@@ -46,7 +46,7 @@ use crate::migrate;
 use crate::remote::client::Host;
 pub(crate) use args::Options;
 pub(crate) use restore::roll_back;
-pub use restore::{READER, read_for_nbdkit, restore};
+pub use restore::{EXTRACTOR, READER, extract_unprivileged, read_for_nbdkit, restore};
 pub(crate) use survey::plan;
 use to_file::Output;
 pub(crate) use to_file::to_device;

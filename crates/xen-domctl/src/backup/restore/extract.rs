@@ -1,6 +1,7 @@
-//! `domu-restore --extract`: tells the script lib/extract where the volumes of a backup are, and reads their pieces for it.
+//! `domu-restore --extract`: tells the script lib/extract where the volumes of a backup are, and is that script's two helpers.
 
-use std::io::{IsTerminal, Write};
+use std::io::{BufWriter, IsTerminal, Write};
+use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -34,6 +35,25 @@ pub fn read_for_nbdkit() -> anyhow::Result<Exit> {
     let data =
         read.with_context(|| format!("cannot read the backup's {}", folder.file_name().unwrap_or_default().display()))?;
     std::io::stdout().write_all(&data)?;
+    Ok(Exit::Ok)
+}
+
+/// The name under which the script runs this program without privileges, to read the guest's file systems.
+pub const EXTRACTOR: &str = "domu-extract";
+
+/// Prints a guest's file. The arguments are its path, a FUSE mount whose connection is the standard input, and the disks.
+///
+/// # Errors
+/// There is no sure answer.
+pub fn extract_unprivileged() -> anyhow::Result<Exit> {
+    let words: Vec<PathBuf> = std::env::args_os().skip(1).map(PathBuf::from).collect();
+    let [path, mount_point, disks @ ..] = &words[..] else {
+        bail!("{EXTRACTOR} is an internal helper, which only domu-restore --extract runs")
+    };
+    let fuse = std::io::stdin().as_fd().try_clone_to_owned()?;
+    // Rust's own stdout would write line by line.
+    let mut out = BufWriter::new(std::fs::File::from(std::io::stdout().as_fd().try_clone_to_owned()?));
+    guest_files::extract(path.as_os_str().as_bytes(), disks, fuse, mount_point, &mut out)?;
     Ok(Exit::Ok)
 }
 

@@ -28,7 +28,7 @@ use super::lock::{Purpose, RepositoryLock};
 use super::work::{self, Work};
 use super::{needs_root, random_id, records, to_restic};
 use crate::context::Context;
-pub use extract::{READER, read_for_nbdkit};
+pub use extract::{EXTRACTOR, READER, extract_unprivileged, read_for_nbdkit};
 use source::{Place, Source};
 
 /// # Errors

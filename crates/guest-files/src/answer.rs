@@ -1,0 +1,141 @@
+//! Asks each file system for the path, and prints the answer. It is an error unless it is the only one, and sure.
+
+use std::io::Write;
+
+use anyhow::{Context, bail, ensure};
+use nines_cli::{No, log};
+
+use crate::layout::{Content, Place};
+use crate::reader::{self, Doubt, Kind, Lookup, Printer};
+
+const ADVICE: &str = "restore the whole domain to be sure";
+
+pub struct Request<'a> {
+    /// The name of the only file system that is to be asked.
+    chosen: Option<String>,
+    path: &'a [u8],
+}
+
+impl<'a> Request<'a> {
+    pub fn parse(text: &'a [u8]) -> anyhow::Result<Self> {
+        let Some(rest) = text.strip_prefix(b"(") else { return Ok(Self { chosen: None, path: text }) };
+        let end =
+            rest.windows(2).position(|pair| pair == b")/").context("the path must begin with / or with (NAME)/")?;
+        Ok(Self { chosen: Some(String::from_utf8_lossy(&rest[..end]).into_owned()), path: &rest[end + 1..] })
+    }
+
+    pub fn label(&self) -> String {
+        String::from_utf8_lossy(self.path).into_owned()
+    }
+
+    fn wanted(&self) -> Kind {
+        if self.path.ends_with(b"/") { Kind::Directory } else { Kind::File }
+    }
+
+    fn concerns(&self, place: &Place) -> bool {
+        self.chosen.as_ref().is_none_or(|name| *name == place.name || place.aliases.contains(name))
+    }
+
+    /// Tells how to choose among file systems.
+    fn example(&self, name: &str) -> String {
+        format!("in front of the path, as in --extract '({name}){}'", self.label())
+    }
+}
+
+/// What the file systems have said. Each has its name with it.
+#[derive(Default)]
+struct Replies<'a> {
+    found: Vec<(&'a str, Printer<'a>, Option<Doubt>)>,
+    /// These have something else at the path.
+    mismatches: Vec<(&'a str, Kind)>,
+    /// These may have the path too, and say why.
+    unsure: Vec<(&'a str, String)>,
+    /// These cannot be searched, or only by GRUB. That is so for every path, so it casts no doubt on a file that is found.
+    unsearched: Vec<(&'a str, String)>,
+}
+
+impl<'a> Replies<'a> {
+    fn add(&mut self, place: &'a Place, request: &'a Request<'_>) {
+        let name = place.name.as_str();
+        let Lookup { found, doubt } = match reader::look_up(&place.content, request.path) {
+            Ok(lookup) => lookup,
+            Err(error) => {
+                let list = match place.content {
+                    Content::Unreadable(_) => &mut self.unsearched,
+                    Content::Ext(_) | Content::Xfs(..) | Content::Other(_) => &mut self.unsure,
+                };
+                return list.push((name, format!("{error:#}")));
+            }
+        };
+        match (found, doubt) {
+            (Some((kind, print)), _) if kind == request.wanted() => self.found.push((name, print, doubt)),
+            (_, Some(doubt @ Doubt::Logged)) => self.unsure.push((name, doubt.to_string())),
+            (Some((kind, _)), _) => self.mismatches.push((name, kind)),
+            (None, Some(doubt @ Doubt::Unverified)) => self.unsearched.push((name, doubt.to_string())),
+            (None, None) => {}
+        }
+    }
+}
+
+fn names<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    names.map(|name| format!("({name})")).collect::<Vec<_>>().join(" ")
+}
+
+fn causes<'a>(places: impl IntoIterator<Item = &'a (&'a str, String)>) -> String {
+    places.into_iter().map(|(name, cause)| format!("({name}): {cause}")).collect::<Vec<_>>().join("; ")
+}
+
+pub fn give(request: &Request<'_>, places: &[Place], out: &mut dyn Write) -> anyhow::Result<()> {
+    let path = request.label();
+    let asked: Vec<&Place> = places.iter().filter(|place| request.concerns(place)).collect();
+    ensure!(!places.is_empty(), No("the backup has no file system that can be read here; is it encrypted?".to_owned()));
+    if let (Some(chosen), []) = (&request.chosen, &asked[..]) {
+        let known = names(places.iter().map(|place| place.name.as_str()));
+        bail!(No(format!("the backup has no file system ({chosen}), only {known}")));
+    }
+    let mut replies = Replies::default();
+    for place in &asked {
+        replies.add(place, request);
+    }
+    let Some(&(last, ..)) = replies.found.last() else { bail!(No(why_not_found(request, &replies, &asked))) };
+    if request.wanted() == Kind::File && replies.found.len() > 1 {
+        let all = names(replies.found.iter().map(|(name, ..)| *name));
+        bail!(No(format!("{path}: is in several file systems: put one of {all} {}", request.example(last))));
+    }
+
+    let mut doubts = Vec::new();
+    for (name, print, doubt) in replies.found {
+        if request.wanted() == Kind::Directory {
+            writeln!(out, "({name}){path}")?;
+        }
+        print(out).with_context(|| format!("{path}: is incomplete"))?;
+        doubts.extend(doubt.map(|doubt| (name, doubt.to_string())));
+    }
+    out.flush().with_context(|| format!("{path}: is incomplete"))?;
+    ensure!(doubts.is_empty(), No(format!("{path}: may be wrong: {}; {ADVICE}", causes(&doubts))));
+    if !replies.unsure.is_empty() {
+        let others = causes(&replies.unsure);
+        let choice = request.example(last);
+        bail!(No(format!("{path}: may be in another file system too: {others}; put the right one {choice}")));
+    }
+    if !replies.unsearched.is_empty() {
+        log(format_args!("{path}: is from ({last}); others may have it too: {}", causes(&replies.unsearched)));
+    }
+    Ok(())
+}
+
+fn why_not_found(request: &Request<'_>, replies: &Replies<'_>, asked: &[&Place]) -> String {
+    let path = request.label();
+    match replies.mismatches.first() {
+        Some((name, Kind::Directory)) => format!("{path}: is a directory in ({name}): to list it, end its path with /"),
+        Some((name, Kind::File)) => format!("{path}: is a file in ({name}): leave out the last /"),
+        Some((name, Kind::Special)) => format!("{path}: is a device, a pipe or a socket in ({name})"),
+        None if replies.unsure.is_empty() && replies.unsearched.is_empty() => {
+            format!("{path}: no such file in {}", names(asked.iter().map(|place| place.name.as_str())))
+        }
+        None => {
+            let causes = causes(replies.unsure.iter().chain(&replies.unsearched));
+            format!("{path}: cannot be looked up in {causes}; {ADVICE}")
+        }
+    }
+}

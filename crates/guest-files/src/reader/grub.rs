@@ -1,0 +1,69 @@
+//! Reads any other file system with grub-fstest(1).
+
+use std::ffi::OsString;
+use std::io;
+use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use super::{Doubt, Kind, Lookup, Printer};
+use crate::tool;
+
+const PROGRAM: &str = "grub-fstest";
+
+pub struct Grub {
+    /// GRUB calls these `loop0` and so on.
+    files: Vec<PathBuf>,
+    device: String,
+    doubt: Option<Doubt>,
+}
+
+impl Grub {
+    /// The file system in `file`, which blkid(8) calls `kind`. Btrfs may go on in the guest's `disks`.
+    pub fn on_file(file: PathBuf, disks: &[PathBuf], kind: &str) -> Self {
+        // These have neither a journal nor unwritten blocks.
+        let doubt = if matches!(kind, "vfat" | "iso9660") { None } else { Some(Doubt::Unverified) };
+        Self { files: [&[file], disks].concat(), device: "loop0".to_owned(), doubt }
+    }
+
+    /// The arrays and logical volumes on these disks in which GRUB finds a file system, with their names.
+    pub fn assembled(disks: &[PathBuf]) -> anyhow::Result<Vec<(String, Self)>> {
+        let on =
+            |device: &str| Self { files: disks.to_vec(), device: device.to_owned(), doubt: Some(Doubt::Unverified) };
+        let output = on("").with_files(tool::limited(PROGRAM)).arg("ls").output()?;
+        let devices = String::from_utf8_lossy(&output.stdout);
+        let names = devices.split_whitespace().map(|device| device.trim_matches(['(', ')']));
+        let assembled = names.filter(|name| name.starts_with("md") || name.starts_with("lvm/"));
+        let readable = assembled.map(on).filter(|grub| grub.look_up(b"/").is_ok());
+        Ok(readable.map(|grub| (grub.device.clone(), grub)).collect())
+    }
+
+    fn with_files(&self, mut command: Command) -> Command {
+        command.arg("-c").arg(self.files.len().to_string()).args(&self.files);
+        command
+    }
+
+    pub fn look_up<'a>(&'a self, path: &[u8]) -> anyhow::Result<Lookup<'a>> {
+        let path = OsString::from_vec([b"(", self.device.as_bytes(), b")", path].concat());
+        let output = self.with_files(tool::limited(PROGRAM)).args(["-n", "1", "crc"]).arg(&path).output()?;
+        let complaint = tool::complaint(&output).unwrap_or_default();
+        let kind = if output.status.success() {
+            Kind::File
+        } else if complaint.ends_with("not a regular file.") {
+            Kind::Directory
+        } else if complaint.ends_with("' not found.") || complaint.ends_with("not a directory.") {
+            return Ok(Lookup { found: None, doubt: self.doubt });
+        } else {
+            anyhow::bail!("{complaint}");
+        };
+        let print: Printer<'a> = Box::new(move |out| {
+            let (tool, verb): (_, &[&str]) = match kind {
+                Kind::Directory => (tool::limited(PROGRAM), &["ls", "--", "-la"]),
+                Kind::File | Kind::Special => (Command::new(PROGRAM), &["cat"]),
+            };
+            let (_, output) = tool::stream(self.with_files(tool).args(verb).arg(path), |data| io::copy(data, out))?;
+            tool::checked(output).map(drop)
+        });
+        Ok(Lookup { found: Some((kind, print)), doubt: self.doubt })
+    }
+}

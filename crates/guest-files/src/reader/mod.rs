@@ -1,0 +1,48 @@
+//! Looks a path up in one file system, and prints what is there.
+
+mod ext;
+pub mod grub;
+mod tree;
+mod xfs;
+
+use std::io::Write;
+
+use crate::layout::Content;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    File,
+    Directory,
+    /// A device, a pipe or a socket.
+    Special,
+}
+
+/// Prints a file's bytes, or a directory's entries.
+pub type Printer<'a> = Box<dyn FnOnce(&mut dyn Write) -> anyhow::Result<()> + 'a>;
+
+/// What a file system has at a path.
+pub struct Lookup<'a> {
+    /// `None`: it has nothing there.
+    pub found: Option<(Kind, Printer<'a>)>,
+    pub doubt: Option<Doubt>,
+}
+
+/// Why the guest's kernel might read something else.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Doubt {
+    #[error("the file or a directory on its path has changes in the log of XFS, which only a kernel can replay")]
+    Logged,
+    #[error("only GRUB reads this one, and it ignores journals and preallocated blocks")]
+    Unverified,
+}
+
+/// # Errors
+/// It is not known whether the file system has the path.
+pub fn look_up<'a>(content: &'a Content, path: &'a [u8]) -> anyhow::Result<Lookup<'a>> {
+    match content {
+        Content::Ext(file) => tree::look_up(ext::Ext::open(file)?, path),
+        Content::Xfs(file, device) => tree::look_up(xfs::Xfs::open(file, device)?, path),
+        Content::Other(grub) => grub.look_up(path),
+        Content::Unreadable(cause) => anyhow::bail!("{cause}"),
+    }
+}
