@@ -23,8 +23,8 @@ installed() {
     printf '\125\252' >>"$tmp/cd/sector"
     genisoimage -quiet -no-emul-boot -b sector "$tmp/cd" | on node2 'cat >/root/installer.iso'
     example --on "$here" domu-new.8 iso >"$tmp/said"
-    screen=$(sed -n 's/.*VNC on \([0-9.]*:[0-9]*\).*/\1/p' "$tmp/said")
-    on node2 "netstat -ltn | grep -F ' $screen ' && socat -u TCP:$screen,readbytes=4 - | grep RFB"
+    screen=$(sed -n 's/.* -L [0-9]*:\([^ ]*\) .*/\1/p' "$tmp/said")
+    on node2 "socat -u UNIX:$screen,readbytes=4 - | grep RFB"
     has_booted_from e0
     example --on "$here" domu-new.8 eject
     equal 'what differs from its file' "$(on node2 'xen-domctl show --json desk' | jq -c .differences)" '[]'

@@ -14,6 +14,8 @@
 //! pause       keeps the pause at the end of that stream short
 //! program     runs a program with a time limit
 //! scope       keeps a domain's processes out of the login session
+//! vnc         keeps a console without a password from other users
+//! pygrub      has pygrub run without root
 //! disk_limit  limits what a guest reads and writes
 //! load        counts what a guest reads, writes and sends
 //! memory      how much memory is free
@@ -42,12 +44,14 @@ pub mod pause;
 pub mod presence;
 pub mod processor;
 pub mod program;
+pub mod pygrub;
 pub mod row;
 pub mod scope;
 pub mod sharing;
 pub mod standby;
 pub mod stream;
 pub mod transport;
+pub mod vnc;
 pub mod xl;
 
 /// Exit status of `xen-domctl create --kept` when xl could not build the domain.

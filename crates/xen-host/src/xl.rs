@@ -1,6 +1,7 @@
 //! Runs xl(1), which controls the hypervisor.
 
 use std::ffi::OsStr;
+use std::io::Write;
 use std::os::fd::BorrowedFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -8,16 +9,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
 use nines_cli::log;
+use nines_sys::file::replace;
 use nines_sys::proc::unblock_signals;
 use serde::Deserialize;
 
 use crate::domain::Domain;
 use crate::identity::Identity;
 use crate::memory::allowance;
-use crate::notes::Guard;
+use crate::notes::{Guard, RunDir};
 use crate::program::Program;
 use crate::row::{Row, incoming, parse_list};
-use crate::{monitor, scope};
+use crate::{monitor, pygrub, scope, vnc};
 
 /// Timeout for a query to xl, which takes seconds on an emulated machine under load.
 const ASK: Duration = Duration::from_secs(60);
@@ -142,7 +144,18 @@ impl Xl {
     /// The xl for a command that leaves processes behind for the domain `name`.
     #[must_use]
     pub fn for_start_of(&self, name: &str) -> Self {
-        Self { program: scope::around(&self.program, name) }
+        Self { program: scope::around(&self.for_running(name).program, name) }
+    }
+
+    /// The xl that builds the domain `name`, of which this host has a note, and that reboots it later.
+    #[must_use]
+    pub fn for_running(&self, name: &str) -> Self {
+        let run = RunDir::from_env();
+        let Ok(Some(domain)) = run.read(name) else { return self.clone() };
+        if let Err(error) = vnc::make_link(&run, &domain) {
+            log(format_args!("{}: {error}", vnc::link(&run, name).display()));
+        }
+        Self { program: pygrub::restricted(&self.program, &domain) }
     }
 
     /// Builds the domain. xl inherits the guard as its stdin, because xl goes on if this process is killed. Otherwise
@@ -152,7 +165,17 @@ impl Xl {
         let no_search = crate::sharing::NoSearch::of(domain);
         let xl = Self { program: no_search.applied_to(&self.program) };
         let (xl, limit) = (xl.for_start_of(&domain.name), BUILD + allowance(domain.memory()));
-        xl.program.run_with(guard.as_input()?, &["create", utf8(config)?], limit, Some(stop)).map(drop)
+        let create =
+            |config: &Path| xl.program.run_with(guard.as_input()?, &["create", utf8(config)?], limit, Some(stop));
+        let run = RunDir::from_env();
+        let Some(private) = vnc::with_socket(&run, domain) else { return create(config).map(drop) };
+        let config = run.hidden(&format!("{}.xl", domain.name));
+        replace(&config, 0o600, |file| file.write_all(private.to_xl().as_bytes()))
+            .with_context(|| config.display().to_string())?;
+        let created = create(&config);
+        // xl keeps the configuration itself, and the next start replaces a file that stays.
+        let _ = std::fs::remove_file(config);
+        created.map(drop)
     }
 
     /// Changes a domain. xl inherits the guard, so that no other command sees the change half done.

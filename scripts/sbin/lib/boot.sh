@@ -43,7 +43,7 @@ print_machine() {
     case $boot in
         '') printf 'kernel = "%s"\nramdisk = "%s"\n' "$kernel" "$ramdisk" ;;
         pvh) printf 'type = "pvh"\nkernel = "%s"\n' "$grub" ;;
-        *) printf 'type = "hvm"\nserial = "pty"\nvga = "stdvga"\nvnc = 1\nvnclisten = "127.0.0.1"\n' ;;
+        *) printf 'type = "hvm"\nserial = "pty"\nvga = "stdvga"\nvnc = 1\n' ;;
     esac
     [ "$boot" != uefi ] || printf 'bios = "ovmf"\nbios_path_override = "%s"\n' "$firmware"
     # The CD boots only while the disk cannot.

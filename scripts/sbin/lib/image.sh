@@ -83,13 +83,12 @@ start_installer() {
     # shellcheck disable=SC2016 # for that shell
     on_failure sh -c 'xen-domctl destroy "$0" || [ $? = 1 ]' "$name"
     xen-domctl create "$work/installer" >&2
-    port=$(xenstore-read "/local/domain/$(xen-domctl domid "$name")/console/vnc-port")
 }
 
 explain_installer() {
     cat <<END
-$name: runs its installer, with VNC on 127.0.0.1:$port. On your desktop:
-    ssh -f -L $port:127.0.0.1:$port root@$(hostname) sleep 60 && vncviewer 127.0.0.1::$port
+$name: runs its installer, with VNC on a socket of root's. On your desktop:
+    ssh -f -L 5990:/run/xen-domctl/$name.vnc root@$(hostname) sleep 60 && vncviewer 127.0.0.1::5990
 $name: when it is installed, take the ISO out, here. From then on it moves and fails over:
     xen-domctl cd-eject $name xvdc && xen-domctl enroll $name
 END

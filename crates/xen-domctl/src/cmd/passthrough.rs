@@ -1,10 +1,15 @@
 //! The xl commands that affect neither where a domain runs nor its disks. They are passed to xl unchanged.
 
 use std::ffi::OsString;
+use std::os::unix::process::CommandExt;
 
 use anyhow::anyhow;
 use clap::CommandFactory;
 use nines_cli::did_you_mean;
+use nines_sys::proc::unblock_signals;
+use xen_host::notes::RunDir;
+use xen_host::program::Program;
+use xen_host::vnc;
 use xen_host::xl::Xl;
 
 use crate::args::Args;
@@ -56,6 +61,7 @@ pub fn pass(xl: &Xl, words: &[OsString]) -> anyhow::Error {
     let verb = words.first().map(|verb| verb.to_string_lossy()).unwrap_or_default();
     match REFUSED.iter().find(|(refused, _)| *refused == verb) {
         Some((_, why)) => anyhow!("{verb}: is not offered: {why}"),
+        None if verb == "vncviewer" => view(xl, words),
         None if is_passed(&verb) => xl.exec(words),
         None => {
             let ours = Args::command();
@@ -64,6 +70,15 @@ pub fn pass(xl: &Xl, words: &[OsString]) -> anyhow::Error {
             anyhow!("`{verb}' is not a command{}", if hint.is_empty() { "; see xen-domctl help" } else { &hint })
         }
     }
+}
+
+/// xl takes each console for a port, so the viewer of a socket is started here.
+fn view(xl: &Xl, words: &[OsString]) -> anyhow::Error {
+    let run = RunDir::from_env();
+    let mut links = words.iter().skip(1).map(|word| vnc::link(&run, &word.to_string_lossy()));
+    let Some(socket) = links.find(|link| vnc::is_socket(link)) else { return xl.exec(words) };
+    let mut viewer = Program::from_env("VNCVIEWER", "vncviewer").command(&[]);
+    anyhow::Error::from(unblock_signals(viewer.arg(socket)).exec()).context("vncviewer")
 }
 
 /// The end of `--help`.

@@ -157,6 +157,7 @@ fn attach(
     context.vg_tool.gate(std::slice::from_ref(&copy.volume))?;
     domain.add_disk(&copy.disk).map_err(anyhow::Error::msg)?;
     run.write(&domain.name, &domain.to_xl())?;
+    xen_host::pygrub::share_new_disks(domain);
     let attached = context.xl.attach(id, &copy.disk);
     if attached.is_err() {
         // If the gate stayed, vg-keeper would believe that the guest has this copy, and would not try again.

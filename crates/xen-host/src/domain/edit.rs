@@ -137,7 +137,7 @@ impl Domain {
         }
     }
 
-    fn set(&mut self, key: &str, value: Value) {
+    pub(crate) fn set(&mut self, key: &str, value: Value) {
         match self.settings.iter_mut().find(|(name, _)| name == key) {
             Some((_, former)) => *former = value,
             None => self.settings.push((key.to_owned(), value)),

@@ -4,8 +4,11 @@
 //! followed by libxc's header and records. A record is its type, its length, and its body, padded to 8 bytes. See Xen's
 //! `docs/specs/libxl-migration-stream.pandoc` and `libxc-migration-stream.pandoc`. Only little-endian hosts are known.
 
+mod header;
 #[cfg(test)]
 mod tests;
+
+pub use header::Header;
 
 /// libxc puts this many pages into each record of a round but the last one.
 pub const FULL_BATCH: u32 = 1024;

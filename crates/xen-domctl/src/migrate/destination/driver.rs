@@ -18,6 +18,8 @@ use xen_host::notes::{Guard, RunDir, parse_note};
 use xen_host::pause::reconnect;
 use xen_host::program::Process;
 use xen_host::sharing::NoSearch;
+use xen_host::stream::Header;
+use xen_host::vnc;
 use xen_wire::{Inlet, Outlet};
 
 use super::arrival::{finish, inspect, prepare, refuse_maintenance, undo};
@@ -95,6 +97,7 @@ impl Admitted<'_> {
             start,
             reconnecting: None,
             feed: None,
+            header: Header::default(),
             used,
             taken,
             hurry: None,
@@ -114,6 +117,7 @@ struct DestinationDriver {
     /// The id of the new domain, if it has disks to connect.
     reconnecting: Option<u32>,
     feed: Option<Feed>,
+    header: Header,
     /// Takes back the memory of the pieces that xl has got.
     used: SyncSender<Vec<u8>>,
     /// How many pieces xl has got. `None`: the source does not want to know.
@@ -227,7 +231,8 @@ impl DestinationDriver {
                     ));
                 }
                 if let Some(feed) = &mut self.feed {
-                    feed.push(bytes);
+                    let with_private_console = |config: &[u8]| vnc::json_with_socket(&self.driver.domain.run, config);
+                    feed.push(self.header.pass(bytes, with_private_console));
                 }
             }
             Action::CloseXl => self.close_xl(),
@@ -300,7 +305,7 @@ impl DestinationDriver {
     fn start_xl(&mut self) -> anyhow::Result<()> {
         let Moving { xl, run, name, .. } = &*self.driver.domain;
         self.no_search = run.read(name).ok().flatten().as_ref().map(NoSearch::of).unwrap_or_default();
-        let mut command = self.no_search.applied_to(&xl.program).command(&["migrate-receive"]);
+        let mut command = self.no_search.applied_to(&xl.for_running(name).program).command(&["migrate-receive"]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut running = Process::start(command, "xl")?;
         let input = running.group.leader.stdin.take().map(OwnedFd::from);

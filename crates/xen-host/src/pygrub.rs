@@ -1,0 +1,111 @@
+//! Has pygrub read a guest's file system without root.
+//!
+//! Xen 4.17 knows no `bootloader_restrict` in a domain file, but since 4.17.3 it reads the same environment as 4.20 does
+//! (`tools/libs/light/libxl_bootloader.c`). An earlier Xen ignores that. xl's monitor inherits the environment, so it also
+//! counts for the guest's reboots, and it does not travel to a host that lacks the user.
+//!
+//! pygrub opens the disk only after it has become that user, so the user must own the disk's node.
+
+use std::fs;
+use std::os::unix::fs::{FileTypeExt, MetadataExt, chown};
+use std::path::Path;
+
+use anyhow::{Context, bail, ensure};
+use nines_cli::log;
+use nix::unistd::{Uid, User};
+
+use crate::domain::Domain;
+use crate::file::Value;
+use crate::program::Program;
+
+/// The package makes this account, and nothing else runs under it.
+const USER: &str = "xen-pygrub";
+const READABLE_BY_ALL: u32 = 0o004;
+
+/// Whether the domain boots by pygrub, and its file leaves the choice of the user to us. Another boot loader would not
+/// understand the options that xl adds.
+fn is_wanted(domain: &Domain) -> bool {
+    let is_pygrub = domain.text("bootloader").is_some_and(|path| path.rsplit('/').next() == Some("pygrub"));
+    let is_off = domain.number("bootloader_restrict") == Some(0) || domain.text("bootloader_restrict") == Some("0");
+    is_pygrub && !domain.is_hvm() && !is_off && domain.get("bootloader_user").is_none()
+}
+
+/// `xl`, so that the domain's pygrub runs without root. If it could not boot the guest then, this says why, and returns
+/// `xl` as it is.
+#[must_use]
+pub fn restricted(xl: &Program, domain: &Domain) -> Program {
+    if !is_wanted(domain) {
+        return xl.clone();
+    }
+    if let Err(error) = share_disks(domain) {
+        log(format_args!("{}: pygrub reads this guest's disk as root: {error:#}", domain.name));
+        return xl.clone();
+    }
+    // xl would end a restricted pygrub after two minutes, and a disk may stall for longer.
+    xl.run_by(&Program::named("env"), &[&format!("LIBXL_BOOTLOADER_USER={USER}"), "LIBXL_BOOTLOADER_TIMEOUT=0"])
+}
+
+/// Call this after a running domain has got another half of its mirror, which may be the first disk at its next reboot.
+pub fn share_new_disks(domain: &Domain) {
+    if is_wanted(domain) {
+        // If it fails now, it has also failed at the start, and pygrub runs as root.
+        let _ = share_disks(domain);
+    }
+}
+
+fn share_disks(domain: &Domain) -> anyhow::Result<()> {
+    ensure!(!shows_menu(domain), "its bootloader_args ask for the menu, which only root gets");
+    let missing = || format!("this host lacks its user: useradd --system --shell /usr/sbin/nologin {USER}");
+    let user = User::from_name(USER)?.with_context(missing)?;
+    let first =
+        domain.disks.first().and_then(|disk| disk.path()).context("its first disk is no plain device or file")?;
+    share(first, user.uid).with_context(|| first.display().to_string())?;
+    // Another disk becomes the first one only if it is a half of the guest's mirror, and so a volume.
+    for path in domain.disks.iter().skip(1).filter_map(|disk| disk.path()) {
+        let _ = share(path, user.uid);
+    }
+    Ok(())
+}
+
+fn shows_menu(domain: &Domain) -> bool {
+    let words = domain.get("bootloader_args").map(Value::to_string).unwrap_or_default();
+    words.split([' ', '"', ',', '[', ']']).any(|word| matches!(word, "-i" | "--interactive"))
+}
+
+/// A volume's node keeps its owner until the volume is deactivated. A file would keep it for ever, so it is left alone.
+fn share(disk: &Path, user: Uid) -> anyhow::Result<()> {
+    let status = fs::metadata(disk)?;
+    if status.uid() == user.as_raw() || status.mode() & READABLE_BY_ALL != 0 {
+        return Ok(());
+    }
+    if !status.file_type().is_block_device() || status.uid() != 0 {
+        bail!("{USER} cannot read it: chown {USER} {}", disk.display());
+    }
+    Ok(chown(disk, Some(user.as_raw()), None)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn domain(lines: &str) -> Domain {
+        Domain::resolved(&crate::file::parse(format!("name='g'\n{lines}").as_bytes()).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn only_pygrub_is_restricted_and_the_file_has_the_last_word() {
+        for lines in ["bootloader='pygrub'", "bootloader='/usr/lib/xen/bin/pygrub'\nbootloader_restrict=1"] {
+            assert!(is_wanted(&domain(lines)), "{lines}");
+        }
+        let own = ["bootloader='pygrub'\nbootloader_restrict=0", "bootloader='pygrub'\nbootloader_user='ada'"];
+        for lines in ["kernel='/k'", "bootloader='/usr/bin/xenpvnetboot'"].into_iter().chain(own) {
+            assert!(!is_wanted(&domain(lines)), "{lines}");
+        }
+    }
+
+    #[test]
+    fn a_guest_that_asks_for_the_menu_is_noticed() {
+        let asks = |words: &str| shows_menu(&domain(&format!("bootloader='pygrub'\nbootloader_args={words}")));
+        assert!(asks("['--entry=1', '-i']") && asks("'--interactive'") && !asks("['--args=-init']"));
+    }
+}
