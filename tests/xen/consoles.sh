@@ -45,7 +45,10 @@ END
 example --print xen-domain.cfg.5 vnc "s,/run/xen-domctl,$tmp/a/run,; s,^\\\$ ,,; s,^ssh,& -F $tmp/ssh.conf,; s/sleep 60/sleep 2/" >recipe
 equal 'what the viewer gets' "$(in_ns a env PATH="$tmp/bin:$PATH" sh -e recipe)" RFB
 equal "the viewer's socket" "$(VNCVIEWER='echo' domctl vncviewer desk)" "$tmp/a/run/desk.vnc"
-domctl destroy desk
+domctl rename desk office
+equal 'its socket after a rename' "$(readlink a/run/*.vnc)" "$socket"
+[ -S a/run/office.vnc ] || fail 'its link has the former name'
+domctl destroy office
 
 echo 'a screen with a password'
 guest desk 'type = "hvm"; vncpasswd = "secret"' phy:/dev/vg/spare,xvda,w

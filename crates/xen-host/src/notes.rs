@@ -213,6 +213,7 @@ impl RunDir {
         self.unmark(domain, Mark::Hung)?;
         self.unmark(domain, Mark::Slowed)?;
         self.unmark(domain, Mark::Resumed)?;
+        remove(&crate::vnc::link(self, domain))?;
         remove(&self.config(domain))
     }
 

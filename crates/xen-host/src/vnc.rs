@@ -5,7 +5,7 @@
 //! so the running domain still equals its file.
 
 use std::net::Ipv4Addr;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{FileTypeExt, symlink};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -43,24 +43,20 @@ pub fn link(run: &RunDir, domain: &str) -> PathBuf {
 
 /// Makes that link, if the domain gets a socket.
 pub fn make_link(run: &RunDir, domain: &Domain) -> io::Result<()> {
-    remove_link(run, &domain.name)?;
-    match (domain.uuid(), with_socket(run, domain)) {
-        (Some(uuid), Some(_)) => symlink(socket(run, &uuid), link(run, &domain.name)),
-        _ => Ok(()),
+    let link = link(run, &domain.name);
+    if link.is_symlink() {
+        fs::remove_file(&link)?;
     }
-}
-
-pub fn remove_link(run: &RunDir, domain: &str) -> io::Result<()> {
-    match fs::remove_file(link(run, domain)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
+    match (domain.uuid(), with_socket(run, domain)) {
+        (Some(uuid), Some(_)) => symlink(socket(run, &uuid), link),
+        _ => Ok(()),
     }
 }
 
 /// Whether the path leads to a socket.
 #[must_use]
 pub fn is_socket(path: &Path) -> bool {
-    fs::metadata(path).is_ok_and(|it| std::os::unix::fs::FileTypeExt::is_socket(&it.file_type()))
+    fs::metadata(path).is_ok_and(|it| it.file_type().is_socket())
 }
 
 /// The domain with its console on the socket. `None`: it has no console that is exposed.

@@ -35,6 +35,7 @@ pub fn finish(context: &Context, run: &RunDir, identity: &Identity, to: &str, wa
         }
         domain.set_name(to);
         run.write(to, &domain.to_xl())?;
+        xen_host::vnc::make_link(run, &domain)?;
         rename_here(context, run, identity, to)?;
         let record = cluster.registered(name)?;
         if record.revision > 0 {

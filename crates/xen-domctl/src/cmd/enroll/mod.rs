@@ -29,7 +29,6 @@ use xen_plan::Situation;
 use crate::cluster::Cluster;
 use crate::cluster::registry::AOE;
 use crate::context::Context;
-use crate::enrolled::differences::plain;
 use crate::enrolled::old_files;
 use crate::enrolled::protect::keep_disk;
 use crate::enrolled::room::check_place;
@@ -88,12 +87,6 @@ fn enroll(context: &Context, DomainFile { path, text, domain }: &DomainFile, rul
     // The domain is enrolled now. The checks below only print advice, so their errors are not fatal.
     let (name, mut cluster) = (&domain.name, context.cluster()?);
     warn_if_unprotected(&mut cluster, name);
-    if domain.get("bootloader").is_some_and(|loader| plain(loader).ends_with("pygrub")) {
-        log(format_args!(
-            "{name}: pygrub reads this guest's disk as root, so its owner may be able to take a host over: see SECURITY in \
-             fivenines(7)"
-        ));
-    }
     let gets_copies = cluster.enrolment(name, true).is_ok_and(|it| it.is_some_and(|it| it.value.copies > Some(1)));
     // The warning above has said that a single host has no mirrors.
     if gets_copies && cluster.situation().is_ok_and(|situation| situation.is_alone()) {
