@@ -28,6 +28,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub fn compare<'a>(context: &Context, name: &str, copies: &[&'a Copy]) -> anyhow::Result<Compared<'a>> {
     let watch = Watch { cluster: RefCell::new(context.cluster()?), name, looked: Cell::new(None) };
     let before = watch.revisions(copies)?;
+    // This scrub may have waited hours for its turn.
+    let situation = watch.cluster.borrow_mut().situation()?;
+    ensure!(situation.copies_to_scrub(name) == copies, "its copies have changed");
     let layout = Layout::read()?;
     let mut compared = Compared::default();
     for array in arrays(copies) {
