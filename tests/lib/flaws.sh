@@ -94,9 +94,11 @@ reads_pattern() {
 findings() { on "$(up_host)" 'cluster-stat --check --json' | jq -c '.findings[]'; }
 has_finding() { findings | jq -r '"\(.level) \(.cause): \(.what)"' | grep -- "$1"; }
 finds() { wait_for 90 has_finding "$1"; }
-# follow_advice: types each command that cluster-stat offers, as it is printed, and agrees to its question.
+# follow_advice: types each command that cluster-stat offers, as it is printed, and agrees to its question. The report of a failed
+# flush names in its text what ends it.
 follow_advice() {
-    findings | jq -r '.command // empty' | sort -u | while IFS= read -r advice; do
+    findings | jq -r '(.command // empty), (.what | match("vg-tool lvchange --clear-unflushed .*").string),
+        "on \(.node): rm \(.what | match("/run/vg-keeper/unflushed").string)"' | sort -u | while IFS= read -r advice; do
         host=$(up_host)
         case $advice in on\ node?:*) host=${advice#on } host=${host%%:*} advice=${advice#*: } ;; esac
         case $advice in *dmesg | *NEW* | *HOST* | *AGENT* | *UNUSED-GUEST | man\ * | 'vg-tool pvs'* | 'vg-tool lvs'*) continue ;; esac

@@ -130,10 +130,10 @@ fn of_sectors(
 fn of_lost_writes(Unflushed { volume, disk, host, time, .. }: &Unflushed) -> Finding {
     let what = format!(
         "the disk {disk} has failed to flush its cache on {host} at {}, and had the only copy of {volume}: flushed writes may \
-         be lost, so check the guest's data. Then this ends the report",
+         be lost, so check the guest's data. Only then end this report, with vg-tool lvchange --clear-unflushed {volume}",
         utc(*time)
     );
-    let command = format!("vg-tool lvchange --clear-unflushed {}", clean(volume));
+    let command = format!("on {}: dmesg", clean(host));
     Finding::critical(format!("unflushed {}", clean(host)), Note::new(NoteKind::Disk, clean(&what)).with(command))
 }
 
@@ -177,7 +177,10 @@ fn of_stall(node: &str, Stall { kind, volume, detail }: &Stall, may_abort: bool)
             let (cause, what) =
                 (format!("unflushed {node}"), format!("the disk {volume} has failed to flush its cache on {node}"));
             let note = |fate: String| {
-                note(format!("{what}{fate}. This ends the report"), format!("on {node}: rm {UNFLUSHED}"))
+                note(
+                    format!("{what}{fate}. Then remove {UNFLUSHED} there to end this report"),
+                    format!("on {node}: dmesg"),
+                )
             };
             if detail.is_empty() {
                 return Finding::warning(
@@ -209,7 +212,11 @@ mod tests {
         let entry = KeyEntry { key: format!("{}id", keys::UNFLUSHED), value, revision: 1, owner: None };
         let [finding] = &of_disks(&Situation::default(), &[entry])[..] else { panic!("one finding") };
         assert_eq!((finding.level.word(), &*finding.cause), ("critical", "unflushed node2"));
-        assert_eq!(finding.note.command.as_deref(), Some("vg-tool lvchange --clear-unflushed vg/db"));
+        assert!(finding.note.what.ends_with("vg-tool lvchange --clear-unflushed vg/db"));
+        assert!(
+            finding.note.command.as_ref().unwrap().ends_with(": dmesg"),
+            "typed at once, it must not end the report"
+        );
     }
 
     #[test]
