@@ -23,6 +23,16 @@ const SOON: Duration = Duration::from_millis(10);
 const MERGE: Duration = Duration::from_secs(2);
 const AGAIN: Duration = Duration::from_secs(60);
 
+/// Whether the metadata knows that a snapshot is lost.
+#[derive(Clone, Copy, Default)]
+enum Loss {
+    #[default]
+    Unseen,
+    RecordAt(Instant),
+    Recording,
+    Recorded,
+}
+
 pub struct Watch {
     space: Space,
     control: Control,
@@ -35,6 +45,7 @@ pub struct Watch {
     held: Vec<Arc<Hold>>,
     held_since: Option<Instant>,
     merge_at: Option<Instant>,
+    loss: Loss,
     trouble: &'static str,
 }
 
@@ -57,6 +68,7 @@ impl Watch {
             held: Vec::new(),
             held_since: None,
             merge_at: None,
+            loss: Loss::default(),
             trouble: "",
         };
         thread::Builder::new().name("watch".into()).spawn(move || watch.run(Some(starting)))
@@ -79,6 +91,9 @@ impl Watch {
                 State::Merging => self.merging(&name),
                 State::Lost => {
                     self.report(&name, "is lost: it ran full, or a disk has failed");
+                    if self.space.kind == Kind::Snapshot {
+                        self.record_loss(&name);
+                    }
                     SLOW
                 }
                 State::Changing => (changing_since.insert(since).elapsed() / 16).clamp(SOON, SLOW),
@@ -126,6 +141,22 @@ impl Watch {
             None => self.trouble = "",
         }
         decision.pause
+    }
+
+    /// The kernel cannot mark a snapshot as invalid while its disk is away, so after a power cut of this host it would
+    /// return as valid. A refresh marks it in the metadata. That waits until the failure itself has been dealt with.
+    fn record_loss(&mut self, name: &str) {
+        let now = Instant::now();
+        self.loss = match (self.loss, self.job()) {
+            (loss @ Loss::Recorded, _) | (loss, Job::Running) => loss,
+            (Loss::Recording, Job::Succeeded) => Loss::Recorded,
+            (Loss::Unseen | Loss::Recording, _) => Loss::RecordAt(now + AGAIN),
+            (Loss::RecordAt(due), _) if now >= due => {
+                self.vg_tool(&["lvchange", "--refresh", name]);
+                Loss::Recording
+            }
+            (loss @ Loss::RecordAt(_), _) => loss,
+        };
     }
 
     fn merging(&mut self, name: &str) -> Duration {

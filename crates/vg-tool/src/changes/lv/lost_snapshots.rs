@@ -66,6 +66,9 @@ fn can_start(session: &Session, opened: &mut Opened, origin: &Lv) -> Result<bool
         return Ok(is_in_reach(opened, vg.root(origin)));
     }
     let accepts_stale = session.options.has("accept-stale");
+    if accepts_stale && enrolled::refuse_protected(&vg, origin).is_err() {
+        return Ok(false);
+    }
     let has_data = |leg: &Parts<'_>| leg.copy.is_in_sync() || accepts_stale && leg.copy.has_had_all();
     let legs = copies(opened, &vg, origin)?;
     Ok(legs.iter().any(|leg| has_data(leg) && leg.is_in_reach(opened)))
@@ -82,8 +85,10 @@ pub fn broken(session: &Session, opened: &Opened, volumes: &[&Lv], deactivates: 
     if !vg.is_clustered() || session.is_test {
         return Ok(stores);
     }
-    for Snapshot { store, is_merging, .. } in volumes.iter().flat_map(|lv| vg.snapshots_of(lv)) {
-        if is_merging || !is_lasting(store) || deactivates && is_in_reach(opened, store) {
+    // A command that names a snapshot works on its whole family.
+    let origins = volumes.iter().map(|lv| vg.snapshot(lv).map_or(*lv, |snapshot| snapshot.origin));
+    for Snapshot { store, is_merging, .. } in origins.flat_map(|origin| vg.snapshots_of(origin)) {
+        if is_merging || stores.contains(&store.id) || !is_lasting(store) || deactivates && is_in_reach(opened, store) {
             continue;
         }
         if usage(session.need_mapper()?, &vg, store).at(&store.name)? == Some(Usage::Invalid) {
