@@ -13,7 +13,7 @@ give_programs node1 node2
 a_cluster node1 node2
 for host in node1 node2; do
     on $host 'tar -C / -x' <"$tools/tools.tar"
-    on $host 'echo xen-pygrub:x:900:900::/:/bin/false >>/etc/passwd'
+    on $host 'echo xen-qemuuser-shared:x:900:900::/:/bin/false >>/etc/passwd'
     daemon $host receive xen-domctl receive
 done
 ports() { on "$1" 'ss -Hltn | grep -c ":59[0-9][0-9] " || :'; }
@@ -59,6 +59,7 @@ END
 on node1 'vg-tool vgcreate vg /dev/vdc && vg-tool lvcreate -an -Zn -n old -L 4M vg && cat >/etc/xen/old.cfg && xen-domctl create old' <<'END'
 name = "old"
 bootloader = "pygrub"
+bootloader_restrict = 1
 memory = 128
 disk = [ "phy:vg/old,xvda,w" ]
 on_crash = "restart"

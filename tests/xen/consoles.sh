@@ -10,12 +10,14 @@ cd "$tmp"
 mkdir bin
 cat >bin/xl <<END
 #!/bin/sh
-[ "\$1" != create ] || { cat "\$2"; env | grep ^LIBXL; } >"$tmp/given"
+[ "\$1" != create ] || { cat "\$2"; env | grep -E '^(LIBXL|PYGRUB)'; } >"$tmp/given"
+[ "\$*" != 'info xen_minor' ] || exec cat "$tmp/minor"
 exec "$top/tests/lib/mocks/xl" "\$@"
 END
 # shellcheck disable=SC2016 # for that script
 printf '#!/bin/sh\nexec socat -u "TCP:${1%%%%::*}:${1##*::}" -\n' >bin/vncviewer
 chmod +x bin/*
+echo 20 >minor
 domctl() { at a env XL="$tmp/bin/xl" xen-domctl "$@"; }
 is_given() { grep -qxF -- "$1" given || fail "xl is not given $1: $(cat given)"; }
 
@@ -31,7 +33,7 @@ grep -qx 'vnclisten = "127.0.0.1"' a/run/desk.cfg || fail 'its note differs from
 echo "the manual's way to it"
 start screen.log socat "UNIX-LISTEN:$socket,fork" 'SYSTEM:echo RFB'
 wait_for 10 test -S "$socket"
-{ grep -v '^xen-pygrub:' /etc/passwd && echo sshd:x:65532:65534::/:/bin/false; } >passwd
+{ grep -v '^xen-qemuuser-shared:' /etc/passwd && echo sshd:x:65532:65534::/:/bin/false; } >passwd
 mount --bind passwd /etc/passwd
 mount_point /run/sshd
 ssh-keygen -q -t ed25519 -N '' -f key.ssh
@@ -68,11 +70,25 @@ says 'as root: this host lacks its user'
 domctl destroy old
 
 echo 'with its user'
-echo xen-pygrub:x:65531:65531::/:/bin/false >>passwd
+echo xen-qemuuser-shared:x:65531:65531::/:/bin/false >>passwd
 domctl create old.cfg
-is_given LIBXL_BOOTLOADER_USER=xen-pygrub
+is_given LIBXL_BOOTLOADER_RESTRICT=1
+is_given PYGRUB_MAX_FILE_SIZE_MB=1024
 equal "the disk's owner" "$(stat -c %u disk)" 65531
 domctl destroy old
+
+echo 'on a Xen that would then boot no large ramdisk'
+echo 17 >minor
+fails 0 domctl create old.cfg
+says 'as root: .* 128 MiB'
+! grep LIBXL given || fail 'the guest might not boot'
+domctl destroy old
+echo 'bootloader_restrict = 1' >>old.cfg
+domctl create old.cfg
+is_given LIBXL_BOOTLOADER_RESTRICT=1
+! grep PYGRUB given || fail 'that pygrub would crash'
+domctl destroy old
+echo 20 >minor
 
 echo 'with a file that this user cannot read'
 chmod 600 image

@@ -4,11 +4,15 @@
 //! (`tools/libs/light/libxl_bootloader.c`). An earlier Xen ignores that. xl's monitor inherits the environment, so it also
 //! counts for the guest's reboots, and it does not travel to a host that lacks the user.
 //!
+//! The user cannot be named in `LIBXL_BOOTLOADER_USER`, because xl 4.20 frees that value twice (`libxl_create.c`). So it is the
+//! one that libxl looks for by itself.
+//!
 //! pygrub opens the disk only after it has become that user, so the user must own the disk's node.
 
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, chown};
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use nines_cli::log;
@@ -18,16 +22,32 @@ use crate::domain::Domain;
 use crate::file::Value;
 use crate::program::Program;
 
-/// The package makes this account, and nothing else runs under it.
-const USER: &str = "xen-pygrub";
+/// The package makes this account.
+const USER: &str = "xen-qemuuser-shared";
+/// If this account exists, libxl takes its number plus the domain's id instead.
+const USER_RANGE: &str = "xen-qemuuser-range-base";
+/// A restricted pygrub loads no file of over 128 MiB, and some ramdisks are larger. Before Xen 4.19 it crashes if this
+/// variable is set (`tools/pygrub/src/pygrub`).
+const LARGER_FILES: &str = "PYGRUB_MAX_FILE_SIZE_MB=1024";
+const MINOR_WITH_LARGER_FILES: u32 = 19;
+const INFO_TIMEOUT: Duration = Duration::from_secs(10);
 const READABLE_BY_ALL: u32 = 0o004;
 
 /// Whether the domain boots by pygrub, and its file leaves the choice of the user to us. Another boot loader would not
 /// understand the options that xl adds.
 fn is_wanted(domain: &Domain) -> bool {
     let is_pygrub = domain.text("bootloader").is_some_and(|path| path.rsplit('/').next() == Some("pygrub"));
-    let is_off = domain.number("bootloader_restrict") == Some(0) || domain.text("bootloader_restrict") == Some("0");
-    is_pygrub && !domain.is_hvm() && !is_off && domain.get("bootloader_user").is_none()
+    is_pygrub && !domain.is_hvm() && !is_restrict(domain, 0) && domain.get("bootloader_user").is_none()
+}
+
+fn is_restrict(domain: &Domain, value: u8) -> bool {
+    let key = "bootloader_restrict";
+    domain.number(key) == Some(value.into()) || domain.text(key) == Some(value.to_string().as_str())
+}
+
+fn loads_large_files(xl: &Program) -> bool {
+    let minor = xl.ask(&["info", "xen_minor"], INFO_TIMEOUT).ok().and_then(|text| text.trim().parse::<u32>().ok());
+    minor.is_some_and(|minor| minor >= MINOR_WITH_LARGER_FILES)
 }
 
 /// `xl`, so that the domain's pygrub runs without root. If it could not boot the guest then, this says why, and returns
@@ -37,12 +57,27 @@ pub fn restricted(xl: &Program, domain: &Domain) -> Program {
     if !is_wanted(domain) {
         return xl.clone();
     }
+    // xl would end a restricted pygrub after two minutes, and a disk may stall for longer.
+    let mut variables = vec!["LIBXL_BOOTLOADER_RESTRICT=1", "LIBXL_BOOTLOADER_TIMEOUT=0"];
+    if loads_large_files(xl) {
+        variables.push(LARGER_FILES);
+    } else if !is_restrict(domain, 1) {
+        let why = "otherwise this Xen would boot no ramdisk of over 128 MiB; bootloader_restrict=1 accepts that";
+        log(format_args!("{}: pygrub reads this guest's disk as root: {why}", domain.name));
+        return xl.clone();
+    }
     if let Err(error) = share_disks(domain) {
         log(format_args!("{}: pygrub reads this guest's disk as root: {error:#}", domain.name));
         return xl.clone();
     }
-    // xl would end a restricted pygrub after two minutes, and a disk may stall for longer.
-    xl.run_by(&Program::named("env"), &[&format!("LIBXL_BOOTLOADER_USER={USER}"), "LIBXL_BOOTLOADER_TIMEOUT=0"])
+    xl.run_by(&Program::named("env"), &variables)
+}
+
+/// Call this when a twin has taken over. Its xl was started before it knew the domain.
+pub fn warn_of_twin(domain: &Domain) {
+    if is_wanted(domain) {
+        log(format_args!("{}: pygrub reads this guest's disk as root until its next start or migration", domain.name));
+    }
 }
 
 /// Call this after a running domain has got another half of its mirror, which may be the first disk at its next reboot.
@@ -55,6 +90,7 @@ pub fn share_new_disks(domain: &Domain) {
 
 fn share_disks(domain: &Domain) -> anyhow::Result<()> {
     ensure!(!shows_menu(domain), "its bootloader_args ask for the menu, which only root gets");
+    ensure!(User::from_name(USER_RANGE)?.is_none(), "with {USER_RANGE}, xl would choose a user that cannot read it");
     let missing = || format!("this host lacks its user: useradd --system --shell /usr/sbin/nologin {USER}");
     let user = User::from_name(USER)?.with_context(missing)?;
     let first =

@@ -273,6 +273,7 @@ impl Started<'_> {
         }
         let config = run.write(&domain.name, &domain.to_xl())?;
         if enrolled::twin::resume(context, run, &domain.name, self.guard, twin.as_deref())? {
+            xen_host::pygrub::warn_of_twin(domain);
             return Ok(());
         }
         let Err(error) = context.xl.create(domain, &config, self.guard, stop) else { return Ok(()) };
