@@ -21,6 +21,8 @@ pub struct Activity {
     /// When it first and last had a disk or a network card.
     pub first_seen: u64,
     pub last_seen: u64,
+    /// It ran before this keeper did, so its first write may have been long before it was seen.
+    pub was_running: bool,
     /// xen-blkback serves one of its disks. The requests to other disks cannot be seen.
     pub has_disks: bool,
     pub first_write: Option<u64>,
@@ -47,6 +49,9 @@ impl Activities {
     pub fn watch(news: Sender<News>) -> Self {
         let activities = Self::default();
         activities.note(nines_cli::now(), &read_counts());
+        for (_, activity) in activities.0.lock().unwrap_or_else(PoisonError::into_inner).values_mut() {
+            activity.was_running = true;
+        }
         let shared = activities.clone();
         thread::spawn(move || {
             loop {

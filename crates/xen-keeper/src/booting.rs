@@ -147,7 +147,8 @@ fn judge(run: Run, evidence: Evidence) -> (Phase, Option<u64>) {
 
 /// Whether this boot is one of a guest that can be expected to write in each boot.
 pub fn has_written_early(activity: Activity) -> bool {
-    activity.first_write.is_some_and(|first| first.saturating_sub(activity.first_seen) < LONG.as_secs())
+    let is_early = |first: u64| first.saturating_sub(activity.first_seen) < LONG.as_secs();
+    !activity.was_running && activity.first_write.is_some_and(is_early)
 }
 
 #[cfg(test)]
@@ -157,6 +158,7 @@ mod tests {
     const SILENT: Activity = Activity {
         first_seen: 3,
         last_seen: 3,
+        was_running: false,
         has_disks: true,
         first_write: None,
         first_frame: None,
@@ -197,6 +199,10 @@ mod tests {
         assert_eq!(follow([5, 15].map(unseen)), [(Phase::Boots, None), (Phase::Booted, None)]);
         assert!(has_written_early(Activity { first_write: Some(60), ..SILENT }));
         assert!(!has_written_early(Activity { first_write: Some(86_400), ..SILENT }), "it only writes at night");
+        assert!(
+            !has_written_early(Activity { first_write: Some(3), was_running: true, ..SILENT }),
+            "it did last night"
+        );
     }
 
     #[test]

@@ -53,11 +53,10 @@ pub fn look(booting: &mut Booting, activities: &Activities, sight: Sight, facts:
     };
     let booted = booting.look(evidence, former);
     let began = booting.reboots_since().or(activity.map(|activity| activity.first_seen));
-    Signs {
-        down_since: if booting.phase() == Some(Phase::Stuck) { began } else { None },
-        booted,
-        has_written_early: activity.is_some_and(booting::has_written_early),
-    }
+    // A write soon after a migration says nothing about the guest's boots.
+    let has_written_early =
+        activity.is_some_and(booting::has_written_early) && RunDir::from_env().resumed_id(facts.name) != Some(id);
+    Signs { down_since: if booting.phase() == Some(Phase::Stuck) { began } else { None }, booted, has_written_early }
 }
 
 /// When a guest began to hang that its watchdog has `ended`. A calm guest's last sign may be much older than its
