@@ -149,9 +149,11 @@ mformat -i fat -C -f 1440
 mcopy -i fat kernel/holes kernel/nothing kernel/empty ::
 { printf 'LUKS\272\276\0\1' && head -c 2M /dev/zero; } | head -c 2M >secret
 backup_of fat secret >backup
-is_right /holes
-is_right /nothing
-fails 0 domu-restore --extract /empty/ backup
+fails 1 domu-restore --extract /nothing backup
+says 'may be in another file system too: (loop1): it is encrypted'
 refuses /none '(loop1): it is encrypted'
 chosen='(loop0)'
+is_right /holes
+is_right /nothing
+fails 0 domu-restore --extract '(loop0)/empty/' backup
 refuses /none 'no such file'

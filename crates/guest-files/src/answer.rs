@@ -5,7 +5,7 @@ use std::io::Write;
 use anyhow::{Context, bail, ensure};
 use nines_cli::{No, log};
 
-use crate::layout::{Content, Place};
+use crate::layout::Place;
 use crate::reader::{self, Doubt, Kind, Lookup, Printer};
 
 const ADVICE: &str = "restore the whole domain to be sure";
@@ -50,7 +50,7 @@ struct Replies<'a> {
     mismatches: Vec<(&'a str, Kind)>,
     /// These may have the path too, and say why.
     unsure: Vec<(&'a str, String)>,
-    /// These cannot be searched, or only by GRUB. That is so for every path, so it casts no doubt on a file that is found.
+    /// Only GRUB has searched these. That is so for every path, so it casts no doubt on a file that is found.
     unsearched: Vec<(&'a str, String)>,
 }
 
@@ -59,13 +59,7 @@ impl<'a> Replies<'a> {
         let name = place.name.as_str();
         let Lookup { found, doubt } = match reader::look_up(&place.content, request.path) {
             Ok(lookup) => lookup,
-            Err(error) => {
-                let list = match place.content {
-                    Content::Unreadable(_) => &mut self.unsearched,
-                    Content::Ext(_) | Content::Xfs(..) | Content::Other(_) => &mut self.unsure,
-                };
-                return list.push((name, format!("{error:#}")));
-            }
+            Err(error) => return self.unsure.push((name, format!("{error:#}"))),
         };
         match (found, doubt) {
             (Some((kind, print)), _) if kind == request.wanted() => self.found.push((name, print, doubt)),
