@@ -50,6 +50,12 @@ impl Trial {
         if known.name == before.node {
             return Ok(None);
         }
+        if conf.two_node && conf.watchdog.is_some() && known.methods.is_empty() {
+            let why = "while it boots, the watchdog would seal or reset this host";
+            return Err(
+                No(format!("{node}: {why}: first add a witness, or take <watchdog> out of cluster.conf")).into()
+            );
+        }
         if !before.members.iter().any(|it| it.name == known.name && is_heard(it)) {
             log(format_args!("{node}: does not run, so this test cannot show that it is the one that is switched"));
             return Ok(None);

@@ -173,6 +173,11 @@ pub fn plan_device(survey: &Survey, args: &args::Device) -> Result<Plan> {
     let options = device.attributes.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let attributes: Vec<_> = [("agent", device.agent.as_str())].into_iter().chain(options).collect();
     plan.update(survey.local(), &mut conf, &device.name, |xml| xml.set_device(&node, &device.name, &attributes))?;
+    let is_unfenced = conf.find(&node).is_ok_and(|it| it.methods.is_empty());
+    require!(
+        !(conf.two_node && conf.watchdog.is_some() && is_unfenced),
+        "until the device is proven, a loss of {node} would have the watchdog seal or reset the other host: first add a witness"
+    );
 
     check_power(survey, &device, &node)?;
     match survey.xen_hosts().find(|host| host.name != node && host.facts.knows_proofs) {
