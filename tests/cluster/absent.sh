@@ -109,7 +109,7 @@ fails 1 ip netns exec "$(ns node1)" unshare -u "$tmp/as" 1 env CLUSTER_SOCKET="$
     "$top/scripts/sbin/node-setup" --check
 for line in 'ok    all hosts are members' "FIX   packets of 1500 bytes do not reach $net.2, but those of 1400 do" 'FIX   one network only' \
     'FIX   two_node="1" without fencing' 'FIX   this host does not run Xen' 'ok    memory for the domains' \
-    'FIX   there is no /etc/cluster/cluster.key' ' mtu 1400 '; do
+    'FIX   there is no /etc/cluster/cluster.key' 'the MTU 1400 on all hosts'; do
     grep -qF "$line" "$tmp/out" || fail "not said: $line: $(cat "$tmp/out" "$tmp/err")"
 done
 

@@ -27,9 +27,9 @@ for number in 1 2 3; do
         continue
     fi
     # The main thread, the threads that listen, and both ends of the sessions have the policy SCHED_RR, which
-    # is 2. The thread that writes cluster.conf does not need it.
+    # is 2. The threads that write cluster.conf and watch the other daemons do not need it.
     for task in /proc/"$(daemon "$number")"/task/*; do
-        [ "$(cat "$task/comm")" != conf ] || continue
+        case $(cat "$task/comm") in conf | pulses) continue ;; esac
         equal "$(cat "$task/comm") of node $number" "$(sed 's/.*) //' "$task/stat" | cut -d' ' -f39)" 2
     done
 done

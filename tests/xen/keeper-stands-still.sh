@@ -19,8 +19,7 @@ kill -STOP "$hung"
 kill -KILL "$(cat "$tmp/h3/keeper.pid")"
 
 echo 'another host sees the keeper that has crashed, and no longer counts on its host'
-wait_for 40 tells "xen-keeper does not run on $net.3"
-on 1 xen-domctl explain web | grep -F "xen-keeper does not run on $net.3"
+wait_for 40 tells "xen-keeper does not run on $net.3, so no domain starts there"
 
 echo 'the one that hangs is killed'
 wait_for 70 has_ended "$hung"

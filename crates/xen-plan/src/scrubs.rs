@@ -49,8 +49,16 @@ mod tests {
     fn a_stopped_guest_is_scrubbed_by_the_first_member_with_a_copy() {
         let mut situation = Situation::default();
         for (name, state) in [("n1", MemberState::Lost), ("n2", MemberState::Member), ("n3", MemberState::Member)] {
-            let node =
-                Node { id: 0, state, since: None, boot: String::new(), met: true, report: None, maintenance: None };
+            let node = Node {
+                id: 0,
+                state,
+                since: None,
+                boot: String::new(),
+                met: true,
+                report: None,
+                maintenance: None,
+                daemons: [].into(),
+            };
             situation.nodes.insert(name.into(), node);
         }
         let enrolment = serde_json::from_str(r#"{"file": "", "memory": 64, "volumes": ["vg/db"]}"#).unwrap();
