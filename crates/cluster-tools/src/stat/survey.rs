@@ -192,6 +192,7 @@ impl Survey {
                 notes.push(Finding::warning(format!("no-starts {name}"), note.about(name)));
             }
         }
+        notes.extend(check::of_daemons(situation));
         notes.extend(check::of_protection(self));
         notes.extend(check::of_guests(self));
         notes.extend(check::of_volumes(situation));

@@ -8,7 +8,6 @@ use nines_proto::records::{Level, room};
 use serde::Serialize;
 use xen_plan::{Outlook, Situation};
 
-use super::daemons::of_daemons;
 use crate::stat::survey::Survey;
 
 /// Warn if a volume group has fewer percent free than this. A backup's snapshot needs a tenth of its volume's size.
@@ -85,7 +84,6 @@ impl Finding {
 pub fn all(survey: &Survey) -> Vec<Finding> {
     let mut findings = of_hosts(survey);
     findings.extend(of_detours(survey));
-    findings.extend(of_daemons(&survey.situation));
     findings.extend(survey.findings_on_domains());
     findings.extend(of_running_domains(survey));
     findings.extend(of_groups(survey));

@@ -26,6 +26,7 @@ use super::causes::{self, Length};
 use super::survey::Survey;
 pub use alerts::{UNDELIVERED, of_alerts};
 pub use copies::of_copies;
+pub use daemons::of_daemons;
 pub use disks::of_disks;
 pub use findings::{Finding, Series, all, of_down, of_hangs, of_keys, overview};
 pub use guests::of_guests;
