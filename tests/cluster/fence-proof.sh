@@ -44,10 +44,11 @@ echo 'a host that only comes back in the same boot was not reset'
 trial() {
     : >"$tmp/room/log"
     start trial.log cluster-fence --timeout "$1" test --really --yes "$net.2"
-    tester=$pid code=0
+    tester=$pid
     shift
     wait_for 10 grep 'has fallen silent' "$tmp/trial.log"
     "$@"
+    code=0
     wait "$tester" || code=$?
 }
 trial 2 again 2
