@@ -24,6 +24,8 @@ if is_raid; then
     on "$other" "vg-tool lvchange -p rw vg/root_given_up && vg-tool lvchange -aey vg/root_given_up &&
         mount -t ext4 -o ro /dev/vg/root_given_up /mnt && records check /mnt/var/records --upto $last_record && umount /mnt &&
         vg-tool lvremove -y vg/root_given_up"
+    all_is_whole
+    notes_places root "$(place root size)" "$here"
 else
     await "$other" 60 'dmesg | grep -q "has run alone"'
     are_current "$(half "$other")" || fail 'the halves were joined'

@@ -10,9 +10,14 @@ a_raid_group() {
 
 # a_raid VOLUME MIB [OPTION]: it is active on node1. $tmp/VOLUME.places gets the bytes where its parts begin on their disks.
 a_raid() {
-    on node1 "vg-tool lvcreate -qq ${3-} -m 1 -n $1 -L $2M vg /dev/vdc /dev/etherd/e0.1 >&2 && dmsetup table" |
+    on node1 "vg-tool lvcreate -qq ${3-} -m 1 -n $1 -L $2M vg /dev/vdc /dev/etherd/e0.1 >&2"
+    notes_places "$1" $(($2 << 20))
+}
+# notes_places VOLUME BYTES [HOST]: also after a leg has got other extents. The volume is active there, with both legs.
+notes_places() {
+    on "${3:-node1}" 'dmsetup table' |
         awk -v parts="^vg-$1_r.*-path:" '$1 ~ parts { sub(/.*_r/, "", $1); sub(/-path:/, "", $1); printf "%s %.0f\n", $1, $6 * 512 }' >"$tmp/$1.places"
-    echo "size $(($2 << 20))" >>"$tmp/$1.places"
+    echo "size $2" >>"$tmp/$1.places"
 }
 place() { awk -v part="$2" '$1 == part { print $2 }' "$tmp/$1.places"; }
 
