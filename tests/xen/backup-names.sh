@@ -60,3 +60,11 @@ a_guest "$long" "vg/$long-0123456789"
 VG_AFTER='! ls /dev/vg | grep -E ".{115}"' domu-backup --restic "$long"
 domu-restore --restic "$long" short
 cmp "vg/vg/$long-0123456789" vg/vg/short-0123456789
+
+echo 'a file that only skips all guests says that their backups are made in another way'
+echo "SKIP='*'" >/etc/default/domu-backup
+night
+equal 'the record' "$(key xen/backups/shop | jq -c '[.skipped, .expected]')" '[true,null]'
+settings "SKIP='g*'"
+night
+equal 'the record afterwards' "$(key xen/backups/shop | jq -c '[.skipped, .expected > 0]')" '[null,true]'
