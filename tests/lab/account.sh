@@ -10,9 +10,9 @@
 steps_are "$@" <<END
 setup
 suspended
-calm_moves
 watchdog
 stuck_boot
+calm_moves
 web_moves
 idle
 END
