@@ -80,7 +80,8 @@ fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>, stalls: &Sta
             is_unfinished = true;
         }
         stalls.tell("groups", failing);
-        match client.watch(GROUPS, revision, is_unfinished.then_some(LOOK)) {
+        // A failed flush leaves a leg to be filled, and changes no group. So even an idle watch ends.
+        match client.watch(GROUPS, revision, Some(if is_unfinished { LOOK } else { BEHIND })) {
             Ok(_) | Err(ClientError::Slow { .. }) => {}
             Err(error) => return Err(error),
         }
