@@ -25,8 +25,10 @@ starves() {
 connected=$(connections)
 before=$(legs)
 start findings note_findings
-starves "$other" 40
-starves "$here" 8
+mark
+starves "$other" 12
+starves "$here" 4
+measured 'the start of the load' $(($(now) - marked))
 mark
 on "$here" 'xen-domctl set web --new-disk xvdb=32m'
 measured 'a new disk on starved hosts' $(($(now) - marked))

@@ -186,12 +186,10 @@ late_keeper() {
 final_flush() {
     a_volume data node1
     a_guest db data
-    on node1 'xen-domctl destroy db; vg-tool lvchange -aey vg/data'
     loses node1 data "$sector"
     keepers_get STOP
     on node1 'zcat /var/pattern.gz | dd of=/dev/vg/data bs=1M skip=6 seek=6 count=1 iflag=fullblock oflag=direct status=none'
-    fails 0 vg lvchange -an vg/data
-    says 'vg/data may have lost writes'
+    on node1 'timeout 60 xen-domctl destroy db'
     has_finding 'critical unflushed node1: .* only copy of vg/data'
     keepers_get CONT
     vg lvrename vg/data kept

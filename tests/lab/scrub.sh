@@ -142,7 +142,7 @@ mended_meanwhile() {
 stopped() {
     damage 1 zero 100 1
     damage 1 zero 20000 1
-    on node1 'xen-domctl destroy db'
+    on node1 'xen-domctl enroll db && xen-domctl destroy db'
     spoil node2 db $((5 << 20))
     fails 1 on node3 'xen-domctl scrub db'
     prints 'vg/db: offset 51200, length 512: blank on vg/db_rimage_1 (node2)'
@@ -171,6 +171,7 @@ stopped() {
     writes_pattern
     has_legs db node1 node2
     wait_for 30 on node1 'xen-domctl scrub db'
+    on node1 'xen-domctl unenroll db'
 }
 
 discard_limit() { on node1 "cat /sys/block/dm-\$(dmsetup info -c --noheadings -o minor more-$1-real)/queue/discard_max_bytes"; }

@@ -78,6 +78,9 @@ fn scrub_one(context: &Context, name: &str, json: bool) -> anyhow::Result<Exit> 
     };
     let situation = cluster.situation()?;
     let copies = situation.copies_to_scrub(name);
+    if copies.is_empty() && generation.is_none() && !situation.domains.contains_key(name) {
+        return Err(No(format!("{name}: no host of the cluster runs it, and it is not enrolled")).into());
+    }
     if copies.is_empty() {
         return Err(No(format!("{name}: has no mirror")).into());
     }
