@@ -114,7 +114,8 @@ impl World {
             self.hold_up(id, point, random.pick(&[60, 300, 900, 2000, 6000]));
         }
         if self.plan.seals && !self.plan.loses_majority && self.severed.is_empty() && random.one_in(4) {
-            self.split_off_held_leader(id, point);
+            // This fault is rare, so it mostly takes the point at which an old time could meet new input.
+            self.split_off_held_leader(id, if random.one_in(4) { point } else { Point::BetweenReads });
         }
     }
 

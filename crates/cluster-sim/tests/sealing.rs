@@ -109,19 +109,19 @@ fn a_leader_that_is_held_up_at_any_point_of_its_loop_does_not_open_a_fenced_host
 
 #[test]
 fn a_host_that_is_held_up_while_it_opens_is_reset_or_stays_sealed_once_it_is_fenced() {
-    // The seal lets the watchdog be fed for between half a timeout and a whole one, depending on its last check.
-    for (point, away_ms) in [Point::BeforeWatchdogOrder, Point::BeforeHookCall]
-        .into_iter()
-        .flat_map(|point| [6500, 11_000, 11_500].map(|away_ms| (point, away_ms)))
-    {
-        let mut world = with_short_grace(12);
+    // Right after a check, which comes at 11 s, the seal lets the watchdog be fed for the longest.
+    for (seed, point) in (0..6).flat_map(|seed| [(seed, Point::BeforeWatchdogOrder), (seed, Point::BeforeHookCall)]) {
+        let mut world = with_short_grace(seed);
         let host = (1..=3).find(|id| !world.leads(*id)).unwrap();
         let heir = host % 3 + 1;
         world.unplug(host);
-        world.run_for(away_ms);
+        world.run_for(11_200);
         expect(&world, world.is_sealed(host));
         world.plug_in(host);
         world.hold_up(host, point, 18_400);
+        world.run_for(1000);
+        // Otherwise it would hear of its fencing at once, and reset itself.
+        world.unplug(host);
         world.ask_for_lock(heir, &format!("r{host}"));
         world.run_for(25_000);
         expect(&world, world.holds_lock(heir, &format!("r{host}")));
