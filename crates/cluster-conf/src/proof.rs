@@ -122,7 +122,7 @@ fn is_required(node: &ClusterNode, method: &Method) -> bool {
     node.proofs.iter().any(|proof| proof.method == method.name && proof.is_required)
 }
 
-/// Gives the method's element this tag, and `proof` in place of the one that it has.
+/// Renames the XML element of `method` to `tag`, and replaces its `<proof>` with `proof`.
 fn rewritten(text: &str, node: &str, method: &Method, tag: &str, proof: &str) -> Result<String> {
     let conf = Conf::parse("cluster.conf", text)?;
     let document = Document::parse(text)?;
@@ -170,7 +170,7 @@ mod tests {
         find(&Conf::parse("", text).unwrap(), name).unwrap().clone()
     }
 
-    /// How many methods count, and the one that lacks a proof.
+    /// The number of methods that count, and the name of the next method to prove.
     fn state(text: &str, name: &str) -> (usize, Option<String>) {
         let node = node(text, name);
         (node.methods.len(), node.next_to_prove().map(|method| method.name.clone()))

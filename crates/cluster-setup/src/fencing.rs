@@ -201,7 +201,7 @@ fn plan_trial(plan: &mut Plan, survey: &Survey, tester: &Host, node: &str, conf:
         plan.notes.push(format!("The trial is left out, because it would end this command: {node} is this host."));
         return Ok(());
     }
-    // The other host has no majority during the trial, and it is the one that a wrong plug would switch off.
+    // During the trial the other host has no majority, and a wrong plug would switch that host off.
     if survey.xen_hosts().any(|host| host.facts.guests > 0) {
         plan.notes.push("The trial is left out, because the guests of both hosts would stand still for it.".into());
         return Ok(());

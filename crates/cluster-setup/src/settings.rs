@@ -60,7 +60,7 @@ pub fn plan(plan: &mut Plan, survey: &Survey) {
     }
 }
 
-/// The last lines of the commands that bring nodes: who is told of trouble.
+/// The closing lines of `create`, `add` and `replace`, which say where each node sends its alerts.
 pub fn advice(survey: &Survey) -> Vec<String> {
     let (mut to_root, mut mute, mut without_mailer) = (Vec::new(), Vec::new(), Vec::new());
     let stays = |host: &&Host| survey.leaver().is_none_or(|leaver| leaver.id != host.id);

@@ -50,7 +50,7 @@ pub fn extract(
     let disks = disks.iter().map(|disk| Device::open(disk)).collect::<anyhow::Result<Vec<_>>>()?;
     let places = layout::scan(&disks, &view)?;
     answer::give(&request, &places, out)?;
-    // GRUB, partx and e2fsck take a block that they cannot read for one that has nothing, and go on.
+    // GRUB, partx and e2fsck treat an unreadable block as empty, and go on.
     let has_failed = disks.iter().any(|disk| disk.has_failed());
     ensure!(!has_failed, No(format!("{}: may be outdated, or from another file system", request.label())));
     Ok(())

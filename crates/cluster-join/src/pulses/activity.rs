@@ -7,7 +7,7 @@ use nines_cli::pulse::Beat;
 
 /// A thread that gets less of a CPU between two samples, although it wants to run, is starved. In nanoseconds.
 const STARVED_BELOW: u64 = 500_000_000;
-/// How many generations of children are searched for one that waits. xl starts scripts, which start programs.
+/// How deep the search for a waiting child process goes. xl starts scripts, which start programs.
 const GENERATIONS: usize = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
