@@ -54,7 +54,7 @@ def this_emulator() -> str:
         return "none"
     path, version = os.path.realpath(found), output("dpkg-query", "-W", "-f", "${Version}", EMULATOR)
     is_packaged = path in output("dpkg-query", "-L", EMULATOR).split()
-    if is_packaged and "~bpo" not in version and path not in output("dpkg", "--verify", EMULATOR).split():
+    if is_packaged and path not in output("dpkg", "--verify", EMULATOR).split():
         return f"{EMULATOR} {version}"
     return " ".join(["other:", *output(found, "--version").partition("\n")[0].split()])
 
