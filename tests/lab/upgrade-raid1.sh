@@ -1,11 +1,11 @@
 #!/bin/sh
-# The README's cluster skips a version: it goes from 0.4.0 to this one, one node at a time, while a guest writes. Then the
+# The README's cluster goes from 0.6.0 to this version, one node at a time, while a guest writes. Then the
 # guest's host loses its power. The test replaces the programs by hand; lab/upgrade-packages runs rolling-upgrade.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/failures.sh"
 . "$top/tests/lib/released.sh"
-released e8e2b07e cluster-join cluster-leave cluster-stat nvme-disks vg-keeper vg-tool xen-domctl xen-keeper
+released 36cf108a cluster-join cluster-leave cluster-stat nvme-disks vg-keeper vg-tool xen-domctl xen-keeper
 hosts_up 2
 cleanup clues
 new=$lab_bin lab_bin=$tmp/programs
@@ -14,9 +14,9 @@ find "$new" "$old" -maxdepth 1 -type f -executable -exec cp -t "$lab_bin" {} \;
 a_kept_domain
 lab_bin=$new
 for host in node1 node2; do
-    git -C "$top" show e8e2b07e:scripts/dist/seal | on $host 'sed "1s|/bin/sh|/bin/bash|" >/etc/cluster/seal'
+    git -C "$top" show 36cf108a:scripts/dist/seal | on $host 'sed "1s|/bin/sh|/bin/bash|" >/etc/cluster/seal'
 done
-has_old() { equal 'nodes with 0.4.0' "$(ask cluster-stat nodes --json | jq -s 'map(select(.version == "0.4.0")) | length')" "$1"; }
+has_old() { equal 'nodes with 0.6.0' "$(ask cluster-stat nodes --json | jq -s 'map(select(.version == "0.6.0")) | length')" "$1"; }
 has_old 3
 
 # upgrade HOST: the old daemons run beside the new programs until the reboot.
