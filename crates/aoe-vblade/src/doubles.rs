@@ -14,6 +14,33 @@ const MOST: usize = 8;
 const PATIENCE: Duration = Duration::from_millis(500);
 /// A target that has sent nothing for this long is considered gone: it has left three queries unanswered.
 const SILENT: Duration = Duration::from_secs(200);
+/// The retry interval for asking another target to identify its disk.
+pub const IDENTIFY_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The interval between the periodic probes for the addresses of the served exports.
+pub const PROBE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Measures how long another target has left our questions unanswered.
+///
+/// While this process is held up, it neither asks nor reads answers. So the time between two checks counts only up to
+/// the interval at which they are due.
+#[derive(Debug, Clone, Copy)]
+struct Stopwatch {
+    counted: Duration,
+    checked: Instant,
+}
+
+impl Stopwatch {
+    fn start(now: Instant) -> Self {
+        Self { counted: Duration::ZERO, checked: now }
+    }
+
+    /// Adds the time since the last check, at most `interval`, and returns the sum.
+    fn advance(&mut self, now: Instant, interval: Duration) -> Duration {
+        self.counted += now.saturating_duration_since(self.checked).min(interval);
+        self.checked = now;
+        self.counted
+    }
+}
 
 /// Another target that answers from the same AoE address as one of our exports.
 #[derive(Debug, Clone, Copy)]
@@ -24,8 +51,8 @@ pub struct Double {
     pub interface: InterfaceId,
     /// Whether the other target serves the same disk as our export. `None`: not known yet.
     same: Option<bool>,
-    first: Instant,
-    last: Instant,
+    since_first_answer: Stopwatch,
+    since_last_answer: Stopwatch,
 }
 
 /// All other targets that answer from the address of one export.
@@ -36,12 +63,14 @@ impl Doubles {
     /// Notes an answer of another target. Returns true if that target has to be asked which disk it has.
     pub fn hear(&mut self, mac: Mac, interface: InterfaceId, now: Instant) -> bool {
         if let Some(known) = self.0.iter_mut().find(|known| known.mac == mac) {
-            (known.interface, known.last) = (interface, now);
+            known.interface = interface;
+            known.since_last_answer = Stopwatch::start(now);
             return known.same.is_none();
         }
         let room = self.0.len() < MOST;
         if room {
-            self.0.push(Double { mac, interface, same: None, first: now, last: now });
+            let started = Stopwatch::start(now);
+            self.0.push(Double { mac, interface, same: None, since_first_answer: started, since_last_answer: started });
         }
         room
     }
@@ -56,17 +85,23 @@ impl Doubles {
 
     /// Returns the targets that have not identified their disk in time. From now on their disks count as different.
     pub fn settle(&mut self, now: Instant) -> Vec<Mac> {
-        let late = |known: &&mut Double| known.same.is_none() && now.saturating_duration_since(known.first) >= PATIENCE;
-        let settle = |known: &mut Double| {
-            known.same = Some(false);
-            known.mac
-        };
-        self.0.iter_mut().filter(late).map(settle).collect()
+        let mut late = Vec::new();
+        for known in self.0.iter_mut().filter(|known| known.same.is_none()) {
+            let waited = known.since_first_answer.advance(now, IDENTIFY_RETRY_DELAY);
+            if waited >= PATIENCE {
+                known.same = Some(false);
+                late.push(known.mac);
+            }
+        }
+        late
     }
 
     /// Forgets the targets that have been silent for `SILENT`. Returns those of them that had a different disk.
     pub fn forget(&mut self, now: Instant) -> Vec<Mac> {
-        let gone = self.0.extract_if(.., |known| now.saturating_duration_since(known.last) >= SILENT);
+        for known in &mut self.0 {
+            known.since_last_answer.advance(now, PROBE_INTERVAL);
+        }
+        let gone = self.0.extract_if(.., |known| known.since_last_answer.counted >= SILENT);
         gone.filter(|known| known.same == Some(false)).map(|known| known.mac).collect()
     }
 
@@ -95,7 +130,9 @@ mod tests {
         assert_eq!(doubles.others().count(), 0);
         assert!(doubles.judge(ONE, false) && !doubles.judge(ONE, false));
         assert_eq!(doubles.others().count(), 1);
-        assert!(doubles.forget(start + SILENT / 2).is_empty());
+        for round in 1..=3 {
+            assert!(doubles.forget(start + round * PROBE_INTERVAL).is_empty());
+        }
         assert_eq!(doubles.forget(start + SILENT), [ONE]);
         assert!(!doubles.judge(ONE, false), "no such target");
     }
@@ -104,9 +141,23 @@ mod tests {
     fn a_target_that_does_not_say_which_disk_it_has_has_another() {
         let (mut doubles, start) = (Doubles::default(), Instant::now());
         doubles.hear(ONE, 0.into(), start);
-        assert!(doubles.settle(start + PATIENCE / 2).is_empty());
+        for retry in 1..=4 {
+            assert!(doubles.settle(start + retry * IDENTIFY_RETRY_DELAY).is_empty());
+        }
         assert_eq!((doubles.settle(start + PATIENCE), doubles.unknown().count()), (vec![ONE], 0));
         assert!(doubles.settle(start + PATIENCE).is_empty());
+    }
+
+    #[test]
+    fn a_hold_up_of_this_process_is_no_silence_of_another_target() {
+        let (mut doubles, start) = (Doubles::default(), Instant::now());
+        doubles.hear(ONE, 0.into(), start);
+        assert!(doubles.settle(start + 10 * PATIENCE).is_empty(), "its answer may be unread");
+        assert_eq!((doubles.unknown().count(), doubles.others().count()), (1, 0));
+
+        doubles.judge(ONE, false);
+        assert!(doubles.forget(start + 10 * SILENT).is_empty(), "it was not asked");
+        assert_eq!(doubles.others().count(), 1);
     }
 
     #[test]

@@ -17,6 +17,7 @@ use nines_proto::mac::Mac;
 
 use super::exports::Exports;
 use super::log_limit::LogLimit;
+use crate::doubles::{IDENTIFY_RETRY_DELAY, PROBE_INTERVAL};
 use crate::export::{Export, ExportId};
 use crate::interface::{InterfaceId, Interfaces};
 
@@ -29,10 +30,6 @@ const QUESTIONS: u32 = 3;
 const LOOKS: u32 = 5;
 /// The time from the start of the process to the first periodic probe for the addresses of the served exports.
 const FIRST: Duration = Duration::from_secs(1);
-/// The interval between the periodic probes.
-const ROUND: Duration = Duration::from_secs(60);
-/// The retry interval for asking another target to identify its disk.
-const AGAIN: Duration = Duration::from_millis(100);
 /// How many messages of other targets are read from an interface at a time.
 const BATCH: usize = 64;
 
@@ -129,7 +126,7 @@ impl AddressWatch {
         match header.command {
             Command::Config if header.flags.has(Flags::RESPONSE) => {
                 let now = Instant::now();
-                self.next_look = self.next_look.min(now + AGAIN);
+                self.next_look = self.next_look.min(now + IDENTIFY_RETRY_DELAY);
                 if export.doubles.hear(sender, interface, now) {
                     ask_for_disks(interfaces, export);
                 }
@@ -164,7 +161,7 @@ impl AddressWatch {
         }
         let asks = now >= self.next_question;
         if asks {
-            self.next_question = now + ROUND;
+            self.next_question = now + PROBE_INTERVAL;
         }
         self.next_look = self.next_question;
         for at in 0..exports.served().len() {
@@ -178,7 +175,7 @@ impl AddressWatch {
             }
             if export.doubles.unknown().next().is_some() {
                 ask_for_disks(interfaces, export);
-                self.next_look = self.next_look.min(now + AGAIN);
+                self.next_look = self.next_look.min(now + IDENTIFY_RETRY_DELAY);
             }
             if asks {
                 ask_for_address(interfaces, export);

@@ -51,8 +51,11 @@ impl Candidate {
     }
 
     /// Whether the wait for a lock that another process holds has timed out. The first call starts the timer.
-    pub fn is_impatient(&mut self) -> bool {
-        self.since.get_or_insert_with(Instant::now).elapsed() >= PATIENCE
+    ///
+    /// `tried` is a time before the failed attempt. This process may have been held up since, and the lock be free.
+    pub fn has_timed_out(&mut self, tried: Instant) -> bool {
+        let since = *self.since.get_or_insert_with(Instant::now);
+        tried.saturating_duration_since(since) >= PATIENCE
     }
 }
 
@@ -196,5 +199,21 @@ impl Arrivals {
         for Held { frame, .. } in self.held.extract_if(.., |held| is_closed(held.interface)) {
             frames.release(frame);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nines_proto::aoe::{Shelf, Slot};
+
+    use super::*;
+
+    #[test]
+    fn only_an_attempt_after_the_timeout_gives_up_a_lock() {
+        let mut candidate = Candidate::new(0.into(), Address { shelf: Shelf(7), slot: Slot(3) }, true);
+        let since = Instant::now().checked_sub(2 * PATIENCE).unwrap();
+        candidate.since = Some(since);
+        assert!(!candidate.has_timed_out(since + PATIENCE / 2), "the process was held up after this attempt");
+        assert!(candidate.has_timed_out(since + PATIENCE));
     }
 }

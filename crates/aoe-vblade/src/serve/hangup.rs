@@ -42,11 +42,11 @@ impl Shell {
     /// Whether the shell has ended after its SIGHUP, and the terminal is gone with it.
     pub fn is_gone(&mut self) -> bool {
         let Some(until) = self.leaving else { return false };
-        let is_gone = self.terminal.is_gone();
+        // The last check follows the deadline, because this process may be held up after a check.
         if Instant::now() >= until {
             self.leaving = None;
         }
-        is_gone
+        self.terminal.is_gone()
     }
 
     /// The time until [`is_gone`](Self::is_gone) must be called again. `None`: no SIGHUP of the shell is pending.

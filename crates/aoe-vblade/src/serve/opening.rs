@@ -98,10 +98,11 @@ impl Server {
     /// The other process has not released its lock in time.
     pub(super) fn has_disk(&mut self, candidate: &mut Candidate) -> anyhow::Result<bool> {
         let export = &mut self.exports[candidate.id];
+        let tried = Instant::now();
         if !candidate.has_disk {
             if !export.claim_disk()? {
                 let path = || export.options().opening.path.display().to_string();
-                return if candidate.is_impatient() { Err(DiskTaken).with_context(path) } else { Ok(false) };
+                return if candidate.has_timed_out(tried) { Err(DiskTaken).with_context(path) } else { Ok(false) };
             }
             (candidate.has_disk, candidate.since) = (true, None);
         }
@@ -109,7 +110,7 @@ impl Server {
         for id in export.interfaces() {
             let interface = &self.interfaces[*id];
             let Some(process) = interface.addresses.lock(address) else { continue };
-            if !candidate.is_impatient() {
+            if !candidate.has_timed_out(tried) {
                 return Ok(false);
             }
             let name = interface.name();
