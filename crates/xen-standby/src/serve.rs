@@ -25,7 +25,7 @@ use crate::feed::guest::Guest;
 use crate::feed::link::CallOff;
 use crate::feed::{Failure, Feed, Order};
 use crate::rest::{self, Rest};
-use crate::twin::{self, Known};
+use crate::twin::{self, Known, Reading};
 
 /// Time between two looks at the cluster and at the guards, whose changes are no events.
 const LOOK: Duration = Duration::from_millis(500);
@@ -102,13 +102,12 @@ impl Daemon {
         self.look_at_feeds();
         // A new connection each time, because a restarted cluster-join kills the clients of its previous run.
         let mut client = Client::connect(None)?;
+        let asked = Instant::now();
         let (status, entries, locks) = client.snapshot(keys::XEN)?;
         let situation = Situation::read(&status, &entries, &locks);
-        self.known
-            .lock()
-            .ok()
-            .context("internal error: a thread that keeps a twin has crashed")?
-            .clone_from(&situation);
+        let mut known = self.known.lock().ok().context("internal error: a thread that keeps a twin has crashed")?;
+        *known = Reading { situation: situation.clone(), asked };
+        drop(known);
         for (name, fed) in &self.feeds {
             situation.why_no_twin(name, &fed.to).into_iter().for_each(|why| fed.call_off.because(why));
         }

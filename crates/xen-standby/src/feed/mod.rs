@@ -242,9 +242,8 @@ impl Feed {
         loop {
             self.call_off.check()?;
             disks.check()?;
-            // This thread may have been held up while xl's first checkpoint waited.
             ensure!(
-                Instant::now() < until || tried == 0 && remus.writes_within(Duration::ZERO)?,
+                !remus.is_overdue(until, tried)?,
                 "the guest's I/O has not come to rest for {} s; does it use NFS, CIFS, iSCSI or FUSE?",
                 PATIENCE.as_secs()
             );

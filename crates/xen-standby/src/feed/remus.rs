@@ -89,6 +89,15 @@ impl Remus {
         Ok(!self.pipe.buffer().is_empty() || poll_until(&mut [fd], Some(Instant::now() + limit))?)
     }
 
+    /// Whether an epoch has failed to end by the `deadline`, after so many checkpoints were `tried` for it.
+    pub fn is_overdue(&self, deadline: Instant, tried: u32) -> std::io::Result<bool> {
+        if Instant::now() < deadline {
+            return Ok(false);
+        }
+        // This thread may have been held up while xl's first checkpoint waited.
+        Ok(tried > 0 || !self.writes_within(Duration::ZERO)?)
+    }
+
     /// Reads up to the end of a checkpoint.
     pub fn checkpoint(&mut self, mut take: impl FnMut(Part<'_>) -> anyhow::Result<()>) -> anyhow::Result<()> {
         self.resize(if self.has_pages { WIDE } else { FIRST });
@@ -154,4 +163,32 @@ fn header(pipe: &mut impl Read) -> anyhow::Result<Vec<u8>> {
         text.replace(r#""script": "block","#, "").replace(r#""pdev_path":"#, r#""script": "block", "pdev_path":"#);
     let length = u32::try_from(text.len())?;
     Ok([&start, &(length + 4).to_le_bytes()[..], &length.to_le_bytes(), text.as_bytes()].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::fd::OwnedFd;
+
+    use super::*;
+
+    #[test]
+    fn a_checkpoint_that_has_waited_for_a_held_up_feed_is_not_overdue() {
+        let (from_xl, mut xl) = std::io::pipe().unwrap();
+        let remus = Remus {
+            pid: 0,
+            pipe: BufReader::new(OwnedFd::from(from_xl).into()),
+            reader: Reader::default(),
+            record: Vec::new(),
+            has_pages: true,
+            is_narrow: true,
+            _command: (tempfile::tempfile().unwrap(), UnixStream::pair().unwrap().0),
+        };
+        let deadline = Instant::now();
+        assert!(!remus.is_overdue(deadline + SILENCE, 0).unwrap());
+        assert!(remus.is_overdue(deadline, 0).unwrap());
+
+        xl.write_all(b"pages").unwrap();
+        assert!(!remus.is_overdue(deadline, 0).unwrap());
+        assert!(remus.is_overdue(deadline, 1).unwrap(), "checkpoints that never end the epoch do not count");
+    }
 }

@@ -1,6 +1,7 @@
 //! A twin, on the other host. This file carries out what [`machine`] decides.
 
 mod cards;
+mod custody;
 mod hotplug;
 pub mod machine;
 mod xl;
@@ -32,6 +33,7 @@ use crate::budget::{KEPT, Share};
 use crate::disks::buffer::MAX_JOURNAL;
 use crate::disks::journal;
 use crate::message::{self, Kind, MAX_CHECKPOINT, PURPOSE, RECEIPTS, Start};
+use custody::Custody;
 use hotplug::Hotplug;
 use machine::{Action, Event, Lock, Machine, View};
 
@@ -40,13 +42,24 @@ const SILENCE: Duration = Duration::from_secs(300);
 /// A lost host whose feed has spoken within an epoch and this time may only be restarting its cluster-join.
 const LATELY: Duration = Duration::from_secs(1);
 const HANDSHAKE: Duration = Duration::from_secs(10);
-/// How long a twin waits for its start when the domain's lock is free. Later a person may have used the volumes.
-const FAILOVER: Duration = Duration::from_secs(60);
 /// Time between two looks for a call of xen-domctl, while the feed is silent.
 const LOOK: Duration = Duration::from_millis(50);
 
 /// What the daemon has last read of the cluster.
-pub type Known = Arc<Mutex<Situation>>;
+pub type Known = Arc<Mutex<Reading>>;
+
+#[derive(Debug)]
+pub struct Reading {
+    pub situation: Situation,
+    /// A time just before the cluster was asked.
+    pub asked: Instant,
+}
+
+impl Default for Reading {
+    fn default() -> Self {
+        Self { situation: Situation::default(), asked: Instant::now() }
+    }
+}
 
 #[derive(Debug, Default)]
 struct Checkpoint {
@@ -69,10 +82,9 @@ struct Twin<'a> {
     memory: Vec<u8>,
     next: Checkpoint,
     last: Checkpoint,
-    /// When the guest's host was last seen with the lock.
-    held: Instant,
-    /// When its last message came.
-    heard: Instant,
+    custody: Custody,
+    /// How long this thread has waited for the feed's next message. A hold-up of this process does not count.
+    silence: Duration,
     share: Share,
 }
 
@@ -134,8 +146,22 @@ impl<'a> Twin<'a> {
         let (listener, xl) = (standby::listen(run, name)?, xl::Receiver::start(name, &hotplug)?);
         run.mark(name, Mark::Twin, &start.config)?;
         let (id, memory, next, last) = Default::default();
-        let [held, heard] = [Instant::now(); 2];
-        Ok(Self { run, start, domain, xl, hotplug, listener, reservation, id, memory, next, last, held, heard, share })
+        Ok(Self {
+            run,
+            start,
+            domain,
+            xl,
+            hotplug,
+            listener,
+            reservation,
+            id,
+            memory,
+            next,
+            last,
+            custody: Custody::new(Instant::now()),
+            silence: Duration::ZERO,
+            share,
+        })
     }
 
     /// Succeeds when the guest runs here.
@@ -160,7 +186,7 @@ impl<'a> Twin<'a> {
         loop {
             *call = Call::next(&self.listener);
             let event = match call.as_ref().ok_or_else(|| messages.recv_timeout(LOOK)) {
-                Ok(call) => Event::Asked { may_run: call.id == self.start.id },
+                Ok(call) => Event::Asked { may_run: call.id == self.start.id && self.custody.may_run(Instant::now()) },
                 Err(Ok(Some(received))) => {
                     let is_commit = self.take(&received, sender)?;
                     let (Received::Piece(buffer) | Received::Message(buffer)) = received;
@@ -169,7 +195,11 @@ impl<'a> Twin<'a> {
                     if is_commit { Event::Commit } else { continue }
                 }
                 Err(Ok(None)) => Event::Closed,
-                Err(Err(_)) => Event::Look(self.view(&*known.lock().ok().context("cannot read the cluster's state")?)),
+                Err(Err(_)) => {
+                    self.silence += LOOK;
+                    let reading = known.lock().ok().context("cannot read the cluster's state")?;
+                    Event::Look(self.view(&reading))
+                }
             };
             match machine.step(event) {
                 Action::Wait => {}
@@ -193,7 +223,7 @@ impl<'a> Twin<'a> {
 
     /// Takes a message of the feed, and returns whether it is a commit.
     fn take(&mut self, received: &Received, sender: &mut session::Sender) -> anyhow::Result<bool> {
-        self.heard = Instant::now();
+        self.silence = Duration::ZERO;
         let (kept, bytes, limit) = match received {
             Received::Piece(bytes) if self.reservation.is_some() => return self.xl.write(bytes).map(|()| false),
             Received::Piece(bytes) => (&mut self.memory, &bytes[..], MAX_CHECKPOINT),
@@ -217,17 +247,20 @@ impl<'a> Twin<'a> {
         Ok(false)
     }
 
-    fn view(&mut self, situation: &Situation) -> View {
+    fn view(&mut self, Reading { situation, asked }: &Reading) -> View {
         let name = &self.domain.name;
         let lock = match situation.held.get(name) {
             Some(holder) if holder.node == self.start.from => {
-                self.held = Instant::now();
-                let is_silent = self.heard.elapsed() > Duration::from_millis(self.start.epoch.into()) + LATELY;
+                self.custody.note_held(*asked);
+                let is_silent = self.silence > Duration::from_millis(self.start.epoch.into()) + LATELY;
                 // A twin with disks is built already, so cluster-join need not be asked again.
                 if is_silent && (self.hotplug.has_disks() || is_lost(&holder.node)) { Lock::Lost } else { Lock::Source }
             }
-            _ if self.run.is_guarded(name) => Lock::Starting,
-            None if situation.wanted(name).is_some() && self.held.elapsed() < FAILOVER => Lock::Free,
+            _ if self.run.is_guarded(name) => {
+                self.custody.note_starting(Instant::now());
+                Lock::Starting
+            }
+            None if situation.wanted(name).is_some() => self.custody.judge_free_lock(Instant::now()),
             _ => Lock::Gone,
         };
         View { is_recorded: situation.twins.get(name).is_some_and(|twin| twin.id == self.start.id), lock }
