@@ -42,6 +42,10 @@ on 1 xen-domctl enroll silent --probe-restart 10 --probe "$net.3:$((port + 1))"
 for name in zombie saved moved silent unseen; do wait_for 20 counted $name "$(place $name)"; done
 zombie=$(id_of zombie) saved=$(id_of saved) moved=$(id_of moved) silent=$(id_of silent) unseen=$(id_of unseen)
 
+echo 'a keeper that was held up since its failed probe destroys no guest that answers again'
+fails 1 on 1 xen-domctl end-hung silent "$silent" --silent
+grep -q 'silent: is not restarted: it answers its probe again' "$tmp/err"
+
 echo 'a guest crashes and cannot finish dying, one is saved with xl, one is paused, and a xenstored dies'
 : >"$tmp/vg/open-spare"
 sed 's/-b----/--pscd/' "$(row zombie)" >"$tmp/h2/xl/domains/(null)"
