@@ -12,7 +12,7 @@ use xen_host::blkfront::queues::Queues;
 
 /// Has the version, so that hosts with different versions get no session.
 pub const PURPOSE: &str = "xen-standby 2";
-/// The greeting of a twin that knows [`Kind::Receipt`]. That of version 0.3.0 is empty.
+/// A twin's greeting. Without it, a feed of 0.6.0 asks for no [`Kind::Receipt`].
 pub const RECEIPTS: &[u8] = b"receipts";
 /// The most bytes of a guest's memory that may change in one epoch. Both hosts keep them in the memory of domain 0.
 pub const MAX_CHECKPOINT: usize = 256 << 20;
@@ -29,7 +29,6 @@ pub struct Start {
     pub cpu: Option<GuestCpu>,
     pub queues: Queues,
     /// In milliseconds.
-    #[serde(default)]
     pub epoch: u32,
 }
 

@@ -8,7 +8,7 @@ use anyhow::{Context, anyhow, ensure};
 use nines_proto::session::{Key, Receiver, Session};
 use xen_wire::{Outlet, PIECE};
 
-use crate::message::{Kind, PURPOSE, RECEIPTS, Start};
+use crate::message::{Kind, PURPOSE, Start};
 
 /// How long the twin may be silent while it is being built. The guest's output is not held then.
 const BUILDING: Duration = Duration::from_secs(60);
@@ -51,7 +51,6 @@ pub struct Link {
     outlet: Outlet,
     answers: Receiver,
     piece: Vec<u8>,
-    gives_receipts: bool,
     /// The bytes since the last request for a receipt, and the receipts that have not come yet.
     unconfirmed: (usize, usize),
 }
@@ -67,14 +66,9 @@ impl Link {
         nines_sys::tcp::end_after_silence(&stream, crate::DEAD_AFTER)?;
         xen_wire::give_way(&stream);
         limit(&stream, BUILDING)?;
-        let Session { sender, receiver, hello, .. } = Session::connect(stream, &key, PURPOSE, &[])?;
-        let mut link = Self {
-            outlet: Outlet::new(sender),
-            answers: receiver,
-            piece: xen_wire::new_buffer(),
-            gives_receipts: hello == RECEIPTS,
-            unconfirmed: (0, 0),
-        };
+        let Session { sender, receiver, .. } = Session::connect(stream, &key, PURPOSE, &[])?;
+        let mut link =
+            Self { outlet: Outlet::new(sender), answers: receiver, piece: xen_wire::new_buffer(), unconfirmed: (0, 0) };
         link.outlet.send(&serde_json::to_vec(start)?)?;
         link.await_answer()?;
         link.outlet.start_packing()?;
@@ -86,7 +80,7 @@ impl Link {
         self.wait_until(deadline)?;
         self.send_memory(piece)?;
         self.unconfirmed.0 += piece.len();
-        if self.gives_receipts && self.unconfirmed.0 >= WINDOW.0 {
+        if self.unconfirmed.0 >= WINDOW.0 {
             self.outlet.send(&[Kind::Receipt as u8]).map_err(explain)?;
             self.unconfirmed = (0, self.unconfirmed.1 + 1);
         }
