@@ -20,7 +20,7 @@ dead_links() {
 }
 printf '%s\n' '## A guest, or two' '[a](#a-guest-or-two) [b](#a-guest) [c](new.md) [d](old.md)' >"$tmp/new.md"
 equal 'in a new file' "$(dead_links "$tmp/new.md" | cut -d ' ' -f 2 | xargs)" '#a-guest old.md'
-equal 'dead links' "$(dead_links ./*.md man/markdown/*.md)" ''
+equal 'dead links' "$(dead_links ./*.md crates/README.md man/markdown/*.md)" ''
 
 # broken_tables PAGE...: the rows that would be wrapped.
 broken_tables() {

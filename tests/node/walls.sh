@@ -15,8 +15,8 @@ uses() {
 is_program() { [ -e "crates/$1/src/main.rs" ] || [ -d "crates/$1/src/bin" ]; }
 
 uses xen-keeper | grep -qx proto || fail "the manifests are not understood"
-for folder in crates/*; do
-    crate=${folder#crates/}
+for folder in crates/*/; do
+    crate=$(basename "$folder")
     # The simulator is not installed. Its job is to run the programs' own decisions.
     [ "$crate" != cluster-sim ] || continue
     for used in $(uses "$crate"); do
