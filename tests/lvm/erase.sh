@@ -4,7 +4,7 @@
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lvm.sh"
 . "$top/tests/lib/cluster.sh"
-requires strace
+requires strace jq
 conf 1
 states_in_memory
 join 1
@@ -76,3 +76,47 @@ equal 'after a take-over and vgextend' "$(counts "$a" "$b")" '11 11'
 for disk in "$a" "$b"; do yes | dd of="$disk" bs=1M seek=1 count=12 iflag=fullblock oflag=direct status=none; done
 ours lvcreate -q -an -l 100%FREE -n all v
 equal 'the disks' "$(extents "$a") $(extents "$b")" '00000000000x 00000000000x'
+
+echo 'repairs show no old data'
+ours lvremove -q v/all
+new_disk c 13M
+c=$disk
+new_disk d 13M
+d=$disk
+in_reach() { disks=$* && lvm_conf ""; }
+soil() { yes | dd of="$1" bs=1M seek=1 count=12 iflag=fullblock oflag=direct status=none; }
+field() { ours lvs --noheadings -o "$1" "v/$2" 2>/dev/null | tr -d ' '; }
+# in_sync: the record of a guest whose halves are both in sync.
+in_sync() {
+    ctl 1 "$(jq -cn --arg h0 "$(field vg_uuid,lv_uuid h0)" --arg h1 "$(field vg_uuid,lv_uuid h1)" '
+        def half(n; id): { volume: "v/h\(n)", id: (id | gsub("-"; "")), array: "1", current: true };
+        { id: 1, op: "put", key: "xen/copies/web", value: ({ generation: 1, copies: [half(0; $h0), half(1; $h1)] } | tojson) }')" >"$tmp/out"
+}
+ours lvcreate -q -an -l 2 -n h0 v "$a:0-1"
+ours lvcreate -q -an -l 2 -n h1 v "$b:1-2"
+ours lvcreate -q -an -l 2 -n single v "$b:4" "$a:4"
+in_sync
+soil "$a" && soil "$c" && soil "$d"
+in_reach "$a" "$c"
+ours vgextend -q -y --replacemissing v "$c" 2>/dev/null
+equal 'the disks after --replacemissing' "$(extents "$a") $(extents "$c")" 'xxxxxxxxxxxx xxxx0xxxxxxx'
+fails 5 ours lvchange --test -aey v/h1
+grep -q 'until vg-keeper has erased it' "$tmp/err" || fail "$(cat "$tmp/err")"
+cluster-stat keys lvm/groups/ --json | jq -e '.value | fromjson | .erasing == 1' >/dev/null
+ours vgchange -q --poll y v
+equal 'the half on the new disk' "$(extents "$c")" x00x0xxxxxxx
+ours lvchange -q --test -aey v/h1 2>/dev/null
+
+in_sync
+in_reach "$a" "$d"
+ours vgextend -q v "$d" 2>/dev/null
+ours lvconvert -q -y --repair v/h1 "$d:5-6" 2>/dev/null
+equal 'the rebuilt half' "$(extents "$d") $(field lv_tags h1)" 'xxxxx00xxxxx '
+
+echo 'a half that a host of 0.6.0 has resynced keeps its data'
+soil "$d"
+in_sync
+ours lvchange -q --addtag vg-tool.unerased v/h1 2>/dev/null
+fails 5 ours lvchange --erase-from 0 v/h1
+ours vgchange -q --poll y v 2>/dev/null
+equal 'the half in sync' "$(extents "$d") $(field lv_tags h1)" 'xxxxxxxxxxxx '

@@ -13,6 +13,7 @@
 //! mirror     create, resize and repair mirrored volumes
 //! legs       add and remove mirror legs
 //! lost       keep the extents of a lost copy during its rebuild
+//! reserve    keep new extents from a volume until they are erased
 //! given_up   keep a leg whose newer writes were given up
 //! moves      move the extents of volumes to other disks
 //! new_size   how many extents a volume gets when it is resized
@@ -72,7 +73,7 @@ pub use property::{GroupProperty, VolumeProperty, set_clustered, set_group, set_
 pub use refusal::Refusal;
 pub use regroup::{inseparable, move_disks};
 pub use rename::{rename_group, rename_volume};
-pub use reserve::{hand_out, is_reserve, reserve};
+pub use reserve::{hand_out, is_reserve, is_unerased, reserve, set_unerased};
 pub use resize::{longest_useful, resize_volume};
 pub use shape::Shape;
 pub use snapshot::{INVALID, TRANSIENT, create_snapshot, invalidate_snapshots, longest_store, merge_snapshot};

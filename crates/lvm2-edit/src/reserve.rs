@@ -1,16 +1,33 @@
 //! A change whose new extents must be erased first takes two steps. Meanwhile a plain volume, the reserve, has them.
 
-use lvm2_format::{Lv, Vg};
+use lvm2_format::{Id, Lv, Vg};
 
 use crate::space::{Run, free, linear};
 use crate::{NewVolume, Refusal};
 
 /// Each reserve has this tag.
 const ERASING: &str = "fivenines.erasing";
+const UNERASED: &str = "vg-tool.unerased";
 
 #[must_use]
 pub fn is_reserve(lv: &&Lv) -> bool {
     lv.tags.iter().any(|tag| tag == ERASING)
+}
+
+/// Whether this half of a guest's mirror has got extents that may still have another volume's data.
+#[must_use]
+pub fn is_unerased(lv: &Lv) -> bool {
+    lv.tags.iter().any(|tag| tag == UNERASED)
+}
+
+/// Sets or clears what [`is_unerased`] reads, for the volume with this id.
+pub fn set_unerased(vg: &mut Vg, id: Id, is_set: bool) {
+    for lv in vg.lvs.iter_mut().filter(|lv| lv.id == id) {
+        lv.tags.retain(|tag| tag != UNERASED);
+        if is_set {
+            lv.tags.push(UNERASED.into());
+        }
+    }
 }
 
 /// The reserve for `old`, with all extents that only `planned` uses. It has no extents if there are none.

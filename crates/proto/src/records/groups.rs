@@ -35,7 +35,7 @@ pub struct Group {
     /// The number of lost copies that keep their extents until their successors are in sync.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub rebuilds: usize,
-    /// The number of volumes that keep extents while these are erased.
+    /// The number of volumes whose extents are being erased, or are yet to be.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub erasing: usize,
     /// The size of all extents in bytes. This field, `free` and `metadata` are used only for reports.

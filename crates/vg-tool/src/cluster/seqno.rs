@@ -164,7 +164,7 @@ impl Newest {
             behind,
             hosts,
             moves: lvm2_edit::Move::all(vg).count(),
-            erasing: vg.lvs.iter().filter(lvm2_edit::is_reserve).count(),
+            erasing: count_erasing(vg),
             rebuilds: lvm2_edit::Lost::all(vg).filter(|lost| !lvm2_edit::is_given_up(lost.holder)).count(),
             remarks: remarks(vg),
             size: bytes(vg.extent_count()),
@@ -178,10 +178,12 @@ impl Newest {
         }
     }
 
-    /// Brings the remarks up to date if a host of 0.6.0 has committed `vg`. If that fails, the next command does it.
+    /// Adds what a host of 0.6.0 has left out when it committed `vg`. If that fails, the next command does it.
     pub fn update_remarks(mut self, vg: &Vg) {
         let remarks = remarks(vg);
-        if self.record.remarks != remarks {
+        let erasing = count_erasing(vg);
+        if self.record.remarks != remarks || self.record.erasing != erasing {
+            self.record.erasing = erasing;
             self.record.remarks = remarks;
             let _ = self.put();
         }
@@ -245,6 +247,10 @@ pub fn space(world: &World, vg: &Vg, disks: &[usize]) -> BTreeMap<String, Space>
         hosts.entry(host).or_default().add(Space { size: bytes(run.count), free });
     }
     hosts
+}
+
+fn count_erasing(vg: &Vg) -> usize {
+    vg.lvs.iter().filter(|lv| lvm2_edit::is_reserve(lv) || lvm2_edit::is_unerased(lv)).count()
 }
 
 fn is_changed(error: &ClientError) -> bool {

@@ -1,6 +1,6 @@
 //! Prepares the rebuild of a half of a guest's mirror. The guest resyncs it when `xen-domctl heal` adds it as a spare.
 
-use lvm2_edit::{Places, repair_copy};
+use lvm2_edit::{Places, repair_copy, set_unerased};
 use lvm2_format::{Lv, Vg};
 use md_format::Superblock;
 use nines_cli::now;
@@ -60,7 +60,7 @@ pub fn rebuild(opened: &mut Opened, lv: &Lv) -> Result<()> {
     opened.cluster.as_mut().map_or(Ok(()), |cluster| half.change(cluster, change))
 }
 
-/// Allocates new extents for a half whose disk is missing, and records that they have no data. Returns the new
+/// Allocates new extents for a half whose disk is missing, and records that they have no data yet. Returns the new
 /// metadata, or `None` if no disk of the half is missing.
 ///
 /// # Errors
@@ -83,7 +83,8 @@ pub fn repair(session: &Session, opened: &mut Opened, lv: &Lv, places: Places<'_
     let present = others.into_iter().filter(|other| missing::check_volume(opened.group(), &old, other).is_ok());
     let alloc = values::alloc(&session.options, &session.conf)?;
     let (present, gone): (Vec<_>, _) = (present.collect(), [Parts { volumes: vec![lv], copy: half.copy.clone() }]);
-    let vg = repair_keeping(session, &old, &gone, |vg| repair_copy(vg, &lv.name, &present, places, &alloc))?;
+    let mut vg = repair_keeping(session, &old, &gone, |vg| repair_copy(vg, &lv.name, &present, places, &alloc))?;
+    set_unerased(&mut vg, lv.id, true);
     let (Some(new), false) = (vg.lv(&lv.name), session.is_test) else { return Ok(Some(vg)) };
     check_change(session, opened, &vg)?;
     // Erase old md superblocks: this half may have used these extents before a pvmove, and md would trust the old data.

@@ -9,6 +9,7 @@ use crate::args::say::error;
 use crate::args::stop::{Context, Result};
 use crate::args::values::LvMode;
 use crate::changes::guest_md;
+use crate::changes::lv::erase::halves::check_erased;
 use crate::changes::lv::pool_part;
 use crate::changes::opened::{Opened, Purpose};
 use crate::changes::properties::volume::set_read_ahead;
@@ -64,6 +65,10 @@ pub fn switch(session: &Session, opened: &mut Opened, lv: &Lv, wanted: Option<Lv
     }
     if session.is_active(&opened.vg(), lv)?.is_none() {
         limits::check_complete(&session.conf, opened.group(), lv)?;
+        // A shared activation is for a migration, whose guest has the half already.
+        if mode == LvMode::Exclusive {
+            check_erased(opened, lv)?;
+        }
         if lv.status.has("FIXED_MINOR") {
             let name = format!("{}/{}", opened.vg().name, lv.name);
             session.say.warning(format_args!("{name} does not get its persistent device number. Use it by its name."));

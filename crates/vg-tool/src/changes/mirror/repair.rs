@@ -1,6 +1,8 @@
 //! `lvconvert --repair`: gives new extents to a copy whose disk is lost for good. The copy is a leg of a mirrored volume,
 //! or a half of a guest's mirror.
 
+use std::time::{Duration, Instant};
+
 use lvm2_edit::{Places, repair_mirror};
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
@@ -8,12 +10,16 @@ use lvm2_format::{Lv, Vg};
 use super::{clustered, given_up, home_of, hosts, lost, warn_of_one_host};
 use crate::args::stop::{Context, Result, Stop};
 use crate::args::values;
+use crate::changes::lv::erase::halves;
 use crate::changes::opened::{Opened, Purpose};
 use crate::changes::session::Session;
 use crate::changes::transaction::{Change, change_opened, check_change};
 use crate::changes::{forward, guest_md, ranges};
 use crate::cluster::legs;
 use crate::devices::{clear_on_disk, dm_uuid};
+
+/// How long the command itself erases a new half. The domain's other commands wait meanwhile, if xen-domctl has run it.
+const ERASE_TIME_LIMIT: Duration = Duration::from_secs(15);
 
 /// Moves the parts on missing disks to `devices`, or to any disk of the group. Without a copy to resync
 /// them from, calls an earlier rebuild off instead, see [`lost::call_off`].
@@ -43,6 +49,14 @@ pub fn repair(session: &Session, group: &str, volume: &str, devices: &[String]) 
         session.say.result(format_args!("Faulty devices in {name} successfully replaced."));
     } else {
         session.say.result(format_args!("{name} does not contain devices specified to replace."));
+    }
+    if is_repaired && mirrored.is_none() && !session.is_test {
+        // The repair is written, so the command has succeeded in any case.
+        match halves::erase(session, group, lv.id, Some(Instant::now() + ERASE_TIME_LIMIT)) {
+            Ok(true) => {}
+            Ok(false) => session.say.result(format_args!("vg-keeper erases {name} before its guest gets it.")),
+            Err(stop) => session.say.warning(format_args!("vg-keeper tries again to erase {name}: {}", stop.message)),
+        }
     }
     Ok(())
 }

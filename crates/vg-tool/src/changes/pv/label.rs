@@ -28,6 +28,24 @@ impl Layout {
     /// The device is in use, too small, or cannot be written.
     pub fn apply(&self, session: &Session, device: &Device, id: Id) -> Result<Label> {
         let name = device.name();
+        let (disk, label) = self.wipe(session, device, id)?;
+        if !session.is_test {
+            if self.clear {
+                disk.write(0, &vec![0; usize::try_from(LABEL_SECTORS).at(&name)?]).at(&name)?;
+            }
+            write(&disk, &label, label.metadata.iter(), self.is_ignored, &name)?;
+        }
+        session.say.result(format_args!("Physical volume \"{name}\" successfully created."));
+        Ok(label)
+    }
+
+    /// The first part of [`Self::apply`]: all checks and questions, and the erasure of old signatures and labels. Returns
+    /// the device, opened exclusively, and the label that it is to get.
+    ///
+    /// # Errors
+    /// As [`Self::apply`].
+    pub fn wipe(&self, session: &Session, device: &Device, id: Id) -> Result<(Disk, Label)> {
+        let name = device.name();
         // Open the device exclusively before anything is erased. That fails if the device is in use.
         let disk = Disk::open(&device.path, true, true).map_err(|error| match error.raw_os_error() {
             Some(code) if code == nix::errno::Errno::EBUSY as i32 => {
@@ -50,13 +68,8 @@ impl Layout {
             wipe_signatures(&device.path, &name, Search::All, is_agreed, session.say)?;
             // Readers take the first label, which could be an old one in another sector.
             erase(&disk, &name)?;
-            if self.clear {
-                disk.write(0, &vec![0; usize::try_from(LABEL_SECTORS).at(&name)?]).at(&name)?;
-            }
-            write(&disk, &label, label.metadata.iter(), self.is_ignored, &name)?;
         }
-        session.say.result(format_args!("Physical volume \"{name}\" successfully created."));
-        Ok(label)
+        Ok((disk, label))
     }
 }
 

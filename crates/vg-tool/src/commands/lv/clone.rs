@@ -11,7 +11,7 @@ use crate::args::progress::Progress;
 use crate::args::size::in_words;
 use crate::args::stop::{OK, Result, Stop, no_such_syntax, wrong_usage};
 use crate::args::values::{self, LvMode};
-use crate::changes::lv::create;
+use crate::changes::lv::{create, erase};
 use crate::changes::opened::{Opened, Purpose};
 use crate::changes::session::Session;
 use crate::changes::target::{Named, check_new_volume};
@@ -88,6 +88,7 @@ fn open_source(session: &Session, name: &Name) -> Result<(Side, bool)> {
     // Several hosts may read a volume that none of them can write.
     let is_shared = !lv.is_writeable() && vg.with_dependents(vg.root(lv)).len() == 1;
     if device.is_none() {
+        erase::halves::check_erased(&mut opened, lv)?;
         let mode = if is_shared { LvMode::Shared } else { LvMode::Exclusive };
         guest_md::activate(session, &mut opened, lv, mode, |opened| opened.activation(session)?.on(lv, mode))?;
     } else if let Some(cluster) = opened.cluster.as_mut().filter(|_| !is_shared) {

@@ -8,6 +8,7 @@ use crate::args::options::opt;
 use crate::args::say::ask;
 use crate::args::stop::{Result, Stop, no_such_syntax, wrong_usage};
 use crate::args::values::{self, TAG_OPTIONS};
+use crate::changes::lv::erase;
 use crate::changes::lv::switch::{OPTIONS, refresh, switch_group};
 use crate::changes::mirror::{fill, lost};
 use crate::changes::opened::{Opened, Purpose};
@@ -97,15 +98,16 @@ fn poll(session: &Session, name: &str) -> Result<()> {
     let rebuilds = vg.is_clustered() && Reached::of(&opened.world, &vg).lost_vote()?.is_none();
     drop(opened);
     let has_reserve = rebuilds && vg.lvs.iter().any(|lv| lvm2_edit::is_reserve(&lv));
-    let tidied = if has_reserve { crate::changes::lv::erase::free_abandoned(session, name) } else { Ok(()) };
+    let tidied = if has_reserve { erase::free_abandoned(session, name) } else { Ok(()) };
     // Rebuilds come first, because their volumes lack a copy.
     let filled = if rebuilds { fill::fill_all(session, &vg, &unwritable) } else { Ok(()) };
+    let erased = if rebuilds { erase::halves::erase_all(session, &vg) } else { Ok(()) };
     let freed = if rebuilds && lvm2_edit::Lost::all(&vg).next().is_some() {
         open().and_then(|it| lost::free(session, it))
     } else {
         Ok(())
     };
-    moving::work(session, &vg, &|_| true, &mut |_| ()).map(drop).and(filled).and(freed).and(tidied)
+    moving::work(session, &vg, &|_| true, &mut |_| ()).map(drop).and(filled).and(erased).and(freed).and(tidied)
 }
 
 fn change(

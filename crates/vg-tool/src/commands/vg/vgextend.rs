@@ -5,6 +5,7 @@ use lvm2_format::Vg;
 
 use crate::args::options::opt;
 use crate::args::stop::{OK, Result, Stop, no_such_syntax};
+use crate::changes::lv::erase;
 use crate::changes::opened::{Opened, Purpose};
 use crate::changes::pv::label::{add_all, already_in};
 use crate::changes::pv::layout::{Layout, OPTIONS};
@@ -31,6 +32,7 @@ pub const COMMAND: Command = Command {
             opt("partial", Some('P'), None, "accepted, and without effect"),
         ],
         OPTIONS,
+        erase::OPTIONS,
         AUTOBACKUP,
     ],
     run,
@@ -43,20 +45,22 @@ fn run(session: &Session) -> Result<u8> {
     };
     let layout = Layout::parse(session)?;
     let is_restore = session.options.has("restoremissing");
-    let _lock = session.lock_global()?;
+    let global = session.lock_global()?;
     let is_replace = session.options.has("replacemissing");
-    if is_replace && (is_restore || paths.len() > 2) {
+    let has_erase_option = erase::OPTIONS.iter().any(|option| session.options.has(option.long));
+    if (is_replace && (is_restore || paths.len() > 2)) || (has_erase_option && !is_replace) {
         return Err(no_such_syntax("vgextend"));
     }
-    let opened = Opened::lock_and_read(session, &name, Purpose::Repair)?;
-    change_opened(session, opened, |opened| {
-        let vg = match () {
-            () if is_restore => restore(session, opened, paths)?,
-            () if is_replace => replace_missing(session, opened, &paths[0], paths.get(1), layout)?,
-            () => extend(session, opened, paths, &layout)?,
-        };
-        Ok((Change::Write(vg), ()))
-    })?;
+    if is_replace {
+        replace_missing(session, &global, &name, &paths[0], paths.get(1), layout)?;
+    } else {
+        let opened = Opened::lock_and_read(session, &name, Purpose::Repair)?;
+        change_opened(session, opened, |opened| {
+            let vg =
+                if is_restore { restore(session, opened, paths)? } else { extend(session, opened, paths, &layout)? };
+            Ok((Change::Write(vg), ()))
+        })?;
+    }
     session.say.result(format_args!("Volume group \"{name}\" successfully extended"));
     Ok(OK)
 }

@@ -5,43 +5,30 @@
 //! group's lock. Whoever works on a reserve holds its lock, and no command changes a reserve that is locked. So an order
 //! that comes late finds either the same extents, or no reserve.
 
+mod by_hosts;
+pub mod halves;
 mod piece;
 mod samples;
 
-use std::collections::BTreeMap;
-use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::thread;
-use std::time::Duration;
-
-use lvm2_edit::{VolumeProperty, hand_out, is_reserve, rename_volume, reserve};
+use lvm2_edit::{VolumeProperty, hand_out, is_reserve, is_unerased, rename_volume, reserve};
 use lvm2_format::{Lv, Vg};
 use nines_proto::ctl::Mode;
-use nines_proto::records::{Order, keys};
-pub use piece::erase_from;
+pub use piece::{erase_from, erase_new_disk, places};
 use samples::Samples;
 
 use crate::args::options::{Opt, opt};
-use crate::args::progress::Progress;
-use crate::args::stop::{OK, Result, Stop, wrong_usage};
-use crate::changes::forward;
+use crate::args::stop::{Result, Stop, wrong_usage};
 use crate::changes::lv::create::new_volume;
 use crate::changes::mirror::hosts;
 use crate::changes::opened::{Opened, Purpose};
 use crate::changes::session::Session;
 use crate::changes::transaction::{Change, change_group, change_opened, separation};
-use crate::cluster::homes::nodes_by_owner;
 use crate::cluster::lock::{Cluster, FileLock, Kind, still_locked};
 
 pub const OPTIONS: &[Opt] = &[
     opt("erase", None, None, "fill the new extents with zeros first; the default in a clustered group"),
     opt("no-erase", None, None, "leave the old data in the new extents, as for a recovery"),
 ];
-
-/// How often another host is asked for one step.
-const TRIES: u32 = 5;
-/// Up to this many bytes, the zeros cross the network sooner than the disk's host could take an order.
-const SMALL: u64 = 32 << 20;
 
 /// A planned change whose new extents hold zeros.
 pub struct Erased {
@@ -51,7 +38,7 @@ pub struct Erased {
     hold: Hold,
 }
 
-/// Keeps a reserve as it is.
+/// Keeps the extents of a volume as they are while it is erased.
 struct Hold {
     cluster: Option<Cluster>,
     _file: FileLock,
@@ -107,11 +94,16 @@ pub fn is_wanted(session: &Session, vg: &Vg, shows_old_data: bool) -> Result<boo
 /// It does not.
 pub fn check_undisturbed(session: &Session, opened: &mut Opened, new: &Vg) -> Result<()> {
     let old = opened.vg();
-    let is_changed = |lv: &&Lv| new.lvs.with_id(lv.id).filter(is_reserve).is_none_or(|it| it.segments != lv.segments);
-    match old.lvs.iter().filter(is_reserve).filter(is_changed).find(|lv| is_held(session, opened, lv)) {
-        Some(lv) => Err(Stop::failed(format_args!("{}/{} is being erased. Try again afterwards.", old.name, lv.name))),
-        None => Ok(()),
+    for lv in old.lvs.iter().filter(|lv| is_reserve(lv) || is_unerased(lv)) {
+        let stays = new
+            .lvs
+            .with_id(lv.id)
+            .is_some_and(|after| after.segments == lv.segments && is_reserve(&after) == is_reserve(&lv));
+        if !stays && is_held(session, opened, lv) {
+            return Err(Stop::failed(format_args!("{}/{} is being erased. Try again afterwards.", old.name, lv.name)));
+        }
     }
+    Ok(())
 }
 
 /// Removes the reserves of commands that have failed or were killed.
@@ -166,7 +158,7 @@ pub fn before<P, T>(
     let erased = work.map(|(erased, hosts, samples)| {
         still_locked(erased.hold.cluster.as_ref(), group)?;
         samples.mark()?;
-        erased.erase(session, &hosts)?;
+        by_hosts::erase(session, &erased.old, &erased.reserve, &hosts, None)?;
         samples.check().map(|()| erased)
     });
     // If the reserve stays, vg-keeper or the next command that erases frees it.
@@ -192,81 +184,4 @@ impl Erased {
         hand_out(&opened.vg(), &self.reserve, &self.old, &self.planned)
             .ok_or_else(|| Stop::failed("Another command has changed the volume or the disks meanwhile. Try again."))
     }
-
-    /// `hosts` has the host of each disk.
-    fn erase(&self, session: &Session, hosts: &[String]) -> Result<()> {
-        let (vg, reserve) = (&self.old, &self.reserve);
-        let total = vg.sectors(reserve) * 512;
-        let nodes = if vg.is_clustered() && total > SMALL { nodes_by_owner() } else { BTreeMap::new() };
-        let mut work: BTreeMap<Option<&String>, Vec<Range<u64>>> = BTreeMap::new();
-        for (bytes, pv, _) in piece::places(vg, reserve) {
-            work.entry(nodes.get(&hosts[pv])).or_default().push(bytes);
-        }
-        let progress = Progress::new(session.say, "erasing", total);
-        let (done, has_failed) = (&AtomicU64::new(0), &AtomicBool::new(false));
-        let here = |mut ranges: Vec<Range<u64>>| {
-            advance(&mut ranges, done, |from| {
-                progress.show(done.load(Relaxed));
-                erase_from(session, &vg.name, &reserve.name, from)
-            })
-        };
-        let (own, name, id) = (work.remove(&None), &format!("{}/{}", vg.name, reserve.name), &vg.id_of(reserve));
-        thread::scope(|scope| {
-            let others =
-                work.into_iter().filter_map(|(host, ranges)| host.zip(Some(ranges))).map(|(host, mut ranges)| {
-                    let key = keys::orders(host) + id;
-                    // A host that has answered before may only be busy, or be starting its vg-keeper again.
-                    let first = ranges[0].start;
-                    let there = move |from| {
-                        let mut tries =
-                            (0..if from == first { 1 } else { TRIES }).take_while(|_| !has_failed.load(Relaxed));
-                        tries.find_map(|_| order(&key, name, from)).ok_or(())
-                    };
-                    (host, scope.spawn(move || advance(&mut ranges, done, there).err().map(|()| ranges)))
-                });
-            let others = Vec::from_iter(others);
-            let all = || {
-                here(own.unwrap_or_default())?;
-                for (host, thread) in others {
-                    while progress.is_shown() && !thread.is_finished() {
-                        progress.show(done.load(Relaxed));
-                        thread::sleep(Duration::from_millis(200));
-                    }
-                    if let Some(left) =
-                        thread.join().map_err(|_| Stop::failed("A thread that erases the volume has crashed."))?
-                    {
-                        session
-                            .say
-                            .warning(format_args!("{host} does not erase its disk, so the zeros cross the network."));
-                        here(left)?;
-                    }
-                }
-                Ok(())
-            };
-            all().inspect_err(|_| has_failed.store(true, Relaxed))
-        })
-    }
-}
-
-/// Empties the `ranges`. `step` erases from a byte on, and returns the next one.
-fn advance<E>(
-    ranges: &mut [Range<u64>],
-    done: &AtomicU64,
-    step: impl Fn(u64) -> std::result::Result<u64, E>,
-) -> std::result::Result<(), E> {
-    for range in ranges {
-        while !range.is_empty() {
-            let next = step(range.start)?.min(range.end);
-            done.fetch_add(next - range.start, Relaxed);
-            range.start = next;
-        }
-    }
-    Ok(())
-}
-
-/// Has another host run [`erase_from`].
-fn order(key: &str, reserve: &str, from: u64) -> Option<u64> {
-    let args = ["lvchange", "--erase-from", &from.to_string(), "--", reserve].map(str::to_owned).into();
-    let answer = forward::ask(key, &Order { args, ..Order::default() }).ok()?.ok()?;
-    answer.stdout.trim().parse().ok().filter(|next| answer.status == OK && *next > from)
 }

@@ -1,4 +1,4 @@
-//! Writes zeros to a part of a reserve volume, straight to its disk.
+//! Writes zeros to a part of a volume, straight to its disk.
 
 use std::fs::File;
 use std::ops::Range;
@@ -7,63 +7,123 @@ use std::time::{Duration, Instant};
 use lvm2_format::{Lv, Vg};
 use nix::fcntl::{FallocateFlags, fallocate};
 
+use super::halves::{Need, need};
+use super::samples::Samples;
 use super::{Hold, is_reserve};
+use crate::args::progress::Progress;
 use crate::args::stop::{Context, Result, Stop};
 use crate::changes::opened::{Opened, Purpose};
 use crate::changes::session::Session;
-use crate::cluster::lock::still_locked;
+use crate::cluster::lock::{Cluster, still_locked};
+use crate::disks::dev::Device;
 
-/// How long one call works. vg-keeper runs no other order meanwhile.
-const TURN: Duration = Duration::from_secs(5);
+/// How long one step works. vg-keeper runs no other order meanwhile.
+const STEP_TIME_LIMIT: Duration = Duration::from_secs(5);
 /// Requests are sized to take about this long, because guests' requests wait behind them.
-const REQUEST: Duration = Duration::from_millis(100);
-const SMALLEST: u64 = 4 << 20;
-const LARGEST: u64 = 4 << 30;
+const REQUEST_TIME_TARGET: Duration = Duration::from_millis(100);
+const SMALLEST_REQUEST: u64 = 4 << 20;
+const LARGEST_REQUEST: u64 = 4 << 30;
 
-/// For each segment: its bytes in the reserve, the index of its disk, and the byte at which it begins there.
-pub fn places<'a>(vg: &'a Vg, reserve: &'a Lv) -> impl Iterator<Item = (Range<u64>, usize, u64)> + 'a {
-    let bytes = |extents: u32| u64::from(extents) * vg.extent_size * 512;
-    reserve.segments.iter().filter_map(move |segment| {
-        let (area, start) = (segment.linear_area()?, bytes(segment.start));
-        let pv = vg.pv_index(&area.on)?;
-        Some((start..start + bytes(segment.count), pv, vg.pvs[pv].pe_start * 512 + bytes(area.extent)))
-    })
+/// A run of a volume's extents on one disk.
+pub struct Place {
+    /// Its bytes in the volume. The stripes of a segment count one after the other.
+    pub bytes: Range<u64>,
+    /// The index of the disk in [`Vg::pvs`].
+    pub pv: usize,
+    /// Its bytes on the disk.
+    pub on_disk: Range<u64>,
 }
 
-/// Erases the reserve from the byte `from` on, at most to the end of that segment. Returns up to where the zeros are durable.
+pub fn places(vg: &Vg, lv: &Lv) -> Vec<Place> {
+    let bytes = |extents: u32| u64::from(extents) * vg.extent_size * 512;
+    let mut places = Vec::new();
+    let mut offset = 0;
+    for segment in &lv.segments {
+        let length = bytes(segment.area_length());
+        for area in segment.areas() {
+            let Some(pv) = vg.pv_index(&area.on) else { continue };
+            let start = vg.pvs[pv].pe_start * 512 + bytes(area.extent);
+            places.push(Place { bytes: offset..offset + length, pv, on_disk: start..start + length });
+            offset += length;
+        }
+    }
+    places
+}
+
+/// Erases a reserve or a new half from the byte `from` on, at most to the end of that [`Place`]. Returns up to where the
+/// zeros are durable.
 ///
 /// # Errors
-/// The volume is no reserve, or is gone. Or the disk fails.
+/// The volume is of another kind, or is gone. Or the disk fails.
 pub fn erase_from(session: &Session, group: &str, volume: &str, from: u64) -> Result<u64> {
     session.refuse_test()?;
-    let opened = Opened::lock_and_read(session, group, Purpose::Activate)?;
-    let (vg, name) = (opened.vg(), format!("{group}/{volume}"));
-    let reserve = vg.lv(volume).filter(is_reserve);
-    let reserve = reserve
-        .ok_or_else(|| Stop::failed(format_args!("Cannot erase {name}: no command has reserved it for that.")))?;
-    let (bytes, pv, start) =
-        places(&vg, reserve).find(|it| it.0.contains(&from)).ok_or("ends before the range to erase").at(&name)?;
-    let device = opened.world.pvs[opened.group().devices[pv].ok_or("its disk is missing").at(&name)?].device.clone();
+    let mut opened = Opened::lock_and_read(session, group, Purpose::Activate)?;
+    let vg = opened.vg();
+    let name = format!("{group}/{volume}");
+    let lv = match vg.lv(volume) {
+        Some(lv) if is_reserve(&lv) || need(&mut opened, lv)? == Need::ZerosNow => lv,
+        _ => return Err(Stop::failed(format_args!("Cannot erase {name}: no command has reserved it for that."))),
+    };
+    let place = places(&vg, lv).into_iter().find(|place| place.bytes.contains(&from));
+    let place = place.ok_or("ends before the range to erase").at(&name)?;
+    let found = opened.group().devices[place.pv].ok_or("its disk is missing").at(&name)?;
+    let device = opened.world.pvs[found].device.clone();
     let disk = File::options().write(true).open(&device.path).at(device.name())?;
-    let hold = Hold::take(session, &vg, reserve)?;
+    let hold = Hold::take(session, &vg, lv)?;
     drop(opened);
 
-    let largest = device.most_zeros().unwrap_or(LARGEST);
-    let work = || {
-        transport::late_writes::wait_for([device.path.clone()]).at(&name)?;
-        let (began, mut next, mut size) = (Instant::now(), from, SMALLEST);
-        while next == from || next < bytes.end && began.elapsed() < TURN {
-            still_locked(hold.cluster.as_ref(), group)?;
-            let (asked, length) = (Instant::now(), size.min(bytes.end - next));
-            // The kernel uses the disk's command for zeros, or writes them. It never discards, which promises no zeros.
-            let place = (start + next - bytes.start).cast_signed();
-            fallocate(&disk, FallocateFlags::FALLOC_FL_ZERO_RANGE, place, length.cast_signed()).at(device.name())?;
-            next += length;
-            size = if asked.elapsed() < REQUEST { size * 2 } else { size / 2 }.clamp(SMALLEST, largest);
+    let start = place.on_disk.start + (from - place.bytes.start);
+    let erased = transport::late_writes::wait_for([device.path.clone()])
+        .at(&name)
+        .and_then(|()| step(&disk, &device, start..place.on_disk.end, hold.cluster.as_ref(), group));
+    hold.release(&vg, lv);
+    Ok(from + erased?)
+}
+
+/// Erases these bytes of a device that is about to join `group`. Nothing is written after `lock` is lost.
+///
+/// # Errors
+/// The disk fails.
+pub fn erase_new_disk(
+    session: &Session,
+    device: &Device,
+    ranges: &[Range<u64>],
+    lock: Option<&Cluster>,
+    group: &str,
+) -> Result<()> {
+    let disk = File::options().write(true).open(&device.path).at(device.name())?;
+    let samples = Samples::on(device, ranges);
+    let progress = Progress::new(session.say, "erasing", ranges.iter().map(|range| range.end - range.start).sum());
+    samples.mark()?;
+    let mut done = 0;
+    for mut range in ranges.iter().cloned() {
+        while !range.is_empty() {
+            progress.show(done);
+            let erased = step(&disk, device, range.clone(), lock, group)?;
+            range.start += erased;
+            done += erased;
         }
-        disk.sync_data().at(device.name()).map(|()| next)
-    };
-    let next = work();
-    hold.release(&vg, reserve);
-    next
+    }
+    samples.check()
+}
+
+/// Erases the first of these bytes of a disk, for about [`STEP_TIME_LIMIT`]. Returns how many zeros are durable.
+fn step(disk: &File, device: &Device, bytes: Range<u64>, lock: Option<&Cluster>, group: &str) -> Result<u64> {
+    let largest = device.most_zeros().unwrap_or(LARGEST_REQUEST);
+    let began = Instant::now();
+    let mut next = bytes.start;
+    let mut size = SMALLEST_REQUEST;
+    while next == bytes.start || (next < bytes.end && began.elapsed() < STEP_TIME_LIMIT) {
+        still_locked(lock, group)?;
+        let asked = Instant::now();
+        let length = size.min(bytes.end - next);
+        // The kernel uses the disk's command for zeros, or writes them. It never discards, which promises no zeros.
+        fallocate(disk, FallocateFlags::FALLOC_FL_ZERO_RANGE, next.cast_signed(), length.cast_signed())
+            .at(device.name())?;
+        next += length;
+        size = if asked.elapsed() < REQUEST_TIME_TARGET { size * 2 } else { size / 2 };
+        size = size.clamp(SMALLEST_REQUEST, largest);
+    }
+    disk.sync_data().at(device.name())?;
+    Ok(next - bytes.start)
 }

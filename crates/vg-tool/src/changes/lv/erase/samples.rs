@@ -16,16 +16,21 @@ const PAGE: u64 = 4096;
 const MOST: u64 = 16;
 const STEP: u64 = 4 << 20;
 
-/// The disk of each segment of a reserve, and the segment's bytes on it.
+/// The bytes that are to be erased, each range with its disk.
 pub struct Samples(Vec<(Device, Range<u64>)>);
 
 impl Samples {
-    pub fn of(opened: &Opened, vg: &Vg, reserve: &Lv) -> Result<Self> {
-        let segment = |(bytes, pv, start): (Range<u64>, usize, u64)| {
-            let found = opened.group().devices[pv].ok_or("its disk is missing").at(&reserve.name)?;
-            Ok((opened.world.pvs[found].device.clone(), start..start + (bytes.end - bytes.start)))
-        };
-        places(vg, reserve).map(segment).collect::<Result<_>>().map(Self)
+    pub fn of(opened: &Opened, vg: &Vg, lv: &Lv) -> Result<Self> {
+        let mut ranges = Vec::new();
+        for place in places(vg, lv) {
+            let found = opened.group().devices[place.pv].ok_or("its disk is missing").at(&lv.name)?;
+            ranges.push((opened.world.pvs[found].device.clone(), place.on_disk));
+        }
+        Ok(Self(ranges))
+    }
+
+    pub fn on(device: &Device, ranges: &[Range<u64>]) -> Self {
+        Self(ranges.iter().map(|range| (device.clone(), range.clone())).collect())
     }
 
     pub fn mark(&self) -> Result<()> {

@@ -7,7 +7,7 @@ mod local;
 mod missing;
 mod records;
 
-use lvm2_edit::{disks, forget_lost};
+use lvm2_edit::{disks, forget_lost, set_unerased};
 use lvm2_format::identity::{Life, STAMP_AT, Stamp};
 use lvm2_format::{Id, Vg};
 
@@ -44,7 +44,14 @@ pub fn adopt(session: &Session, world: &World, vg: &mut Vg, left_out: &[Id]) -> 
         new.iter().filter(|(_, device)| !intact.contains(&Some(*device))).map(|(index, _)| *index).collect();
     match (blank.is_empty(), vg.is_clustered()) {
         (true, _) => {}
-        (false, true) => records::mark_old(session, vg, &blank, false)?,
+        (false, true) => {
+            for half in records::mark_old(session, vg, &blank, false)? {
+                // A thin volume or a snapshot shows nothing of the disk itself.
+                if vg.lvs.with_id(half).is_some_and(|lv| lv.kind() == "striped" && vg.snapshot(lv).is_none()) {
+                    set_unerased(vg, half, true);
+                }
+            }
+        }
         (false, false) => local::resync(session, world, vg, &blank)?,
     }
 

@@ -5,7 +5,7 @@
 use lvm2_edit::disks;
 use lvm2_format::family::MAX_DEPTH;
 use lvm2_format::mirrored::Mirrored;
-use lvm2_format::{Lv, Vg};
+use lvm2_format::{Id, Lv, Vg};
 use nines_cli::now;
 use nines_proto::ctl::Client;
 use nines_proto::records::copies::{Copy, Entry};
@@ -17,11 +17,12 @@ use crate::changes::session::Session;
 
 const AGAIN: &str = "the record of its copies is not changed; run this command again";
 
-/// Marks the copies on the disks `blank` (indexes in [`Vg::pvs`]) as stale. With `is_test`, only checks.
+/// Marks the copies on the disks `blank` (indexes in [`Vg::pvs`]) as stale. With `is_test`, only checks. Returns
+/// the ids of the halves among them.
 ///
 /// # Errors
 /// Some data would have no in-sync copy left; then no record has changed. Or the cluster refuses a record.
-pub fn mark_old(session: &Session, vg: &Vg, blank: &[usize], is_test: bool) -> Result<()> {
+pub fn mark_old(session: &Session, vg: &Vg, blank: &[usize], is_test: bool) -> Result<Vec<Id>> {
     let id = |lv: &Lv| vg.id_of(lv);
     let lost: Vec<_> = vg.lvs.iter().filter(|lv| lies_on(vg, lv, blank, MAX_DEPTH)).map(id).collect();
     let mut client = Client::connect(None).at(&vg.name)?;
@@ -44,8 +45,10 @@ pub fn mark_old(session: &Session, vg: &Vg, blank: &[usize], is_test: bool) -> R
             next.map_err(|_| last(&name, &format!("xen-domctl create --accept-stale REASON {}", entry.domain)))?;
         domains.push((name, entry, next));
     }
+    let is_lost_half = |id: &String| lost.contains(id) && domains.iter().any(|(_, _, next)| next.copy(id).is_some());
+    let halves = vg.lvs.iter().filter(|lv| is_lost_half(&id(lv))).map(|lv| lv.id).collect();
     if is_test {
-        return Ok(());
+        return Ok(halves);
     }
     let tell = |copy: &Copy| {
         if lost.contains(&copy.id) {
@@ -60,7 +63,7 @@ pub fn mark_old(session: &Session, vg: &Vg, blank: &[usize], is_test: bool) -> R
         entry.put(&mut client, next).at(format_args!("{name}: {AGAIN}"))?;
         entry.record.copies.iter().for_each(tell);
     }
-    Ok(())
+    Ok(halves)
 }
 
 /// Whether the volume has data on one of the disks `blank`. The legs of a mirrored volume do not count.

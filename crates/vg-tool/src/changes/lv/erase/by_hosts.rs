@@ -1,0 +1,131 @@
+//! Erases a whole volume. Each disk's own host does its part, and all hosts work at the same time.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use lvm2_format::{Lv, Vg};
+use nines_proto::records::{Order, keys};
+
+use super::piece::{erase_from, places};
+use crate::args::progress::Progress;
+use crate::args::stop::{OK, Result, Stop};
+use crate::changes::forward;
+use crate::changes::session::Session;
+use crate::cluster::homes::nodes_by_owner;
+
+/// How often another host is asked for one step.
+const TRIES: u32 = 5;
+/// Up to this many bytes, the zeros cross the network sooner than the disk's host could take an order.
+const SMALL: u64 = 32 << 20;
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Ranges of bytes of the volume.
+type Ranges = Vec<Range<u64>>;
+
+/// What the threads of one erasure share.
+struct Erasure {
+    /// The volume, as VG/LV.
+    name: String,
+    id: String,
+    deadline: Option<Instant>,
+    /// The bytes that are erased so far.
+    done: AtomicU64,
+    has_failed: AtomicBool,
+}
+
+/// Erases `lv`, which the caller holds. `hosts` has the host of each disk. No step begins after the `deadline`. Returns
+/// whether all is erased.
+pub fn erase(session: &Session, vg: &Vg, lv: &Lv, hosts: &[String], deadline: Option<Instant>) -> Result<bool> {
+    let places = places(vg, lv);
+    let total = places.last().map_or(0, |place| place.bytes.end);
+    let nodes = if vg.is_clustered() && total > SMALL { nodes_by_owner() } else { BTreeMap::new() };
+    let mut own = Ranges::new();
+    let mut remote: BTreeMap<&String, Ranges> = BTreeMap::new();
+    for place in places {
+        match nodes.get(&hosts[place.pv]) {
+            Some(node) => remote.entry(node).or_default().push(place.bytes),
+            None => own.push(place.bytes),
+        }
+    }
+
+    let erasure = &Erasure {
+        name: format!("{}/{}", vg.name, lv.name),
+        id: vg.id_of(lv),
+        deadline,
+        done: AtomicU64::new(0),
+        has_failed: AtomicBool::new(false),
+    };
+    let progress = Progress::new(session.say, "erasing", total);
+    let erase_here = |mut ranges: Ranges| {
+        erasure.advance(&mut ranges, |from| {
+            progress.show(erasure.done.load(Relaxed));
+            erase_from(session, &vg.name, &lv.name, from)
+        })
+    };
+    thread::scope(|scope| {
+        let threads: Vec<_> =
+            remote.into_iter().map(|(node, ranges)| (node, scope.spawn(move || erasure.order(node, ranges)))).collect();
+        let finish = || -> Result<()> {
+            erase_here(own)?;
+            for (node, thread) in threads {
+                while progress.is_shown() && !thread.is_finished() {
+                    progress.show(erasure.done.load(Relaxed));
+                    thread::sleep(PROGRESS_INTERVAL);
+                }
+                let left = thread.join().map_err(|_| Stop::failed("A thread that erases the volume has crashed."))?;
+                if let Some(left) = left {
+                    session
+                        .say
+                        .warning(format_args!("{node} does not erase its disk, so the zeros cross the network."));
+                    erase_here(left)?;
+                }
+            }
+            Ok(())
+        };
+        finish().inspect_err(|_| erasure.has_failed.store(true, Relaxed))
+    })?;
+    Ok(erasure.done.load(Relaxed) == total)
+}
+
+impl Erasure {
+    /// Empties the `ranges`, as far as the deadline allows. `step` erases from a byte on, and returns the next one.
+    fn advance<E>(
+        &self,
+        ranges: &mut [Range<u64>],
+        step: impl Fn(u64) -> std::result::Result<u64, E>,
+    ) -> std::result::Result<(), E> {
+        for range in ranges {
+            while !range.is_empty() && self.deadline.is_none_or(|deadline| Instant::now() < deadline) {
+                let next = step(range.start)?.min(range.end);
+                self.done.fetch_add(next - range.start, Relaxed);
+                range.start = next;
+            }
+        }
+        Ok(())
+    }
+
+    /// Has another host erase the `ranges`. If it fails, returns what is left of them.
+    fn order(&self, node: &str, mut ranges: Ranges) -> Option<Ranges> {
+        let key = keys::orders(node) + &self.id;
+        let first = ranges[0].start;
+        let outcome = self.advance(&mut ranges, |from| {
+            // A host that has answered before may only be busy, or be starting its vg-keeper again.
+            let tries = if from == first { 1 } else { TRIES };
+            (0..tries)
+                .take_while(|_| !self.has_failed.load(Relaxed))
+                .find_map(|_| self.order_step(&key, from))
+                .ok_or(())
+        });
+        outcome.is_err().then_some(ranges)
+    }
+
+    /// Has the host with this key for orders run [`erase_from`].
+    fn order_step(&self, key: &str, from: u64) -> Option<u64> {
+        let args = ["lvchange", "--erase-from", &from.to_string(), "--", &self.name].map(str::to_owned).into();
+        let answer = forward::ask(key, &Order { args, ..Order::default() }).ok()?.ok()?;
+        answer.stdout.trim().parse().ok().filter(|next| answer.status == OK && *next > from)
+    }
+}
