@@ -39,6 +39,13 @@ ours lvcreate -q -an -l 2 -n h1 v "$kept" 2>/dev/null
 id=$(field pvs pv_uuid "$first")
 halves true false
 
+echo 'writes that were given up and overwritten are reported until a person has heard of it'
+is_told() { cluster-stat --check --json | grep 'gave up for v/raid are lost for good' >/dev/null; }
+ours lvchange -q --addtag vg-tool.overwritten v/raid
+is_told || fail 'no finding'
+ours lvchange -q --deltag vg-tool.overwritten v/raid
+! is_told || fail 'the finding stays'
+
 echo 'with its id alone, a disk counts as missing'
 takes_id "$second"
 equal 'the group' "$(field vgs vg_attr v)" wz-pnc

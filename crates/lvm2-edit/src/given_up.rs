@@ -14,6 +14,27 @@ use crate::volume::{NewVolume, check_room};
 /// Each such volume has this tag, until an administrator deletes it.
 const GIVEN_UP: &str = "vg-tool.given-up";
 
+/// A mirrored volume has this tag once such writes could not be kept, until an administrator deletes it.
+const OVERWRITTEN: &str = "vg-tool.overwritten";
+
+/// Whether newer writes that this mirrored volume gave up were lost for good, although their disk may have returned.
+#[must_use]
+pub fn has_overwritten(lv: &Lv) -> bool {
+    lv.tags.iter().any(|tag| tag == OVERWRITTEN)
+}
+
+/// Sets what [`has_overwritten`] reads, for the volume `name`.
+///
+/// # Errors
+/// The group has no such volume.
+pub fn note_overwritten(mut vg: Vg, name: &str) -> Result<Vg, Refusal> {
+    let lv = find_mut(&mut vg, name)?;
+    if !has_overwritten(lv) {
+        lv.tags.push(OVERWRITTEN.into());
+    }
+    Ok(vg)
+}
+
 #[must_use]
 pub fn is_given_up(lv: &Lv) -> bool {
     lv.tags.iter().any(|tag| tag == GIVEN_UP)
@@ -51,11 +72,16 @@ pub fn keep_leg(old: &Vg, name: &str, image: Id, new: NewVolume, places: Places<
 
 /// The leg `image` has just been rebuilt elsewhere, while its disk is away. Keeps its former extents beyond the end of
 /// that rebuild, as `name`. They stay hidden until [`reveal_given_up`], so that the disk can still leave the group.
+/// If the rebuild has needed those extents, notes the loss instead.
 ///
 /// # Errors
 /// The group has no such leg.
 pub fn keep_former_leg(mut vg: Vg, image: &str, name: String) -> Result<Vg, Refusal> {
-    let Some(holder) = Lost::of(&vg, find(&vg, image)?).map(|lost| lost.holder.name.clone()) else { return Ok(vg) };
+    let leg = find(&vg, image)?;
+    let Some(holder) = Lost::of(&vg, leg).map(|lost| lost.holder.name.clone()) else {
+        let volume = vg.root(leg).name.clone();
+        return note_overwritten(vg, &volume);
+    };
     let holder = find_mut(&mut vg, &holder)?;
     disown(holder);
     holder.tags.push(GIVEN_UP.into());
@@ -99,6 +125,17 @@ mod tests {
         assert!(volume.segments == leg.segments && volume.is_visible() && !volume.is_writeable());
         assert_eq!(given_up_name(&vg, "m"), "m_given_up2");
         assert!(matches!(kept(8).1, Err(Refusal::NoRoomForLeg { .. })));
+    }
+
+    #[test]
+    fn a_rebuild_that_cannot_keep_the_former_leg_leaves_a_sign() {
+        let (vg, hosts) = group("abc");
+        let old = create(&vg, &hosts, RAID1, 4).unwrap();
+        let places = Places { within: &allocatable(&old), hosts: &hosts };
+        let (rebuilt, _) = repair_mirror(&old, "m", &[1], places, &Alloc::default()).unwrap();
+        assert!(!has_overwritten(rebuilt.lv("m").unwrap()));
+        let noted = keep_former_leg(rebuilt, "m_rimage_1", "m_given_up".into()).unwrap();
+        assert!(has_overwritten(noted.lv("m").unwrap()));
     }
 
     #[test]

@@ -59,7 +59,9 @@ mod volume;
 
 pub use dimensions::{set_extent_size, set_limits};
 pub use earlier::{changed_volumes, check_fit, moved_volumes};
-pub use given_up::{given_up_name, is_given_up, keep_former_leg, keep_leg, reveal_given_up};
+pub use given_up::{
+    given_up_name, has_overwritten, is_given_up, keep_former_leg, keep_leg, note_overwritten, reveal_given_up,
+};
 pub use keys::find;
 pub use legs::{add_legs, renumber_legs, set_max_rate, take_legs};
 pub use length::Length;

@@ -75,6 +75,9 @@ pub struct Remarks {
     /// The volumes with the writes that `--accept-stale` has given up.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub given_up: Vec<String>,
+    /// The mirrored volumes that have lost such writes for good, because there was no room to keep them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub overwritten: Vec<String>,
 }
 
 /// A copy-on-write snapshot. Its origin can be active on one host only.

@@ -1,6 +1,6 @@
 //! Finds the volumes that cluster-stat reports, which cannot read the metadata itself.
 
-use lvm2_edit::{INVALID, TRANSIENT, is_given_up};
+use lvm2_edit::{INVALID, TRANSIENT, has_overwritten, is_given_up};
 use lvm2_format::{Lv, Vg};
 use nines_proto::records::groups::{Remarks, Snapshot};
 
@@ -16,10 +16,12 @@ pub fn remarks(vg: &Vg) -> Option<Remarks> {
     let snapshots = limited(snapshots, |snapshot| snapshot.name.len() + snapshot.origin.len());
     let given_up = vg.lvs.iter().filter(|lv| is_given_up(lv) && lv.is_visible());
     let given_up = limited(given_up.map(|lv| lv.name.clone()), String::len);
-    if snapshots.is_empty() && given_up.is_empty() {
+    let overwritten = vg.lvs.iter().filter(|lv| has_overwritten(lv));
+    let overwritten = limited(overwritten.map(|lv| lv.name.clone()), String::len);
+    if snapshots.is_empty() && given_up.is_empty() && overwritten.is_empty() {
         return None;
     }
-    Some(Remarks { seqno: vg.seqno, snapshots, given_up })
+    Some(Remarks { seqno: vg.seqno, snapshots, given_up, overwritten })
 }
 
 /// Prefers an invalid snapshot, which can be removed at once.

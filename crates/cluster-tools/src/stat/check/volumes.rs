@@ -21,6 +21,15 @@ pub fn of_volumes(situation: &Situation) -> Vec<Finding> {
             let note = Note::new(NoteKind::Disk, what).with(format!("vg-tool lvchange -ay {volume}"));
             findings.push(Finding::warning(format!("given-up-writes {volume}"), note));
         }
+        for name in &remarks.overwritten {
+            let volume = clean(&format!("{}/{name}", group.name)).into_owned();
+            let what = format!(
+                "the writes that --accept-stale gave up for {volume} are lost for good, because there was no room to keep \
+                 them. Tell the guest's owner, then end this report with vg-tool lvchange --deltag vg-tool.overwritten {volume}"
+            );
+            let note = Note::new(NoteKind::Disk, what).with(format!("vg-tool lvs -o +lv_tags {volume}"));
+            findings.push(Finding::warning(format!("given-up-writes {volume}"), note));
+        }
     }
     findings
 }

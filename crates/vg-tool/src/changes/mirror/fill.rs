@@ -7,7 +7,7 @@
 
 use std::time::{Duration, Instant};
 
-use lvm2_edit::disks;
+use lvm2_edit::{disks, has_overwritten, note_overwritten};
 use lvm2_format::mirrored::{Kind, Mirrored};
 use lvm2_format::{Id, Lv, Vg};
 use md_format::superblock::Patch;
@@ -23,6 +23,7 @@ use crate::changes::moving::Turn;
 use crate::changes::opened::{Opened, Purpose};
 use crate::changes::sectors::{Others, check_readable, note_unreadable};
 use crate::changes::session::Session;
+use crate::changes::transaction::{Change, change_opened};
 use crate::cluster::legs::Record;
 use crate::cluster::lock::still_locked;
 use crate::devices::{read_start_on_disk, write_start_on_disk};
@@ -78,6 +79,10 @@ fn piece(session: &Session, group: &str, image: Id, progress: &mut Progress) -> 
     let is_free = opened.cluster.as_mut().is_some_and(|cluster| cluster.check_unlocked(&vg, &[lv], true).is_ok());
     if !is_free || progress.is_some_and(|(_, revision)| revision != record.revision()) {
         return Ok(false);
+    }
+    if record.mirror().legs[place].has_given_up_writes() && !has_overwritten(lv) {
+        let noted = note_overwritten(Vg::clone(&vg), &lv.name)?;
+        return change_opened(session, opened, |_| Ok((Change::Write(noted), true)));
     }
     let (target, name) = (&legs[place], &legs[place].copy.volume);
     let extents = |lv| opened.world.extents(&vg, lv).ok_or("is not linear").at(name);

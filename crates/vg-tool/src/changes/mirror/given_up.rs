@@ -1,12 +1,13 @@
 //! `--accept-stale` gives up writes that only an absent leg has. If that leg returns after all, somebody will want them.
 //! So it stays out of the mirror until its data has become a volume, and it has got other extents for its resync.
+//! Where there is no room for both, the volume gets a tag before the resync overwrites them, and cluster-stat reports it.
 
-use lvm2_edit::{Places, given_up_name, keep_former_leg, keep_leg};
+use lvm2_edit::{Places, given_up_name, keep_former_leg, keep_leg, note_overwritten};
 use lvm2_format::mirrored::{Leg, Mirrored};
 use lvm2_format::{Id, Lv, Vg};
 
 use super::{home_of, hosts};
-use crate::args::stop::{Context, Result};
+use crate::args::stop::{Context, Result, Stop};
 use crate::changes::lv::create::new_volume;
 use crate::changes::opened::{Opened, Purpose};
 use crate::changes::ranges;
@@ -14,6 +15,14 @@ use crate::changes::session::Session;
 use crate::changes::transaction::{Change, change_group, check_change, separation};
 use crate::cluster::legs::{self, Record};
 use crate::devices::{clear_on_disk, dm_uuid, top};
+
+/// What becomes of the newer writes on a leg that has returned.
+enum Fate {
+    /// They are in the volume of this name.
+    Kept(String),
+    /// The leg with this id has no other place for its resync.
+    Overwritten { image: Id, why: Stop },
+}
 
 /// Keeps each such leg of these volumes that is back, if its volume is active here. Returns the group, locked as before.
 ///
@@ -29,10 +38,8 @@ pub fn keep_returned(session: &Session, opened: Opened, volumes: &[Id]) -> Resul
     }
     drop(opened);
     for id in due {
-        match change_group(session, &vg.name, |opened| keep(session, opened, *id)) {
-            Ok(Some(message)) => session.say.warning(message),
-            Ok(None) => {}
-            Err(stop) => session.say.warning(format_args!("Cannot keep writes that were given up: {}", stop.message)),
+        if let Err(stop) = settle(session, &vg.name, *id) {
+            session.say.warning(format_args!("Cannot keep writes that were given up: {}", stop.message));
         }
     }
     Opened::lock_and_read(session, &vg.name, Purpose::Activate)
@@ -58,26 +65,43 @@ fn returned<'a>(session: &Session, opened: &Opened, vg: &'a Vg, volume: Id) -> R
     Ok(if is_mapped { None } else { Some((lv, *leg)) })
 }
 
-/// Also returns what to tell the user.
-fn keep(session: &Session, opened: &mut Opened, volume: Id) -> Result<(Change, Option<String>)> {
+/// Keeps the writes of a returned leg of the volume, or notes their loss. Either way the leg can be resynced afterwards.
+fn settle(session: &Session, group: &str, volume: Id) -> Result<()> {
+    let (vg, fate) = change_group(session, group, |opened| {
+        let (change, fate) = keep(session, opened, volume)?;
+        Ok((change, (opened.vg(), fate)))
+    })?;
+    let (Some(lv), Some(fate)) = (vg.lvs.with_id(volume), fate) else { return Ok(()) };
+    let what = format!("The newer writes that {group}/{} gave up", lv.name);
+    match fate {
+        Fate::Kept(name) => session.say.warning(format_args!("{what} are kept in {group}/{name}.")),
+        Fate::Overwritten { image, why } => {
+            // The tag is written by now. In the other order a kill would leave no sign of the loss.
+            release(session, group, image)?;
+            session.say.warning(format_args!("{what} are overwritten: {}", why.message));
+        }
+    }
+    Ok(())
+}
+
+fn keep(session: &Session, opened: &mut Opened, volume: Id) -> Result<(Change, Option<Fate>)> {
     let old = opened.vg();
     let Some((lv, leg)) = returned(session, opened, &old, volume)? else { return Ok((Change::Nothing, None)) };
     let Some(mirrored) = Mirrored::of(&old, lv) else { return Ok((Change::Nothing, None)) };
     let new = new_volume(session, &given_up_name(&old, &lv.name), 0)?;
-    let kept = format!("{}/{}", old.name, new.name);
+    let kept = new.name.clone();
     let within = ranges::named(opened, &[])?;
     let hosts = hosts(opened);
     let plan = || -> Result<Vg> {
         let vg = keep_leg(&old, &lv.name, leg.image.id, new, Places { within: &within, hosts: &hosts })?;
         separation::check(session, &old, &vg).map(|()| vg)
     };
-    let what = format!("The newer writes that {}/{} gave up", old.name, lv.name);
     let vg = match plan() {
         Ok(vg) => vg,
-        Err(stop) => {
+        Err(why) => {
             // The second copy of today's data matters more.
-            release(&old, lv, &mirrored, leg.image)?;
-            return Ok((Change::Nothing, Some(format!("{what} are overwritten: {}", stop.message))));
+            let noted = note_overwritten(Vg::clone(&old), &lv.name)?;
+            return Ok((Change::Write(noted), Some(Fate::Overwritten { image: leg.image.id, why })));
         }
     };
     check_change(session, opened, &vg)?;
@@ -89,12 +113,17 @@ fn keep(session: &Session, opened: &mut Opened, volume: Id) -> Result<(Change, O
     }
     // The record comes first. In the other order a kill would leave empty extents recorded as a complete leg.
     legs::replace(&old, lv, &mirrored, &homes)?;
-    Ok((Change::Write(vg), Some(format!("{what} are kept in {kept}."))))
+    Ok((Change::Write(vg), Some(Fate::Kept(kept))))
 }
 
 /// Lets the resync overwrite the leg `image`.
-fn release(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, image: &Lv) -> Result<()> {
-    Record::update(vg, lv, mirrored, |record| {
+fn release(session: &Session, group: &str, image: Id) -> Result<()> {
+    let opened = Opened::lock_and_read(session, group, Purpose::Activate)?;
+    let vg = opened.vg();
+    let Some(image) = vg.lvs.with_id(image) else { return Ok(()) };
+    let lv = vg.root(image);
+    let Some(mirrored) = Mirrored::of(&vg, lv) else { return Ok(()) };
+    Record::update(&vg, lv, &mirrored, |record| {
         record.change(|leg| {
             if leg.copy.id == vg.id_of(image) && leg.given_up.take().is_some() {
                 leg.copy.why += "; there was no room to keep its newer writes";
