@@ -9,6 +9,7 @@ use super::mirror::{legs_uuid, not_shared, top, was_mirrored};
 use super::settle::{Own, Work, active};
 use super::snapshot::{COW, has_expired, is_merging};
 use super::stack::{Layer, Stack, Table, mappable, possible};
+use super::table::partial;
 use super::written::Written;
 use super::{Activation, device, dm_uuid, flush, gate, has_devices, targets, working_uuid};
 use crate::args::stop::{Context, Result, Stop};
@@ -43,6 +44,10 @@ impl<'a> Activation<'a> {
         }
         let root = vg.root(lv);
         let layers = self.layers(vg, &[lv], None)?;
+        if layers.iter().all(|layer| layer.lv.id != lv.id) {
+            // The volume is a snapshot that its read-only origin can do without.
+            return Err(partial(vg, lv));
+        }
         layers.iter().try_for_each(|layer| self.own(layer).map(drop))?;
         if let Some(cluster) = self.cluster.as_deref_mut() {
             cluster.lock_lv(vg, lv, mode)?;
@@ -201,7 +206,7 @@ impl<'a> Activation<'a> {
     /// # Errors
     /// A disk is missing, or the kernel refuses.
     pub fn reload(&mut self, vg: &Vg, root: &Lv, wake: bool) -> Result<()> {
-        let mut stack = Stack::new(vg, self.mapper);
+        let mut stack = self.stack(vg);
         if wake {
             if let Some(cluster) = self.cluster.as_deref_mut() {
                 cluster.lock_lv(vg, root, LvMode::Exclusive)?;
@@ -280,11 +285,20 @@ impl<'a> Activation<'a> {
         Ok(Work { mapper: self.mapper, nodes: self.nodes, intent })
     }
 
-    fn layers<'l>(&self, vg: &'l Vg, volumes: &[&'l Lv], new_gate: Option<&'l Lv>) -> Result<Vec<Layer<'l>>>
+    fn stack<'l>(&self, vg: &'l Vg) -> Stack<'l>
     where
         'a: 'l,
     {
         let mut stack = Stack::new(vg, self.mapper);
+        stack.missing = self.group.missing().into_iter().map(|pv| self.group.vg.pvs[pv].id).collect();
+        stack
+    }
+
+    fn layers<'l>(&self, vg: &'l Vg, volumes: &[&'l Lv], new_gate: Option<&'l Lv>) -> Result<Vec<Layer<'l>>>
+    where
+        'a: 'l,
+    {
+        let mut stack = self.stack(vg);
         stack.new_gate = new_gate;
         volumes.iter().try_for_each(|lv| stack.volume(lv).map(drop))?;
         Ok(stack.layers)

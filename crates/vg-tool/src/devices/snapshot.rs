@@ -8,7 +8,7 @@
 
 use std::io;
 
-use lvm2_edit::TRANSIENT;
+use lvm2_edit::{TRANSIENT, disks};
 use lvm2_format::family::Snapshot;
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::{Target, Usage};
@@ -51,6 +51,9 @@ impl<'a> Stack<'a> {
                 continue;
             }
             let cow = Layer { read_only: Some(false), ..self.inner(snapshot.store, COW, Table::Extents) };
+            if self.can_wait(snapshot) && self.mapper.status(&cow.uuid).at(&cow.name)?.is_none() {
+                continue;
+            }
             let params = format!("{below} {} P {}", cow.uuid, snapshot.chunk);
             self.push_below(cow, is_gated(&snapshot))?;
             let table = if self.merges(snapshot)? {
@@ -64,6 +67,13 @@ impl<'a> Stack<'a> {
             self.push_own(layer)?;
         }
         Ok(self.own(lv, own))
+    }
+
+    /// Whether the snapshot's disk is missing, and its family can start without it. Nothing writes to a read-only origin, so
+    /// the snapshot is still valid when its disk returns.
+    fn can_wait(&self, snapshot: Snapshot<'_>) -> bool {
+        let is_missing = disks(self.vg, snapshot.store).iter().any(|pv| self.missing.contains(&self.vg.pvs[*pv].id));
+        is_missing && self.vg.is_clustered() && !snapshot.origin.is_writeable() && !snapshot.is_merging
     }
 
     /// Whether the kernel is to merge the snapshot now. A merge changes the content of the origin at once, so it does

@@ -7,7 +7,7 @@ use lvm2_format::family::MAX_DEPTH;
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::name::dm_name;
 use lvm2_format::roles::{Role, Roles};
-use lvm2_format::{Lv, Vg};
+use lvm2_format::{Id, Lv, Vg};
 use nines_sys::dm::Target;
 use replica::gate::BEHIND;
 
@@ -65,13 +65,15 @@ pub struct Stack<'a> {
     pub mapper: &'a dyn Mapper,
     /// A volume that gets a new gate. Volumes that already have a gate keep it.
     pub new_gate: Option<&'a Lv>,
+    /// The ids of the group's missing disks.
+    pub missing: Vec<Id>,
     pub layers: Vec<Layer<'a>>,
     depth: usize,
 }
 
 impl<'a> Stack<'a> {
     pub fn new(vg: &'a Vg, mapper: &'a dyn Mapper) -> Self {
-        Self { vg, mapper, new_gate: None, layers: Vec::new(), depth: 0 }
+        Self { vg, mapper, new_gate: None, missing: Vec::new(), layers: Vec::new(), depth: 0 }
     }
 
     /// Adds the layers of a volume, and of all volumes that are active with it. Returns the uuid of its own device.

@@ -4,7 +4,7 @@ use std::io;
 use std::ops::Range;
 
 use lvm2_edit::Shape;
-use lvm2_format::{Lv, Mapping};
+use lvm2_format::{Lv, Mapping, Vg};
 use nines_sys::dm::Target;
 
 use super::flush::has_write_cache;
@@ -46,10 +46,7 @@ pub fn targets(
                 )));
             };
             let Some(device) = group.devices[index].filter(|_| !missing.contains(&index)) else {
-                return Err(Stop::failed(format_args!(
-                    "Refusing activation of partial LV {}/{}.  Bring its missing PV back first.",
-                    vg.name, lv.name
-                )));
+                return Err(partial(vg, lv));
             };
             let device = &world.pvs[device].device;
             if device.has_lost_its_numbers() {
@@ -78,6 +75,14 @@ pub fn targets(
         targets.extend(lines(sectors, &places, stripe_size.unwrap_or_default(), sink, cuts_zeros));
     }
     Ok(targets)
+}
+
+/// The refusal of a volume that lies on a missing disk.
+pub(super) fn partial(vg: &Vg, lv: &Lv) -> Stop {
+    Stop::failed(format_args!(
+        "Refusing activation of partial LV {}/{}.  Bring its missing PV back first.",
+        vg.name, lv.name
+    ))
 }
 
 /// The targets that map `sectors` of a volume to `places`, each a device and its first sector, in stripes of `chunk`.

@@ -328,6 +328,39 @@ fn with_snapshot(vg: &Vg) -> Vg {
 }
 
 #[test]
+fn only_a_read_only_origin_starts_without_a_valid_snapshot_whose_disk_is_missing() {
+    let activate = |name: &str, is_writeable: bool| {
+        let (mut world, mut group) = group();
+        let sysfs = tempfile::tempdir().unwrap();
+        std::fs::create_dir(sysfs.path().join("queue")).unwrap();
+        std::fs::write(sysfs.path().join("queue/write_cache"), "write back\n").unwrap();
+        world.pvs[0].device.sysfs = sysfs.path().into();
+
+        let mut vg = lvm2_edit::set_clustered(with_snapshot(&group.vg), true, None);
+        let id = lvm2_format::Id::from_random([3; 32]);
+        vg.pvs.push(lvm2_format::Pv { key: "away".into(), id, ..vg.pvs[0].clone() });
+        for lv in vg.lvs.iter_mut() {
+            match (lv.name.as_str(), &mut lv.segments[0].mapping) {
+                ("s", lvm2_format::Mapping::Striped { areas, .. }) => areas[0].on = "away".into(),
+                ("a", _) => lv.status.set(lvm2_format::vg::LV_STATUS, "WRITE", is_writeable),
+                _ => {}
+            }
+        }
+        group.vg = Rc::new(vg);
+        group.devices.push(None);
+        let fake = Fake::default();
+        let on = |activation: &mut Activation<'_>, vg: &Vg| activation.on(vg.lv(name).unwrap(), LvMode::Exclusive);
+        configured("", (world, group), &fake, on).map(|()| fake.steps()).map_err(|stop| stop.message)
+    };
+    let steps = activate("a", false).unwrap();
+    assert_eq!(steps[steps.len() - 3..], ["load 0 24576 snapshot-origin 253:7", "read-only", "resume"]);
+    assert!(steps.iter().all(|step| !step.starts_with("create fx1-s")), "{steps:?}");
+    for refused in [activate("s", false), activate("a", true)] {
+        assert!(refused.unwrap_err().starts_with("Refusing activation of partial LV fx1/s."));
+    }
+}
+
+#[test]
 fn the_device_behind_a_gate_is_paused_while_a_snapshot_begins_and_the_gate_is_not() {
     let fake = Fake::default();
     with(&fake, |activation, vg| {

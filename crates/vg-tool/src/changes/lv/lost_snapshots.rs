@@ -1,6 +1,9 @@
 //! A snapshot has one copy, so it is lost with its disk. In a clustered group that must not cost its origin too. The origin
 //! goes on, and the metadata says that the snapshot is invalid. The snapshot's own header cannot say so while its disk is
 //! away, and the snapshot would return with a mixture of old and new data.
+//!
+//! A read-only origin starts without giving anything up (see `devices::snapshot`). Two kinds of snapshot keep a writeable
+//! origin down until a person decides: see [`Obstacle`].
 
 use lvm2_edit::{TRANSIENT, invalidate_snapshots};
 use lvm2_format::family::Snapshot;
@@ -8,7 +11,7 @@ use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Id, Lv, Vg};
 use nines_sys::dm::Usage;
 
-use crate::args::stop::{Context, Result};
+use crate::args::stop::{Context, Result, Stop};
 use crate::changes::mirror::lost::{Parts, copies};
 use crate::changes::opened::{Opened, Purpose};
 use crate::changes::session::Session;
@@ -17,42 +20,108 @@ use crate::changes::transaction::{Change, change_opened};
 use crate::devices::{limits, usage};
 use crate::disks::missing;
 
-/// Gives up the snapshots that keep the volumes `origins` from being activated. Returns the group, locked as before.
+/// Why a snapshot on a missing disk must not be given up.
+enum Obstacle {
+    /// Only the snapshot knows how far its merge has come, so the origin may be a mixture of two states.
+    Merge,
+    /// It has the data of this domain, which the first write to the origin would destroy.
+    DiskOf(String),
+}
+
+impl Obstacle {
+    fn of(vg: &Vg, snapshot: Snapshot<'_>, disks: &[enrolled::Disk]) -> Option<Self> {
+        if snapshot.is_merging {
+            return Some(Self::Merge);
+        }
+        let disk = disks.iter().find(|disk| disk.volume == full_name(vg, snapshot.store))?;
+        Some(Self::DiskOf(disk.domain.clone()))
+    }
+}
+
+/// Checks that no snapshot with an [`Obstacle`] keeps the inactive volume `lv` down.
+///
+/// # Errors
+/// One does. The message says why, and what a person can do.
+pub fn check_obstacles(opened: &Opened, lv: &Lv) -> Result<()> {
+    let vg = opened.vg();
+    let origin = origin_of(&vg, lv);
+    let missing = missing_snapshots(opened, &vg, origin);
+    if missing.is_empty() || missing.iter().any(|snapshot| snapshot.store.id == lv.id) {
+        return Ok(());
+    }
+    let disks = enrolled::disks(&vg)?;
+    for snapshot in missing {
+        let Some(obstacle) = Obstacle::of(&vg, snapshot, &disks) else { continue };
+        let (name, origin, store) = (full_name(&vg, lv), full_name(&vg, origin), full_name(&vg, snapshot.store));
+        // xen-keeper reports only the first line.
+        return Err(Stop::failed(match obstacle {
+            Obstacle::Merge => format!(
+                "Refusing activation of {name}: {origin} may be half merged, and the rest is in the snapshot {store} on a \
+                 missing disk. Bring that disk back. If it is gone for good: vg-tool lvremove {store}, and then restore a \
+                 backup or check the file system."
+            ),
+            Obstacle::DiskOf(domain) => format!(
+                "Refusing activation of {name}: a write to {origin} would destroy the snapshot {store}, which is a disk of \
+                 the domain {domain} and lies on a missing disk. Bring that disk back. Or, if nothing writes to {origin}: \
+                 vg-tool lvchange -p r {origin}. Or give the snapshot up: vg-tool lvremove {store}"
+            ),
+        }));
+    }
+    Ok(())
+}
+
+fn origin_of<'a>(vg: &'a Vg, lv: &'a Lv) -> &'a Lv {
+    vg.snapshot(lv).map_or(lv, |snapshot| snapshot.origin)
+}
+
+/// The valid snapshots that `origin` cannot start without, and whose disks are missing. A local group has none.
+fn missing_snapshots<'a>(opened: &Opened, vg: &'a Vg, origin: &'a Lv) -> Vec<Snapshot<'a>> {
+    if !vg.is_clustered() || opened.group().missing().is_empty() {
+        return Vec::new();
+    }
+    let mut snapshots = vg.snapshots_of(origin);
+    snapshots.retain(|snapshot| {
+        let is_needed = snapshot.is_merging || (origin.is_writeable() && is_lasting(snapshot.store));
+        is_needed && !is_in_reach(opened, snapshot.store)
+    });
+    snapshots
+}
+
+/// Gives up the snapshots that keep the volumes `names` from being activated. Returns the group, locked as before.
 ///
 /// # Errors
 /// The group cannot be locked again, or the cluster has no majority.
-pub fn give_up_missing(session: &Session, mut opened: Opened, origins: &[String]) -> Result<Opened> {
-    if in_the_way(session, &mut opened, origins)?.is_empty() {
+pub fn give_up_missing(session: &Session, mut opened: Opened, names: &[String]) -> Result<Opened> {
+    if in_the_way(session, &mut opened, names)?.is_empty() {
         return Ok(opened);
     }
     let group = opened.vg().name.clone();
     drop(opened);
     // If this fails, the activation refuses these origins, and the other volumes are still activated.
-    invalidate(session, &group, |opened| in_the_way(session, opened, origins));
+    invalidate(session, &group, |opened| in_the_way(session, opened, names));
     Opened::lock_and_read(session, &group, Purpose::Activate)
 }
 
-fn in_the_way(session: &Session, opened: &mut Opened, origins: &[String]) -> Result<Vec<Id>> {
+fn in_the_way(session: &Session, opened: &mut Opened, names: &[String]) -> Result<Vec<Id>> {
     let vg = opened.vg();
     let mut stores = Vec::new();
-    if !vg.is_clustered() || session.is_test || opened.group().missing().is_empty() {
+    if session.is_test {
         return Ok(stores);
     }
-    for origin in origins.iter().filter_map(|name| vg.lv(name)) {
-        let mut lost = vg.snapshots_of(origin);
-        lost.retain(|snapshot| is_lasting(snapshot.store) && !is_in_reach(opened, snapshot.store));
-        if !lost.is_empty() && are_dispensable(&vg, &lost)? && can_start(session, opened, origin)? {
+    for lv in names.iter().filter_map(|name| vg.lv(name)) {
+        // A snapshot starts together with its origin, and so with all other snapshots of that.
+        let origin = origin_of(&vg, lv);
+        let lost = missing_snapshots(opened, &vg, origin);
+        if lost.is_empty() || (lv.id != origin.id && !is_in_reach(opened, lv)) {
+            continue;
+        }
+        let disks = enrolled::disks(&vg)?;
+        let are_dispensable = lost.iter().all(|snapshot| Obstacle::of(&vg, *snapshot, &disks).is_none());
+        if are_dispensable && can_start(session, opened, origin)? {
             stores.extend(lost.iter().map(|snapshot| snapshot.store.id));
         }
     }
     Ok(stores)
-}
-
-/// A merging snapshot has data that its origin needs. Another one may be all that a domain has.
-fn are_dispensable(vg: &Vg, snapshots: &[Snapshot<'_>]) -> Result<bool> {
-    let disks = enrolled::disks(vg)?;
-    let is_disk = |store: &Lv| disks.iter().any(|disk| disk.volume == full_name(vg, store));
-    Ok(snapshots.iter().all(|snapshot| !snapshot.is_merging && !is_disk(snapshot.store)))
 }
 
 /// Whether only its snapshots keep the volume from starting here. No snapshot is given up for a start that fails anyway.
@@ -86,7 +155,7 @@ pub fn broken(session: &Session, opened: &Opened, volumes: &[&Lv], deactivates: 
         return Ok(stores);
     }
     // A command that names a snapshot works on its whole family.
-    let origins = volumes.iter().map(|lv| vg.snapshot(lv).map_or(*lv, |snapshot| snapshot.origin));
+    let origins = volumes.iter().map(|lv| origin_of(&vg, lv));
     for Snapshot { store, is_merging, .. } in origins.flat_map(|origin| vg.snapshots_of(origin)) {
         if is_merging || stores.contains(&store.id) || !is_lasting(store) || deactivates && is_in_reach(opened, store) {
             continue;

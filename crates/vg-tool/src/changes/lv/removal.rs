@@ -7,12 +7,14 @@ use lvm2_format::roles::{Role, Roles};
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Usage;
 
-use crate::args::say::ask;
+use crate::args::say::{ask, ask_within};
 use crate::args::stop::{Context, Result, Stop};
 use crate::changes::forecast;
 use crate::changes::opened::Opened;
 use crate::changes::session::Session;
+use crate::changes::transaction::enrolled::{self, Harm, full_name};
 use crate::devices::{is_merging, mappable, usage};
+use crate::disks::missing;
 
 /// Deactivates the volumes `names` and their dependents, all of which the command then removes from the group. Asks
 /// before it deactivates a volume or includes a dependent, unless `--yes` or `--force` was given. Returns the visible
@@ -30,7 +32,10 @@ pub fn deactivate(session: &Session, opened: &mut Opened, names: &[String]) -> R
         // A hidden volume is removed together with the volume that it belongs to.
         let owner = vg.whole(lv).or_else(|| vg.snapshot(lv).map(|snapshot| snapshot.origin));
         if !owner.is_some_and(|owner| names.contains(&owner.name)) {
-            check_removable(session, &vg, lv)?;
+            match stranded_merge(session, opened, &vg, lv)? {
+                Some(origin) => confirm_half_merged(session, &vg, origin)?,
+                None => check_removable(session, &vg, lv)?,
+            }
             chosen.push(lv);
         }
     }
@@ -79,6 +84,27 @@ fn confirm(session: &Session, vg: &Vg, lv: &Lv, all: &[&Lv], is_needed_spare: bo
         return Ok(());
     }
     Err(Stop::failed(format_args!("Logical volume {name} not removed.")))
+}
+
+/// The inactive origin into which `lv` is being merged, if that cannot go on because the disk of `lv` is missing.
+fn stranded_merge<'a>(session: &Session, opened: &Opened, vg: &'a Vg, lv: &'a Lv) -> Result<Option<&'a Lv>> {
+    let Some(snapshot) = vg.snapshot(lv).filter(|snapshot| snapshot.is_merging) else { return Ok(None) };
+    if !vg.is_clustered() || missing::check_volume(opened.group(), vg, lv).is_ok() || session.has_devices(vg, lv)? {
+        return Ok(None);
+    }
+    Ok(Some(snapshot.origin))
+}
+
+fn confirm_half_merged(session: &Session, vg: &Vg, origin: &Lv) -> Result<()> {
+    let name = full_name(vg, origin);
+    enrolled::confirm(session, vg, &[(name.clone(), Harm::HalfMerge)])?;
+    session.say.warning(format_args!("{name} may keep a mixture of its own data and that of the merging snapshot."));
+    let is_confirmed =
+        session.options.has("yes") || session.options.has("force") || session.confirmed.borrow().contains(&name);
+    if is_confirmed || ask_within("Is the snapshot's disk gone for good?", enrolled::ANSWER_TIMEOUT) {
+        return Ok(());
+    }
+    Err(Stop::failed(format_args!("The merging snapshot of {name} is not removed.")))
 }
 
 /// Checks that a volume can be removed on its own. The error messages are LVM2's.

@@ -10,7 +10,7 @@ use crate::args::stop::{Context, Result};
 use crate::args::values::LvMode;
 use crate::changes::guest_md;
 use crate::changes::lv::erase::halves::check_erased;
-use crate::changes::lv::pool_part;
+use crate::changes::lv::{lost_snapshots, pool_part};
 use crate::changes::opened::{Opened, Purpose};
 use crate::changes::properties::volume::set_read_ahead;
 use crate::changes::session::Session;
@@ -65,6 +65,7 @@ pub fn switch(session: &Session, opened: &mut Opened, lv: &Lv, wanted: Option<Lv
     }
     if session.is_active(&opened.vg(), lv)?.is_none() {
         limits::check_complete(&session.conf, opened.group(), lv)?;
+        lost_snapshots::check_obstacles(opened, lv)?;
         // A shared activation is for a migration, whose guest has the half already.
         if mode == LvMode::Exclusive {
             check_erased(opened, lv)?;

@@ -15,7 +15,7 @@ use crate::args::stop::{Context, Result, Stop};
 use crate::changes::session::Session;
 
 /// The command holds the group's lock while it asks, and a failover waits a minute for that lock.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a change does to a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,6 +25,8 @@ pub enum Harm {
     Renaming,
     /// A snapshot is merged into it.
     Merge,
+    /// The snapshot that is being merged into it is removed.
+    HalfMerge,
     /// A disk with its only copy gets another label, or none.
     Wiping,
     /// Older metadata replaces the present one.
@@ -38,6 +40,7 @@ impl Harm {
             Self::Shrinking => "is about to shrink, and to lose the data at its end",
             Self::Renaming => "is about to lose the name by which the domain finds it",
             Self::Merge => "is about to lose all writes since the snapshot",
+            Self::HalfMerge => "is about to stay half merged",
             Self::Wiping => "is about to lose its only copy",
             Self::Rollback => "is missing, smaller, renamed or on other extents in the older metadata",
         }
@@ -55,7 +58,7 @@ impl Harm {
 pub struct Disk {
     /// As VG/LV.
     pub volume: String,
-    domain: String,
+    pub domain: String,
     is_protected: bool,
 }
 
