@@ -74,7 +74,7 @@ pub fn ask(key: &str, order: &Order) -> std::result::Result<std::result::Result<
             match client.replace(key, None, entry.revision) {
                 Err(ClientError::Refused(_)) if now.answer.is_none() => continue,
                 _ if now.taken => return Ok(now.answer.ok_or("has not reported the command's result")),
-                _ => return Ok(Err("does not run, or is of an earlier version")),
+                _ => return Ok(Err("does not run")),
             }
         }
         match client.watch(key, revision, Some(left)) {

@@ -117,8 +117,8 @@ impl<'a> Activation<'a> {
         if vg.root(lv).is_pool() {
             gate::keep_writes_in_full_pools().at(&name)?;
         }
-        // Check all layers: an earlier vg-tool version may have created the top gate without the gates below it.
         let has_gate = gate::is_there(self.mapper, vg, lv).at(&name)?;
+        // A killed command may have left the top gate without those below it.
         if has_gate && self.are_running(&layers)? {
             return Ok(());
         }

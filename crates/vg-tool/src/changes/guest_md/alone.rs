@@ -3,7 +3,6 @@
 use std::fs::File;
 
 use lvm2_format::{Lv, Vg};
-use md_format::Superblock;
 use nines_cli::now;
 use nines_sys::blk;
 
@@ -37,7 +36,7 @@ pub fn activate(
     }
     let half = if was_active { None } else { Half::of(cluster, vg, origin)? };
     let Some(half) = half else { return on(opened) };
-    // Stay writeable if the domain is migrating here. An older `xen-domctl receive` does not set `VG_TOOL_FOR_DOMAIN`.
+    // Stay writeable if the domain is migrating here. An admin who hands its volumes over sets no `VG_TOOL_FOR_DOMAIN`.
     if mode == LvMode::Shared && half.host(cluster)?.is_some() && !cluster.other_holders(vg, lv)?.is_empty() {
         return on(opened);
     }
@@ -138,7 +137,7 @@ impl Alone {
     /// # Errors
     /// The record was not written, so the copy must not change.
     pub fn record(&self, session: &Session, opened: &mut Opened, why: &str) -> Result<()> {
-        let (Self(half), vg) = (self, opened.vg());
+        let Self(half) = self;
         if let Some(cluster) = &mut opened.cluster {
             half.change(cluster, |record| record.with_only(&half.copy.id, now(), why))?;
         }
@@ -146,20 +145,6 @@ impl Alone {
             session
                 .say
                 .result(format_args!("{} is stale now, and gets a full resync from {}.", other.volume, half.name));
-            // Also mark the stale copy as an md spare, whose data md never uses: an older version on another host would
-            // not force a full resync. Skip a copy with snapshots, because a direct write would change them too.
-            if let Some(lv) =
-                volume_of(&vg, other).filter(|lv| half.copy.is_in_sync() && vg.snapshots_of(lv).is_empty())
-                && let Some(extents) = opened.world.extents(&vg, lv)
-            {
-                let spare = Superblock::spare(&extents, md_format::Medium::size(&extents));
-                if let Err(cause) = spare.and_then(|spare| spare.map_or(Ok(()), |spare| extents.write(&spare))) {
-                    session.say.warning(format_args!(
-                        "{} is recorded as stale, but could not be marked as a spare in its md superblock: {cause}",
-                        other.volume
-                    ));
-                }
-            }
         }
         Ok(())
     }

@@ -79,7 +79,7 @@ fn check_removal(cluster: &mut Cluster, half: &Half, new: &Vg) -> Result<()> {
 }
 
 /// Refuses to shrink a half of a guest's mirror, because md expects its superblock at the end. It is allowed if it puts
-/// the superblock at the end again, which undoes an `lvextend` of LVM2 or of an older vg-tool.
+/// the superblock at the end again, which undoes an `lvextend` of LVM2.
 fn check_shrinking(cluster: &mut Cluster, world: &World, (vg, lv): (&Vg, &Lv), new: (&Vg, &Lv)) -> Result<()> {
     let Some(half) = Half::of(cluster, vg, lv)? else { return Ok(()) };
     if let (Some(before), Some(after)) = (world.extents(vg, lv), world.extents(new.0, new.1))

@@ -52,7 +52,7 @@ impl Turn {
         let file = FileLock::take(&session.conf.locking_dir(), &format!("M_{resource}"), Kind::Exclusive, false);
         let Ok(file) = file else { return Ok(None) };
         let mut cluster = vg.is_clustered().then(Cluster::join).transpose()?;
-        // Use the same lock as an activation, so that older vg-tool versions also leave the reserve volume alone.
+        // This is the lock that a removal of the reserve volume needs too.
         let is_free = cluster.as_mut().map_or(Ok(true), |cluster| cluster.try_lock(&resource, Mode::Ex, "pvmove"))?;
         Ok(is_free.then_some(Self { cluster, _file: file }))
     }

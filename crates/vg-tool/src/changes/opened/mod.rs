@@ -189,7 +189,7 @@ impl Opened {
             check(session, opened.group(), purpose)?;
             if purpose.writes() {
                 claims::check_unshared(&opened.world, opened.group())?;
-                // LVM2 or an earlier version may have written the group last.
+                // LVM2 or a host of 0.6.0 may have written the group last.
                 if let Some(vg) = without_tails(&opened.vg()) {
                     opened.replace(vg);
                 }

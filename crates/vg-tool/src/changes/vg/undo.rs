@@ -126,7 +126,7 @@ fn has_had_all(world: &World, vg: &Vg, lv: &Lv) -> bool {
 }
 
 /// Whether the copy is recorded on another host than the one with the volume's disks. That shows a rebuild which the
-/// group's record does not list, because an older version has begun it, or because the list is full.
+/// group's record does not list, because it is older than that list, or because the list is full.
 fn is_elsewhere(vg: &Vg, lv: &Lv, copy: &Copy, vote: &Vote) -> bool {
     let is_other = |pv: usize| vote.views.host_of(&vg.pvs[pv].id.to_string()).is_some_and(|host| host != copy.home);
     let disks = disks(vg, lv);
