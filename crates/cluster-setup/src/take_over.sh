@@ -32,9 +32,11 @@ oddities_of() {
     report vgs -o vg_attr "$1" | jq -r --arg name "$1" '.[].vg_attr | select(startswith("wz-") | not) |
         "\($name) is read-only, exported or not resizeable: change that with lvm2."'
     # A mirror can have snapshots once its group is clustered.
-    vg-tool vgchange -v --test -K -ay "$1" 2>&1 | sed -n '/type mirror with snapshots/d
-        s/^ *Logical volume \(.*\) does not map;.*/\1 cannot activate: end, convert or remove it with lvm2./p
-        s/^ *Not activating \(.*\) since it does not pass.*/The volume_list of lvm.conf keeps \1 from being activated: change it./p'
+    report lvs --binary -o lv_full_name,excluded_here,unmapped_lv,unmapped_type "$1" | jq -r --arg group "$1" '.[] |
+        if .excluded_here == "1" then "The volume_list of lvm.conf keeps \(.lv_full_name) from being activated: change it."
+        elif .unmapped_type | IN("", "mirror with snapshots") then empty
+        else "\($group)/\(.unmapped_lv) is of type \(.unmapped_type), which vg-tool cannot activate: end, convert or remove it with lvm2."
+        end'
 }
 
 # group_facts GROUP

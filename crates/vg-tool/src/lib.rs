@@ -27,7 +27,7 @@ use std::path::Path;
 
 use nines_cli::Exit;
 
-use crate::args::stop::{NO_COMMAND, OK, Result, Stop, USAGE};
+use crate::args::stop::{NO_COMMAND, OK, Result, Stop};
 use crate::args::{options, say};
 use crate::changes::session::Session;
 use crate::commands::{help, selection};
@@ -53,7 +53,7 @@ pub fn main() -> anyhow::Result<Exit> {
 /// Prints the error that ended the command. As with LVM2, a line from getopt is not indented.
 fn complain(stop: &Stop) {
     match stop.message.split_once('\n') {
-        Some((first, rest)) if stop.code == USAGE && commands::is_getopt_line(first) => {
+        Some((first, rest)) if stop.is_from_getopt => {
             eprintln!("{first}");
             say::error(rest);
         }
@@ -89,7 +89,7 @@ fn dispatch(called: &str, args: &[String]) -> Result<u8> {
 fn no_such_command(name: &str) -> Stop {
     let hint = say::hint("", name, commands::COMMANDS.iter().map(|command| command.name));
     let end = if hint.is_empty() { ".  Try 'lvm help'." } else { &hint };
-    Stop { code: NO_COMMAND, message: format!("No such command{end}") }
+    Stop::new(NO_COMMAND, format_args!("No such command{end}"))
 }
 
 fn run(command: &'static commands::Command, args: &[String]) -> Result<u8> {

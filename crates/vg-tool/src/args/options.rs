@@ -107,7 +107,10 @@ pub fn bad_value(long: &str, value: &str) -> Stop {
 /// The command has no such option, or the option lacks its value.
 pub fn parse(command: &str, known: &[&[Opt]], line: &[String]) -> Result<Options> {
     let known: Vec<&Opt> = known.iter().copied().flatten().chain(COMMON).collect();
-    let wrong = |what: String| Stop::usage(format_args!("{command}: {what}\nError during parsing of command line."));
+    let wrong = |what: String| Stop {
+        is_from_getopt: true,
+        ..Stop::usage(format_args!("{command}: {what}\nError during parsing of command line."))
+    };
     let mut options = Options::default();
     let mut words = line.iter();
     while let Some(word) = words.next() {

@@ -17,19 +17,26 @@ pub struct Stop {
     pub code: u8,
     /// One or more lines for stderr.
     pub message: String,
+    /// Whether the first line is in getopt's words. As with LVM2, that line is not indented.
+    pub is_from_getopt: bool,
 }
 
 pub type Result<T> = std::result::Result<T, Stop>;
 
 impl Stop {
     #[must_use]
+    pub fn new(code: u8, message: impl fmt::Display) -> Self {
+        Self { code, message: message.to_string(), is_from_getopt: false }
+    }
+
+    #[must_use]
     pub fn usage(message: impl fmt::Display) -> Self {
-        Self { code: USAGE, message: message.to_string() }
+        Self::new(USAGE, message)
     }
 
     #[must_use]
     pub fn failed(message: impl fmt::Display) -> Self {
-        Self { code: FAILED, message: message.to_string() }
+        Self::new(FAILED, message)
     }
 
     /// Adds a line to the message.

@@ -52,7 +52,7 @@ pub fn unless_here(session: &Session, mut opened: Opened, lv: &Lv, devices: &[St
     if answer.status == OK {
         return Ok(None);
     }
-    Err(Stop { code: answer.status, message: format!("The command ran on {host}, which has {name} active.") })
+    Err(Stop::new(answer.status, format_args!("The command ran on {host}, which has {name} active.")))
 }
 
 /// Sends a command to another host's vg-keeper, and waits for the answer. The inner error says why there was no answer.

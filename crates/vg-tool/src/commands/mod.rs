@@ -118,9 +118,3 @@ pub fn find(name: &str) -> Option<&'static Command> {
     let name = if matches!(name, "config" | "dumpconfig") { "lvmconfig" } else { name };
     COMMANDS.iter().find(|command| command.name == name)
 }
-
-/// Whether a line is a message of getopt, which begins with the command's name.
-#[must_use]
-pub fn is_getopt_line(line: &str) -> bool {
-    line.split_once(": ").is_some_and(|(name, what)| find(name).is_some() && what.contains("option"))
-}

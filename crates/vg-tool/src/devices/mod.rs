@@ -63,7 +63,7 @@ pub use mirror::{legs_uuid, numbers, top};
 pub use moving::{Writes, held};
 pub use nodes::Nodes;
 pub use snapshot::{has_expired, is_merging};
-pub use stack::mappable;
+pub use stack::{mappable, unmappable};
 pub use table::targets;
 pub use thin::TPOOL;
 pub use wipe::{Search, clear_on_disk, clear_start, read_start_on_disk, wipe_signatures, write_start_on_disk};

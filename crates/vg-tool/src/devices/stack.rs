@@ -229,15 +229,33 @@ fn add_possible<'a>(vg: &'a Vg, lv: &'a Lv, seen: &mut Vec<&'a str>, uuids: &mut
 /// # Errors
 /// The volume is a part of another one, or its family has a volume of a type that only LVM2 maps.
 pub fn mappable(vg: &Vg, lv: &Lv) -> Result<()> {
-    let roles = Roles::of(vg);
-    if !matches!(roles.role(lv), Role::Plain | Role::Origin | Role::Snapshot | Role::Merging) {
+    if !matches!(Roles::of(vg).role(lv), Role::Plain | Role::Origin | Role::Snapshot | Role::Merging) {
         return Err(Stop::failed(format_args!("Logical volume {}/{} is a part of another one.", vg.name, lv.name)));
     }
+    match unmappable(vg, lv) {
+        None => Ok(()),
+        Some(Unmappable { member, kind }) => Err(Stop::failed(format_args!(
+            "Logical volume {}/{} is of type {kind}, which vg-tool does not map; LVM2 does.",
+            vg.name, member.name
+        ))),
+    }
+}
+
+/// A volume that only LVM2 can activate.
+pub struct Unmappable<'a> {
+    pub member: &'a Lv,
+    /// Its segment type, or what is special about it. The field `unmapped_type` shows it.
+    pub kind: &'a str,
+}
+
+/// The first such volume in the family of `lv`.
+pub fn unmappable<'a>(vg: &'a Vg, lv: &'a Lv) -> Option<Unmappable<'a>> {
+    let roles = Roles::of(vg);
     for member in vg.with_dependents(vg.root(lv)) {
         let is_external = roles.role(member) == Role::Origin && vg.snapshots_of(member).is_empty();
         let is_mirrored = matches!(member.kind(), "raid1" | "mirror");
         let kind = match member.segments.iter().find(|segment| !KINDS.contains(&segment.kind.as_str())) {
-            Some(segment) => &segment.kind,
+            Some(segment) => segment.kind.as_str(),
             None if is_mirrored && Mirrored::of(vg, member).is_none() => "mirror with special settings",
             None if is_mirrored && member.id != vg.root(lv).id => "mirror inside another volume",
             None if is_mirrored && !vg.is_clustered() && roles.role(member) == Role::Origin => "mirror with snapshots",
@@ -246,10 +264,7 @@ pub fn mappable(vg: &Vg, lv: &Lv) -> Result<()> {
             None if member.text("merge").is_some() => "merging thin",
             None => continue,
         };
-        let name = format!("{}/{}", vg.name, member.name);
-        return Err(Stop::failed(format_args!(
-            "Logical volume {name} is of type {kind}, which vg-tool does not map; LVM2 does."
-        )));
+        return Some(Unmappable { member, kind });
     }
-    Ok(())
+    None
 }

@@ -76,7 +76,6 @@ pub fn switch(session: &Session, opened: &mut Opened, lv: &Lv, wanted: Option<Lv
         }
     }
     if is_dry {
-        // cluster-setup asks so, before it takes a group over.
         return if session.is_test && !pool_part::is_one(&opened.vg(), lv) {
             mappable(&opened.vg(), lv)
         } else {

@@ -1,7 +1,18 @@
-//! The fields that come from the cluster's records.
+//! The fields that LVM2 lacks: those from the cluster's records, and what cluster-setup asks before it takes a group over.
 
-use super::Kind::{Number, Text};
-use super::{Field, field, number, or, text};
+use super::Kind::{Flag, Number, Text};
+use super::{Field, field, flag, number, or, text};
+use crate::devices::{limits, unmappable};
+
+#[rustfmt::skip]
+pub const OBSTACLES: &[Field] = &[
+    field("excluded_here", "Excluded", Flag(&["excluded"]), "volume_list keeps it from this host",
+        |row| flag(!limits::may_activate(&row.report.session.conf, row.vg()?, row.lv?))),
+    field("unmapped_lv", "UnmappedLV", Text, "a volume of its family that only LVM2 activates",
+        |row| text(unmappable(row.vg()?, row.lv?)?.member.name.as_str())),
+    field("unmapped_type", "UnmappedType", Text, "the type of that volume",
+        |row| text(unmappable(row.vg()?, row.lv?)?.kind)),
+];
 
 #[rustfmt::skip]
 pub const COPY: &[Field] = &[

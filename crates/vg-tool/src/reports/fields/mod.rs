@@ -142,6 +142,7 @@ const SECTIONS: &[Section] = &[
 /// The fields that a report has only if they are asked for by name.
 const EXTRA: &[Section] = &[
     ("Copies of mirrors (not in LVM2)", Scope::Lv, cluster::COPY),
+    ("Obstacles to an activation (not in LVM2)", Scope::Lv, cluster::OBSTACLES),
     ("Disks in a cluster (not in LVM2)", Scope::Pv, cluster::DISK),
     ("Rows", Scope::Any, &[SELECTED]),
 ];
