@@ -63,7 +63,7 @@ fn a_field_of_a_later_version_is_kept_in_the_keys_that_several_hosts_change() {
 #[test]
 fn a_hosts_defects_keep_their_format() {
     let text = include_str!("../../../tests/golden/records/defects.json").trim_end();
-    assert_eq!(serde_json::from_str::<Report>(text).unwrap().defects[0].cause, "mtu");
+    assert_eq!(serde_json::from_str::<Report>(text).unwrap().defects[0].cause.to_string(), "mtu");
     assert_eq!(again::<Report>(text).as_deref(), Some(text));
 }
 

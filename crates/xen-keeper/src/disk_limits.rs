@@ -7,11 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{fs, thread};
 
-use nines_proto::records::Defect;
+use nines_proto::records::{Defect, DefectCause};
 use xen_host::disk_limit::{self, CGROUPS, Limit};
 use xen_host::program::Program;
-
-pub const UNLIMITED: &str = "unlimited";
 
 const LOOK: Duration = Duration::from_millis(500);
 /// After this many looks xl has certainly started the qemu of a domain.
@@ -82,7 +80,7 @@ fn defect(failures: &[(String, anyhow::Error)]) -> Option<Defect> {
     let others = if failures.len() > 1 { " and others" } else { "" };
     let is_unmounted = fs::read_dir(CGROUPS).is_ok_and(|mut entries| entries.next().is_none());
     Some(Defect {
-        cause: UNLIMITED.into(),
+        cause: DefectCause::Unlimited,
         what: format!("the disks of {name}{others} have no limit: {error:#}"),
         command: if is_unmounted {
             format!("mount -t cgroup2 none {CGROUPS}")

@@ -8,18 +8,17 @@ use std::time::Duration;
 
 use nines_proto::records::history::{Event, KEEPER};
 use nines_proto::records::outages::{Hang, Why};
-use nines_proto::records::room::{HOST_FULL, HOST_TIGHT};
-use nines_proto::records::{Defect, Need};
+use nines_proto::records::{Defect, DefectCause, Need};
 use xen_host::disk_limit::Limit;
 use xen_host::memory::Memory;
 use xen_host::notes::{Mark, RunDir};
 use xen_host::{arrivals, monitor, needs, standby};
-use xen_plan::{Cause, Found, Here, SLOW_START, Situation, Symptom};
+use xen_plan::{Cause, Found, Here, Situation, Symptom};
 
 use crate::activity::Activities;
 use crate::booting::{self, Phase};
 use crate::commands::Domctl;
-use crate::disk_limits::{DiskLimits, UNLIMITED};
+use crate::disk_limits::DiskLimits;
 use crate::listing::{self, Listed, found};
 use crate::lives::{Life, Sight};
 use crate::news::News;
@@ -29,7 +28,7 @@ use crate::processors::Processors;
 use crate::scarcity::Scarcity;
 use crate::shutdowns::Shutdowns;
 use crate::signs::{self, Facts};
-use crate::smart::{DISK_WORN, Health, Smart};
+use crate::smart::{Health, Smart};
 use crate::stalls::Stalls;
 use crate::trials::Trials;
 use crate::vlans::Vlans;
@@ -184,15 +183,14 @@ impl Host {
         let reported = || report.into_iter().flat_map(|it| &it.defects).cloned();
         let Health { failing, worn } = self.smart.health(Health {
             failing: report.map(|it| it.failing_disks.clone()).unwrap_or_default(),
-            worn: reported().filter(|it| it.cause == DISK_WORN).collect(),
+            worn: reported().filter(|it| it.cause == DefectCause::DiskWorn).collect(),
         });
         if situation.quorate {
             self.trials.begin();
         }
-        let is_of_trials =
-            |it: &Defect| ![HOST_FULL, HOST_TIGHT, DISK_WORN, UNLIMITED, SLOW_START].contains(&&*it.cause);
+        let is_of_trials = |it: &Defect| it.cause.is_of_trials();
         let tried = self.trials.defects(reported().filter(is_of_trials).collect());
-        let unlimited = self.disk_limits.defects(reported().filter(|it| it.cause == UNLIMITED).collect());
+        let unlimited = self.disk_limits.defects(reported().filter(|it| it.cause == DefectCause::Unlimited).collect());
         (failing, [self.scarcity.defects(), worn, tried, unlimited].concat())
     }
 

@@ -7,13 +7,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use nines_proto::records::Defect;
+use nines_proto::records::{Defect, DefectCause};
 use nines_sys::child;
 use serde_json::Value;
 
 use crate::news::{News, tell};
-
-pub const DISK_WORN: &str = "disk-worn";
 
 /// With a disk after it, this command shows what SMART knows.
 const SHOW: &str = "smartctl -a ";
@@ -114,7 +112,7 @@ fn scan() -> Option<Scan> {
             found.failing.push(named(" # "));
         } else if let Some(wear) = wear(&answer) {
             let (what, command) = (format!("SMART says that {} {wear}", named(" ")), format!("{SHOW}{disk}"));
-            found.worn.push(Defect { cause: DISK_WORN.into(), what, command });
+            found.worn.push(Defect { cause: DefectCause::DiskWorn, what, command });
         } else if status == UNREAD || (status & COMMAND_FAILED != 0 && !has_attributes(&answer)) {
             silent.push(Silent { disk, model: model.unwrap_or_default() });
         }

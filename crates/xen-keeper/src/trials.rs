@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use nines_proto::ctl::{Client, Member, MemberState};
-use nines_proto::records::Defect;
+use nines_proto::records::{Defect, DefectCause};
 use nines_sys::child;
 
 use crate::news::{News, tell};
@@ -25,7 +25,7 @@ const LIMIT: Duration = Duration::from_secs(600);
 /// A report has at most this many of them, because the size of a key is limited.
 const MOST: usize = 8;
 /// The causes of faults on the way to another host.
-const OF_WAYS: [&str; 2] = ["mtu", "port"];
+const OF_WAYS: [DefectCause; 2] = [DefectCause::Mtu, DefectCause::Port];
 
 #[derive(Debug, Clone, PartialEq)]
 struct Run {
@@ -38,7 +38,7 @@ struct Run {
 
 impl Run {
     fn clears(&self, defect: &Defect) -> bool {
-        let was_tried = self.is_finished && (self.tried_all_ways || !OF_WAYS.contains(&&*defect.cause));
+        let was_tried = self.is_finished && (self.tried_all_ways || !OF_WAYS.contains(&defect.cause));
         was_tried && !self.defects.contains(defect)
     }
 }

@@ -29,7 +29,7 @@ pub use balance::Proposal;
 pub use cold::COLD_START;
 pub use exposure::{Exposure, Gap};
 pub use forecast::{Forecast, Layout};
-pub use keeper::{Cause, Change, Decision, Found, Here, Keeper, Outcome, SLOW_START, Signs, Symptom};
+pub use keeper::{Cause, Change, Decision, Found, Here, Keeper, Outcome, Signs, Symptom};
 pub use place::{Board, Hindrance};
 pub use readiness::Fencing;
 pub use rebuild::{Outlook, Rebuild};

@@ -9,6 +9,7 @@
 mod backup;
 pub mod copies;
 pub mod daemons;
+mod defect;
 pub mod denials;
 pub mod dlm;
 pub mod domain_lock;
@@ -41,13 +42,14 @@ use serde::de::DeserializeOwned;
 
 use crate::ctl::{Client, ClientError, KeyEntry, LockState, Status};
 pub use backup::{BACKUP_SNAPSHOT, Backup, LastBackup, Repository, Suspect};
+pub use defect::{Defect, DefectCause, FailingDisk};
 pub use enrolment::{BEING_ENROLLED, Enrolment, MAX_ENROLMENT, NEVER, Need, REBUILD_AFTER, Wanted, left_with};
 pub use loss::Loss;
 pub use maintenance::{Maintenance, Moved, vacated};
 pub use order::{Answer, Order};
 pub use plan::Plan;
 pub use registry::{Access, Registration, Use, Volume};
-pub use report::{Boot, Defect, Part, Refusal, Report, Tied, hosts_by_owner};
+pub use report::{Boot, Part, Refusal, Report, Tied, hosts_by_owner};
 pub use saved::{Fingerprint, Saved};
 pub use scrub::{SCRUB_EVERY, SCRUB_LOCK, Scrub};
 pub use told::{Failovers, Level, Told};

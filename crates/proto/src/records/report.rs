@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use super::outages::Hang;
 use super::processor::{GuestCpu, HostCpu};
-use super::{Need, keys, value_of};
+use super::{Defect, DefectCause, Need, keys, value_of};
 use crate::ctl::{KeyEntry, MemberState, Status};
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -67,7 +67,7 @@ pub struct Report {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub clocks: BTreeMap<String, i64>,
     /// The disks of this host that are failing according to SMART: the arguments for smartctl, and perhaps a comment
-    /// `# (MODEL, serial NUMBER)`.
+    /// `# (MODEL, serial NUMBER)`. See [`FailingDisk`](super::FailingDisk).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failing_disks: Vec<String>,
     /// What else this host has found wrong with its disks, its network or its kernel.
@@ -96,7 +96,8 @@ impl Report {
     /// Whether `node-setup --trials` has found that the firewall forwards nothing on this bridge.
     #[must_use]
     pub fn drops_packets_of(&self, bridge: &str) -> bool {
-        self.defects.iter().any(|defect| defect.cause.strip_prefix("no-forwarding ") == Some(bridge))
+        let cause = DefectCause::NoForwarding { bridge: bridge.to_owned() };
+        self.defects.iter().any(|defect| defect.cause == cause)
     }
 
     /// This report as a keeper writes it at `time`.
@@ -139,16 +140,6 @@ pub enum Part {
     /// A part that this version does not know.
     #[serde(other)]
     Other,
-}
-
-/// Something on a host that a person should mend.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Defect {
-    /// A word for programs, such as `disk-worn`.
-    pub cause: String,
-    pub what: String,
-    /// What to type on that host.
-    pub command: String,
 }
 
 /// Running domains that have booted with the same processor.

@@ -10,9 +10,6 @@ use crate::ctl::{Client, ClientError, Fill, KeyEntry, MAX_TOTAL};
 /// Percentages of what is needed.
 pub const WARNING: usize = 63;
 pub const NO_NEW_GUESTS: usize = 68;
-/// The causes of a host's defects when its memory or a system disk runs out. With the second, no guest is enrolled.
-pub const HOST_TIGHT: &str = "host-tight";
-pub const HOST_FULL: &str = "host-full";
 /// Percentages of all that is stored. Something that gives way does so until [`SLACK`] less is stored.
 pub const HISTORY_YIELDS: usize = 70;
 pub const MAPS_YIELD: usize = 75;

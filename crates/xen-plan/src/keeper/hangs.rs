@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use nines_proto::records::Defect;
 use nines_proto::records::outages::{Hang, Why};
+use nines_proto::records::{Defect, DefectCause};
 
 use super::ended::Ended;
 use super::{Decision, View};
@@ -19,8 +19,6 @@ const START: Duration = Duration::from_secs(60);
 /// Such a start is still reported for this long after its end. If a disk is slow, vg-keeper needs a minute of the guest's
 /// writes to find it, and the check must not say OK in between.
 const AFTER_START: Duration = Duration::from_secs(90);
-/// The cause of that defect.
-pub const SLOW_START: &str = "slow-start";
 /// At most this many hangs are published, because the size of a key is limited.
 const PUBLISHED: usize = 24;
 
@@ -118,7 +116,7 @@ impl Hangs {
     pub fn defect(&self) -> Option<Defect> {
         let SlowStart { domain, seconds, .. } = self.slow_start.as_ref()?;
         let what = format!("the start of {domain} has just taken {seconds} s; a slow disk may hold the guest up too");
-        Some(Defect { cause: SLOW_START.into(), what, command: "dmesg".into() })
+        Some(Defect { cause: DefectCause::SlowStart, what, command: "dmesg".into() })
     }
 
     /// How the domain hangs, and for how long.

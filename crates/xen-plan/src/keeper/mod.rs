@@ -35,7 +35,7 @@ use departed::Departed;
 use ended::Ended;
 use fault::Fault;
 use hangs::Hangs;
-pub use hangs::{SLOW_START, Symptom};
+pub use hangs::Symptom;
 use moves::Moves;
 use order::Order;
 use planning::Planning;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nines_cli::age;
 use nines_proto::ctl::{MemberState, Note, NoteKind};
-use nines_proto::records::{Part, SCRUB_EVERY};
+use nines_proto::records::{FailingDisk, Part, SCRUB_EVERY};
 use xen_plan::{Exposure, Gap, Situation};
 
 use super::backups::of_backups;
@@ -164,15 +164,15 @@ fn of_reports(situation: &Situation) -> Vec<Finding> {
     let reports = members.filter_map(|(name, node)| Some((name, &node.report.as_ref()?.value)));
     for (host, report) in reports.clone() {
         // A disk of a group is replaced with our command. Others, such as the system's, are not.
-        let replacement = |text: &str| {
-            let serial = text.split_once("serial ")?.1.split(')').next()?;
+        let replacement = |serial: Option<&str>| {
+            let serial = serial?;
             let id = situation.reach.values().find_map(|views| views.with_serial(host, serial))?;
             Some(super::disks::replacement(host, id))
         };
-        for failing in &report.failing_disks {
-            let disk = failing.split(" # ").next().unwrap_or_default();
-            let what = format!("SMART says that {} of {host} is failing", failing.replace(" # ", " "));
-            let command = replacement(failing).unwrap_or_else(|| format!("on {host}: smartctl -a {disk}"));
+        for disk in report.failing_disks.iter().map(|stored| FailingDisk::parse(stored)) {
+            let what = format!("SMART says that {disk} of {host} is failing");
+            let command =
+                replacement(disk.serial()).unwrap_or_else(|| format!("on {host}: smartctl -a {}", disk.arguments));
             findings.push(Finding::warning(
                 format!("disk-failing {host}"),
                 Note::new(NoteKind::Disk, what).about(host).with(command),
@@ -181,7 +181,7 @@ fn of_reports(situation: &Situation) -> Vec<Finding> {
         for defect in &report.defects {
             let note = Note::new(NoteKind::Other, format!("on {host}, {}", defect.what)).about(host);
             // On another host the command would show or change the wrong thing.
-            let command = replacement(&defect.what).unwrap_or_else(|| format!("on {host}: {}", defect.command));
+            let command = replacement(defect.serial()).unwrap_or_else(|| format!("on {host}: {}", defect.command));
             findings.push(Finding::warning(format!("{} {host}", defect.cause), note.with(command)));
         }
     }

@@ -3,8 +3,9 @@
 
 use nines_cli::{No, clean};
 use nines_proto::ctl::Client;
+use nines_proto::records::DefectCause;
 use nines_proto::records::groups::METADATA_FULL;
-use nines_proto::records::room::{HOST_FULL, NO_NEW_GUESTS, needed};
+use nines_proto::records::room::{NO_NEW_GUESTS, needed};
 use xen_plan::Situation;
 
 use crate::volume::Surveyed;
@@ -17,7 +18,7 @@ pub fn check(client: &mut Client, situation: &Situation, name: &str, disks: &[Su
     }
     for (host, known) in situation.nodes.iter().filter(|(host, _)| situation.is_member(host)) {
         if let Some(defect) =
-            known.report.iter().flat_map(|it| &it.value.defects).find(|defect| defect.cause == HOST_FULL)
+            known.report.iter().flat_map(|it| &it.value.defects).find(|defect| defect.cause == DefectCause::HostFull)
         {
             let why =
                 format!("on {host}, {}, and a failover must find room there; see {}", defect.what, defect.command);
