@@ -17,7 +17,6 @@ mod ready;
 mod spelling;
 mod stdout;
 mod table;
-mod trade_words;
 mod waiting;
 mod words;
 
@@ -35,7 +34,6 @@ pub use ready::{Announcement, Ready};
 pub use spelling::did_you_mean;
 pub use stdout::{Stdout, StdoutClosed, is_stdout_closed, stdout, wait_readable};
 pub use table::{aligned, record};
-pub use trade_words::trade_words;
 pub use waiting::saying_what_for;
 pub use words::words;
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use nines_cli::{aligned, clean};
 use nines_proto::ctl::Note;
+use nines_proto::records::copies::Wording;
 
 use super::causes::FEW;
 use super::survey::Survey;
@@ -36,7 +37,9 @@ pub fn tables(survey: &Survey) -> String {
             if names.len() > FEW { format!("{} and {} more", names[0], names.len() - 1) } else { names.join(", ") };
         rows.push(vec![format!("  {who}"), host.into(), copies, state.into()]);
     }
-    let resyncs = survey.old_copies().filter_map(|it| Some(format!("  {}: {}\n", clean(&it.volume), it.progress()?)));
+    let resyncs = survey
+        .old_copies()
+        .filter_map(|it| Some(format!("  {}: {}\n", clean(&it.volume), it.progress_for(Wording::People)?)));
     let resyncs = String::from_iter(resyncs.take(2 * FEW));
     format!("\n{}{resyncs}\nFor each guest and finding: cluster-stat | less\n", aligned(&rows, &[0, 1, 3]))
 }

@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use nines_cli::{clean, trade_words};
+use nines_cli::clean;
 use nines_proto::ctl::Note;
 
 use super::check::Finding;
@@ -55,7 +55,7 @@ pub fn of(findings: &[Finding], notices: &[Finding], length: Length) -> Account 
     }
     let mut causes = Vec::new();
     for (absence, members) in groups {
-        let Some(Finding { note, .. }) = absence else {
+        let Some(note) = absence.map(Finding::note_for_people) else {
             causes.extend(lines(members, length).into_iter().map(|note| Cause { note, effects: Vec::new() }));
             continue;
         };
@@ -63,7 +63,7 @@ pub fn of(findings: &[Finding], notices: &[Finding], length: Length) -> Account 
         let failovers = notices.iter().filter(|notice| absence_of(notice) == absence);
         let effects = lines(failovers.chain(members.into_iter().filter(|member| Some(*member) != absence)), length);
         let history = || Some(format!("cluster-stat log --node {} --since 1d", note.node.as_ref()?));
-        causes.push(Cause { note: Note { command: note.command.clone().or_else(history), ..note.clone() }, effects });
+        causes.push(Cause { note: Note { command: note.command.clone().or_else(history), ..note }, effects });
     }
     // Notices come with a healthy cluster, whose findings need no shortening.
     let length = if length == Length::Whole { Length::Screen } else { length };
@@ -77,7 +77,7 @@ fn absence<'a>(findings: &'a [Finding], host: &str) -> Option<&'a Finding> {
     explanation.or_else(|| of_host.find(|it| it.note.node.as_deref() == Some(host)))
 }
 
-/// The notes of the findings, with one for each long series.
+/// The notes of the findings for people, with one for each long series.
 pub fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>, length: Length) -> Vec<Note> {
     let mut all: Vec<Vec<&Finding>> = Vec::new();
     for finding in findings {
@@ -89,13 +89,13 @@ pub fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>, length: Length
     let mut notes = Vec::new();
     for series in all {
         if length == Length::Whole || series.len() <= FEW {
-            notes.extend(series.iter().map(|finding| finding.note.clone()));
+            notes.extend(series.iter().map(|finding| finding.note_for_people()));
             continue;
         }
         let others: Vec<_> = series[1..].iter().map(|finding| finding.subject.as_str()).collect();
         let others = listed(&others, if length == Length::Screen { NAMES } else { usize::MAX });
-        let first = &series[0].note;
-        notes.push(Note { what: format!("{}. Likewise {others}", first.what), ..first.clone() });
+        let first = series[0].note_for_people();
+        notes.push(Note { what: format!("{}. Likewise {others}", first.what), ..first });
     }
     notes
 }
@@ -121,7 +121,7 @@ pub fn text(causes: &[Cause]) -> String {
         for (start, note) in [("  ", note)].into_iter().chain(effects.iter().map(|it| ("    - ", it))) {
             let what = note.command.as_ref().and_then(|command| note.what.strip_suffix(command)).unwrap_or(&note.what);
             // Writing to a string does not fail.
-            let _ = writeln!(out, "{start}{}", trade_words(&clean(what.trim_end())));
+            let _ = writeln!(out, "{start}{}", clean(what.trim_end()));
             if let Some(command) = note.command.as_ref().filter(|command| !commands.contains(command)) {
                 let _ = writeln!(out, "{:indent$}# {}", "", clean(command), indent = start.len() + 4);
                 commands.push(command);

@@ -1,6 +1,7 @@
 //! The domains below the overview of the cluster.
 
 use nines_cli::{age, aligned, clean};
+use nines_proto::records::copies::Wording;
 use nines_proto::records::outages::Ledger;
 
 use super::availability::percent;
@@ -56,10 +57,11 @@ pub fn downtime(ledger: &Ledger, since: u64, now: u64) -> String {
 
 /// A table of the stale mirror copies. It is empty if there are none.
 pub fn old_copies(survey: &Survey, is_terminal: bool) -> String {
-    let mut rows =
-        vec![[if is_terminal { "  stale copy" } else { "  old copy" }, "for", "resync"].map(str::to_owned).to_vec()];
+    let (head, wording) =
+        if is_terminal { ("  stale copy", Wording::People) } else { ("  old copy", Wording::Scripts) };
+    let mut rows = vec![[head, "for", "resync"].map(str::to_owned).to_vec()];
     for copy in survey.old_copies() {
-        let progress = copy.progress().unwrap_or_else(|| "-".into());
+        let progress = copy.progress_for(wording).unwrap_or_else(|| "-".into());
         rows.push(vec![format!("  {}", clean(&copy.volume)), age(survey.now, copy.since), progress]);
     }
     if rows.len() == 1 { String::new() } else { format!("\n{}", aligned(&rows, &[0, 2])) }

@@ -1,7 +1,6 @@
 //! Builds one view of the cluster: queries the daemon, and formats its answers.
 
 use cluster_conf::fence::is_a_person;
-use nines_cli::trade_words;
 use nines_proto::ctl::{Client, Fences, Member, Status};
 use serde::Serialize;
 
@@ -123,7 +122,7 @@ fn overview(client: &mut Client, is_terminal: bool, now: u64) -> anyhow::Result<
         let account = causes::of(&check::overview(&survey), &notices, length);
         let tables = if is_crowded { brief::tables(&survey) } else { tables(true) };
         let head = screen::text(status, fences, Problems::Terminal(&account.causes), now);
-        narrow::wrapped(&(head + &trade_words(&tables) + &causes::notices_text(account.notices)))
+        narrow::wrapped(&(head + &tables + &causes::notices_text(account.notices)))
     } else {
         let notices = causes::notices_text(notices.into_iter().map(|notice| notice.note).collect());
         screen::text(status, fences, Problems::Pipe(&notes), now) + &tables(false) + &notices

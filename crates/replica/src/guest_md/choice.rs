@@ -28,7 +28,7 @@ pub(super) fn choose_in(
         Ok(current) => (current, String::new()),
         Err(refusal) => {
             let (Some(word), Some(newest)) = (stale, array.newest()) else { return Err(refusal) };
-            (vec![newest], format!("started from an old copy: {word}"))
+            (vec![newest], format!("{}{word}", copies::STARTED_FROM_STALE))
         }
     };
     // If the array is new, or was not shut down cleanly, the guest's md resyncs its first member to the others. So only
@@ -61,10 +61,10 @@ pub(super) fn choose_in(
         copy.overwrite = is_left_out && (copy.overwrite || differs);
         let why = match &volume.state {
             _ if copy.is_in_sync() => reason.clone(),
-            _ if !is_left_out => "the guest may still be filling it".to_owned(),
+            _ if !is_left_out => copies::MAY_BE_RESYNCING.to_owned(),
             State::Missing(why) => why.clone(),
             State::Single => "it has no md superblock".to_owned(),
-            State::Member(_) if differs => "md did not write it together with the current copy".to_owned(),
+            State::Member(_) if differs => copies::WRITTEN_APART.to_owned(),
             State::Member(_) => "it has missed writes".to_owned(),
         };
         if is_left_out {

@@ -393,7 +393,7 @@ impl Daemon {
             Step::Record { domain, record, why } => {
                 let written = self.cluster.record(&mut self.keeper.view, domain, record);
                 if written {
-                    log(format_args!("{domain}: {}", nines_cli::trade_words(why)));
+                    log(format_args!("{domain}: {why}"));
                 } else {
                     self.keeper.forget_news();
                 }

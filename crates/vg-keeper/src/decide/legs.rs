@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use nines_proto::records::copies::{Copy, REPLACED, Resync, SLOW, State};
+use nines_proto::records::copies::{Copy, KERNEL_RESYNCS, REPLACED, Resync, SLOW, State, Wording};
 use nines_proto::records::mirrors::{Leg, Mirror};
 use replica::host_raid::Health;
 
@@ -282,11 +282,12 @@ impl LegFacts<'_> {
             // The kernel decides by a leg's superblock, so it may resync a leg that the record lists as in sync.
             let has_source = || current().any(|(_, other)| self.health(&other.copy.id) == Some(Health::Whole));
             let is_behind = matches!(self.health(&leg.copy.id), Some(Health::Resyncing(_))) && has_source();
-            let stale = self.loss(leg).or(is_behind.then_some("the kernel fills it")).map(|why| (State::Stale, why));
+            let stale = self.loss(leg).or(is_behind.then_some(KERNEL_RESYNCS)).map(|why| (State::Stale, why));
             let pause = self.gates.get(&leg.copy.id).and_then(|seen| seen.slow);
             let (state, why) = stale.or(pause.map(|it| (State::Slow { until: self.now.saturating_add(it) }, SLOW)))?;
             current().find(|(other, partner)| *other != index && self.works(partner))?;
-            Some(Step::Record(self.changed(index, state, why), format!("goes on without {}: {why}", leg.copy.volume)))
+            let message = format!("goes on without {}: {}", leg.copy.volume, Wording::People.reason(why));
+            Some(Step::Record(self.changed(index, state, why), message))
         })
     }
 
@@ -349,7 +350,7 @@ impl LegFacts<'_> {
                 copy.fill = Some(Resync::after(former, Some(percent), self.now));
             }
             if let Some(fill) = copy.fill.filter(|fill| Some(*fill) != former) {
-                why = format!("{} is {fill}", copy.volume);
+                why = format!("{} is {}", copy.volume, fill.describe(Wording::People));
             }
         }
         (next != *self.mirror).then_some(Step::Record(next, why))

@@ -2,9 +2,9 @@
 
 use std::io::{IsTerminal, Write, stdout};
 
-use nines_cli::{Exit, clean, log, trade_words};
+use nines_cli::{Exit, clean, log};
 use nines_proto::ctl::utc;
-use nines_proto::records::copies::entries;
+use nines_proto::records::copies::{Wording, entries};
 use nines_proto::records::keys;
 use serde_json::json;
 
@@ -30,13 +30,13 @@ pub fn show(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Resu
                 });
                 writeln!(out, "{line}")?;
             } else {
-                let progress = copy.progress().map(|progress| format!("; {progress}")).unwrap_or_default();
-                let why = format!("{}{progress}", clean(&copy.why));
-                let (state, why) = if stdout().is_terminal() {
-                    (if copy.is_in_sync() { "in sync" } else { "stale" }, trade_words(&why))
+                let (wording, state) = if stdout().is_terminal() {
+                    (Wording::People, if copy.is_in_sync() { "in sync" } else { "stale" })
                 } else {
-                    (copy.state.word(), why)
+                    (Wording::Scripts, copy.state.word())
                 };
+                let progress = copy.progress_for(wording).map(|progress| format!("; {progress}")).unwrap_or_default();
+                let why = format!("{}{progress}", clean(&wording.reason(&copy.why)));
                 writeln!(out, "{name:<32} {:<32} {state:<7} {:<23} {why}", copy.volume, utc(copy.since))?;
             }
         }

@@ -4,7 +4,7 @@ use std::mem::discriminant;
 
 use nines_cli::{age, clean};
 use nines_proto::ctl::{Note, NoteKind};
-use nines_proto::records::copies::{Copy, State};
+use nines_proto::records::copies::{Copy, State, Wording};
 use xen_plan::{Outlook, Rebuild};
 
 use super::{Finding, Series};
@@ -42,28 +42,34 @@ pub fn of_copies(survey: &Survey) -> Vec<Finding> {
 }
 
 fn of_stale(survey: &Survey, owner: &str, copy: &Copy, rebuild: Option<&Rebuild>) -> Finding {
-    let why = if copy.why.is_empty() { String::new() } else { format!(": {}", copy.why) };
-    let what = format!("{owner} has an old copy, {}, for {}{why}", copy.volume, age(survey.now, copy.since));
-    let note = |next: String| Note::new(NoteKind::Domain, format!("{what}; {next}"));
-    match (copy.state, rebuild) {
+    let (cause, next, command) = match (copy.state, rebuild) {
         (State::Slow { until }, _) => {
-            let next = format!("it is tried again in {}, so look at its disk and cable", age(until, survey.now));
-            Finding::warning(
-                format!("slow {}", clean(&copy.home)),
-                note(next).with(format!("on {}: dmesg", clean(&copy.home))),
-            )
+            let host = clean(&copy.home);
+            let next = format!("; it is tried again in {}, so look at its disk and cable", age(until, survey.now));
+            (format!("slow {host}"), next, Some(format!("on {host}: dmesg")))
         }
-        (_, None) => Finding::warning("degraded", Note::new(NoteKind::Domain, what)),
+        (_, None) => ("degraded".into(), String::new(), None),
         (_, Some(Rebuild { domain, outlook: Outlook::Due(_), .. }))
             if survey.situation.has_failed_to_rebuild(domain) =>
         {
-            let next = "its rebuild has not begun, and this command says why".into();
+            let next = "; its rebuild has not begun, and this command says why".into();
             let place = survey.situation.held.get(domain).map(|holder| format!("on {}: ", holder.node));
             let command = format!("{}xen-domctl heal --rebuild {}", place.unwrap_or_default(), clean(domain));
-            Finding::warning("no-rebuild", note(next).with(command))
+            ("no-rebuild".into(), next, Some(command))
         }
-        (_, Some(Rebuild { outlook, .. })) => {
-            Finding::warning(if outlook.needs_disk() { "no-rebuild" } else { "degraded" }, note(outlook.to_string()))
+        (_, Some(Rebuild { outlook, .. })) if outlook.needs_disk() => {
+            ("no-rebuild".into(), format!("; {outlook}"), None)
         }
-    }
+        (_, Some(Rebuild { outlook, .. })) => ("degraded".into(), format!("; {outlook}"), None),
+    };
+    let what = |wording: Wording| {
+        let stale_copy = match wording {
+            Wording::Scripts => "an old copy",
+            Wording::People => "a stale copy",
+        };
+        let why = if copy.why.is_empty() { String::new() } else { format!(": {}", wording.reason(&copy.why)) };
+        format!("{owner} has {stale_copy}, {}, for {}{why}{next}", copy.volume, age(survey.now, copy.since))
+    };
+    let note = Note { command, ..Note::new(NoteKind::Domain, what(Wording::Scripts)) };
+    Finding::warning(cause, note).for_people(what(Wording::People))
 }

@@ -3,6 +3,7 @@
 use std::mem::Discriminant;
 
 use nines_proto::ctl::{Fill, Member, MemberState, Note, NoteKind};
+use nines_proto::records::copies::Wording;
 use nines_proto::records::groups::METADATA_WARNING;
 use nines_proto::records::{Level, room};
 use serde::Serialize;
@@ -30,6 +31,10 @@ pub struct Finding {
     /// What tells this finding from the others of its series.
     #[serde(skip)]
     pub subject: String,
+    /// What people read, if that differs from the note's text.
+    #[serde(skip)]
+    pub what_for_people: Option<String>,
+    /// In the words for scripts.
     #[serde(flatten)]
     pub note: Note,
 }
@@ -56,7 +61,7 @@ impl Finding {
     /// Worth knowing, but no problem.
     pub fn notice(cause: impl Into<String>, note: Note) -> Self {
         let (level, cause, subject) = (Level::Ok, cause.into(), String::new());
-        Self { level, cause, is_local: false, absent_host: None, series: None, subject, note }
+        Self { level, cause, is_local: false, absent_host: None, series: None, subject, what_for_people: None, note }
     }
 
     pub fn critical(cause: impl Into<String>, note: Note) -> Self {
@@ -73,6 +78,15 @@ impl Finding {
 
     pub fn in_series(self, series: Series, subject: impl Into<String>) -> Self {
         Self { series: Some(series), subject: subject.into(), ..self }
+    }
+
+    pub fn for_people(self, what: String) -> Self {
+        Self { what_for_people: Some(what), ..self }
+    }
+
+    pub fn note_for_people(&self) -> Note {
+        let what = self.what_for_people.as_ref().unwrap_or(&self.note.what);
+        Note { what: what.clone(), ..self.note.clone() }
     }
 
     pub fn is_in_series_with(&self, other: &Self) -> bool {
@@ -152,9 +166,12 @@ fn of_running_domains(survey: &Survey) -> Vec<Finding> {
         }
         let copies = survey.copies.get(domain).into_iter().flatten();
         for copy in copies.filter(|copy| copy.state.is_settling()) {
-            let progress = copy.progress().map(|progress| format!(": {progress}")).unwrap_or_default();
-            let what = format!("{domain} is degraded until the resync of {}{progress}", copy.volume);
-            let finding = Finding::warning("degraded", Note::new(NoteKind::Domain, what));
+            let what = |wording| {
+                let progress = copy.progress_for(wording).map(|progress| format!(": {progress}")).unwrap_or_default();
+                format!("{domain} is degraded until the resync of {}{progress}", copy.volume)
+            };
+            let note = Note::new(NoteKind::Domain, what(Wording::Scripts));
+            let finding = Finding::warning("degraded", note).for_people(what(Wording::People));
             let series = Series::Resync { home: copy.home.clone() };
             findings.push(finding.in_series(series, format!("{domain} ({})", copy.volume)));
         }

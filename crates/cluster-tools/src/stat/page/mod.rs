@@ -4,9 +4,9 @@ mod days;
 mod events;
 pub mod markup;
 
-use nines_cli::{age, trade_words};
+use nines_cli::age;
 use nines_proto::ctl::{Member, MemberState, Note, Status, utc};
-use nines_proto::records::copies::State;
+use nines_proto::records::copies::{State, Wording};
 use xen_plan::Board;
 
 use super::availability::percent;
@@ -91,7 +91,7 @@ fn notes(page: &mut Markup, dangers: &[Note], causes: &[Cause]) {
         return;
     }
     let begin = |page: &mut Markup, note: &Note| {
-        page.add("<li>").text(trade_words(&note.what));
+        page.add("<li>").text(&note.what);
         if let Some(command) = &note.command {
             page.add("<code># ").text(command).add("</code>");
         }
@@ -168,11 +168,11 @@ fn domain(page: &mut Markup, survey: &Survey, name: &str) {
                 format!(
                     " stale for {}: {}",
                     age(survey.now, copy.since),
-                    copy.progress().as_ref().unwrap_or(&copy.why)
+                    copy.progress_for(Wording::People).unwrap_or_else(|| Wording::People.reason(&copy.why))
                 ),
             ),
         };
-        page.add("<span class=").add(class).add(">").text(&copy.volume).text(trade_words(&what)).add("</span> ");
+        page.add("<span class=").add(class).add(">").text(&copy.volume).text(what).add("</span> ");
     }
     page.add("</p>");
     if let Some(ledger) = ledger {

@@ -3,6 +3,7 @@
 mod replaced;
 mod resync;
 mod state;
+mod wording;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +15,7 @@ use crate::ctl::{Client, ClientError, KeyEntry};
 use crate::records::keys;
 use crate::records::mirrors::Stored;
 pub use state::{DROPPED, REBUILDING, REPLACED, SLOW, State, UNWRITABLE};
+pub use wording::{KERNEL_RESYNCS, LET_GO_EARLY, MAY_BE_RESYNCING, STARTED_FROM_STALE, WRITTEN_APART, Wording};
 
 /// The record of a domain's mirror copies and their states. Only the holder of the domain's lock changes it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,7 +90,7 @@ pub struct Copy {
     pub size: u64,
     /// When the copy last became stale or in sync, or got new extents, in seconds since 1970.
     pub since: u64,
-    /// Why, as a text for people.
+    /// Why, in the words for scripts. See [`Wording::reason`].
     pub why: String,
     pub other: Map<String, serde_json::Value>,
 }
@@ -119,10 +121,20 @@ impl Copy {
         !self.state.is_incomplete() || self.was_complete
     }
 
-    /// The progress of the resync, as reports print it. `None`: the guest is not resyncing it.
+    /// The progress of the resync, in the words for scripts. `None`: the guest is not resyncing it.
     #[must_use]
     pub fn progress(&self) -> Option<String> {
-        self.fill.or(self.state.is_settling().then(Resync::default)).map(|fill| fill.to_string())
+        self.progress_for(Wording::Scripts)
+    }
+
+    /// The progress of the resync. `None`: the guest is not resyncing it.
+    #[must_use]
+    pub fn progress_for(&self, wording: Wording) -> Option<String> {
+        match self.fill {
+            Some(resync) => Some(resync.describe(wording)),
+            None if self.state.is_settling() => Some(Resync::default().describe(wording)),
+            None => None,
+        }
     }
 
     /// The progress of this stale copy's resync in percent, if it is known.

@@ -1,9 +1,8 @@
 //! How far a guest has resynced a stale copy.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
+use super::Wording;
 use crate::ctl::age;
 
 /// The progress is noted in steps of this many percent, because each change of a record goes into the cluster's log.
@@ -49,14 +48,17 @@ impl Resync {
         let left = self.noted.checked_sub(self.began)?.checked_mul(rest.into())?.checked_div(done.into())?;
         (left > 0).then_some(left)
     }
-}
 
-impl fmt::Display for Resync {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    #[must_use]
+    pub fn describe(&self, wording: Wording) -> String {
+        let verb = match wording {
+            Wording::Scripts => "filled",
+            Wording::People => "resynced",
+        };
         match (self.percent, self.left()) {
-            (None, _) => write!(f, "being filled"),
-            (Some(percent), None) => write!(f, "{percent}% filled"),
-            (Some(percent), Some(left)) => write!(f, "{percent}% filled, {} left", age(left, 0)),
+            (None, _) => format!("being {verb}"),
+            (Some(percent), None) => format!("{percent}% {verb}"),
+            (Some(percent), Some(left)) => format!("{percent}% {verb}, {} left", age(left, 0)),
         }
     }
 }
@@ -68,15 +70,23 @@ mod tests {
     #[test]
     fn progress_is_noted_in_steps_and_gives_the_time_left() {
         let first = Resync::after(None, Some(21), 100);
-        assert_eq!(first.to_string(), "20% filled");
+        assert_eq!(first.describe(Wording::Scripts), "20% filled");
         assert_eq!(Resync::after(Some(first), Some(24), 110), first);
         let later = Resync::after(Some(first), Some(43), 160);
-        assert_eq!(later.to_string(), "40% filled, 3m00s left");
-        assert_eq!(Resync::after(Some(later), Some(5), 170).to_string(), "5% filled", "md has begun again");
-        assert_eq!(Resync::after(Some(later), Some(50), 7).to_string(), "50% filled", "the clock was set back");
+        assert_eq!(later.describe(Wording::Scripts), "40% filled, 3m00s left");
+        assert_eq!(
+            Resync::after(Some(later), Some(5), 170).describe(Wording::Scripts),
+            "5% filled",
+            "md has begun again"
+        );
+        assert_eq!(
+            Resync::after(Some(later), Some(50), 7).describe(Wording::Scripts),
+            "50% filled",
+            "the clock was set back"
+        );
         let slowed = Resync::after(Some(later), Some(41), 460);
         assert_eq!(slowed.left(), Some(59 * 300), "the present speed counts");
         assert_eq!(Resync::after(Some(slowed), Some(42), 470), slowed);
-        assert_eq!(Resync::after(None, None, 1).to_string(), "being filled");
+        assert_eq!(Resync::after(None, None, 1).describe(Wording::Scripts), "being filled");
     }
 }

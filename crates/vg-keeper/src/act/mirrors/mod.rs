@@ -181,7 +181,7 @@ impl Mirrors {
                 Step::Confirm(..) if volumes.read_at < since + STEADY => {}
                 Step::Record(mirror, why) | Step::Confirm(mirror, why) => match cluster.mirror(stored, mirror) {
                     Ok(()) => {
-                        log(format_args!("{path}: {}", nines_cli::trade_words(&why)));
+                        log(format_args!("{path}: {why}"));
                         done = true;
                         let (known, mirror) = (&view.known, &view.known.mirrors[index].mirror);
                         if let Some(Step::Fail(ids)) =

@@ -6,7 +6,7 @@ pub mod resync;
 use std::collections::BTreeMap;
 
 use md_format::Superblock;
-use nines_proto::records::copies::{Copy, DROPPED, Record, SLOW, State};
+use nines_proto::records::copies::{Copy, DROPPED, Record, SLOW, State, Wording};
 
 use crate::decide::gates::{CopyFacts, Domain, Seen};
 
@@ -90,7 +90,7 @@ pub fn change(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, String)
     } else {
         idle
     };
-    let why = format!("{} is {}", changed.volume, changed.progress().unwrap_or_else(|| idle.into()));
+    let why = format!("{} is {}", changed.volume, changed.progress_for(Wording::People).unwrap_or_else(|| idle.into()));
     Some((now, why))
 }
 

@@ -1,7 +1,7 @@
 //! Tracks the guests' resyncs of stale copies, and limits how many run at a time.
 
 use md_format::Superblock;
-use nines_proto::records::copies::{Copy, DROPPED, Resync, State};
+use nines_proto::records::copies::{Copy, DROPPED, LET_GO_EARLY, Resync, State};
 
 use super::{CopyFacts, Domain, is_open, is_whole, superblock};
 
@@ -56,8 +56,7 @@ pub fn follow(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy) -> Copy {
     let source = domain.entry.record.partners(copy).find_map(|partner| superblock(gates, partner));
     let is_dropped = source.zip(superblock(gates, copy)).is_some_and(|(source, own)| source.has_dropped(own));
     if copy.state.is_settling() && (is_dropped || gates.get(&copy.id).is_some_and(|seen| !seen.gate.holds)) {
-        let (state, why) =
-            if is_dropped { (State::Dropped, DROPPED) } else { (State::Stale, "it was let go before it was filled") };
+        let (state, why) = if is_dropped { (State::Dropped, DROPPED) } else { (State::Stale, LET_GO_EARLY) };
         return Copy { state, why: why.into(), ..copy.clone() };
     }
     if !copy.state.is_stale() || !is_open(gates, copy) || vacated.contains(&copy.home) {

@@ -81,7 +81,7 @@ fn a_leg_is_recorded_before_it_is_failed_and_counts_again_when_it_is_resynced() 
     assert_eq!(case.steps(), ["Heal"]);
     case.gates.extend(["b", "b-meta"].map(|id| (id.to_owned(), well())));
     case.set("b", Health::Resyncing(42));
-    assert_eq!(case.steps(), ["b is 40% filled"]);
+    assert_eq!(case.steps(), ["b is 40% resynced"]);
     case.set("b", Health::Whole);
     assert_eq!(case.steps(), ["b is in sync"]);
 }
@@ -109,7 +109,7 @@ fn a_leg_that_the_kernel_drops_by_itself_is_recorded() {
     assert_eq!(case.steps(), ["goes on without a: its disk failed", "let go a a-meta", "Reload"]);
     let mut case = Case::new();
     case.set("a", Health::Resyncing(0));
-    assert_eq!(case.steps(), ["goes on without a: the kernel fills it", "a is 0% filled"]);
+    assert_eq!(case.steps(), ["goes on without a: the kernel resyncs it", "a is 0% resynced"]);
 }
 
 #[test]
