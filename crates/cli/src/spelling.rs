@@ -12,26 +12,10 @@ fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&
     if name.len() > 64 {
         return None;
     }
-    let near = known.into_iter().map(|known| (distance(name, known), known));
+    let name = name.to_lowercase();
+    // The distance counts the letters that have to be added, removed, changed, or swapped with the next one.
+    let near = known.into_iter().map(|known| (strsim::osa_distance(&name, known), known));
     near.filter(|(distance, known)| *distance <= 1 + known.len() / 4).min().map(|(_, known)| known)
-}
-
-/// How many letters have to be added, removed, changed or swapped with the next one, to turn `from` into `to`.
-fn distance(from: &str, to: &str) -> usize {
-    let (from, to): (Vec<char>, Vec<char>) = (from.to_lowercase().chars().collect(), to.chars().collect());
-    let mut rows = vec![(0..=to.len()).collect::<Vec<usize>>()];
-    for (i, a) in from.iter().enumerate() {
-        let mut row = vec![i + 1];
-        for (j, b) in to.iter().enumerate() {
-            let mut least = (rows[i][j + 1] + 1).min(row[j] + 1).min(rows[i][j] + usize::from(a != b));
-            if i > 0 && j > 0 && *a == to[j - 1] && from[i - 1] == *b {
-                least = least.min(rows[i - 1][j - 1] + 1);
-            }
-            row.push(least);
-        }
-        rows.push(row);
-    }
-    rows[from.len()][to.len()]
 }
 
 #[cfg(test)]
