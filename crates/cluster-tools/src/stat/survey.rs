@@ -111,10 +111,10 @@ impl Survey {
         Ok(Self { now, status, situation, copies, absent, wrong_disks, disks, backups, told, ..survey })
     }
 
-    /// An older member knows other findings, and would answer each of our alerts for the cluster with one of its own, without
-    /// end. So each new host then sends its own alerts.
-    pub fn has_older_member(&self) -> bool {
-        self.status.members.iter().any(|member| member.state == MemberState::Member && member.is_before_0_7())
+    /// A member of another release knows other findings. It would answer each of our alerts for the cluster with one of its
+    /// own, without end. So each host then sends its own alerts.
+    pub fn has_mixed_releases(&self) -> bool {
+        self.status.members.iter().any(|member| member.state == MemberState::Member && member.has_other_release())
     }
 
     /// The nodes that are not members.

@@ -158,6 +158,12 @@ impl Member {
     /// Stands for the releases that do not tell their number.
     pub const OLD: &str = "<0.4.0";
 
+    /// Whether the node is known to run another release than this program.
+    #[must_use]
+    pub fn has_other_release(&self) -> bool {
+        self.version.as_ref().is_some_and(|version| version != env!("CARGO_PKG_VERSION"))
+    }
+
     /// Whether the node is known to run a release before 0.5.0.
     #[must_use]
     pub fn is_before_0_5(&self) -> bool {

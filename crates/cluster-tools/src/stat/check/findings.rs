@@ -101,7 +101,7 @@ pub fn all(survey: &Survey) -> Vec<Finding> {
     findings.extend(survey.findings_on_domains());
     findings.extend(of_running_domains(survey));
     findings.extend(of_groups(survey));
-    if survey.has_older_member() {
+    if survey.has_mixed_releases() {
         findings = findings.into_iter().map(Finding::local).collect();
     }
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));

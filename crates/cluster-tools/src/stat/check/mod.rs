@@ -62,7 +62,7 @@ pub struct Verdict {
     /// The failovers among the notices.
     #[serde(skip)]
     failovers: Option<Failovers>,
-    /// Each host sends its own alerts: see [`Survey::has_older_member`].
+    /// Each host sends its own alerts: see [`Survey::has_mixed_releases`].
     #[serde(skip)]
     is_mixed: bool,
     /// The findings by their causes, for an alert.
@@ -106,10 +106,10 @@ impl Verdict {
             cluster: status.cluster.clone(),
             node: status.node.clone(),
             figures: format!(" | votes={votes};;;0;{expected} domains={up};;;0;{enrolled} stale_copies={stale};;;0"),
-            told: (status.quorate && !survey.has_older_member()).then(|| survey.told.clone()),
+            told: (status.quorate && !survey.has_mixed_releases()).then(|| survey.told.clone()),
             notices: notices(survey),
             failovers: notices::failovers(survey),
-            is_mixed: survey.has_older_member(),
+            is_mixed: survey.has_mixed_releases(),
             ..Self::default()
         };
         verdict.with(all(survey), &format!("{votes} of {expected} votes, {up} of {enrolled} domains up"), survey)

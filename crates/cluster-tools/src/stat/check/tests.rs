@@ -121,12 +121,15 @@ xen2.san has died or is cut off; it was fenced and has not come back: switch it 
 }
 
 #[test]
-fn beside_an_older_member_each_host_sends_its_own_alerts() {
-    let mut status = status([Member, Lost], true);
-    status.members[1].version = Some("0.6.0".into());
-    let mut mixed = survey(status);
-    assert_eq!(causes(&mixed), ["warning away xen3.san here"]);
-    assert!(Verdict::of(&mixed).told.is_none());
+fn beside_a_member_of_another_release_each_host_sends_its_own_alerts() {
+    let mut mixed = survey(status([Member, Lost], true));
+    mixed.status.members[1].version = Some(env!("CARGO_PKG_VERSION").into());
+    assert_eq!(causes(&mixed), ["warning away xen3.san"]);
+    for release in ["0.6.0", "99.0.0"] {
+        mixed.status.members[1].version = Some(release.into());
+        assert_eq!(causes(&mixed), ["warning away xen3.san here"]);
+        assert!(Verdict::of(&mixed).told.is_none());
+    }
     mixed.status.members[2].version = mixed.status.members[1].version.take();
     assert_eq!(causes(&mixed), ["warning away xen3.san"], "a host that is away sends none");
 }
