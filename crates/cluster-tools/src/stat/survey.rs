@@ -98,7 +98,7 @@ impl Survey {
         let repository = entries.iter().find(|entry| entry.key == keys::REPOSITORY);
         let repository = repository.and_then(|entry| serde_json::from_str(&entry.value).ok()).unwrap_or_default();
         let needed_keys = room::needed(client, status.fill)?;
-        let alerts = check::of_alerts([&told.value, &check::own_record(client.socket())], now);
+        let alerts = check::of_alerts([&told.value, &check::own_record(client.socket())]);
         let proofs = check::of_proofs(client);
         let survey = Self {
             alerts,

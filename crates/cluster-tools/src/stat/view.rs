@@ -54,10 +54,7 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
             Picture { facts, json: objects([&status])?, good: is_good(&status), text }
         }
         View::Nodes { all, versions } => {
-            let mut status = client.status()?;
-            for own in status.members.iter_mut().filter(|member| member.name == status.node) {
-                own.version.get_or_insert_with(|| Member::OLD.into());
-            }
+            let status = client.status()?;
             // The name and the state of a node are compared to find changes.
             let state = |member: &Member| format!("{} {}", cman::letter(member.state), member.incarnation);
             let facts = status.members.iter().map(|member| (member.name.clone(), state(member))).collect();

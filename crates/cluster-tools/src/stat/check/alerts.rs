@@ -10,8 +10,6 @@ use super::notify::programs;
 
 /// The CRC32 of the webhooks of the versions 0.4.0 and 0.5.0, without the line that has the URL.
 const OLD_WEBHOOKS: [u32; 2] = [0x60c3_99f4, 0x1b3f_eb3f];
-/// A program that is pending for this many seconds has failed, although a host of 0.5.0 does not say so.
-const OVERDUE: u64 = 120;
 pub const UNDELIVERED: &str = "undelivered";
 
 /// cluster-setup leaves the folder empty on a node that cannot send mail. Without the folder, no alerts are meant.
@@ -25,12 +23,11 @@ pub fn of_no_program(node: &str) -> Option<Finding> {
 }
 
 /// `records` are those of the cluster's alerts and of this host's own.
-pub fn of_alerts(records: [&Told; 2], now: u64) -> Vec<Finding> {
+pub fn of_alerts(records: [&Told; 2]) -> Vec<Finding> {
     let folder = cluster_conf::file::notify_folder();
     let failure = |name: &String| {
         let mut pending = records.iter().filter(|told| told.pending.contains(name));
-        let unknown = |told: &Told| (now.abs_diff(told.time) >= OVERDUE).then_some("no reason is known");
-        let why = pending.find_map(|told| told.failed.get(name).map(String::as_str).or(unknown(told)))?;
+        let why = pending.find_map(|told| told.failed.get(name))?;
         let what = format!("an alert has not been delivered, because {} fails: {why}", folder.join(name).display());
         let address = if name == "mail" { "ADDRESS" } else { "URL" };
         let command = match name.as_str() {

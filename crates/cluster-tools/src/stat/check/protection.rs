@@ -18,20 +18,7 @@ const OVERDUE: u64 = SCRUB_EVERY + SCRUB_EVERY / 2;
 pub fn of_protection(survey: &Survey) -> Vec<Finding> {
     let situation = &survey.situation;
     let failovers = [of_failovers(survey), of_homes(situation)].concat();
-    [failovers, of_scrubs(situation, survey.now), of_backups(survey), of_reports(situation), of_limits(survey)].concat()
-}
-
-/// An older keeper knows no limits, so it cannot report that it applies none.
-fn of_limits(survey: &Survey) -> Vec<Finding> {
-    let situation = &survey.situation;
-    let limited = situation.domains.iter().filter(|(_, enrolled)| enrolled.value.has_disk_limit());
-    let finding = |domain: &String| {
-        let host = survey.status.members.iter().find(|it| it.is_before_0_6() && situation.is_on(domain, &it.name))?;
-        let what = format!("on {}, the disks of {domain} have no limit: that needs version 0.6.0", host.name);
-        let note = Note::new(NoteKind::Other, what).about(&host.name).with("apt-get install ./fivenines-*.deb");
-        Some(Finding::warning(format!("unlimited {}", host.name), note))
-    };
-    limited.filter_map(|(domain, _)| finding(domain)).collect()
+    [failovers, of_scrubs(situation, survey.now), of_backups(survey), of_reports(situation)].concat()
 }
 
 /// A finding if the host would start no domain, whether or not a failover depends on it.
