@@ -6,7 +6,7 @@ use std::fmt::Write;
 use nines_cli::clean;
 use nines_proto::ctl::Note;
 
-use super::check::Finding;
+use super::check::{Cause, Finding};
 use super::screen::explains_absence;
 
 /// This many findings or guests of one kind are always shown each on its own.
@@ -14,10 +14,19 @@ pub const FEW: usize = 2;
 /// How many names a list has where there is only one screen or one line.
 pub const NAMES: usize = 8;
 
+/// One thing to look at.
 #[derive(Debug, Clone)]
-pub struct Cause {
+pub struct Problem {
+    cause: Cause,
     pub note: Note,
+    /// What follows from it.
     pub effects: Vec<Note>,
+}
+
+impl Problem {
+    fn of(finding: &Finding) -> Self {
+        Self { cause: finding.cause.clone(), note: finding.note_for_people(), effects: Vec::new() }
+    }
 }
 
 /// What becomes of a long [`Series`](super::check::Series).
@@ -34,8 +43,8 @@ pub enum Length {
 #[derive(Debug, Clone, Default)]
 pub struct Account {
     /// The worst comes first.
-    pub causes: Vec<Cause>,
-    /// The notices that follow from none of the causes.
+    pub problems: Vec<Problem>,
+    /// The notices that follow from none of the problems.
     pub notices: Vec<Note>,
 }
 
@@ -53,21 +62,23 @@ pub fn of(findings: &[Finding], notices: &[Finding], length: Length) -> Account 
             None => groups.push((absence, vec![finding])),
         }
     }
-    let mut causes = Vec::new();
+    let notes = |lines: Vec<Problem>| lines.into_iter().map(|line| line.note).collect();
+    let mut problems = Vec::new();
     for (absence, members) in groups {
-        let Some(note) = absence.map(Finding::note_for_people) else {
-            causes.extend(lines(members, length).into_iter().map(|note| Cause { note, effects: Vec::new() }));
+        let Some(mut problem) = absence.map(Problem::of) else {
+            problems.extend(lines(members, length));
             continue;
         };
         // Where the guests run now comes first, because a chat cuts a long alert.
         let failovers = notices.iter().filter(|notice| absence_of(notice) == absence);
-        let effects = lines(failovers.chain(members.into_iter().filter(|member| Some(*member) != absence)), length);
-        let history = || Some(format!("cluster-stat log --node {} --since 1d", note.node.as_ref()?));
-        causes.push(Cause { note: Note { command: note.command.clone().or_else(history), ..note }, effects });
+        let others = members.into_iter().filter(|member| Some(*member) != absence);
+        problem.effects = notes(lines(failovers.chain(others), length));
+        problem.note.command.get_or_insert_with(|| problem.cause.command());
+        problems.push(problem);
     }
     // Notices come with a healthy cluster, whose findings need no shortening.
     let length = if length == Length::Whole { Length::Screen } else { length };
-    Account { causes, notices: lines(notices.iter().filter(|notice| absence_of(notice).is_none()), length) }
+    Account { problems, notices: notes(lines(notices.iter().filter(|notice| absence_of(notice).is_none()), length)) }
 }
 
 /// The finding that tells of the absence of `host` itself.
@@ -77,8 +88,8 @@ fn absence<'a>(findings: &'a [Finding], host: &str) -> Option<&'a Finding> {
     explanation.or_else(|| of_host.find(|it| it.note.node.as_deref() == Some(host)))
 }
 
-/// The notes of the findings for people, with one for each long series.
-pub fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>, length: Length) -> Vec<Note> {
+/// A line for each finding, but only one for each long series.
+pub fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>, length: Length) -> Vec<Problem> {
     let mut all: Vec<Vec<&Finding>> = Vec::new();
     for finding in findings {
         match all.iter_mut().find(|series| series[0].is_in_series_with(finding)) {
@@ -86,18 +97,19 @@ pub fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>, length: Length
             None => all.push(vec![finding]),
         }
     }
-    let mut notes = Vec::new();
+    let mut lines = Vec::new();
     for series in all {
         if length == Length::Whole || series.len() <= FEW {
-            notes.extend(series.iter().map(|finding| finding.note_for_people()));
+            lines.extend(series.into_iter().map(Problem::of));
             continue;
         }
         let others: Vec<_> = series[1..].iter().map(|finding| finding.subject.as_str()).collect();
         let others = listed(&others, if length == Length::Screen { NAMES } else { usize::MAX });
-        let first = series[0].note_for_people();
-        notes.push(Note { what: format!("{}. Likewise {others}", first.what), ..first });
+        let mut line = Problem::of(series[0]);
+        line.note.what += &format!(". Likewise {others}");
+        lines.push(line);
     }
-    notes
+    lines
 }
 
 /// At most `most` of the names, and the number of the others: "a, b and 3 more".
@@ -109,23 +121,32 @@ pub fn listed(names: &[&str], most: usize) -> String {
 }
 
 /// The notices as lines under a heading. It is empty if there are none.
-pub fn notices_text(notices: Vec<Note>) -> String {
-    let causes: Vec<_> = notices.into_iter().map(|note| Cause { note, effects: Vec::new() }).collect();
-    if causes.is_empty() { String::new() } else { format!("\nnotices\n{}", text(&causes)) }
+pub fn notices_text(notices: &[Note]) -> String {
+    if notices.is_empty() {
+        return String::new();
+    }
+    format!("\nnotices\n{}", indented(notices.iter().map(|note| ("  ", note))))
 }
 
-/// The causes as lines. A command is shown only once.
-pub fn text(causes: &[Cause]) -> String {
-    let (mut out, mut commands) = (String::new(), Vec::new());
-    for Cause { note, effects } in causes {
-        for (start, note) in [("  ", note)].into_iter().chain(effects.iter().map(|it| ("    - ", it))) {
-            let what = note.command.as_ref().and_then(|command| note.what.strip_suffix(command)).unwrap_or(&note.what);
-            // Writing to a string does not fail.
-            let _ = writeln!(out, "{start}{}", clean(what.trim_end()));
-            if let Some(command) = note.command.as_ref().filter(|command| !commands.contains(command)) {
-                let _ = writeln!(out, "{:indent$}# {}", "", clean(command), indent = start.len() + 4);
-                commands.push(command);
-            }
+/// The problems as lines, each with its effects below it.
+pub fn text(problems: &[Problem]) -> String {
+    indented(problems.iter().flat_map(|problem| {
+        let effects = problem.effects.iter().map(|effect| ("    - ", effect));
+        std::iter::once(("  ", &problem.note)).chain(effects)
+    }))
+}
+
+/// Each note comes with the start of its line. A command is shown only once, also if the note's text ends with it.
+fn indented<'a>(notes: impl Iterator<Item = (&'a str, &'a Note)>) -> String {
+    let mut out = String::new();
+    let mut commands = Vec::new();
+    for (start, note) in notes {
+        let what = note.command.as_ref().and_then(|command| note.what.strip_suffix(command)).unwrap_or(&note.what);
+        // Writing to a string does not fail.
+        let _ = writeln!(out, "{start}{}", clean(what.trim_end()));
+        if let Some(command) = note.command.as_ref().filter(|command| !commands.contains(command)) {
+            let _ = writeln!(out, "{:indent$}# {}", "", clean(command), indent = start.len() + 4);
+            commands.push(command);
         }
     }
     out

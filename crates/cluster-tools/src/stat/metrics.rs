@@ -10,7 +10,7 @@ use nines_proto::records::groups::Group;
 use xen_plan::Gap;
 
 use super::availability::REASONS;
-use super::check;
+use super::check::{self, Cause};
 use super::survey::Survey;
 
 /// All metrics. Without a survey the only metric is `up`, which says that cluster-join does not answer.
@@ -30,7 +30,7 @@ pub fn text(survey: Option<&Survey>) -> String {
 fn of_cluster(out: &mut Metrics, survey: &Survey) {
     let status = &survey.status;
     let level = check::all(survey).first().map_or(0, |worst| worst.level as u64);
-    let undelivered = survey.alerts.iter().filter(|it| it.cause.starts_with(check::UNDELIVERED)).count();
+    let undelivered = survey.alerts.iter().filter(|it| matches!(it.cause, Cause::Undelivered { .. })).count();
     for (name, help, value) in [
         ("check", "The exit status of cluster-stat --check.", level),
         ("time_seconds", "When these metrics were taken, in seconds since 1970.", survey.now),

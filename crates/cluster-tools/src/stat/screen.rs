@@ -6,7 +6,7 @@ use cluster_conf::fence::is_a_person;
 use nines_cli::{age, clean};
 use nines_proto::ctl::{Fences, LinkState, Member, MemberState, Note, NoteKind, Role, Status, utc};
 
-use super::causes::{self, Cause};
+use super::causes::{self, Problem};
 
 /// A node that has been away for more seconds is not just rebooting.
 const REBOOT: u64 = 900;
@@ -115,7 +115,7 @@ pub fn explains_absence(note: &Note, name: &str) -> bool {
 pub enum Problems<'a> {
     Pipe(&'a [Note]),
     /// A terminal also gets a table without dates.
-    Terminal(&'a [Cause]),
+    Terminal(&'a [Problem]),
 }
 
 /// The cluster on one screen.
@@ -139,11 +139,11 @@ fn write_head(out: &mut String, status: &Status, problems: Problems<'_>) -> std:
     let mut reason = status.reason.clone();
     let (label, count, without_quorum) = match problems {
         Problems::Pipe(notes) => ("well", notes.len(), "nothing is granted"),
-        Problems::Terminal(causes) => {
-            for cause in causes {
-                reason = reason.map(|reason| reason.replace(&cause.note.what, "see below"));
+        Problems::Terminal(problems) => {
+            for problem in problems {
+                reason = reason.map(|reason| reason.replace(&problem.note.what, "see below"));
             }
-            ("healthy", causes.len(), "without quorum, no guest can start or move")
+            ("healthy", problems.len(), "without quorum, no guest can start or move")
         }
     };
     match (status.quorate, count) {
@@ -164,7 +164,7 @@ fn write_head(out: &mut String, status: &Status, problems: Problems<'_>) -> std:
         writeln!(out, "\nto look at")?;
     }
     match problems {
-        Problems::Terminal(causes) => out.push_str(&causes::text(causes)),
+        Problems::Terminal(problems) => out.push_str(&causes::text(problems)),
         Problems::Pipe(notes) => {
             for note in notes {
                 writeln!(out, "  {}", clean(&note.what))?;

@@ -12,7 +12,7 @@ use nines_proto::records::{self, Backup, Keyed, Repository, Told, keys, room};
 use xen_host::presence::Daemon;
 use xen_plan::Situation;
 
-use super::check::{self, Finding};
+use super::check::{self, Cause, Finding};
 use super::{screen, wrong_disks};
 
 /// How many records of the audit log are shown.
@@ -162,7 +162,8 @@ impl Survey {
     /// hosts that accept no domains.
     pub fn findings_on_domains(&self) -> Vec<Finding> {
         let situation = &self.situation;
-        let mut notes: Vec<_> = self.wrong_disks.iter().map(|it| Finding::warning("wrong-disk", it.clone())).collect();
+        let mut notes: Vec<_> =
+            self.wrong_disks.iter().map(|it| Finding::warning(Cause::WrongDisk, it.clone())).collect();
         for domain in situation.domains.keys() {
             let explain = format!("xen-domctl explain {domain}");
             let note = |what: String| Note::new(NoteKind::Domain, format!("{domain} {what}"));
@@ -184,12 +185,12 @@ impl Survey {
             if node.is_in_maintenance() {
                 let note = Note::new(NoteKind::Domain, format!("{name} is in maintenance, and takes no domains"));
                 let note = note.about(name).with(format!("xen-domctl maintenance {name}"));
-                notes.push(Finding::warning(format!("maintenance {name}"), note));
+                notes.push(Finding::warning(Cause::Maintenance { node: name.to_string() }, note));
             } else if let Some(finding) = check::of_readiness(self, name) {
                 notes.push(finding);
             } else if let Some(why) = situation.fault(name) {
                 let note = Note::new(NoteKind::Domain, format!("{name} is the last choice for domains: {why}"));
-                notes.push(Finding::warning(format!("no-starts {name}"), note.about(name)));
+                notes.push(Finding::warning(Cause::NoStarts { node: name.to_string() }, note.about(name)));
             }
         }
         notes.extend(check::of_daemons(situation));

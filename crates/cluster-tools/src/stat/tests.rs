@@ -143,7 +143,7 @@ fn a_terminal_gets_80_columns_and_each_command_once() {
     let mut fences = pending();
     (fences.pending[0].node, fences.pending[0].operation) = ("xen2.san".into(), 1 << 52 | 2);
     let survey = survey::Survey { status, fences, now: NOW, ..Default::default() };
-    let causes = causes::of(&check::overview(&survey), &[], causes::Length::Whole).causes;
+    let causes = causes::of(&check::overview(&survey), &[], causes::Length::Whole).problems;
     let wanted = "\
 cluster  build (config 3), seen from xen1.san
 healthy  no: without quorum, no guest can start or move

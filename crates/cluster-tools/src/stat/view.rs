@@ -118,10 +118,10 @@ fn overview(client: &mut Client, is_terminal: bool, now: u64) -> anyhow::Result<
         let length = if is_crowded { Length::Screen } else { Length::Whole };
         let account = causes::of(&check::overview(&survey), &notices, length);
         let tables = if is_crowded { brief::tables(&survey) } else { tables(true) };
-        let head = screen::text(status, fences, Problems::Terminal(&account.causes), now);
-        narrow::wrapped(&(head + &tables + &causes::notices_text(account.notices)))
+        let head = screen::text(status, fences, Problems::Terminal(&account.problems), now);
+        narrow::wrapped(&(head + &tables + &causes::notices_text(&account.notices)))
     } else {
-        let notices = causes::notices_text(notices.into_iter().map(|notice| notice.note).collect());
+        let notices = causes::notices_text(&notices.into_iter().map(|notice| notice.note).collect::<Vec<_>>());
         screen::text(status, fences, Problems::Pipe(&notes), now) + &tables(false) + &notices
     };
     let mut facts = changes::of_status(status, &notes);

@@ -101,6 +101,28 @@ pub enum NoteKind {
     Other,
 }
 
+impl NoteKind {
+    /// The name of the kind, as JSON has it.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Danger => "danger",
+            Self::Reset => "reset",
+            Self::Lost => "lost",
+            Self::Held => "held",
+            Self::Unfence => "unfence",
+            Self::Devices => "devices",
+            Self::Programs => "programs",
+            Self::Configuration => "configuration",
+            Self::Network => "network",
+            Self::Disk => "disk",
+            Self::Domain => "domain",
+            Self::WrongDisk => "wrong-disk",
+            Self::Other => "other",
+        }
+    }
+}
+
 impl Note {
     #[must_use]
     pub fn new(kind: NoteKind, what: impl Into<String>) -> Self {

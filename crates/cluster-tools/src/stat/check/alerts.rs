@@ -5,12 +5,11 @@ use std::fs;
 use nines_proto::ctl::{Note, NoteKind};
 use nines_proto::records::Told;
 
-use super::Finding;
 use super::notify::programs;
+use super::{Cause, Finding};
 
 /// The CRC32 of the webhooks of the versions 0.4.0 and 0.5.0, without the line that has the URL.
 const OLD_WEBHOOKS: [u32; 2] = [0x60c3_99f4, 0x1b3f_eb3f];
-pub const UNDELIVERED: &str = "undelivered";
 
 /// cluster-setup leaves the folder empty on a node that cannot send mail. Without the folder, no alerts are meant.
 pub fn of_no_program(node: &str) -> Option<Finding> {
@@ -19,7 +18,7 @@ pub fn of_no_program(node: &str) -> Option<Finding> {
     }
     let what = format!("{node} sends no alerts; for mail it needs a mailer, such as the package bsd-mailx");
     let note = Note::new(NoteKind::Other, what).with("cluster-setup alerts --write ADDRESS");
-    Some(Finding::notice("no-alerts", note))
+    Some(Finding::notice(Cause::NoAlerts, note))
 }
 
 /// `records` are those of the cluster's alerts and of this host's own.
@@ -34,7 +33,10 @@ pub fn of_alerts(records: [&Told; 2]) -> Vec<Finding> {
             "mail" | "webhook" => format!("cluster-setup alerts --write {address}"),
             _ => format!("cluster-stat --check --json | {}", folder.join(name).display()),
         };
-        Some(Finding::warning(format!("{UNDELIVERED} {name}"), Note::new(NoteKind::Other, what).with(command)))
+        Some(Finding::warning(
+            Cause::Undelivered { program: name.clone() },
+            Note::new(NoteKind::Other, what).with(command),
+        ))
     };
     let mut findings = Vec::from_iter(programs(&folder).unwrap_or_default().iter().filter_map(failure));
     let webhook = folder.join("webhook");
@@ -43,7 +45,7 @@ pub fn of_alerts(records: [&Told; 2]) -> Vec<Finding> {
     if OLD_WEBHOOKS.contains(&crc32fast::hash(code.as_bytes())) {
         let what = "this host's webhook is that of an earlier version, which can lose an alert unnoticed";
         let command = format!("sed -n s/^to=//p {} | cluster-setup alerts --write -", webhook.display());
-        findings.push(Finding::warning("old-webhook", Note::new(NoteKind::Other, what).with(command)));
+        findings.push(Finding::warning(Cause::OldWebhook, Note::new(NoteKind::Other, what).with(command)));
     }
     findings
 }

@@ -3,7 +3,7 @@
 use nines_cli::age;
 use nines_proto::ctl::{Note, NoteKind};
 
-use super::{Finding, Series};
+use super::{Cause, Finding, Series};
 use crate::stat::survey::Survey;
 
 /// A nightly backup is overdue after this many seconds. That leaves a day for a long backup, and for further tries.
@@ -15,7 +15,7 @@ pub fn of_backups(survey: &Survey) -> Vec<Finding> {
     let is_recent = |time: u64| survey.now.saturating_sub(time) < 7 * 86_400;
     for (domain, _) in survey.backups().filter(|(_, it)| it.suspect.is_some_and(|suspect| is_recent(suspect.time))) {
         let what = format!("a volume of {domain} has changed without a known write, so earlier backups are suspect");
-        findings.push(Finding::warning("backup-suspect", note(what, &format!("domu-restore --list {domain}"))));
+        findings.push(Finding::warning(Cause::BackupSuspect, note(what, &format!("domu-restore --list {domain}"))));
     }
     let repository = &survey.repository;
     let last = repository.checked.iter().copied().max().or(repository.since);
@@ -24,12 +24,12 @@ pub fn of_backups(survey: &Survey) -> Vec<Finding> {
     }
     if repository.damaged.is_some() {
         findings.push(Finding::critical(
-            "backup-damaged",
+            Cause::BackupDamaged,
             note("the repository of backups is damaged".into(), "journalctl -u domu-backup"),
         ));
     } else if let Some(last) = last.filter(|last| !is_recent(*last)) {
         let what = format!("the repository of backups was not verified for {}", age(survey.now, last));
-        findings.push(Finding::warning("backup-unverified", note(what, "journalctl -u domu-backup")));
+        findings.push(Finding::warning(Cause::BackupUnverified, note(what, "journalctl -u domu-backup")));
     }
     findings
 }
@@ -41,7 +41,7 @@ pub fn of_no_repository(survey: &Survey) -> Option<Finding> {
         return None;
     }
     let what = "no nightly backups are made yet: see man domu-backup";
-    Some(Finding::notice("no-backups", Note::new(NoteKind::Domain, what)))
+    Some(Finding::notice(Cause::NoBackups, Note::new(NoteKind::Domain, what)))
 }
 
 /// Since when the cluster is known to have a repository, or else `None`.
@@ -71,7 +71,8 @@ fn of_overdue(survey: &Survey) -> Vec<Finding> {
         let Some(since) = since.filter(|since| is_overdue(*since)) else { continue };
         let never = if backup.time.is_none() { ", and has no backup at all" } else { "" };
         let what = format!("{domain} was not backed up for {}{never}", age(survey.now, since));
-        let finding = Finding::warning("backup-overdue", Note::new(NoteKind::Domain, what).with("domu-backup --all"));
+        let finding =
+            Finding::warning(Cause::BackupOverdue, Note::new(NoteKind::Domain, what).with("domu-backup --all"));
         findings.push(finding.in_series(Series::BackupOverdue { has_backup: backup.time.is_some() }, domain));
     }
     findings

@@ -7,15 +7,15 @@ use nines_proto::ctl::{Note, NoteKind};
 use nines_proto::records::copies::{Copy, State, Wording};
 use xen_plan::{Outlook, Rebuild};
 
-use super::{Finding, Series};
+use super::{Cause, Finding, Series};
 use crate::stat::survey::Survey;
 
 pub fn of_copies(survey: &Survey) -> Vec<Finding> {
-    let warning = |cause: &str, what: String| Finding::warning(cause, Note::new(NoteKind::Domain, what));
+    let warning = |cause: Cause, what: String| Finding::warning(cause, Note::new(NoteKind::Domain, what));
     let (rebuilds, domains, mut findings) = (survey.situation.rebuilds(survey.now, None), survey.domains(), Vec::new());
     for rebuild in rebuilds.iter().filter(|rebuild| rebuild.lost.is_none() && !survey.situation.is_alone()) {
         let Rebuild { domain, volume, outlook, .. } = rebuild;
-        let finding = warning("degraded", format!("{domain} is to have one more copy of {volume}; {outlook}"));
+        let finding = warning(Cause::Degraded, format!("{domain} is to have one more copy of {volume}; {outlook}"));
         findings.push(finding.in_series(Series::NewCopy(discriminant(outlook)), format!("{domain} ({volume})")));
     }
     for (owner, copies) in survey.mirrors() {
@@ -29,13 +29,13 @@ pub fn of_copies(survey: &Survey) -> Vec<Finding> {
         }
         for copy in copies.iter().filter(|copy| copy.state == State::Blank) {
             let what = format!("{owner} could not start again: {} has no md superblock any more", copy.volume);
-            findings.push(warning(&format!("cannot-start {owner}"), what));
+            findings.push(warning(Cause::CannotStart { domain: owner.to_string() }, what));
         }
     }
     for (domain, absent) in survey.absent.iter().filter(|(domain, _)| domains.contains(domain.as_str())) {
         for (volume, count) in absent {
             let what = format!("{domain} has a degraded mirror on {volume}: its disks lack {count} of the members");
-            findings.push(warning("degraded", what));
+            findings.push(warning(Cause::Degraded, what));
         }
     }
     findings
@@ -46,21 +46,19 @@ fn of_stale(survey: &Survey, owner: &str, copy: &Copy, rebuild: Option<&Rebuild>
         (State::Slow { until }, _) => {
             let host = clean(&copy.home);
             let next = format!("; it is tried again in {}, so look at its disk and cable", age(until, survey.now));
-            (format!("slow {host}"), next, Some(format!("on {host}: dmesg")))
+            (Cause::Slow { node: host.to_string() }, next, Some(format!("on {host}: dmesg")))
         }
-        (_, None) => ("degraded".into(), String::new(), None),
+        (_, None) => (Cause::Degraded, String::new(), None),
         (_, Some(Rebuild { domain, outlook: Outlook::Due(_), .. }))
             if survey.situation.has_failed_to_rebuild(domain) =>
         {
             let next = "; its rebuild has not begun, and this command says why".into();
             let place = survey.situation.held.get(domain).map(|holder| format!("on {}: ", holder.node));
             let command = format!("{}xen-domctl heal --rebuild {}", place.unwrap_or_default(), clean(domain));
-            ("no-rebuild".into(), next, Some(command))
+            (Cause::NoRebuild, next, Some(command))
         }
-        (_, Some(Rebuild { outlook, .. })) if outlook.needs_disk() => {
-            ("no-rebuild".into(), format!("; {outlook}"), None)
-        }
-        (_, Some(Rebuild { outlook, .. })) => ("degraded".into(), format!("; {outlook}"), None),
+        (_, Some(Rebuild { outlook, .. })) if outlook.needs_disk() => (Cause::NoRebuild, format!("; {outlook}"), None),
+        (_, Some(Rebuild { outlook, .. })) => (Cause::Degraded, format!("; {outlook}"), None),
     };
     let what = |wording: Wording| {
         let stale_copy = match wording {

@@ -4,14 +4,13 @@ use nines_proto::ctl::{Note, NoteKind};
 use nines_proto::records::daemons::Trouble;
 use xen_plan::Situation;
 
-use super::Finding;
+use super::{Cause, Finding};
 
 pub fn of_daemons(situation: &Situation) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (host, node) in &situation.nodes {
         for (daemon, trouble) in &node.daemons {
-            let what = trouble.describe(daemon, host);
-            if *trouble == Trouble::Gone && situation.unready(host).as_ref() == Some(&what) {
+            if daemon == "xen-keeper" && *trouble == Trouble::Gone && situation.unready(host).is_some() {
                 // The finding that the host starts no domain says so.
                 continue;
             }
@@ -22,9 +21,17 @@ pub fn of_daemons(situation: &Situation) -> Vec<Finding> {
                     format!("journalctl -b -n 30 -u {daemon}")
                 }
             };
-            let note = Note::new(NoteKind::Other, what).about(host).with(format!("on {host}: {command}"));
-            let cause = if trouble.is_acute() { "daemon-down" } else { "daemon-hung" };
-            findings.push(Finding::warning(format!("{cause} {host}/{daemon}"), note));
+            let note = Note::new(NoteKind::Other, trouble.describe(daemon, host))
+                .about(host)
+                .with(format!("on {host}: {command}"));
+            let node = host.clone();
+            let daemon = daemon.clone();
+            let cause = if trouble.is_acute() {
+                Cause::DaemonDown { node, daemon }
+            } else {
+                Cause::DaemonHung { node, daemon }
+            };
+            findings.push(Finding::warning(cause, note));
         }
     }
     findings

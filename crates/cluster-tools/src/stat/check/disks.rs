@@ -14,7 +14,7 @@ use nines_proto::records::unflushed::Unflushed;
 use nines_proto::records::unreadable::Unreadable;
 use xen_plan::Situation;
 
-use super::Finding;
+use super::{Cause, Finding};
 
 /// Reports of hosts that are no longer members are ignored.
 pub fn of_disks(situation: &Situation, entries: &[KeyEntry]) -> Vec<Finding> {
@@ -44,16 +44,13 @@ pub fn of_disks(situation: &Situation, entries: &[KeyEntry]) -> Vec<Finding> {
 
 fn of_reach(Group { name, unwritable, .. }: &Group, views: &Views) -> Vec<Finding> {
     let group = clean(name);
-    let finding = |cause: &str, node: &str, what: String, command: &str| {
-        let note = Note::new(NoteKind::Disk, what).about(node).with(format!("on {node}: {command}"));
-        Finding::warning(format!("{cause} {node}"), note)
-    };
     let failed = views.failing().flat_map(|(node, disks)| disks.failed.iter().map(move |id| (node, disks, id)));
     let failing = failed.map(|(node, disks, id)| of_own_disk(node, &group, disks, id, unwritable.contains(id)));
     let outvoted = views.outvoted().map(|node| {
         let others = views.against(node).collect::<Vec<_>>().join(", ");
         let what = format!("{node} misses disks of {group} that work on {others}, and may not change the group");
-        finding("no-storage", node, format!("{what}; look at its storage link"), "vg-tool pvs")
+        let note = Note::new(NoteKind::Disk, format!("{what}; look at its storage link")).about(node);
+        Finding::warning(Cause::NoStorage { node: node.into() }, note.with(format!("on {node}: vg-tool pvs")))
     });
     failing.chain(outvoted).collect()
 }
@@ -64,19 +61,23 @@ fn of_own_disk(node: &str, group: &str, disks: &Disks, id: &str, is_unwritable: 
     let cannot =
         |verb: &str| format!("{node} cannot {verb} {} of its own disks in {group}: {which}", disks.failed.len());
     let (cause, what, command) = match (disks.without_error.get(id), disks.encrypted.get(id)) {
-        (None, _) => ("disk-failing", cannot(if is_unwritable { "write" } else { "read" }), replacement(node, id)),
+        (None, _) => (
+            Cause::DiskFailing { node: node.into() },
+            cannot(if is_unwritable { "write" } else { "read" }),
+            replacement(node, id),
+        ),
         (Some(Absence::Silent), _) => (
-            "disk-silent",
+            Cause::DiskSilent { node: node.into() },
             format!("a disk of {group} in {node} answers late, and has returned no error: {which}"),
             format!("on {node}: dmesg"),
         ),
         (Some(Absence::Locked), Some(luks)) => (
-            "disk-locked",
+            Cause::DiskLocked { node: node.into() },
             format!("{} is encrypted and locked; unlock it", cannot("read")),
             format!("on {node}: {}", clean(&format!("cryptsetup open {} {}", luks.device().display(), luks.name))),
         ),
         (Some(Absence::Locked | Absence::Missing), _) => (
-            "disk-failing",
+            Cause::DiskFailing { node: node.into() },
             format!(
                 "{} is missing; look at its cables, or see \"A missing disk\" in fivenines-trouble(7)",
                 cannot("read")
@@ -84,7 +85,7 @@ fn of_own_disk(node: &str, group: &str, disks: &Disks, id: &str, is_unwritable: 
             format!("on {node}: lsblk -o +SERIAL"),
         ),
     };
-    Finding::warning(format!("{cause} {node}"), Note::new(NoteKind::Disk, what).about(node).with(command))
+    Finding::warning(cause, Note::new(NoteKind::Disk, what).about(node).with(command))
 }
 
 /// The command that replaces the disk of `node` with the physical volume `id`.
@@ -124,7 +125,7 @@ fn of_sectors(
         )
         .with(format!("vg-tool lvchange --zero-unreadable {}", clean(whole)))
     };
-    Some(Finding::critical(format!("unreadable {}", clean(whole)), note))
+    Some(Finding::critical(Cause::Unreadable { volume: clean(whole).into() }, note))
 }
 
 fn of_lost_writes(Unflushed { volume, disk, host, time, .. }: &Unflushed) -> Finding {
@@ -134,7 +135,10 @@ fn of_lost_writes(Unflushed { volume, disk, host, time, .. }: &Unflushed) -> Fin
         utc(*time)
     );
     let command = format!("on {}: dmesg", clean(host));
-    Finding::critical(format!("unflushed {}", clean(host)), Note::new(NoteKind::Disk, clean(&what)).with(command))
+    Finding::critical(
+        Cause::Unflushed { node: clean(host).into() },
+        Note::new(NoteKind::Disk, clean(&what)).with(command),
+    )
 }
 
 fn of_stall(node: &str, Stall { kind, volume, detail }: &Stall, may_abort: bool) -> Finding {
@@ -144,38 +148,43 @@ fn of_stall(node: &str, Stall { kind, volume, detail }: &Stall, may_abort: bool)
     match kind {
         Stalled::Gate => {
             let what = format!("{volume} waits on {node} for {disk}; it goes on when that disk is back");
-            Finding::critical(format!("waits {volume}"), note(what, format!("on {node}: vg-tool pvs")))
+            Finding::critical(
+                Cause::Waits { volume: volume.to_string() },
+                note(what, format!("on {node}: vg-tool pvs")),
+            )
         }
         Stalled::Driver => {
             let what = format!("{volume} waits on {node}, because {disk} neither ends nor fails its requests");
-            Finding::critical(format!("waits {volume}"), note(what, format!("on {node}: dmesg")))
+            Finding::critical(Cause::Waits { volume: volume.to_string() }, note(what, format!("on {node}: dmesg")))
         }
         Stalled::Change => {
             let what = format!("{volume} waits on {node} for a vg-tool that changes it; a slow disk may hold that up");
-            Finding::critical(format!("waits {volume}"), note(what, format!("on {node}: dmesg")))
+            Finding::critical(Cause::Waits { volume: volume.to_string() }, note(what, format!("on {node}: dmesg")))
         }
         Stalled::Slow => {
             let what = format!("a write to {volume} on {node} takes over ten seconds, because {disk} is slow");
             let host = if detail.is_empty() { node } else { &detail };
-            Finding::warning(format!("slow-writes {volume}"), note(what, format!("on {host}: dmesg")))
+            Finding::warning(Cause::SlowWrites { volume: volume.to_string() }, note(what, format!("on {host}: dmesg")))
         }
         Stalled::Resync => {
             let what = format!(
                 "the resync of {volume} on {node} stands still; vg-keeper looks for a bad sector, and begins again"
             );
             Finding::warning(
-                format!("stalled {volume}"),
+                Cause::Stalled { volume: volume.to_string() },
                 note(what, format!("on {node}: vg-tool lvs -a -o +copy_state")),
             )
         }
         Stalled::Work => {
             let what = format!("a move or a rebuild in {volume} keeps failing on {node}: {detail}");
             let command = if may_abort { "vg-tool pvmove --abort".into() } else { format!("on {node}: vg-tool pvs") };
-            Finding::warning(format!("stalled {volume}"), note(what, command))
+            Finding::warning(Cause::Stalled { volume: volume.to_string() }, note(what, command))
         }
         Stalled::Flush => {
-            let (cause, what) =
-                (format!("unflushed {node}"), format!("the disk {volume} has failed to flush its cache on {node}"));
+            let (cause, what) = (
+                Cause::Unflushed { node: node.to_string() },
+                format!("the disk {volume} has failed to flush its cache on {node}"),
+            );
             let note = |fate: String| {
                 note(
                     format!("{what}{fate}. Then remove {UNFLUSHED} there to end this report"),
@@ -194,7 +203,10 @@ fn of_stall(node: &str, Stall { kind, volume, detail }: &Stall, may_abort: bool)
         }
         Stalled::Other => {
             let what = format!("{volume} stands still on {node}; a later version of vg-keeper knows why");
-            Finding::warning(format!("stalled {volume}"), note(what, format!("on {node}: cluster-stat")))
+            Finding::warning(
+                Cause::Stalled { volume: volume.to_string() },
+                note(what, format!("on {node}: cluster-stat")),
+            )
         }
     }
 }
@@ -211,7 +223,7 @@ mod tests {
         let value = include_str!("../../../../../tests/golden/records/unflushed.json").into();
         let entry = KeyEntry { key: format!("{}id", keys::UNFLUSHED), value, revision: 1, owner: None };
         let [finding] = &of_disks(&Situation::default(), &[entry])[..] else { panic!("one finding") };
-        assert_eq!((finding.level.word(), &*finding.cause), ("critical", "unflushed node2"));
+        assert_eq!((finding.level.word(), &*finding.cause.to_string()), ("critical", "unflushed node2"));
         assert!(finding.note.what.ends_with("vg-tool lvchange --clear-unflushed vg/db"));
         assert!(
             finding.note.command.as_ref().unwrap().ends_with(": dmesg"),
@@ -231,7 +243,7 @@ mod tests {
             ("missing", "disk-failing n1", "on n1: lsblk -o +SERIAL"),
         ] {
             let finding = of_own_disk("n1", "vg", disks, id, false);
-            assert_eq!((&*finding.cause, finding.note.command.as_deref()), (cause, Some(command)));
+            assert_eq!((&*finding.cause.to_string(), finding.note.command.as_deref()), (cause, Some(command)));
         }
     }
 }

@@ -9,6 +9,7 @@ use nines_proto::records::{Level, room};
 use serde::Serialize;
 use xen_plan::{Outlook, Situation};
 
+use super::Cause;
 use crate::stat::survey::Survey;
 
 /// Warn if a volume group has fewer percent free than this. A backup's snapshot needs a tenth of its volume's size.
@@ -17,8 +18,7 @@ const LEAST_FREE: u64 = 10;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
     pub level: Level,
-    /// A keyword for the problem, often with its subject: `away xen3`. Unlike the note's text, it is stable over time.
-    pub cause: String,
+    pub cause: Cause,
     /// Only this host knows about the problem.
     #[serde(skip)]
     pub is_local: bool,
@@ -54,17 +54,25 @@ pub enum Series {
 }
 
 impl Finding {
-    pub fn warning(cause: impl Into<String>, note: Note) -> Self {
+    pub fn warning(cause: Cause, note: Note) -> Self {
         Self { level: Level::Warning, ..Self::notice(cause, note) }
     }
 
     /// Worth knowing, but no problem.
-    pub fn notice(cause: impl Into<String>, note: Note) -> Self {
-        let (level, cause, subject) = (Level::Ok, cause.into(), String::new());
-        Self { level, cause, is_local: false, absent_host: None, series: None, subject, what_for_people: None, note }
+    pub fn notice(cause: Cause, note: Note) -> Self {
+        Self {
+            level: Level::Ok,
+            cause,
+            is_local: false,
+            absent_host: None,
+            series: None,
+            subject: String::new(),
+            what_for_people: None,
+            note,
+        }
     }
 
-    pub fn critical(cause: impl Into<String>, note: Note) -> Self {
+    pub fn critical(cause: Cause, note: Note) -> Self {
         Self { level: Level::Critical, ..Self::warning(cause, note) }
     }
 
@@ -111,27 +119,27 @@ pub fn all(survey: &Survey) -> Vec<Finding> {
 /// The findings for a terminal and the page, which say "healthy" only if `--check` says OK. Their heads have the other two.
 pub fn overview(survey: &Survey) -> Vec<Finding> {
     let mut findings = all(survey);
-    findings.retain(|finding| !["danger", "no-quorum"].contains(&finding.cause.as_str()));
+    findings.retain(|finding| !matches!(finding.cause, Cause::Danger | Cause::NoQuorum));
     findings
 }
 
 fn of_hosts(survey: &Survey) -> Vec<Finding> {
     let status = &survey.status;
-    let mut findings: Vec<_> = status.danger.iter().map(|it| Finding::critical("danger", it.clone()).local()).collect();
+    let mut findings: Vec<_> =
+        status.danger.iter().map(|it| Finding::critical(Cause::Danger, it.clone()).local()).collect();
     if !status.quorate {
         let what = format!("not quorate: {}", status.reason.as_deref().unwrap_or("no reason given"));
-        findings.push(Finding::critical("no-quorum", Note::new(NoteKind::Lost, what)).local());
+        findings.push(Finding::critical(Cause::NoQuorum, Note::new(NoteKind::Lost, what)).local());
     }
     let is_away = |name: &str| status.members.iter().any(|it| it.name == name && it.state != MemberState::Member);
     for note in crate::stat::screen::notes(status, &survey.fences, survey.now) {
         let node = note.node.clone().unwrap_or_default();
-        let kind = serde_json::to_value(note.kind).ok().and_then(|word| word.as_str().map(str::to_owned));
-        let cause = format!("{} {node}", kind.unwrap_or_default()).trim_end().to_owned();
+        let cause = Cause::Note { kind: note.kind, node: note.node.clone() };
         findings.push(match note.kind {
             NoteKind::Reset => Finding::critical(cause, note).local(),
             NoteKind::Devices => Finding::warning(cause, note),
             // Hosts know different details about a missing node. All use this `cause`, so it is reported only once.
-            _ if is_away(&node) => Finding::warning(format!("away {node}"), note).due_to(Some(&node)),
+            _ if is_away(&node) => Finding::warning(Cause::Away { node: node.to_string() }, note).due_to(Some(&node)),
             _ => Finding::warning(cause, note).local(),
         });
     }
@@ -146,7 +154,11 @@ fn of_detours(survey: &Survey) -> impl Iterator<Item = Finding> {
     survey.status.members.iter().filter(is_exposed).map(move |Member { name, .. }| {
         let what = format!("the vote of {name} depends on the storage address of {host}, which may go with its link");
         let command = format!("cluster-setup add --write{keep} --witness {name}");
-        Finding::warning(format!("detour {name}"), Note::new(NoteKind::Network, what).about(name).with(command)).local()
+        Finding::warning(
+            Cause::Detour { node: name.to_string() },
+            Note::new(NoteKind::Network, what).about(name).with(command),
+        )
+        .local()
     })
 }
 
@@ -162,7 +174,7 @@ fn of_running_domains(survey: &Survey) -> Vec<Finding> {
         if situation.wants_twin(domain) && !situation.twins.contains_key(domain) {
             let why = situation.why_twinless(domain);
             let note = Note::new(NoteKind::Domain, format!("{domain} has no twin, so a failover would boot it: {why}"));
-            findings.push(Finding::warning(format!("no-twin {domain}"), note));
+            findings.push(Finding::warning(Cause::NoTwin { domain: domain.to_string() }, note));
         }
         let copies = survey.copies.get(domain).into_iter().flatten();
         for copy in copies.filter(|copy| copy.state.is_settling()) {
@@ -171,7 +183,7 @@ fn of_running_domains(survey: &Survey) -> Vec<Finding> {
                 format!("{domain} is degraded until the resync of {}{progress}", copy.volume)
             };
             let note = Note::new(NoteKind::Domain, what(Wording::Scripts));
-            let finding = Finding::warning("degraded", note).for_people(what(Wording::People));
+            let finding = Finding::warning(Cause::Degraded, note).for_people(what(Wording::People));
             let series = Series::Resync { home: copy.home.clone() };
             findings.push(finding.in_series(series, format!("{domain} ({})", copy.volume)));
         }
@@ -189,7 +201,7 @@ pub fn of_down(situation: &Situation, domain: &str, note: Note) -> Finding {
     };
     let absent_host = host.map(String::as_str).filter(|host| !situation.is_member(host));
     let series = Series::Down { why: situation.standing(domain).1 };
-    Finding::critical(format!("down {domain}"), note).due_to(absent_host).in_series(series, domain)
+    Finding::critical(Cause::Down { domain: domain.to_string() }, note).due_to(absent_host).in_series(series, domain)
 }
 
 pub fn of_hangs(survey: &Survey) -> Vec<Finding> {
@@ -202,14 +214,14 @@ pub fn of_hangs(survey: &Survey) -> Vec<Finding> {
                  reboot helps, which ends the host's guests"
             );
             let note = Note::new(NoteKind::Domain, what).about(host).with(format!("ssh {host} pgrep -a xenstored"));
-            findings.push(Finding::critical(format!("no-xl {host}"), note));
+            findings.push(Finding::critical(Cause::NoXl { node: host.to_string() }, note));
         }
     }
     for (domain, holder) in &situation.held {
         if let Some((how, command)) = situation.hang(domain) {
             let verb = if situation.is_paused(domain) { "is paused" } else { "hangs" };
             let note = Note::new(NoteKind::Domain, format!("{domain} {verb} {how}")).with(command);
-            let finding = Finding::critical(format!("down {domain}"), note);
+            let finding = Finding::critical(Cause::Down { domain: domain.to_string() }, note);
             // Guests hang each for a reason of its own, unless their host has a fault.
             let is_of_host = situation.report(&holder.node).is_some_and(|it| it.xl_fails || !it.unplugged.is_empty());
             findings.push(if is_of_host { finding.in_series(Series::Down { why: how }, domain) } else { finding });
@@ -222,7 +234,7 @@ pub fn of_keys(survey: &Survey) -> Option<Finding> {
     let note = |what: String| Note::new(NoteKind::Domain, what).with("xen-domctl remove --volumes UNUSED-GUEST");
     match (survey.status.fill.map_or(0, Fill::percent), survey.needed_keys) {
         (stored @ room::DANGER.., _) => Some(Finding::critical(
-            "keys-full",
+            Cause::KeysFull,
             note(format!("the cluster's keys are {stored} % full, so a failover may not be recorded"))
                 .with("systemctl status xen-keeper"),
         )),
@@ -230,7 +242,7 @@ pub fn of_keys(survey: &Survey) -> Option<Finding> {
             let (needed, most) = (needed?, room::NO_NEW_GUESTS);
             let what =
                 format!("{needed} % of the cluster's keys are needed, and from {most} % on no guest is enrolled");
-            Some(Finding::warning("keys-full", note(what)))
+            Some(Finding::warning(Cause::KeysFull, note(what)))
         }
     }
 }
@@ -243,17 +255,17 @@ fn of_groups(survey: &Survey) -> Vec<Finding> {
             let what = format!("{name} was changed without its PV {}", group.behind.join(", "));
             let note = Note::new(NoteKind::Disk, what).with(format!("vg-tool vgck {name}"));
             let absent_host = survey.absent_hosts().find(|host| group.hosts.contains_key(*host));
-            findings.push(Finding::warning(format!("disk-away {name}"), note).due_to(absent_host));
+            findings.push(Finding::warning(Cause::DiskAway { group: name.to_string() }, note).due_to(absent_host));
         }
-        let mut warn = |cause: &str, what: String, command: String| {
-            findings.push(Finding::warning(format!("{cause} {name}"), Note::new(NoteKind::Disk, what).with(command)));
+        let mut warn = |cause: Cause, what: String, command: String| {
+            findings.push(Finding::warning(cause, Note::new(NoteKind::Disk, what).with(command)));
         };
         if let Some(free) = group.free.saturating_mul(100).checked_div(group.size).filter(|free| *free < LEAST_FREE) {
-            warn("group-full", format!("{name} has {free} % free"), "vg-tool pvs".into());
+            warn(Cause::GroupFull { group: name.clone() }, format!("{name} has {free} % free"), "vg-tool pvs".into());
         }
         if group.metadata >= METADATA_WARNING {
             let what = format!("the metadata of {name} takes {} % of its smallest area", group.metadata);
-            warn("metadata-full", what, "vg-tool pvs -o +pv_mda_size".into());
+            warn(Cause::MetadataFull { group: name.clone() }, what, "vg-tool pvs -o +pv_mda_size".into());
         }
     }
     findings

@@ -5,7 +5,7 @@ use nines_proto::ctl::{Note, NoteKind};
 use nines_proto::records::Level;
 use nines_proto::records::outages::Why;
 
-use super::{Finding, Series};
+use super::{Cause, Finding, Series};
 use crate::stat::survey::Survey;
 
 /// For how many seconds a crash is a finding. Nagios looks every five minutes, and repeats that before it tells anybody.
@@ -15,7 +15,7 @@ const LONG_WAIT: u64 = 60;
 
 pub fn of_guests(survey: &Survey) -> Vec<Finding> {
     let (situation, mut findings) = (&survey.situation, Vec::new());
-    let warning = |cause: String, what: String, command: String| {
+    let warning = |cause: Cause, what: String, command: String| {
         Finding::warning(cause, Note::new(NoteKind::Domain, what).with(command))
     };
     for (domain, ledger) in situation.ledgers.iter().filter(|(domain, _)| situation.wanted(domain).is_some()) {
@@ -27,7 +27,11 @@ pub fn of_guests(survey: &Survey) -> Vec<Finding> {
             .chain(ledger.value.open.map(|it| (it.why, it.from)));
         if let Some((_, time)) = all.rfind(|(why, time)| *why == Why::Crash && survey.now.abs_diff(*time) < RECENT) {
             let what = format!("{domain} crashed {} ago", age(survey.now, time));
-            findings.push(warning(format!("crashed {domain}"), what, format!("xen-domctl history {domain}")));
+            findings.push(warning(
+                Cause::Crashed { domain: domain.to_string() },
+                what,
+                format!("xen-domctl history {domain}"),
+            ));
         }
     }
     findings.extend(situation.held.keys().filter_map(|domain| of_wait(survey, domain)));
@@ -40,7 +44,7 @@ pub fn of_guests(survey: &Survey) -> Vec<Finding> {
         let what = format!("{} is misplaced on {}: {}", it.domain, it.from, it.why);
         // A guest with devices of its host cannot migrate.
         let is_bound = situation.wanted(&it.domain).is_some_and(|enrolment| enrolment.devices);
-        let cause = format!("misplaced {}", it.domain);
+        let cause = Cause::Misplaced { domain: it.domain.clone() };
         findings.push(if is_bound {
             let what = format!("{what}; it cannot migrate, so choose a time for xen-domctl restart {}", it.domain);
             warning(cause, what, format!("xen-domctl explain {}", it.domain))
@@ -67,5 +71,5 @@ fn of_wait(survey: &Survey, domain: &str) -> Option<Finding> {
     }
     let what = format!("{domain} has waited for a disk on {host} for {}", age(survey.now, wait.from));
     let note = Note::new(NoteKind::Domain, what).with(format!("on {host}: dmsetup info -c"));
-    Some(Finding::critical(format!("down {domain}"), note))
+    Some(Finding::critical(Cause::Down { domain: domain.to_string() }, note))
 }

@@ -2,6 +2,7 @@
 
 mod alerts;
 mod backups;
+mod cause;
 mod copies;
 mod daemons;
 mod disks;
@@ -24,7 +25,8 @@ use serde::Serialize;
 
 use super::causes::{self, Length};
 use super::survey::Survey;
-pub use alerts::{UNDELIVERED, of_alerts};
+pub use alerts::of_alerts;
+pub use cause::Cause;
 pub use copies::of_copies;
 pub use daemons::of_daemons;
 pub use disks::of_disks;
@@ -82,14 +84,14 @@ impl Verdict {
     fn take(socket: Option<&Path>, purpose: Purpose) -> anyhow::Result<Self> {
         let client = Client::connect(socket).map_err(anyhow::Error::from);
         Ok(match client.and_then(|mut client| Survey::without_log(&mut client, nines_cli::now())) {
-            Err(error) if format!("{error:#}").contains(Errno::EACCES.desc()) => return Err(error),
+            Err(error) if is_denied(&error) => return Err(error),
             Ok(survey) if purpose == Purpose::Alert => Self::of(&Survey { alerts: Vec::new(), ..survey }),
             Ok(survey) => Self::of(&survey),
             Err(error) => {
                 let note = Note::new(NoteKind::Other, format!("{error:#}"));
                 let node = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
                 Self { node, ..Self::default() }.with(
-                    vec![Finding::critical("no-daemon", note).local()],
+                    vec![Finding::critical(Cause::NoDaemon, note).local()],
                     "",
                     &Survey::default(),
                 )
@@ -125,12 +127,12 @@ impl Verdict {
         }
         // A mail's subject has only the beginning of the summary.
         let failovers = causes::lines(&notices::of_failovers(survey), Length::Screen);
-        parts.splice(1..1, failovers.into_iter().take(NAMED).map(|note| note.what));
+        parts.splice(1..1, failovers.into_iter().take(NAMED).map(|line| line.note.what));
         parts.extend(findings.get(NAMED..).and_then(the_others));
         let summary = clean(&parts.join("; ")).to_string();
         let account = causes::of(&findings, &self.notices, Length::Short);
-        let problems = if findings.is_empty() { format!("{otherwise}\n") } else { causes::text(&account.causes) };
-        let notices = causes::notices_text(account.notices);
+        let problems = if findings.is_empty() { format!("{otherwise}\n") } else { causes::text(&account.problems) };
+        let notices = causes::notices_text(&account.notices);
         let report = format!("{}{notices}(seen from {})", problems.trim_start(), clean(&self.node));
         Self { level: findings.first().map_or(Level::Ok, |worst| worst.level), summary, report, findings, ..self }
     }
@@ -141,9 +143,18 @@ impl Verdict {
     }
 }
 
+/// Whether the permissions of the control socket keep this user out.
+fn is_denied(error: &anyhow::Error) -> bool {
+    let mut causes = error.chain().filter_map(|cause| cause.downcast_ref::<std::io::Error>());
+    causes.any(|cause| cause.raw_os_error() == Some(Errno::EACCES as i32))
+}
+
 /// The end of a summary, which only names the findings. `None`: there are none.
 fn the_others(findings: &[Finding]) -> Option<String> {
-    let names: Vec<_> = findings.iter().map(|it| if it.series.is_some() { &*it.subject } else { &*it.cause }).collect();
+    let name =
+        |finding: &Finding| if finding.series.is_some() { finding.subject.clone() } else { finding.cause.to_string() };
+    let names: Vec<_> = findings.iter().map(name).collect();
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
     (!names.is_empty()).then(|| format!("see also {}", causes::listed(&names, causes::NAMES)))
 }
 

@@ -6,7 +6,7 @@ use nines_proto::records::Failovers;
 use nines_proto::records::outages::{CLOCKS, Failover};
 use xen_plan::Holder;
 
-use super::{Finding, Series, alerts, backups};
+use super::{Cause, Finding, Series, alerts, backups};
 use crate::stat::survey::Survey;
 
 /// For how many seconds a failover is told of, once the lost host is back.
@@ -30,7 +30,8 @@ fn of_unenrolled(survey: &Survey) -> Vec<Finding> {
     for (domain, Holder { node, .. }) in &situation.held {
         if !situation.domains.contains_key(domain) && !situation.is_member(node) {
             let what = format!("{domain} was on {node}, and is not enrolled, so nothing starts it elsewhere");
-            let notice = Finding::notice(format!("unenrolled {domain}"), Note::new(NoteKind::Domain, what));
+            let notice =
+                Finding::notice(Cause::Unenrolled { domain: domain.to_string() }, Note::new(NoteKind::Domain, what));
             notices.push(notice.due_to(Some(node)).in_series(Series::Unenrolled { host: node.clone() }, domain));
         }
     }
@@ -43,7 +44,7 @@ pub fn of_one_host(survey: &Survey) -> Option<Finding> {
     let is_for_guests = !situation.domains.is_empty() || situation.nodes.values().any(|node| node.report.is_some());
     let what = format!("nothing is redundant yet: {} is the only host", situation.node);
     let note = Note::new(NoteKind::Domain, what).with("cluster-setup add --write HOST:DISK --witness HOST");
-    (situation.is_alone() && is_for_guests).then(|| Finding::notice("one-host", note))
+    (situation.is_alone() && is_for_guests).then(|| Finding::notice(Cause::OneHost, note))
 }
 
 pub fn of_failovers(survey: &Survey) -> Vec<Finding> {
@@ -59,7 +60,7 @@ pub fn of_failovers(survey: &Survey) -> Vec<Finding> {
             None => ", and does not run now".into(),
         };
         let what = format!("{domain} {verb} {to} after {loss}, {} ago{place}", age(survey.now, time));
-        let notice = Finding::notice(format!("failover {domain}"), Note::new(NoteKind::Domain, what));
+        let notice = Finding::notice(Cause::Failover { domain: domain.to_string() }, Note::new(NoteKind::Domain, what));
         notice
             .due_to(is_still_away(survey, &from, time).then_some(&from))
             .in_series(Series::Failover { from, to, host }, domain)

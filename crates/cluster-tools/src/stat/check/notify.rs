@@ -130,10 +130,10 @@ pub fn programs(folder: &Path) -> std::io::Result<BTreeSet<String>> {
 fn mark<'a>(findings: impl Iterator<Item = &'a Finding>) -> u32 {
     // A host's second failing disk is news, and the end of one resync among many is not.
     let (single, related): (Vec<_>, Vec<_>) = findings.partition(|it| it.series.is_none() && it.absent_host.is_none());
-    let related: BTreeSet<_> = related.into_iter().map(|finding| &finding.cause).collect();
-    let mut causes: Vec<_> = single.into_iter().map(|finding| &finding.cause).chain(related).collect();
+    let related: BTreeSet<_> = related.into_iter().map(|finding| finding.cause.to_string()).collect();
+    let mut causes: Vec<_> = single.into_iter().map(|finding| finding.cause.to_string()).chain(related).collect();
     causes.sort_unstable();
-    crc32fast::hash(causes.into_iter().flat_map(|cause| [cause, "\n"]).collect::<String>().as_bytes())
+    crc32fast::hash(causes.into_iter().map(|cause| cause + "\n").collect::<String>().as_bytes())
 }
 
 /// Returns the record for the next notification, if there is news, or a reminder or a retry is due.

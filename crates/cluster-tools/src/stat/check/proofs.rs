@@ -3,7 +3,7 @@
 use cluster_conf::{ClusterNode, Conf};
 use nines_proto::ctl::{Client, Note, NoteKind};
 
-use super::Finding;
+use super::{Cause, Finding};
 
 /// There are none if the daemon does not tell its configuration. Other findings then say what is wrong with it.
 pub fn of_proofs(client: &mut Client) -> Vec<Finding> {
@@ -29,5 +29,5 @@ fn of_node(conf: &Conf, node: &ClusterNode) -> Option<Finding> {
         method.name
     );
     let note = Note::new(NoteKind::Devices, what).about(name).with(format!("cluster-fence test --really {name}"));
-    Some(Finding::warning(format!("unproven {name}"), note))
+    Some(Finding::warning(Cause::Unproven { node: name.to_string() }, note))
 }

@@ -1,6 +1,6 @@
 //! Findings about future risks: failovers that would fail, disks that are wearing out, wrong clocks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use nines_cli::age;
 use nines_proto::ctl::{MemberState, Note, NoteKind};
@@ -8,7 +8,7 @@ use nines_proto::records::{FailingDisk, Part, SCRUB_EVERY};
 use xen_plan::{Exposure, Gap, Situation};
 
 use super::backups::of_backups;
-use super::{Finding, Series};
+use super::{Cause, Finding, Series};
 use crate::stat::causes::{NAMES, listed};
 use crate::stat::survey::Survey;
 
@@ -27,7 +27,7 @@ pub fn of_readiness(survey: &Survey, host: &str) -> Option<Finding> {
     let command = if report.missing.contains(&Part::Watchdog) { "node-setup --check" } else { "xend start" };
     let finding = |why: String| {
         let note = Note::new(NoteKind::Domain, format!("{why}, so no domain starts there")).about(host);
-        Finding::warning(format!("no-starts {host}"), note.with(format!("on {host}: {command}")))
+        Finding::warning(Cause::NoStarts { node: host.to_string() }, note.with(format!("on {host}: {command}")))
     };
     let is_killed = survey.keeper_has_ended && host == survey.situation.node;
     let killed = || is_killed.then(|| finding(format!("xen-keeper does not run on {host}")).local());
@@ -35,10 +35,10 @@ pub fn of_readiness(survey: &Survey, host: &str) -> Option<Finding> {
 }
 
 fn of_homes(situation: &Situation) -> Vec<Finding> {
-    let finding = |(group, address)| {
+    let finding = |(group, address): (&str, &str)| {
         let what = format!("{group} has a disk at {address}, and no host is known to have that address");
         let note = Note::new(NoteKind::Disk, what).with("vg-tool pvs -o +pv_host");
-        Finding::warning(format!("disk-unknown {group}"), note)
+        Finding::warning(Cause::DiskUnknown { group: group.to_string() }, note)
     };
     situation.unknown_disks().map(finding).collect()
 }
@@ -57,26 +57,30 @@ fn of_failovers(survey: &Survey) -> Vec<Finding> {
     // During a failover it is not known yet where its domains will be.
     let is_settled = situation.quorate && situation.held.values().all(|holder| situation.is_member(&holder.node));
     let exposures = if is_settled { situation.clone().exposures() } else { [].into() };
-    let mut groups: BTreeMap<String, Vec<Exposure>> = BTreeMap::new();
+    let mut groups: Vec<(Cause, Vec<Exposure>)> = Vec::new();
     for exposure in exposures {
         let (domain, lost) = (&exposure.domain, exposure.lost.as_deref());
         let cause = match (&exposure.gap, lost) {
-            (Gap::Volume(_), _) => format!("cannot-start {domain}"),
+            (Gap::Volume(_), _) => Cause::CannotStart { domain: domain.to_string() },
             // Other findings say that the domain does not run, that there is one host, or that its mirror is degraded.
             (_, None) | (Gap::Alone, _) => continue,
             (Gap::Data(volume), _) if is_degraded(situation, domain, volume) == Some(true) => continue,
-            (Gap::Data(_), Some(host)) => format!("no-mirror {host}"),
-            (Gap::UnknownHome(_), _) => "home-unknown".to_owned(),
-            (Gap::Stall, Some(host)) if situation.is_pair => format!("no-fencing {host}"),
-            (Gap::Majority | Gap::Stall, Some(host)) => format!("no-majority {host}"),
-            (Gap::Fencing | Gap::Power, Some(host)) => format!("no-fencing {host}"),
-            (Gap::Unready(_), Some(host)) => format!("no-failover {host}"),
-            (Gap::Devices, Some(host)) => format!("no-devices {host}"),
-            (Gap::Host, Some(host)) => format!("no-room {host}"),
+            (Gap::Data(_), Some(host)) => Cause::NoMirror { node: host.to_string() },
+            (Gap::UnknownHome(_), _) => Cause::HomeUnknown,
+            (Gap::Stall, Some(host)) if situation.is_pair => Cause::NoFencing { node: host.to_string() },
+            (Gap::Majority | Gap::Stall, Some(host)) => Cause::NoMajority { node: host.to_string() },
+            (Gap::Fencing | Gap::Power, Some(host)) => Cause::NoFencing { node: host.to_string() },
+            (Gap::Unready(_), Some(host)) => Cause::NoFailover { node: host.to_string() },
+            (Gap::Devices, Some(host)) => Cause::NoDevices { node: host.to_string() },
+            (Gap::Host, Some(host)) => Cause::NoRoom { node: host.to_string() },
         };
-        groups.entry(cause).or_default().push(exposure);
+        match groups.iter_mut().find(|(known, _)| *known == cause) {
+            Some((_, group)) => group.push(exposure),
+            None => groups.push((cause, vec![exposure])),
+        }
     }
-    let finding = |(cause, all): (String, Vec<Exposure>)| {
+    groups.sort_by_cached_key(|(cause, _)| cause.to_string());
+    let finding = |(cause, all): (Cause, Vec<Exposure>)| {
         let first = all.first()?;
         let others: BTreeSet<_> = all.iter().map(|it| it.domain.as_str()).filter(|it| *it != first.domain).collect();
         let others: Vec<_> = others.into_iter().collect();
@@ -124,22 +128,23 @@ fn of_scrubs(situation: &Situation, now: u64) -> Vec<Finding> {
         let since = last.map(|last| last.time).or(situation.ledgers.get(domain).map(|ledger| ledger.value.from));
         if let Some(since) = since.filter(|since| now.saturating_sub(*since) > OVERDUE) {
             let note = Note::new(NoteKind::Disk, format!("{domain} was not scrubbed for {}", age(now, since)));
-            findings.push(Finding::warning("scrub-overdue", note.with(&scrub)).in_series(Series::ScrubOverdue, domain));
+            findings
+                .push(Finding::warning(Cause::ScrubOverdue, note.with(&scrub)).in_series(Series::ScrubOverdue, domain));
         }
-        let mut warn = |cause: &str, what: String, command: &str| {
+        let mut warn = |cause: Cause, what: String, command: &str| {
             findings.push(Finding::warning(cause, Note::new(NoteKind::Disk, what).with(command.to_owned())));
         };
         if let Some(last) = last.filter(|last| last.unexplained > 0) {
             let what = format!("the last scrub of {domain} found {} KiB that differ", last.unexplained.div_ceil(1024));
             // Only a person can choose the right copy, so the advice is never the repair itself.
             warn(
-                "scrub-differs",
+                Cause::ScrubDiffers,
                 what,
                 &if last.volumes().is_empty() { scrub.clone() } else { format!("{scrub} --last") },
             );
         }
         for volume in last.iter().flat_map(|last| &last.unreadable) {
-            warn("scrub-unreadable", format!("the last scrub of {domain} could not read all of {volume}"), &scrub);
+            warn(Cause::ScrubUnreadable, format!("the last scrub of {domain} could not read all of {volume}"), &scrub);
         }
     }
     findings
@@ -161,7 +166,7 @@ fn of_reports(situation: &Situation) -> Vec<Finding> {
             let command =
                 replacement(disk.serial()).unwrap_or_else(|| format!("on {host}: smartctl -a {}", disk.arguments));
             findings.push(Finding::warning(
-                format!("disk-failing {host}"),
+                Cause::DiskFailing { node: host.to_string() },
                 Note::new(NoteKind::Disk, what).about(host).with(command),
             ));
         }
@@ -169,7 +174,10 @@ fn of_reports(situation: &Situation) -> Vec<Finding> {
             let note = Note::new(NoteKind::Other, format!("on {host}, {}", defect.what)).about(host);
             // On another host the command would show or change the wrong thing.
             let command = replacement(defect.serial()).unwrap_or_else(|| format!("on {host}: {}", defect.command));
-            findings.push(Finding::warning(format!("{} {host}", defect.cause), note.with(command)));
+            findings.push(Finding::warning(
+                Cause::Defect { cause: defect.cause.clone(), node: host.clone() },
+                note.with(command),
+            ));
         }
     }
     // One wrong clock appears in the reports of several hosts, so only the largest difference is reported.
@@ -177,7 +185,7 @@ fn of_reports(situation: &Situation) -> Vec<Finding> {
     if let Some((by, other, host)) = clocks.max_by_key(|(by, ..)| by.unsigned_abs()) {
         let (ahead, behind) = if by > 0 { (other, host) } else { (host, other) };
         let what = format!("the clock of {ahead} is {} ahead of that of {behind}", age(by.unsigned_abs(), 0));
-        findings.push(Finding::warning("clocks", Note::new(NoteKind::Other, what).with("timedatectl")));
+        findings.push(Finding::warning(Cause::Clocks, Note::new(NoteKind::Other, what).with("timedatectl")));
     }
     findings
 }

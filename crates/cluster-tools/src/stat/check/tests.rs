@@ -351,7 +351,7 @@ fn a_snapshot_of_a_guests_volume_and_writes_that_were_given_up_are_told() {
     let told = |remarks: serde_json::Value| {
         let group = (keys::group("g"), json!({"name": "vg", "committed": 2, "begun": 2, "remarks": remarks}));
         let survey = with_web(status([Member; 2], true), &[web.clone(), group]);
-        let findings = all(&survey).into_iter().filter(|finding| finding.cause.contains(" vg/"));
+        let findings = all(&survey).into_iter().filter(|finding| finding.cause.to_string().contains(" vg/"));
         findings.map(|finding| serde_json::to_string(&finding).unwrap()).collect::<String>()
     };
     let snapshot = |origin: &str, invalid: bool| json!([{"name": "before", "origin": origin, "invalid": invalid}]);

@@ -5,7 +5,7 @@ use nines_proto::ctl::{Note, NoteKind};
 use nines_proto::records::groups::Snapshot;
 use xen_plan::Situation;
 
-use super::Finding;
+use super::{Cause, Finding};
 
 pub fn of_volumes(situation: &Situation) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -19,7 +19,7 @@ pub fn of_volumes(situation: &Situation) -> Vec<Finding> {
             let what =
                 format!("{volume} has the writes that --accept-stale gave up; copy what you need, then remove it");
             let note = Note::new(NoteKind::Disk, what).with(format!("vg-tool lvchange -ay {volume}"));
-            findings.push(Finding::warning(format!("given-up-writes {volume}"), note));
+            findings.push(Finding::warning(Cause::GivenUpWrites { volume: volume.to_string() }, note));
         }
         for name in &remarks.overwritten {
             let volume = clean(&format!("{}/{name}", group.name)).into_owned();
@@ -48,5 +48,5 @@ fn of_snapshot(situation: &Situation, group: &str, snapshot: &Snapshot) -> Optio
         let what = format!("{domain} cannot migrate while {} has the snapshot {name}", clean(&origin));
         Note::new(NoteKind::Domain, what).with(format!("vg-tool lvs -o +lv_time {name}"))
     };
-    Some(Finding::warning(format!("snapshot {name}"), note))
+    Some(Finding::warning(Cause::Snapshot { volume: name.to_string() }, note))
 }

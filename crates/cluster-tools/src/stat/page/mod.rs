@@ -10,7 +10,7 @@ use nines_proto::records::copies::{State, Wording};
 use xen_plan::Board;
 
 use super::availability::percent;
-use super::causes::{self, Account, Cause, Length};
+use super::causes::{self, Account, Length, Problem};
 use super::check;
 use super::domains::downtime;
 use super::screen::state;
@@ -24,13 +24,13 @@ const STYLE: &str = include_str!("style.css");
 /// The page about the cluster.
 pub fn html(survey: &Survey) -> String {
     let Survey { status, now, .. } = survey;
-    let Account { causes, notices } = causes::of(&check::overview(survey), &check::notices(survey), Length::Short);
-    let (class, verdict) = verdict(status, causes.len());
+    let Account { problems, notices } = causes::of(&check::overview(survey), &check::notices(survey), Length::Short);
+    let (class, verdict) = verdict(status, problems.len());
     let mut page = begin(&status.cluster, &verdict);
     page.add("<header><h1>").text(&status.cluster).add("</h1><p class=\"verdict ").add(class).add("\">");
     page.text(&verdict).add("</p><p class=facts>").text(votes(status));
     page.add(" Seen from ").text(&status.node).add(" at <time>").text(utc(*now)).add("</time>.</p></header>\n<main>\n");
-    notes(&mut page, &status.danger, &causes);
+    notes(&mut page, &status.danger, &problems);
     add_notices(&mut page, &notices);
     domains(&mut page, survey);
     hosts(&mut page, survey);
@@ -67,8 +67,8 @@ fn end(mut page: Markup) -> String {
     page.finish()
 }
 
-fn verdict(status: &Status, causes: usize) -> (&'static str, String) {
-    match causes {
+fn verdict(status: &Status, problems: usize) -> (&'static str, String) {
+    match problems {
         _ if !status.danger.is_empty() => ("bad", "Data is in danger".into()),
         _ if !status.quorate => ("bad", "No quorum".into()),
         0 => ("good", "Healthy".into()),
@@ -86,8 +86,8 @@ fn votes(status: &Status) -> String {
     }
 }
 
-fn notes(page: &mut Markup, dangers: &[Note], causes: &[Cause]) {
-    if dangers.is_empty() && causes.is_empty() {
+fn notes(page: &mut Markup, dangers: &[Note], problems: &[Problem]) {
+    if dangers.is_empty() && problems.is_empty() {
         return;
     }
     let begin = |page: &mut Markup, note: &Note| {
@@ -98,7 +98,7 @@ fn notes(page: &mut Markup, dangers: &[Note], causes: &[Cause]) {
     };
     page.add("<section><h2>To look at</h2><ul class=notes>\n");
     let dangers = dangers.iter().map(|note| (note, &[][..]));
-    for (note, effects) in dangers.chain(causes.iter().map(|cause| (&cause.note, &cause.effects[..]))) {
+    for (note, effects) in dangers.chain(problems.iter().map(|problem| (&problem.note, &problem.effects[..]))) {
         begin(page, note);
         if !effects.is_empty() {
             page.add("<ul>");

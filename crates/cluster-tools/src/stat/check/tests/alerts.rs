@@ -139,7 +139,7 @@ fn a_lack_of_room_follows_from_an_absence_only_if_the_return_would_end_it() {
     let absent_host = |room: u64| {
         let reports = [(keys::host("xen1.san"), json!({"room": 1})), (keys::host("xen2.san"), json!({"room": room}))];
         let findings = all(&changed(fenced, &reports));
-        findings.into_iter().find(|it| it.cause == "no-room xen3.san").unwrap().absent_host
+        findings.into_iter().find(|it| it.cause.to_string() == "no-room xen3.san").unwrap().absent_host
     };
     assert_eq!([absent_host(1024), absent_host(1)], [Some("xen2.san".into()), None]);
 }
@@ -161,7 +161,7 @@ fn one_host_and_no_repository_are_notices_and_a_fault_changes_the_level() {
         status.members.truncate(1);
         (status.votes, status.votes_needed, status.votes_expected) = (1, 1, 1);
     };
-    let notices = |survey: &Survey| -> Vec<_> { notices(survey).into_iter().map(|it| it.cause).collect() };
+    let notices = |survey: &Survey| -> Vec<_> { notices(survey).into_iter().map(|it| it.cause.to_string()).collect() };
     let mut survey = changed(alone, &[]);
     let line = Verdict::of(&survey).line();
     assert!(line.starts_with("CLUSTER OK - 1 of 1 votes, 1 of 1 domains up; nothing is redundant yet"), "{line}");
