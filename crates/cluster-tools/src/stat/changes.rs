@@ -4,15 +4,67 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use nines_cli::clean;
-use nines_proto::ctl::{Note, Status, utc};
+use nines_proto::ctl::{FenceOperation, Fences, Note, NoteKind, Status, utc};
 
-use super::screen::{role, state};
-
-/// The subject of a note begins with this word.
-const NOTE: &str = "note ";
+use super::check::{Cause, Finding, Series};
+use super::picture::Picture;
+use super::screen::{self, role, state};
 
 /// The state of the cluster as a map from a subject, such as `node xen1`, to the state of that subject.
 pub type Facts = BTreeMap<String, String>;
+
+/// The gist of each fact whose text has a growing count, by the subject of that fact.
+pub type Gists = BTreeMap<String, Gist>;
+
+/// What a fact says apart from its counts, such as an age, the attempts of a fencing, or the seconds until a watchdog
+/// resets a host. The fact has changed only when this has.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Gist {
+    /// The quorum of a pair, which tells how the fencing of the other node goes.
+    NoQuorum {
+        fencings: Vec<Fencing>,
+        commands: Vec<String>,
+    },
+    /// A row of the view `fences`.
+    Pending(Fencing),
+    /// A note about a node that waits to be fenced.
+    Unfenced {
+        fencing: Fencing,
+        command: Option<String>,
+    },
+    LinkDown {
+        node: String,
+        address: String,
+    },
+    /// The note about the room that is left on this host's system disk.
+    SystemDisk {
+        command: Option<String>,
+    },
+    Finding {
+        cause: Cause,
+        series: Option<Series>,
+        subject: String,
+        command: Option<String>,
+    },
+}
+
+/// How far a fencing has come.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Fencing {
+    node: String,
+    operation: u64,
+    has_failed: bool,
+}
+
+impl Fencing {
+    fn of(pending: &FenceOperation) -> Self {
+        Self { node: pending.node.clone(), operation: pending.operation, has_failed: pending.attempts > 0 }
+    }
+}
+
+fn subject_of(note: &Note) -> String {
+    format!("note {}", note.what)
+}
 
 /// Extracts the facts from a status. Numbers that grow all the time, such as the last log index, are left out.
 pub fn of_status(status: &Status, notes: &[Note]) -> Facts {
@@ -35,39 +87,64 @@ pub fn of_status(status: &Status, notes: &[Note]) -> Facts {
         add(format!("DANGER {}", note.what), note.command.clone().unwrap_or_else(|| "-".into()));
     }
     for note in notes {
-        add(format!("{NOTE}{}", note.what), note.command.clone().unwrap_or_else(|| "-".into()));
+        add(subject_of(note), note.command.clone().unwrap_or_else(|| "-".into()));
     }
     facts
 }
 
-/// Whether a word is a number or an age, such as `13` or `5m12s`. A node's name or an address with a number in it is
-/// neither.
-fn is_count(word: &str) -> bool {
-    let word = word.trim_matches(|c: char| !c.is_ascii_alphanumeric());
-    let is_age = || word.bytes().all(|byte| byte.is_ascii_digit() || b"smhd".contains(&byte));
-    word.starts_with(|c: char| c.is_ascii_digit()) && (is_age() || word.parse::<f64>().is_ok())
-}
-
-/// The text with `#` for each count. Two texts that differ only in their counts become the same.
-fn without_counts(text: &str) -> String {
-    let words: Vec<&str> = text.split(' ').map(|word| if is_count(word) { "#" } else { word }).collect();
-    words.join(" ")
-}
-
-/// Hides changes of counts, such as the attempts of a fencing or the seconds until a watchdog resets a host. If a fact
-/// or a note in `after` differs from the earlier one only in its counts, it gets the earlier text.
-pub fn ignore_counts(before: &Facts, after: &mut Facts) {
-    let notes = |facts: &Facts| facts.keys().filter(|about| about.starts_with(NOTE)).cloned().collect::<Vec<_>>();
-    let earlier = notes(before);
-    for new in notes(after).into_iter().filter(|new| !before.contains_key(new)) {
-        let same = earlier.iter().find(|old| without_counts(old) == without_counts(&new));
-        if let Some((old, command)) = same.and_then(|old| Some((old, after.remove(&new)?))) {
-            after.insert(old.clone(), command);
+/// The gists for the facts of [`of_status`], with the notes of [`screen::notes`] and of the findings.
+pub fn gists(status: &Status, fences: &Fences, findings: &[Finding], now: u64) -> Gists {
+    let mut gists = Gists::new();
+    if status.pair && !status.quorate && !fences.pending.is_empty() {
+        let fencings = fences.pending.iter().map(Fencing::of).collect();
+        let commands = status.notes.iter().filter_map(|note| note.command.clone()).collect();
+        gists.insert("quorate".into(), Gist::NoQuorum { fencings, commands });
+    }
+    for note in screen::notes(status, fences, now) {
+        let command = note.command.clone();
+        let pending = fences.pending.iter().find(|pending| note.node.as_ref() == Some(&pending.node));
+        let gist = match (note.kind, pending) {
+            (NoteKind::Lost, Some(pending)) => Gist::Unfenced { fencing: Fencing::of(pending), command },
+            (NoteKind::Disk, _) if note.node.is_none() => Gist::SystemDisk { command },
+            _ => continue,
+        };
+        gists.insert(subject_of(&note), gist);
+    }
+    for member in &status.members {
+        for link in member.links.iter().filter(|link| !link.up) {
+            let gist = Gist::LinkDown { node: member.name.clone(), address: link.address.clone() };
+            gists.insert(subject_of(&screen::link_note(member, link, now)), gist);
         }
     }
-    for (about, new) in after.iter_mut().filter(|(about, _)| *about == "quorate" || about.starts_with("pending ")) {
-        if let Some(old) = before.get(about).filter(|old| without_counts(old) == without_counts(new)) {
-            new.clone_from(old);
+    for finding in findings.iter().filter(|finding| finding.has_counts) {
+        let Finding { cause, series, subject, note, .. } = finding.clone();
+        gists.insert(subject_of(&note), Gist::Finding { cause, series, subject, command: note.command });
+    }
+    gists
+}
+
+/// The gists for the rows of the view `fences`.
+pub fn gists_of_fences(fences: &Fences) -> Gists {
+    let gist = |it: &FenceOperation| (format!("pending {}", it.operation), Gist::Pending(Fencing::of(it)));
+    fences.pending.iter().map(gist).collect()
+}
+
+/// Hides changes of counts: a fact in `after` that has the gist of an earlier one gets the earlier text.
+pub fn ignore_counts(before: &Picture, after: &mut Picture) {
+    for (subject, gist) in after.gists.clone() {
+        // The subject of a note is its text, so the earlier note may have another one.
+        let earlier = before.facts.iter().find(|(old, _)| {
+            let is_free = **old == subject || !after.facts.contains_key(*old);
+            is_free && before.gists.get(*old) == Some(&gist)
+        });
+        let Some((old_subject, old_state)) = earlier else { continue };
+        if *old_subject != subject && before.facts.contains_key(&subject) {
+            continue;
+        }
+        if after.facts.remove(&subject).is_some() {
+            after.gists.remove(&subject);
+            after.facts.insert(old_subject.clone(), old_state.clone());
+            after.gists.insert(old_subject.clone(), gist);
         }
     }
 }
@@ -87,40 +164,71 @@ pub fn write(out: &mut impl Write, now: u64, before: &Facts, after: &Facts) -> i
 
 #[cfg(test)]
 mod tests {
+    use nines_proto::ctl::{LinkState, MemberState};
+
     use super::*;
+    use crate::stat::tests::{NOW, pending, status};
 
-    #[test]
-    fn a_growing_number_is_not_a_change() {
-        let facts = |quorate: &str, votes: &str| {
-            Facts::from([("quorate".to_owned(), quorate.to_owned()), ("votes".to_owned(), votes.to_owned())])
-        };
-        let before = facts("no: n1 is not fenced after attempt 2, 59s", "1 of 2");
-        let mut after = facts("no: n1 is not fenced after attempt 13, 1m02s", "2 of 2");
-        ignore_counts(&before, &mut after);
+    fn picture(status: &Status, fences: &Fences, findings: &[Finding], now: u64) -> Picture {
+        let mut notes = screen::notes(status, fences, now);
+        notes.extend(findings.iter().map(|finding| finding.note.clone()));
+        Picture { facts: of_status(status, &notes), gists: gists(status, fences, findings, now), ..Picture::default() }
+    }
+
+    /// The subjects that `--watch` prints for the last picture.
+    fn changes(pictures: impl IntoIterator<Item = Picture>) -> Vec<String> {
+        let mut before = Picture::default();
         let mut out = Vec::new();
-        write(&mut out, 0, &before, &after).unwrap();
-        assert_eq!(String::from_utf8(out).unwrap(), "1970-01-01 00:00:00 UTC\tvotes\t1 of 2\t2 of 2\n");
-        let mut other = facts("no: n2 is not fenced after attempt 2, 59s", "1 of 2");
-        ignore_counts(&before, &mut other);
-        assert!(other["quorate"].contains("n2"), "the number in a node's name is not a count");
+        for mut after in pictures {
+            ignore_counts(&before, &mut after);
+            out.clear();
+            write(&mut out, 0, &before.facts, &after.facts).unwrap();
+            before = after;
+        }
+        String::from_utf8(out).unwrap().lines().map(|line| line.split('\t').nth(1).unwrap().to_owned()).collect()
     }
 
     #[test]
-    fn a_note_keeps_its_first_text_while_only_its_counts_change() {
-        let facts = |what: &str| Facts::from([(format!("note {what}"), "cluster-fence --ack n2".to_owned())]);
-        let (first, mut second) = (facts("n2 is being fenced for 59s"), facts("n2 is being fenced for 1m02s"));
-        ignore_counts(&first, &mut second);
-        assert_eq!(second, first);
-        let mut other = facts("n3 is being fenced for 59s");
-        ignore_counts(&first, &mut other);
-        assert_ne!(other, first);
+    fn the_attempts_of_a_fencing_are_no_change_but_its_first_failure_is() {
+        let attempt = |attempts: u32| {
+            let mut status = status([MemberState::Member, MemberState::Lost], false);
+            status.pair = true;
+            status.reason = Some(format!("xen3.san is not fenced after attempt {attempts}"));
+            let mut fences = pending();
+            fences.pending[0].attempts = attempts;
+            picture(&status, &fences, &[], NOW + u64::from(attempts))
+        };
+        assert_eq!(changes([2, 13, 14].map(attempt)), [""; 0]);
+        let failure = changes([0, 1].map(attempt));
+        assert_eq!(failure.len(), 3, "the old note, the new one, and the quorum: {failure:?}");
     }
 
     #[test]
-    fn counts_are_told_from_names_and_addresses() {
-        let text = "xen2.san is being fenced for 1m15s (operation 9, attempt 3): silent for 1.5 s";
-        assert_eq!(without_counts(text), "xen2.san is being fenced for # (operation # attempt # silent for # s");
-        let text = "the link to 4wall at 10.1.0.2:5405 is down";
-        assert_eq!(without_counts(text), text);
+    fn of_two_links_that_are_down_only_the_one_that_returns_is_a_change() {
+        let at = |now: u64, first_is_up: bool| {
+            let mut status = status([MemberState::Member; 2], true);
+            let link = |address: &str, up| LinkState { address: address.into(), up, since: Some(NOW) };
+            status.members[1].links = vec![link("a", first_is_up), link("b", false)];
+            picture(&status, &Fences::default(), &[], now)
+        };
+        assert_eq!(changes([at(NOW + 59, false), at(NOW + 3700, false)]), [""; 0]);
+        assert_eq!(
+            changes([at(NOW + 1, false), at(NOW + 2, false), at(NOW + 3, true)]),
+            ["link xen2.san a", "note the link to xen2.san at a is down for 1s"]
+        );
+    }
+
+    #[test]
+    fn a_name_that_looks_like_a_count_is_none() {
+        let crash = |domain: &str, age: &str| {
+            let note = Note::new(NoteKind::Domain, format!("{domain} crashed {age} ago"));
+            let finding = Finding::warning(Cause::Crashed { domain: domain.into() }, note).with_counts();
+            picture(&status([MemberState::Member; 2], true), &Fences::default(), &[finding], NOW)
+        };
+        assert_eq!(changes([crash("101", "59s"), crash("101", "1m02s")]), [""; 0]);
+        assert_eq!(
+            changes([crash("101", "59s"), crash("102", "1s")]),
+            ["note 101 crashed 59s ago", "note 102 crashed 1s ago"]
+        );
     }
 }

@@ -1,6 +1,6 @@
 //! The output of one view of the cluster: text for people, JSON for programs, and facts for finding changes.
 
-use super::changes::Facts;
+use super::changes::{Facts, Gists};
 
 #[derive(Debug, Default)]
 pub struct Picture {
@@ -11,4 +11,6 @@ pub struct Picture {
     pub good: bool,
     /// What `--watch` compares with the next picture to find changes.
     pub facts: Facts,
+    /// What it compares instead, for the facts that have a growing count.
+    pub gists: Gists,
 }

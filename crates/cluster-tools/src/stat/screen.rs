@@ -79,10 +79,7 @@ pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
         }
         // If a node is not a member, its links are down too. They need no notes of their own.
         let down = member.links.iter().filter(|link| !link.up && member.state == MemberState::Member);
-        for LinkState { address, since, .. } in down {
-            let since = since.map_or_else(|| "was never up".into(), |since| format!("is down for {}", age(now, since)));
-            notes.push(note(NoteKind::Network, format!("the link to {name} at {address} {since}")));
-        }
+        notes.extend(down.map(|link| link_note(member, link, now)));
     }
     for member in status.members.iter().filter(|member| status.quorate && !pending(&member.name)) {
         let (name, disk) = (&member.name, if member.witness { "" } else { ":/dev/NEW" });
@@ -102,6 +99,12 @@ pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
         notes.push(Note::new(NoteKind::Devices, what).about(&node.node).with(command));
     }
     notes
+}
+
+/// The note about a link that is down.
+pub fn link_note(member: &Member, LinkState { address, since, .. }: &LinkState, now: u64) -> Note {
+    let since = since.map_or_else(|| "was never up".into(), |since| format!("is down for {}", age(now, since)));
+    Note::new(NoteKind::Network, format!("the link to {} at {address} {since}", member.name)).about(&member.name)
 }
 
 /// Whether the note says why the node `name`, which is not a member, is missing. The daemon has no notes about the single

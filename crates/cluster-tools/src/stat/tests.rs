@@ -328,12 +328,13 @@ fn a_note_whose_age_grows_is_the_same_note() {
             pending: vec![FenceOperation { asked: NOW - seconds, ..pending().pending.remove(0) }],
             ..Fences::default()
         };
-        changes::of_status(&healthy(), &screen::notes(&healthy(), &fences, NOW))
+        let facts = changes::of_status(&healthy(), &screen::notes(&healthy(), &fences, NOW));
+        picture::Picture { facts, gists: changes::gists(&healthy(), &fences, &[], NOW), ..Default::default() }
     };
     for later in [61, 3700] {
         let mut after = facts(later);
         changes::ignore_counts(&facts(59), &mut after);
-        assert_eq!(after, facts(59));
+        assert_eq!(after.facts, facts(59).facts);
     }
 }
 

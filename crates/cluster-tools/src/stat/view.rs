@@ -51,7 +51,7 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
             let text = cman::status(&status, conf.as_ref(), services.len());
             let facts = text.lines().filter_map(|line| line.split_once(": "));
             let facts = facts.map(|(key, value)| (key.to_owned(), value.trim_end().to_owned())).collect();
-            Picture { facts, json: objects([&status])?, good: is_good(&status), text }
+            Picture { facts, json: objects([&status])?, good: is_good(&status), text, ..Picture::default() }
         }
         View::Nodes { all, versions } => {
             let status = client.status()?;
@@ -59,7 +59,7 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
             let state = |member: &Member| format!("{} {}", cman::letter(member.state), member.incarnation);
             let facts = status.members.iter().map(|member| (member.name.clone(), state(member))).collect();
             let text = cman::nodes(&status, *all, *versions);
-            Picture { text, facts, json: objects(&status.members)?, good: is_good(&status) }
+            Picture { text, facts, json: objects(&status.members)?, good: is_good(&status), ..Picture::default() }
         }
         View::Services => {
             let (status, locks) = (client.status()?, client.locks()?);
@@ -72,6 +72,7 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
                 text: cman::services_text(&services),
                 json: objects(&services)?,
                 good: is_good(&status),
+                ..Picture::default()
             }
         }
         View::Locks => {
@@ -81,7 +82,10 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
         }
         View::Fences => {
             let fences = client.fences()?;
-            tables::fences(&fences).picture(&[0, 1], objects([&fences])?)
+            Picture {
+                gists: changes::gists_of_fences(&fences),
+                ..tables::fences(&fences).picture(&[0, 1], objects([&fences])?)
+            }
         }
         View::Conf => {
             let entries = client.conf_history()?;
@@ -108,7 +112,10 @@ fn overview(client: &mut Client, is_terminal: bool, now: u64) -> anyhow::Result<
     let mut survey = Survey { status, fences, now, ..Survey::of_domains(client, now).unwrap_or_default() };
     survey.situation.learn_fencing(&survey.fences, is_a_person);
     let Survey { status, fences, .. } = &survey;
-    let notes = [screen::notes(status, fences, now), survey.notes_on_domains()].concat();
+    let findings = survey.findings_on_domains();
+    let gists = changes::gists(status, fences, &findings, now);
+    let mut notes = screen::notes(status, fences, now);
+    notes.extend(findings.into_iter().map(|finding| finding.note));
     let tables = |is_terminal| {
         domains::text(&survey, is_terminal) + &domains::old_copies(&survey, is_terminal) + &domains::backups(&survey)
     };
@@ -126,7 +133,7 @@ fn overview(client: &mut Client, is_terminal: bool, now: u64) -> anyhow::Result<
     };
     let mut facts = changes::of_status(status, &notes);
     facts.extend(domains::facts(&survey));
-    Ok(Picture { good: is_good(status), text, facts, json: objects([&Status { notes, ..survey.status }])? })
+    Ok(Picture { good: is_good(status), text, facts, gists, json: objects([&Status { notes, ..survey.status }])? })
 }
 
 /// Whether the cluster is quorate and no data is in danger.

@@ -151,12 +151,13 @@ fn wait(
 
 /// Prints a line for each change. With `json`, prints all objects again after each change.
 fn lines(daemon: &mut Daemon, view: &View, every: Duration, json: bool, first: Picture) -> anyhow::Result<Exit> {
-    let (mut before, mut trouble) = (Facts::new(), Facts::new());
+    let mut before = Picture::default();
+    let mut trouble = Facts::new();
     let mut picture = Ok(first);
     loop {
         let looked = Instant::now();
         if let Ok(picture) = &mut picture {
-            changes::ignore_counts(&before, &mut picture.facts);
+            changes::ignore_counts(&before, picture);
         }
         let mut out = nines_cli::stdout();
         // If cluster-join does not answer, the last known facts stay. The error is reported as one more fact.
@@ -166,7 +167,7 @@ fn lines(daemon: &mut Daemon, view: &View, every: Duration, json: bool, first: P
         };
         if json {
             match &picture {
-                Ok(picture) if picture.facts != before || blind != trouble => {
+                Ok(picture) if picture.facts != before.facts || blind != trouble => {
                     picture.json.iter().try_for_each(|line| writeln!(out, "{line}"))?;
                 }
                 Err(error) if blind != trouble => {
@@ -177,14 +178,14 @@ fn lines(daemon: &mut Daemon, view: &View, every: Duration, json: bool, first: P
         } else {
             changes::write(&mut out, nines_cli::now(), &trouble, &blind)?;
             if let Ok(picture) = &picture {
-                changes::write(&mut out, nines_cli::now(), &before, &picture.facts)?;
+                changes::write(&mut out, nines_cli::now(), &before.facts, &picture.facts)?;
             }
         }
         out.flush()?;
         drop(out);
         trouble = blind;
         if let Ok(picture) = picture {
-            before = picture.facts;
+            before = picture;
         }
         if wait(daemon, None, None, looked + every)?.log {
             daemon.read_log();

@@ -29,7 +29,7 @@ pub fn of_backups(survey: &Survey) -> Vec<Finding> {
         ));
     } else if let Some(last) = last.filter(|last| !is_recent(*last)) {
         let what = format!("the repository of backups was not verified for {}", age(survey.now, last));
-        findings.push(Finding::warning(Cause::BackupUnverified, note(what, "journalctl -u domu-backup")));
+        findings.push(Finding::warning(Cause::BackupUnverified, note(what, "journalctl -u domu-backup")).with_counts());
     }
     findings
 }
@@ -73,7 +73,8 @@ fn of_overdue(survey: &Survey) -> Vec<Finding> {
         let what = format!("{domain} was not backed up for {}{never}", age(survey.now, since));
         let finding =
             Finding::warning(Cause::BackupOverdue, Note::new(NoteKind::Domain, what).with("domu-backup --all"));
-        findings.push(finding.in_series(Series::BackupOverdue { has_backup: backup.time.is_some() }, domain));
+        findings
+            .push(finding.with_counts().in_series(Series::BackupOverdue { has_backup: backup.time.is_some() }, domain));
     }
     findings
 }

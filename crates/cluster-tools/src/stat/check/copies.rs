@@ -16,7 +16,9 @@ pub fn of_copies(survey: &Survey) -> Vec<Finding> {
     for rebuild in rebuilds.iter().filter(|rebuild| rebuild.lost.is_none() && !survey.situation.is_alone()) {
         let Rebuild { domain, volume, outlook, .. } = rebuild;
         let finding = warning(Cause::Degraded, format!("{domain} is to have one more copy of {volume}; {outlook}"));
-        findings.push(finding.in_series(Series::NewCopy(discriminant(outlook)), format!("{domain} ({volume})")));
+        findings.push(
+            finding.with_counts().in_series(Series::NewCopy(discriminant(outlook)), format!("{domain} ({volume})")),
+        );
     }
     for (owner, copies) in survey.mirrors() {
         for copy in copies.iter().filter(|copy| copy.state.is_stale()) {
@@ -69,5 +71,5 @@ fn of_stale(survey: &Survey, owner: &str, copy: &Copy, rebuild: Option<&Rebuild>
         format!("{owner} has {stale_copy}, {}, for {}{why}{next}", copy.volume, age(survey.now, copy.since))
     };
     let note = Note { command, ..Note::new(NoteKind::Domain, what(Wording::Scripts)) };
-    Finding::warning(cause, note).for_people(what(Wording::People))
+    Finding::warning(cause, note).with_counts().for_people(what(Wording::People))
 }

@@ -125,7 +125,8 @@ fn of_sectors(
         )
         .with(format!("vg-tool lvchange --zero-unreadable {}", clean(whole)))
     };
-    Some(Finding::critical(Cause::Unreadable { volume: clean(whole).into() }, note))
+    let finding = Finding::critical(Cause::Unreadable { volume: clean(whole).into() }, note);
+    Some(Finding { subject: volume.clone(), ..finding.with_counts() })
 }
 
 fn of_lost_writes(Unflushed { volume, disk, host, time, .. }: &Unflushed) -> Finding {

@@ -28,9 +28,12 @@ pub struct Finding {
     /// `None`: no other finding can stand for this one.
     #[serde(skip)]
     pub series: Option<Series>,
-    /// What tells this finding from the others of its series.
+    /// What tells this finding from the others of its series, or of its cause.
     #[serde(skip)]
     pub subject: String,
+    /// The text has an age or another number that keeps changing. That is no change for `--watch`.
+    #[serde(skip)]
+    pub has_counts: bool,
     /// What people read, if that differs from the note's text.
     #[serde(skip)]
     pub what_for_people: Option<String>,
@@ -67,6 +70,7 @@ impl Finding {
             absent_host: None,
             series: None,
             subject: String::new(),
+            has_counts: false,
             what_for_people: None,
             note,
         }
@@ -86,6 +90,10 @@ impl Finding {
 
     pub fn in_series(self, series: Series, subject: impl Into<String>) -> Self {
         Self { series: Some(series), subject: subject.into(), ..self }
+    }
+
+    pub fn with_counts(self) -> Self {
+        Self { has_counts: true, ..self }
     }
 
     pub fn for_people(self, what: String) -> Self {
@@ -233,16 +241,19 @@ pub fn of_hangs(survey: &Survey) -> Vec<Finding> {
 pub fn of_keys(survey: &Survey) -> Option<Finding> {
     let note = |what: String| Note::new(NoteKind::Domain, what).with("xen-domctl remove --volumes UNUSED-GUEST");
     match (survey.status.fill.map_or(0, Fill::percent), survey.needed_keys) {
-        (stored @ room::DANGER.., _) => Some(Finding::critical(
-            Cause::KeysFull,
-            note(format!("the cluster's keys are {stored} % full, so a failover may not be recorded"))
-                .with("systemctl status xen-keeper"),
-        )),
+        (stored @ room::DANGER.., _) => Some(
+            Finding::critical(
+                Cause::KeysFull,
+                note(format!("the cluster's keys are {stored} % full, so a failover may not be recorded"))
+                    .with("systemctl status xen-keeper"),
+            )
+            .with_counts(),
+        ),
         (_, needed) => {
             let (needed, most) = (needed?, room::NO_NEW_GUESTS);
             let what =
                 format!("{needed} % of the cluster's keys are needed, and from {most} % on no guest is enrolled");
-            Some(Finding::warning(Cause::KeysFull, note(what)))
+            Some(Finding::warning(Cause::KeysFull, note(what)).with_counts())
         }
     }
 }

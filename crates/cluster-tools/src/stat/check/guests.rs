@@ -27,11 +27,10 @@ pub fn of_guests(survey: &Survey) -> Vec<Finding> {
             .chain(ledger.value.open.map(|it| (it.why, it.from)));
         if let Some((_, time)) = all.rfind(|(why, time)| *why == Why::Crash && survey.now.abs_diff(*time) < RECENT) {
             let what = format!("{domain} crashed {} ago", age(survey.now, time));
-            findings.push(warning(
-                Cause::Crashed { domain: domain.to_string() },
-                what,
-                format!("xen-domctl history {domain}"),
-            ));
+            findings.push(
+                warning(Cause::Crashed { domain: domain.to_string() }, what, format!("xen-domctl history {domain}"))
+                    .with_counts(),
+            );
         }
     }
     findings.extend(situation.held.keys().filter_map(|domain| of_wait(survey, domain)));
@@ -71,5 +70,5 @@ fn of_wait(survey: &Survey, domain: &str) -> Option<Finding> {
     }
     let what = format!("{domain} has waited for a disk on {host} for {}", age(survey.now, wait.from));
     let note = Note::new(NoteKind::Domain, what).with(format!("on {host}: dmsetup info -c"));
-    Some(Finding::critical(Cause::Down { domain: domain.to_string() }, note))
+    Some(Finding::critical(Cause::Down { domain: domain.to_string() }, note).with_counts())
 }

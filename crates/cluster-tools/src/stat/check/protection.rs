@@ -128,8 +128,11 @@ fn of_scrubs(situation: &Situation, now: u64) -> Vec<Finding> {
         let since = last.map(|last| last.time).or(situation.ledgers.get(domain).map(|ledger| ledger.value.from));
         if let Some(since) = since.filter(|since| now.saturating_sub(*since) > OVERDUE) {
             let note = Note::new(NoteKind::Disk, format!("{domain} was not scrubbed for {}", age(now, since)));
-            findings
-                .push(Finding::warning(Cause::ScrubOverdue, note.with(&scrub)).in_series(Series::ScrubOverdue, domain));
+            findings.push(
+                Finding::warning(Cause::ScrubOverdue, note.with(&scrub))
+                    .with_counts()
+                    .in_series(Series::ScrubOverdue, domain),
+            );
         }
         let mut warn = |cause: Cause, what: String, command: &str| {
             findings.push(Finding::warning(cause, Note::new(NoteKind::Disk, what).with(command.to_owned())));
@@ -174,10 +177,10 @@ fn of_reports(situation: &Situation) -> Vec<Finding> {
             let note = Note::new(NoteKind::Other, format!("on {host}, {}", defect.what)).about(host);
             // On another host the command would show or change the wrong thing.
             let command = replacement(defect.serial()).unwrap_or_else(|| format!("on {host}: {}", defect.command));
-            findings.push(Finding::warning(
-                Cause::Defect { cause: defect.cause.clone(), node: host.clone() },
-                note.with(command),
-            ));
+            findings.push(
+                Finding::warning(Cause::Defect { cause: defect.cause.clone(), node: host.clone() }, note.with(command))
+                    .with_counts(),
+            );
         }
     }
     // One wrong clock appears in the reports of several hosts, so only the largest difference is reported.
@@ -185,7 +188,8 @@ fn of_reports(situation: &Situation) -> Vec<Finding> {
     if let Some((by, other, host)) = clocks.max_by_key(|(by, ..)| by.unsigned_abs()) {
         let (ahead, behind) = if by > 0 { (other, host) } else { (host, other) };
         let what = format!("the clock of {ahead} is {} ahead of that of {behind}", age(by.unsigned_abs(), 0));
-        findings.push(Finding::warning(Cause::Clocks, Note::new(NoteKind::Other, what).with("timedatectl")));
+        let finding = Finding::warning(Cause::Clocks, Note::new(NoteKind::Other, what).with("timedatectl"));
+        findings.push(Finding { subject: format!("{ahead} {behind}"), ..finding.with_counts() });
     }
     findings
 }
