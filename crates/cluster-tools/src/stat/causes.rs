@@ -27,6 +27,11 @@ impl Problem {
     fn of(finding: &Finding) -> Self {
         Self { cause: finding.cause.clone(), note: finding.note_for_people(), effects: Vec::new() }
     }
+
+    /// Gives the problem the command of its cause, unless it has one of its own.
+    pub fn ensure_command(&mut self) {
+        self.note.command.get_or_insert_with(|| self.cause.command());
+    }
 }
 
 /// What becomes of a long [`Series`](super::check::Series).
@@ -73,7 +78,7 @@ pub fn of(findings: &[Finding], notices: &[Finding], length: Length) -> Account 
         let failovers = notices.iter().filter(|notice| absence_of(notice) == absence);
         let others = members.into_iter().filter(|member| Some(*member) != absence);
         problem.effects = notes(lines(failovers.chain(others), length));
-        problem.note.command.get_or_insert_with(|| problem.cause.command());
+        problem.ensure_command();
         problems.push(problem);
     }
     // Notices come with a healthy cluster, whose findings need no shortening.

@@ -4,7 +4,7 @@ use cluster_conf::fence::is_a_person;
 use nines_proto::ctl::{Client, Fences, Member, Status};
 use serde::Serialize;
 
-use super::causes::Length;
+use super::causes::{Length, Problem};
 use super::picture::Picture;
 use super::screen::Problems;
 use super::survey::Survey;
@@ -123,7 +123,8 @@ fn overview(client: &mut Client, is_terminal: bool, now: u64) -> anyhow::Result<
     let text = if is_terminal {
         let is_crowded = brief::is_due(&survey, &notes);
         let length = if is_crowded { Length::Screen } else { Length::Whole };
-        let account = causes::of(&check::overview(&survey), &notices, length);
+        let mut account = causes::of(&check::overview(&survey), &notices, length);
+        account.problems.iter_mut().for_each(Problem::ensure_command);
         let tables = if is_crowded { brief::tables(&survey) } else { tables(true) };
         let head = screen::text(status, fences, Problems::Terminal(&account.problems), now);
         narrow::wrapped(&(head + &tables + &causes::notices_text(&account.notices)))

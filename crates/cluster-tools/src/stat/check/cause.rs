@@ -250,8 +250,8 @@ impl Serialize for Cause {
 }
 
 impl Cause {
-    /// A command that helps with any finding of this kind, and can do no harm. Most findings have a more exact one of
-    /// their own. A terminal shows this one for the others.
+    /// A command that helps with any finding of this kind, as fivenines-trouble(7) has it. Most findings have a more
+    /// exact one of their own. A terminal shows this one for the others.
     pub fn command(&self) -> String {
         match self {
             Self::Note { kind: NoteKind::Network, .. } => "cluster-stat links".into(),
