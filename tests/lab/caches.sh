@@ -14,19 +14,16 @@ large
 busy large
 idle large
 own_host large
-beside_released large
 END
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/guests.sh"
 . "$top/tests/lib/halves.sh"
 . "$top/tests/lib/three-hosts.sh"
 . "$top/tests/lib/flaws.sh"
-. "$top/tests/lib/released.sh"
 # shellcheck disable=SC2034 # for three_hosts
 disk_size=6500M
 
 setup() {
-    ! is_among beside_released "$planned_steps" || released e8e2b07e nvme-disks vg-keeper vg-tool
     flawed_hosts
 }
 
@@ -201,22 +198,6 @@ own_host() {
     await node1 30 'vg-tool lvchange -aey vg/large'
     heals large 62
     has_copied_little
-}
-
-# has_programs HOST FOLDER: its storage programs are those of that folder.
-has_programs() {
-    for program in nvme-disks vg-keeper vg-tool; do "$LAB" push "$1" "$2/$program" /opt/fivenines/; done
-    stop "$1" vg-keeper && stop "$1" target USR1
-    daemon "$1" vg-keeper vg-keeper && daemon "$1" target nvme-disks
-}
-# The volume's host has 0.4.0, and then the one that crashes.
-beside_released() {
-    resyncs_take 200000
-    for older in node1 node2; do
-        has_programs $older "$old"
-        other_host_crashes
-        has_programs $older "$lab_bin"
-    done
 }
 
 run_steps

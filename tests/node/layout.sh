@@ -40,10 +40,6 @@ mkfs.ext4 -q "$b" 8M
 refused 1 "$b: holds ext4" --write "$a" "$b"
 cmp -n 2097152 "$a" /dev/zero
 
-echo "version 0.5.0 and this one exclude each other, and a user's lock counts for nothing"
-mount -t tmpfs -o mode=1777 tmpfs /run/lock
-fails 1 flock /run/lock/node-layout node-layout --write "$a" "$b"
+echo 'two runs exclude each other'
+fails 1 flock /run/node-layout.lock node-layout --write "$a" "$b"
 grep -q 'another node-layout' "$tmp/err" || fail "$(cat "$tmp/err")"
-chown 65534 /run/lock/node-layout
-exec 8</run/lock/node-layout && flock 8
-refused 1 "$b: holds ext4" --write "$a" "$b"

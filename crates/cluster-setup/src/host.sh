@@ -191,7 +191,6 @@ disk_facts() {
 
 # needs_plain_volume DISK: sets $outer to its group. Each boot must bring the volume back, and no write to it may need more room.
 needs_plain_volume() {
-    ! cluster-join --version | grep -q ' 0\.[1-5]\.' || refuse "$1: is a logical volume, which needs version 0.6.0: upgrade that host"
     read -r outer outer_attr attr automatic <<END
 $(vg-tool lvs --nolocking --noheadings -o vg_name,vg_attr,lv_attr,autoactivation "$(lsblk -dnrpo NAME "$disk")" 2>/dev/null)
 END

@@ -55,7 +55,7 @@ pub fn move_members(plan: &mut Plan, hosts: &[(&Host, &Links)], conf: &mut Conf)
     Ok(())
 }
 
-/// Lets the new names on such a witness lead where it can go. That is for ssh, and for a cluster-join of 0.5.0.
+/// Lets the new names on such a witness lead where it can go. That is for ssh.
 pub fn follow_with_names(plan: &mut Plan, hosts: &[(&Host, &Links)]) {
     for (witness, _) in hosts.iter().filter(|(_, links)| links.is_altnet) {
         for (host, links) in hosts.iter().filter(|(host, _)| host.is_new || !witness.facts.has_conf) {
