@@ -46,7 +46,7 @@ pub struct Status {
     /// Counts of events since this daemon started, such as refused traffic, by the kind of event.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub counters: BTreeMap<String, u64>,
-    /// Absent before 0.5.0.
+    /// How much of the room for keys is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fill: Option<super::Fill>,
     /// Every node of cluster.conf, by node id.

@@ -1,7 +1,6 @@
 //! The keys `history/NUMBER`: what has happened to the guests. Each key is a page with one JSON object a line.
 //!
-//! The audit log cannot take these events, because nodes of 0.4.0 would reject such an entry. The keys are outside `xen/`,
-//! so that no keeper reads them or wakes up for them.
+//! The keys are outside `xen/`, so that no keeper reads them or wakes up for them.
 
 use serde::{Deserialize, Serialize};
 

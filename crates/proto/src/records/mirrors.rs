@@ -53,7 +53,8 @@ pub struct Leg {
     pub copy: Copy,
 }
 
-/// Hosts before 0.5.0 resync by the source's bitmap alone. So for them a leg that has lost its cache has `rebuild`.
+/// In a record, `lost_cache` always comes with `rebuild`, and then means that the two bitmaps are enough. A leg that needs a
+/// full resync has only `rebuild`.
 impl Serialize for Leg {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut stored = self.clone();

@@ -124,7 +124,7 @@ pub enum Side {
     Odd,
 }
 
-/// All hosts' views of one group. A host without a report, such as a witness or an older version, has no vote.
+/// All hosts' views of one group. A host without a report, such as a witness, has no vote.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Views {
     reports: BTreeMap<String, Disks>,

@@ -116,8 +116,7 @@ impl Report {
         report
     }
 
-    /// Keepers before 0.4.0 do not know `missing` and `defects`, and copy them into each new report. So they no longer
-    /// count once the report has another time.
+    /// `missing` and `defects` count only for the time in `found`. A stored report may have them from an earlier one.
     #[must_use]
     pub fn without_outdated(self) -> Self {
         if self.found.zip(self.time).is_some_and(|(found, time)| found != time) {

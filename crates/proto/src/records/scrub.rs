@@ -42,7 +42,7 @@ impl Scrub {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Located {
-    /// The time of the scrub. Version 0.4.0 copies fields that it does not know into the record of its own scrub.
+    /// The time of the scrub. A stored record may still have the places of an earlier one.
     time: u64,
     volumes: Vec<Differences>,
 }

@@ -8,7 +8,8 @@ use nines_proto::records::Told;
 use super::notify::programs;
 use super::{Cause, Finding};
 
-/// The CRC32 of the webhooks of the versions 0.4.0 and 0.5.0, without the line that has the URL.
+/// The CRC32 of two webhooks that can lose an alert, without the line that has the URL. cluster-setup has installed them
+/// in /etc, where no upgrade replaces them.
 const OLD_WEBHOOKS: [u32; 2] = [0x60c3_99f4, 0x1b3f_eb3f];
 
 /// cluster-setup leaves the folder empty on a node that cannot send mail. Without the folder, no alerts are meant.

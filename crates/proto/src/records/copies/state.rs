@@ -1,11 +1,8 @@
 //! The state of a copy, and how a record stores it.
 //!
-//! Hosts of earlier versions know a state by several flags and by the sentence in `why`, so these are written too. Such a
-//! host writes the field `state` back unchanged, whatever it does to the copy. So that field counts only while the copy
-//! is not `current`, and has not changed since the field was written.
-//!
-//! Version 0.4.0 knows that field, and drops from it what it does not know. So the field also has the facts that must
-//! not outlast a change by such a host.
+//! A record has the state twice: as several flags with the sentence in `why`, and for some states in the field `state`.
+//! Stored records may lack that field, or have one that is out of date. So it counts only while the copy is not `current`,
+//! and while the field has the copy's `since`. The field also has the facts that must not outlast a change of the copy.
 
 use std::collections::BTreeSet;
 
