@@ -90,16 +90,23 @@ other_writer() {
     sees node1 e0.2
 }
 
-# node1 is a member whose kernel uses the disk. Only its daemon is late.
+# node1 is a member whose kernel uses the disk. Only its daemons are late.
 late_answer() {
     before=$(connection node1 e0.2)
     on node1 'kill -STOP $(cat /run/target.pid)'
+    echo 'its vg-keeper answers for a daemon that hangs'
+    asks node3 '"settle","export":"e0.2"'
+    ! on node2 'grep "node1: is a member that answers late" /run/target.log' || fail 'the start has waited for the daemon'
+    equal 'the connection' "$(connection node1 e0.2)" "$before"
+
+    echo 'without any answer the start waits'
+    on node1 'kill -STOP $(cat /run/vg-keeper.pid)'
     start settle asks node3 '"settle","export":"e0.2"'
     settle=$pid
     await node2 30 'grep "node1: is a member that answers late" /run/target.log'
     writes_page node1 busy
     kill -0 "$settle" || fail 'nobody has waited for the answer'
-    on node1 'kill -CONT $(cat /run/target.pid)'
+    on node1 'kill -CONT $(cat /run/target.pid /run/vg-keeper.pid)'
     wait "$settle" || fail "the wait for late writes: $(cat "$tmp/settle")"
     equal 'the connection' "$(connection node1 e0.2)" "$before"
 }

@@ -21,8 +21,7 @@ use nines_sys::poll::poll_until;
 use nines_sys::proc::{Realtime, signal_fd};
 use nix::poll::{PollFd, PollFlags};
 use nix::sys::signal::Signal;
-use transport::folder::entries;
-use transport::nvme::{Name, Note, socket};
+use transport::nvme::{Name, Note, is_connected, socket};
 
 use crate::devices::Devices;
 use crate::hosts::Hosts;
@@ -270,10 +269,7 @@ impl Daemon {
                 let writer = Writer { export, node, its_boot: boot, own_boot: self.boot.clone() };
                 self.export(&writer.export)?.admit(self, link, writer, takes_secret, queues.unwrap_or(wire::QUEUES))
             }
-            Call::Has(nqn) => {
-                let mut disks = entries("/sys/block").filter_map(|folder| Note::of(&folder));
-                Ok(if disks.any(|it| it.name.to_string() == nqn && it.is_live()) { Reply::Yes } else { Reply::No })
-            }
+            Call::Has(nqn) => Ok(if is_connected(&nqn) { Reply::Yes } else { Reply::No }),
             Call::Settle(export) => self.export(&export)?.settle(self).map(|_| Reply::Yes),
             Call::Connected => bail!("protocol error: a host reports a connection that it has not asked for"),
         }

@@ -127,7 +127,7 @@ impl Export {
             nvmet::connections(&self.address)
         };
         used.retain(|name| !nvmet::is_offered(name));
-        let hosts = &*daemon.hosts();
+        let hosts = &daemon.hosts();
         let broken: Vec<_> = thread::scope(|scope| {
             let asked = Vec::from_iter(used.iter().map(|name| (name, scope.spawn(move || is_unbroken(hosts, name)))));
             asked.into_iter().filter_map(|(name, answer)| (!answer.join().unwrap_or(false)).then_some(name)).collect()
@@ -156,7 +156,8 @@ impl Export {
         queues: u16,
     ) -> anyhow::Result<Reply> {
         let hosts = daemon.hosts();
-        let (initiator, serial) = (writer.node.clone(), format!("{:016x}", u64::from_le_bytes(random()?)));
+        let initiator = writer.node.clone();
+        let serial = new_serial()?;
         let name = Name { export: self.address.clone(), target: hosts.own.clone(), initiator, serial };
         ensure!(
             Name::parse(&name.to_string()).is_some(),
@@ -188,6 +189,11 @@ impl Export {
         };
         offer().map(|()| Reply::Yes).or_else(|error| self.close(|it| *it == name).and(Err(error)))
     }
+}
+
+/// A word that no other connection or question has.
+pub fn new_serial() -> anyhow::Result<String> {
+    Ok(format!("{:016x}", u64::from_le_bytes(random()?)))
 }
 
 fn random<const N: usize>() -> anyhow::Result<[u8; N]> {

@@ -1,23 +1,31 @@
 //! Asks a connection's host whether it still uses that connection. Only that host knows if it has given requests up.
 //!
 //! A host that does not vouch loses the connection, and its guests lose their copies on the disk. So a member that is only
-//! busy gets time, and whoever waits for late writes waits for its answer too.
+//! busy gets time, and whoever waits for late writes waits for its answer too. That wait must not depend on one daemon, so
+//! the host's vg-keeper is asked as well if its nvme-disks is late.
 
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, TryRecvError};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use nines_cli::log;
-use nines_proto::ctl::{Client, MemberState};
+use nines_proto::ctl::{Client, ClientError, MemberState};
+use nines_proto::records::keys;
+use nines_proto::records::vouch::Question;
 use nines_sys::child::output;
 use nines_sys::proc::Realtime;
 use transport::nvme::{Name, PORT};
 
 use crate::hosts::Hosts;
 use crate::nvmet;
+use crate::target::new_serial;
 use crate::wire::{Call, Link, PROMPT, Reply};
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// vg-keeper is asked only after this time, because that takes three entries of the cluster's log.
+const KEEPER_DELAY: Duration = Duration::from_millis(300);
 /// Every host gets this time. Init starts a daemon again within it.
 const LEAST_PATIENCE: Duration = Duration::from_secs(5);
 
@@ -55,14 +63,97 @@ impl Silence {
     }
 }
 
-/// Whether the connection's host still waits for all its requests. A host that does not answer loses all its connections.
-pub fn is_unbroken(hosts: &Hosts, name: &Name) -> bool {
+/// Asks the two daemons of a host at the same time, each in a thread of its own.
+struct Inquiry {
+    sender: Sender<anyhow::Result<bool>>,
+    answers: Receiver<anyhow::Result<bool>>,
+    /// Dropping this ends the question to vg-keeper.
+    _keeper: Sender<()>,
+}
+
+impl Inquiry {
+    /// `ask_keeper` is called if the inquiry outlasts [`KEEPER_DELAY`]. Its receiver is disconnected when the inquiry ends.
+    fn begin(ask_keeper: impl FnOnce(&Receiver<()>) -> Option<bool> + Send + 'static) -> Self {
+        let (sender, answers) = mpsc::channel();
+        let (keeper, ended) = mpsc::channel();
+        let keeper_answer = sender.clone();
+        thread::spawn(move || {
+            if ended.recv_timeout(KEEPER_DELAY) != Err(RecvTimeoutError::Timeout) {
+                return;
+            }
+            if let Some(answer) = ask_keeper(&ended) {
+                // The other daemon may have been faster.
+                let _ = keeper_answer.send(Ok(answer));
+            }
+        });
+        Self { sender, answers, _keeper: keeper }
+    }
+
+    /// Returns the first answer of either daemon, or the error of `ask_daemon`.
+    fn attempt(&self, ask_daemon: impl FnOnce() -> anyhow::Result<bool> + Send + 'static) -> anyhow::Result<bool> {
+        let sender = self.sender.clone();
+        thread::spawn(move || drop(sender.send(ask_daemon())));
+        self.answers.recv()?
+    }
+}
+
+fn ask_daemon(hosts: &Hosts, name: &Name) -> anyhow::Result<bool> {
     let _priority = Realtime::begin();
-    let (node, began) = (&name.initiator, Instant::now());
+    let mut link = Link::to(hosts, &name.initiator)?;
+    Ok(link.call(&Call::Has(name.to_string()), PROMPT)? == Reply::Yes)
+}
+
+/// Asks the host's vg-keeper, whenever the host is a member, until it answers or `ended` is disconnected.
+fn ask_keeper(name: &Name, ended: &Receiver<()>) -> Option<bool> {
+    loop {
+        if is_member(&name.initiator)
+            && let Ok(Some(answer)) = ask_by_key(name, ended)
+        {
+            return Some(answer);
+        }
+        if ended.recv_timeout(RETRY_DELAY) != Err(RecvTimeoutError::Timeout) {
+            return None;
+        }
+    }
+}
+
+fn ask_by_key(name: &Name, ended: &Receiver<()>) -> anyhow::Result<Option<bool>> {
+    let mut client = Client::connect(None)?;
+    let key = keys::vouch(&name.initiator) + &new_serial()?;
+    let question = serde_json::to_string(&Question { nqn: name.to_string(), is_unbroken: None })?;
+    let asked = client.replace(&key, Some(question), 0)?;
+    while ended.try_recv() == Err(TryRecvError::Empty) {
+        match client.watch(&key, asked, Some(RETRY_DELAY)) {
+            Ok(_) => break,
+            Err(ClientError::Slow { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+
+    let (_, Some(entry)) = client.get(&key, true)? else { return Ok(None) };
+    // vg-keeper deletes a key that is left.
+    let _ = client.replace(&key, None, entry.revision);
+    Ok(serde_json::from_str::<Question>(&entry.value)?.is_unbroken)
+}
+
+/// Whether the connection's host still waits for all its requests. A host that does not answer loses all its connections.
+pub fn is_unbroken(hosts: &Arc<Hosts>, name: &Name) -> bool {
+    let _priority = Realtime::begin();
+    let node = &name.initiator;
+    let began = Instant::now();
+    let inquiry = Inquiry::begin({
+        let name = name.clone();
+        move |ended| ask_keeper(&name, ended)
+    });
     let mut has_logged = false;
     while nvmet::is_served(name) {
-        let error = match Link::to(hosts, node).and_then(|mut link| link.call(&Call::Has(name.to_string()), PROMPT)) {
-            Ok(reply) => return reply == Reply::Yes,
+        let answer = inquiry.attempt({
+            let hosts = Arc::clone(hosts);
+            let name = name.clone();
+            move || ask_daemon(&hosts, &name)
+        });
+        let error = match answer {
+            Ok(is_unbroken) => return is_unbroken,
             Err(error) => error,
         };
         if began.elapsed() < LEAST_PATIENCE {
@@ -75,7 +166,8 @@ pub fn is_unbroken(hosts: &Hosts, name: &Name) -> bool {
             nvmet::all().iter().filter(|it| it.initiator == *node).for_each(|it| drop(nvmet::cut(it)));
             return false;
         }
-        if !std::mem::replace(&mut has_logged, true) {
+        if !has_logged {
+            has_logged = true;
             log(format_args!("{node}: is a member that answers late, so {} waits for it: {error:#}", name.export));
         }
         thread::sleep(5 * RETRY_DELAY);
@@ -112,6 +204,32 @@ mod tests {
 
     use super::*;
     use crate::wire::dial;
+
+    #[test]
+    fn the_keepers_answer_ends_the_wait_for_a_daemon_that_hangs() {
+        for is_unbroken in [true, false] {
+            let (_never, hang) = mpsc::channel::<bool>();
+            let inquiry = Inquiry::begin(move |_| Some(is_unbroken));
+            let answer = inquiry.attempt(move || Ok(hang.recv_timeout(LEAST_PATIENCE)?));
+            assert_eq!(answer.unwrap(), is_unbroken);
+        }
+    }
+
+    #[test]
+    fn a_silent_keeper_delays_neither_the_daemons_answer_nor_its_error() {
+        let (has_ended, end) = mpsc::channel();
+        let (is_asked, asked) = mpsc::channel();
+        let inquiry = Inquiry::begin(move |ended| {
+            is_asked.send(()).unwrap();
+            has_ended.send(ended.recv_timeout(LEAST_PATIENCE)).unwrap();
+            None
+        });
+        asked.recv().unwrap();
+        assert!(inquiry.attempt(|| anyhow::bail!("refused")).is_err());
+        assert!(inquiry.attempt(|| Ok(true)).unwrap());
+        drop(inquiry);
+        assert_eq!(end.recv().unwrap(), Err(RecvTimeoutError::Disconnected));
+    }
 
     #[test]
     fn a_daemon_that_does_not_run_is_told_from_one_that_is_late() {

@@ -34,6 +34,7 @@ pub const CHANGES: &str = "lvm/changes/";
 pub const GROUPS: &str = "lvm/groups/";
 pub const ORDERS: &str = "lvm/orders/";
 pub const PAUSED: &str = "lvm/paused/";
+pub const VOUCH: &str = "lvm/vouch/";
 /// All keys of cluster-dlm.
 pub const DLM: &str = "dlm/";
 pub const DLM_FILES: &str = "dlm/files/";
@@ -123,6 +124,12 @@ pub fn no_twin(domain: &str) -> String {
 #[must_use]
 pub fn orders(node: &str) -> String {
     format!("{ORDERS}{node}/")
+}
+
+/// The prefix of the keys with a [`Question`](super::vouch::Question) for `node`.
+#[must_use]
+pub fn vouch(node: &str) -> String {
+    format!("{VOUCH}{node}/")
 }
 
 /// The prefix of the keys that ask the vg-keeper of `node` to load a volume's new table. The rest of the key is the

@@ -36,6 +36,7 @@ mod told;
 mod twin;
 pub mod unflushed;
 pub mod unreadable;
+pub mod vouch;
 mod wrong_disks;
 
 use serde::de::DeserializeOwned;

@@ -15,7 +15,7 @@ use nines_proto::aoe::control::FOLDER;
 use nines_sys::blk;
 pub use note::Note;
 
-use crate::folder::line;
+use crate::folder::{entries, line};
 use crate::target::Target;
 use crate::{Disk, Driver, Watch, run};
 
@@ -34,6 +34,13 @@ const READS_OF_FAILING: Duration = Duration::from_secs(5);
 #[must_use]
 pub fn socket() -> PathBuf {
     Path::new(FOLDER).join("nvme.sock")
+}
+
+/// Whether this host's kernel has an unbroken connection to the subsystem `nqn`, and so waits for all its requests there.
+#[must_use]
+pub fn is_connected(nqn: &str) -> bool {
+    let mut disks = entries("/sys/block").filter_map(|folder| Note::of(&folder));
+    disks.any(|note| note.name.to_string() == nqn && note.is_live())
 }
 
 #[derive(Debug)]

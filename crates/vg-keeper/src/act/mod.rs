@@ -15,3 +15,4 @@ pub mod reconnect;
 pub mod remote_commands;
 pub mod resync_speed;
 mod vg_tool;
+pub mod vouch;

@@ -28,7 +28,7 @@ use crate::act::mirrors::{Mirrors, Refreshes, hold, tables_with_gaps};
 use crate::act::reconnect::{close_exchanged, close_idle, revive};
 use crate::act::resync_speed::Throttle;
 use crate::act::{
-    bad_sectors, dead_disks, deny, error_recovery, failed_flushes, grown_volumes, pending_moves, remote_commands,
+    bad_sectors, dead_disks, deny, error_recovery, failed_flushes, grown_volumes, pending_moves, remote_commands, vouch,
 };
 use crate::cluster::Cluster;
 use crate::cluster::stalls::Stalls;
@@ -76,6 +76,7 @@ pub fn run(socket: Option<&Path>, ready_fd: Option<u32>) -> anyhow::Result<()> {
         .context("cannot start the thread that watches for failed flushes")?;
     remote_commands::start(socket.clone())
         .context("cannot start the thread that runs other hosts' vg-tool commands")?;
+    vouch::start(socket.clone()).context("cannot start the thread that vouches for NVMe/TCP connections")?;
     let report = Report::start(socket.clone()).context("cannot start the thread that reports wrong disks")?;
     thread::spawn(load_modules);
     let Some(control) = wait_until_there(open, pause)? else { return Ok(()) };
