@@ -22,7 +22,7 @@ use transport::Disk;
 use transport::folder::below;
 use transport::target::Target;
 
-use crate::cluster::stalls::Stalls;
+use crate::cluster::stalls::{Finder, Stalls};
 use crate::log_once::Trouble;
 use crate::watch::failed_requests::{Failure, Request};
 
@@ -51,7 +51,7 @@ pub fn start(socket: Option<PathBuf>, stalls: Stalls) -> io::Result<Arc<AtomicBo
             flushes.look();
             let told = told();
             let is_busy = !told.is_empty() || !flushes.failed.is_empty();
-            stalls.tell("flushes", told);
+            stalls.tell(Finder::Flushes, told);
             if is_busy { thread::sleep(LOOK) } else { flushes.log.wait(LOCKS_INTERVAL) }
         }
     };

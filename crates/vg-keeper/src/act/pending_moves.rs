@@ -18,7 +18,7 @@ use replica::mapped;
 
 use crate::act::vg_tool::vg_tool;
 use crate::cluster::keep_following;
-use crate::cluster::stalls::Stalls;
+use crate::cluster::stalls::{Finder, Stalls, published};
 use crate::decide::failing_moves::Failures;
 use crate::log_once::Trouble;
 use crate::watch::labels::reach;
@@ -52,6 +52,7 @@ pub fn start(socket: Option<PathBuf>, stalls: Stalls) -> io::Result<()> {
 
 fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>, stalls: &Stalls) -> Result<(), ClientError> {
     let mut client = Client::connect(socket)?;
+    let mut inherited = if runs.is_empty() { published(&mut client, true)? } else { Vec::new() };
     loop {
         let (revision, entries) = client.keys(GROUPS, true)?;
         runs.retain(|key, _| entries.iter().any(|entry| entry.key == *key));
@@ -64,7 +65,7 @@ fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>, stalls: &Sta
         for entry in entries {
             let is_filling = unfilled.iter().any(|stored| stored.id.starts_with(&entry.key[GROUPS.len()..]));
             let Ok(group) = serde_json::from_str::<Group>(&entry.value) else { continue };
-            let runs = runs.entry(entry.key.clone()).or_default();
+            let runs = runs.entry(entry.key.clone()).or_insert_with(|| Runs::new(&group, &inherited));
             if let Some(error) = runs.failures.look(&group, is_filling) {
                 failing.push(Stall { kind: Stalled::Work, volume: group.name.clone(), detail: error.into() });
             }
@@ -79,7 +80,8 @@ fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>, stalls: &Sta
             runs.keep(group, is_filling, pause);
             is_unfinished = true;
         }
-        stalls.tell("groups", failing);
+        inherited.clear();
+        stalls.tell(Finder::Groups, failing);
         // A failed flush leaves a leg to be filled, and changes no group. So even an idle watch ends.
         match client.watch(GROUPS, revision, Some(if is_unfinished { LOOK } else { BEHIND })) {
             Ok(_) | Err(ClientError::Slow { .. }) => {}
@@ -89,6 +91,13 @@ fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>, stalls: &Sta
 }
 
 impl Runs {
+    /// `inherited` is what the former vg-keeper has reported.
+    fn new(group: &Group, inherited: &[Stall]) -> Self {
+        let reported = inherited.iter().find(|stall| stall.kind == Stalled::Work && stall.volume == group.name);
+        let failures = reported.map(|stall| Failures::inherited(group, stall.detail.clone()));
+        Self { failures: failures.unwrap_or_default(), ..Self::default() }
+    }
+
     /// Starts vg-tool for the group, unless the last run is still going on or has ended less than `pause` ago.
     fn keep(&mut self, group: Group, is_filling: bool, pause: Duration) {
         if let Some(thread) = self.thread.take_if(|thread| thread.is_finished()) {

@@ -15,7 +15,7 @@ use crate::act::bad_sectors::Sectors;
 use crate::act::dead_disks::Targets;
 use crate::act::error_table::volume;
 use crate::act::reconnect::{exports, targets};
-use crate::cluster::stalls::Stalls;
+use crate::cluster::stalls::{Finder, Stalls};
 use crate::decide::cluster_view::Known;
 use crate::decide::gates::Seen;
 use crate::decide::legs::LegFacts;
@@ -30,6 +30,10 @@ use crate::watch::test_reads::Reader;
 
 /// A disk is reported when its guest has waited this long. Most guests that can run degraded do so sooner.
 const STALLED: Duration = Duration::from_secs(30);
+/// After this time from its start, vg-keeper has read the cluster's records, and the counters of each gate several times.
+const WARM_UP: Duration = Duration::from_secs(15);
+/// A slow disk that the former vg-keeper has reported is found again within this time.
+const SLOW_DISK_WARM_UP: Duration = Duration::from_secs(60);
 /// The disks of all volumes are looked up again after this time, because a disk may have got another owner.
 const LOCATE: Duration = Duration::from_secs(30);
 /// vg-tool changes a volume's table within this time after its group.
@@ -177,27 +181,69 @@ impl Watched {
         self.trouble
             .report("cannot handle bad sectors: ", &tended.err().map(|error| error.to_string()).unwrap_or_default());
 
-        let stall = |kind, id: &str, detail: Option<&String>| {
-            let volume = whole_name(&volume(control, &format!("LVM-{id}"))?).to_owned();
-            Some(Stall { kind, volume, detail: detail.cloned().unwrap_or_default() })
-        };
-        let disks = gates.iter().filter(|(_, seen)| seen.gate.holds).filter_map(|(id, seen)| match () {
-            () if seen.failing >= STALLED.as_secs() => stall(Stalled::Gate, id, seen.home.as_ref()),
-            () if keeper.stands_still(id) >= STALLED => stall(Stalled::Driver, id, seen.home.as_ref()),
-            () => None,
-        });
-        let resyncs = self.progress.stalled(now).filter_map(|id| stall(Stalled::Resync, id, None));
         // A parked volume has no legs, and waits for its guest.
         let suspended = devices.iter().filter(|it| it.table.is_changing && !it.table.parts.is_empty());
         self.suspended = suspended.map(|it| (it.id.clone(), *self.suspended.get(&it.id).unwrap_or(&now))).collect();
-        let disks = Vec::from_iter(disks);
+        let found = self.find_stalls(control, now, keeper, gates);
+        self.stalls.tell_with_suspects(Finder::Gates, found, || {
+            let suspects = self.suspects(now, keeper, gates, devices);
+            suspects.into_iter().filter_map(|(kind, id)| stall(control, kind, id, None)).collect()
+        });
+        self.tell_slow_disks(control, now, keeper, gates);
+    }
+
+    fn find_stalls(&self, control: &Control, now: Duration, keeper: &Rounds, gates: &Gates) -> Vec<Stall> {
+        let mut stalls = Vec::new();
+        for (id, seen) in gates.iter().filter(|(_, seen)| seen.gate.holds) {
+            if seen.failing >= STALLED.as_secs() {
+                stalls.extend(stall(control, Stalled::Gate, id, seen.home.as_ref()));
+            } else if keeper.stands_still(id) >= STALLED {
+                stalls.extend(stall(control, Stalled::Driver, id, seen.home.as_ref()));
+            }
+        }
+
         let lasting = self.suspended.iter().filter(|(_, since)| now >= **since + STALLED);
-        let changes = lasting.filter_map(|(id, _)| stall(Stalled::Change, id, None));
+        let mut changes: Vec<_> = lasting.filter_map(|(id, _)| stall(control, Stalled::Change, id, None)).collect();
         // A disk that is waited for is the better explanation.
-        let changes = Vec::from_iter(changes.filter(|change| disks.iter().all(|it| it.volume != change.volume)));
-        self.stalls.tell("gates", disks.into_iter().chain(changes).chain(resyncs));
+        changes.retain(|change| stalls.iter().all(|disk| disk.volume != change.volume));
+        stalls.extend(changes);
+
+        stalls.extend(self.progress.stalled(now).filter_map(|id| stall(control, Stalled::Resync, id, None)));
+        stalls
+    }
+
+    /// The ids of the gates and mirrors that look as if they stood still, but maybe not for long.
+    fn suspects<'a>(
+        &'a self,
+        now: Duration,
+        keeper: &Rounds,
+        gates: &'a Gates,
+        devices: &'a [Device],
+    ) -> Vec<(Stalled, &'a str)> {
+        let mut suspects = Vec::new();
+        for (id, seen) in gates.iter().filter(|(_, seen)| seen.gate.holds) {
+            if seen.gate.failed || seen.failing > 0 {
+                suspects.push((Stalled::Gate, id.as_str()));
+            }
+            if keeper.has_ended_nothing(id) {
+                suspects.push((Stalled::Driver, id.as_str()));
+            }
+        }
+        suspects.extend(self.suspended.keys().map(|id| (Stalled::Change, id.as_str())));
+        let resyncs = devices.iter().filter(|it| now < WARM_UP || self.progress.is_unchanged_since(&it.id, WARM_UP));
+        suspects.extend(resyncs.map(|device| (Stalled::Resync, device.id.as_str())));
+        suspects
+    }
+
+    fn tell_slow_disks(&self, control: &Control, now: Duration, keeper: &Rounds, gates: &Gates) {
         let slow = gates.iter().filter(|(id, _)| keeper.holds_up(now, id));
-        self.stalls.tell("slow", slow.filter_map(|(id, seen)| stall(Stalled::Slow, id, seen.home.as_ref())));
+        let found = slow.filter_map(|(id, seen)| stall(control, Stalled::Slow, id, seen.home.as_ref()));
+        self.stalls.tell_with_suspects(Finder::SlowDisks, found, || {
+            if now >= SLOW_DISK_WARM_UP {
+                return Vec::new();
+            }
+            gates.keys().filter_map(|id| stall(control, Stalled::Slow, id, None)).collect()
+        });
     }
 
     /// Reads or mends the recorded bad sectors. The cluster must just have been asked.
@@ -219,4 +265,10 @@ impl Watched {
         }
         self.sectors.scans.follow(&sources, known, gates)
     }
+}
+
+/// A stall of the volume that has the gate or mirror `id`. `home` is the host of its disk. `None`: the volume is gone.
+fn stall(control: &Control, kind: Stalled, id: &str, home: Option<&String>) -> Option<Stall> {
+    let volume = whole_name(&volume(control, &format!("LVM-{id}"))?).to_owned();
+    Some(Stall { kind, volume, detail: home.cloned().unwrap_or_default() })
 }

@@ -31,7 +31,7 @@ use crate::act::{
     bad_sectors, dead_disks, deny, error_recovery, failed_flushes, grown_volumes, pending_moves, remote_commands, vouch,
 };
 use crate::cluster::Cluster;
-use crate::cluster::stalls::Stalls;
+use crate::cluster::stalls::{Finder, Stalls};
 use crate::daemon::gates::Watched;
 use crate::decide::gates::Step;
 use crate::decide::rounds::{Gates, Rounds};
@@ -63,7 +63,6 @@ pub fn run(socket: Option<&Path>, ready_fd: Option<u32>) -> anyhow::Result<()> {
         // The kernel's module for device-mapper is loaded when the first volume is activated.
         Err(error) => Err(NotYet(format!("{CONTROL}: {error}")).into()),
     };
-    let pause = || sleep(&signals, None, Instant::now() + ROUND).map(|woken| woken != Woken::Signal);
     Ready::new(ready_fd).announce().context("ready-fd")?;
     let targets = dead_disks::start(socket.clone()).context("cannot start the thread that watches remote disks")?;
     deny::start(socket.clone()).context("cannot start the thread that denies fenced hosts")?;
@@ -79,6 +78,12 @@ pub fn run(socket: Option<&Path>, ready_fd: Option<u32>) -> anyhow::Result<()> {
     vouch::start(socket.clone()).context("cannot start the thread that vouches for NVMe/TCP connections")?;
     let report = Report::start(socket.clone()).context("cannot start the thread that reports wrong disks")?;
     thread::spawn(load_modules);
+    let pause = || {
+        // Without device-mapper no volume is active, so what stood still before a reboot has ended.
+        stalls.tell(Finder::Gates, []);
+        stalls.tell(Finder::SlowDisks, []);
+        sleep(&signals, None, Instant::now() + ROUND).map(|woken| woken != Woken::Signal)
+    };
     let Some(control) = wait_until_there(open, pause)? else { return Ok(()) };
     bad_sectors::finish_earlier(&control)
         .context("cannot resume the devices that the previous vg-keeper left suspended")?;

@@ -21,6 +21,11 @@ pub struct Failures {
 }
 
 impl Failures {
+    /// The former vg-keeper has reported that the work keeps failing with `error`.
+    pub fn inherited(group: &Group, error: String) -> Self {
+        Self { count: FAILURES, error, moves: group.moves, moved: last_moved(group) }
+    }
+
     /// Notes the end of a run. `error` is empty if it has ended well. `is_filling`: a new leg is not in sync yet.
     pub fn note(&mut self, group: &Group, is_filling: bool, error: &str) {
         let is_moving = group.moves > 0 && !is_filling && group.rebuilds == 0;

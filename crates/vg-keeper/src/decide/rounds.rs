@@ -184,6 +184,12 @@ impl Rounds {
         self.paces.stands_still(id)
     }
 
+    /// Whether this open gate had requests when it was first seen, and has not finished any since.
+    #[must_use]
+    pub fn has_ended_nothing(&self, id: &str) -> bool {
+        self.paces.has_ended_nothing(id)
+    }
+
     /// Whether the gate must stay closed until the loss of another leg is recorded.
     #[must_use]
     pub fn is_held(&self, id: &str) -> bool {

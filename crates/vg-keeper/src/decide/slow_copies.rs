@@ -101,6 +101,12 @@ impl Paces {
         self.gates.get(id).map_or(Duration::ZERO, |pace| pace.noted.saturating_sub(pace.moved.0))
     }
 
+    /// Whether the gate had requests when its counters were first read, and has ended none since.
+    #[must_use]
+    pub fn has_ended_nothing(&self, id: &str) -> bool {
+        self.gates.get(id).is_some_and(|pace| pace.latest.len() == 1 && pace.latest[0].under_way > 0)
+    }
+
     /// If the copy `id` is slow and one of the copies `others` is much faster: the seconds for which to do without it.
     /// `is_held_up` is about the guest, see [`HELD_UP`].
     #[must_use]
@@ -284,5 +290,15 @@ mod tests {
             paces.stands_still("a").as_secs()
         });
         assert_eq!(looks, [0, 0, 1, 40, 0]);
+    }
+
+    #[test]
+    fn a_driver_may_have_hung_before_the_start_until_it_ends_a_request() {
+        let mut paces = Paces::default();
+        let looks = [("idle", 7, 0), ("a", 7, 1), ("a", 7, 2), ("a", 8, 1)].map(|(id, ended, under_way)| {
+            paces.note(Duration::ZERO, id, Some(Load { ended, millis: 0, under_way }), false);
+            paces.has_ended_nothing(id)
+        });
+        assert_eq!(looks, [false, true, true, false]);
     }
 }

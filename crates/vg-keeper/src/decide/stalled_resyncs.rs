@@ -29,6 +29,11 @@ impl Progress {
         }
     }
 
+    /// Whether the volume has an unfinished resync that has not changed since the time `then`.
+    pub fn is_unchanged_since(&self, id: &str, then: Duration) -> bool {
+        self.0.get(id).is_some_and(|(_, since)| *since <= then)
+    }
+
     /// The ids of the volumes whose resync the kernel has given up.
     pub fn stopped(&self, now: Duration) -> impl Iterator<Item = &str> {
         self.0
