@@ -3,12 +3,14 @@
 //! No bitmap is sure to name the lost writes, because md clears a bit after the next flush that succeeds. So a copy is
 //! overwritten in full, if another one can be its source.
 
+mod pending;
 mod records;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use nines_proto::records::copies::{Copy, Entry, Record};
 use nines_proto::records::mirrors::{Mirror, Stored, whole_name};
+pub use pending::Pending;
 pub use records::{Cost, Records, held_locks};
 
 const WHY: &str = "its disk has failed to flush";
@@ -25,7 +27,7 @@ struct Lost {
     volume: String,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Loss {
     /// The volumes on the disk that are active on this host.
     pub ids: BTreeSet<String>,
@@ -46,6 +48,13 @@ impl Loss {
         let copies = copies.map(|(it, is_split)| (it.id.clone(), (it.is_in_sync() && !is_split).then_some(it.since)));
         let singles = domains.iter().flat_map(|entry| &entry.record.singles).filter(|it| self.has(&it.id, &it.exports));
         singles.map(|single| (single.id.clone(), None)).chain(copies).collect()
+    }
+
+    /// All copies and volumes on the disk, whatever their state is by now.
+    fn possibly_written(&self, mirrors: &[&Stored], domains: &[&Entry]) -> Written {
+        let legs = mirrors.iter().flat_map(|stored| &stored.mirror.legs).map(|leg| (&*leg.copy.id, &leg.copy.exports));
+        let others = domains.iter().flat_map(|entry| entry.record.places()).map(|(id, _, exports)| (id, exports));
+        legs.chain(others).filter(|(id, exports)| self.has(id, exports)).map(|(id, _)| (id.to_owned(), None)).collect()
     }
 
     /// The next record of a mirrored volume, and the volume if no other leg has the writes.
@@ -154,6 +163,16 @@ mod tests {
             later.mirror.legs[0].mark(is_in_sync, 5, "");
             assert_eq!(after(&before, &later), (State::in_sync_if(is_in_sync), vec![]));
         }
+    }
+
+    #[test]
+    fn a_leg_that_was_dropped_before_the_failure_could_be_recorded_is_overwritten() {
+        let dropped = mirror(Stale, InSync, "n2");
+        let mut loss = Loss { exports: ["e0.1".into()].into(), ..Loss::default() };
+        loss.written = loss.possibly_written(&[&dropped], &[]);
+        let (next, lost) = loss.of_mirror(&dropped.mirror, 9);
+        assert!(next.legs[0].rebuild && lost.is_empty());
+        assert_eq!(next.legs[1], dropped.mirror.legs[1]);
     }
 
     #[test]

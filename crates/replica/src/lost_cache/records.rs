@@ -58,12 +58,29 @@ impl Records {
     /// What gets writes on the disk of `loss` while these locks are held.
     #[must_use]
     pub fn written(&self, loss: &Loss, locks: &BTreeSet<String>) -> Written {
+        let (mirrors, domains) = self.in_use(locks);
+        loss.written_now(&mirrors, &domains)
+    }
+
+    /// As [`Self::written`], if the failure is not recent. A copy that is stale by now may have been dropped only after md
+    /// had cleared the bits of its lost writes.
+    #[must_use]
+    pub fn possibly_written(&self, loss: &Loss, locks: &BTreeSet<String>) -> Written {
+        let (mirrors, domains) = self.in_use(locks);
+        let mut written = loss.possibly_written(&mirrors, &domains);
+        // These were active on this host, even if its locks could not be read.
+        written.extend(loss.ids.iter().map(|id| (id.clone(), None)));
+        written
+    }
+
+    /// The mirrors and domains that are in use while these locks are held.
+    fn in_use(&self, locks: &BTreeSet<String>) -> (Vec<&Stored>, Vec<&Entry>) {
         let running = self.domains.iter().filter(|entry| locks.contains(&domain_lock::resource(&entry.domain)));
         let running: Vec<_> = running.collect();
         // The last flush of a migration comes just before the volume is parked, and then only its domain has a lock.
         let is_used = |id: &String| locks.contains(id) || running.iter().any(|entry| entry.record.is_single(id));
-        let active: Vec<_> = self.mirrors.iter().filter(|stored| is_used(&stored.id)).collect();
-        loss.written_now(&active, &running)
+        let active = self.mirrors.iter().filter(|stored| is_used(&stored.id)).collect();
+        (active, running)
     }
 
     /// The same if all volumes of `loss` are in use.
