@@ -130,19 +130,10 @@ impl Daemon {
         }
     }
 
-    /// Unlike other changes, this one holds only if it is saved. After a crash nothing else tells whose writes a cache
-    /// has lost.
+    /// See [`State::record_writer`].
     pub fn record_writer(&self, writer: Writer) -> anyhow::Result<()> {
         let (state, _) = &mut *locked(&self.state);
-        if state.writers.contains(&writer) {
-            return Ok(());
-        }
-        let mut changed = state.clone();
-        changed.writers.retain(|it| (&it.export, &it.node) != (&writer.export, &writer.node));
-        changed.writers.insert(writer);
-        changed.save()?;
-        *state = changed;
-        Ok(())
+        state.record_writer(writer, State::save)
     }
 
     /// Gives each export its line. An export that has none any more stays in the list, until the daemon ends.

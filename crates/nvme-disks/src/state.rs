@@ -58,6 +58,24 @@ impl State {
         })
     }
 
+    /// Unlike other changes, this one holds only if `save` succeeds. After a crash nothing else tells whose writes a cache
+    /// has lost.
+    pub fn record_writer(
+        &mut self,
+        writer: Writer,
+        save: impl FnOnce(&Self) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        if self.writers.contains(&writer) {
+            return Ok(());
+        }
+        let mut changed = self.clone();
+        changed.writers.retain(|it| (&it.export, &it.node) != (&writer.export, &writer.node));
+        changed.writers.insert(writer);
+        save(&changed)?;
+        *self = changed;
+        Ok(())
+    }
+
     pub fn save(&self) -> anyhow::Result<()> {
         let bytes = serde_json::to_vec(self)?;
         nines_sys::file::replace(&path(), 0o600, |file| io::Write::write_all(file, &bytes)).context(FOLDER)
@@ -67,6 +85,23 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_writer_is_admitted_only_once_it_is_saved() {
+        let writer = |boot: &str| Writer { its_boot: boot.into(), ..Writer::unknown("e0.1", "n2") };
+        let full_disk = |_: &State| anyhow::bail!("no space left");
+        let mut state = State { writers: [writer("old")].into(), ..State::default() };
+        for attempt in 1..=2 {
+            assert!(state.record_writer(writer("new"), full_disk).is_err(), "attempt {attempt}");
+            assert_eq!(state.writers, [writer("old")].into());
+        }
+        let save = |saved: &State| {
+            assert_eq!(saved.writers, [writer("new")].into());
+            Ok(())
+        };
+        state.record_writer(writer("new"), save).unwrap();
+        state.record_writer(writer("new"), full_disk).expect("a writer that is saved needs no disk");
+    }
 
     #[test]
     fn the_file_keeps_its_form() {

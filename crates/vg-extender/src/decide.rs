@@ -20,6 +20,8 @@ const BUSY: Duration = Duration::from_millis(20);
 /// The pauses before the next try: after a failed extension, and after an extension that found no free space.
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
 const AFTER_FULL: Duration = Duration::from_secs(5);
+/// The time before each attempt to record the loss of a snapshot. The first waits until the failure itself is dealt with.
+const RECORD_LOSS_DELAY: Duration = Duration::from_secs(60);
 
 /// How full a snapshot, or a pool's data or metadata, is according to the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,6 +60,30 @@ pub enum Trouble {
     NoSpace,
     /// The writers have waited for the longest time that is allowed.
     HeldTooLong,
+}
+
+/// Whether the metadata knows that a snapshot is lost. The kernel cannot mark a snapshot as invalid while its disk is away,
+/// so after a power cut of this host it would return as valid. A refresh marks it in the metadata.
+#[derive(Debug, Clone, Copy, Default)]
+pub enum Loss {
+    #[default]
+    Unseen,
+    RecordAt(Duration),
+    Recording,
+    Recorded,
+}
+
+impl Loss {
+    /// The state after a check that has found the snapshot lost, and whether a refresh must begin now.
+    pub fn next(self, now: Duration, job: Job) -> (Self, bool) {
+        match (self, job) {
+            (Self::Recorded, _) | (_, Job::Running) => (self, false),
+            (Self::Recording, Job::Succeeded) => (Self::Recorded, false),
+            (Self::Unseen | Self::Recording, _) => (Self::RecordAt(now + RECORD_LOSS_DELAY), false),
+            (Self::RecordAt(due), _) if now >= due => (Self::Recording, true),
+            (Self::RecordAt(_), _) => (self, false),
+        }
+    }
 }
 
 /// The fill rate and the past extensions of one snapshot or pool.
@@ -226,6 +252,28 @@ mod tests {
         let late = decide(30, 64, Job::None);
         assert_eq!((late.extend.is_some(), late.hold, late.trouble), (true, false, Some(Trouble::HeldTooLong)));
         assert!(decide(31, 68, Job::Succeeded).hold, "a new size has its own patience");
+    }
+
+    #[test]
+    fn a_lost_snapshot_is_refreshed_each_minute_until_that_succeeds() {
+        let mut loss = Loss::default();
+        for (second, job, wanted) in [
+            // An extension was still under way.
+            (0, Job::Running, false),
+            (1, Job::Succeeded, false),
+            (60, Job::None, false),
+            (61, Job::None, true),
+            (200, Job::Running, false),
+            (201, Job::Failed, false),
+            (261, Job::None, true),
+            (262, Job::Succeeded, false),
+            (9000, Job::None, false),
+            (9060, Job::None, false),
+        ] {
+            let must_refresh;
+            (loss, must_refresh) = loss.next(at(second), job);
+            assert_eq!(must_refresh, wanted, "second {second}");
+        }
     }
 
     #[test]

@@ -12,7 +12,7 @@ use nines_cli::log;
 use nines_sys::dm::Control;
 use nines_sys::proc::{run_realtime, unblock_signals};
 
-use crate::decide::{History, Job, Look, Trouble};
+use crate::decide::{History, Job, Look, Loss, Trouble};
 use crate::holds::{Hold, Holds};
 use crate::spaces::{Kind, Space, State};
 
@@ -22,16 +22,6 @@ const SOON: Duration = Duration::from_millis(10);
 /// How long the command that began a merge gets to finish it. Then this daemon tries, once every `AGAIN`.
 const MERGE: Duration = Duration::from_secs(2);
 const AGAIN: Duration = Duration::from_secs(60);
-
-/// Whether the metadata knows that a snapshot is lost.
-#[derive(Clone, Copy, Default)]
-enum Loss {
-    #[default]
-    Unseen,
-    RecordAt(Instant),
-    Recording,
-    Recorded,
-}
 
 pub struct Watch {
     space: Space,
@@ -143,20 +133,13 @@ impl Watch {
         decision.pause
     }
 
-    /// The kernel cannot mark a snapshot as invalid while its disk is away, so after a power cut of this host it would
-    /// return as valid. A refresh marks it in the metadata. That waits until the failure itself has been dealt with.
     fn record_loss(&mut self, name: &str) {
-        let now = Instant::now();
-        self.loss = match (self.loss, self.job()) {
-            (loss @ Loss::Recorded, _) | (loss, Job::Running) => loss,
-            (Loss::Recording, Job::Succeeded) => Loss::Recorded,
-            (Loss::Unseen | Loss::Recording, _) => Loss::RecordAt(now + AGAIN),
-            (Loss::RecordAt(due), _) if now >= due => {
-                self.vg_tool(&["lvchange", "--refresh", name]);
-                Loss::Recording
-            }
-            (loss @ Loss::RecordAt(_), _) => loss,
-        };
+        let job = self.job();
+        let (loss, must_refresh) = self.loss.next(self.began.elapsed(), job);
+        self.loss = loss;
+        if must_refresh {
+            self.vg_tool(&["lvchange", "--refresh", name]);
+        }
     }
 
     fn merging(&mut self, name: &str) -> Duration {

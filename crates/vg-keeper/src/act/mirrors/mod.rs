@@ -4,6 +4,7 @@ mod alone;
 mod refresh;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -29,10 +30,34 @@ const HELD: Duration = Duration::from_secs(10);
 /// No batch of short resyncs begins while this many run, because each queues its requests in front of the guests'.
 const ALL_RESYNCS: usize = 2 * RESYNCS;
 
+/// A step that is due for a volume.
+#[derive(Debug, Clone)]
+struct Due {
+    step: Step,
+    /// The revision of the volume's record.
+    revision: u64,
+    /// Since when a step of this kind has been due for that revision.
+    since: Instant,
+}
+
+impl Due {
+    /// `former` was due in the last round.
+    fn after(former: Option<&Self>, step: Step, revision: u64) -> Self {
+        let same = former.filter(|it| it.revision == revision && discriminant(&it.step) == discriminant(&step));
+        Self { step, revision, since: same.map_or_else(Instant::now, |it| it.since) }
+    }
+
+    /// Whether a table that was read at `read_at` still asks for the step after [`STEADY`]. The present time does not count,
+    /// because other volumes' records may have taken seconds since.
+    fn is_steady(&self, read_at: Instant) -> bool {
+        read_at >= self.since + STEADY
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct Mirrors {
-    /// For each volume's id: the revision of its record, the step that is due, and since when the step has been due.
-    due: BTreeMap<String, (u64, Step, Instant)>,
+    /// By the id of the volume.
+    due: BTreeMap<String, Due>,
     /// The threads of [`alone::go_on`], by the id of the volume.
     swaps: BTreeMap<String, JoinHandle<()>>,
     /// No turn for a long resync was free at the last look.
@@ -135,13 +160,13 @@ impl Mirrors {
 
     /// Whether a volume has waited for its refresh at the last look.
     pub fn has_healing_left(&self) -> bool {
-        self.due.values().any(|(_, step, _)| *step == Step::Heal)
+        self.due.values().any(|due| due.step == Step::Heal)
     }
 
     /// Whether the next round must not be put off: a guest waits for a table, or nothing else would end a resync or begin
     /// the next one. The end of a refresh brings a round anyway.
     pub fn is_pressing(&self, refreshes: &Refreshes) -> bool {
-        let is_due = |is_it: fn(&Step) -> bool| self.due.values().any(|(_, step, _)| is_it(step));
+        let is_due = |is_it: fn(&Step) -> bool| self.due.values().any(|due| is_it(&due.step));
         is_due(|step| *step == Step::Reload)
             || !refreshes.is_running() && (self.is_full || is_due(|step| matches!(step, Step::Confirm(..))))
     }
@@ -170,15 +195,11 @@ impl Mirrors {
             let next = steps.iter().position(|(_, device, ..)| has_waiting_request(device, gates)).unwrap_or(0);
             let (index, device @ Device { path, table, .. }, step, is_long) = steps.remove(next);
             let stored = &mut view.known.mirrors[index];
-            let is_same = |(revision, due, _): &&(u64, Step, Instant)| {
-                *revision == stored.revision && std::mem::discriminant(due) == std::mem::discriminant(&step)
-            };
-            let since = former.get(&stored.id).filter(is_same).map_or_else(Instant::now, |(.., since)| *since);
-            self.due.insert(stored.id.clone(), (stored.revision, step.clone(), since));
+            let due = Due::after(former.get(&stored.id), step.clone(), stored.revision);
+            self.due.insert(stored.id.clone(), due.clone());
             let passes_errors = |id: &String| gates.get(id).is_some_and(|seen| !seen.gate.holds);
             match step {
-                // What counts is when the table was read. Other volumes' records may have taken seconds since.
-                Step::Confirm(..) if volumes.read_at < since + STEADY => {}
+                Step::Confirm(..) if !due.is_steady(volumes.read_at) => {}
                 Step::Record(mirror, why) | Step::Confirm(mirror, why) => match cluster.mirror(stored, mirror) {
                     Ok(()) => {
                         log(format_args!("{path}: {why}"));
@@ -199,7 +220,7 @@ impl Mirrors {
                 },
                 Step::Fail(ids) => done |= fail(control, sectors, (gates, device), &ids),
                 Step::Reload if self.swaps.get(&stored.id).is_some_and(|swap| !swap.is_finished()) => {}
-                Step::Reload if stored.mirror.parts().any(passes_errors) && since.elapsed() >= HELD => {
+                Step::Reload if stored.mirror.parts().any(passes_errors) && due.since.elapsed() >= HELD => {
                     match alone::go_on(control, cluster, stored, gates) {
                         Ok(Some((leg, swap))) => {
                             self.swaps.insert(stored.id.clone(), swap);
@@ -216,7 +237,7 @@ impl Mirrors {
                     }
                     refreshes.hurry(path);
                 }
-                Step::Reload if stored.mirror.parts().any(passes_errors) || since.elapsed() >= SUSPENDED => {
+                Step::Reload if stored.mirror.parts().any(passes_errors) || due.since.elapsed() >= SUSPENDED => {
                     refreshes.hurry(path);
                 }
                 Step::Reload => {}
@@ -227,5 +248,23 @@ impl Mirrors {
         }
         refreshes.in_turn(healing, turns);
         done
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nines_proto::records::mirrors::Mirror;
+
+    use super::*;
+
+    #[test]
+    fn only_a_later_table_confirms_a_leg_however_long_the_keeper_was_held_up() {
+        let confirm = || Step::Confirm(Mirror::default(), String::new());
+        let long_ago = Instant::now().checked_sub(5 * STEADY).unwrap();
+        let first = Due { step: confirm(), revision: 1, since: long_ago };
+        let second = Due::after(Some(&first), confirm(), 1);
+        assert!(!second.is_steady(long_ago + STEADY / 2));
+        assert!(second.is_steady(long_ago + STEADY));
+        assert!(!Due::after(Some(&first), confirm(), 2).is_steady(long_ago + STEADY), "the record has changed");
     }
 }

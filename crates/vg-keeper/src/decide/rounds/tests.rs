@@ -13,6 +13,14 @@ fn a_disk_that_fails_again_at_once_has_been_failing_all_along() {
 }
 
 #[test]
+fn a_hold_up_of_the_keeper_does_not_count_as_the_time_for_which_a_disk_has_failed() {
+    let mut keeper = Rounds::default();
+    let gate = Gate { failed: true, ..Gate::default() };
+    let failing = [0, 2, 302, 303].map(|second| keeper.failing(Duration::from_secs(second), &gate));
+    assert_eq!(failing, [0, 2, 12, 13]);
+}
+
+#[test]
 fn after_the_reboot_of_a_switch_the_last_disk_gets_a_minute() {
     let gate = Gate { id: "m1".into(), failed: true, ..Gate::default() };
     let (mut keeper, at) = (Rounds::default(), Duration::from_secs);
