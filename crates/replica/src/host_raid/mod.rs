@@ -6,6 +6,7 @@
 mod health;
 pub mod parked;
 mod plan;
+pub mod waiting;
 mod write_mostly;
 
 pub use health::{GROWS, Health, Top, WHOLE, maps_legs};
@@ -18,5 +19,3 @@ pub const LEGS: &str = "-real";
 /// A host begins a long resync only while fewer than this many resyncs run there. More would not end sooner, and each
 /// queues its requests in front of the guests'.
 pub const RESYNCS: usize = 2;
-/// What vg-tool says of a leg that it leaves out for that reason. vg-keeper looks for it.
-pub const WAITS: &str = "its resync begins when another one has ended";

@@ -8,7 +8,7 @@ use nines_cli::clean;
 use nines_proto::ctl::{Client, ClientError, LockState};
 use nines_proto::records::keys;
 
-use crate::act::vg_tool::refresh;
+use crate::act::vg_tool::{Parked, refresh};
 use crate::cluster::keep_following;
 use crate::log_once::Trouble;
 
@@ -37,7 +37,7 @@ fn follow(socket: Option<&Path>, trouble: &mut Trouble) -> Result<(), ClientErro
             let mut holders = client.locks()?.into_iter().filter(is_lock).flat_map(|lock| lock.granted);
             // Only a volume that is active here needs a reload. Any other gets the new size when it is activated.
             if holders.any(|holder| holder.node == node)
-                && let Err(why) = refresh(&[format!("/dev/{}", entry.value)], false).1
+                && let Some(why) = refresh(&[format!("/dev/{}", entry.value)], Parked::Stays).error
             {
                 failures.push(format!("{}: has grown, but its device cannot be resized: {why}", clean(&entry.value)));
                 continue;

@@ -1,17 +1,39 @@
 //! Runs vg-tool.
 
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use nines_sys::proc::unblock_signals;
-use replica::host_raid::parked;
+use replica::host_raid::{parked, waiting};
 
-/// Runs `vg-tool lvchange --refresh`, which activates a parked volume only if it `unparks`.
-/// Returns all that vg-tool has said, and its error.
-pub fn refresh(paths: &[String], unparks: bool) -> (String, Result<(), String>) {
-    run(Command::new("vg-tool")
-        .args(["lvchange", "--refresh"])
-        .args(paths)
-        .envs((!unparks).then_some((parked::STAYS, "1"))))
+/// What becomes of a parked volume in a refresh.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Parked {
+    Stays,
+    BecomesActive,
+}
+
+/// The result of a refresh.
+#[derive(Debug, Default)]
+pub struct Refreshed {
+    /// The paths of the volumes with a leg that was left out, because its resync has to wait for its turn.
+    pub waiting: Vec<String>,
+    /// vg-tool's message, if it has failed.
+    pub error: Option<String>,
+}
+
+/// Runs `vg-tool lvchange --refresh`.
+pub fn refresh(paths: &[String], parked: Parked) -> Refreshed {
+    let mut command = Command::new("vg-tool");
+    command.args(["lvchange", "--refresh"]).args(paths).env(waiting::TELL, "1");
+    if parked == Parked::Stays {
+        command.env(parked::STAYS, "1");
+    }
+    match run(&mut command) {
+        Ok(output) => {
+            Refreshed { waiting: waiting::read(&String::from_utf8_lossy(&output.stdout)), error: error_of(&output) }
+        }
+        Err(error) => Refreshed { waiting: Vec::new(), error: Some(error) },
+    }
 }
 
 /// Runs vg-tool.
@@ -19,16 +41,20 @@ pub fn refresh(paths: &[String], unparks: bool) -> (String, Result<(), String>) 
 /// # Errors
 /// It has failed. The error is its message.
 pub fn vg_tool(args: &[&str]) -> Result<(), String> {
-    run(Command::new("vg-tool").args(args)).1
+    let output = run(Command::new("vg-tool").args(args))?;
+    error_of(&output).map_or(Ok(()), Err)
 }
 
-fn run(command: &mut Command) -> (String, Result<(), String>) {
-    let output = match unblock_signals(command.stdin(Stdio::null())).output() {
-        Ok(output) => output,
-        Err(error) => return (String::new(), Err(format!("cannot run vg-tool: {error}"))),
-    };
-    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+fn run(command: &mut Command) -> Result<Output, String> {
+    unblock_signals(command.stdin(Stdio::null())).output().map_err(|error| format!("cannot run vg-tool: {error}"))
+}
+
+/// The message of a run that has failed.
+fn error_of(output: &Output) -> Option<String> {
+    if output.status.success() {
+        return None;
+    }
+    let text = String::from_utf8_lossy(&output.stderr);
     // Drop vg-tool's warnings about a missing disk, because it repeats them at each call.
-    let error = text.lines().filter(|line| !line.contains("WARNING: ")).map(str::trim).collect::<Vec<_>>().join(" ");
-    (text, if output.status.success() { Ok(()) } else { Err(error) })
+    Some(text.lines().filter(|line| !line.contains("WARNING: ")).map(str::trim).collect::<Vec<_>>().join(" "))
 }

@@ -8,7 +8,7 @@ use md_format::Meta;
 use nines_cli::now;
 use nines_proto::records::copies::{SLOW, State, UNWRITABLE};
 use nines_proto::records::mirrors::{Mirror, whole_name};
-use replica::host_raid::{Found as Parts, Health, LEGS, RESYNCS, Top, WAITS, plan};
+use replica::host_raid::{Found as Parts, Health, LEGS, RESYNCS, Top, plan, waiting};
 
 use super::Activation;
 use super::wipe::{read_start_on_disk, write_start_on_disk};
@@ -98,7 +98,8 @@ impl Activation<'_> {
             let is_long = plan.running.legs[*index].rebuild || Meta::dirty_bytes(&merged, sectors) >= LONG;
             if is_long && *is_full.get_or_insert_with(|| self.resyncs() >= RESYNCS) {
                 let name = &mirrored.legs[*index].image.name;
-                error(format_args!("WARNING: {}/{name}: {WAITS}.", vg.name));
+                error(format_args!("WARNING: {}/{name}: its resync begins when another one has ended.", vg.name));
+                waiting::tell(&vg.name, whole_name(name));
                 unfit[*index] = Some(Unfit::Waiting);
             }
         }

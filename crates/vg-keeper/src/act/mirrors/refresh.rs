@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use replica::host_raid::WAITS;
-
-use crate::act::vg_tool::refresh;
+use crate::act::vg_tool::{Parked, Refreshed, refresh};
 use crate::log_once::Trouble;
 
 /// Time between two runs of vg-tool for a volume with blocked I/O.
@@ -22,11 +20,8 @@ pub struct Refreshes {
     /// The runs for each volume, by its path.
     runs: BTreeMap<String, Runs>,
     /// The threads that run vg-tool, with the paths that each has got.
-    threads: Vec<(Vec<String>, JoinHandle<Answer>)>,
+    threads: Vec<(Vec<String>, JoinHandle<Refreshed>)>,
 }
-
-/// What [`refresh`] returns.
-type Answer = (String, Result<(), String>);
 
 #[derive(Debug)]
 struct Runs {
@@ -45,10 +40,9 @@ impl Refreshes {
         let ended = Vec::from_iter(self.threads.extract_if(.., |(_, thread)| thread.is_finished()));
         let any = !ended.is_empty();
         for (paths, thread) in ended {
-            let (said, mut error) = thread.join().map(|(said, result)| (said, result.err())).unwrap_or_default();
+            let Refreshed { waiting, mut error } = thread.join().unwrap_or_default();
             for (path, runs) in self.runs.iter_mut().filter(|(path, _)| paths.contains(path)) {
-                let leg = format!(" {}_rimage_", path.trim_start_matches("/dev/"));
-                runs.waits = said.lines().any(|line| line.contains(&leg) && line.contains(WAITS));
+                runs.waits = waiting.contains(path);
                 runs.trouble.report(&format!("{}: ", paths.join(" ")), &error.take().unwrap_or_default());
                 (runs.ended, runs.is_running) = (Instant::now(), false);
             }
@@ -92,27 +86,27 @@ impl Refreshes {
         due.retain(|(_, is_long)| turns.checked_sub(usize::from(*is_long)).inspect(|left| turns = *left).is_some());
         let paths = Vec::from_iter(due.into_iter().take(BATCH).map(|(path, _)| path));
         if !paths.is_empty() {
-            self.start(paths, false);
+            self.start(paths, Parked::Stays);
         }
     }
 
     /// Starts vg-tool for a volume with blocked I/O, without waiting for other volumes.
     pub fn hurry(&mut self, path: &str) {
-        self.start_soon(path, false);
+        self.start_soon(path, Parked::Stays);
     }
 
     /// The same for a parked volume, which becomes active.
     pub fn unpark(&mut self, path: &str) {
-        self.start_soon(path, true);
+        self.start_soon(path, Parked::BecomesActive);
     }
 
-    fn start_soon(&mut self, path: &str, unparks: bool) {
+    fn start_soon(&mut self, path: &str, parked: Parked) {
         if self.runs.get(path).is_none_or(|runs| !runs.is_running && runs.ended.elapsed() >= HURRY) {
-            self.start(vec![path.to_owned()], unparks);
+            self.start(vec![path.to_owned()], parked);
         }
     }
 
-    fn start(&mut self, paths: Vec<String>, unparks: bool) {
+    fn start(&mut self, paths: Vec<String>, parked: Parked) {
         for path in &paths {
             let new = || Runs {
                 is_running: false,
@@ -124,6 +118,6 @@ impl Refreshes {
             let runs = self.runs.entry(path.clone()).or_insert_with(new);
             (runs.is_running, runs.ended, runs.count) = (true, Instant::now(), runs.count.saturating_add(1));
         }
-        self.threads.push((paths.clone(), thread::spawn(move || refresh(&paths, unparks))));
+        self.threads.push((paths.clone(), thread::spawn(move || refresh(&paths, parked))));
     }
 }
