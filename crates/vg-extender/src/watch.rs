@@ -23,6 +23,25 @@ const SOON: Duration = Duration::from_millis(10);
 const MERGE: Duration = Duration::from_secs(2);
 const AGAIN: Duration = Duration::from_secs(60);
 
+/// What is wrong with a space.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Complaint {
+    Lost,
+    Filling(Trouble),
+}
+
+impl Complaint {
+    fn text(self) -> &'static str {
+        match self {
+            Self::Lost => "is lost: it ran full, or a disk has failed",
+            Self::Filling(Trouble::NoSpace) => "cannot be extended, and may run full: its group has no free space",
+            Self::Filling(Trouble::HeldTooLong) => {
+                "was not extended in time, and may run full: writes to it are no longer held back"
+            }
+        }
+    }
+}
+
 pub struct Watch {
     space: Space,
     control: Control,
@@ -36,7 +55,8 @@ pub struct Watch {
     held_since: Option<Instant>,
     merge_at: Option<Instant>,
     loss: Loss,
-    trouble: &'static str,
+    /// What was last logged, if it still holds.
+    complaint: Option<Complaint>,
 }
 
 impl Watch {
@@ -59,7 +79,7 @@ impl Watch {
             held_since: None,
             merge_at: None,
             loss: Loss::default(),
-            trouble: "",
+            complaint: None,
         };
         thread::Builder::new().name("watch".into()).spawn(move || watch.run(Some(starting)))
     }
@@ -80,7 +100,7 @@ impl Watch {
                 State::Filling(look) => self.filling(&name, look),
                 State::Merging => self.merging(&name),
                 State::Lost => {
-                    self.report(&name, "is lost: it ran full, or a disk has failed");
+                    self.report(&name, Complaint::Lost);
                     if self.space.kind == Kind::Snapshot {
                         self.record_loss(&name);
                     }
@@ -122,13 +142,8 @@ impl Watch {
             self.vg_tool(&["lvextend", "--or-less", option, &format!("{size}b"), name]);
         }
         match decision.trouble {
-            Some(Trouble::NoSpace) => {
-                self.report(name, "cannot be extended, and may run full: its group has no free space");
-            }
-            Some(Trouble::HeldTooLong) => {
-                self.report(name, "was not extended in time, and may run full: writes to it are no longer held back");
-            }
-            None => self.trouble = "",
+            Some(trouble) => self.report(name, Complaint::Filling(trouble)),
+            None => self.complaint = None,
         }
         decision.pause
     }
@@ -193,9 +208,10 @@ impl Watch {
         self.job = thread::Builder::new().spawn(run).inspect_err(|error| log(format_args!("thread: {error}"))).ok();
     }
 
-    fn report(&mut self, name: &str, trouble: &'static str) {
-        if std::mem::replace(&mut self.trouble, trouble) != trouble {
-            log(format_args!("{name}: {trouble}"));
+    fn report(&mut self, name: &str, complaint: Complaint) {
+        if self.complaint != Some(complaint) {
+            self.complaint = Some(complaint);
+            log(format_args!("{name}: {}", complaint.text()));
         }
     }
 }

@@ -25,6 +25,47 @@ pub enum Health {
     Dead,
 }
 
+/// What md does with the legs of a `raid1`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum SyncAction {
+    Idle,
+    Frozen,
+    /// It compares the legs.
+    Check,
+    /// It compares the legs, and makes them equal.
+    Repair,
+    /// It makes the legs of a new volume equal.
+    Resync,
+    /// It resyncs a stale leg.
+    Recover,
+    Reshape,
+    /// The volume is no `raid1`, or the kernel names another action.
+    #[default]
+    Undefined,
+}
+
+impl SyncAction {
+    fn parse(word: &str) -> Self {
+        let known = [Self::Idle, Self::Frozen, Self::Check, Self::Repair, Self::Resync, Self::Recover, Self::Reshape];
+        known.into_iter().find(|action| action.word() == word).unwrap_or_default()
+    }
+
+    /// The kernel's word, which LVM2 prints too.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Idle => "idle",
+            Self::Frozen => "frozen",
+            Self::Check => "check",
+            Self::Repair => "repair",
+            Self::Resync => "resync",
+            Self::Recover => "recover",
+            Self::Reshape => "reshape",
+            Self::Undefined => "undef",
+        }
+    }
+}
+
 /// The state of a mirrored volume's top device, which combines the legs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Top {
@@ -38,8 +79,7 @@ pub struct Top {
     pub is_raid: bool,
     /// For `raid1`, the number of leg slots in the table, including empty slots.
     pub places: usize,
-    /// For `raid1`, md's sync action: `idle`, `check`, `repair`, `resync`, `recover` or `frozen`.
-    pub action: String,
+    pub action: SyncAction,
     /// How many sectors differed in the last `check` or `repair`.
     pub mismatches: u64,
     /// The speed limit of a resync, in KiB a second. 0: md's default.
@@ -80,7 +120,8 @@ impl Top {
     #[must_use]
     pub fn recovered(&self) -> Option<u64> {
         let working = self.parts.values().filter(|health| **health != Health::Dead).count();
-        (self.action == "recover" && working == self.places && self.synced.0 < self.synced.1).then_some(self.synced.0)
+        (self.action == SyncAction::Recover && working == self.places && self.synced.0 < self.synced.1)
+            .then_some(self.synced.0)
     }
 
     /// How many legs are in sync.
@@ -137,10 +178,11 @@ fn resyncing((done, all): (u64, u64)) -> Health {
 fn raid(params: &[&str], state: &[&str]) -> Option<Top> {
     let [_, _, letters, synced, action, rest @ ..] = state else { return None };
     let synced = ratio(synced)?;
+    let action = SyncAction::parse(action);
     // The table ends with two devices for each leg: its metadata and its data.
     let devices = params.get(params.len().checked_sub(2 * letters.len())?..)?;
     // The action `check` only compares the legs. Otherwise a leg is in sync only when the resync has finished.
-    let is_done = *action == "check" || *action == "idle" && synced.0 == synced.1;
+    let is_done = action == SyncAction::Check || action == SyncAction::Idle && synced.0 == synced.1;
     let health = |letter| match letter {
         'A' if is_done || letters.contains('a') => Health::Whole,
         'A' | 'a' => resyncing(synced),
@@ -150,7 +192,8 @@ fn raid(params: &[&str], state: &[&str]) -> Option<Top> {
     let parts = legs.map(|(leg, letter)| (leg[1].into(), health(letter))).collect();
     let number = |word: Option<&&str>| word.and_then(|word| word.parse().ok()).unwrap_or(0);
     let max_rate = number(params.iter().skip_while(|word| **word != "max_recovery_rate").nth(1));
-    let (places, action, mismatches) = (letters.len(), (*action).to_owned(), number(rest.first()));
+    let places = letters.len();
+    let mismatches = number(rest.first());
     let marks = params.windows(2).filter(|pair| pair[0] == "write_mostly");
     let write_mostly = marks.filter_map(|pair| pair[1].parse().ok()).collect();
     let [has_grown, began_whole] = [GROWS, WHOLE].map(|mark| params.windows(2).any(|pair| pair.join(" ") == mark));

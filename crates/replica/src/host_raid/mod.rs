@@ -9,7 +9,7 @@ mod plan;
 pub mod waiting;
 mod write_mostly;
 
-pub use health::{GROWS, Health, Top, WHOLE, maps_legs};
+pub use health::{GROWS, Health, SyncAction, Top, WHOLE, maps_legs};
 pub use plan::{Found, Plan, needs_metas, plan, resume};
 pub use write_mostly::safe_marks;
 

@@ -10,7 +10,7 @@ use std::{fs, io};
 
 use nines_cli::log;
 use nines_sys::dm::Control;
-use replica::host_raid::{Health, LEGS, Top};
+use replica::host_raid::{Health, LEGS, SyncAction, Top};
 
 /// The sysctl with md's resync limit in KiB a second, for all arrays that have no limit of their own. A per-volume
 /// limit is not used, because it is part of the table, and a table reload would stall the guest's I/O for a moment.
@@ -110,13 +110,14 @@ fn sample(control: &Control) -> Sample {
         let top = Top::of(control, id).filter(|top| top.is_raid)?;
         let (read, writes) = stat(&format!("{}:{}", device.major, device.minor))?;
         // md reports its position only every few seconds. So count what it reads from the legs for itself.
-        let is_scrub = ["check", "repair"].contains(&top.action.as_str());
+        let is_scrub = matches!(top.action, SyncAction::Check | SyncAction::Repair);
         let position = || {
             let legs: u64 = top.parts.keys().filter_map(|leg| Some(stat(leg)?.0)).sum();
             legs.saturating_sub(read) / if is_scrub { top.places.max(1) as u64 } else { 1 }
         };
-        let is_running = top.max_rate == 0 && !["idle", "frozen"].contains(&top.action.as_str());
-        let is_exposed = top.action == "recover" && top.parts.values().filter(|it| **it == Health::Whole).count() < 2;
+        let is_running = top.max_rate == 0 && !matches!(top.action, SyncAction::Idle | SyncAction::Frozen);
+        let is_exposed =
+            top.action == SyncAction::Recover && top.parts.values().filter(|it| **it == Health::Whole).count() < 2;
         Some((id.to_owned(), Counters { writes, position: is_running.then(position), is_exposed, is_scrub }))
     });
     volumes.collect()

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use nines_sys::dm::{By, Control};
 use replica::gate::BEHIND;
-use replica::host_raid::{LEGS, Top};
+use replica::host_raid::{LEGS, SyncAction, Top};
 
 use crate::decide::cluster_view::View;
 use crate::decide::legs::Table;
@@ -58,7 +58,7 @@ impl Volumes {
                 volumes.parked.push((id.to_owned(), path.clone()));
             }
             let parts = top.parts.iter().filter_map(|(numbers, it)| Some(((*ids.get(numbers)?).to_owned(), *it)));
-            let (parts, is_idle) = (parts.collect(), top.action == "idle");
+            let (parts, is_idle) = (parts.collect(), top.action == SyncAction::Idle);
             let (is_raid, keeps_bits) = (top.is_raid, is_idle && top.keeps_bits());
             let table =
                 Table { parts, is_raid, is_changing, is_idle, keeps_bits, has_gap: false, position: top.synced.0 };

@@ -15,7 +15,7 @@ use lvm2_format::mirrored::{Kind, Leg, Mirrored};
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Info;
 use replica::gate::BEHIND;
-use replica::host_raid::{GROWS, Health, LEGS, Plan, Top, WHOLE, maps_legs};
+use replica::host_raid::{GROWS, Health, LEGS, Plan, SyncAction, Top, WHOLE, maps_legs};
 
 use super::kernel::Undisturbed;
 use super::settle::Work;
@@ -316,7 +316,7 @@ impl Activation<'_> {
         is_same &= !top.is_raid || (top.places, top.max_rate) == (mirrored.legs.len(), mirrored.max_rate);
         // Faster reads are no reason to interrupt a resync or a scrub.
         let legs: Vec<_> = (0..mirrored.legs.len()).collect();
-        if top.action == "idle" && top.whole_legs() == legs.len() {
+        if top.action == SyncAction::Idle && top.whole_legs() == legs.len() {
             is_same &= top.write_mostly == self.remote_legs(vg, mirrored, &legs);
             is_same &= !(vg.is_clustered() && top.keeps_bits() && record.mirror().is_whole());
         }

@@ -8,7 +8,7 @@ use md_format::Meta;
 use nines_cli::now;
 use nines_proto::records::copies::{SLOW, State, UNWRITABLE};
 use nines_proto::records::mirrors::{Mirror, whole_name};
-use replica::host_raid::{Found as Parts, Health, LEGS, RESYNCS, Top, plan, waiting};
+use replica::host_raid::{Found as Parts, Health, LEGS, RESYNCS, SyncAction, Top, plan, waiting};
 
 use super::Activation;
 use super::wipe::{read_start_on_disk, write_start_on_disk};
@@ -109,7 +109,9 @@ impl Activation<'_> {
     fn resyncs(&self) -> usize {
         let uuids = self.mapper.list().unwrap_or_default().into_iter().filter_map(|device| device.uuid);
         let top = |uuid: String| Top::read(&self.mapper.table(&uuid).ok()?, &self.mapper.state(&uuid).ok()?);
-        let runs = |top: &Top| top.action != "idle" && top.parts.values().any(|it| matches!(it, Health::Resyncing(_)));
+        let runs = |top: &Top| {
+            top.action != SyncAction::Idle && top.parts.values().any(|it| matches!(it, Health::Resyncing(_)))
+        };
         uuids.filter(|uuid| uuid.ends_with(LEGS)).filter_map(top).filter(runs).count()
     }
 

@@ -5,6 +5,7 @@ use std::io::Write;
 use lvm2_edit::{disks, set_max_rate};
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
+use replica::host_raid::SyncAction;
 
 use super::clustered;
 use super::differences::repair_from;
@@ -83,8 +84,8 @@ pub(super) fn check_idle(session: &Session, vg: &Vg, lv: &Lv, action: &str) -> R
     let name = format!("{}/{}", vg.name, lv.name);
     let top = top(session.need_mapper()?, vg, lv)?.filter(|top| top.is_raid);
     let top = top.ok_or_else(|| Stop::failed(format_args!("{name} must be active to perform this operation.")))?;
-    if top.action != "idle" || top.whole_legs() < top.places {
-        let state = if top.action == "idle" { "degraded" } else { &top.action };
+    if top.action != SyncAction::Idle || top.whole_legs() < top.places {
+        let state = if top.action == SyncAction::Idle { "degraded" } else { top.action.word() };
         return Err(Stop::failed(format_args!(
             "{name} state is currently \"{state}\". Unable to switch to \"{action}\"."
         )));

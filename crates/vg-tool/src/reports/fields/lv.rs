@@ -71,7 +71,7 @@ pub const FIELDS: &[Field] = &[
     field("lv_full_descendants", "FDescendants", List, "the same as lv_descendants", |row| list(row.descendants())),
     field("raid_mismatch_count", "Mismatches", Number, "differences found by the last scrub",
         |row| or("", || number(row.raid()?.mismatches))),
-    field("raid_sync_action", "SyncAction", Text, "idle, resync, recover, check, repair", |row| text(row.raid()?.action)),
+    field("raid_sync_action", "SyncAction", Text, "idle, resync, recover, check, repair", |row| text(row.raid()?.action.word())),
     field("raid_write_behind", "WBehind", Number, "writes that a slow leg may lag", |row| setting(row, "writebehind")),
     field("raid_min_recovery_rate", "MinSync", Number, "lowest speed of a resync, in KiB/s",
         |row| setting(row, "min_recovery_rate")),

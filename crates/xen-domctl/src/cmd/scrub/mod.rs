@@ -18,7 +18,7 @@ use nines_proto::records::scrub::{Differences, Located};
 use nines_proto::records::unreadable::{PAGE, Unreadable};
 use nines_proto::records::{SCRUB_EVERY, SCRUB_LOCK, Scrub, keys};
 use nines_sys::dm::Control;
-use replica::host_raid::Top;
+use replica::host_raid::{SyncAction, Top};
 use replica::legs::Legs;
 
 use crate::backup::rot;
@@ -195,7 +195,7 @@ fn compare_legs(
         loop {
             thread::sleep(LOOK);
             match top()? {
-                top if top.action == "check" => {}
+                top if top.action == SyncAction::Check => {}
                 top => return anyhow::Ok(top.mismatches),
             }
         }
