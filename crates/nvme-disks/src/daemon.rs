@@ -258,7 +258,7 @@ impl Daemon {
                 let is_present = nodeid.is_none_or(|id| self.hosts().ids.get(&node) == Some(&id));
                 ensure!(is_present, "another machine has replaced this one as {node}");
                 let writer = Writer { export, node, its_boot: boot, own_boot: self.boot.clone() };
-                self.export(&writer.export)?.admit(self, link, writer, takes_secret, queues.unwrap_or(wire::QUEUES))
+                self.export(&writer.export)?.admit(self, link, writer, takes_secret, queues)
             }
             Call::Has(nqn) => Ok(if is_connected(&nqn) { Reply::Yes } else { Reply::No }),
             Call::Settle(export) => self.export(&export)?.settle(self).map(|_| Reply::Yes),

@@ -78,13 +78,7 @@ fn connect(daemon: &Daemon, node: &str, export: &str) -> anyhow::Result<()> {
         && fs::read_to_string(FABRICS).is_ok_and(|options| options.contains("dhchap_secret"));
     let mut link = Link::to(&hosts, node)?;
     let ticket = match link.call(
-        &Call::Connect {
-            export: export.into(),
-            boot: daemon.boot.clone(),
-            takes_secret,
-            nodeid,
-            queues: Some(queues()),
-        },
+        &Call::Connect { export: export.into(), boot: daemon.boot.clone(), takes_secret, nodeid, queues: queues() },
         DRAINS,
     )? {
         Reply::Ticket(ticket) => ticket,

@@ -40,9 +40,8 @@ pub enum Call {
         /// The caller's id in its cluster.conf. A machine that was replaced may have the name and address of its successor.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         nodeid: Option<u64>,
-        /// How many queues the caller will use. Without this it uses up to [`QUEUES`].
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        queues: Option<u16>,
+        /// How many queues the caller will use.
+        queues: u16,
     },
     /// The ticket is used. The caller writes only after the answer.
     Connected,

@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn targets_finish_what_has_arrived_for_the_disks_that_are_used() {
-        for answer in [r#"{"answer":"done"}"#, r#"{"answer":"error","error":"unknown variant `settle'"}"#] {
+        for answer in [r#"{"answer":"done"}"#, r#"{"answer":"error","error":"e0.1: is not exported"}"#] {
             let folder = tempfile::tempdir().unwrap();
             ask(&folder.path().join("none")).unwrap();
             let asked = target(folder.path(), Some(answer));

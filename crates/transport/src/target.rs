@@ -94,7 +94,7 @@ impl Target {
     /// Waits for the writes that their senders have given up, to one export or to all.
     ///
     /// # Errors
-    /// The target may still write. An older aoe-vblade does not know the request, and causes no error.
+    /// The target may still write. It is no error if aoe-vblade no longer has the export.
     pub fn settle(&self, export: Option<&str>) -> Result<(), String> {
         let request = Request::Settle { export: export.map(str::to_owned) };
         self.ask(&request, SETTLES).map(drop).map_err(|why| self.may_write(why))

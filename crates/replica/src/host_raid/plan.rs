@@ -150,7 +150,7 @@ fn follow(
 /// For each leg, whether it may differ from the source where no bitmap says so: one of the two is split over disks, and
 /// may have lost its cache. `has_crashed`: the last table had this leg, and did not end in order.
 fn unbounded(mirror: &Mirror, source: usize, has_crashed: impl Fn(usize) -> bool) -> Vec<bool> {
-    // A leg in sync has `rebuild` if a host of 0.4.0 has dropped its `lost_cache`.
+    // A stored leg in sync with `lost_cache` has `rebuild` too, and a record may have kept only that.
     let has_lost = |leg: &Leg, index| leg.split && (leg.copy.lost_cache || leg.rebuild || has_crashed(index));
     let legs = mirror.legs.iter().enumerate();
     legs.map(|(index, leg)| has_lost(leg, index) || has_lost(&mirror.legs[source], index)).collect()
