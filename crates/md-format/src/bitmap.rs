@@ -45,7 +45,10 @@ pub(crate) fn has_write_behind(volume: &impl Medium, place: u64) -> io::Result<b
 /// The event count since which the bitmap at `place` has all writes. 0: there is no bitmap.
 pub(crate) fn events_cleared(volume: &impl Medium, place: u64) -> io::Result<u64> {
     let header = volume.read(place, HEADER)?;
-    Ok(u64_at(&header, 32).filter(|_| u32_at(&header, 0) == Some(MAGIC)).unwrap_or_default())
+    if u32_at(&header, 0) != Some(MAGIC) {
+        return Ok(0);
+    }
+    Ok(u64_at(&header, 32).unwrap_or_default())
 }
 
 impl Bitmap {
@@ -55,17 +58,17 @@ impl Bitmap {
     /// # Errors
     /// The volume cannot be read.
     pub fn at(volume: &impl Medium, place: u64, events: u64) -> io::Result<Option<Self>> {
-        let header = volume.read(place, HEADER)?;
-        let read = || {
-            let header = header.first_chunk::<256>()?;
-            let chunk = u64::from(u32_at(header, 52)?);
-            // Version 5 is for arrays that several hosts use at once, and has a bitmap for each of them.
-            let is_known = u32_at(header, 0)? == MAGIC && (3..=4).contains(&u32_at(header, 4)?);
-            // The superblock may be one event ahead of the bitmap, because they are not written at the same moment.
-            let is_fresh = u32_at(header, 48)? & UNTRUSTED == 0 && events.saturating_sub(u64_at(header, 24)?) <= 1;
-            (is_known && is_fresh && chunk.is_power_of_two() && chunk >= SECTOR).then_some(Self { place, chunk })
-        };
-        Ok(read())
+        Ok(Self::parse(&volume.read(place, HEADER)?, place, events))
+    }
+
+    fn parse(header: &[u8], place: u64, events: u64) -> Option<Self> {
+        let header = header.first_chunk::<256>()?;
+        let chunk = u64::from(u32_at(header, 52)?);
+        // Version 5 is for arrays that several hosts use at once, and has a bitmap for each of them.
+        let is_known = u32_at(header, 0)? == MAGIC && (3..=4).contains(&u32_at(header, 4)?);
+        // The superblock may be one event ahead of the bitmap, because they are not written at the same moment.
+        let is_fresh = u32_at(header, 48)? & UNTRUSTED == 0 && events.saturating_sub(u64_at(header, 24)?) <= 1;
+        (is_known && is_fresh && chunk.is_power_of_two() && chunk >= SECTOR).then_some(Self { place, chunk })
     }
 
     /// Returns the clean or dirty range of data that begins at byte `from`. Bits beyond the volume's end count as set.

@@ -23,9 +23,9 @@ const BLOCK: usize = 4096;
 /// How often a block that differs is read again at once. The guest may just have been writing to it.
 const TRIES: usize = 3;
 /// md's default for its lowest speed of a resync (`speed_limit_min`), in bytes a second.
-const SLOWEST: u64 = 1000 << 10;
+const MIN_RESYNC_RATE: u64 = 1000 << 10;
 /// How long a guest may take to boot and to begin the resync.
-const BOOT: Duration = Duration::from_secs(300);
+const BOOT_ALLOWANCE: Duration = Duration::from_secs(300);
 
 /// The progress of a comparison. It is valid for one run of the domain, because the next crash makes new differences.
 #[derive(Debug, Default)]
@@ -66,17 +66,28 @@ impl Comparison {
         let (Some(from), Some(to)) = (sources.iter().find(is_it), copies.iter().find(is_it)) else {
             return Ok(Compared::Different);
         };
+
         let size = from.superblock.size.saturating_mul(SECTOR);
-        let bitmap = from.bitmap.map(|place| Bitmap::at(source, place, from.superblock.events)).transpose()?.flatten();
+        let bitmap = match from.bitmap {
+            Some(place) => Bitmap::at(source, place, from.superblock.events)?,
+            None => None,
+        };
+        let stretch = match bitmap {
+            Some(bitmap) => bitmap.stretch(source, done)?,
+            None => Stretch::Dirty(size),
+        };
+
         let mut result = Compared::Partly;
-        match bitmap.map_or(Ok(Stretch::Dirty(size)), |bitmap| bitmap.stretch(source, done))? {
+        match stretch {
             Stretch::Clean(end) => done = end,
             Stretch::Dirty(end) => {
                 let length = end.min(size).saturating_sub(done).min(STEP);
-                let copied = age.map_or(0, |age| age.saturating_sub(BOOT).as_secs().saturating_mul(SLOWEST));
+                let copied =
+                    age.map_or(0, |age| age.saturating_sub(BOOT_ALLOWANCE).as_secs().saturating_mul(MIN_RESYNC_RATE));
                 let equal =
                     equal_bytes((source, from), (copy, to), done..done + length, copied.saturating_sub(self.compared))?;
-                (done, self.compared) = (done + equal, self.compared + equal);
+                done += equal;
+                self.compared += equal;
                 if equal < length {
                     result = Compared::Different;
                 }
@@ -105,12 +116,16 @@ fn equal_bytes(
     if first.len() as u64 != length || second.len() != first.len() {
         return Ok(0);
     }
+
     let mut equal = 0;
     for (first, second) in first.chunks(BLOCK).zip(second.chunks(BLOCK)) {
         let mut is_equal = first == second || equal < copied;
         for _ in 0..TRIES {
-            is_equal =
-                is_equal || read(range.start + equal, first.len() as u64).map(|(first, second)| first == second)?;
+            if is_equal {
+                break;
+            }
+            let (first, second) = read(range.start + equal, first.len() as u64)?;
+            is_equal = first == second;
         }
         if !is_equal {
             break;

@@ -47,7 +47,8 @@ impl Extents {
                     Some((last, piece)) if last == disk && piece.end == start => piece.end += taken,
                     _ => pieces.push((disk, start..start + taken)),
                 }
-                (offset, length) = (offset + taken, length - taken);
+                offset += taken;
+                length -= taken;
             }
             offset = offset.saturating_sub(*size);
         }
@@ -70,7 +71,8 @@ impl Extents {
         for (disk, piece) in self.pieces(patch.place, rest.len() as u64) {
             let (bytes, later) = rest.split_at(usize::try_from(piece.end - piece.start).map_err(io::Error::other)?);
             let disk = Disk::open(disk, true, false)?;
-            disk.write(piece.start, bytes).and_then(|()| disk.sync())?;
+            disk.write(piece.start, bytes)?;
+            disk.sync()?;
             rest = later;
         }
         Ok(())

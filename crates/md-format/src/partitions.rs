@@ -7,7 +7,7 @@ use std::ops::Range;
 use crate::medium::{Medium, SECTOR, u32_at, u64_at};
 
 /// The most partitions that Linux uses on one disk. The limit is needed because a guest could write an endless table.
-const MOST: usize = 256;
+const MAX_PARTITIONS: usize = 256;
 /// Types of partitions that contain logical partitions.
 const EXTENDED: [u8; 3] = [0x05, 0x0f, 0x85];
 /// The MBR partition type which says that the real partition table is a GPT.
@@ -35,7 +35,7 @@ pub fn of(volume: &impl Medium) -> io::Result<Vec<Range<u64>>> {
     }
     sectors.retain(|range| range.start > 0 && !range.is_empty() && range.end <= volume.size() / SECTOR);
     sectors.sort_by_key(|range| range.start);
-    Ok(sectors.into_iter().take(MOST).map(|range| range.start * SECTOR..range.end * SECTOR).collect())
+    Ok(sectors.into_iter().take(MAX_PARTITIONS).map(|range| range.start * SECTOR..range.end * SECTOR).collect())
 }
 
 /// The type and the sectors of each used entry of the boot record in this sector.
@@ -53,7 +53,10 @@ fn boot_record(volume: &impl Medium, sector: u64) -> io::Result<Vec<(u8, Range<u
 /// is relative to that record, and the position of the next record is relative to `first`.
 fn logical(volume: &impl Medium, first: u64) -> io::Result<Vec<Range<u64>>> {
     let (mut found, mut visited, mut next) = (Vec::new(), Vec::new(), Some(first));
-    while let Some(sector) = next.take().filter(|sector| !visited.contains(sector) && visited.len() < MOST) {
+    while let Some(sector) = next.take() {
+        if visited.contains(&sector) || visited.len() >= MAX_PARTITIONS {
+            break;
+        }
         visited.push(sector);
         for (kind, range) in boot_record(volume, sector)? {
             if EXTENDED.contains(&kind) {
@@ -67,25 +70,34 @@ fn logical(volume: &impl Medium, first: u64) -> io::Result<Vec<Range<u64>>> {
 }
 
 fn gpt(volume: &impl Medium) -> io::Result<Vec<Range<u64>>> {
-    let Some((place, length, sum)) = gpt_header(volume.read(SECTOR, SECTOR)?) else { return Ok(Vec::new()) };
+    let Some(GptTable { place, length, checksum }) = gpt_header(volume.read(SECTOR, SECTOR)?) else {
+        return Ok(Vec::new());
+    };
     let table = volume.read(place, length)?;
-    if crc32fast::hash(&table) != sum {
+    if crc32fast::hash(&table) != checksum {
         return Ok(Vec::new());
     }
     let used = table.chunks_exact(GPT_ENTRY).filter(|entry| entry[..16] != [0; 16]);
     Ok(used.filter_map(|entry| Some(u64_at(entry, 32)?..u64_at(entry, 40)?.checked_add(1)?)).collect())
 }
 
-/// Parses a GPT header. Returns the offset and the length of the entry table in bytes, and the table's checksum.
-fn gpt_header(mut header: Vec<u8>) -> Option<(u64, u64, u32)> {
+/// What a GPT's header says of its table of entries. The numbers are bytes.
+struct GptTable {
+    place: u64,
+    length: u64,
+    checksum: u32,
+}
+
+fn gpt_header(mut header: Vec<u8>) -> Option<GptTable> {
     let (length, sum, count) = (u32_at(&header, 12)?, u32_at(&header, 16)?, u32_at(&header, 80)? as usize);
     header[16..20].fill(0);
     let header = header.get(..length as usize)?;
     let is_valid = header.starts_with(b"EFI PART") && crc32fast::hash(header) == sum;
-    if !is_valid || u32_at(header, 84)? as usize != GPT_ENTRY || count > MOST {
+    if !is_valid || u32_at(header, 84)? as usize != GPT_ENTRY || count > MAX_PARTITIONS {
         return None;
     }
-    Some((u64_at(header, 72)?.checked_mul(SECTOR)?, (count * GPT_ENTRY) as u64, u32_at(header, 88)?))
+    let place = u64_at(header, 72)?.checked_mul(SECTOR)?;
+    Some(GptTable { place, length: (count * GPT_ENTRY) as u64, checksum: u32_at(header, 88)? })
 }
 
 #[cfg(test)]

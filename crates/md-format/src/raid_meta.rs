@@ -104,7 +104,7 @@ impl Meta {
     /// The event counter in the superblock, even if the bitmap is invalid. `None`: the leg has never been used.
     #[must_use]
     pub fn events(bytes: &[u8]) -> Option<u64> {
-        u64_at(bytes, EVENTS).filter(|_| bytes.starts_with(b"DmRd"))
+        if bytes.starts_with(b"DmRd") { u64_at(bytes, EVENTS) } else { None }
     }
 
     /// The first block for a leg that has no superblock yet, and from `now` on gets writes that the others miss.
@@ -147,10 +147,14 @@ impl Meta {
         let Some(unsynced) = unsynced(bytes, sectors) else { return };
         set(bytes, unsynced, |_| true);
         bytes[FLAGS] &= !UNTRUSTED;
-        let Self { events, failed, events_cleared, .. } = *self;
-        let numbers = [(EVENTS, events), (BITMAP_EVENTS, events), (FAILED, failed), (CLEARED, events_cleared)];
-        for (at, number) in numbers.into_iter().chain((!self.is_resyncing).then_some((RECOVERY, DONE))) {
-            bytes[at..at + 8].copy_from_slice(&number.to_le_bytes());
+
+        let mut put = |at: usize, number: u64| bytes[at..at + 8].copy_from_slice(&number.to_le_bytes());
+        put(EVENTS, self.events);
+        put(BITMAP_EVENTS, self.events);
+        put(FAILED, self.failed);
+        put(CLEARED, self.events_cleared);
+        if !self.is_resyncing {
+            put(RECOVERY, DONE);
         }
     }
 
@@ -164,8 +168,11 @@ impl Meta {
     /// `other` is invalid, or has regions of another size.
     pub fn merge(bytes: &mut [u8], other: &[u8], sectors: u64) {
         let Some(Range { end, .. }) = unsynced(bytes, sectors) else { return };
-        let theirs = unsynced(other, sectors).filter(|_| u32_at(other, REGION) == u32_at(bytes, REGION));
-        let theirs = theirs.unwrap_or(0..end);
+        let has_same_regions = u32_at(other, REGION) == u32_at(bytes, REGION);
+        let theirs = match unsynced(other, sectors) {
+            Some(regions) if has_same_regions => regions,
+            _ => 0..end,
+        };
         set(bytes, 0..end, |region| theirs.contains(&region) || is_set(other, region));
     }
 
@@ -190,13 +197,17 @@ impl Meta {
     /// failed any more, because the kernel would copy only the bitmap's regions to that one. Returns false, and changes
     /// nothing, if no progress would be left.
     pub fn resume_at(bytes: &mut [u8], reached: u64) -> bool {
-        let offset =
-            u64_at(bytes, RECOVERY).map_or(0, |offset| if offset == DONE { DONE } else { offset.min(reached) });
-        if offset > 0 {
-            bytes[FAILED..RECOVERY].fill(0);
-            bytes[RECOVERY..RESYNCED].copy_from_slice(&offset.to_le_bytes());
+        let offset = match u64_at(bytes, RECOVERY) {
+            None => 0,
+            Some(DONE) => DONE,
+            Some(offset) => offset.min(reached),
+        };
+        if offset == 0 {
+            return false;
         }
-        offset > 0
+        bytes[FAILED..RECOVERY].fill(0);
+        bytes[RECOVERY..RESYNCED].copy_from_slice(&offset.to_le_bytes());
+        true
     }
 
     /// Renumbers the superblock as leg `index` of `legs`, after other legs were removed. Returns whether it has

@@ -50,7 +50,9 @@ fn arrays([first, second]: [&impl Medium; 2]) -> io::Result<Vec<Piece>> {
         // A superblock may claim more data than its volume has.
         let room = first.size().saturating_sub(one.data).min(second.size().saturating_sub(other.data));
         let length = one.superblock.size.saturating_mul(SECTOR).min(room);
-        arrays.extend((length > 0).then_some(Piece { places: [one.data, other.data], length }));
+        if length > 0 {
+            arrays.push(Piece { places: [one.data, other.data], length });
+        }
     }
     Ok(arrays)
 }
@@ -75,10 +77,12 @@ impl Piece {
                 (Ok(first), Ok(second)) => (first, second),
                 (first, second) => return Err([first.is_err(), second.is_err()]),
             };
-            let is_same =
-                |one: &[u8], other: &[u8], at: usize| one.chunks(BLOCK).nth(at) == other.chunks(BLOCK).nth(at);
-            let rests = |at| before.as_ref().is_none_or(|it| is_same(&it.0, &first, at) && is_same(&it.1, &second, at));
-            blocks.retain(|at| !is_same(&first, &second, *at) && rests(*at));
+            let is_unchanged = |at| {
+                before
+                    .as_ref()
+                    .is_none_or(|(one, other)| is_same_block(one, &first, at) && is_same_block(other, &second, at))
+            };
+            blocks.retain(|at| !is_same_block(&first, &second, *at) && is_unchanged(*at));
             if blocks.is_empty() {
                 break;
             }
@@ -86,6 +90,10 @@ impl Piece {
         }
         Ok((blocks.len() * BLOCK) as u64)
     }
+}
+
+fn is_same_block(one: &[u8], other: &[u8], index: usize) -> bool {
+    one.chunks(BLOCK).nth(index) == other.chunks(BLOCK).nth(index)
 }
 
 #[cfg(test)]

@@ -20,7 +20,8 @@ pub(crate) struct Member {
 }
 
 pub(crate) fn members(volume: &impl Medium) -> io::Result<Vec<Member>> {
-    Ok(find(volume)?.0)
+    let (members, _unmirrored) = find(volume)?;
+    Ok(members)
 }
 
 impl Superblock {
@@ -35,7 +36,9 @@ impl Superblock {
             if superblock.has_bad_blocks {
                 superblock.bad_blocks = v1::bad_blocks(volume, place)?.unwrap_or_default();
             }
-            if let Some(place) = bitmap.filter(|_| superblock.is_write_mostly) {
+            if superblock.is_write_mostly
+                && let Some(place) = bitmap
+            {
                 superblock.has_write_behind = bitmap::has_write_behind(volume, place)?;
             }
             members.push(superblock);
@@ -77,7 +80,9 @@ impl Superblock {
     pub fn erase_with(volume: &impl Medium, write: impl Fn(&Patch) -> io::Result<()>) -> io::Result<()> {
         // A disk can have superblocks of all four versions, and each search finds only one of them.
         for _ in 0..4 {
-            members(volume)?.iter().try_for_each(|it| write(&Patch { place: it.place, bytes: vec![0; LENGTH] }))?;
+            for member in members(volume)? {
+                write(&Patch { place: member.place, bytes: vec![0; LENGTH] })?;
+            }
         }
         Ok(())
     }
@@ -112,6 +117,7 @@ fn find(volume: &impl Medium) -> io::Result<(Vec<Member>, usize)> {
     if let Some(found) = find_v1(volume, &all)? {
         return Ok((Vec::from_iter(Some(found).filter(is_mirror)), 0));
     }
+
     // Search the partitions first. A superblock of version 0.90 does not record its own position, and the end of the
     // last partition may also be the end of the volume.
     let partitions = partitions::of(volume)?;
@@ -137,7 +143,7 @@ pub(super) fn find_v1(volume: &impl Medium, within: &Range<u64>) -> io::Result<O
         let place = within.start + offset;
         let bytes = volume.read(place, LENGTH as u64)?;
         if let Some((superblock, (data, bitmap))) = v1::parse(&bytes, offset / SECTOR).zip(v1::places(&bytes)) {
-            let bitmap = place.checked_add_signed(bitmap).filter(|_| superblock.has_bitmap);
+            let bitmap = if superblock.has_bitmap { place.checked_add_signed(bitmap) } else { None };
             return Ok(Some(Member { superblock, place, data: within.start.saturating_add(data), bitmap }));
         }
     }

@@ -6,7 +6,7 @@ use super::{LENGTH, Superblock, members, v0, v1};
 use crate::medium::{Medium, SECTOR};
 
 /// The most bytes that are moved with a superblock. mdadm reserves 140 KiB at most, but a guest may write anything.
-const LONGEST: u64 = 16 << 20;
+const MAX_MOVED: u64 = 16 << 20;
 
 /// Bytes that are to be written to a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,6 +30,7 @@ impl Superblock {
         if !is_v1(&superblock, member.place) {
             return Ok(None);
         }
+
         let mut uuid = [0; 16];
         getrandom::fill(&mut uuid).map_err(|error| io::Error::other(error.to_string()))?;
         let place = if v1::is_at_end(&superblock) { v1::at_end(size).unwrap_or_default() } else { member.place };
@@ -48,15 +49,21 @@ impl Superblock {
         let Some(member) = members(volume)?.into_iter().next() else { return Ok(None) };
         let superblock = volume.read(member.place, LENGTH as u64)?;
         let patch = if is_v1(&superblock, member.place) {
-            let Some(place) = v1::at_end(size).filter(|_| v1::is_at_end(&superblock)) else { return Ok(None) };
-            let before = v1::reserved(&superblock).filter(|before| *before <= member.place.min(LONGEST));
+            if !v1::is_at_end(&superblock) {
+                return Ok(None);
+            }
+            let Some(place) = v1::at_end(size) else { return Ok(None) };
+            let before = v1::reserved(&superblock).filter(|before| *before <= member.place.min(MAX_MOVED));
             let before = before.ok_or_else(|| invalid("its md superblock has a bitmap outside of the volume"))?;
             let mut bytes = volume.read(member.place - before, before)?;
             bytes.extend(v1::placed(superblock, size).ok_or_else(|| invalid("its md superblock is invalid"))?);
             Patch { place: place.saturating_sub(before), bytes }
         } else {
             let is_whole = member.data == 0 && Some(member.place) == v0::place(volume.size());
-            let Some(place) = v0::place(size).filter(|_| is_whole) else { return Ok(None) };
+            if !is_whole {
+                return Ok(None);
+            }
+            let Some(place) = v0::place(size) else { return Ok(None) };
             Patch { place, bytes: volume.read(member.place, v0::RESERVED)? }
         };
         if patch.place < volume.size() {

@@ -34,7 +34,7 @@ pub(super) fn place(size: u64) -> Option<u64> {
 pub fn parse(bytes: &[u8]) -> Option<Superblock> {
     let bytes = bytes.get(..LENGTH)?;
     let word = |at: usize| u32_at(bytes, at);
-    // Early kernels added up the words differently on each kind of processor. The sums agree modulo 0xffff.
+    // Early kernels added up the words differently on each kind of CPU. The sums agree modulo 0xffff.
     if [word(0)?, word(4)?, word(8)?] != [MAGIC, 0, 90] || checksum(bytes) % 0xffff != word(CHECKSUM)? % 0xffff {
         return None;
     }

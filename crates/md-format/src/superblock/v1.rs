@@ -30,6 +30,31 @@ const WRITE_MOSTLY: u8 = 1;
 /// The role value of a spare, and of an unused entry in the role table.
 const SPARE: u16 = 0xffff;
 
+/// What a superblock says of its list of bad blocks.
+struct BadBlockList {
+    /// The byte at which the list begins.
+    start: u64,
+    /// The length of the list.
+    sectors: u64,
+    /// The sectors in a block.
+    unit: u64,
+    /// The sector at which the array's data begins.
+    data: u64,
+}
+
+impl BadBlockList {
+    /// `superblock` lies at the byte `place`.
+    fn of(superblock: &[u8], place: u64) -> Option<Self> {
+        let [_, shift, low, high] = u32_at(superblock, 184)?.to_le_bytes();
+        let start = place.checked_add_signed(i64::from(u32_at(superblock, 188)?.cast_signed()) * 512)?;
+        let sectors = u64::from(u16::from_le_bytes([low, high]));
+        if sectors > 8 {
+            return None;
+        }
+        Some(Self { start, sectors, unit: 1u64.checked_shl(shift.into())?, data: u64_at(superblock, 128)? })
+    }
+}
+
 /// Reads the list of bad blocks of the superblock at the byte `place`, as sectors of the array's data. `None`: md would
 /// refuse the list (Linux, `drivers/md/md.c`, `super_1_load`).
 ///
@@ -37,13 +62,7 @@ const SPARE: u16 = 0xffff;
 /// The volume cannot be read.
 pub fn bad_blocks(volume: &impl Medium, place: u64) -> io::Result<Option<Vec<Range<u64>>>> {
     let bytes = volume.read(place, TABLE as u64)?;
-    let header = || {
-        let [_, shift, low, high] = u32_at(&bytes, 184)?.to_le_bytes();
-        let start = place.checked_add_signed(i64::from(u32_at(&bytes, 188)?.cast_signed()) * 512)?;
-        let sectors = u64::from(u16::from_le_bytes([low, high]));
-        (sectors <= 8).then_some((start, sectors, 1u64.checked_shl(shift.into())?, u64_at(&bytes, 128)?))
-    };
-    let Some((start, sectors, unit, data)) = header() else { return Ok(None) };
+    let Some(BadBlockList { start, sectors, unit, data }) = BadBlockList::of(&bytes, place) else { return Ok(None) };
     // An entry has the first block on the member, and 10 bits for the number of blocks. All bits set end the list.
     let range = |entry: u64| {
         let first = (entry >> 10).checked_mul(unit)?.checked_sub(data)?;
@@ -80,7 +99,7 @@ pub fn parse(bytes: &[u8], sector: u64) -> Option<Superblock> {
         is_clean: u64_at(bytes, 208)? == u64::MAX,
         roles: table.chunks_exact(2).map(|role| u16::from_le_bytes([role[0], role[1]])).collect(),
         size: u64_at(bytes, 80)?,
-        recovered: u64_at(bytes, 152).filter(|_| features & RECOVERY != 0),
+        recovered: if features & RECOVERY == 0 { None } else { u64_at(bytes, 152) },
         has_bitmap: features & BITMAP != 0,
         ..Superblock::default()
     })
@@ -103,7 +122,9 @@ pub(super) fn without_others(mut bytes: Vec<u8>, present: &[u32]) -> Option<Vec<
     if others.is_empty() || others.iter().any(|at| at + 2 > SECTOR) {
         return None;
     }
-    others.iter().for_each(|at| bytes[*at..at + 2].copy_from_slice(&FAILED.to_le_bytes()));
+    for at in others {
+        bytes[at..at + 2].copy_from_slice(&FAILED.to_le_bytes());
+    }
     sealed(bytes)
 }
 
