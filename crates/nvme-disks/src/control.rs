@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
@@ -9,9 +10,10 @@ use nines_proto::aoe::control::{self, Answer, MAX_REQUEST, Request};
 use nines_proto::mac::Mac;
 use nines_sys::poll::Polling;
 use transport::nvme::Note;
-use transport::target::SETTLES;
+use transport::target::SETTLE_TIMEOUT;
 
-use crate::daemon::{Daemon, ROUND};
+use crate::daemon::{Daemon, ROUND_INTERVAL};
+use crate::state::State;
 use crate::target::Export;
 use crate::wire::{Call, Link};
 use crate::{locked, nvmet};
@@ -31,14 +33,10 @@ pub fn serve(daemon: &Daemon, mut stream: &UnixStream) -> anyhow::Result<()> {
 }
 
 fn answer(daemon: &Daemon, request: Request) -> anyhow::Result<Answer> {
-    let meant = |address: Option<String>| match address {
-        None => Ok(daemon.exports()),
-        Some(address) => daemon.export(&address).map(|export| vec![export]),
-    };
     match request {
         Request::Exports => return Ok(describe(daemon)),
         Request::Deny { export, mac: node } => {
-            let exports = meant(export)?;
+            let exports = meant(daemon, export)?;
             ensure!(
                 exports.is_empty() || node.parse::<Mac>().is_err(),
                 "with NVMe/TCP, name a host by its node name, not by a MAC address"
@@ -55,7 +53,11 @@ fn answer(daemon: &Daemon, request: Request) -> anyhow::Result<Answer> {
                 Note::all().into_iter().find(|note| Some(&note.name.export) == export.as_ref() && note.is_live());
             match remote {
                 Some(note) => pass_on(daemon, &note).with_context(|| format!("nvme-disks on {}", note.name.target))?,
-                None => meant(export)?.iter().try_for_each(|export| export.settle(daemon).map(drop))?,
+                None => {
+                    for export in meant(daemon, export)? {
+                        export.settle(daemon)?;
+                    }
+                }
             }
         }
         Request::Statistics { .. } | Request::Mask { .. } => bail!("statistics and mask lists exist only for AoE"),
@@ -63,11 +65,20 @@ fn answer(daemon: &Daemon, request: Request) -> anyhow::Result<Answer> {
     Ok(Answer::Done)
 }
 
-/// Has another host settle its disk. Its daemon may be starting again.
+/// The export with this address, or all.
+fn meant(daemon: &Daemon, address: Option<String>) -> anyhow::Result<Vec<Arc<Export>>> {
+    match address {
+        None => Ok(daemon.exports()),
+        Some(address) => Ok(vec![daemon.export(&address)?]),
+    }
+}
+
+/// Asks another host to settle its disk. Its daemon may be restarting.
 fn pass_on(daemon: &Daemon, note: &Note) -> anyhow::Result<()> {
-    let (patience, call) = (Polling::new(SETTLES / 2, ROUND), Call::Settle(note.name.export.clone()));
+    let patience = Polling::new(SETTLE_TIMEOUT / 2, ROUND_INTERVAL);
+    let call = Call::Settle(note.name.export.clone());
     loop {
-        let reply = Link::to(&daemon.hosts(), &note.name.target).and_then(|mut link| link.call(&call, SETTLES));
+        let reply = Link::to(&daemon.hosts(), &note.name.target).and_then(|mut link| link.call(&call, SETTLE_TIMEOUT));
         if reply.is_ok() || !note.is_live() || !patience.again() {
             return reply.map(drop);
         }
@@ -75,24 +86,36 @@ fn pass_on(daemon: &Daemon, note: &Note) -> anyhow::Result<()> {
 }
 
 fn describe(daemon: &Daemon) -> Answer {
-    let (all, state) = (daemon.exports(), daemon.state());
-    let served = |export: &Arc<Export>| {
-        let medium = export.served();
-        // A disk that is not open yet, or not any more, may still need a denial or a settling.
-        let unsettled = || {
-            let has_writers = state.writers.iter().any(|it| it.export == export.address);
-            let named = || Some(locked(&export.line).as_ref().filter(|_| has_writers)?.path.clone());
-            nvmet::connections(&export.address).first().map(nvmet::disk).or_else(named)
-        };
-        Some(control::Export {
-            export: export.address.clone(),
-            path: medium.as_ref().map(|it| it.path.clone()).or_else(unsettled)?.display().to_string(),
-            sectors: medium.as_ref().map_or(0, |it| it.disk.size() / 512),
-            write_back: medium.is_some_and(|it| it.has_write_cache()),
-            denied: state.denied.iter().filter(|(of, _)| *of == export.address).map(|(_, node)| node.clone()).collect(),
-            ..control::Export::default()
-        })
-    };
+    let all = daemon.exports();
+    let state = daemon.state();
     let refused = all.iter().filter_map(|export| locked(&export.medium).clone()?.err()).collect();
-    Answer::Exports { exports: all.iter().filter_map(served).collect(), refused }
+    let exports = all.iter().filter_map(|export| describe_export(export, &state)).collect();
+    Answer::Exports { exports, refused }
+}
+
+fn describe_export(export: &Export, state: &State) -> Option<control::Export> {
+    let medium = export.served();
+    let path = match &medium {
+        Some(medium) => medium.path.clone(),
+        None => unsettled_disk(export, state)?,
+    };
+    Some(control::Export {
+        export: export.address.clone(),
+        path: path.display().to_string(),
+        sectors: medium.as_ref().map_or(0, |it| it.disk.size() / 512),
+        write_back: medium.is_some_and(|it| it.has_write_cache()),
+        denied: state.denied.iter().filter(|(of, _)| *of == export.address).map(|(_, node)| node.clone()).collect(),
+        ..control::Export::default()
+    })
+}
+
+/// The path of a disk that is not open yet, or not any more, if it may still need a denial or a settling.
+fn unsettled_disk(export: &Export, state: &State) -> Option<PathBuf> {
+    if let Some(connection) = nvmet::connections(&export.address).first() {
+        return Some(nvmet::disk(connection));
+    }
+    if !state.writers.iter().any(|writer| writer.export == export.address) {
+        return None;
+    }
+    locked(&export.line).as_ref().map(|line| line.path.clone())
 }

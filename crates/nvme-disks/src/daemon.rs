@@ -27,15 +27,15 @@ use crate::devices::Devices;
 use crate::hosts::Hosts;
 use crate::state::{State, Writer};
 use crate::target::Export;
-use crate::wire::{self, Call, Link, PROMPT, PURPOSE, Reply};
+use crate::wire::{self, Call, Link, PURPOSE, REPLY_TIMEOUT, Reply};
 use crate::{Args, control, initiator, locked, log_once, nvmet, table};
 
-/// Time between two looks at the connections.
-pub const ROUND: Duration = Duration::from_millis(500);
-/// Time between two looks at cluster.conf, and at each exported disk.
-const LOOK: Duration = Duration::from_secs(2);
+/// Time between two checks of the connections.
+pub const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+/// Time between two checks of cluster.conf, and of each exported disk.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The filter is set again after this time, because the reload of a firewall removes it.
-const FILTER: Duration = Duration::from_secs(60);
+const FILTER_INTERVAL: Duration = Duration::from_secs(60);
 
 pub struct Daemon {
     pub boot: String,
@@ -44,8 +44,13 @@ pub struct Daemon {
     pub devices: Devices,
     hosts: Mutex<Arc<Hosts>>,
     exports: Mutex<BTreeMap<String, Arc<Export>>>,
-    /// The state, and why it is not saved. Empty: it is.
-    state: Mutex<(State, String)>,
+    state: Mutex<KeptState>,
+}
+
+struct KeptState {
+    state: State,
+    /// Why the state is not saved. Empty: it is.
+    trouble: String,
 }
 
 fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
@@ -61,6 +66,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let callers = wire::listen((hosts.address, wire::PORT).into())
         .with_context(|| format!("cannot listen on TCP port {}", wire::PORT))?;
     nvmet::load()?;
+
     let state = State::read()?;
     let daemon: &'static Daemon = Box::leak(Box::new(Daemon {
         boot: fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim_end().to_owned(),
@@ -68,7 +74,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         devices: Devices::default(),
         hosts: Mutex::new(Arc::new(hosts)),
         exports: Mutex::default(),
-        state: Mutex::new((state.unwrap_or_default(), String::new())),
+        state: Mutex::new(KeptState { state: state.unwrap_or_default(), trouble: String::new() }),
     }));
     daemon.devices.tidy();
     Note::all().into_iter().filter(Note::is_live).try_for_each(|note| daemon.devices.add(note))?;
@@ -76,11 +82,14 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     daemon.listen(callers)?;
     spawn("hosts", || daemon.follow_hosts())?;
     Ready::new(args.ready_fd).announce().context("ready-fd")?;
+
     let mut pulse = Pulse::start("nvme-disks", None);
     loop {
         daemon.devices.tidy();
         pulse.beat();
-        if !poll_until(&mut [PollFd::new(signals.as_fd(), PollFlags::POLLIN)], Some(Instant::now() + ROUND))? {
+        let mut fds = [PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
+        let has_signal = poll_until(&mut fds, Some(Instant::now() + ROUND_INTERVAL))?;
+        if !has_signal {
             continue;
         }
         match signals.read_signal()?.and_then(|signal| Signal::try_from(signal.ssi_signo.cast_signed()).ok()) {
@@ -113,7 +122,7 @@ impl Daemon {
     }
 
     pub fn state(&self) -> State {
-        locked(&self.state).0.clone()
+        locked(&self.state).state.clone()
     }
 
     pub fn denies(&self, name: &Name) -> bool {
@@ -122,7 +131,7 @@ impl Daemon {
 
     /// A state that cannot be saved holds all the same, because a full disk must not stop a failover.
     pub fn change(&self, change: impl FnOnce(&mut State)) {
-        let (state, trouble) = &mut *locked(&self.state);
+        let KeptState { state, trouble } = &mut *locked(&self.state);
         let before = state.clone();
         change(state);
         if *state != before || !trouble.is_empty() {
@@ -132,8 +141,7 @@ impl Daemon {
 
     /// See [`State::record_writer`].
     pub fn record_writer(&self, writer: Writer) -> anyhow::Result<()> {
-        let (state, _) = &mut *locked(&self.state);
-        state.record_writer(writer, State::save)
+        locked(&self.state).state.record_writer(writer, State::save)
     }
 
     /// Gives each export its line. An export that has none any more stays in the list, until the daemon ends.
@@ -142,13 +150,9 @@ impl Daemon {
         let lines = if choice.lines().any(|line| line.trim() == "nvme") { table::read(table) } else { Ok(Vec::new()) };
         let lines = lines.unwrap_or_else(|error| {
             log(format_args!("cannot read the table, so the exports stay as they are: {error:#}"));
-            let served = nvmet::all().into_iter().map(|it| table::Line {
-                path: nvmet::disk(&it),
-                export: it.export,
-                replaces: None,
-            });
-            self.exports().iter().filter_map(|it| locked(&it.line).clone()).chain(served).collect()
+            self.present_lines()
         });
+
         let mut exports = locked(&self.exports);
         let known = Vec::from_iter(exports.keys().cloned().chain(nvmet::all().into_iter().map(|name| name.export)));
         for address in known.iter().chain(lines.iter().map(|line| &line.export)) {
@@ -157,46 +161,72 @@ impl Daemon {
             *locked(&export.line) = lines.iter().find(|line| line.export == *address).cloned();
             export.is_due.store(true, Ordering::SeqCst);
             if is_new {
-                spawn("export", move || {
-                    let mut trouble = String::new();
-                    loop {
-                        log_once(&mut trouble, &export.address, export.tend(self));
-                        thread::sleep(LOOK);
-                    }
-                })?;
+                spawn("export", move || self.keep_tending(&export))?;
             }
         }
         Ok(())
     }
 
+    /// The lines of the present exports, and of the disks that the kernel still serves.
+    fn present_lines(&self) -> Vec<table::Line> {
+        let served = nvmet::all().into_iter().map(|it| table::Line {
+            path: nvmet::disk(&it),
+            export: it.export,
+            replaces: None,
+        });
+        self.exports().iter().filter_map(|it| locked(&it.line).clone()).chain(served).collect()
+    }
+
+    fn keep_tending(&self, export: &Export) {
+        let mut trouble = String::new();
+        loop {
+            let tended = export.tend(self);
+            log_once(&mut trouble, &export.address, tended);
+            thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Keeps the list of hosts and the packet filter up to date, and a thread running for each other host.
     fn follow_hosts(&'static self) {
-        let (mut followers, mut filtered) = (BTreeMap::<String, JoinHandle<()>>::new(), None::<(Arc<Hosts>, Instant)>);
-        let mut troubles = [String::new(), String::new()];
+        let mut followers = BTreeMap::<String, JoinHandle<()>>::new();
+        let mut filtered: Option<(Arc<Hosts>, Instant)> = None;
+        let mut filter_trouble = String::new();
+        let mut conf_trouble = String::new();
         loop {
             let hosts = self.hosts();
-            if filtered.as_ref().is_none_or(|(then, at)| *then != hosts || at.elapsed() >= FILTER) {
+            if filtered.as_ref().is_none_or(|(then, at)| *then != hosts || at.elapsed() >= FILTER_INTERVAL) {
+                let set = hosts.filter();
                 log_once(
-                    &mut troubles[0],
+                    &mut filter_trouble,
                     "cannot set the packet filter, so any machine can reach the NVMe/TCP port",
-                    hosts.filter(),
+                    set,
                 );
                 filtered = Some((Arc::clone(&hosts), Instant::now()));
             }
             for node in hosts.others.keys() {
                 if followers.get(node).is_none_or(JoinHandle::is_finished) {
                     let name = node.clone();
-                    followers
-                        .extend(spawn("host", move || initiator::follow(self, &name)).map(|it| (node.clone(), it)));
+                    if let Ok(follower) = spawn("host", move || initiator::follow(self, &name)) {
+                        followers.insert(node.clone(), follower);
+                    }
                 }
             }
-            thread::sleep(LOOK);
+
+            thread::sleep(POLL_INTERVAL);
+            // This saves a state that could not be saved before.
             self.change(|_| ());
-            let read = Hosts::read(Some(&hosts)).map(|hosts| *locked(&self.hosts) = Arc::new(hosts));
-            log_once(&mut troubles[1], "cannot update the list of hosts from cluster.conf", read);
+            let updated = self.update_hosts(&hosts);
+            log_once(&mut conf_trouble, "cannot update the list of hosts from cluster.conf", updated);
         }
     }
 
-    /// The callers learn of errors, and log them.
+    fn update_hosts(&self, former: &Hosts) -> anyhow::Result<()> {
+        let hosts = Hosts::read(Some(former))?;
+        *locked(&self.hosts) = Arc::new(hosts);
+        Ok(())
+    }
+
+    /// Serves the control socket and the other hosts. The callers learn of errors, and log them.
     fn listen(&'static self, callers: TcpListener) -> anyhow::Result<()> {
         fs::create_dir_all(FOLDER).context(FOLDER)?;
         // The socket of a daemon that was killed says that the kernel still serves. So it is never missing.
@@ -205,29 +235,34 @@ impl Daemon {
         let clients = UnixListener::bind(&new).context(FOLDER)?;
         fs::set_permissions(&new, fs::Permissions::from_mode(0o600))?;
         fs::rename(new, socket())?;
-        spawn("control", move || {
-            for stream in clients.incoming() {
-                if stream.and_then(|stream| spawn("client", move || drop(control::serve(self, &stream)))).is_err() {
-                    thread::sleep(ROUND);
-                }
-            }
-        })?;
-        let lobby = Lobby::default();
-        let take = move || {
-            let (stream, from) = callers.accept()?;
-            let seat = lobby.enter(&stream, from.ip())?;
-            spawn("call", move || drop(self.serve(stream, seat)))
-        };
-        spawn("callers", move || {
-            // The other hosts' starts wait for this host's answers, also while it is busy.
-            let _priority = Realtime::begin();
-            loop {
-                if take().is_err() {
-                    thread::sleep(ROUND);
-                }
-            }
-        })?;
+
+        spawn("control", move || self.accept_clients(&clients))?;
+        spawn("callers", move || self.accept_callers(&callers))?;
         Ok(())
+    }
+
+    fn accept_clients(&'static self, clients: &UnixListener) {
+        for stream in clients.incoming() {
+            let started = stream.and_then(|stream| spawn("client", move || drop(control::serve(self, &stream))));
+            if started.is_err() {
+                thread::sleep(ROUND_INTERVAL);
+            }
+        }
+    }
+
+    fn accept_callers(&'static self, callers: &TcpListener) {
+        let lobby = Lobby::default();
+        // The other hosts' starts wait for this host's answers, also while it is busy.
+        let _priority = Realtime::begin();
+        loop {
+            let started = callers.accept().and_then(|(stream, from)| {
+                let seat = lobby.enter(&stream, from.ip())?;
+                spawn("call", move || drop(self.serve(stream, seat)))
+            });
+            if started.is_err() {
+                thread::sleep(ROUND_INTERVAL);
+            }
+        }
     }
 
     fn serve(&self, stream: TcpStream, seat: Seat) -> anyhow::Result<()> {
@@ -235,10 +270,12 @@ impl Daemon {
         let is_host = hosts.others.values().any(|address| *address == Some(from));
         let _priority = if is_host { Realtime::begin() } else { None };
         let keys = Keyring::load(&hosts.key)?;
-        let mut link = Link(Session::accept_any(wire::prepare(stream)?, keys.keys(), PURPOSE, hosts.own.as_bytes())?);
+        let session = Session::accept_any(wire::prepare(stream)?, keys.keys(), PURPOSE, hosts.own.as_bytes())?;
         drop(seat);
-        let node = String::from_utf8_lossy(&link.0.hello).into_owned();
-        let reply = link.receive(PROMPT).and_then(|call| {
+
+        let node = String::from_utf8_lossy(&session.hello).into_owned();
+        let mut link = Link(session);
+        let reply = link.receive(REPLY_TIMEOUT).and_then(|call| {
             ensure!(
                 hosts.address_of(&node).is_ok_and(|it| it == from),
                 "the exporting host's cluster.conf has no host {node} at {from}"
@@ -269,11 +306,14 @@ impl Daemon {
     /// The exports end. This host's connections stay, because its guests may still use them.
     fn end(&self) -> anyhow::Result<()> {
         let exports = self.exports();
-        exports.iter().for_each(|export| *locked(&export.line) = None);
-        let ended = exports.iter().map(|it| it.end(self).with_context(|| it.address.clone())).fold(Ok(()), Result::and);
+        for export in &exports {
+            *locked(&export.line) = None;
+        }
+        // All exports end, even if one fails.
+        let results: Vec<_> = exports.iter().map(|it| it.end(self).with_context(|| it.address.clone())).collect();
         if nvmet::all().is_empty() {
             fs::remove_file(socket())?;
         }
-        ended
+        results.into_iter().collect()
     }
 }

@@ -34,15 +34,17 @@ fn limit_requests(note: &Note) -> anyhow::Result<()> {
 impl Devices {
     pub fn add(&self, note: Note) -> anyhow::Result<()> {
         limit_requests(&note)?;
-        let (mut open, node) = (locked(&self.0), transport::devices().join(&note.name.export));
-        let (number, new) =
-            (number(&note).context("cannot read the NVMe disk's device number")?, transport::devices().join(".new"));
+        let mut open = locked(&self.0);
+        let node = transport::devices().join(&note.name.export);
+        let new = transport::devices().join(".new");
+        let number = number(&note).context("cannot read the NVMe disk's device number")?;
         fs::create_dir_all(transport::devices())?;
         let _ = fs::remove_file(&new);
         mknod(&new, SFlag::S_IFBLK, Mode::S_IRUSR | Mode::S_IWUSR, number).context("mknod")?;
         let file = File::open(&new)?;
         anyhow::ensure!(note.is_live(), "the NVMe/TCP connection broke right after it was made");
         fs::rename(&new, node)?;
+
         fs::create_dir_all(note.folder())?;
         fs::write(note.folder().join("dev"), &note.numbers)?;
         open.push((note, file));
@@ -63,7 +65,8 @@ impl Devices {
             // The note stays for one more round, because a table with the disk may be being loaded.
             let count = closing.len();
             closing.extend(open.extract_if(.., |(it, _)| *it == note));
-            if closing.len() == count && note.users().is_ok_and(|users| users.is_empty()) {
+            let was_open = closing.len() > count;
+            if !was_open && note.users().is_ok_and(|users| users.is_empty()) {
                 let _ = fs::remove_dir_all(note.folder());
             }
         }

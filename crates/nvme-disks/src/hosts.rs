@@ -34,16 +34,14 @@ impl Hosts {
         let (mut others, mut seconds) = (BTreeMap::new(), BTreeMap::new());
         for node in conf.nodes.iter().filter(|node| !node.witness) {
             let [found, second] = node.resolve(0).unwrap_or_default().map(|all| Some(all.first()?.ip()));
-            seconds.insert(&node.name, second);
+            seconds.insert(node.name.clone(), second);
             others.insert(node.name.clone(), found.or_else(|| former?.address_of(&node.name).ok()));
         }
-        let is_own = |address: &IpAddr| UdpSocket::bind((*address, 0)).is_ok();
-        let own = former.map(|former| (former.own.clone(), former.address));
-        let own = own.or_else(|| others.iter().find_map(|(name, it)| Some((name.clone(), it.filter(is_own)?))));
-        // A card without a carrier may have no address, such as that of a cable to a dead host.
-        let by_second =
-            |(name, it): (&String, &Option<IpAddr>)| seconds[name].filter(is_own).and(Some((name.clone(), (*it)?)));
-        let own = own.or_else(|| others.iter().find_map(by_second));
+
+        let own = match former {
+            Some(former) => Some((former.own.clone(), former.address)),
+            None => find_own(&others, &seconds),
+        };
         let (own, address) = own.with_context(|| format!("{file}: no node has an address of this host"))?;
         ensure!(
             !address.is_loopback(),
@@ -78,6 +76,7 @@ impl Hosts {
             family(&self.address),
             self.address
         );
+
         let output = unblock_signals(Command::new("nft").arg(rules))
             .output()
             .context("cannot run nft (apt-get install nftables)")?;
@@ -88,6 +87,18 @@ impl Hosts {
         );
         Ok(())
     }
+}
+
+/// This host's name and first address, from the first and second addresses of all hosts.
+fn find_own(
+    firsts: &BTreeMap<String, Option<IpAddr>>,
+    seconds: &BTreeMap<String, Option<IpAddr>>,
+) -> Option<(String, IpAddr)> {
+    let is_own = |address: IpAddr| UdpSocket::bind((address, 0)).is_ok();
+    let hosts = || firsts.iter().filter_map(|(name, address)| Some((name.clone(), (*address)?)));
+    let by_first = hosts().find(|(_, address)| is_own(*address));
+    // A NIC without a carrier may have no address, such as that of a cable to a dead host.
+    by_first.or_else(|| hosts().find(|(name, _)| seconds[name].is_some_and(is_own)))
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::Path;
 use std::process::Command;
 use std::thread::{self, JoinHandle};
@@ -16,53 +16,74 @@ use nines_sys::poll::Polling;
 use transport::folder::entries;
 use transport::nvme::{Name, Note, PORT};
 
-use crate::daemon::{Daemon, ROUND};
+use crate::daemon::{Daemon, ROUND_INTERVAL};
 use crate::log_once;
-use crate::wire::{Call, Link, PROMPT, QUEUES, Reply, Ticket, dial};
+use crate::wire::{Call, Link, QUEUES, REPLY_TIMEOUT, Reply, Ticket, dial};
 
 const FABRICS: &str = "/dev/nvme-fabrics";
 /// Time between two questions for new disks, while none is missing.
-const SEARCH: Duration = Duration::from_secs(5);
+const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
 /// How long each round keeps asking a host that offers no disk. A host that has just booted may still be opening its disks.
-const OPENS: Duration = Duration::from_secs(10);
+const BOOT_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// How long the other host's disk may take for the requests of former connections.
-const DRAINS: Duration = Duration::from_secs(600);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(600);
 /// After this many seconds of silence the kernel gives a connection up. The aoe driver gets as many.
-const KEEP_ALIVE: u32 = 8;
+const KEEP_ALIVE_SECONDS: u32 = 8;
 
 /// Runs until `node` has left cluster.conf.
 pub fn follow(daemon: &'static Daemon, node: &str) {
-    let (mut exports, mut asked, mut trouble) = (Vec::<String>::new(), None::<Instant>, String::new());
-    // Each returns its last error. A disk that hangs must not hold the others up.
+    let mut exports = Vec::<String>::new();
+    let mut asked: Option<Instant> = None;
+    let mut trouble = String::new();
+    // A thread for each disk, because one that hangs must not hold the others up.
     let mut tries: BTreeMap<String, JoinHandle<String>> = BTreeMap::new();
-    let is_missing = |export: &String| !Note::all().iter().any(|note| note.name.export == *export && note.is_live());
     // When the host last had a disk, or did not answer.
     let mut expected = Instant::now();
     while daemon.hosts().others.contains_key(node) {
-        let next = Instant::now() + ROUND;
-        let is_urgent = if exports.is_empty() { expected.elapsed() < OPENS } else { exports.iter().any(is_missing) };
-        if is_urgent || asked.is_none_or(|at| at.elapsed() >= SEARCH) {
+        let next = Instant::now() + ROUND_INTERVAL;
+        let is_urgent = if exports.is_empty() {
+            expected.elapsed() < BOOT_GRACE_PERIOD
+        } else {
+            exports.iter().any(|export| is_missing(export))
+        };
+        if is_urgent || asked.is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL) {
             asked = Some(Instant::now());
-            let reply = Link::to(&daemon.hosts(), node).and_then(|mut link| link.call(&Call::List, PROMPT));
+            let reply = Link::to(&daemon.hosts(), node).and_then(|mut link| link.call(&Call::List, REPLY_TIMEOUT));
             if reply.is_err() || !exports.is_empty() {
                 expected = Instant::now();
             }
             exports = if let Ok(Reply::Exports(exports)) = &reply { exports.clone() } else { Vec::new() };
             log_once(&mut trouble, node, reply.map(drop));
         }
+
         for export in &exports {
             if tries.get(export).is_none_or(JoinHandle::is_finished) && is_missing(export) {
-                let mut trouble = tries.remove(export).and_then(|it| it.join().ok()).unwrap_or_default();
-                let (node, address) = (node.to_owned(), export.clone());
-                let thread = thread::Builder::new().name("connect".into()).spawn(move || {
-                    log_once(&mut trouble, &clean(&format!("{address} of {node}")), connect(daemon, &node, &address));
-                    trouble
-                });
-                tries.extend(thread.map(|thread| (export.clone(), thread)));
+                let last_error = tries.remove(export).and_then(|it| it.join().ok()).unwrap_or_default();
+                if let Ok(thread) = start_connecting(daemon, node.to_owned(), export.clone(), last_error) {
+                    tries.insert(export.clone(), thread);
+                }
             }
         }
         thread::sleep(next.saturating_duration_since(Instant::now()));
     }
+}
+
+fn is_missing(export: &str) -> bool {
+    !Note::all().iter().any(|note| note.name.export == export && note.is_live())
+}
+
+/// The thread logs its error unless that is the `last_error`, and returns it.
+fn start_connecting(
+    daemon: &'static Daemon,
+    node: String,
+    export: String,
+    mut last_error: String,
+) -> io::Result<JoinHandle<String>> {
+    thread::Builder::new().name("connect".into()).spawn(move || {
+        let connected = connect(daemon, &node, &export);
+        log_once(&mut last_error, &clean(&format!("{export} of {node}")), connected);
+        last_error
+    })
 }
 
 fn connect(daemon: &Daemon, node: &str, export: &str) -> anyhow::Result<()> {
@@ -71,16 +92,16 @@ fn connect(daemon: &Daemon, node: &str, export: &str) -> anyhow::Result<()> {
         !aoe_driver::paths::device(export).exists(),
         "the aoe driver still has a device of this name: see aoe-flush(8)"
     );
+
     let hosts = daemon.hosts();
-    // Linux 6.1 lists the option even if it was built without it.
     let nodeid = daemon.hosts().own_id();
+    // Linux 6.1 lists the option even if it was built without it.
     let takes_secret = Path::new("/sys/module/nvme_auth").exists()
         && fs::read_to_string(FABRICS).is_ok_and(|options| options.contains("dhchap_secret"));
     let mut link = Link::to(&hosts, node)?;
-    let ticket = match link.call(
-        &Call::Connect { export: export.into(), boot: daemon.boot.clone(), takes_secret, nodeid, queues: queues() },
-        DRAINS,
-    )? {
+    let call =
+        Call::Connect { export: export.into(), boot: daemon.boot.clone(), takes_secret, nodeid, queues: queues() };
+    let ticket = match link.call(&call, DRAIN_TIMEOUT)? {
         Reply::Ticket(ticket) => ticket,
         Reply::Restart(domains) => return domains.iter().try_for_each(|domain| restart(domain, node)),
         _ => bail!("unexpected answer from the exporting host"),
@@ -88,11 +109,12 @@ fn connect(daemon: &Daemon, node: &str, export: &str) -> anyhow::Result<()> {
     let name = Name::parse(&ticket.nqn)
         .filter(|name| name.export == export && name.target == node)
         .context("the exporting host has sent an invalid NQN")?;
+
     // The kernel would wait for minutes at a firewall, and make no other connection meanwhile.
     dial(&hosts, node, PORT)?;
-    let way = format!("traddr={},trsvcid={PORT},host_traddr={}", hosts.address_of(node)?, hosts.address);
-    let note = attach(&name, &ticket, &way)?;
-    link.call(&Call::Connected, DRAINS)?;
+    let route = format!("traddr={},trsvcid={PORT},host_traddr={}", hosts.address_of(node)?, hosts.address);
+    let note = attach(&name, &ticket, &route)?;
+    link.call(&Call::Connected, DRAIN_TIMEOUT)?;
     daemon.devices.add(note)?;
     log(format_args!("{export}: connected to {node}"));
     Ok(())
@@ -102,11 +124,11 @@ fn queues() -> u16 {
     thread::available_parallelism().map_or(1, |count| u16::try_from(count.get()).unwrap_or(QUEUES)).min(QUEUES)
 }
 
-fn attach(name: &Name, ticket: &Ticket, way: &str) -> anyhow::Result<Note> {
+fn attach(name: &Name, ticket: &Ticket, route: &str) -> anyhow::Result<Note> {
     let queues = queues();
     let secret = ticket.secret_text().map(|secret| format!(",dhchap_secret={secret}")).unwrap_or_default();
     let options = format!(
-        "transport=tcp,{way},nqn={name},hostnqn={},hostid={},nr_io_queues={queues},keep_alive_tmo={KEEP_ALIVE},ctrl_loss_tmo=0{secret}",
+        "transport=tcp,{route},nqn={name},hostnqn={},hostid={},nr_io_queues={queues},keep_alive_tmo={KEEP_ALIVE_SECONDS},ctrl_loss_tmo=0{secret}",
         ticket.host_name(),
         ticket.host_id()
     );
@@ -115,11 +137,11 @@ fn attach(name: &Name, ticket: &Ticket, way: &str) -> anyhow::Result<Note> {
         .open(FABRICS)
         .and_then(|mut file| file.write_all(options.as_bytes()))
         .context(FABRICS)?;
+
     let scan = Polling::new(Duration::from_secs(10), Duration::from_millis(20));
     loop {
-        if let Some(note) =
-            entries("/sys/block").filter_map(|it| Note::of(&it)).find(|it| it.name == *name && it.is_live())
-        {
+        let mut disks = entries("/sys/block").filter_map(|folder| Note::of(&folder));
+        if let Some(note) = disks.find(|note| note.name == *name && note.is_live()) {
             return Ok(note);
         }
         ensure!(scan.again(), "connected, but the kernel has created no block device: see dmesg");
@@ -131,7 +153,7 @@ fn restart(domain: &str, node: &str) -> anyhow::Result<()> {
         "{}: destroying this guest, because {node} has crashed with the only copy of its last writes",
         clean(domain)
     ));
-    let ended = output(Command::new("xen-domctl").args(["destroy", "--again", "--", domain]), 0, DRAINS)
+    let ended = output(Command::new("xen-domctl").args(["destroy", "--again", "--", domain]), 0, DRAIN_TIMEOUT)
         .context("xen-domctl")?;
     ensure!(
         ended.is_some_and(|(status, _)| status.success()),

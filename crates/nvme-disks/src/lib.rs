@@ -42,7 +42,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use anyhow::Context;
 use clap::Parser;
 use nines_cli::{Exit, clean, log};
-use transport::target::{SETTLES, Target};
+use transport::target::{SETTLE_TIMEOUT, Target};
 
 /// Export this host's disks over NVMe/TCP, and connect those of the other hosts.
 ///
@@ -88,7 +88,8 @@ fn list(json: bool) -> anyhow::Result<()> {
     let socket = transport::nvme::socket();
     anyhow::ensure!(socket.exists(), nines_cli::No("the daemon does not run: systemctl start nvme-disks".into()));
     let mut out = nines_cli::stdout();
-    for it in Target(socket).exports(SETTLES).map_err(anyhow::Error::msg)?.0 {
+    let (served, _refused) = Target(socket).exports(SETTLE_TIMEOUT).map_err(anyhow::Error::msg)?;
+    for it in served {
         let hosts = Vec::from_iter(nvmet::connections(&it.export).into_iter().map(|name| name.initiator));
         if json {
             let line = serde_json::json!({ "export": it.export, "path": it.path, "hosts": hosts, "denied": it.denied });

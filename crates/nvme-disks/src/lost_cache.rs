@@ -31,26 +31,31 @@ pub fn reckon(export: &str, writers: &[Writer]) -> anyhow::Result<BTreeMap<Strin
     let mut client = Client::connect(None)?;
     // This needs a majority, so what is read next is up to date too.
     let mut entries = Entry::all(&mut client)?;
-    let mirrors = client.keys(keys::MIRRORS, false)?.1;
+    let (_, mirrors) = client.keys(keys::MIRRORS, false)?;
     let (locks, status) = (client.locks()?, client.status()?);
     let in_state = |state| status.members.iter().filter(move |member| member.state == state);
-    let survivors = |state| {
+    let writers_in = |state| {
         let same = in_state(state).filter(|it| writers.iter().any(|was| was.may_be(&it.name, &it.boot)));
         BTreeSet::from_iter(same.map(|member| &member.name))
     };
-    let (survivors, lost) = (survivors(MemberState::Member), survivors(MemberState::Lost));
+    let survivors = writers_in(MemberState::Member);
+    let lost = writers_in(MemberState::Lost);
     let members = in_state(MemberState::Member).map(|member| member.name.as_str()).collect();
     let loss = Loss { export, host: &status.node, members, now: nines_cli::now() };
 
     let mut broken = BTreeSet::new();
     for mut stored in mirrors.iter().filter_map(|entry| Stored::read(entry)?.ok()) {
         let mut holders = locks.iter().filter(|lock| lock.resource == stored.id).flat_map(|lock| &lock.granted);
-        let (next, is_whole) = loss.of_mirror(&stored.mirror, holders.any(|it| survivors.contains(&it.node)));
-        broken.extend((!is_whole).then(|| stored.id.clone()));
+        let is_in_use = holders.any(|holder| survivors.contains(&holder.node));
+        let (next, is_whole) = loss.of_mirror(&stored.mirror, is_in_use);
+        if !is_whole {
+            broken.insert(stored.id.clone());
+        }
         if next != stored.mirror {
             stored.put(&mut client, Some(next))?;
         }
     }
+
     let has_locks = |node: &&String| locks.iter().flat_map(|lock| &lock.granted).any(|it| it.node == **node);
     let mut waiting: BTreeMap<_, _> =
         lost.into_iter().filter(has_locks).map(|node| (node.clone(), Vec::new())).collect();
@@ -61,9 +66,11 @@ pub fn reckon(export: &str, writers: &[Writer]) -> anyhow::Result<BTreeMap<Strin
         let (next, is_whole) = loss.of_halves(&entry.record, survivor.is_some());
         // With a timeout, the admin wants the guest to go on without the volume.
         let mut needed = next.singles.iter().filter(|single| single.timeout.is_none());
-        let lacks =
+        let lacks_writes =
             needed.any(|it| if is_mirror(&it.id) { broken.contains(&it.id) } else { loss.has(&it.home, &it.exports) });
-        if let Some(node) = survivor.filter(|_| lacks || !is_whole) {
+        if let Some(node) = survivor
+            && (lacks_writes || !is_whole)
+        {
             waiting.entry(node.clone()).or_default().push(entry.domain.clone());
         }
         if next != entry.record {
@@ -74,6 +81,7 @@ pub fn reckon(export: &str, writers: &[Writer]) -> anyhow::Result<BTreeMap<Strin
 }
 
 impl Loss<'_> {
+    /// Whether a copy of the host `home`, on disks with these addresses, may lie on this disk.
     fn has(&self, home: &str, exports: &BTreeSet<String>) -> bool {
         exports.contains(self.export) || exports.is_empty() && home == self.host
     }
@@ -89,6 +97,7 @@ impl Loss<'_> {
         (replaced.into_iter().map(|copy| copy.id.clone()).collect(), last.is_empty())
     }
 
+    /// The next record of a mirrored volume, and whether it still has all writes.
     fn of_mirror(&self, mirror: &Mirror, is_in_use: bool) -> (Mirror, bool) {
         let (replaced, is_whole) = self.replaced(&Vec::from_iter(mirror.legs.iter().map(|leg| &leg.copy)), is_in_use);
         let mut next = mirror.after_distrusting(&replaced, self.now).unwrap_or_else(|_| mirror.clone());
@@ -98,12 +107,15 @@ impl Loss<'_> {
                 leg.copy.lost_cache |= leg.split;
             } else {
                 leg.rebuild |= leg.meta.is_none() || leg.split;
-                (leg.copy.lost_cache, leg.copy.why, next.log_is_old) = (!leg.rebuild, WHY.into(), true);
+                leg.copy.lost_cache = !leg.rebuild;
+                leg.copy.why = WHY.into();
+                next.log_is_old = true;
             }
         }
         (next, is_whole)
     }
 
+    /// The same for a guest's own mirrors.
     fn of_halves(&self, record: &Record, is_in_use: bool) -> (Record, bool) {
         let (replaced, is_whole) = self.replaced(&Vec::from_iter(&record.copies), is_in_use);
         let next = record.after_replacing(&replaced, self.now).unwrap_or_else(|_| record.clone());

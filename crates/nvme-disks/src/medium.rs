@@ -47,7 +47,7 @@ fn sysfs(number: u64) -> PathBuf {
 /// An md array always says that it has a cache, although it has only those of its disks.
 fn has_write_cache(folder: &Path) -> bool {
     let whole = if folder.join("partition").exists() { folder.join("..") } else { folder.into() };
-    let members = Vec::from_iter(entries(whole.join("slaves")).filter(|_| whole.join("md").exists()));
+    let members: Vec<_> = if whole.join("md").exists() { entries(whole.join("slaves")).collect() } else { Vec::new() };
     if members.is_empty() {
         return blk::queue(folder, "write_cache").is_none_or(|cache| cache == "write back");
     }
@@ -64,10 +64,12 @@ impl Medium {
             lock.map_err(|_| anyhow!("is locked: aoe-vblade, or another line of the table, may export it already"))?;
         // udev ignores a disk with an exclusive lock. A shared one keeps aoe-vblade away too.
         lock.relock(FlockArg::LockShared)?;
+
         let label_file = Path::new(FOLDER).join(format!("{}.pv", line.export));
         let medium = Self { disk: blk::Disk::open_killable(&path)?, path, number, label_file, _lock: lock };
         let found = medium.label()?;
-        Ok(match medium.former_label()?.filter(|former| !former.is(found) && line.replaces != Some(*former)) {
+        let missing = medium.former_label()?.filter(|former| !former.is(found) && line.replaces != Some(*former));
+        Ok(match missing {
             None => Ok(medium),
             Some(former) => Err(Refused {
                 export: line.export.clone(),
@@ -103,8 +105,11 @@ impl Medium {
 
     /// A disk usually gets its label while it is served.
     pub fn note_label(&self) -> anyhow::Result<()> {
-        let saved = match self.label()? {
-            label if label == self.former_label()? => Ok(()),
+        let label = self.label()?;
+        if label == self.former_label()? {
+            return Ok(());
+        }
+        let saved = match label {
             Some(label) => file::replace(&self.label_file, 0o644, |file| writeln!(file, "{label}")),
             None => file::remove(&self.label_file),
         };

@@ -66,11 +66,15 @@ pub fn open(name: &Name, ticket: &mut Ticket, disk: &Path, address: IpAddr, queu
     let namespace = folder.join("namespaces/1");
     [&folder, &namespace, &host].into_iter().try_for_each(fs::create_dir).context("nvmet")?;
     symlink(&host, folder.join("allowed_hosts").join(ticket.host_name())).context("nvmet")?;
-    ticket.secret.take_if(|_| !host.join("dhchap_key").exists());
+
+    if !host.join("dhchap_key").exists() {
+        ticket.secret = None;
+    }
     if let Some(secret) = ticket.secret_text() {
         fs::set_permissions(&host, fs::Permissions::from_mode(0o700))?;
         set(&host, "dhchap_key", secret)?;
     }
+
     set(&folder, "attr_model", format!("fivenines {}", name.export))?;
     // The target admits a further queue by names that every user of the other host can read. So none is left over.
     if folder.join("attr_qid_max").exists() {
@@ -79,7 +83,8 @@ pub fn open(name: &Name, ticket: &mut Ticket, disk: &Path, address: IpAddr, queu
     set(&namespace, "device_path", disk.as_os_str().as_encoded_bytes())?;
     set(&namespace, "enable", "1")?;
 
-    let (_turn, port) = (locked(&PORT_TURN), port());
+    let _turn = locked(&PORT_TURN);
+    let port = port();
     // The kernel listens while the port has a subsystem.
     if entries(port.join("subsystems")).next().is_none() {
         fs::create_dir_all(&port).context("nvmet")?;
@@ -104,10 +109,12 @@ pub fn is_served(name: &Name) -> bool {
 
 /// Admits no further connection. The existing connection stays.
 pub fn end_offer(name: &Name) -> io::Result<()> {
-    entries(subsystem(name).join("allowed_hosts")).try_for_each(|link| {
+    for link in entries(subsystem(name).join("allowed_hosts")) {
         let host = fs::canonicalize(&link)?;
-        fs::remove_file(link).and_then(|()| fs::remove_dir(host))
-    })
+        fs::remove_file(link)?;
+        fs::remove_dir(host)?;
+    }
+    Ok(())
 }
 
 /// Ends the connection. Its requests may still be under way.

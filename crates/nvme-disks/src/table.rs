@@ -6,7 +6,7 @@ use anyhow::{Context, bail, ensure};
 use lvm2_format::Identity;
 
 /// Each export costs a thread, and a subsystem for each other host.
-const MOST: usize = 128;
+const MAX_EXPORTS: usize = 128;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line {
@@ -28,7 +28,7 @@ pub fn parse(text: &str) -> anyhow::Result<Vec<Line>> {
     for (text, number) in text.trim_start_matches('\u{feff}').lines().zip(1..) {
         let Some(line) = line(text).with_context(|| format!("line {number}"))? else { continue };
         ensure!(lines.iter().all(|it| it.export != line.export), "line {number}: {} is exported twice", line.export);
-        ensure!(lines.len() < MOST, "line {number}: more than {MOST} exports");
+        ensure!(lines.len() < MAX_EXPORTS, "line {number}: more than {MAX_EXPORTS} exports");
         lines.push(line);
     }
     Ok(lines)

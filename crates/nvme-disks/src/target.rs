@@ -1,6 +1,7 @@
 //! One export: admits hosts, shuts them out, and waits for their late writes. A disk that hangs holds up only its own export.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -20,7 +21,7 @@ use crate::wire::{Call, Link, Reply, Ticket};
 use crate::{locked, lost_cache, nvmet};
 
 /// How long a host may take to connect with its ticket.
-const CONNECTS: Duration = Duration::from_secs(90);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[derive(Debug, Default)]
 pub struct Export {
@@ -48,7 +49,8 @@ impl Export {
 
     /// Opens or closes the disk as its line says, and closes the connections of hosts that have left cluster.conf.
     pub fn tend(&self, daemon: &Daemon) -> anyhow::Result<()> {
-        let (is_due, line) = (self.is_due.swap(false, Ordering::SeqCst), locked(&self.line).clone());
+        let is_due = self.is_due.swap(false, Ordering::SeqCst);
+        let line = locked(&self.line).clone();
         // A link of udev may be missing for a moment.
         let is_named =
             |it: &Medium| line.as_ref().is_some_and(|line| !line.path.canonicalize().is_ok_and(|to| to != it.path));
@@ -61,8 +63,15 @@ impl Export {
             }
             return medium.note_label();
         }
-        let Some(line) = line.filter(|_| self.served().is_none()) else { return self.end(daemon) };
-        let opened = Medium::open(&line).with_context(|| line.path.display().to_string())?.map(Arc::new);
+        match line {
+            Some(line) if self.served().is_none() => self.begin(daemon, &line),
+            _ => self.end(daemon),
+        }
+    }
+
+    /// Opens the disk, and begins to serve it.
+    fn begin(&self, daemon: &Daemon, line: &Line) -> anyhow::Result<()> {
+        let opened = Medium::open(line).with_context(|| line.path.display().to_string())?.map(Arc::new);
         // A daemon that was killed has left its connections. Those that were complete go on.
         let goes_on =
             |name: &Name| opened.as_ref().is_ok_and(|it| it.path == nvmet::disk(name)) && nvmet::is_served(name);
@@ -70,6 +79,7 @@ impl Export {
         if let Ok(medium) = &opened {
             self.assume_crash(daemon, medium)?;
         }
+
         *locked(&self.medium) = Some(opened.clone());
         if let Err(Refused { path, expected, .. }) = opened {
             bail!("{path} is not PV {expected}: name the right disk, or begin the line with --replaces {expected}");
@@ -87,7 +97,8 @@ impl Export {
         let nodes = match medium.former_label()? {
             None => daemon.hosts().others.keys().cloned().collect(),
             // aoe-vblade leaves only the label, and has lost nothing. So no guest is ended for that.
-            Some(_) => Vec::from_iter(daemon.is_afresh.then(String::new)),
+            Some(_) if daemon.is_afresh => vec![String::new()],
+            Some(_) => Vec::new(),
         };
         daemon.change(|state| state.writers.extend(nodes.iter().map(|node| Writer::unknown(&self.address, node))));
         Ok(())
@@ -101,13 +112,13 @@ impl Export {
         let Some(Ok(medium)) = medium else { return Ok(()) };
         let flushed = medium.disk.sync();
         daemon.change(|state| {
-            let (ended, others) =
+            let (ended, others): (BTreeSet<_>, _) =
                 state.writers.iter().cloned().partition(|it| it.export == self.address && it.own_boot == daemon.boot);
             state.writers = others;
             // A disk that cannot be flushed has lost its cache, as in a crash.
-            state.writers.extend(
-                ended.into_iter().filter(|_| flushed.is_err()).map(|it| Writer { own_boot: String::new(), ..it }),
-            );
+            if flushed.is_err() {
+                state.writers.extend(ended.into_iter().map(|it| Writer { own_boot: String::new(), ..it }));
+            }
         });
         Ok(flushed?)
     }
@@ -116,24 +127,38 @@ impl Export {
     pub fn close(&self, is_meant: impl Fn(&Name) -> bool) -> anyhow::Result<()> {
         let _turn = locked(&self.turn);
         let meant = Vec::from_iter(nvmet::connections(&self.address).into_iter().filter(is_meant));
-        meant.iter().try_for_each(nvmet::cut).and_then(|()| meant.iter().try_for_each(nvmet::drain)).context("nvmet")
+        meant.iter().try_for_each(nvmet::cut).context("nvmet")?;
+        meant.iter().try_for_each(nvmet::drain).context("nvmet")
     }
 
     /// Closes the connections that their hosts have given up. The host of an unbroken one still waits for its requests,
     /// and keeps its volumes until they have ended. Returns what [`lost_cache::reckon`] does.
     pub fn settle(&self, daemon: &Daemon) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
+        self.close_broken(daemon)?;
+        self.record_lost_cache(daemon)
+    }
+
+    fn close_broken(&self, daemon: &Daemon) -> anyhow::Result<()> {
         let mut used = {
             let _turn = locked(&self.turn);
             nvmet::connections(&self.address)
         };
         used.retain(|name| !nvmet::is_offered(name));
         let hosts = &daemon.hosts();
-        let broken: Vec<_> = thread::scope(|scope| {
-            let asked = Vec::from_iter(used.iter().map(|name| (name, scope.spawn(move || is_unbroken(hosts, name)))));
-            asked.into_iter().filter_map(|(name, answer)| (!answer.join().unwrap_or(false)).then_some(name)).collect()
+        let mut broken = Vec::new();
+        thread::scope(|scope| {
+            let asked: Vec<_> = used.iter().map(|name| (name, scope.spawn(move || is_unbroken(hosts, name)))).collect();
+            for (name, answer) in asked {
+                let has_vouched = answer.join().unwrap_or(false);
+                if !has_vouched {
+                    broken.push(name);
+                }
+            }
         });
-        self.close(|name| broken.contains(&name))?;
+        self.close(|name| broken.contains(&name))
+    }
 
+    fn record_lost_cache(&self, daemon: &Daemon) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
         let is_lost = |it: &Writer| it.export == self.address && it.own_boot != daemon.boot;
         let _turn = locked(&self.turn);
         let writers = Vec::from_iter(daemon.state().writers.into_iter().filter(is_lost));
@@ -163,31 +188,50 @@ impl Export {
             Name::parse(&name.to_string()).is_some(),
             "the nodes' names are too long for NVMe, or have invalid characters"
         );
+
         self.close(|former| former.initiator == writer.node)?;
         if let Some(domains) = self.settle(daemon)?.remove(&writer.node) {
             return Ok(Reply::Restart(domains));
         }
-        let mut ticket =
-            Ticket { nqn: name.to_string(), host: random()?, secret: takes_secret.then(random).transpose()? };
-        let offer = || {
-            let turn = locked(&self.turn);
-            ensure!(!daemon.denies(&name), "{} is denied until it has joined again", writer.node);
-            let medium = self.served().context("is not exported")?;
-            if medium.has_write_cache() {
-                daemon.record_writer(writer).context("cannot record who writes to this disk's cache")?;
-            }
-            nvmet::open(&name, &mut ticket, &medium.path, hosts.address, queues)?;
-            drop((turn, medium));
-            link.send(&Reply::Ticket(ticket))?;
-            ensure!(
-                link.receive::<Call>(CONNECTS)? == Call::Connected,
-                "the other host has not made the NVMe/TCP connection that it asked for"
-            );
-            let _turn = locked(&self.turn);
-            ensure!(nvmet::is_served(&name), "the NVMe/TCP connection was closed while it was being set up");
-            Ok(nvmet::end_offer(&name)?)
-        };
-        offer().map(|()| Reply::Yes).or_else(|error| self.close(|it| *it == name).and(Err(error)))
+
+        let host = random()?;
+        let secret = if takes_secret { Some(random()?) } else { None };
+        let mut ticket = Ticket { nqn: name.to_string(), host, secret };
+        let offered = self.offer(daemon, &name, writer, &mut ticket, hosts.address, queues);
+        if let Err(error) = offered.and_then(|()| self.hand_over(link, &name, ticket)) {
+            self.close(|it| *it == name)?;
+            return Err(error);
+        }
+        Ok(Reply::Yes)
+    }
+
+    /// Makes the subsystem `name` for the holder of the ticket. `address` is this host's.
+    fn offer(
+        &self,
+        daemon: &Daemon,
+        name: &Name,
+        writer: Writer,
+        ticket: &mut Ticket,
+        address: IpAddr,
+        queues: u16,
+    ) -> anyhow::Result<()> {
+        let _turn = locked(&self.turn);
+        ensure!(!daemon.denies(name), "{} is denied until it has joined again", writer.node);
+        let medium = self.served().context("is not exported")?;
+        if medium.has_write_cache() {
+            daemon.record_writer(writer).context("cannot record who writes to this disk's cache")?;
+        }
+        nvmet::open(name, ticket, &medium.path, address, queues)
+    }
+
+    /// Sends the ticket, and ends the offer when the other host has used it.
+    fn hand_over(&self, link: &mut Link, name: &Name, ticket: Ticket) -> anyhow::Result<()> {
+        link.send(&Reply::Ticket(ticket))?;
+        let call = link.receive::<Call>(CONNECT_TIMEOUT)?;
+        ensure!(call == Call::Connected, "the other host has not made the NVMe/TCP connection that it asked for");
+        let _turn = locked(&self.turn);
+        ensure!(nvmet::is_served(name), "the NVMe/TCP connection was closed while it was being set up");
+        Ok(nvmet::end_offer(name)?)
     }
 }
 
@@ -198,5 +242,6 @@ pub fn new_serial() -> anyhow::Result<String> {
 
 fn random<const N: usize>() -> anyhow::Result<[u8; N]> {
     let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).map(|()| bytes).map_err(anyhow::Error::msg)
+    getrandom::fill(&mut bytes).map_err(anyhow::Error::msg)?;
+    Ok(bytes)
 }

@@ -21,13 +21,13 @@ use transport::nvme::{Name, PORT};
 use crate::hosts::Hosts;
 use crate::nvmet;
 use crate::target::new_serial;
-use crate::wire::{Call, Link, PROMPT, Reply};
+use crate::wire::{Call, Link, REPLY_TIMEOUT, Reply};
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// vg-keeper is asked only after this time, because that takes three entries of the cluster's log.
 const KEEPER_DELAY: Duration = Duration::from_millis(300);
 /// Every host gets this time. Init starts a daemon again within it.
-const LEAST_PATIENCE: Duration = Duration::from_secs(5);
+const MIN_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a host has not answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,10 +52,10 @@ impl Silence {
     }
 
     /// No guest starts on the disk meanwhile, so even a member's time ends.
-    fn patience(self) -> Duration {
+    fn timeout(self) -> Duration {
         match self {
-            Self::Gone => LEAST_PATIENCE,
-            // A start waits longer than this: see `transport::target::SETTLES`.
+            Self::Gone => MIN_ANSWER_TIMEOUT,
+            // A start waits longer than this: see `transport::target::SETTLE_TIMEOUT`.
             Self::NoDaemon => Duration::from_secs(15),
             // By then the daemon hangs, and init has failed to replace it.
             Self::Late => Duration::from_secs(180),
@@ -100,7 +100,7 @@ impl Inquiry {
 fn ask_daemon(hosts: &Hosts, name: &Name) -> anyhow::Result<bool> {
     let _priority = Realtime::begin();
     let mut link = Link::to(hosts, &name.initiator)?;
-    Ok(link.call(&Call::Has(name.to_string()), PROMPT)? == Reply::Yes)
+    Ok(link.call(&Call::Has(name.to_string()), REPLY_TIMEOUT)? == Reply::Yes)
 }
 
 /// Asks the host's vg-keeper, whenever the host is a member, until it answers or `ended` is disconnected.
@@ -156,14 +156,16 @@ pub fn is_unbroken(hosts: &Arc<Hosts>, name: &Name) -> bool {
             Ok(is_unbroken) => return is_unbroken,
             Err(error) => error,
         };
-        if began.elapsed() < LEAST_PATIENCE {
+        if began.elapsed() < MIN_ANSWER_TIMEOUT {
             thread::sleep(RETRY_DELAY);
             continue;
         }
-        if began.elapsed() >= Silence::of(hosts, node, &error).patience() {
+        if began.elapsed() >= Silence::of(hosts, node, &error).timeout() {
             log(format_args!("{node}: cannot be reached, so its NVMe/TCP connections are closed: {error:#}"));
             // So the other exports need not wait for it too. Each drains its own when it settles.
-            nvmet::all().iter().filter(|it| it.initiator == *node).for_each(|it| drop(nvmet::cut(it)));
+            for connection in nvmet::all().iter().filter(|it| it.initiator == *node) {
+                let _ = nvmet::cut(connection);
+            }
             return false;
         }
         if !has_logged {
@@ -190,7 +192,7 @@ fn is_member(node: &str) -> bool {
 fn has_sockets(hosts: &Hosts, node: &str) -> bool {
     let Ok(address) = hosts.address_of(node) else { return false };
     let filter = format!("sport = :{PORT} and dst [{address}]");
-    match output(Command::new("ss").args(["-tnH", "state", "established", &filter]), 1, LEAST_PATIENCE) {
+    match output(Command::new("ss").args(["-tnH", "state", "established", &filter]), 1, MIN_ANSWER_TIMEOUT) {
         Ok(Some((status, lines))) if status.success() => !lines.is_empty(),
         _ => true,
     }
@@ -210,7 +212,7 @@ mod tests {
         for is_unbroken in [true, false] {
             let (_never, hang) = mpsc::channel::<bool>();
             let inquiry = Inquiry::begin(move |_| Some(is_unbroken));
-            let answer = inquiry.attempt(move || Ok(hang.recv_timeout(LEAST_PATIENCE)?));
+            let answer = inquiry.attempt(move || Ok(hang.recv_timeout(MIN_ANSWER_TIMEOUT)?));
             assert_eq!(answer.unwrap(), is_unbroken);
         }
     }
@@ -221,7 +223,7 @@ mod tests {
         let (is_asked, asked) = mpsc::channel();
         let inquiry = Inquiry::begin(move |ended| {
             is_asked.send(()).unwrap();
-            has_ended.send(ended.recv_timeout(LEAST_PATIENCE)).unwrap();
+            has_ended.send(ended.recv_timeout(MIN_ANSWER_TIMEOUT)).unwrap();
             None
         });
         asked.recv().unwrap();
@@ -240,6 +242,6 @@ mod tests {
         assert!(is_refused(&dial(&hosts, "n2", port).unwrap_err()));
         let late = Err::<(), _>(std::io::Error::from(std::io::ErrorKind::WouldBlock)).context("no answer");
         assert!(!is_refused(&late.unwrap_err()));
-        assert!(Silence::NoDaemon.patience() < transport::target::SETTLES, "a stopped daemon fails no start");
+        assert!(Silence::NoDaemon.timeout() < transport::target::SETTLE_TIMEOUT, "a stopped daemon fails no start");
     }
 }

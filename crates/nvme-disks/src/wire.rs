@@ -17,15 +17,15 @@ use crate::hosts::Hosts;
 pub(crate) const PORT: u16 = 8004;
 pub(crate) const PURPOSE: &str = "nvme-disks 1";
 /// How long a host may take to pick up, and to answer what needs no disk.
-pub(crate) const PROMPT: Duration = Duration::from_secs(3);
+pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// We dial again if the peer has not answered within this time. The kernel would repeat its SYN only after one second,
 /// and Linux 6.1 then after two more.
-const REDIAL: Duration = Duration::from_millis(500);
+const REDIAL_INTERVAL: Duration = Duration::from_millis(500);
 /// Some calls may wait long for a disk, but only these seconds for a host that has reset.
-const SILENCE: u32 = 15;
+const SILENCE_SECONDS: u32 = 15;
 /// The most queues of a connection. Each takes memory in the target, for each host and disk.
 pub(crate) const QUEUES: u16 = 4;
-const LONGEST: usize = 64 << 10;
+const MAX_MESSAGE: usize = 64 << 10;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -76,10 +76,14 @@ pub struct Ticket {
 impl Ticket {
     #[must_use]
     pub fn host_id(&self) -> String {
-        self.host.iter().enumerate().fold(String::new(), |mut text, (at, byte)| {
-            let _ = write!(text, "{}{byte:02x}", if [4, 6, 8, 10].contains(&at) { "-" } else { "" });
-            text
-        })
+        let mut text = String::new();
+        for (at, byte) in self.host.iter().enumerate() {
+            if [4, 6, 8, 10].contains(&at) {
+                text.push('-');
+            }
+            let _ = write!(text, "{byte:02x}");
+        }
+        text
     }
 
     #[must_use]
@@ -112,18 +116,22 @@ fn connect(from: IpAddr, to: SocketAddr) -> io::Result<TcpStream> {
     loop {
         let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
         socket.bind(&SocketAddr::new(from, 0).into())?;
-        match socket.connect_timeout(&to.into(), REDIAL) {
-            Err(error) if error.kind() == ErrorKind::TimedOut && began.elapsed() < PROMPT => {}
+        match socket.connect_timeout(&to.into(), REDIAL_INTERVAL) {
+            Err(error) if error.kind() == ErrorKind::TimedOut && began.elapsed() < REPLY_TIMEOUT => {}
             result => return result.map(|()| socket.into()),
         }
     }
 }
 
-/// Listens also while the address is away: systemd-networkd removes it from a card without a carrier.
+/// Listens also while the address is away: systemd-networkd removes it from a NIC without a carrier.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
-    if address.is_ipv4() { socket.set_freebind_v4(true) } else { socket.set_freebind_v6(true) }?;
+    if address.is_ipv4() {
+        socket.set_freebind_v4(true)?;
+    } else {
+        socket.set_freebind_v6(true)?;
+    }
     socket.bind(&address.into())?;
     socket.listen(128)?;
     Ok(socket.into())
@@ -131,9 +139,9 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 
 pub(crate) fn prepare(stream: TcpStream) -> anyhow::Result<TcpStream> {
     stream.set_nodelay(true)?;
-    nines_sys::tcp::end_after_silence(&stream, SILENCE)?;
-    stream.set_read_timeout(Some(PROMPT))?;
-    stream.set_write_timeout(Some(PROMPT))?;
+    nines_sys::tcp::end_after_silence(&stream, SILENCE_SECONDS)?;
+    stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
+    stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
     Ok(stream)
 }
 
@@ -158,7 +166,7 @@ impl Link {
 
     pub fn receive<T: DeserializeOwned>(&mut self, limit: Duration) -> anyhow::Result<T> {
         self.0.receiver.stream().set_read_timeout(Some(limit))?;
-        let message = self.0.receiver.receive(LONGEST).context("no answer from the other host")?;
+        let message = self.0.receiver.receive(MAX_MESSAGE).context("no answer from the other host")?;
         Ok(serde_json::from_slice(&message.context("the other host has closed the connection")?)?)
     }
 

@@ -15,7 +15,7 @@ use crate::{Disk, Driver, Watch, run};
 /// The names of AoE disks and of their partitions in sysfs begin with this.
 pub const PREFIX: &str = "etherd!";
 /// How long aoe-flush may take. It gives up by itself after 30 seconds.
-const FLUSH: Duration = Duration::from_secs(40);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(40);
 
 #[derive(Debug)]
 pub struct Aoe;
@@ -58,7 +58,7 @@ impl Driver for Aoe {
     }
 
     fn fail(&self, disks: &[&Disk]) -> io::Result<()> {
-        run(Command::new("aoe-flush").arg("--dead").args(disks.iter().map(|disk| &disk.name)), FLUSH)
+        run(Command::new("aoe-flush").arg("--dead").args(disks.iter().map(|disk| &disk.name)), FLUSH_TIMEOUT)
     }
 
     fn discover(&self) {

@@ -25,8 +25,9 @@ pub fn of((major, minor): (u32, u32)) -> io::Result<PathBuf> {
 /// The folder of the disk that has taken the address of a failed one. Any other folder is returned as it is.
 #[must_use]
 pub fn present(folder: &Path) -> PathBuf {
-    let successor = |failed: Disk| Disk::all().into_iter().find(|disk| disk.name == failed.name && !disk.is_down());
-    Disk::of(folder).filter(Disk::is_down).and_then(successor).map_or_else(|| folder.to_owned(), |disk| disk.folder)
+    let Some(failed) = Disk::of(folder).filter(Disk::is_down) else { return folder.to_owned() };
+    let successor = Disk::all().into_iter().find(|disk| disk.name == failed.name && !disk.is_down());
+    successor.map_or_else(|| folder.to_owned(), |disk| disk.folder)
 }
 
 /// Whether the device is gone, or is a remote disk that its driver has given up.
@@ -38,7 +39,7 @@ pub fn is_down(folder: &Path) -> bool {
 /// For a partition, the folder of its disk. Any other folder is returned as it is.
 #[must_use]
 pub fn whole(folder: &Path) -> &Path {
-    folder.parent().filter(|_| folder.join("partition").exists()).unwrap_or(folder)
+    if folder.join("partition").exists() { folder.parent().unwrap_or(folder) } else { folder }
 }
 
 /// The block device at this path and all devices below it, as folders in sysfs. A partition counts as its disk.
@@ -52,8 +53,7 @@ pub fn below(path: &Path) -> BTreeSet<PathBuf> {
         if folder.join("partition").exists() {
             folder.pop();
         }
-        let below = fs::read_dir(folder.join("slaves")).into_iter().flatten().flatten();
-        next.extend(below.filter_map(|device| fs::canonicalize(device.path()).ok()));
+        next.extend(entries(folder.join("slaves")).filter_map(|device| fs::canonicalize(device).ok()));
         disks.insert(folder);
     }
     disks

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use crate::Disk;
 use crate::folder::below;
-use crate::target::{SETTLES, Target};
+use crate::target::{SETTLE_TIMEOUT, Target};
 
 /// Waits until no late write can land on these devices or the disks below them.
 ///
@@ -21,13 +21,18 @@ pub fn wait_for(devices: impl IntoIterator<Item = PathBuf>) -> Result<(), String
     if used.is_empty() {
         return Ok(());
     }
-    Target::all()?.iter().try_for_each(|it| settle(it, |export| !below(Path::new(export)).is_disjoint(&used)))?;
-    used.iter().filter_map(|folder| Disk::of(folder)).try_for_each(|disk| disk.driver.settle(&disk))
+    for target in Target::all()? {
+        settle(&target, |export| !below(Path::new(export)).is_disjoint(&used))?;
+    }
+    for disk in used.iter().filter_map(|folder| Disk::of(folder)) {
+        disk.driver.settle(&disk)?;
+    }
+    Ok(())
 }
 
 /// Settles the exports whose paths `used` selects.
 fn settle(target: &Target, used: impl Fn(&str) -> bool) -> Result<(), String> {
-    let (exports, _) = target.exports(SETTLES).map_err(|why| target.may_write(why))?;
+    let (exports, _) = target.exports(SETTLE_TIMEOUT).map_err(|why| target.may_write(why))?;
     exports.iter().filter(|export| used(&export.path)).try_for_each(|export| target.settle(Some(&export.export)))
 }
 

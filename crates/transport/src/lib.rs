@@ -42,7 +42,7 @@ const DRIVERS: [&dyn Driver; 2] = [&aoe::Aoe, &nvme::Nvme];
 
 /// Reads a disk again and again until it is dropped, so that its silence shows at once.
 pub trait Watch: Send {
-    /// Whether it still watches, and this disk. The disk at its address may have another transport now.
+    /// Whether it still watches this very disk. The disk at its address may have another transport now.
     fn covers(&mut self, disk: &Disk) -> bool;
     /// For how long the disk has answered no request. Call it several times a second.
     fn silence(&mut self) -> Option<Duration>;
@@ -144,11 +144,16 @@ pub fn devices() -> PathBuf {
 /// # Errors
 /// A disk is not given up yet.
 pub fn fail(disks: &[&Disk]) -> io::Result<()> {
-    let fail_own = |driver: &&dyn Driver| {
-        let own = Vec::from_iter(disks.iter().copied().filter(|disk| driver.disk(&disk.folder).is_some()));
-        if own.is_empty() { Ok(()) } else { driver.fail(&own) }
-    };
-    DRIVERS.iter().map(fail_own).fold(Ok(()), Result::and)
+    // Each driver gets its turn, even after an error.
+    let mut result = Ok(());
+    for driver in DRIVERS {
+        let own: Vec<_> = disks.iter().copied().filter(|disk| driver.disk(&disk.folder).is_some()).collect();
+        if !own.is_empty() {
+            let failed = driver.fail(&own);
+            result = result.and(failed);
+        }
+    }
+    result
 }
 
 /// Looks for disks that are new or back. They appear a moment later.

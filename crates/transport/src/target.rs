@@ -13,7 +13,7 @@ use nines_sys::poll::Polling;
 use crate::nvme;
 
 /// How long a target may take to finish its queued requests.
-pub const SETTLES: Duration = Duration::from_secs(20);
+pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A target, by its socket.
 #[derive(Debug, Clone)]
@@ -44,16 +44,21 @@ impl Target {
     /// `None`: the target has exited, and left its socket behind. Each request has its own connection, so that a late
     /// answer is not mistaken for the next one.
     fn ask(&self, request: &Request, limit: Duration) -> Result<Option<Answer>, String> {
+        // nvme-disks may be restarting.
         let restart = Polling::new(limit, Duration::from_millis(100));
         loop {
-            return match Client::connect(&self.0, limit).map(|mut client| client.ask(request)) {
-                Ok(Ok(Answer::Error { error })) if self.is_in_kernel() => Err(error),
-                Ok(Ok(answer)) => Ok(Some(answer)),
-                _ if self.is_in_kernel() && restart.again() => continue,
-                Ok(Err(error)) => Err(error.to_string()),
+            let result = match Client::connect(&self.0, limit) {
+                Ok(mut client) => match client.ask(request) {
+                    Ok(Answer::Error { error }) if self.is_in_kernel() => return Err(error),
+                    Ok(answer) => return Ok(Some(answer)),
+                    Err(error) => Err(error.to_string()),
+                },
                 Err(error) if self.is_in_kernel() => Err(format!("nvme-disks does not run: {error}")),
                 Err(_) => Ok(None),
             };
+            if !self.is_in_kernel() || !restart.again() {
+                return result;
+            }
         }
     }
 
@@ -87,8 +92,8 @@ impl Target {
     /// # Errors
     /// The target does not answer.
     pub fn admit(&self, export: &str, initiator: &str, limit: Duration) -> Result<bool, String> {
-        Ok(self.ask(&Request::Admit { export: Some(export.into()), mac: initiator.into() }, limit)?
-            == Some(Answer::Done))
+        let answer = self.ask(&Request::Admit { export: Some(export.into()), mac: initiator.into() }, limit)?;
+        Ok(answer == Some(Answer::Done))
     }
 
     /// Waits for the writes that their senders have given up, to one export or to all.
@@ -97,7 +102,7 @@ impl Target {
     /// The target may still write. It is no error if aoe-vblade no longer has the export.
     pub fn settle(&self, export: Option<&str>) -> Result<(), String> {
         let request = Request::Settle { export: export.map(str::to_owned) };
-        self.ask(&request, SETTLES).map(drop).map_err(|why| self.may_write(why))
+        self.ask(&request, SETTLE_TIMEOUT).map(drop).map_err(|why| self.may_write(why))
     }
 
     pub(crate) fn may_write(&self, why: impl Display) -> String {

@@ -6,7 +6,7 @@ mod note;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
@@ -25,10 +25,10 @@ pub const PORT: u16 = 4420;
 /// initiator cuts a longer request short, and reports success (Linux, `drivers/nvme/host/core.c`, `nvme_setup_write_zeroes`).
 const MOST_ZEROS: u64 = 32 << 20;
 /// Time between two reads of a watched disk.
-const READS: Duration = Duration::from_millis(500);
+const READ_INTERVAL: Duration = Duration::from_millis(500);
 /// The same after an error. The kernel logs only ten failed requests in five seconds, for all disks together. A dead disk
 /// must not use these up: the log alone tells of a bad sector in the last copy.
-const READS_OF_FAILING: Duration = Duration::from_secs(5);
+const FAILED_READ_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The control socket of nvme-disks. It lies beside those of aoe-vblade, and takes the same requests.
 #[must_use]
@@ -76,26 +76,14 @@ impl Driver for Nvme {
     fn watch(&self, disk: &Disk) -> io::Result<Box<dyn Watch>> {
         let (began, device) = (Arc::new(Mutex::new(None)), disk.device());
         let shared = Arc::downgrade(&began);
-        thread::Builder::new().name("watch".into()).spawn(move || {
-            while let Some(began) = shared.upgrade() {
-                let set = |time| *began.lock().unwrap_or_else(PoisonError::into_inner) = time;
-                set(Some(Instant::now()));
-                // An error is an answer too.
-                let answer = blk::Disk::open_killable(&device).and_then(|disk| disk.read(0, 512));
-                set(None);
-                thread::sleep(if answer.is_ok() { READS } else { READS_OF_FAILING });
-            }
-        })?;
+        thread::Builder::new().name("watch".into()).spawn(move || keep_reading(&device, &shared))?;
         Ok(Box::new(Reader { folder: disk.folder.clone(), began }))
     }
 
     /// Ends the TCP connections. Deleting a controller would first wait for its requests, and for the target's farewell.
     fn fail(&self, disks: &[&Disk]) -> io::Result<()> {
-        let address = |disk: &&Disk| {
-            let options = line(&Note::of(&disk.folder)?.controller()?.join("address"))?;
-            options.split(',').find_map(|option| option.strip_prefix("traddr=")).map(str::to_owned)
-        };
-        for address in disks.iter().filter_map(address).collect::<BTreeSet<_>>() {
+        let addresses: BTreeSet<_> = disks.iter().filter_map(|disk| target_address(disk)).collect();
+        for address in addresses {
             let peer = format!("[{address}]:{PORT}");
             run(Command::new("ss").args(["-tnK", "dst", &peer]).stdout(Stdio::null()), Duration::from_secs(10))?;
         }
@@ -117,7 +105,25 @@ impl Driver for Nvme {
     fn settle(&self, disk: &Disk) -> Result<(), String> {
         let settled = Target(socket()).settle(Some(disk.address()));
         // A target admits a host only after it has settled.
-        settled.or_else(|why| if disk.is_down() { Ok(()) } else { Err(why) })
+        if settled.is_err() && disk.is_down() { Ok(()) } else { settled }
+    }
+}
+
+/// The IP address of the disk's host, while the connection lasts.
+fn target_address(disk: &Disk) -> Option<String> {
+    let options = line(&Note::of(&disk.folder)?.controller()?.join("address"))?;
+    options.split(',').find_map(|option| option.strip_prefix("traddr=")).map(str::to_owned)
+}
+
+/// Reads the device again and again, until its [`Reader`] is dropped.
+fn keep_reading(device: &Path, began: &Weak<Mutex<Option<Instant>>>) {
+    while let Some(began) = began.upgrade() {
+        let set_began = |time| *began.lock().unwrap_or_else(PoisonError::into_inner) = time;
+        set_began(Some(Instant::now()));
+        // An error is an answer too.
+        let answer = blk::Disk::open_killable(device).and_then(|disk| disk.read(0, 512));
+        set_began(None);
+        thread::sleep(if answer.is_ok() { READ_INTERVAL } else { FAILED_READ_INTERVAL });
     }
 }
 
@@ -134,6 +140,6 @@ impl Watch for Reader {
 
     fn silence(&mut self) -> Option<Duration> {
         let began = (*self.began.lock().unwrap_or_else(PoisonError::into_inner))?;
-        Some(began.elapsed()).filter(|time| *time >= READS)
+        Some(began.elapsed()).filter(|time| *time >= READ_INTERVAL)
     }
 }

@@ -6,7 +6,7 @@ use std::fmt;
 /// The domain `invalid` belongs to nobody (RFC 2606).
 const PREFIX: &str = "nqn.2026-12.invalid.fivenines:";
 /// NVMe Base Specification 2.0, section 4.5.
-const LONGEST: usize = 223;
+const MAX_LENGTH: usize = 223;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Name {
@@ -27,9 +27,14 @@ impl Name {
         let is_plain = |part: &&str| {
             !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:".contains(&byte))
         };
-        let rest = text.strip_prefix(PREFIX).filter(|_| text.len() <= LONGEST)?;
-        let parts: [&str; 4] = Vec::from_iter(rest.split('+')).try_into().ok()?;
-        aoe_driver::sysfs::address(parts[0]).filter(|_| parts.iter().all(is_plain))?;
+        if text.len() > MAX_LENGTH {
+            return None;
+        }
+        let parts: Vec<_> = text.strip_prefix(PREFIX)?.split('+').collect();
+        let parts: [&str; 4] = parts.try_into().ok()?;
+        if aoe_driver::sysfs::address(parts[0]).is_none() || !parts.iter().all(is_plain) {
+            return None;
+        }
         let [export, target, initiator, serial] = parts.map(str::to_owned);
         Some(Self { export, target, initiator, serial })
     }
@@ -55,7 +60,7 @@ mod tests {
         let name = Name::parse(GOLDEN).unwrap();
         assert_eq!([name.export, name.target, name.initiator], ["e0.1", "node1.example", "fd00::2"]);
         assert!((0..GOLDEN.len()).all(|end| Name::parse(&GOLDEN[..end]).is_none()));
-        for more in [",traddr=1", "/..", "+8", "\n", &"7".repeat(LONGEST)] {
+        for more in [",traddr=1", "/..", "+8", "\n", &"7".repeat(MAX_LENGTH)] {
             assert_eq!(Name::parse(&format!("{GOLDEN}{more}")), None, "{more}");
         }
     }

@@ -15,18 +15,18 @@ use crate::folder::{entries, holders, line};
 const NOTES: &str = "/run/nvme-disks";
 
 /// The connections that this process has found live. The daemons ask about each several times a second.
-static LIVE: Mutex<Vec<(Note, Pulse)>> = Mutex::new(Vec::new());
+static LIVE: Mutex<Vec<(Note, OpenFiles)>> = Mutex::new(Vec::new());
 
 /// Two open files of sysfs. A read fails once the file's device is gone, even if another one has taken its name.
-struct Pulse {
+struct OpenFiles {
     /// The controller's.
     state: File,
     /// The disk's, which can go while the controller stays.
     dev: File,
 }
 
-impl Pulse {
-    fn beats(&self) -> bool {
+impl OpenFiles {
+    fn is_live(&self) -> bool {
         let mut text = [0; 16];
         self.dev.read_at(&mut text, 0).is_ok()
             && self.state.read_at(&mut text, 0).is_ok_and(|length| text[..length] == *b"live\n")
@@ -71,9 +71,16 @@ impl Note {
         Path::new("/sys/dev/block").join(&self.numbers)
     }
 
+    /// Whether the device with the note's numbers is still this connection's disk.
+    fn has_its_numbers(&self) -> bool {
+        Self::in_sysfs(&self.sysfs()).as_ref() == Some(self)
+    }
+
     /// The controller's folder in sysfs, if the connection has not broken.
     pub(super) fn controller(&self) -> Option<PathBuf> {
-        Self::in_sysfs(&self.sysfs()).filter(|now| now == self)?;
+        if !self.has_its_numbers() {
+            return None;
+        }
         // With the kernel's multipath, the disk's parent is the subsystem, which has a link to the controller.
         let parent = self.sysfs().join("device");
         let is_live = |folder: &PathBuf| line(&folder.join("state")).is_some_and(|state| state == "live");
@@ -90,15 +97,19 @@ impl Note {
     #[must_use]
     pub fn is_live(&self) -> bool {
         let mut live = LIVE.lock().unwrap_or_else(PoisonError::into_inner);
-        if live.iter().any(|(note, pulse)| note == self && pulse.beats()) {
+        if live.iter().any(|(note, files)| note == self && files.is_live()) {
             return true;
         }
-        live.retain(|(_, pulse)| pulse.beats());
+        live.retain(|(_, files)| files.is_live());
         let Some(controller) = self.controller() else { return false };
-        let files = File::open(controller.join("state")).ok().zip(File::open(self.sysfs().join("dev")).ok());
+        let state = File::open(controller.join("state"));
+        let dev = File::open(self.sysfs().join("dev"));
         // The numbers may have gone to another disk meanwhile.
-        let files = files.filter(|_| Self::in_sysfs(&self.sysfs()).as_ref() == Some(self));
-        live.extend(files.map(|(state, dev)| (self.clone(), Pulse { state, dev })));
+        if let (Ok(state), Ok(dev)) = (state, dev)
+            && self.has_its_numbers()
+        {
+            live.push((self.clone(), OpenFiles { state, dev }));
+        }
         true
     }
 
@@ -109,8 +120,9 @@ impl Note {
     pub fn users(&self) -> io::Result<Vec<String>> {
         if self.sysfs().exists() {
             // The numbers may be another disk's by now.
-            let is_own = Self::in_sysfs(&self.sysfs()).is_some_and(|now| now == *self);
-            return Ok(holders(&self.sysfs())?.into_iter().filter(|_| is_own).map(|(uuid, _)| uuid).collect());
+            let is_own = self.has_its_numbers();
+            let holders = holders(&self.sysfs())?;
+            return Ok(if is_own { holders.into_iter().map(|(uuid, _)| uuid).collect() } else { Vec::new() });
         }
         let Ok(control) = Control::open() else { return Ok(Vec::new()) };
         let is_it = |(major, minor): &(u32, u32)| format!("{major}:{minor}") == self.numbers;
