@@ -26,7 +26,7 @@ use crate::watch::Watch;
 
 const RUN: &str = "/run/vg-extender";
 /// The longest time between two scans of the device-mapper devices.
-const ROUND: Duration = Duration::from_secs(1);
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let signals = signal_fd(&[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP])?;
@@ -35,19 +35,24 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let Ok(_lock) = Flock::lock(lock, FlockArg::LockExclusiveNonblock) else {
         return Err(No("another vg-extender runs on this host".into()).into());
     };
-    if let Err(error) = lock_memory().and(run_realtime()) {
+    let locked = lock_memory();
+    let prioritised = run_realtime();
+    if let Err(error) = locked.and(prioritised) {
         log(format_args!(
             "cannot lock memory or get real-time priority: {error}: on a busy host a snapshot may overflow"
         ));
     }
     Ready::new(args.ready_fd).announce().context("ready-fd")?;
+
     // The kernel's module for device-mapper is loaded when the first volume is activated.
     let open = || Control::open().map_err(|error| NotYet(format!("{CONTROL}: {error}")).into());
     let Some(control) = wait_until_there(open, || wait(&signals, None))? else { return Ok(()) };
     ensure!(control.version().context(CONTROL)? >= (4, 45, 0), "{CONTROL}: Linux 5.13 or later is needed");
+
     let (holds, left) = Holds::open(&folder.join("held"), Control::open().context(CONTROL)?).context(RUN)?;
     let served = serve(&control, &signals, &holds, left, Duration::from_secs(args.hold.into()));
-    served.and(holds.end().context("resume"))
+    let resumed = holds.end().context("resume");
+    served.and(resumed)
 }
 
 fn serve(
@@ -68,20 +73,20 @@ fn serve(
             if let Some(thread) = threads.get(&space) {
                 thread.thread().unpark();
             } else {
-                threads.insert(
-                    space.clone(),
-                    Watch::start(space, Arc::clone(holds), patience, starting.clone()).context("thread")?,
-                );
+                let thread =
+                    Watch::start(space.clone(), Arc::clone(holds), patience, starting.clone()).context("thread")?;
+                threads.insert(space, thread);
             }
         }
         if !left.is_empty() {
             // Keep the devices that an earlier run has suspended until the new threads have checked their spaces.
             drop(starting);
-            let _ = started.recv_timeout(ROUND);
+            let _ = started.recv_timeout(SCAN_INTERVAL);
             left.clear();
         }
         pulse.beat();
-        if !wait(signals, Some(control.as_fd()))? {
+        let keeps_running = wait(signals, Some(control.as_fd()))?;
+        if !keeps_running {
             pulse.end();
             return Ok(());
         }
@@ -92,6 +97,6 @@ fn serve(
 fn wait(signals: &SignalFd, events: Option<BorrowedFd<'_>>) -> anyhow::Result<bool> {
     let mut fds: Vec<_> =
         events.into_iter().chain([signals.as_fd()]).map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
-    poll_until(&mut fds, Some(Instant::now() + ROUND))?;
+    poll_until(&mut fds, Some(Instant::now() + SCAN_INTERVAL))?;
     Ok(signals.read_signal()?.is_none())
 }

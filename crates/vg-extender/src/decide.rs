@@ -4,28 +4,29 @@
 use std::time::Duration;
 
 /// The assumed maximum write rate, in bytes a second. It sets how often an idle snapshot or pool is checked.
-const FASTEST: u64 = 1 << 30;
+const MAX_WRITE_RATE: u64 = 1 << 30;
 /// A space is extended if it would be full within this time at the measured rate. The time covers a vg-tool that waits
 /// for the cluster, and a restart of this program.
-const AHEAD: Duration = Duration::from_secs(10);
+const EXTEND_HORIZON: Duration = Duration::from_secs(10);
 /// Writers are suspended if the space would be full within this time.
-const LAST: Duration = Duration::from_secs(1);
+const HOLD_HORIZON: Duration = Duration::from_secs(1);
 /// The fill rate is measured over at least this time.
-const SAMPLE: Duration = Duration::from_millis(200);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 /// A measured rate decays over about this time, because writes come in bursts.
-const MEMORY: Duration = Duration::from_secs(30);
-const LOOKS: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
+const RATE_DECAY_PERIOD: Duration = Duration::from_secs(30);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The poll interval while an extension is running.
-const BUSY: Duration = Duration::from_millis(20);
+const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The pauses before the next try: after a failed extension, and after an extension that found no free space.
-const AFTER_FAILURE: Duration = Duration::from_secs(1);
-const AFTER_FULL: Duration = Duration::from_secs(5);
+const FAILURE_RETRY_DELAY: Duration = Duration::from_secs(1);
+const NO_SPACE_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The time before each attempt to record the loss of a snapshot. The first waits until the failure itself is dealt with.
 const RECORD_LOSS_DELAY: Duration = Duration::from_secs(60);
 
 /// How full a snapshot, or a pool's data or metadata, is according to the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Look {
+pub struct Fill {
     pub used: u64,
     pub total: u64,
     /// The size from which the space cannot overflow, so that it needs no further extension.
@@ -108,56 +109,79 @@ fn bytes_in(rate: u64, time: Duration) -> u64 {
 
 impl History {
     /// Decides whether to extend the space and suspend its writers. They wait at most `patience` for one extension.
-    pub fn decide(&mut self, now: Duration, look: Look, job: Job, patience: Duration) -> Decision {
-        self.measure(now, look.used);
-        if look.total != self.total {
-            (self.total, self.held_since, self.is_full, self.not_before) = (look.total, None, false, now);
+    pub fn decide(&mut self, now: Duration, fill: Fill, job: Job, patience: Duration) -> Decision {
+        self.measure(now, fill.used);
+        self.note_extension(now, fill.total, job);
+        if fill.total >= fill.enough {
+            return Decision { extend: None, hold: false, pause: MAX_POLL_INTERVAL, trouble: None };
         }
-        match job {
-            Job::Succeeded if look.total == self.extended_from => {
-                (self.is_full, self.not_before) = (true, now + AFTER_FULL);
-            }
-            Job::Failed => self.not_before = now + AFTER_FAILURE,
-            Job::None | Job::Running | Job::Succeeded => {}
-        }
-        if look.total >= look.enough {
-            return Decision { extend: None, hold: false, pause: LOOKS.1, trouble: None };
-        }
-        let (free, burst) = (look.total.saturating_sub(look.used), look.burst.unwrap_or_default());
-        let wanted = bytes_in(self.rate, AHEAD).saturating_add(burst.saturating_mul(2)).max(look.total / 4);
-        let extend = (free < wanted && job != Job::Running && now >= self.not_before).then(|| {
-            self.extended_from = look.total;
-            look.used.saturating_add(wanted.saturating_mul(2)).min(look.enough)
-        });
 
-        let last = bytes_in(self.rate, LAST).saturating_add(burst);
+        let free = fill.total.saturating_sub(fill.used);
+        let burst = fill.burst.unwrap_or_default();
+        let wanted = bytes_in(self.rate, EXTEND_HORIZON).saturating_add(burst.saturating_mul(2)).max(fill.total / 4);
+        let mut extend = None;
+        if free < wanted && job != Job::Running && now >= self.not_before {
+            self.extended_from = fill.total;
+            extend = Some(fill.used.saturating_add(wanted.saturating_mul(2)).min(fill.enough));
+        }
+
+        let reserve = bytes_in(self.rate, HOLD_HORIZON).saturating_add(burst);
         // If the group has no free space, suspending the writers would only delay the overflow.
-        let is_urgent = look.burst.is_some() && free < last && !self.is_full;
-        let waited = is_urgent.then(|| now.saturating_sub(*self.held_since.get_or_insert(now)));
-        let hold = waited.is_some_and(|waited| waited < patience);
-        let trouble = match () {
-            () if self.is_full => Some(Trouble::NoSpace),
-            () if is_urgent && !hold && !patience.is_zero() => Some(Trouble::HeldTooLong),
-            () => None,
+        let is_urgent = fill.burst.is_some() && free < reserve && !self.is_full;
+        let mut hold = false;
+        if is_urgent {
+            let held_since = *self.held_since.get_or_insert(now);
+            hold = now.saturating_sub(held_since) < patience;
+        }
+        let trouble = if self.is_full {
+            Some(Trouble::NoSpace)
+        } else if is_urgent && !hold && !patience.is_zero() {
+            Some(Trouble::HeldTooLong)
+        } else {
+            None
         };
+
         // Check again before even the fastest writer can use half of the remaining room.
-        let room = Duration::from_millis(free.saturating_sub(burst) / (FASTEST.max(self.rate) / 500));
-        let pause = match () {
-            () if hold => BUSY,
-            () if job == Job::Running || extend.is_some() => room.clamp(LOOKS.0, BUSY),
-            () if trouble.is_some() => LOOKS.1,
-            () if look.burst.is_none() => room.clamp(SAMPLE, LOOKS.1),
-            () => room.clamp(LOOKS.0, LOOKS.1),
+        let room = Duration::from_millis(free.saturating_sub(burst) / (MAX_WRITE_RATE.max(self.rate) / 500));
+        let pause = if hold {
+            BUSY_POLL_INTERVAL
+        } else if job == Job::Running || extend.is_some() {
+            room.clamp(MIN_POLL_INTERVAL, BUSY_POLL_INTERVAL)
+        } else if trouble.is_some() {
+            MAX_POLL_INTERVAL
+        } else if fill.burst.is_none() {
+            room.clamp(SAMPLE_INTERVAL, MAX_POLL_INTERVAL)
+        } else {
+            room.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)
         };
         Decision { extend, hold, pause, trouble }
+    }
+
+    /// Notes the size of the space, and the result of the last extension.
+    fn note_extension(&mut self, now: Duration, total: u64, job: Job) {
+        if total != self.total {
+            self.total = total;
+            self.held_since = None;
+            self.is_full = false;
+            self.not_before = now;
+        }
+        match job {
+            Job::Succeeded if total == self.extended_from => {
+                self.is_full = true;
+                self.not_before = now + NO_SPACE_RETRY_DELAY;
+            }
+            Job::Failed => self.not_before = now + FAILURE_RETRY_DELAY,
+            Job::None | Job::Running | Job::Succeeded => {}
+        }
     }
 
     fn measure(&mut self, now: Duration, used: u64) {
         let (then, before) = *self.sample.get_or_insert((now, used));
         let time = now.saturating_sub(then);
-        if time >= SAMPLE {
+        if time >= SAMPLE_INTERVAL {
             let rate = u128::from(used.saturating_sub(before)) * 1000 / time.as_millis();
-            let kept = u128::from(self.rate) * MEMORY.saturating_sub(time).as_millis() / MEMORY.as_millis();
+            let kept = u128::from(self.rate) * RATE_DECAY_PERIOD.saturating_sub(time).as_millis()
+                / RATE_DECAY_PERIOD.as_millis();
             self.rate = u64::try_from(rate.max(kept)).unwrap_or(u64::MAX);
             self.sample = Some((now, used));
         }
@@ -169,10 +193,10 @@ mod tests {
     use super::*;
 
     const MIB: u64 = 1 << 20;
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
 
-    fn snapshot(used: u64, total: u64) -> Look {
-        Look { used: used * MIB, total: total * MIB, enough: u64::MAX, burst: Some(16 * MIB) }
+    fn snapshot(used: u64, total: u64) -> Fill {
+        Fill { used: used * MIB, total: total * MIB, enough: u64::MAX, burst: Some(16 * MIB) }
     }
 
     fn at(seconds: u64) -> Duration {
@@ -182,29 +206,29 @@ mod tests {
     /// Simulates a writer that is idle for a minute, and then writes at `rate` for two minutes. An extension takes
     /// `delay`. Returns how long the writer waited, and the number of extensions.
     fn simulate(rate: u64, delay: Duration) -> (Duration, u32) {
-        let (mut history, mut look) = (History::default(), snapshot(0, 64));
+        let (mut history, mut fill) = (History::default(), snapshot(0, 64));
         let (mut now, mut waited, mut count) = (Duration::ZERO, Duration::ZERO, 0);
         let mut running: Option<(Duration, u64)> = None;
         while now < at(180) {
             let job = match running.take_if(|(end, _)| *end <= now) {
                 Some((_, size)) => {
-                    look.total = size;
+                    fill.total = size;
                     Job::Succeeded
                 }
                 None => running.map_or(Job::None, |_| Job::Running),
             };
-            let decision = history.decide(now, look, job, PATIENCE);
+            let decision = history.decide(now, fill, job, HOLD_TIMEOUT);
             if let Some(size) = decision.extend {
-                assert!(running.replace((now + delay, size)).is_none() && size > look.total);
+                assert!(running.replace((now + delay, size)).is_none() && size > fill.total);
                 count += 1;
             }
             if decision.hold {
                 waited += decision.pause;
             } else if now >= at(60) {
-                look.used += bytes_in(rate, decision.pause);
+                fill.used += bytes_in(rate, decision.pause);
             }
             // Keep a margin of half a burst: the kernel may have accepted writes that it does not report as used yet.
-            assert!(look.used + 8 * MIB <= look.total, "{rate} bytes a second, {delay:?}: full at {now:?}");
+            assert!(fill.used + 8 * MIB <= fill.total, "{rate} bytes a second, {delay:?}: full at {now:?}");
             now += decision.pause;
         }
         (waited, count)
@@ -212,7 +236,7 @@ mod tests {
 
     #[test]
     fn no_writer_fills_a_snapshot_however_slow_the_extension_is() {
-        for rate in [MIB, 30 * MIB, 200 * MIB, FASTEST] {
+        for rate in [MIB, 30 * MIB, 200 * MIB, MAX_WRITE_RATE] {
             for delay in [Duration::from_millis(50), at(1), at(8), at(25)] {
                 let (_, count) = simulate(rate, delay);
                 assert!(count <= 20, "{count} extensions");
@@ -223,13 +247,13 @@ mod tests {
     #[test]
     fn a_writer_waits_only_until_its_rate_is_known() {
         assert_eq!(simulate(10 * MIB, at(1)).0, Duration::ZERO);
-        assert!(simulate(FASTEST, at(1)).0 <= at(2));
+        assert!(simulate(MAX_WRITE_RATE, at(1)).0 <= at(2));
     }
 
     #[test]
     fn what_has_room_for_everything_or_is_idle_is_left_alone() {
-        for look in [Look { enough: 100 * MIB, ..snapshot(99, 100) }, snapshot(700, 1000)] {
-            let decision = History::default().decide(at(0), look, Job::None, PATIENCE);
+        for fill in [Fill { enough: 100 * MIB, ..snapshot(99, 100) }, snapshot(700, 1000)] {
+            let decision = History::default().decide(at(0), fill, Job::None, HOLD_TIMEOUT);
             assert_eq!((decision.extend, decision.hold), (None, false));
         }
     }
@@ -237,7 +261,7 @@ mod tests {
     #[test]
     fn a_full_group_ends_the_hold_and_is_asked_again_later() {
         let mut history = History::default();
-        let mut decide = |time, job| history.decide(at(time), snapshot(60, 64), job, PATIENCE);
+        let mut decide = |time, job| history.decide(at(time), snapshot(60, 64), job, HOLD_TIMEOUT);
         assert!(decide(0, Job::None).hold);
         let full = decide(1, Job::Succeeded);
         assert_eq!((full.extend, full.hold, full.trouble), (None, false, Some(Trouble::NoSpace)));
@@ -247,7 +271,7 @@ mod tests {
     #[test]
     fn writers_go_on_when_extensions_keep_failing() {
         let mut history = History::default();
-        let mut decide = |time, total, job| history.decide(at(time), snapshot(60, total), job, PATIENCE);
+        let mut decide = |time, total, job| history.decide(at(time), snapshot(60, total), job, HOLD_TIMEOUT);
         assert!(decide(0, 64, Job::None).hold && decide(29, 64, Job::Failed).hold);
         let late = decide(30, 64, Job::None);
         assert_eq!((late.extend.is_some(), late.hold, late.trouble), (true, false, Some(Trouble::HeldTooLong)));
@@ -278,7 +302,8 @@ mod tests {
 
     #[test]
     fn the_writers_of_a_pool_are_left_to_the_kernel() {
-        let decision = History::default().decide(at(0), Look { burst: None, ..snapshot(64, 64) }, Job::None, PATIENCE);
+        let decision =
+            History::default().decide(at(0), Fill { burst: None, ..snapshot(64, 64) }, Job::None, HOLD_TIMEOUT);
         assert_eq!((decision.extend, decision.hold), (Some(96 * MIB), false));
     }
 }

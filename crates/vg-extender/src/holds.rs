@@ -73,7 +73,8 @@ impl Holds {
             return Ok(None);
         };
         let is_needed = self.needed.contains(&makedev(device.major.into(), device.minor.into()));
-        if *is_over || is_needed || (device.suspended && !self.folder.join(uuid).exists()) {
+        let is_suspended_by_other = device.suspended && !self.folder.join(uuid).exists();
+        if *is_over || is_needed || is_suspended_by_other {
             return Ok(None);
         }
         let hold = self.claim(uuid)?;
@@ -86,7 +87,9 @@ impl Holds {
     /// Resumes all devices, and suspends none from now on.
     pub fn end(&self) -> io::Result<()> {
         // Resume all devices first: another thread may be in a suspend that waits for one of them.
-        self.files()?.iter().for_each(|uuid| _ = self.control.resume(By::Uuid(uuid), Event::NAMED));
+        for uuid in self.files()? {
+            let _ = self.control.resume(By::Uuid(&uuid), Event::NAMED);
+        }
         *self.is_over.write().unwrap_or_else(PoisonError::into_inner) = true;
         self.files()?.iter().try_for_each(|uuid| self.release(uuid))
     }

@@ -2,10 +2,10 @@
 //! than it can be extended, its writers wait.
 //!
 //! ```text
-//! decide   how full and how fast in; extend, hold, next look out    (no clock, device or program)
+//! decide   when to extend, to hold writers, and to check again      (no clock, device or program)
 //! spaces   the kernel's snapshots and pools, and how full they are
 //! holds    suspends and resumes writers, also after a restart
-//! watch    looks at one space, and runs vg-tool for it              (a thread for each space)
+//! watch    checks one space, and runs vg-tool for it                (a thread for each space)
 //! daemon   waits for device-mapper's events, and starts the threads
 //! ```
 #![forbid(unsafe_code)]

@@ -8,7 +8,7 @@ use lvm2_format::name::split_dm_name;
 use nines_sys::dm::{By, Control, Listed, Usage};
 use replica::gate::BEHIND;
 
-use crate::decide::Look;
+use crate::decide::Fill;
 
 /// The kernel copies up to this many chunks at a time (`snapshot_cow_threshold`), and allocates them in the store
 /// first. A burst can be twice as large, because the kernel checks the limit before it accepts a request.
@@ -43,7 +43,7 @@ pub struct Space {
 /// The state of a snapshot or pool according to the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    Filling(Look),
+    Filling(Fill),
     /// A snapshot that has overflowed, or a pool that has failed.
     Lost,
     /// A snapshot that the kernel merges into its origin.
@@ -86,18 +86,22 @@ impl Space {
         let ([table], [status]) = (table.as_slice(), status.as_slice()) else { return Ok(State::Changing) };
         let chunk = table.params.split(' ').nth(if self.kind == Kind::Snapshot { 3 } else { 2 });
         let chunk: u64 = chunk.and_then(|word| word.parse().ok()).unwrap_or_default();
-        let (fill, unit, enough, burst) = match (Usage::of(status), self.kind) {
-            (Some(Usage::Snapshot { fill, .. }), Kind::Snapshot) => {
-                (fill, 512, full_store(table.length, chunk).saturating_mul(512), Some(2 * COPIES * chunk * 512))
+        Ok(match (Usage::of(status), self.kind) {
+            (Some(Usage::Snapshot { fill, .. }), Kind::Snapshot) => State::Filling(Fill {
+                enough: full_store(table.length, chunk).saturating_mul(512),
+                burst: Some(2 * COPIES * chunk * 512),
+                ..in_bytes(fill.used, fill.total, 512)
+            }),
+            (Some(Usage::Pool { data, .. }), Kind::PoolData) => {
+                State::Filling(in_bytes(data.used, data.total, chunk * 512))
             }
-            (Some(Usage::Pool { data, .. }), Kind::PoolData) => (data, chunk * 512, u64::MAX, None),
-            (Some(Usage::Pool { metadata, .. }), Kind::PoolMetadata) => (metadata, METADATA_BLOCK, u64::MAX, None),
-            (Some(Usage::Invalid | Usage::Failed), _) => return Ok(State::Lost),
-            (_, Kind::Snapshot) if table.kind == "error" => return Ok(State::Merging),
-            _ => return Ok(State::Changing),
-        };
-        let (used, total) = (fill.used.saturating_mul(unit), fill.total.saturating_mul(unit));
-        Ok(State::Filling(Look { used, total, enough, burst }))
+            (Some(Usage::Pool { metadata, .. }), Kind::PoolMetadata) => {
+                State::Filling(in_bytes(metadata.used, metadata.total, METADATA_BLOCK))
+            }
+            (Some(Usage::Invalid | Usage::Failed), _) => State::Lost,
+            (_, Kind::Snapshot) if table.kind == "error" => State::Merging,
+            _ => State::Changing,
+        })
     }
 
     /// The uuids of the devices whose writes fill a snapshot: its origin's and its own. None of them is a gate.
@@ -109,6 +113,11 @@ impl Space {
         let origin = uuid.trim_end().strip_suffix("-real").map(|origin| behind_gate(control, origin)).transpose()?;
         Ok(origin.into_iter().chain([own]).collect())
     }
+}
+
+/// A space without a largest size, whose blocks have `block` bytes.
+fn in_bytes(used: u64, total: u64, block: u64) -> Fill {
+    Fill { used: used.saturating_mul(block), total: total.saturating_mul(block), enough: u64::MAX, burst: None }
 }
 
 /// The uuid of the device behind a volume's gate. Without a gate, the uuid of the volume's own device.

@@ -12,16 +12,16 @@ use nines_cli::log;
 use nines_sys::dm::Control;
 use nines_sys::proc::{run_realtime, unblock_signals};
 
-use crate::decide::{History, Job, Look, Loss, Trouble};
+use crate::decide::{Fill, History, Job, Loss, Trouble};
 use crate::holds::{Hold, Holds};
 use crate::spaces::{Kind, Space, State};
 
 /// The poll intervals for a space that needs nothing, and for a space whose devices are being created.
-const SLOW: Duration = Duration::from_secs(1);
-const SOON: Duration = Duration::from_millis(10);
-/// How long the command that began a merge gets to finish it. Then this daemon tries, once every `AGAIN`.
-const MERGE: Duration = Duration::from_secs(2);
-const AGAIN: Duration = Duration::from_secs(60);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const CHANGING_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long the command that began a merge gets to finish it. Then this daemon tries, once every `MERGE_RETRY_DELAY`.
+const MERGE_DELAY: Duration = Duration::from_secs(2);
+const MERGE_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// What is wrong with a space.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -89,7 +89,7 @@ impl Watch {
         let _ = run_realtime();
         let mut changing_since = None;
         while let Ok(Some(name)) = self.space.name(&self.control) {
-            let looked = Instant::now();
+            let began = Instant::now();
             // The query fails if a device of the space does not exist yet, or was removed.
             let state = self.space.state(&self.control).unwrap_or(State::Changing);
             if !matches!(state, State::Filling(_)) {
@@ -97,34 +97,39 @@ impl Watch {
             }
             let since = changing_since.take().unwrap_or_else(Instant::now);
             let pause = match state {
-                State::Filling(look) => self.filling(&name, look),
+                State::Filling(fill) => self.filling(&name, fill),
                 State::Merging => self.merging(&name),
                 State::Lost => {
                     self.report(&name, Complaint::Lost);
                     if self.space.kind == Kind::Snapshot {
                         self.record_loss(&name);
                     }
-                    SLOW
+                    IDLE_POLL_INTERVAL
                 }
-                State::Changing => (changing_since.insert(since).elapsed() / 16).clamp(SOON, SLOW),
+                State::Changing => {
+                    changing_since = Some(since);
+                    (since.elapsed() / 16).clamp(CHANGING_POLL_INTERVAL, IDLE_POLL_INTERVAL)
+                }
             };
             drop(starting.take());
-            // This thread has real-time priority. On a slow host it must leave processor time for vg-tool.
-            let rest = (looked.elapsed() * 9).min(SLOW / 4);
+
+            // This thread has real-time priority. On a slow host it must leave CPU time for vg-tool.
+            let rest = (began.elapsed() * 9).min(IDLE_POLL_INTERVAL / 4);
             // An event of device-mapper ends the pause.
             thread::park_timeout(pause.max(rest));
         }
     }
 
-    fn filling(&mut self, name: &str, mut look: Look) -> Duration {
+    fn filling(&mut self, name: &str, mut fill: Fill) -> Duration {
         let job = self.job();
         if job == Job::Succeeded
             && let Ok(State::Filling(later)) = self.space.state(&self.control)
         {
-            // vg-tool may have finished after `look` was read, so use the newer state.
-            look = later;
+            // vg-tool may have finished after `fill` was read, so use the newer state.
+            fill = later;
         }
-        let decision = self.history.decide(self.began.elapsed(), look, job, self.patience);
+
+        let decision = self.history.decide(self.began.elapsed(), fill, job, self.patience);
         if !decision.hold {
             self.release(name);
         } else if let Err(error) = self.hold() {
@@ -135,7 +140,7 @@ impl Watch {
             let option = if is_metadata { "--poolmetadatasize" } else { "--size" };
             if decision.trouble.is_none() {
                 let [used, total, rate, size] =
-                    [look.used, look.total, self.history.rate, size].map(|bytes| bytes.div_ceil(1 << 20));
+                    [fill.used, fill.total, self.history.rate, size].map(|bytes| bytes.div_ceil(1 << 20));
                 let of = if is_metadata { " of metadata" } else { "" };
                 log(format_args!("{name}: {used} of {total} MiB{of} used, {rate} MiB/s: extending to {size} MiB"));
             }
@@ -159,12 +164,16 @@ impl Watch {
 
     fn merging(&mut self, name: &str) -> Duration {
         let now = Instant::now();
-        if self.job() != Job::Running && now >= *self.merge_at.get_or_insert(now + MERGE) {
-            self.merge_at = Some(now + AGAIN);
+        if self.job() == Job::Running {
+            return IDLE_POLL_INTERVAL;
+        }
+        let merge_at = *self.merge_at.get_or_insert(now + MERGE_DELAY);
+        if now >= merge_at {
+            self.merge_at = Some(now + MERGE_RETRY_DELAY);
             log(format_args!("{name}: this snapshot is being merged, and will be removed afterwards"));
             self.vg_tool(&["lvconvert", "--merge", name]);
         }
-        SLOW
+        IDLE_POLL_INTERVAL
     }
 
     fn hold(&mut self) -> io::Result<()> {
@@ -178,12 +187,15 @@ impl Watch {
     }
 
     fn release(&mut self, name: &str) {
-        let had_any = !std::mem::take(&mut self.held).is_empty();
-        if let Some(since) = self.held_since.take().filter(|_| had_any) {
+        let had_any = !self.held.is_empty();
+        self.held.clear();
+        let held_since = self.held_since.take();
+        if had_any && let Some(since) = held_since {
             log(format_args!("{name}: its writers have waited {} ms for more space", since.elapsed().as_millis()));
         }
     }
 
+    /// The state of the last run of vg-tool. Its result is returned only once.
     fn job(&mut self) -> Job {
         match self.job.take_if(|job| job.is_finished()).map(JoinHandle::join) {
             Some(Ok(true)) => Job::Succeeded,
@@ -198,9 +210,13 @@ impl Watch {
     fn vg_tool(&mut self, arguments: &[&str]) {
         let program = std::env::var_os("VG_TOOL").unwrap_or_else(|| "vg-tool".into());
         let mut command = Command::new(&program);
-        // Do not wait for udev, which may itself be blocked on a suspended device.
-        let udev = (arguments[0] == "lvextend").then_some("--noudevsync");
-        unblock_signals(command.args(arguments).args(udev).stdin(Stdio::null()).stdout(Stdio::null()));
+        command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null());
+        if arguments[0] == "lvextend" {
+            // Do not wait for udev, which may itself be blocked on a suspended device.
+            command.arg("--noudevsync");
+        }
+        unblock_signals(&mut command);
+
         let run = move || {
             let status = command.status().inspect_err(|error| log(format_args!("{}: {error}", program.display())));
             status.is_ok_and(|status| status.success())
