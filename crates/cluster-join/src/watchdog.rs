@@ -165,7 +165,7 @@ impl Guard {
                 if realtime && let Err(error) = nines_sys::proc::run_realtime() {
                     nines_cli::log(format_args!("the watchdog is fed without real-time scheduling: {error}"));
                 }
-                feed(file, &path, hungry / 4, clock, &orders)
+                feed(file, &path, hungry / 4, || clock.ms(), &orders)
             })
             .context("cannot start the thread that feeds the watchdog")?;
         Ok(Self { shared, clock, thread })
@@ -234,11 +234,11 @@ fn close(mut file: File) -> io::Result<()> {
     file.write_all(b"V")
 }
 
-fn feed(file: File, path: &Path, period: Duration, clock: Clock, shared: &Shared) -> io::Result<()> {
+fn feed(file: File, path: &Path, period: Duration, now_ms: impl Fn() -> u64, shared: &Shared) -> io::Result<()> {
     let (mut file, mut well) = (Some(file), true);
     let mut orders = shared.orders();
     loop {
-        let (now, until) = (clock.ms(), orders.until_ms);
+        let (now, until) = (now_ms(), orders.until_ms);
         if let Some(end) = orders.end {
             match end {
                 End::Disarm => close(file.map_or_else(|| open(path), Ok)?)?,
@@ -266,7 +266,7 @@ fn feed(file: File, path: &Path, period: Duration, clock: Clock, shared: &Shared
             }
             well = fed.is_ok();
             orders = shared.orders();
-            if clock.ms() > orders.until_ms.saturating_add(ms(DECIDE)) {
+            if now_ms() > orders.until_ms.saturating_add(ms(DECIDE)) {
                 // This thread was held up between the clock and the write. A whole timeout from now would end after
                 // the time from which the other nodes count this host as reset.
                 file.iter().for_each(shorten);
@@ -281,7 +281,7 @@ fn feed(file: File, path: &Path, period: Duration, clock: Clock, shared: &Shared
             // only at the end of this process, the reset would come later than the other nodes expect.
             file = None;
         }
-        let left = Duration::from_millis(until.saturating_sub(clock.ms()).max(1));
+        let left = Duration::from_millis(until.saturating_sub(now_ms()).max(1));
         let wait = if now < until { period.min(left) } else { period };
         orders = shared.changed.wait_timeout(orders, wait).unwrap_or_else(PoisonError::into_inner).0;
     }
@@ -425,21 +425,33 @@ mod tests {
         assert_eq!(read(&mut reader).last(), Some(&b'V'));
     }
 
+    /// Lets one feeding begin in time, and end `late_ms` after the deadline. Then disarms the device. Returns the
+    /// thread's result, and what the device has got after that feeding.
+    fn disarm_after_a_late_feeding(late_ms: u64) -> (Result<(), String>, Vec<u8>) {
+        const UNTIL_MS: u64 = 500;
+        let (mut reader, writer) = io::pipe().unwrap();
+        let device = File::from(std::os::fd::OwnedFd::from(writer));
+        let shared = Shared { orders: Mutex::new(Orders { until_ms: UNTIL_MS, end: None }), changed: Condvar::new() };
+        let next_reading = std::cell::Cell::new(0);
+        let now_ms = move || next_reading.replace(UNTIL_MS + late_ms);
+
+        let result = thread::scope(|scope| {
+            let feeder = scope.spawn(|| feed(device, Path::new("pipe"), Duration::from_secs(60), now_ms, &shared));
+            reader.read_exact(&mut [0]).unwrap();
+            shared.orders().end = Some(End::Disarm);
+            shared.changed.notify_all();
+            feeder.join().unwrap()
+        });
+
+        let mut rest = Vec::new();
+        reader.read_to_end(&mut rest).unwrap();
+        (result.map_err(|error| error.to_string()), rest)
+    }
+
     #[test]
     fn a_feeding_that_was_held_up_beyond_the_margin_is_the_last() {
-        let (mut reader, mut writer) = io::pipe().unwrap();
-        let capacity = nix::fcntl::fcntl(&writer, nix::fcntl::FcntlArg::F_GETPIPE_SZ).unwrap();
-        let mut filling = vec![1; usize::try_from(capacity).unwrap()];
-        writer.write_all(&filling).unwrap();
-        let clock = Clock::start();
-        let until_ms = clock.ms() + 500;
-        let shared = Shared { orders: Mutex::new(Orders { until_ms, end: None }), changed: Condvar::new() };
-        let device = File::from(std::os::fd::OwnedFd::from(writer));
-        let feeder = thread::spawn(move || feed(device, Path::new("pipe"), Duration::from_secs(60), clock, &shared));
-        // The full pipe holds the write up.
-        thread::sleep(Duration::from_millis(550) + DECIDE);
-        reader.read_exact(&mut filling).unwrap();
-        assert_eq!(feeder.join().unwrap().unwrap_err().to_string(), "it was fed too late");
+        assert_eq!(disarm_after_a_late_feeding(ms(DECIDE)), (Ok(()), b"V".to_vec()));
+        assert_eq!(disarm_after_a_late_feeding(ms(DECIDE) + 1), (Err("it was fed too late".into()), Vec::new()));
     }
 
     #[test]
