@@ -21,6 +21,9 @@ impl World {
         if self.plan.kept {
             return self.kept_pulse();
         }
+        if self.plan.splits_off_leader {
+            return self.split_off_pulse();
+        }
         self.network_fault();
         self.switch_fault();
         self.link_fault();

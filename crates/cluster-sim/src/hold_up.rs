@@ -113,18 +113,30 @@ impl World {
         if self.faults.pause && random.one_in(100) {
             self.hold_up(id, point, random.pick(&[60, 300, 900, 2000, 6000]));
         }
-        if self.plan.seals && !self.plan.loses_majority && self.severed.is_empty() && random.one_in(4) {
-            // This fault is rare, so it mostly takes the point at which an old time could meet new input.
-            self.split_off_held_leader(id, if random.one_in(4) { point } else { Point::BetweenReads });
+    }
+
+    /// The pulse of a history with [`crate::Plan::splits_off_leader`]. Clients act on all hosts but the leader.
+    pub(crate) fn split_off_pulse(&mut self) {
+        self.watch_paths();
+        let Some(leader) = self.ids().find(|id| self.leads(*id)) else { return };
+        for id in self.ids().filter(|id| *id != leader) {
+            if self.random.one_in(2) {
+                self.client_acts(id);
+            }
+        }
+        if self.severed.is_empty() && self.random.one_in(20) {
+            let holder = self.random.between(1, self.hosts.len() as u64);
+            // Mostly take the point at which an old time could meet new input.
+            let point = if self.random.one_in(4) { self.random.pick(&Point::ALL) } else { Point::BetweenReads };
+            self.split_off_held_leader(leader, holder, point);
         }
     }
 
     /// Holds the leader up for longer than the bound, and cuts it and `holder` off from a majority. The leader has no
     /// watchdog armed, so it outlives its lease, and is the only node that answers the fenced holder.
-    fn split_off_held_leader(&mut self, holder: u64, point: Point) {
+    fn split_off_held_leader(&mut self, leader: u64, holder: u64, point: Point) {
         const BEYOND_BOUND_MS: u64 = 9000;
-        let Some(leader) = self.ids().find(|id| self.leads(*id)) else { return };
-        if self.conf.nodes.len() < 5 || self.host(leader).watchdog.is_some() || self.host(holder).watchdog.is_none() {
+        if self.host(leader).watchdog.is_some() || self.host(holder).watchdog.is_none() {
             return;
         }
         self.counts.increment("held leaders split off");

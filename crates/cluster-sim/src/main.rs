@@ -83,8 +83,14 @@ const EXPECTED_CHANGES: &[&str] =
     &["configurations changed", "leaves", "nodes added", "new voters", "removed logs that came back"];
 
 /// Events that must happen if all hosts seal themselves.
-const EXPECTED_SEALING: &[&str] =
-    &["seals", "seals removed", "sealed hosts fenced", "watchdog resets", "forced recoveries"];
+const EXPECTED_SEALING: &[&str] = &[
+    "seals",
+    "seals removed",
+    "sealed hosts fenced",
+    "watchdog resets",
+    "forced recoveries",
+    "held leaders split off",
+];
 
 /// Events that must happen in histories of enrolled domains.
 const EXPECTED_DOMAINS: &[&str] = &[

@@ -127,6 +127,8 @@ pub struct Plan {
     pub loses_majority: bool,
     /// The hosts have a hook that seals them, and the switch reboots.
     pub seals: bool,
+    /// The leader has no clients. It is held up, and cut off from the majority together with a host that has a lock.
+    pub splits_off_leader: bool,
     /// The hosts run enrolled domains. No other clients use locks or keys.
     pub kept: bool,
     /// The legs of the mirrored volume get bad sectors, become slow, and are rebuilt.
@@ -200,6 +202,8 @@ impl Plan {
         }
         if plan.conf.nodes.len() > 3 && Random::new(seed ^ 0x1057_3a10).one_in(16) {
             plan = plan.losing_majority();
+        } else if plan.conf.nodes.len() == 5 && Random::new(seed ^ 0x5b11_70ff).one_in(6) {
+            return plan.splitting_off_leader();
         }
         if plan.conf.watchdog.is_some() && Random::new(seed ^ 0x5ea1).one_in(2) { plan.sealing() } else { plan }
     }
@@ -225,7 +229,8 @@ impl Plan {
     /// Whether administrators change the grace while watchdogs are armed.
     #[must_use]
     pub fn changes_grace(&self) -> bool {
-        self.seals && !self.shrinks && !self.old_copies && Random::new(self.seed ^ 0x0009_7ace).one_in(3)
+        let is_possible = self.seals && !self.shrinks && !self.old_copies && !self.splits_off_leader;
+        is_possible && Random::new(self.seed ^ 0x0009_7ace).one_in(3)
     }
 
     /// Changes the plan so that a majority dies at once. No other host fails and no path breaks, because the cluster
@@ -236,6 +241,19 @@ impl Plan {
         let faults = Faults { duplicate, reorder, clock_drift, ..Faults::none() };
         let plan = Self { faults, programs: self.programs, ..Self::plain(self.seed, self.conf) };
         Self { loses_majority: true, length_ms: 30_000, ..plan.shrinking() }
+    }
+
+    /// Changes the plan so that a held leader is split off. That needs five nodes. No host fails and no device fences,
+    /// because the host that is split off with the leader must still run behind its seal when the leader goes on.
+    #[must_use]
+    pub fn splitting_off_leader(mut self) -> Self {
+        let Faults { duplicate, reorder, clock_drift, .. } = self.faults;
+        let faults = Faults { duplicate, reorder, clock_drift, ..Faults::none() };
+        for node in &mut self.conf.nodes {
+            node.methods.clear();
+            node.unfence.clear();
+        }
+        Self { faults, splits_off_leader: true, length_ms: 16_000, ..Self::plain(self.seed, self.conf) }.sealing()
     }
 
     /// Changes the plan so that dead hosts lose their votes. Faults that a pair cannot survive are switched off.
@@ -306,6 +324,7 @@ impl Plan {
             deaths_in_turn: false,
             loses_majority: false,
             seals: false,
+            splits_off_leader: false,
             kept: false,
             flaws: false,
         }

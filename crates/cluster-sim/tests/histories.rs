@@ -61,6 +61,19 @@ fn a_lost_majority_is_given_up_only_on_the_host_with_the_newest_log() {
 }
 
 #[test]
+fn a_host_that_is_split_off_with_a_held_leader_is_fenced_behind_its_seal() {
+    let mut fenced = 0;
+    for seed in 0..4 {
+        let mut world = World::new(Plan::with(seed, 5, Faults::all()).splitting_off_leader(), false);
+        world.run();
+        assert_eq!(world.check.violation, None, "seed {seed}");
+        assert!(world.counts.get("held leaders split off") > 0, "seed {seed}");
+        fenced += world.counts.get("sealed hosts fenced");
+    }
+    assert!(fenced > 1, "{fenced} are too few: the histories prove too little");
+}
+
+#[test]
 fn histories_of_domains_that_once_broke_a_promise_keep_it() {
     for (seed, rule) in [
         (41603, "a domain that comes before a keeper's first look shows that its host works again"),
