@@ -1,15 +1,11 @@
 #!/bin/sh
 # One cable joins two hosts, and the witness is in the office network. Its vote outlasts a host's death and a flap of its own
-# link: in a new cluster with ifupdown, and in one that version 0.5.0 has made with systemd-networkd and a witness with DHCP.
+# link: in a new cluster with ifupdown, and in one with the files of 0.5.0, systemd-networkd and a witness with DHCP.
 # shellcheck disable=SC2016 # commands for the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/containers.sh"
 . "$top/tests/lib/fresh-hosts.sh"
-. "$top/tests/lib/released.sh"
 requires busybox nft /lib/systemd/systemd-networkd
-programs='cluster-conf cluster-join cluster-setup cluster-stat'
-# shellcheck disable=SC2086 # a list of programs
-released d07b36e9 $programs
 for n in 1 2 4 5; do a_disk $n; done
 
 # three HOST HOST WITNESS
@@ -17,10 +13,7 @@ three() {
     for node; do a_fresh_host "$node" && on "$node" 'ip link delete eth1'; done
     ip link add eth1 netns "$(ns "$1")" type veth peer name eth1 netns "$(ns "$2")"
 }
-# gets NODE FOLDER: the programs in that folder.
-gets() { for program in $programs; do install "$2/$program" "$tmp/layers/$1$(on "$1" "command -v $program")"; done; }
-upgrades() {
-    gets "$1" "$BIN"
+restarts() {
     on "$1" 'systemctl restart cluster-join'
     wait_for 20 has_votes "$1" 3
 }
@@ -50,9 +43,8 @@ survives() {
     for node in "$1" "$2" "$3"; do wait_for 20 is_content "$node"; done
 }
 
-echo 'version 0.5.0 makes a cluster'
+echo 'a cluster with the files that version 0.5.0 wrote'
 three node1 node2 node3
-for n in 1 2 3; do gets node$n "$old"; done
 for n in 1 2; do networkd node$n eth1 Address=10.7.7.$n/24; done
 ip -n "$(ns switch)" address add 192.0.2.254/24 dev eth0
 printf '%s\n' 'interface eth0' 'start 192.0.2.3' 'end 192.0.2.3' 'max_leases 1' 'option subnet 255.255.255.0' \
@@ -63,10 +55,16 @@ on node3 'ip address flush eth0'
 networkd node3 eth0 DHCP=ipv4
 wait_for 20 has_address node3 eth0
 wait_for 20 on node1 'ping -c 1 -W 1 10.7.7.2'
-says 0 'node3: reach node2 at 10.7.7.2 over 192.0.2.2' 'create --write --transport aoe --network eth1 node1:/dev/sd1 node2:/dev/sd2 --witness node3'
+says 0 'node3: reach node2 at 192.0.2.2 instead' 'create --write --transport aoe --network eth1 node1:/dev/sd1 node2:/dev/sd2 --witness node3'
+# The witness had no altnet. It knew the hosts by their storage addresses, and had a route to each over the host's other address.
+for n in 1 2; do
+    on node3 "ip route replace 10.7.7.$n via 192.0.2.$n; sed -i '/[[:space:]]node$n\$/s/^[0-9.]*/10.7.7.$n/' /etc/hosts"
+done
+next=$(on node1 'cluster-stat --json' | jq '.config_version + 1')
+on node1 "cluster-conf show | sed 's/ altnet=\"1\"//; s/config_version=\"[0-9]*\"/config_version=\"$next\"/' | cluster-conf update -"
+for n in 3 2 1; do restarts node$n; done
 
-echo 'an upgraded host has a finding, whose command changes nothing behind a firewall'
-upgrades node1
+echo 'a host has a finding, whose command changes nothing behind a firewall'
 has_finding() { [ "$(findings node1 cause)" = 'detour node3' ]; }
 wait_for 10 has_finding
 advice=$(findings node1 command)
@@ -75,15 +73,11 @@ says 1 'TCP port 5405 of 192.0.2.3 cannot be reached' "${advice#cluster-setup }"
 has_finding || fail 'the finding is gone'
 on node3 'nft delete table ip old'
 
-echo 'the command mends the cluster, also while the other nodes are old'
+echo 'the command mends the cluster'
 on node1 "$advice"
 says 0 'There is nothing to do' "${advice#cluster-setup }"
 for n in 1 2 3; do wait_for 10 is_content node$n; done
 survives node1 node2 node3 lacks_address
-upgrades node3
-for n in 1 2 3; do wait_for 10 is_content node$n; done
-survives node1 node2 node3 lacks_address
-upgrades node2
 
 echo "the witness's link flaps, which takes its routes"
 port node3 down

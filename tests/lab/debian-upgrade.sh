@@ -1,13 +1,13 @@
 #!/bin/sh
 # A cluster goes from Debian 12 to 13, one host at a time, while a guest writes to its mirror. The hosts keep what they have
-# written, and boot the other release's Xen, kernel and programs. Until its upgrade, node1 runs our released version.
+# written, and boot the other release's Xen, kernel and programs. Until its upgrade, node1 runs our last release.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/failures.sh"
-# That released version has neither NVMe/TCP nor the seal, so this is the paper's cluster.
+# This is the paper's cluster. lab/upgrade-packages and lab/upgrade-raid1 have NVMe/TCP and the seal.
 transport=aoe mirror=md fencing=switch
 . "$top/tests/lib/released.sh"
-released 8502d55 aoe-vblade cluster-join vg-keeper vg-tool xen-domctl xen-keeper
+released 36cf108a aoe-vblade cluster-join vg-keeper vg-tool xen-domctl xen-keeper
 export LAB_DEBIAN=12
 hosts_up 2
 cleanup clues

@@ -1,6 +1,6 @@
 #!/bin/sh
-# The README's cluster is made with the packages of 0.5.0 on stock hosts, and upgraded with the guide's commands while its guest
-# writes. Then one host goes back to 0.5.0, and takes the guest over after a power cut.
+# The README's cluster is made with the packages of 0.6.0 on stock hosts, and upgraded with the guide's commands while its guest
+# writes. Then one host goes back to 0.6.0, and takes the guest over after a power cut.
 # In steps: see tests/lib/steps.sh.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
@@ -26,7 +26,7 @@ have_versions() { equal 'the versions' "$(on node3 'cluster-stat nodes --json' |
 gets_packages() { tar -C "$tmp/packages" -c . | on "$1" 'cd; mkdir old; mv fivenines-*.deb old; tar -x --no-overwrite-dir'; }
 
 packages() {
-    released_packages d07b36e9
+    released_packages 36cf108a
     cp -r "$old" "$tmp/packages"
     on_all installs
     rm -r "$tmp/packages"
@@ -36,7 +36,7 @@ packages() {
 cluster() { makes_cluster; }
 guest() {
     makes_web
-    have_versions 0.5.0 0.5.0 0.5.0
+    have_versions 0.6.0 0.6.0 0.6.0
     find_web
     # Under emulation each 100 MiB add a minute to a move.
     types "$from" 'xen-domctl mem-set web 160'
@@ -66,7 +66,7 @@ rolls() {
 
 other_hosts() {
     rolls 'node2 node3' example fivenines-guide.7 upgrade
-    have_versions 0.5.0 "$version" "$version"
+    have_versions 0.6.0 "$version" "$version"
 }
 last_host() {
     rolls node1 types node2 "$(grep '^rolling-upgrade ' "$tmp/rolled.log")"
@@ -75,7 +75,7 @@ last_host() {
 }
 way_back() {
     rolls node2 example fivenines-guide.7 downgrade
-    have_versions "$version" 0.5.0 "$version"
+    have_versions "$version" 0.6.0 "$version"
 }
 failover() {
     [ "$(host_of_web)" = node1 ] || types node2 'xen-domctl migrate web node1'
