@@ -117,7 +117,7 @@ impl Daemon<'_> {
         Ok(ready.announce()?)
     }
 
-    /// Closes the connections, which cancels their calls. A restarting cluster-join waits until they are closed.
+    /// Closes the connections, which cancels their calls.
     fn give_up(&mut self, error: &anyhow::Error) {
         self.link = None;
         let text = format!("{error:#}");

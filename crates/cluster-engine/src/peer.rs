@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail, ensure};
 use cluster_conf::{MAX_FILE, MAX_NODES, NodeId};
-use nines_proto::ctl::Member;
 use protobuf::{CodedOutputStream, Message as _};
 use raft::eraftpb::{ConfChangeV2, ConfState, EntryType, Message, MessageType};
 use serde::{Deserialize, Serialize};
@@ -13,6 +12,11 @@ use crate::Incarnation;
 
 /// Version of the protocol between nodes.
 pub const PROTOCOL: u32 = 1;
+/// The oldest release that may be in one cluster with this one, as its major and its minor number. The packages refuse to
+/// be installed beside an older member: see `scripts/dist/older-members.sh`.
+const OLDEST_PEER: (u32, u32) = (0, 6);
+/// Stands for the version of a node whose greeting has none.
+const UNNUMBERED: &str = "<0.4.0";
 /// Both ends of a session must send this text, so that neither mistakes the session for that of another service.
 pub const PURPOSE: &str = "fivenines cluster";
 /// The largest number of networks between two nodes: cluster.conf has a node's name and its altname.
@@ -37,26 +41,22 @@ pub struct Hello {
     /// How often this run has changed its greeting. An older greeting that arrives late is ignored.
     #[serde(default)]
     pub greeting: u64,
-    /// Whether the sender reads what arrives over the sessions that it opened itself.
+    /// This flag and the next five are sent, but never tested. 0.6.0 reads a missing one as false, and then does without
+    /// the feature or refuses the sender.
     #[serde(default)]
     pub both_ways: bool,
-    /// Whether the sender can fence the other voter and go on alone, once a larger cluster has shrunk to two voters.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shrinks: bool,
-    /// Whether the sender answers [`Peer::LogQuery`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tells_log: bool,
-    /// Whether the sender lets `quorum_grace` change while watchdogs are armed, and waits for a long restart.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub changes_grace: bool,
-    /// Whether the sender's log has such a change, so that only nodes which can follow it may read that log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_changed_grace: bool,
-    /// Whether the sender can read [`Peer::Stalled`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hears_stalls: bool,
-    /// The sender's release of fivenines. `cluster-stat nodes` prints it; the engine does not compare it.
-    #[serde(default = "before_numbers")]
+    /// The sender's release of fivenines.
+    #[serde(default = "unnumbered")]
     pub version: String,
     pub boot: String,
     pub store: String,
@@ -90,8 +90,16 @@ pub struct Hello {
     pub boots: BTreeMap<NodeId, String>,
 }
 
-fn before_numbers() -> String {
-    Member::OLD.into()
+fn unnumbered() -> String {
+    UNNUMBERED.into()
+}
+
+/// The first two numbers of a version such as `0.7.0`.
+fn major_and_minor(version: &str) -> Option<(u32, u32)> {
+    let mut numbers = version.split('.');
+    let major = numbers.next()?.parse().ok()?;
+    let minor = numbers.next()?.parse().ok()?;
+    Some((major, minor))
 }
 
 impl Hello {
@@ -130,9 +138,6 @@ impl Hello {
         if theirs.node == self.node {
             return Some(format!("calls itself node {}, which is this one", theirs.node));
         }
-        if self.has_changed_grace && !theirs.changes_grace {
-            return Some(format!("runs fivenines {}, and quorum_grace has been changed: upgrade it", theirs.version));
-        }
         if self.config_version >= theirs.config_version && !self.nodes.contains(&theirs.node) {
             return Some(format!(
                 "calls itself node {}, which is not in cluster.conf (version {}, it has version {})",
@@ -159,6 +164,15 @@ impl Hello {
             return Some(
                 "went on alone, and so did this node: stop the one whose changes are to be lost and empty its --state directory".into(),
             );
+        }
+        // This comes last, so that it does not hide a split brain.
+        if major_and_minor(&theirs.version).is_none_or(|release| release < OLDEST_PEER) {
+            let (major, minor) = OLDEST_PEER;
+            let oldest = format!("{major}.{minor}.0");
+            return Some(format!(
+                "runs fivenines {}, and this host needs {oldest} or later: upgrade all hosts to {oldest} first",
+                theirs.version
+            ));
         }
         None
     }
@@ -201,11 +215,11 @@ pub enum Peer {
     Raft(Box<Message>),
     /// A configuration that is in force, for a node that has an older one.
     Configuration(String),
-    /// Asks for [`Self::Log`]. It is sent only to a node whose greeting has `tells_log`.
+    /// Asks for [`Self::Log`].
     LogQuery,
     /// The end of the sender's log, and whether the sender leads or follows a leader.
     Log { end: LogEnd, has_leader: bool },
-    /// The sender has waited this long for its disk. It is sent only to a node whose greeting has `hears_stalls`.
+    /// The sender has waited this long for its disk.
     Stalled { ms: u64 },
 }
 
@@ -506,9 +520,19 @@ mod tests {
         // Node 9 is accepted: it is in a newer configuration, which this node does not know yet.
         let later = Hello { node: NodeId(9), config_version: 2, nodes: NodeId::all(&[1, 2, 9]), ..theirs.clone() };
         assert_eq!(ours.conflict(&later), None);
-        let changed = Hello { has_changed_grace: true, ..ours.clone() };
-        assert!(changed.conflict(&theirs).unwrap().ends_with("upgrade it"));
-        assert_eq!(changed.conflict(&Hello { changes_grace: true, ..theirs.clone() }), None);
+        for version in ["0.6.0", "0.10.0", "1.0.0", env!("CARGO_PKG_VERSION")] {
+            assert_eq!(ours.conflict(&Hello { version: version.into(), ..theirs.clone() }), None);
+        }
+        for version in ["0.5.0", "0.4.0", UNNUMBERED] {
+            let older = Hello { version: version.into(), ..theirs.clone() };
+            assert!(!ours.is_split_from(&older));
+            assert_eq!(
+                refused(older),
+                format!(
+                    "runs fivenines {version}, and this host needs 0.6.0 or later: upgrade all hosts to 0.6.0 first"
+                )
+            );
+        }
         assert!(refused(Hello { nodes: NodeId::all(&[2, 9]), ..later.clone() }).contains("it was removed"));
         let grown = Hello { voters: NodeId::all(&[1, 2, 3]), ..theirs.clone() };
         assert!(refused(grown.clone()).contains("other nodes"));

@@ -1,4 +1,4 @@
-//! This version reads all data that the first release (b025e36) wrote, and that release can read this version's data.
+//! This version reads all data that the first release (b025e36) wrote. `cluster-join` opens a state directory of each release in its tests.
 
 use std::fs;
 use std::path::Path;

@@ -8,15 +8,12 @@ use std::os::unix::fs::{FileTypeExt, OpenOptionsExt, PermissionsExt, chown};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::count::{Cause, Counters};
 use crate::holders::{Holder, Holders};
 use anyhow::{Context, bail};
 use cluster_engine::engine::Caller;
 use nines_proto::ctl::{self, Answer, Call, Failure, KeyOwner, MAX_CALL, MAX_LINE, Outcome, Request};
-use nix::errno::Errno;
-use nix::fcntl::{Flock, FlockArg};
 use nix::poll::PollFlags;
 use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use nix::unistd::{Gid, Group};
@@ -30,10 +27,6 @@ const MAX_LOOKING: usize = 128;
 const LOOK: usize = 512;
 /// The limit for answers that a client has not read yet, in bytes. Above it, the client is disconnected.
 const MAX_UNREAD: usize = MAX_LINE;
-
-/// How long a starting daemon waits for the clients of the previous run, if that run kept no list of them. They need
-/// time to notice that the daemon has ended: clvm-lock kills its command after two seconds.
-const FORMER_CLIENTS: Duration = Duration::from_millis(2500);
 
 /// An event from a client.
 #[derive(Debug)]
@@ -111,45 +104,10 @@ impl Control {
             chown(path, None, Some(group.as_raw())).with_context(|| format!("{name}: --group"))?;
             fs::set_permissions(path, Permissions::from_mode(0o660)).with_context(|| format!("{name}"))?;
         }
+        make_clients_file(path)?;
         let holders = Holders::open(path, former).with_context(|| format!("{name}.holders"))?;
         let connections = BTreeMap::new();
         Ok(Self { path: path.into(), listener, connections, next: 1, counters, holders, resting: false })
-    }
-
-    /// Makes the file that each client keeps locked with flock(2) while it uses locks of the cluster.
-    ///
-    /// Older versions of the daemon kept no list of their clients. After a run of such a version, this also waits until
-    /// no client has the file locked any more.
-    ///
-    /// # Errors
-    /// The file cannot be made or locked.
-    pub fn wait_for_unknown_clients(socket: &Path, remembered: bool) -> anyhow::Result<()> {
-        make_directory(socket)?;
-        let path = ctl::clients_file(socket);
-        let file = OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(&path);
-        let file = file.with_context(|| format!("{}", path.display()))?;
-        if remembered {
-            return Ok(());
-        }
-        let file = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
-            Ok(_) => return Ok(()),
-            Err((file, Errno::EWOULDBLOCK)) => file,
-            Err((_, errno)) => return Err(errno).with_context(|| format!("{}", path.display())),
-        };
-        nines_cli::log(format_args!("waiting until the clients of the previous cluster-join have ended"));
-        let (gone, waiting) = std::sync::mpsc::channel();
-        std::thread::Builder::new().name("clients".into()).spawn(move || {
-            // The send fails after the timeout `FORMER_CLIENTS`, which does no harm. The file is unlocked again at
-            // once, because the daemon only needs to know that no client has it locked.
-            let _ = gone.send(Flock::lock(file, FlockArg::LockExclusive).is_ok());
-        })?;
-        if waiting.recv_timeout(FORMER_CLIENTS).is_err() {
-            let seconds = FORMER_CLIENTS.as_secs_f32();
-            nines_cli::log(format_args!(
-                "some clients of the previous cluster-join still run after {seconds} seconds: starting anyway"
-            ));
-        }
-        Ok(())
     }
 
     /// The descriptors to poll, each with the events to wait for. `None` stands for the listener.
@@ -358,6 +316,15 @@ fn make_directory(socket: &Path) -> anyhow::Result<()> {
     let made = DirBuilder::new().recursive(true).create(directory);
     let made = made.and_then(|()| fs::set_permissions(directory, Permissions::from_mode(0o755)));
     made.with_context(|| format!("{}", directory.display()))
+}
+
+/// Makes the empty file `SOCKET.clients`. Clients that follow the cluster-ctl(5) of 0.6.0 open and lock it.
+fn make_clients_file(socket: &Path) -> anyhow::Result<()> {
+    let mut path = socket.as_os_str().to_owned();
+    path.push(".clients");
+    let file = OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(&path);
+    file.with_context(|| path.display().to_string())?;
+    Ok(())
 }
 
 /// Whether the call may give the connection a lock or a key.

@@ -70,15 +70,15 @@ impl Holder {
     }
 }
 
-/// Reads the programs of the previous runs. `None`: there is no file.
+/// Reads the programs of the previous runs in this boot.
 ///
 /// # Errors
 /// The file exists and cannot be read.
-pub fn read(socket: &Path) -> io::Result<Option<Vec<Holder>>> {
+pub fn read(socket: &Path) -> io::Result<Vec<Holder>> {
     let mut text = String::new();
     match File::open(file(socket)) {
         Ok(file) => file.take(16 << 20).read_to_string(&mut text)?,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(error),
     };
     let mut holders: Vec<Holder> = Vec::new();
@@ -89,7 +89,7 @@ pub fn read(socket: &Path) -> io::Result<Option<Vec<Holder>>> {
             holders.push(holder);
         }
     }
-    Ok(Some(holders))
+    Ok(holders)
 }
 
 impl Holders {
@@ -263,22 +263,22 @@ mod tests {
     fn who_may_hold_a_lock_is_known_to_the_next_run_and_who_gave_it_back_is_not() {
         let folder = tempfile::tempdir().unwrap();
         let socket = folder.path().join("socket");
-        assert_eq!(read(&socket).unwrap(), None);
+        assert_eq!(read(&socket).unwrap(), []);
         let mut holders = Holders::open(&socket, Vec::new()).unwrap();
         let (one, other) = UnixStream::pair().unwrap();
         let pid = i32::try_from(std::process::id()).unwrap();
         holders.note(1, pid, &one).unwrap();
         holders.note(2, pid, &one).unwrap();
-        let found = read(&socket).unwrap().unwrap();
+        let found = read(&socket).unwrap();
         assert_eq!(
             found.iter().map(|holder| (holder.connection, holder.pid)).collect::<Vec<_>>(),
             [(1, pid), (2, pid)]
         );
         assert_eq!(found[0].socket, fstat(&other).unwrap().st_ino);
         holders.forget(1).unwrap();
-        let left: Vec<u64> = read(&socket).unwrap().unwrap().iter().map(|holder| holder.connection).collect();
+        let left: Vec<u64> = read(&socket).unwrap().iter().map(|holder| holder.connection).collect();
         assert_eq!(left, [2]);
         holders.forget(2).unwrap();
-        assert_eq!(read(&socket).unwrap(), Some(Vec::new()));
+        assert_eq!(read(&socket).unwrap(), []);
     }
 }

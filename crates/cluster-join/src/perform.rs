@@ -137,9 +137,9 @@ impl Daemon {
     }
 
     pub fn rewire(&mut self) -> anyhow::Result<()> {
-        let Some(Place { choices: own, is_altnet, .. }) = self.known.get(&self.me).cloned() else { return Ok(()) };
+        let Some(Place { choices: own, .. }) = self.known.get(&self.me).cloned() else { return Ok(()) };
         let others = self.wired.iter().filter_map(|node| self.known.get(node).cloned()).collect();
-        let places = Places { own, is_altnet, others }.seen();
+        let places = Places { own, others }.seen();
         self.engine.set_addresses(places.addresses(self.me));
         self.net.set_places(places, self.times)
     }

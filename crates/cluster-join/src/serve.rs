@@ -7,7 +7,6 @@ use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread;
 use std::time::Instant;
 
 use anyhow::{Context, bail};
@@ -171,11 +170,6 @@ impl Daemon {
             // Another daemon is running, so this daemon must not touch its clients.
             bail!("{}: another cluster-join already listens on this socket", socket.display());
         }
-        let remembered = former.is_some();
-        let former = former.unwrap_or_default();
-        let clients = thread::Builder::new().name("clients".into());
-        let clients = clients.spawn(move || Control::wait_for_unknown_clients(&socket, remembered));
-        let clients = clients.context("cannot start the thread that waits for the previous cluster-join's clients")?;
         let (waker, helped) = wake_pair().context("eventfd")?;
         let waker = Arc::new(waker);
         let survivors = survivors::watch(former.clone(), Arc::clone(&waker));
@@ -188,10 +182,6 @@ impl Daemon {
             log(format_args!("{what}"));
         }
         let found = leftovers::known_soon(&leftovers, begun);
-        match clients.join() {
-            Ok(result) => result?,
-            Err(_) => bail!("the thread that waits for clients of the previous cluster-join has died"),
-        }
         let survived = survivors::left_soon(&survivors, begun);
         let boot = match &args.boot {
             Some(boot) => boot.clone(),

@@ -174,9 +174,7 @@ impl Engine {
         if self.is_stalled(now)
             && let Ok(bytes) = (Peer::Stalled { ms: self.waited_ms(now) }).encode()
         {
-            let peers = &self.view.peers;
-            let listeners = peers.nodes().filter(|node| peers.hello(*node).is_some_and(|hello| hello.hears_stalls));
-            self.out.extend(listeners.map(|to| Action::Send { to, bytes: bytes.clone() }));
+            self.out.extend(self.view.peers.nodes().map(|to| Action::Send { to, bytes: bytes.clone() }));
         }
     }
 

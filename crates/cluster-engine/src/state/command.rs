@@ -23,7 +23,7 @@ pub enum Command {
         /// The node reported leftovers from before it joined, which only a member may have.
         #[serde(default, skip_serializing_if = "is_false")]
         unclean: bool,
-        /// This run has `changes_grace` in its greeting.
+        /// Always true in new entries. Only nodes of 0.6.0 test it.
         #[serde(default, skip_serializing_if = "is_false")]
         changes_grace: bool,
         time: u64,

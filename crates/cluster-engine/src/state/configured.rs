@@ -28,8 +28,8 @@ pub struct Proposed {
     pub nodes: Vec<(NodeId, NodeFacts)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watchdog: Option<WatchdogFacts>,
-    /// The grace changes, and all nodes can follow that while watchdogs are armed. Without this flag, older versions and
-    /// this one refuse alike.
+    /// The grace changes, which may happen while watchdogs are armed. An entry without this flag is refused then. Old
+    /// logs have such entries, and must give the same state whenever they are read.
     #[serde(default, skip_serializing_if = "super::is_false")]
     pub is_gradual: bool,
     pub who: String,

@@ -45,7 +45,7 @@ pub struct MemberRecord {
     pub restarts: bool,
     /// A daemon that has ended may have left the watchdog with a longer timeout, and no later one has armed it yet.
     pub restarts_long: bool,
-    /// The run understands a change of the grace and a long restart. Not set if an older leader has let it join.
+    /// The flag of the run's [`super::Command::Joined`]. Only nodes of 0.6.0 test it.
     pub changes_grace: bool,
 }
 

@@ -56,7 +56,7 @@ pub struct State {
     pub forced: (u64, NodeId),
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace: Option<GraceChange>,
-    /// The log has entries about such a change, which older releases would skip.
+    /// The log has had such a change. Only nodes of 0.6.0 test it.
     #[serde(default, skip_serializing_if = "is_false")]
     pub has_changed_grace: bool,
 }

@@ -40,9 +40,8 @@ fn only_the_newest_goes_on(world: &mut World, (stale, newest): (u64, u64), dead:
 }
 
 /// Host 1 dies and loses its vote, and host 2 takes a lock. Then hosts 3 and 4 die, and host 1 returns.
-fn four_with_a_stale_host(untelling: &[u64]) -> World {
+fn four_with_a_stale_host() -> World {
     let mut world = World::with_voters(&fenced(1, &[1, 2, 3, 4], SHRINKS), &[1, 2, 3, 4]);
-    world.untelling.extend(untelling);
     world.crash(1);
     world.voters(&[2, 3, 4]);
     world.call(2, lock("web", true)).unwrap();
@@ -56,12 +55,7 @@ fn four_with_a_stale_host(untelling: &[u64]) -> World {
 
 #[test]
 fn a_host_that_has_lost_its_vote_does_not_go_on_beside_a_newer_one() {
-    only_the_newest_goes_on(&mut four_with_a_stale_host(&[]), (1, 2), &[3, 4]);
-}
-
-#[test]
-fn the_newer_host_is_found_although_it_answers_no_queries() {
-    only_the_newest_goes_on(&mut four_with_a_stale_host(&[2]), (1, 2), &[3, 4]);
+    only_the_newest_goes_on(&mut four_with_a_stale_host(), (1, 2), &[3, 4]);
 }
 
 #[test]

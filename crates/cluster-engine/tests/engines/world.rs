@@ -7,7 +7,7 @@ use cluster_conf::job::{End, Job};
 use cluster_conf::{Conf, NodeId};
 use cluster_engine::engine::{Action, Caller, Engine, Event, LogLength, Now, Reset, Verb, Watchdog};
 use cluster_engine::log::{Identity, Loaded, Write, decode_snapshot, header, recover};
-use cluster_engine::peer::{Hello, Peer};
+use cluster_engine::peer::Hello;
 use nines_proto::ctl::{Call, ConfStored, Failure, MemberState, Mode, Request, Role, Status, Value};
 
 pub const DEVICES: &str = "<fencedevices><fencedevice name=\"power\" agent=\"fence_x\"/></fencedevices>";
@@ -64,8 +64,6 @@ pub struct World {
     reconnect: Vec<u64>,
     /// Hosts on which writing a new cluster.conf fails.
     pub full: BTreeSet<u64>,
-    /// Hosts with the release 0.3.0, which knows no queries about logs.
-    pub untelling: BTreeSet<u64>,
     /// The host whose daemon waits for its disk, and the events that have arrived for it since.
     held: Option<u64>,
     unread: Vec<Event>,
@@ -304,7 +302,6 @@ impl World {
                     self.refused.insert((*from, to), why);
                     continue;
                 }
-                let ours = Hello { tells_log: !self.untelling.contains(from), ..ours };
                 let link = self.next_link;
                 self.next_link += 1;
                 self.links.insert(pair, link);
@@ -341,8 +338,6 @@ impl World {
             for action in actions {
                 match action {
                     Action::Send { to, bytes } => {
-                        let is_query = matches!(Peer::decode(&bytes, NodeId(id), to), Ok(Peer::LogQuery));
-                        assert!(!is_query || !self.untelling.contains(&to.0), "node {to} cannot read a query");
                         if let Some(link) = self.links.get(&(id, to.0)) {
                             self.wire.push_back((
                                 id,

@@ -153,7 +153,7 @@ fn serve(stream: TcpStream, from: SocketAddr, (ring, link, class): (usize, u64, 
     read_all(session.receiver, at, link, hello, from.ip(), shared);
 }
 
-/// Adds a session to the open ones. If the other node reads from it, also starts a thread that sends over it.
+/// Adds a session to the open ones. Starts a thread that sends over it.
 fn register(
     mut sender: Sender,
     key: Key,
@@ -165,7 +165,6 @@ fn register(
 ) -> anyhow::Result<()> {
     let stream = sender.stream().try_clone().context("session")?;
     let (queue, waiting) = queue();
-    let queue = Some(queue).filter(|_| hello.both_ways);
     // While this session opened, the main loop may have changed the keys or the greeting, and ended all sessions that
     // no longer fit. So this session is checked again under the lock: either it is refused here, or the main loop ends
     // it with the others.
@@ -177,9 +176,6 @@ fn register(
     let session = Session { link, incarnation: hello.incarnation, key, stream, queue };
     sessions.opened(at, session, &keys, began)?;
     drop(sessions);
-    if !hello.both_ways {
-        return Ok(());
-    }
     let threads = Arc::clone(shared);
     let send = move || {
         threads.hurry();

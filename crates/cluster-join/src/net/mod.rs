@@ -6,9 +6,6 @@
 //! Every message goes over all networks that are up. It has a number, by which the receiver recognises the second copy.
 //! Only a message as large as a snapshot goes over one network. So when a link is lost, nothing that goes over the
 //! other link is lost or delayed.
-//!
-//! A node whose greeting does not say `both_ways` reads only from the sessions that other nodes opened. Nothing is sent
-//! to it over the sessions that it opened itself.
 
 mod absence;
 mod greeting;
@@ -182,7 +179,7 @@ impl Net {
     /// # Errors
     /// This node cannot listen at any address, or no thread can be started for a new node.
     pub fn set_places(&mut self, places: Places, times: Times) -> anyhow::Result<()> {
-        let Places { own: choices, is_altnet, others } = places;
+        let Places { own: choices, others } = places;
         let mut own = first(&choices);
         let more = || choices.iter().enumerate().flat_map(|(ring, all)| all.iter().skip(1).map(move |at| (ring, *at)));
         self.also.retain(|address, _| more().any(|(_, at)| at == *address));
@@ -241,7 +238,6 @@ impl Net {
         };
         self.outlets.retain(|at, outlet| wanted(at, outlet));
         locked(&self.shared.sessions).keep_nodes(&nodes);
-        locked(&self.shared.sessions).uses_both = is_altnet;
         self.numbers.retain(|node, _| nodes.contains(node));
         for place in &others {
             for (ring, address) in place.addresses.iter().enumerate() {

@@ -124,20 +124,18 @@ impl Outgoing {
         }
     }
 
-    /// Sends until the session ends. If the other node sends over this session too, starts a reader thread.
+    /// Starts a thread that reads from the session, and sends until the session ends.
     fn serve(&self, opened: Opened) -> io::Result<()> {
         let Opened { session, hello, link, waiting } = opened;
         let (mut sender, receiver, at) = (session.sender, session.receiver, self.at);
-        if hello.both_ways {
-            // No read timeout: the other node may send over another session, so this session may stay silent.
-            receiver.stream().set_read_timeout(None)?;
-            let (shared, from) = (Arc::clone(&self.shared), self.address.ip());
-            let read = move || {
-                shared.hurry();
-                read_all(receiver, at, link, hello, from, &shared);
-            };
-            thread::Builder::new().name(format!("from-{}-{}", at.node, at.ring)).spawn(read)?;
-        }
+        // No read timeout: the other node may send over another session, so this session may stay silent.
+        receiver.stream().set_read_timeout(None)?;
+        let (shared, from) = (Arc::clone(&self.shared), self.address.ip());
+        let read = move || {
+            shared.hurry();
+            read_all(receiver, at, link, hello, from, &shared);
+        };
+        thread::Builder::new().name(format!("from-{}-{}", at.node, at.ring)).spawn(read)?;
         let end = waiting.send_all(&mut sender, &self.shared);
         sender.close();
         locked(&self.shared.sessions).ended(at, link);
@@ -220,7 +218,7 @@ impl Outgoing {
         let (queue, waiting) = queue();
         let (incarnation, key) = (theirs.incarnation, session.key.clone());
         let keys = locked(&self.shared.keys).clone();
-        let open = Session { link, incarnation, key, stream, queue: Some(queue) };
+        let open = Session { link, incarnation, key, stream, queue };
         locked(&self.shared.sessions).opened(self.at, open, &keys, began).with_context(|| address.to_string())?;
         Ok(Opened { session, hello: theirs, link, waiting })
     }

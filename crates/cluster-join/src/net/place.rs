@@ -38,8 +38,6 @@ pub struct Place {
 pub struct Places {
     /// This node's addresses. It listens at all of them, and other nodes know it by the first of each network.
     pub own: Choices,
-    /// See [`Place::is_altnet`].
-    pub is_altnet: bool,
     pub others: Vec<Place>,
 }
 
@@ -98,7 +96,7 @@ impl Places {
         }
         drop(sender);
         let node = conf.node(me).context("this node is not in cluster.conf")?;
-        let (own, is_altnet) = (node.resolve(conf.port)?, node.altnet);
+        let own = node.resolve(conf.port)?;
         let until = Instant::now() + PATIENCE;
         let next = || found.recv_timeout(until.saturating_duration_since(Instant::now())).ok();
         let mut answers: BTreeMap<NodeId, anyhow::Result<Choices>> = std::iter::from_fn(next).collect();
@@ -116,7 +114,7 @@ impl Places {
         }
         let all = places.iter().map(|place| (place.name.as_str(), place.addresses));
         wrong.extend(doubled(all.chain([(conf.name_of(me).as_str(), first(&own))])));
-        Ok((Self { own, is_altnet, others: places }.seen(), wrong))
+        Ok((Self { own, others: places }.seen(), wrong))
     }
 
     /// Removes the addresses on networks that this node is not on.

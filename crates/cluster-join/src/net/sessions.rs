@@ -29,8 +29,7 @@ pub struct Session {
     pub incarnation: Incarnation,
     pub key: Key,
     pub stream: TcpStream,
-    /// The send queue. `None` if the other node does not read from this session.
-    pub queue: Option<Queue>,
+    pub queue: Queue,
 }
 
 #[derive(Debug, Default)]
@@ -40,9 +39,6 @@ pub struct Sessions {
     /// Counts how often sessions were closed because this node's state or key changed. A session whose handshake began
     /// before the last increment is out of date too, and is refused.
     ended: u64,
-    /// Messages always go over the other node's session too. A host of 0.5.0 takes the two sessions with an `altnet`
-    /// witness for two links, and would warn of the silent one.
-    pub uses_both: bool,
 }
 
 /// The result of sending a message.
@@ -126,12 +122,12 @@ impl Sessions {
 
     /// Whether any session can send messages to `node`.
     pub fn reaches(&self, node: NodeId) -> bool {
-        self.with(node).any(|(_, session)| session.queue.is_some())
+        self.with(node).next().is_some()
     }
 
-    /// Whether `node` also reads from the session that it opened itself.
+    /// Whether `node` has opened a session on this network.
     pub fn answers_over_its_own(&self, node: NodeId, ring: usize) -> bool {
-        self.open.get(&At { node, ring, ours: false }).is_some_and(|session| session.queue.is_some())
+        self.open.contains_key(&At { node, ring, ours: false })
     }
 
     /// Queues a frame on every network to `node`.
@@ -143,11 +139,13 @@ impl Sessions {
     pub fn send(&self, node: NodeId, frame: &Arc<[u8]>) -> Sent {
         let mut sent = Sent::Unreachable;
         for ring in 0..RINGS {
-            let at = |ours| self.open.get(&At { node, ring, ours });
-            let ours = at(true).filter(|session| session.queue.is_some());
-            let theirs = at(false).filter(|_| self.uses_both || !ours.is_some_and(Session::carries));
-            for queue in ours.into_iter().chain(theirs).filter_map(|session| session.queue.as_ref()) {
-                if queue.offer(frame) {
+            let ours = self.open.get(&At { node, ring, ours: true });
+            let theirs = match ours {
+                Some(ours) if ours.carries() => None,
+                _ => self.open.get(&At { node, ring, ours: false }),
+            };
+            for session in ours.into_iter().chain(theirs) {
+                if session.queue.offer(frame) {
                     sent = Sent::Queued;
                 } else if sent == Sent::Unreachable {
                     sent = Sent::Full;
@@ -159,14 +157,17 @@ impl Sessions {
 
     /// Queues a frame for one session with `node`. Sessions that get acknowledgements are tried first.
     pub fn send_once(&self, node: NodeId, frame: &Arc<[u8]>) -> Sent {
-        let sessions = self.with(node).filter_map(|(at, session)| Some((at, session, session.queue.as_ref()?)));
-        let mut sessions: Vec<_> = sessions.collect();
-        sessions.sort_by_key(|(at, session, _)| (!session.carries(), at.ring, !at.ours));
-        match sessions.iter().any(|(_, _, queue)| queue.offer(frame)) {
-            true => Sent::Queued,
-            false if sessions.is_empty() => Sent::Unreachable,
-            false => Sent::Full,
+        let mut sessions: Vec<_> = self.with(node).collect();
+        if sessions.is_empty() {
+            return Sent::Unreachable;
         }
+        sessions.sort_by_key(|(at, session)| (!session.carries(), at.ring, !at.ours));
+        for (_, session) in sessions {
+            if session.queue.offer(frame) {
+                return Sent::Queued;
+            }
+        }
+        Sent::Full
     }
 
     pub fn end_all(&mut self) {
@@ -202,7 +203,7 @@ mod tests {
         let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (queue, waiting) = queue();
         let (incarnation, key) = (Incarnation(incarnation), Key::from_secret(secret));
-        (Session { link, incarnation, key, stream, queue: Some(queue) }, waiting)
+        (Session { link, incarnation, key, stream, queue }, waiting)
     }
 
     /// Sends a message with `send`, and another one with `send_once`.
@@ -254,15 +255,6 @@ mod tests {
         assert!(sessions.ended(OURS, 2) && !sessions.ended(OURS, 2));
         assert_eq!(sessions.send(NodeId(2), &frame), Sent::Queued);
         assert_eq!(waits_there.count(), 1);
-    }
-
-    #[test]
-    fn nothing_is_sent_over_a_session_whose_other_end_does_not_read() {
-        let mut sessions = Sessions::default();
-        let old = Session { queue: None, ..session(1, 1, b"new").0 };
-        sessions.opened(THEIRS, old, &keys(), 0).unwrap();
-        assert_eq!(send_both_ways(&sessions), (Sent::Unreachable, Sent::Unreachable));
-        assert!(!sessions.reaches(NodeId(2)));
     }
 
     #[test]

@@ -1,15 +1,12 @@
 //! A blocking client of the control socket, for programs that send one request at a time.
 
-use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use nix::fcntl::{Flock, FlockArg};
-
-use super::{Answer, Call, Failure, KeyEntry, LockState, MAX_LINE, Request, SOCKET, Status, Value, clients_file};
+use super::{Answer, Call, Failure, KeyEntry, LockState, MAX_LINE, Request, SOCKET, Status, Value};
 
 mod keys;
 mod locks;
@@ -30,9 +27,6 @@ pub struct Client {
     next_id: u64,
     /// The beginning of an answer whose rest has not arrived yet.
     line: Vec<u8>,
-    /// A lock on [`clients_file`], which tells a restarted `cluster-join` that this program may still rely on its
-    /// cluster locks. This is the last field, so that it is dropped after the connection.
-    _presence: Option<Flock<File>>,
 }
 
 /// Why a call failed.
@@ -99,11 +93,8 @@ impl Client {
     /// [`ClientError::Connect`] when nothing listens there.
     pub fn connect(socket: Option<&Path>) -> Result<Self, ClientError> {
         let path = Self::path(socket);
-        let connected = UnixStream::connect(&path).and_then(|stream| Ok((stream, presence(&path)?)));
-        match connected {
-            Ok((stream, presence)) => {
-                Ok(Self { path, reader: BufReader::new(stream), next_id: 1, line: Vec::new(), _presence: presence })
-            }
+        match UnixStream::connect(&path) {
+            Ok(stream) => Ok(Self { path, reader: BufReader::new(stream), next_id: 1, line: Vec::new() }),
             Err(source) => Err(ClientError::Connect { path, source }),
         }
     }
@@ -225,16 +216,6 @@ impl Client {
         let source =
             io::Error::new(io::ErrorKind::InvalidData, format!("unexpected answer from cluster-join: {value:?}"));
         ClientError::Broken { path: self.path.clone(), source }
-    }
-}
-
-/// Takes the shared lock on [`clients_file`]. `None`: there is no such file, or this program may not open it.
-fn presence(socket: &Path) -> io::Result<Option<Flock<File>>> {
-    match File::open(clients_file(socket)) {
-        Ok(file) => Flock::lock(file, FlockArg::LockShared).map(Some).map_err(|(_, errno)| errno.into()),
-        // A client that may only read gets no locks, so a restarted daemon need not wait for it.
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => Ok(None),
-        Err(error) => Err(error),
     }
 }
 

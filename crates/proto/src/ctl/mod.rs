@@ -5,8 +5,6 @@
 //! cancelled and its locks are released. Locks that were taken with `sticky` stay, because they belong to the host.
 //! cluster-ctl(5) describes every field.
 
-use std::path::{Path, PathBuf};
-
 mod age;
 mod call;
 mod client;
@@ -42,16 +40,6 @@ pub const MAX_LINE: usize = 8 << 20;
 
 /// The longest name of a resource, in bytes. LVM's longest name of a volume group fits, with a prefix.
 pub const MAX_RESOURCE: usize = 255;
-
-/// The path of a file beside the socket. Every client holds a shared flock(2) on it while it is connected, or still
-/// uses a lock of a broken connection. A starting `cluster-join` waits until no client holds the flock. Only then does
-/// it let the cluster release the locks of its previous run.
-#[must_use]
-pub fn clients_file(socket: &Path) -> PathBuf {
-    let mut name = socket.as_os_str().to_owned();
-    name.push(".clients");
-    name.into()
-}
 
 /// The longest note on a lock, in bytes.
 pub const MAX_NOTE: usize = 255;

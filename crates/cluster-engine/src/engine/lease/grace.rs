@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use cluster_conf::{Bound, Conf, NodeId, grace_of_restart};
+use cluster_conf::{Bound, NodeId, grace_of_restart};
 
 use super::Leases;
 use super::arming::Guard;
@@ -39,24 +39,10 @@ impl View {
         if has_announced { self.for_restart(self.me(), grace) } else { grace }
     }
 
-    /// The other nodes that are not known to understand a change of the grace, and a long restart.
-    pub(crate) fn with_fixed_grace(&self, next: &Conf) -> Vec<NodeId> {
-        let is_known =
-            |node: &NodeId| self.state.has_changed_grace || self.member(*node).is_some_and(|it| it.changes_grace);
-        // A node that is being added has nothing to forget, but one that is being removed may still lead.
-        let is_fixed = |node: &NodeId| match self.peers.hello(*node) {
-            Some(hello) => !hello.changes_grace,
-            None => next.node(*node).is_some() && !is_known(node),
-        };
-        self.conf.nodes.iter().map(|node| node.id).filter(|node| *node != self.me()).filter(is_fixed).collect()
-    }
-
     /// Whether to ask the others to wait longer, because this daemon ends. The other node of a pair waits by a timer,
     /// and may not have read the request.
     pub(crate) fn restarts_long(&self) -> bool {
-        self.graces().min().is_some_and(|grace| grace_of_restart(grace) > grace)
-            && self.peer_of_pair().is_none()
-            && self.with_fixed_grace(&self.conf).is_empty()
+        self.graces().min().is_some_and(|grace| grace_of_restart(grace) > grace) && self.peer_of_pair().is_none()
     }
 }
 

@@ -7,7 +7,7 @@ use super::Membership;
 use crate::engine::calls::{Refused, Reply};
 use crate::engine::{Action, Caller, Now, View};
 use crate::state::Op;
-use crate::state::configured::{Configuration, Leave, Proposed, few};
+use crate::state::configured::{Configuration, Leave, Proposed};
 
 /// An update of the configuration that waits until the members have stored it.
 #[derive(Debug)]
@@ -128,22 +128,15 @@ impl View {
         if let Some(reason) = self.nobody_votes(&conf).or_else(|| self.conf.refuse_two_voters(&conf)) {
             return Err(invalid(reason));
         }
-        Ok(Op::Configure { conf: self.proposal(caller, &conf)? })
+        Ok(Op::Configure { conf: self.proposal(caller, &conf) })
     }
 
-    fn proposal(&self, caller: &Caller, next: &Conf) -> Result<Box<Proposed>, Refused> {
-        let grace = |conf: &Conf| conf.watchdog.as_ref().map(|watchdog| watchdog.quorum_grace);
-        let changes_grace = grace(&self.conf).zip(grace(next)).is_some_and(|(from, to)| from != to);
-        let older = Vec::from_iter(self.with_fixed_grace(next).into_iter().map(|node| self.conf.name_of(node)));
-        if changes_grace && !older.is_empty() && self.state.members.values().any(|member| member.armed) {
-            let message = format!(
-                "quorum_grace changes while watchdogs are armed, which needs fivenines 0.5.0 or later on every node: \
-                 upgrade or start {}",
-                few(&older)
-            );
-            return Err((ErrorKind::Busy, message));
-        }
-        Ok(Box::new(Proposed { is_gradual: changes_grace && older.is_empty(), ..Proposed::of(next, self.who(caller)) }))
+    fn proposal(&self, caller: &Caller, next: &Conf) -> Box<Proposed> {
+        let is_gradual = match (&self.conf.watchdog, &next.watchdog) {
+            (Some(from), Some(to)) => from.quorum_grace != to.quorum_grace,
+            _ => false,
+        };
+        Box::new(Proposed { is_gradual, ..Proposed::of(next, self.who(caller)) })
     }
 
     /// Checks whether this node can leave the cluster, and returns the operation for the log.
@@ -177,7 +170,7 @@ impl View {
             if let Some(reason) = self.nobody_votes(&less).or_else(|| self.conf.refuse_two_voters(&less)) {
                 return Err(fails(reason));
             }
-            conf = Some(self.proposal(caller, &less)?);
+            conf = Some(self.proposal(caller, &less));
         }
         Ok(Op::Leave(Leave { force, conf, who: self.who(caller) }))
     }

@@ -81,7 +81,7 @@ fn change(now: Now, view: &View, fencer: &Fencer, node: NodeId) -> Option<Comman
         boot: hello.boot.clone(),
         store: hello.store.clone(),
         unclean: !hello.leftovers.is_empty(),
-        changes_grace: hello.changes_grace,
+        changes_grace: true,
         time,
     })
 }

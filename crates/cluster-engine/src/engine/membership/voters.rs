@@ -149,12 +149,10 @@ fn is_off(now: Now, view: &View, node: NodeId) -> bool {
         && view.state.fencing.pending(node).is_none()
 }
 
-/// Whether these voters could survive the loss of one of them. Two voters can only if they act as a pair. A node with
-/// an older software version would not do that, so it is safer to keep a third voter that may return.
+/// Whether these voters could survive the loss of one of them. Two voters can only if they act as a pair.
 fn gains(view: &View, voters: &[NodeId]) -> bool {
-    let knows = |node: NodeId| node == view.me() || view.peers.hello(node).is_some_and(|hello| hello.shrinks);
     match *voters {
-        [one, other] => view.could_be_pair([one, other]) && view.state.grace.is_none() && knows(one) && knows(other),
+        [one, other] => view.could_be_pair([one, other]) && view.state.grace.is_none(),
         _ => voters.len() > 2,
     }
 }

@@ -77,17 +77,12 @@ impl View {
         self.peers.nodes().filter(move |node| self.present(now, *node)).filter(counts)
     }
 
-    fn answers_queries(&self, node: NodeId) -> bool {
-        self.peers.hello(node).is_some_and(|hello| hello.tells_log)
-    }
-
     /// Asks the other nodes about their logs, as long as an administrator could let this node go on alone.
     pub(crate) fn query_logs(&self, now: Now) -> Vec<Action> {
         if self.missed_voters(now).is_empty() && self.other_of_pair().is_none_or(|peer| self.present(now, peer)) {
             return Vec::new();
         }
-        let asked = self.rivals(now).filter(|node| self.answers_queries(*node));
-        asked.filter_map(|to| Some(Action::Send { to, bytes: Peer::LogQuery.encode().ok()? })).collect()
+        self.rivals(now).filter_map(|to| Some(Action::Send { to, bytes: Peer::LogQuery.encode().ok()? })).collect()
     }
 
     pub(crate) fn tell_log(&self, to: NodeId) -> Option<Action> {
@@ -113,7 +108,7 @@ impl View {
     pub(super) fn objection(&self, now: Now) -> Option<Objection> {
         let doubt = |node: NodeId| match self.peers.told_log(now, node, self.token_ms) {
             Some(told) => told.has_leader.then_some(Objection::HasLeader(node)),
-            None => self.answers_queries(node).then_some(Objection::Untold(node)),
+            None => Some(Objection::Untold(node)),
         };
         let removed = self.peers.removed_by(self.conf.version).map(Objection::Removed);
         let is_unclean = |node: &NodeId| {

@@ -51,7 +51,7 @@ impl Peers {
         }
     }
 
-    /// How new the log of `node` is at least. This is all that is known about a node that answers no queries.
+    /// How new the log of `node` is at least. This is known without a query.
     pub fn shown_log(&self, node: NodeId) -> LogEnd {
         self.others.get(&node).map(|peer| peer.log.shown).unwrap_or_default()
     }

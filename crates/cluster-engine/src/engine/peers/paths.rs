@@ -36,12 +36,10 @@ impl Peers {
         (self.present(now, node, token_ms) && now.ms < hears.at + token_ms).then(|| hears.nodes.contains(&other))
     }
 
-    /// Whether `node`, which reported at the time `at` that it hears `other`, must have heard `other` later than this
+    /// Whether a node that reported at the time `at` that it hears `other` must have heard `other` later than this
     /// node did. A report just after a failure of `other` proves nothing: it may be based on an earlier message.
-    fn is_later(&self, now: Now, (at, node): (u64, NodeId), other: NodeId, token_ms: u64) -> bool {
-        let span =
-            if self.hello(node).is_some_and(|hello| hello.both_ways) { Self::lately(token_ms) } else { token_ms };
-        self.heard_ms(now, other).is_none_or(|heard| at > heard + span + token_ms / 20)
+    fn is_later(&self, now: Now, at: u64, other: NodeId, token_ms: u64) -> bool {
+        self.heard_ms(now, other).is_none_or(|heard| at > heard + Self::lately(token_ms) + token_ms / 20)
     }
 
     /// The third node that last reported hearing `node`, if the report is recent and proves that `node` was alive after
@@ -49,7 +47,7 @@ impl Peers {
     fn outlives(&self, now: Now, node: NodeId, token_ms: u64) -> Option<NodeId> {
         let said = self.others.get(&node)?.vouched?;
         let lately = now.ms < said.0 + token_ms && self.present(now, said.1, token_ms);
-        Some(said.1).filter(|_| lately && self.is_later(now, said, node, token_ms))
+        Some(said.1).filter(|_| lately && self.is_later(now, said.0, node, token_ms))
     }
 }
 
