@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
+use cluster_engine::engine::Survivor;
 use nines_cli::log;
 
 use crate::holders::Holder;
@@ -22,7 +23,7 @@ pub struct Abandoned {
 struct Connection {
     holder: Holder,
     /// Receives the list of the programs that still run, each time it changes. `None` until a thread looks for them.
-    programs: Option<Receiver<Vec<String>>>,
+    programs: Option<Receiver<Vec<Survivor>>>,
 }
 
 impl Abandoned {
@@ -61,7 +62,7 @@ impl Connection {
             log(format_args!(
                 "pid {pid} has ended without releasing its locks; they stay held until these programs have ended too: \
                  {}",
-                left.join(", ")
+                Survivor::list(&left)
             ));
         }
         left.is_empty()

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use cluster_conf::NodeId;
-use cluster_engine::engine::{Caller, Engine, Event, Now, Sources, read_input};
+use cluster_engine::engine::{Caller, Engine, Event, Now, Sources, Survivor, read_input};
 use cluster_engine::log::Write;
 use nines_cli::{Exit, Pulse, log};
 use nines_proto::ctl::{Call, Request};
@@ -106,7 +106,7 @@ pub struct Daemon {
     pub hook: Hook,
     pub leftovers: Receiver<Vec<String>>,
     /// Reports the programs that still use locks of the previous run.
-    pub survivors: Receiver<Vec<String>>,
+    pub survivors: Receiver<Vec<Survivor>>,
     pub abandoned: Abandoned,
     /// Wakes the main loop for the threads that write, run fence agents or the hook, or look for leftovers and surviving programs.
     pub helped: Wakeup,

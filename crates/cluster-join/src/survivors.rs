@@ -14,6 +14,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use cluster_engine::engine::Survivor;
 use cluster_engine::peer::MAX_LEFTOVERS;
 use nines_cli::log;
 use nines_proto::ctl::CONNECTION_VARIABLE;
@@ -100,12 +101,13 @@ fn kill(process: &Process) -> io::Result<()> {
     Ok(())
 }
 
-fn named(processes: &[Process]) -> Vec<String> {
-    let clean = |process: &Process| {
-        let name: String = process.name.chars().map(|c| if c.is_control() { '?' } else { c }).take(32).collect();
-        format!("pid {} ({name})", process.pid)
+/// The first few of the processes, with names that are fit for a log and a greeting.
+fn named(processes: &[Process]) -> Vec<Survivor> {
+    let survivor = |process: &Process| {
+        let name = process.name.chars().map(|c| if c.is_control() { '?' } else { c }).take(32).collect();
+        Survivor::Process { pid: process.pid, name }
     };
-    processes.iter().take(MAX_LEFTOVERS).map(clean).collect()
+    processes.iter().take(MAX_LEFTOVERS).map(survivor).collect()
 }
 
 /// Reports which programs use the locks of `holders`, at the start and after each change, until there are none. Kills
@@ -113,7 +115,7 @@ fn named(processes: &[Process]) -> Vec<String> {
 ///
 /// # Errors
 /// The thread for this cannot be started.
-pub fn watch(mut holders: Vec<Holder>, waker: Arc<Waker>) -> io::Result<Receiver<Vec<String>>> {
+pub fn watch(mut holders: Vec<Holder>, waker: Arc<Waker>) -> io::Result<Receiver<Vec<Survivor>>> {
     let (sender, changes) = channel();
     let begun = Instant::now();
     let look = move || {
@@ -165,8 +167,8 @@ pub fn watch(mut holders: Vec<Holder>, waker: Arc<Waker>) -> io::Result<Receiver
 
 /// Waits until no surviving program is left, at most until [`SOON`] after `since`. Returns those that still run.
 #[must_use]
-pub fn left_soon(changes: &Receiver<Vec<String>>, since: Instant) -> Vec<String> {
-    let mut left = vec!["a program".to_owned()];
+pub fn left_soon(changes: &Receiver<Vec<Survivor>>, since: Instant) -> Vec<Survivor> {
+    let mut left = vec![Survivor::Unknown];
     while !left.is_empty() {
         let wait = (since + SOON).saturating_duration_since(Instant::now());
         match changes.recv_timeout(wait) {

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use cluster_conf::{Conf, NodeId};
-use cluster_engine::engine::{Action, Engine, Event, LogLength, Now};
+use cluster_engine::engine::{Action, Engine, Event, LogLength, Now, Survivor};
 use cluster_engine::log::Identity;
 
 use crate::check::Fencing;
@@ -79,7 +79,7 @@ impl World {
         }
         let mut speaks = 0;
         if !host.orphans.is_empty() {
-            engine.set_former_programs(vec!["pid 17 (dd)".into()]);
+            engine.set_former_programs(vec![Survivor::Process { pid: 17, name: "dd".into() }]);
             speaks = 1;
         }
         if two_links {

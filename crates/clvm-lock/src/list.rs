@@ -11,9 +11,26 @@ use crate::args::List;
 /// A line of the list: a holder of a lock, or a client that waits for it.
 struct Line<'a> {
     resource: &'a str,
-    /// `granted`, `converting` or `waiting`.
-    state: &'static str,
+    state: Queue,
     holder: &'a LockHolder,
+}
+
+/// Which of a resource's queues the owner is in.
+#[derive(Debug, Clone, Copy)]
+enum Queue {
+    Granted,
+    Converting,
+    Waiting,
+}
+
+impl Queue {
+    fn word(self) -> &'static str {
+        match self {
+            Self::Granted => "granted",
+            Self::Converting => "converting",
+            Self::Waiting => "waiting",
+        }
+    }
 }
 
 pub fn list(args: &List) -> anyhow::Result<Exit> {
@@ -45,13 +62,13 @@ pub fn list(args: &List) -> anyhow::Result<Exit> {
 
 fn lines(lock: &LockState) -> impl Iterator<Item = Line<'_>> {
     let resource = lock.resource.as_str();
-    let granted = lock.granted.iter().map(move |holder| Line { resource, state: "granted", holder });
+    let granted = lock.granted.iter().map(move |holder| Line { resource, state: Queue::Granted, holder });
     // A waiting owner may already hold the lock and want another mode. Its line then says `converting`. These fields
     // identify the owner.
     let owner = |holder: &LockHolder| (holder.node.clone(), holder.sticky, holder.session.clone(), holder.note.clone());
     let waiting = lock.waiting.iter().map(move |holder| {
         let converts = lock.granted.iter().any(|has| owner(has) == owner(holder));
-        Line { resource, state: if converts { "converting" } else { "waiting" }, holder }
+        Line { resource, state: if converts { Queue::Converting } else { Queue::Waiting }, holder }
     });
     granted.chain(waiting)
 }
@@ -67,7 +84,7 @@ fn owner(holder: &LockHolder) -> String {
 fn object(line: &Line<'_>, now: u64) -> serde_json::Value {
     let Line { resource, state, holder } = line;
     json!({
-        "resource": resource, "state": state, "node": holder.node, "mode": holder.mode,
+        "resource": resource, "state": state.word(), "node": holder.node, "mode": holder.mode,
         "generation": holder.generation, "since": holder.since, "seconds": now.saturating_sub(holder.since),
         "sticky": holder.sticky, "session": holder.session, "offered_to": holder.offered_to, "note": holder.note,
     })
@@ -81,7 +98,15 @@ fn table(lines: &[Line<'_>], now: u64) -> String {
     let head = ["RESOURCE", "STATE", "MODE", "NODE", "FOR", "OWNER", "NOTE"].map(str::to_owned).to_vec();
     let row = |Line { resource, state, holder }: &Line<'_>| {
         let (mode, time) = (holder.mode.to_string(), age(now, holder.since));
-        vec![(*resource).into(), (*state).into(), mode, holder.node.clone(), time, owner(holder), holder.note.clone()]
+        vec![
+            (*resource).into(),
+            state.word().into(),
+            mode,
+            holder.node.clone(),
+            time,
+            owner(holder),
+            holder.note.clone(),
+        ]
     };
     let rows: Vec<Vec<String>> = std::iter::once(head).chain(lines.iter().map(row)).collect();
     aligned(&rows, &[0, 1, 2, 3, 4, 5, 6])

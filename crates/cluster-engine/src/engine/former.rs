@@ -7,6 +7,8 @@
 //!
 //! The other nodes need not know about this: they only see that the former run was silent for a moment.
 
+use std::fmt;
+
 use cluster_conf::NodeId;
 use nines_proto::ctl::{Note, NoteKind};
 
@@ -18,13 +20,46 @@ use crate::Incarnation;
 pub struct Former {
     /// The run that gave the programs their locks. `None` when all of them have ended.
     run: Option<Incarnation>,
-    /// The programs, in the form used in messages: `pid 17 (dd)`.
-    programs: Vec<String>,
+    programs: Vec<Survivor>,
 }
 
-/// The process number in `pid 17 (dd)`.
-fn pid(program: &str) -> Option<&str> {
-    program.strip_prefix("pid ")?.split(' ').next()
+/// A program that still uses locks although its connection has ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Survivor {
+    Process {
+        pid: i32,
+        name: String,
+    },
+    /// The search for such programs has no result yet.
+    Unknown,
+}
+
+impl Survivor {
+    /// The programs for a message: `pid 17 (dd), pid 18 (sh)`.
+    #[must_use]
+    pub fn list(programs: &[Self]) -> String {
+        descriptions(programs).join(", ")
+    }
+
+    fn pid(&self) -> Option<i32> {
+        match self {
+            Self::Process { pid, .. } => Some(*pid),
+            Self::Unknown => None,
+        }
+    }
+}
+
+impl fmt::Display for Survivor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Process { pid, name } => write!(f, "pid {pid} ({name})"),
+            Self::Unknown => f.write_str("a program"),
+        }
+    }
+}
+
+fn descriptions(programs: &[Survivor]) -> Vec<String> {
+    programs.iter().map(Survivor::to_string).collect()
 }
 
 impl Former {
@@ -33,8 +68,9 @@ impl Former {
         self.run
     }
 
-    pub fn programs(&self) -> &[String] {
-        &self.programs
+    /// The programs, as a greeting has them.
+    pub fn descriptions(&self) -> Vec<String> {
+        descriptions(&self.programs)
     }
 }
 
@@ -52,14 +88,14 @@ impl View {
     /// The reason why this host's calls must wait, if programs of a former run still use locks.
     pub(super) fn former_reason(&self) -> Option<String> {
         self.speaks_for_former().then(|| {
-            let who = self.former.programs.join(", ");
+            let who = Survivor::list(&self.former.programs);
             format!("{who} still uses locks of a former run of cluster-join: this host gets no others yet")
         })
     }
 
     pub(super) fn former_notes(&self) -> Vec<Note> {
         let Some(what) = self.former_reason() else { return self.former_elsewhere() };
-        let pids: Vec<&str> = self.former.programs.iter().filter_map(|program| pid(program)).collect();
+        let pids: Vec<_> = self.former.programs.iter().filter_map(Survivor::pid).map(|pid| pid.to_string()).collect();
         let note = Note::new(NoteKind::Programs, what + "; wait for its end, or kill it");
         // An alert may be read on another host, where these numbers are those of other programs.
         vec![if pids.is_empty() { note } else { note.with(format!("on {}: ps -f {}", self.name(), pids.join(" "))) }]
@@ -79,15 +115,16 @@ impl View {
 
     /// The programs of `node` that outlived a run of its daemon.
     pub(super) fn outliving(&self, node: NodeId) -> Option<String> {
-        let programs = if node == self.me() { &self.former.programs } else { &self.peers.hello(node)?.outliving };
-        (!programs.is_empty()).then(|| programs.join(", "))
+        let programs =
+            if node == self.me() { self.former.descriptions() } else { self.peers.hello(node)?.outliving.clone() };
+        if programs.is_empty() { None } else { Some(programs.join(", ")) }
     }
 }
 
 impl Engine {
     /// Says which programs still use locks of a former run of the daemon in this boot. When none is left, this run
     /// joins. Call this before the first event, and later only with fewer programs than before.
-    pub fn set_former_programs(&mut self, programs: Vec<String>) {
+    pub fn set_former_programs(&mut self, programs: Vec<Survivor>) {
         let waits = !programs.is_empty();
         if waits && self.view.former.run.is_none() {
             // This node's log may not have reached the former run yet. Then a greeting of another node, or the log,
@@ -96,7 +133,7 @@ impl Engine {
             self.view.former.run = Some(known.min(Incarnation(self.view.identity.incarnation.0.saturating_sub(1))));
             self.log(format!(
                 "{} still uses locks of the previous cluster-join: they stay held, and this host gets no new locks",
-                programs.join(", ")
+                Survivor::list(&programs)
             ));
             self.reconnect();
         } else if !waits && self.view.former.run.take().is_some() {

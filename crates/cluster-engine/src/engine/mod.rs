@@ -64,6 +64,7 @@ use way_back::WayBack;
 use crate::log::Identity;
 use crate::peer::Hello;
 use crate::state::State;
+pub use former::Survivor;
 pub use input::{Sources, read_input};
 pub use lease::{Reset, SealCall, Verb, Watchdog};
 pub use probe::Probe;
@@ -311,7 +312,7 @@ impl Engine {
             boot: view.boot.clone(),
             store: view.identity.store.clone(),
             leftovers: view.leftovers.clone(),
-            outliving: view.former.programs().to_vec(),
+            outliving: view.former.descriptions(),
             voters: view.identity.voters.clone(),
             learners: view.identity.learners.clone(),
             nodes: self.membership.wired().iter().copied().chain([view.me()]).collect(),

@@ -13,77 +13,127 @@ use crate::engine::{Now, View};
 use crate::state::Command;
 
 /// After a voter has been lost for this many token times, its vote goes to a node that is present.
-const GIVEN_UP: u64 = 20;
+const TOKENS_UNTIL_REPLACED: u64 = 20;
 
-/// The voter changes of one proposal, each with its word for the audit log.
-type Changes = Vec<(ConfChangeType, NodeId, &'static str)>;
+/// A change of one node's part in the consensus.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Change {
+    /// A new node becomes a learner.
+    Add,
+    /// A learner becomes a voter.
+    Promote,
+    /// A voter becomes a learner.
+    Demote,
+    Remove,
+}
+
+impl Change {
+    fn raft_type(self) -> ConfChangeType {
+        match self {
+            Self::Add | Self::Demote => ConfChangeType::AddLearnerNode,
+            Self::Promote => ConfChangeType::AddNode,
+            Self::Remove => ConfChangeType::RemoveNode,
+        }
+    }
+
+    /// The kind of its record in the audit log.
+    fn audit_kind(self) -> &'static str {
+        match self {
+            Self::Add => "added",
+            Self::Promote => "promoted",
+            Self::Demote => "demoted",
+            Self::Remove => "removed",
+        }
+    }
+}
+
+/// The changes of one proposal.
+type Changes = Vec<(Change, NodeId)>;
 
 impl Membership {
     /// The next change of the voters that a leader has to propose, if there is one. `quorate_for` says for how long
     /// there has been a majority, in milliseconds.
     pub fn voters_change(&mut self, now: Now, view: &View, quorate_for: u64) -> Option<ConfChangeV2> {
-        let (changes, kept) = changes(now, view, quorate_for);
+        let (changes, kept) = due_changes(now, view, quorate_for);
         self.kept = kept;
         if changes.is_empty() {
             return None;
         }
-        let mut change = ConfChangeV2::default();
+
+        let mut proposal = ConfChangeV2::default();
         let voters = view.voters();
-        if voters.len() == 3
-            && changes.iter().any(|(kind, node, _)| *kind != ConfChangeType::AddNode && voters.contains(node))
-        {
+        let takes_a_vote = changes.iter().any(|(change, node)| *change != Change::Promote && voters.contains(node));
+        if voters.len() == 3 && takes_a_vote {
             // Either of the two remaining voters may have to go on alone later, so each needs every committed entry.
             // This change therefore ends with an entry that both must accept.
-            change.set_transition(ConfChangeTransition::Implicit);
+            proposal.set_transition(ConfChangeTransition::Implicit);
         }
-        let mut told = Vec::new();
-        for (kind, node, what) in changes {
-            let mut one = ConfChangeSingle { node_id: node.0, ..ConfChangeSingle::default() };
-            one.set_change_type(kind);
-            change.mut_changes().push(one);
-            told.push((what.to_owned(), node));
+
+        let mut audited = Vec::new();
+        for (change, node) in changes {
+            let mut single = ConfChangeSingle { node_id: node.0, ..ConfChangeSingle::default() };
+            single.set_change_type(change.raft_type());
+            proposal.mut_changes().push(single);
+            audited.push((change.audit_kind().to_owned(), node));
         }
         let who = format!("leader {}", view.name());
-        let command = Command::Voters { changes: told, who, time: now.unix };
-        change.context = serde_json::to_vec(&command).ok()?.into();
-        Some(change)
+        let command = Command::Voters { changes: audited, who, time: now.unix };
+        proposal.context = serde_json::to_vec(&command).ok()?.into();
+        Some(proposal)
     }
 }
 
+fn is_here(now: Now, view: &View, node: NodeId) -> bool {
+    node == view.me() || view.present(now, node)
+}
+
+/// Whether a majority of `voters` can vote now. A node that is behind may have an empty log. Then it cannot vote until a
+/// leader has brought it up to date and let it join.
+fn has_majority(now: Now, view: &View, voters: &[NodeId]) -> bool {
+    let can_vote = |node: NodeId| {
+        let has_joined = view.let_in(node) || view.conf.node(node).is_none();
+        node == view.me() || view.present(now, node) && has_joined && view.follows(node)
+    };
+    voters.iter().filter(|node| can_vote(**node)).count() > voters.len() / 2
+}
+
+/// Whether `node` has been away for so long that a learner should get its vote.
+fn is_long_lost(now: Now, view: &View, node: NodeId, quorate_for: u64) -> bool {
+    let seconds = TOKENS_UNTIL_REPLACED * view.token_ms / 1000 + 10;
+    let is_overdue = match view.member(node) {
+        Some(member) => !member.is_present() && now.unix >= member.since + seconds,
+        // No record: the node never joined.
+        None => quorate_for >= 1000 * seconds,
+    };
+    !is_here(now, view, node) && is_overdue
+}
+
+/// The learners that could vote at once. The lowest id comes last.
+fn spare_voters(now: Now, view: &View) -> Vec<NodeId> {
+    let may_vote = |node: NodeId| view.conf.node(node).is_some_and(|node| node.votes > 0) && !view.gone(node);
+    let mut spare = view.learners();
+    spare.retain(|node| may_vote(*node) && is_here(now, view, *node) && view.caught_up(*node) && view.let_in(*node));
+    spare.sort_unstable_by_key(|node| std::cmp::Reverse(*node));
+    spare
+}
+
+fn without(voters: &[NodeId], node: NodeId) -> Vec<NodeId> {
+    voters.iter().copied().filter(|other| *other != node).collect()
+}
+
 /// The changes that are due, and the nodes that keep a vote although they should not, each with the reason.
-fn changes(now: Now, view: &View, quorate_for: u64) -> (Changes, Vec<(NodeId, String)>) {
+fn due_changes(now: Now, view: &View, quorate_for: u64) -> (Changes, Vec<(NodeId, String)>) {
     let learners = view.learners();
     let mut kept = Vec::new();
     let mut changes: Changes = Vec::new();
     let mut voters = view.voters();
-    let here = |node: NodeId| node == view.me() || view.present(now, node);
-    // A node that is behind may have an empty log. Then it cannot vote until a leader has brought it up to date and let
-    // it join.
-    let holds = |node: NodeId| {
-        let votes = view.let_in(node) || view.conf.node(node).is_none();
-        node == view.me() || here(node) && votes && view.follows(node)
-    };
-    let majority = |voters: &[NodeId]| voters.iter().filter(|node| holds(**node)).count() > voters.len() / 2;
-    let given_up = GIVEN_UP * view.token_ms / 1000 + 10;
-    let lost = |node: NodeId| {
-        let away = match view.member(node) {
-            Some(member) => !member.is_present() && now.unix >= member.since + given_up,
-            // No record: the node never joined.
-            None => quorate_for >= 1000 * given_up,
-        };
-        !here(node) && away
-    };
-    let may_vote = |node: NodeId| view.conf.node(node).is_some_and(|node| node.votes > 0) && !view.gone(node);
-    let mut spare = learners.clone();
-    spare.retain(|node| may_vote(*node) && here(*node) && view.caught_up(*node) && view.let_in(*node));
-    spare.sort_unstable_by_key(|node| std::cmp::Reverse(*node));
+    let mut spare = spare_voters(now, view);
+
     // A leader does not take away its own vote. The next leader does that.
-    for node in voters.clone().into_iter().filter(|node| *node != view.me()) {
-        let without =
-            |voters: &[NodeId]| voters.iter().copied().filter(|other| *other != node).collect::<Vec<NodeId>>();
-        let (kind, what, why) = match view.conf.node(node) {
-            None => (ConfChangeType::RemoveNode, "removed", "it is not in the configuration any more"),
-            Some(known) if known.votes == 0 => (ConfChangeType::AddLearnerNode, "demoted", "it has votes=\"0\""),
+    for node in without(&voters, view.me()) {
+        let (change, why) = match view.conf.node(node) {
+            None => (Change::Remove, "it is not in the configuration any more"),
+            Some(known) if known.votes == 0 => (Change::Demote, "it has votes=\"0\""),
             // If the number of voters is even, a node that left loses its vote even without a replacement. With two
             // voters, the other node could otherwise decide nothing. With four, the majority drops from three to two.
             Some(_)
@@ -92,50 +142,58 @@ fn changes(now: Now, view: &View, quorate_for: u64) -> (Changes, Vec<(NodeId, St
                         || view.peer_of_pair() == Some(node)
                         || spare.is_empty() && voters.len() > 2 && voters.len().is_multiple_of(2)) =>
             {
-                (ConfChangeType::AddLearnerNode, "demoted", "it left")
+                (Change::Demote, "it left")
             }
-            Some(_) if view.gone(node) || lost(node) => {
+            Some(_) if view.gone(node) || is_long_lost(now, view, node, quorate_for) => {
                 if let Some(other) = spare.pop() {
-                    changes.push((ConfChangeType::AddLearnerNode, node, "demoted"));
-                    changes.push((ConfChangeType::AddNode, other, "promoted"));
-                    voters = without(&voters);
+                    changes.push((Change::Demote, node));
+                    changes.push((Change::Promote, other));
+                    voters = without(&voters, node);
                     voters.push(other);
                 }
                 continue;
             }
             Some(_) => continue,
         };
-        let rest = without(&voters);
-        if majority(&rest) {
-            changes.push((kind, node, what));
+        let rest = without(&voters, node);
+        if has_majority(now, view, &rest) {
+            changes.push((change, node));
             voters = rest;
         } else {
             kept.push((node, format!("{why}, but without it no majority of the others is here and up to date")));
         }
     }
+
     // Demote a voter that is switched off. Only one at a time, and only if no other change is due.
     if changes.is_empty() && spare.is_empty() {
-        let without = |node: NodeId| voters.iter().copied().filter(|other| *other != node).collect::<Vec<_>>();
-        let goes = |node: &&NodeId| {
-            !here(**node) && is_off(now, view, **node) && majority(&without(**node)) && gains(view, &without(**node))
+        let is_dispensable = |node: NodeId| {
+            let rest = without(&voters, node);
+            !is_here(now, view, node)
+                && is_off(now, view, node)
+                && has_majority(now, view, &rest)
+                && can_survive_a_loss(view, &rest)
         };
-        changes.extend(voters.iter().find(goes).map(|node| (ConfChangeType::AddLearnerNode, *node, "demoted")));
+        if let Some(node) = voters.iter().find(|node| is_dispensable(**node)) {
+            changes.push((Change::Demote, *node));
+        }
     }
+
+    // Bring the learners in line with the configuration, and fill the free votes.
     for node in learners.iter().filter(|node| view.conf.node(**node).is_none()) {
-        changes.push((ConfChangeType::RemoveNode, *node, "removed"));
+        changes.push((Change::Remove, *node));
     }
     while voters.len() < MAX_VOTERS
         && let Some(node) = spare.pop()
     {
-        changes.push((ConfChangeType::AddNode, node, "promoted"));
+        changes.push((Change::Promote, node));
         voters.push(node);
     }
     for node in &view.conf.nodes {
         let known = view.voters().contains(&node.id) || learners.contains(&node.id);
-        let heard = here(node.id)
+        let heard = is_here(now, view, node.id)
             && view.peers.store(node.id).is_some_and(|store| view.state.configured.removed(store).is_none());
         if !known && heard {
-            changes.push((ConfChangeType::AddLearnerNode, node.id, "added"));
+            changes.push((Change::Add, node.id));
         }
     }
     (changes, kept)
@@ -150,7 +208,7 @@ fn is_off(now: Now, view: &View, node: NodeId) -> bool {
 }
 
 /// Whether these voters could survive the loss of one of them. Two voters can only if they act as a pair.
-fn gains(view: &View, voters: &[NodeId]) -> bool {
+fn can_survive_a_loss(view: &View, voters: &[NodeId]) -> bool {
     match *voters {
         [one, other] => view.could_be_pair([one, other]) && view.state.grace.is_none(),
         _ => voters.len() > 2,
