@@ -150,7 +150,7 @@ impl Hello {
                 theirs.config_version, self.config_version
             ));
         }
-        let same = theirs.voters == self.voters && theirs.learners == self.learners;
+        let same = self.began_like(theirs);
         if !same && self.last == 0 && theirs.last == 0 {
             return Some(format!("has other nodes in its cluster.conf (version {})", theirs.config_version));
         }
@@ -160,7 +160,7 @@ impl Hello {
                 theirs.voters, self.voters
             ));
         }
-        if theirs.forced.0 == self.forced.0 && theirs.forced.1 != self.forced.1 {
+        if self.both_went_alone(theirs) {
             return Some(
                 "went on alone, and so did this node: stop the one whose changes are to be lost and empty its --state directory".into(),
             );
@@ -176,23 +176,31 @@ impl Hello {
         }
         None
     }
-}
 
-impl Hello {
     /// Whether a [`Self::conflict`] means that there are two clusters, or two nodes with the same id, which may write
     /// to the same disks.
     #[must_use]
     pub fn is_split_from(&self, theirs: &Self) -> bool {
-        let run = |hello: &Self| (hello.incarnation, hello.store.clone(), hello.boot.clone());
-        let began = |hello: &Self| (hello.voters.clone(), hello.learners.clone());
-        (theirs.protocol, &theirs.cluster) == (self.protocol, &self.cluster)
-            && if theirs.node == self.node {
-                // The same run is no conflict: a peer's address may lead back to this daemon itself.
-                run(theirs) != run(self)
-            } else {
-                self.last > 0 && theirs.last > 0 && began(theirs) != began(self)
-                    || theirs.forced.0 == self.forced.0 && theirs.forced.1 != self.forced.1
-            }
+        if theirs.protocol != self.protocol || theirs.cluster != self.cluster {
+            return false;
+        }
+        if theirs.node == self.node {
+            // The same run is no conflict: a peer's address may lead back to this daemon itself.
+            return theirs.incarnation != self.incarnation || theirs.store != self.store || theirs.boot != self.boot;
+        }
+        let both_have_logs = self.last > 0 && theirs.last > 0;
+        both_have_logs && !self.began_like(theirs) || self.both_went_alone(theirs)
+    }
+
+    /// Whether both logs began, or would begin, with the same nodes.
+    fn began_like(&self, theirs: &Self) -> bool {
+        theirs.voters == self.voters && theirs.learners == self.learners
+    }
+
+    fn both_went_alone(&self, theirs: &Self) -> bool {
+        let (our_epoch, our_survivor) = self.forced;
+        let (their_epoch, their_survivor) = theirs.forced;
+        their_epoch == our_epoch && their_survivor != our_survivor
     }
 }
 
@@ -260,10 +268,10 @@ impl Peer {
         Ok(match self {
             Self::Ping { incarnation, stamp, hears } => {
                 let mut bytes = vec![PING];
-                for number in
-                    [incarnation.0, *stamp].into_iter().chain(NodeId::numbers(hears).into_iter().take(MAX_HEARD))
-                {
-                    bytes.extend(number.to_le_bytes());
+                bytes.extend(incarnation.0.to_le_bytes());
+                bytes.extend(stamp.to_le_bytes());
+                for node in hears.iter().take(MAX_HEARD) {
+                    bytes.extend(node.0.to_le_bytes());
                 }
                 bytes
             }
@@ -359,17 +367,15 @@ fn check(message: &Message, from: NodeId, to: NodeId) -> anyhow::Result<()> {
     for entry in &message.entries {
         match entry.get_entry_type() {
             EntryType::EntryNormal => {}
-            EntryType::EntryConfChangeV2 if kind == T::MsgAppend => change(&entry.data)?,
+            EntryType::EntryConfChangeV2 if kind == T::MsgAppend => check_voters_change(&entry.data)?,
             _ => bail!("malformed Raft message: unexpected change of the voters"),
         }
     }
     if kind == T::MsgAppend {
-        let follows = message
-            .entries
-            .iter()
-            .zip(message.index.checked_add(1).context("malformed Raft message: the index overflows")?..);
-        let mut follows = follows.map(|(entry, index)| entry.index == index && entry.term <= message.term);
-        ensure!(follows.all(|fits| fits), "malformed Raft message: entries are out of sequence");
+        let first = message.index.checked_add(1).context("malformed Raft message: the index overflows")?;
+        let mut numbered = message.entries.iter().zip(first..);
+        let is_in_sequence = numbered.all(|(entry, index)| entry.index == index && entry.term <= message.term);
+        ensure!(is_in_sequence, "malformed Raft message: entries are out of sequence");
     }
     if kind == T::MsgSnapshot {
         let metadata = message.get_snapshot().get_metadata();
@@ -381,7 +387,7 @@ fn check(message: &Message, from: NodeId, to: NodeId) -> anyhow::Result<()> {
 
 /// Checks a change of the voters: it names only a few nodes, each with an id. An empty change completes a two-step
 /// change (joint consensus).
-fn change(data: &[u8]) -> anyhow::Result<()> {
+fn check_voters_change(data: &[u8]) -> anyhow::Result<()> {
     let change =
         ConfChangeV2::parse_from_bytes(data).context("malformed Raft message: unreadable change of the voters")?;
     let few = change.changes.len() <= 2 * MAX_NODES && change.changes.iter().all(|one| one.node_id != 0);
@@ -394,7 +400,7 @@ fn change(data: &[u8]) -> anyhow::Result<()> {
 pub fn plausible(state: &ConfState) -> bool {
     let distinct = |ids: &[u64]| {
         let set: BTreeSet<u64> = ids.iter().copied().collect();
-        (set.len() == ids.len() && !set.contains(&0)).then_some(set)
+        if set.len() == ids.len() && !set.contains(&0) { Some(set) } else { None }
     };
     let sets = (
         distinct(&state.voters),

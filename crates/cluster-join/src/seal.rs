@@ -91,11 +91,11 @@ fn run(program: &Path, facts: &Path, call: &SealCall) -> anyhow::Result<()> {
     let mut command = Command::new(program);
     command.arg(verb).stdin(File::try_clone(&file)?).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut running = Running::start(&mut command, Vec::new(), 0)?;
-    match running.wait(Instant::now() + SealCall::LIMIT)? {
+    match running.wait(Instant::now() + SealCall::TIMEOUT)? {
         Some(status) if status.success() => {}
         Some(status) if running.last_line().is_empty() => bail!("{status}"),
         Some(_) => bail!("{}", one_line(&running.last_line(), REASON)),
-        None => bail!("killed after {} s", SealCall::LIMIT.as_secs()),
+        None => bail!("killed after {} s", SealCall::TIMEOUT.as_secs()),
     }
     if call.verb == Verb::Unseal { file.set_len(0).with_context(name) } else { Ok(()) }
 }

@@ -3,7 +3,7 @@
 use cluster_conf::job::End;
 use nines_proto::ctl::{ErrorKind, FenceTested, Value};
 
-use super::fencing::Purpose;
+use super::fencing::{Purpose, RetryDelays};
 use super::{Action, Engine, Now, pair};
 use crate::ms;
 use crate::state::{Command, Op};
@@ -30,8 +30,11 @@ impl Engine {
         let Some(purpose) = self.fencer.take_job(number) else { return };
         match purpose {
             Purpose::Fence { of, asks } => {
-                let pause = ms(self.view.conf.fence_daemon.override_time) + self.view.pair_pause(of);
-                let end = self.fencer.attempted(now, of.operation, asks, end, (self.view.token_ms, pause));
+                let delays = RetryDelays {
+                    after_status_ms: self.view.token_ms,
+                    after_failure_ms: ms(self.view.conf.fence_daemon.override_time) + self.view.pair_pause(of),
+                };
+                let end = self.fencer.attempted(now, of.operation, asks, end, delays);
                 if of.operation >= pair::OPERATIONS {
                     self.out.extend(self.pair.fenced(now, &self.view, of, end));
                 } else if let Some(end) = end {

@@ -108,7 +108,7 @@ impl Engine {
         } else if self.view.admitted() {
             self.view.was_admitted = true;
             self.adopt_current(now);
-            // If the test result cannot be recorded in the log now, the client still gets it.
+            // The log has ignored the calls that were proposed before the join.
             self.calls.new_leader();
             self.writes.note_own_join();
         }
@@ -134,10 +134,12 @@ impl Engine {
             // The cluster dropped this request while this node was lost. The client still waits, so ask again.
             Err(Refusal { kind: ErrorKind::Inquorate, .. }) => return self.calls.submit_again(now, call),
             Err(refusal) => {
-                // Many writers take a refusal for a lost race.
+                // The keys are full. That is logged, because many clients mistake the refusal for a lost race.
                 if matches!(call.op, Op::Put { .. }) && refusal.kind == ErrorKind::Busy {
                     self.overflows += 1;
-                    self.out.extend(self.overflows.is_power_of_two().then(|| Action::Log(refusal.message.clone())));
+                    if self.overflows.is_power_of_two() {
+                        self.log(refusal.message.clone());
+                    }
                 }
                 return self.out.push(Action::answer(connection, id, Err(self.view.failure(refusal))));
             }
@@ -160,8 +162,8 @@ impl Engine {
         if matches!(news, News::Armed { node, .. } if *node != me || self.view.speaks_for_former()) {
             return;
         }
-        let worth = !matches!(news, News::Failed { attempts, .. } if !attempts.is_power_of_two());
-        if self.view.admitted() && worth {
+        let is_worth_a_line = !matches!(news, News::Failed { attempts, .. } if !attempts.is_power_of_two());
+        if self.view.admitted() && is_worth_a_line {
             self.log(self.view.news_line(news));
         }
         match news {

@@ -11,7 +11,8 @@ use crate::state::Command;
 
 impl View {
     pub(super) fn leader(&self) -> Option<NodeId> {
-        Some(NodeId(self.raw.raft.leader_id)).filter(|leader| *leader != NodeId::NONE)
+        let leader = NodeId(self.raw.raft.leader_id);
+        if leader == NodeId::NONE { None } else { Some(leader) }
     }
 
     pub(super) fn voters(&self) -> Vec<NodeId> {
@@ -81,11 +82,12 @@ impl Engine {
             ));
         };
         let me = self.view.me();
-        let takes_my_vote = change
+        let demotes_me = change
             .changes
             .iter()
-            .any(|one| NodeId(one.node_id) == me && one.get_change_type() != ConfChangeType::AddNode)
-            || change.leave_joint() && !self.view.voters().contains(&me);
+            .any(|one| NodeId(one.node_id) == me && one.get_change_type() != ConfChangeType::AddNode);
+        let completes_my_demotion = change.leave_joint() && !self.view.voters().contains(&me);
+        let takes_my_vote = demotes_me || completes_my_demotion;
         if takes_my_vote && self.view.leads() {
             // The raft library assumes that a leader is a voter, and that a follower has no leader's messages queued.
             // So this node steps down and drops its messages, which the library allows. It keeps only the message that

@@ -14,7 +14,7 @@ fn down_key(node: NodeId) -> String {
 }
 
 /// The connection number in calls that the daemon makes itself. No client connection has this number.
-const OWN: u64 = 0;
+const OWN_CONNECTION: u64 = 0;
 
 impl View {
     /// Whether the host of `node` has shut down in an orderly way.
@@ -60,8 +60,10 @@ impl Engine {
         }
         if self.view.state.holds_anything(self.view.me()) {
             let (key, value) = (down_key(self.view.me()), self.view.boot.clone());
-            self.calls
-                .submit(now, Op::Put { key, value, if_revision: None, owner: KeyOwner::Connection, connection: OWN });
+            self.calls.submit(
+                now,
+                Op::Put { key, value, if_revision: None, owner: KeyOwner::Connection, connection: OWN_CONNECTION },
+            );
         }
         false
     }

@@ -14,6 +14,15 @@ use crate::state::fence::OperationId;
 /// The maximum length in bytes of the reason that an administrator gives for a fencing.
 const MAX_WHY: usize = 255;
 
+/// An administrator's statement that a run of a node has ended.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Acknowledgement {
+    pub operation: OperationId,
+    pub incarnation: Incarnation,
+    /// The administrator also declares this node's log the newest.
+    pub newest: bool,
+}
+
 impl View {
     /// The client's name in the audit log, with its host.
     pub(super) fn who(&self, caller: &Caller) -> String {
@@ -82,15 +91,14 @@ impl Engine {
         Ok(Op::Fence { node: node.id, name: node.name, who: self.view.who(caller), why })
     }
 
-    /// Handles an administrator's statement that a node is off. `said` has the operation, the node's run, and whether
-    /// the administrator declares this node's log the newest.
+    /// Handles an administrator's statement that a node is off.
     pub(super) fn acknowledge_fence(
         &mut self,
         now: Now,
         caller: &Caller,
         id: u64,
         name: &str,
-        said: (OperationId, Incarnation, bool),
+        said: Acknowledgement,
     ) -> Result<Reply, Refused> {
         let node = self.named_node(caller, name)?.id;
         if self.blocked(now).is_some()
@@ -98,16 +106,14 @@ impl Engine {
         {
             return reply;
         }
-        if let (_, incarnation, true) = said
-            && let Some(reply) = self.pair.give_up(now, &self.view, (caller, id), (node, incarnation))
-        {
+        let Acknowledgement { operation, incarnation, newest } = said;
+        if newest && let Some(reply) = self.pair.give_up(now, &self.view, caller, id, node, incarnation) {
             return reply;
         }
         if let Some(by) = self.view.heard_by(now, node) {
             return Err((ErrorKind::Invalid, format!("{name} is not off: {by} still hears it")));
         }
         self.can_decide(now, name)?;
-        let (operation, incarnation, newest) = said;
         // A voter that has just died still counts as present. The call would wait for a leader that never comes.
         if newest && self.view.leader().is_none() {
             return Err((

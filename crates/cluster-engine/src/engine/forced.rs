@@ -21,6 +21,7 @@ use raft::eraftpb::{ConfState, Entry, HardState};
 
 use super::{Action, Engine, Now};
 use crate::log::{Forced, Loaded, Recovered, Write};
+use crate::peer::Hello;
 
 impl Engine {
     /// Makes this node the only voter. Returns the write that must be durable before this node leads.
@@ -57,7 +58,8 @@ impl Engine {
     /// Handles the log's record that a node of a pair went on alone. Answers the clients that asked for this, and
     /// stores the new epoch.
     pub(super) fn forced_applied(&mut self) {
-        if !self.pair.goes_on_again(&self.view) {
+        let has_more_to_confirm = self.pair.goes_on_again(&self.view);
+        if !has_more_to_confirm {
             self.out.extend(self.pair.answer_acknowledged());
         }
         let (epoch, node) = self.view.state.forced;
@@ -74,7 +76,9 @@ impl Engine {
     /// Handles a greeting which shows that a node of the pair went on alone without this node. This node's later log
     /// entries are then not part of the cluster's log, so it drops its log. Returns true if the rest of the greeting
     /// does not matter.
-    pub(super) fn left_behind(&mut self, now: Now, node: NodeId, (epoch, by): (u64, NodeId)) -> bool {
+    pub(super) fn left_behind(&mut self, now: Now, hello: &Hello) -> bool {
+        let node = hello.node;
+        let (epoch, by) = hello.forced;
         // `by` can be this node itself, if it went on alone and has lost its log since.
         if epoch <= self.view.identity.forced.epoch {
             return false;
@@ -89,7 +93,8 @@ impl Engine {
         );
         self.log(line.clone());
         self.change_identity(|identity| {
-            (identity.start_over, identity.catching_up) = (true, true);
+            identity.start_over = true;
+            identity.catching_up = true;
             identity.forced = Forced { epoch, node: by, ..Forced::default() };
         });
         self.reconnect();
@@ -98,7 +103,8 @@ impl Engine {
             self.out.push(Action::Exit(line));
             return true;
         }
-        if !self.begin_anew(now) {
+        let has_begun = self.begin_anew(now);
+        if !has_begun {
             self.out.push(Action::Exit(line));
         }
         false

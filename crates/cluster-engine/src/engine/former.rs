@@ -87,10 +87,11 @@ impl View {
 
     /// The reason why this host's calls must wait, if programs of a former run still use locks.
     pub(super) fn former_reason(&self) -> Option<String> {
-        self.speaks_for_former().then(|| {
-            let who = Survivor::list(&self.former.programs);
-            format!("{who} still uses locks of a former run of cluster-join: this host gets no others yet")
-        })
+        if !self.speaks_for_former() {
+            return None;
+        }
+        let who = Survivor::list(&self.former.programs);
+        Some(format!("{who} still uses locks of a former run of cluster-join: this host gets no others yet"))
     }
 
     pub(super) fn former_notes(&self) -> Vec<Note> {
@@ -136,7 +137,8 @@ impl Engine {
                 Survivor::list(&programs)
             ));
             self.reconnect();
-        } else if !waits && self.view.former.run.take().is_some() {
+        } else if !waits && self.view.former.run.is_some() {
+            self.view.former.run = None;
             self.log("the clients of the previous cluster-join have ended: their locks are released");
             self.reconnect();
         }
@@ -145,7 +147,7 @@ impl Engine {
 
     /// The serial number of the present greeting. A daemon that acts as a former run uses higher numbers than that run
     /// can have used.
-    pub(super) fn greetings(&self) -> u64 {
+    pub(super) fn greeting_number(&self) -> u64 {
         if self.view.speaks_for_former() {
             (self.view.identity.incarnation.0 << 32) + self.greeting
         } else {
@@ -156,9 +158,10 @@ impl Engine {
     /// Handles the news that the cluster knows the run `incarnation` of this node. Returns true if this daemon acts as
     /// a former run and `incarnation` is earlier than its own run. The daemon then acts as the latest known former run.
     pub(super) fn finds_former(&mut self, incarnation: Incarnation) -> bool {
-        let Some(run) = self.view.former.run.filter(|_| incarnation < self.view.identity.incarnation) else {
+        let Some(run) = self.view.former.run else { return false };
+        if incarnation >= self.view.identity.incarnation {
             return false;
-        };
+        }
         if incarnation > run {
             self.view.former.run = Some(incarnation);
             self.reconnect();

@@ -22,7 +22,8 @@ impl Engine {
         }
         self.no_danger_from(now, node);
         let before = self.view.peers.hello(node).map(|hello| (hello.incarnation, hello.store.clone()));
-        if !self.view.peers.greeted(now, link, ring, &hello) {
+        let is_new = self.view.peers.greeted(now, link, ring, &hello);
+        if !is_new {
             return;
         }
         self.membership.greeted(node);
@@ -32,7 +33,7 @@ impl Engine {
         if self.view.leads() {
             self.old_copies.compare_logs(&self.view, node, before, hello.last);
         }
-        if self.left_behind(now, node, hello.forced) {
+        if self.left_behind(now, &hello) {
             return;
         }
         self.bring_up_to_date(node, hello.config_version);
@@ -75,7 +76,10 @@ impl Engine {
         let hard_state = HardState { commit: 0, ..self.view.raw.store().hard_state().clone() };
         let log = Recovered { hard_state, number: self.writes.batch(), ..Recovered::default() };
         let state = super::start::formation(&identity);
-        if !plausible(&state) || self.rebuild(state, Loaded { snapshot: None, log }, 0).is_err() {
+        if !plausible(&state) {
+            return;
+        }
+        if self.rebuild(state, Loaded { snapshot: None, log }, 0).is_err() {
             return;
         }
         self.change_identity(|present| *present = identity);
@@ -89,7 +93,10 @@ impl Engine {
         if ours.is_dropped_by(theirs) {
             self.view.peers.note_removal(theirs.node, theirs.config_version);
         }
-        let Some(conflict) = ours.conflict(theirs).filter(|_| ours.is_split_from(theirs)) else { return };
+        let Some(conflict) = ours.conflict(theirs) else { return };
+        if !ours.is_split_from(theirs) {
+            return;
+        }
         let name = self.view.conf.name_of(theirs.node);
         let command =
             format!("on the host whose changes are to be lost ({name} or {}): {GIVE_UP_STATE}", self.view.name());
@@ -110,7 +117,8 @@ impl Engine {
 
     fn endangered(&mut self, now: Now, node: NodeId, danger: Danger) {
         let line = format!("data is in danger: {}", danger.what);
-        if self.view.peers.endangered(node, danger) {
+        let is_new = self.view.peers.note_danger(node, danger);
+        if is_new {
             self.log(line);
         }
         // Refuses the calls that wait for a lock, because nobody may get one now.
@@ -121,7 +129,8 @@ impl Engine {
 
     /// Clears the danger from `node`, which no longer conflicts with this node's cluster.
     fn no_danger_from(&mut self, now: Now, node: NodeId) {
-        if self.view.peers.fits(node) {
+        let had_danger = self.view.peers.clear_danger(node);
+        if had_danger {
             self.log(format!("node {} no longer conflicts with this cluster", self.view.conf.name_of(node)));
             self.take_early(now);
         }

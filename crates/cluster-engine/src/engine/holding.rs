@@ -76,7 +76,8 @@ impl Engine {
 
     /// Handles the result of [`super::Watchdog::Arm`].
     pub(super) fn watchdog_opened(&mut self, now: Now, result: Result<(), String>) {
-        if !self.leases.opened(now, &self.view, result.is_ok()) {
+        let was_pending = self.leases.opened(now, &self.view, result.is_ok());
+        if !was_pending {
             return;
         }
         match result {
@@ -105,10 +106,10 @@ impl Engine {
         if self.may_hold_more(now) {
             return self.take_early(now);
         }
-        let quorum = self.undecidable(now).or_else(|| self.view.contested_reason(now));
-        let reason = quorum.map(|reason| (ErrorKind::Inquorate, reason));
-        let mut reason =
-            reason.or_else(|| self.fencer.not_unfenced(&self.view).map(|reason| (ErrorKind::Busy, reason)));
+        let mut reason = match self.undecidable(now).or_else(|| self.view.contested_reason(now)) {
+            Some(why) => Some((ErrorKind::Inquorate, why)),
+            None => self.fencer.not_unfenced(&self.view).map(|why| (ErrorKind::Busy, why)),
+        };
         if reason.is_none() {
             self.out.extend(self.leases.arm(now, &self.view));
             if !self.leases.is_guarded(&self.view) && !self.leases.is_arming() {

@@ -44,6 +44,8 @@ mod view;
 mod way_back;
 
 use calls::Calls;
+use std::collections::BTreeMap;
+
 use cluster_conf::NodeId;
 use cluster_conf::job::{End, Job};
 use fencing::Fencer;
@@ -251,7 +253,7 @@ impl Engine {
     }
 
     /// Sets how long the watchdog stays armed after this host has released its last lock or key. The default is
-    /// `LINGER_MS`.
+    /// `DISARM_DELAY_MS`.
     pub fn set_linger(&mut self, linger_ms: u64) {
         self.leases.set_linger(linger_ms);
     }
@@ -295,13 +297,25 @@ impl Engine {
     #[must_use]
     pub fn hello(&self) -> Hello {
         let view = &self.view;
+        let mut known = BTreeMap::new();
+        let mut boots = BTreeMap::new();
+        for (node, run) in self.old_copies.last_runs(view) {
+            known.insert(node, (run.incarnation, run.store.to_owned()));
+            boots.insert(node, run.boot.to_owned());
+        }
+        // A node whose log is an old copy is listed with an empty log name. No real log has that name, so the node sees
+        // that its log is not the log that the cluster knows.
+        for (node, incarnation) in self.old_copies.forgetful() {
+            known.insert(node, (incarnation, String::new()));
+        }
+
         Hello {
             protocol: crate::peer::PROTOCOL,
             cluster: view.conf.name.clone(),
             config_version: view.conf.version,
             node: view.me(),
             incarnation: view.run(),
-            greeting: self.greetings(),
+            greeting: self.greeting_number(),
             both_ways: true,
             shrinks: true,
             tells_log: true,
@@ -321,15 +335,8 @@ impl Engine {
             last: view.raw.store().last(),
             commit: view.raw.raft.raft_log.committed,
             applied: view.state_at,
-            known: self
-                .old_copies
-                .last_runs(view)
-                .map(|(node, (incarnation, _, store))| (node, (incarnation, store.to_owned())))
-                // A node whose log is an old copy is listed with an empty log name. No real log has that name, so the
-                // node sees that its log is not the log that the cluster knows.
-                .chain(self.old_copies.forgetful().map(|(node, run)| (node, (run, String::new()))))
-                .collect(),
-            boots: self.old_copies.last_runs(view).map(|(node, (_, boot, _))| (node, boot.to_owned())).collect(),
+            known,
+            boots,
         }
     }
 }

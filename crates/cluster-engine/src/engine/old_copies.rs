@@ -16,8 +16,14 @@ use crate::Incarnation;
 use crate::log::Loaded;
 use crate::state::{Command, State};
 
-/// A run of a node's daemon: its incarnation, the boot of its host and the name of its log.
-pub(super) type Run<'a> = (Incarnation, &'a str, &'a str);
+/// A run of a node's daemon.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Run<'a> {
+    pub incarnation: Incarnation,
+    pub boot: &'a str,
+    /// The name of its log.
+    pub store: &'a str,
+}
 
 /// What this node knows about state directories that were restored from an old copy, here or on other nodes.
 #[derive(Debug, Default)]
@@ -71,11 +77,17 @@ impl OldCopies {
 
     /// The last run of `node` in this node's log, whether its entry is applied yet or not.
     fn last_run<'a>(&'a self, view: &'a View, node: NodeId) -> Option<Run<'a>> {
-        let member = view.member(node);
-        let member = member.map(|member| (member.incarnation, member.boot.as_str(), member.store.as_str()));
-        let entered = self.entered.get(&node);
-        let entered = entered.map(|entry| (entry.incarnation, entry.boot.as_str(), entry.store.as_str()));
-        entered.filter(|entered| member.is_none_or(|member| member.0 < entered.0)).or(member)
+        let applied = view.member(node).map(|member| Run {
+            incarnation: member.incarnation,
+            boot: &member.boot,
+            store: &member.store,
+        });
+        match self.entered.get(&node) {
+            Some(entry) if applied.is_none_or(|run| run.incarnation < entry.incarnation) => {
+                Some(Run { incarnation: entry.incarnation, boot: &entry.boot, store: &entry.store })
+            }
+            _ => applied,
+        }
     }
 
     /// The last run of each node, according to this node's log.
@@ -105,10 +117,10 @@ impl OldCopies {
         if self.forgetful.get(&node) == Some(&hello.incarnation) {
             return Some(hello.incarnation);
         }
-        let (incarnation, boot, store) = self.last_run(view, node)?;
+        let Run { incarnation, boot, store } = self.last_run(view, node)?;
         let another = hello.store != store || hello.boot != boot;
         let later = incarnation > hello.incarnation || incarnation == hello.incarnation && another;
-        (later && view.state.configured.removed(store).is_none()).then_some(incarnation)
+        if later && view.state.configured.removed(store).is_none() { Some(incarnation) } else { None }
     }
 
     /// Whether this node has to drop its log. Returns true only once.
@@ -144,7 +156,8 @@ impl Engine {
         let seed = self.seed;
         self.change_identity(|identity| {
             if drops_log {
-                (identity.start_over, identity.catching_up) = (true, true);
+                identity.start_over = true;
+                identity.catching_up = true;
                 identity.store =
                     format!("{:016x}{:016x}", mix(seed ^ incarnation.0), mix(seed.rotate_left(32) ^ incarnation.0));
             }
@@ -157,7 +170,8 @@ impl Engine {
     pub(super) fn begin_anew(&mut self, now: Now) -> bool {
         self.pair = Pair::default();
         self.view.state = State::default();
-        (self.view.state_at, self.blank) = (0, true);
+        self.view.state_at = 0;
+        self.blank = true;
         self.old_copies.entered.clear();
         let begin = super::start::formation(&self.view.identity);
         let works = self.rebuild(begin, Loaded::default(), 0).is_ok();
@@ -179,9 +193,10 @@ impl Engine {
     }
 
     /// Whether the present run of `node` uses an old copy of its log. If so, a new greeting tells that node once.
-    pub(super) fn is_outlived(&mut self, node: NodeId) -> bool {
+    pub(super) fn uses_old_copy(&mut self, node: NodeId) -> bool {
         let Some(known) = self.old_copies.known_run(&self.view, node) else { return false };
-        if self.old_copies.told.insert(node, known) != Some(known) {
+        let told_before = self.old_copies.told.insert(node, known);
+        if told_before != Some(known) {
             let name = self.view.conf.name_of(node);
             self.log(format!("node {name}: its state directory is an old copy, so the node has no vote"));
             self.reconnect();

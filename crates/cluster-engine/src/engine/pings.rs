@@ -3,6 +3,7 @@
 use cluster_conf::NodeId;
 use raft::ProgressState;
 
+use super::peers::{LinkChange, Outdated};
 use super::{Action, Engine, Now};
 use crate::peer::Peer;
 
@@ -45,12 +46,13 @@ impl Engine {
     /// has no session to the other node yet.
     fn watch_configurations(&mut self, now: Now) {
         let Some(version) = self.view.state.configured.current().map(|current| current.version) else { return };
-        for (node, incarnation, known) in self.view.peers.behind(now, version, self.view.token_ms) {
+        for Outdated { node, incarnation, config_version } in self.view.peers.outdated(now, version, self.view.token_ms)
+        {
             let member = self.view.member(node);
             // A member gets the configuration through the log.
             if !member.is_some_and(|member| member.is_present() && member.incarnation == incarnation) {
                 self.view.peers.told_configuration(now, node);
-                self.bring_up_to_date(node, known);
+                self.bring_up_to_date(node, config_version);
             }
         }
     }
@@ -59,17 +61,17 @@ impl Engine {
     /// library send it again.
     fn watch_snapshot(&mut self, now: Now, node: NodeId) {
         let pending = self.view.progress(node).is_some_and(|progress| progress.state == ProgressState::Snapshot);
-        let patience = (2 * self.view.token_ms).max(5000);
-        if pending && self.view.peers.has_lost_snapshot(now, node, patience) {
+        let timeout_ms = (2 * self.view.token_ms).max(5000);
+        if pending && self.view.peers.has_lost_snapshot(now, node, timeout_ms) {
             self.view.raw.report_snapshot(node.0, raft::SnapshotStatus::Failure);
         }
     }
 
     fn watch_links(&mut self, now: Now) {
         let networks = |node: NodeId| self.view.addresses.get(&node).map_or(1, Vec::len);
-        for (node, ring, up) in self.view.peers.watch_links(now, self.view.token_ms, networks) {
+        for LinkChange { node, ring, is_up } in self.view.peers.watch_links(now, self.view.token_ms, networks) {
             let (name, address) = (self.view.conf.name_of(node), self.view.link_address(node, ring));
-            if up {
+            if is_up {
                 self.log(format!("node {name}: link {address} is back"));
             } else {
                 self.log(format!("node {name}: link {address} is lost; the node's other link still works"));

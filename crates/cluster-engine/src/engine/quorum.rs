@@ -32,7 +32,7 @@ impl Lead {
         self.leaderless_since.map_or(0, |since| now.ms.saturating_sub(since))
     }
 
-    pub(super) fn election(&mut self) {
+    pub(super) fn count_election(&mut self) {
         self.elections += 1;
     }
 }
@@ -77,8 +77,8 @@ impl Engine {
             return;
         }
         self.lead.leader = leader;
-        self.lead.leaderless_since = leader.is_none().then_some(now.ms);
-        self.lead.election();
+        self.lead.leaderless_since = if leader.is_none() { Some(now.ms) } else { None };
+        self.lead.count_election();
         self.calls.new_leader();
         let term = self.view.raw.raft.term;
         match leader {
@@ -130,17 +130,24 @@ impl Engine {
         if let Some(reason) = self.leases.lease_over(now, &self.view) {
             return Some(reason);
         }
-        leaderless.then(|| format!("{votes} of {expected} votes are here, but no leader is elected yet"))
+        if leaderless {
+            return Some(format!("{votes} of {expected} votes are here, but no leader is elected yet"));
+        }
+        None
     }
 
     /// Why no call of this host can be decided now.
     pub(super) fn undecidable(&self, now: Now) -> Option<String> {
-        let held = || {
-            let member = self.view.member(self.view.me()).filter(|member| !member.is_present())?;
-            member.held.as_ref().map(|hold| format!("this host is not let in: {}", hold.why))
-        };
-        let reason = self.blocked(now).map(|reason| format!("not quorate: {reason}"));
-        reason.or_else(held).or_else(|| self.view.former_reason())
+        if let Some(reason) = self.blocked(now) {
+            return Some(format!("not quorate: {reason}"));
+        }
+        if let Some(member) = self.view.member(self.view.me())
+            && !member.is_present()
+            && let Some(hold) = &member.held
+        {
+            return Some(format!("this host is not let in: {}", hold.why));
+        }
+        self.view.former_reason()
     }
 
     /// Whether a call about `name` can be decided now.

@@ -64,7 +64,9 @@ impl Writes {
     pub(super) fn restart(&mut self, batch: u64) {
         self.batch = batch;
         self.has_own_join = false;
-        self.in_flight = self.in_flight.take().map(|_| InFlight::Plain);
+        if self.in_flight.is_some() {
+            self.in_flight = Some(InFlight::Plain);
+        }
     }
 }
 
@@ -80,7 +82,8 @@ impl Engine {
     /// The state cannot be encoded.
     pub fn turn(&mut self, now: Now) -> anyhow::Result<Option<Write>> {
         if self.writes.is_under_way() {
-            return self.send_during_stall(now).map(|()| None);
+            self.send_during_stall(now)?;
+            return Ok(None);
         }
         let write = self.next_write(now)?;
         self.note_wait(now.ms);
@@ -89,14 +92,17 @@ impl Engine {
 
     fn next_write(&mut self, now: Now) -> anyhow::Result<Option<Write>> {
         // Fencing starts only after all waiting messages are read, because one of them may be from the silent node.
-        if self.time.ticked() {
+        if self.time.take_tick() {
             self.start_agents(now);
             self.out.extend(self.pair.due(now, &self.view, &mut self.fencer, !self.calls.is_empty()));
         }
         loop {
-            if self.old_copies.take_own() && !self.begin_anew(now) {
-                self.out
-                    .push(Action::Exit("this node's log is outdated, and cannot be replaced with an empty one".into()));
+            if self.old_copies.take_own() {
+                let has_begun = self.begin_anew(now);
+                if !has_begun {
+                    let why = "this node's log is outdated, and cannot be replaced with an empty one";
+                    self.out.push(Action::Exit(why.into()));
+                }
             }
             if self.view.identity.start_over {
                 self.writes.batch = 0;
@@ -113,48 +119,60 @@ impl Engine {
                 return Ok(Some(write));
             }
             if !self.view.raw.has_ready() {
-                return self.provide(now).map(|()| None);
+                self.provide(now)?;
+                return Ok(None);
             }
-            let mut ready = self.view.raw.ready();
-            // The raft library lets a leader send before its own write is durable, because its term became durable when
-            // it asked for votes. That is not true for a single voter, which becomes leader without asking.
-            let term = self.view.raw.store().hard_state().term;
-            let has_new_term = ready.hs().is_some_and(|hard_state| hard_state.term != term);
-            // A change of the voters must be durable before other nodes hear of it, because a node that has lost its
-            // vote then exits. If this node restarted without the change, it would wait for that vote for ever.
-            let changes = changes_voters(ready.committed_entries());
-            let mut messages = ready.take_messages();
-            if !has_new_term && !changes {
-                self.send(std::mem::take(&mut messages))?;
-            }
-            if let Some(hard_state) = ready.hs() {
-                self.view.raw.mut_store().set_hard_state(hard_state.clone());
-            }
-            let snapshot = Some(ready.snapshot().clone()).filter(|snapshot| snapshot.get_metadata().index > 0);
-            if let Some(snapshot) = &snapshot {
-                self.view.state = State::decode(snapshot.get_data())?;
-                self.view.state_at = snapshot.get_metadata().index;
-                self.view.raw.mut_store().restore(snapshot);
-                self.restored(now);
-                self.out.extend(self.fencer.end_if_fenced(&self.view));
-            }
-            self.view.raw.mut_store().append(ready.entries());
-            self.old_copies.note(ready.entries());
-            self.blank &= ready.entries().is_empty() && snapshot.is_none();
-            let write = match snapshot {
-                Some(snapshot) => Some(self.replace(&snapshot, ready.entries())?),
-                None if ready.must_sync() || changes => Some(self.append(ready.entries())?),
-                None => None,
-            };
-            self.apply(now, ready.take_committed_entries());
-            messages.extend(ready.take_persisted_messages());
-            self.writes.in_flight = Some(InFlight::Ready { number: ready.number(), messages, has_new_term });
-            self.view.raw.advance_append_async(ready);
-            if write.is_some() {
-                return Ok(write);
+            if let Some(write) = self.take_ready(now)? {
+                return Ok(Some(write));
             }
             self.finish_write(now)?;
         }
+    }
+
+    /// Takes the raft library's next batch: sends what may go at once, stores and applies the entries, and keeps the
+    /// other messages for [`Self::finish_write`]. Returns the write that must be durable before that, if there is one.
+    fn take_ready(&mut self, now: Now) -> anyhow::Result<Option<Write>> {
+        let mut ready = self.view.raw.ready();
+        // The raft library lets a leader send before its own write is durable, because its term became durable when
+        // it asked for votes. That is not true for a single voter, which becomes leader without asking.
+        let term = self.view.raw.store().hard_state().term;
+        let has_new_term = ready.hs().is_some_and(|hard_state| hard_state.term != term);
+        // A change of the voters must be durable before other nodes hear of it, because a node that has lost its
+        // vote then exits. If this node restarted without the change, it would wait for that vote for ever.
+        let changes = changes_voters(ready.committed_entries());
+        let mut messages = ready.take_messages();
+        if !has_new_term && !changes {
+            self.send(std::mem::take(&mut messages))?;
+        }
+
+        if let Some(hard_state) = ready.hs() {
+            self.view.raw.mut_store().set_hard_state(hard_state.clone());
+        }
+        let has_snapshot = ready.snapshot().get_metadata().index > 0;
+        let snapshot = if has_snapshot { Some(ready.snapshot().clone()) } else { None };
+        if let Some(snapshot) = &snapshot {
+            self.view.state = State::decode(snapshot.get_data())?;
+            self.view.state_at = snapshot.get_metadata().index;
+            self.view.raw.mut_store().restore(snapshot);
+            self.restored(now);
+            self.out.extend(self.fencer.end_if_fenced(&self.view));
+        }
+        self.view.raw.mut_store().append(ready.entries());
+        self.old_copies.note(ready.entries());
+        if has_snapshot || !ready.entries().is_empty() {
+            self.blank = false;
+        }
+
+        let write = match snapshot {
+            Some(snapshot) => Some(self.replace(&snapshot, ready.entries())?),
+            None if ready.must_sync() || changes => Some(self.append(ready.entries())?),
+            None => None,
+        };
+        self.apply(now, ready.take_committed_entries());
+        messages.extend(ready.take_persisted_messages());
+        self.writes.in_flight = Some(InFlight::Ready { number: ready.number(), messages, has_new_term });
+        self.view.raw.advance_append_async(ready);
+        Ok(write)
     }
 
     /// Hands the state out: to followers that need a snapshot, to watches, and as cluster.conf. No write is under way.
@@ -212,7 +230,8 @@ impl Engine {
         self.send(messages)?;
         self.view.raw.on_persist_ready(number);
         self.view.raw.advance_apply();
-        if std::mem::take(&mut self.writes.has_own_join) {
+        if self.writes.has_own_join {
+            self.writes.has_own_join = false;
             self.end_catching_up();
         }
         self.watch_leader(now);

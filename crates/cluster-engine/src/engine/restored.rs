@@ -50,8 +50,8 @@ impl Engine {
             Outcome::Isnt => {
                 let waits =
                     matches!(op, Op::Lock { now_or_never: false, .. } | Op::Convert { now_or_never: false, .. });
-                let again = waits && (self.view.can_be_undone(op) || self.view.converts_from(op).is_none());
-                if again { ErrorKind::Inquorate } else { ErrorKind::Busy }
+                let may_repeat = waits && (self.view.can_be_undone(op) || self.view.converts_from(op).is_none());
+                if may_repeat { ErrorKind::Inquorate } else { ErrorKind::Busy }
             }
         };
         let message = "refused while this host was out of the cluster".to_owned();

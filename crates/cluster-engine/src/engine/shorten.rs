@@ -53,23 +53,25 @@ impl Engine {
         let (entries, bytes) = self.view.raw.store().size();
         let applied = self.view.applied();
         let first = self.view.raw.store().first_index()?;
-        let LogLength { most, tail: mut keep } = self.limits.length;
+        let (max_entries, max_bytes) = self.limits.length.most;
+        let (mut keep_entries, mut keep_bytes) = self.limits.length.tail;
         let room = self.limits.room.take();
         if let Some(room) = room {
-            keep = (keep.0.min(room / 8 / SECTOR), keep.1.min(room / 8));
+            keep_entries = keep_entries.min(room / 8 / SECTOR);
+            keep_bytes = keep_bytes.min(room / 8);
             if applied > 0 && applied < first {
                 // Votes have filled the log, and no entry was applied since the last snapshot.
                 let (snapshot, entries) = (self.snapshot()?, self.view.raw.store().entries().to_vec());
                 return Ok(Some(self.replace(&snapshot, &entries)?));
             }
         }
-        if (room.is_none() && entries < most.0 && bytes < most.1) || applied < first {
+        if (room.is_none() && entries < max_entries && bytes < max_bytes) || applied < first {
             return Ok(None);
         }
         let (mut tail, mut tail_bytes) = (0, 0);
         for entry in self.view.raw.store().entries().iter().rev().skip_while(|entry| entry.index > applied) {
             tail_bytes += entry.data.len();
-            if tail == keep.0 || tail_bytes > keep.1 {
+            if tail == keep_entries || tail_bytes > keep_bytes {
                 break;
             }
             tail += 1;
@@ -101,7 +103,7 @@ impl Engine {
 
     /// Makes a snapshot, if the raft library needs one for a node that is far behind.
     pub(super) fn provide_snapshot(&mut self) -> anyhow::Result<()> {
-        if self.view.raw.store().snapshot_wanted() {
+        if self.view.raw.store().take_snapshot_request() {
             let snapshot = self.snapshot()?;
             self.view.raw.mut_store().offer(snapshot);
         }

@@ -28,9 +28,10 @@ use crate::ms;
 use crate::peer::{Peer, is_sign_of_life};
 
 /// People are told of a stall that has lasted this long. Shorter ones happen on any busy hard disk.
-const REPORT_MS: u64 = 5000;
+const REPORT_AFTER_MS: u64 = 5000;
 /// While this many messages or bytes of entries wait for the disk, the raft library gets only heartbeats.
-const BACKLOG: (usize, usize) = (1024, 16 << 20);
+const MAX_BACKLOG_MESSAGES: usize = 1024;
+const MAX_BACKLOG_BYTES: usize = 16 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Stall {
@@ -52,8 +53,11 @@ struct Wait {
 impl Engine {
     /// Starts the clock of a stall at `at`, if a write has just begun.
     pub(super) fn note_wait(&mut self, at: u64) {
-        let wait = self.stall.wait.unwrap_or(Wait { since: at, answered: at, is_silent: false });
-        self.stall.wait = (!self.is_durable()).then_some(wait);
+        if self.is_durable() {
+            self.stall.wait = None;
+        } else if self.stall.wait.is_none() {
+            self.stall.wait = Some(Wait { since: at, answered: at, is_silent: false });
+        }
     }
 
     /// A write has ended. The clock starts again for the next one.
@@ -84,7 +88,7 @@ impl Engine {
         self.waited_ms(now) >= self.view.token_ms / 4
     }
 
-    fn limit_ms(&self) -> u64 {
+    fn stall_timeout_ms(&self) -> u64 {
         let is_fenced_by_peer = self.view.peer_of_pair().is_some() && self.has_fence_device();
         ms(if is_fenced_by_peer { longest_silence(&self.view.conf) } else { LONGEST_STALL })
     }
@@ -140,7 +144,8 @@ impl Engine {
     /// Whether the raft library gets this message, although the disk may be slow.
     pub(super) fn can_take(&self, now: Now, message: &Message) -> bool {
         let raft = &self.view.raw.raft;
-        let is_behind = raft.msgs.len() >= BACKLOG.0 || raft.raft_log.unstable.entries_size >= BACKLOG.1;
+        let is_behind =
+            raft.msgs.len() >= MAX_BACKLOG_MESSAGES || raft.raft_log.unstable.entries_size >= MAX_BACKLOG_BYTES;
         match message.get_msg_type() {
             MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse => true,
             // This node would leave the leader's term, and could not ask for votes.
@@ -154,11 +159,11 @@ impl Engine {
         if !self.is_stalled(now) {
             return Ok(());
         }
-        let term = Some(self.view.raw.store().hard_state().term).filter(|_| self.writes.has_term());
+        let durable_term = if self.writes.has_term() { Some(self.view.raw.store().hard_state().term) } else { None };
         let is_free = |message: &mut Message| match message.get_msg_type() {
             MessageType::MsgHeartbeatResponse => true,
             MessageType::MsgHeartbeat | MessageType::MsgAppend | MessageType::MsgTimeoutNow => {
-                Some(message.term) == term
+                Some(message.term) == durable_term
             }
             _ => false,
         };
@@ -188,17 +193,22 @@ impl Engine {
         {
             self.transfer_leader(heir);
         }
+
         let stalled = self.long_stalls(now);
-        for node in stalled.difference(&std::mem::replace(&mut self.stall.logged, stalled.clone())) {
-            self.log(self.stall_text(*node));
+        for node in &stalled {
+            if !self.stall.logged.contains(node) {
+                self.log(self.stall_text(*node));
+            }
         }
+        self.stall.logged = stalled;
+
         if let Some(wait) = self.stall.wait
             && !wait.is_silent
-            && now.ms >= wait.answered + self.limit_ms()
+            && now.ms >= wait.answered + self.stall_timeout_ms()
             && self.can_be_replaced(now)
         {
             self.stall.wait = Some(Wait { is_silent: true, ..wait });
-            let seconds = self.limit_ms() / 1000;
+            let seconds = self.stall_timeout_ms() / 1000;
             self.log(format!(
                 "no write to the system disk has completed for {seconds} s: this node falls silent, so that the \
                  others fence it"
@@ -222,11 +232,11 @@ impl Engine {
         let view = &self.view;
         let others = view.peers.nodes().filter_map(|node| Some((node, view.peers.stall(now, node, view.token_ms)?)));
         let all = others.chain([(view.me(), self.waited_ms(now))]);
-        all.filter(|(_, waited)| *waited >= REPORT_MS).map(|(node, _)| node).collect()
+        all.filter(|(_, waited)| *waited >= REPORT_AFTER_MS).map(|(node, _)| node).collect()
     }
 
     fn stall_text(&self, node: NodeId) -> String {
-        let (name, seconds) = (self.view.conf.name_of(node), REPORT_MS / 1000);
+        let (name, seconds) = (self.view.conf.name_of(node), REPORT_AFTER_MS / 1000);
         format!(
             "{name} has waited for its system disk for more than {seconds} s: it keeps its locks, but does not vote"
         )

@@ -27,7 +27,7 @@ use crate::peer::plausible;
 use crate::state::State;
 
 /// Ticks of the consensus library in one token time.
-pub(super) const TICKS: u32 = 20;
+pub(super) const TICKS_PER_TOKEN: u32 = 20;
 
 /// The voters and learners before the first entry of the log.
 pub(super) fn formation(identity: &Identity) -> ConfState {
@@ -36,7 +36,7 @@ pub(super) fn formation(identity: &Identity) -> ConfState {
 }
 
 fn raw_node(id: NodeId, applied: u64, store: Store) -> anyhow::Result<RawNode<Store>> {
-    let ticks = TICKS as usize;
+    let ticks = TICKS_PER_TOKEN as usize;
     let config = Config {
         id: id.0,
         election_tick: ticks,

@@ -29,7 +29,11 @@ impl View {
             (Some(member), _) => (MemberState::Lost, Some(member.since)),
             (None, _) => (MemberState::Absent, None),
         };
-        let own = (id == self.me()).then(|| env!("CARGO_PKG_VERSION").into());
+        let version = if id == self.me() {
+            Some(env!("CARGO_PKG_VERSION").into())
+        } else {
+            self.peers.hello(id).map(|hello| hello.version.clone())
+        };
         Member {
             id: id.0,
             name: self.conf.name_of(id),
@@ -43,7 +47,7 @@ impl View {
             since,
             incarnation: record.map_or(0, |member| member.incarnation.0),
             boot: record.map(|member| member.boot.clone()).unwrap_or_default(),
-            version: own.or_else(|| self.peers.hello(id).map(|hello| hello.version.clone())),
+            version,
         }
     }
 
@@ -75,17 +79,25 @@ impl View {
 }
 
 impl Engine {
+    /// Why the status does not call this node quorate.
+    fn why_not_quorate(&self, now: Now) -> Option<String> {
+        let view = &self.view;
+        let reason = self.blocked(now).or_else(|| view.former_reason()).or_else(|| view.contested_reason(now));
+        if reason.is_some() {
+            reason
+        } else if view.leader().is_none() {
+            Some("electing a leader".into())
+        } else if !view.admitted() {
+            Some("joining: the leader has not entered this node yet".into())
+        } else {
+            self.leases.lease_overdue(now, view)
+        }
+    }
+
     pub(super) fn status(&self, now: Now) -> Status {
         let view = &self.view;
-        let mut reason = self.blocked(now).or_else(|| view.former_reason()).or_else(|| view.contested_reason(now));
-        let leader = view.leader();
-        if reason.is_none() && leader.is_none() {
-            reason = Some("electing a leader".into());
-        } else if reason.is_none() && !view.admitted() {
-            reason = Some("joining: the leader has not entered this node yet".into());
-        } else if reason.is_none() {
-            reason = self.leases.lease_overdue(now, view);
-        }
+        let reason = self.why_not_quorate(now);
+        let leader = if reason.is_none() { view.leader() } else { None };
         Status {
             version: VERSION,
             cluster: view.conf.name.clone(),
@@ -96,7 +108,7 @@ impl Engine {
             votes_needed: count(view.votes_needed()),
             votes_expected: count(view.voters().len()),
             pair: view.peer_of_pair().is_some(),
-            leader: leader.filter(|_| reason.is_none()).map(|leader| view.conf.name_of(leader)),
+            leader: leader.map(|leader| view.conf.name_of(leader)),
             term: view.raw.raft.term,
             applied: view.applied(),
             members: view.conf.nodes.iter().map(|node| view.member_status(now, node.id, reason.is_none())).collect(),
@@ -123,7 +135,7 @@ impl Engine {
 
     pub(super) fn fences(&self, now: Now) -> Fences {
         // Without a majority, one node of a pair fences the other one although no log entry orders that.
-        let outside = self.blocked(now).and_then(|_| self.pair.pending(now, &self.view, &self.fencer));
+        let outside = if self.blocked(now).is_some() { self.pair.pending(now, &self.view, &self.fencer) } else { None };
         self.fencer.fences(now, &self.view, &self.leases, outside)
     }
 }

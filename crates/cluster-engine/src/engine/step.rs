@@ -6,8 +6,9 @@ use cluster_conf::NodeId;
 use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{Message, MessageType};
 
+use super::calls::Submitted;
 use super::peers::Told;
-use super::start::TICKS;
+use super::start::TICKS_PER_TOKEN;
 use super::{Engine, Event, Now, mix};
 use crate::peer::Peer;
 use crate::state::{Command, State};
@@ -37,8 +38,9 @@ impl Time {
     }
 
     /// Whether a tick has happened since the last call of this function, and all waiting messages have been read.
-    pub(super) fn ticked(&mut self) -> bool {
-        std::mem::take(&mut self.ticked) && !self.unread
+    pub(super) fn take_tick(&mut self) -> bool {
+        let has_ticked = std::mem::take(&mut self.ticked);
+        has_ticked && !self.unread
     }
 }
 
@@ -54,12 +56,14 @@ impl Engine {
                 self.view.raw.ping();
             }
             Event::PeerDown { link, node } => {
-                if self.view.peers.down(now, node, link, self.view.token_ms) {
+                let was_last = self.view.peers.down(now, node, link, self.view.token_ms);
+                if was_last {
                     self.view.raw.report_unreachable(node.0);
                 }
             }
             Event::Message { link, node, bytes } => {
-                if self.view.peers.heard(now, node, link) {
+                let is_current = self.view.peers.heard(now, node, link);
+                if is_current {
                     self.message(now, node, &bytes);
                 }
             }
@@ -94,9 +98,12 @@ impl Engine {
             // Ticks drive the election timeout of the raft library. A node that is catching up gets no ticks: it must
             // not start an election, and needs them for nothing else. Nor must a node that waits for its disk, but a
             // leader needs them for its heartbeats.
-            let hears = (self.view.leads() || !self.writes.is_under_way()) && !self.view.identity.catching_up;
-            if hears && self.view.raw.tick() && !self.view.leads() {
-                self.lead.election();
+            let gets_ticks = (self.view.leads() || !self.writes.is_under_way()) && !self.view.identity.catching_up;
+            if gets_ticks {
+                let has_acted = self.view.raw.tick();
+                if has_acted && !self.view.leads() {
+                    self.lead.count_election();
+                }
             }
             self.spread_elections();
         }
@@ -124,7 +131,7 @@ impl Engine {
     pub(super) fn spread_elections(&mut self) {
         let raft = &mut self.view.raw.raft;
         let hash = mix(self.seed ^ (raft.id << 48) ^ (raft.term << 16) ^ self.lead.elections());
-        let ticks = TICKS as usize;
+        let ticks = TICKS_PER_TOKEN as usize;
         let spread = usize::try_from(hash % (ticks as u64 / 2)).unwrap_or_default();
         raft.set_randomized_election_timeout(ticks + spread);
     }
@@ -132,7 +139,7 @@ impl Engine {
     fn message(&mut self, now: Now, from: NodeId, bytes: &[u8]) {
         let message = match Peer::decode(bytes, from, self.view.me()) {
             Ok(Peer::Ping { incarnation, stamp, hears }) => {
-                self.view.peers.hears(now, from, (incarnation, stamp), hears);
+                self.view.peers.note_hears(now, from, (incarnation, stamp), hears);
                 self.out.extend(self.leases.answer_ping(now, &self.view, from, incarnation, stamp));
                 if self.view.leader() == Some(from) {
                     self.ask_for_lease(now);
@@ -154,7 +161,7 @@ impl Engine {
             // The sender does not know yet that a node of a pair went on alone. It still has to drop its old log.
             Ok(Peer::Raft(_)) if self.view.peers.epoch(from) < self.view.identity.forced.epoch => return,
             Ok(Peer::Raft(message)) if !self.can_take(now, &message) => return,
-            Ok(Peer::Raft(_)) if self.is_outlived(from) => return,
+            Ok(Peer::Raft(_)) if self.uses_old_copy(from) => return,
             Ok(Peer::Raft(message)) if self.contradicts(&message) => return self.contradicted(now, from),
             Ok(Peer::Raft(message)) => *message,
             Err(error) => {
@@ -201,7 +208,8 @@ impl Engine {
                 // one. The extra entries were never committed. This node cannot lead, so it ignores them to vote.
                 let log = &raft.raft_log;
                 if message.index >= log.committed && !log.is_up_to_date(message.index, message.log_term) {
-                    (message.index, message.log_term) = (last, log.last_term());
+                    message.index = last;
+                    message.log_term = log.last_term();
                     message.priority = message.priority.max(raft.priority);
                 }
             }
@@ -247,29 +255,25 @@ impl Engine {
         }
         commands.extend(self.fence_changes(now));
         // The log ignores the calls of a lost node, so the node proposes them only when it is a member again.
-        let goes = self.view.leader().is_some()
+        let may_propose_calls = self.view.leader().is_some()
             && self.view.admitted()
             && self.view.is_member(self.view.me())
             && !self.leases.is_outdated(&self.view)
             && !self.view.speaks_for_former();
-        let calls = if goes { self.calls.unsent() } else { VecDeque::new() };
-        let last = calls.back().map(|(seq, _, _)| *seq);
-        let (node, incarnation) = (self.view.me(), self.view.identity.incarnation);
-        commands.extend(calls.into_iter().map(|(seq, time, call)| Command::Call {
-            node,
-            incarnation,
-            seq,
-            time,
-            call,
-        }));
+        let calls = if may_propose_calls { self.calls.unsent() } else { VecDeque::new() };
+        let last = calls.back().map(|call| call.seq);
+        let node = self.view.me();
+        let incarnation = self.view.identity.incarnation;
+        for Submitted { seq, time, op } in calls {
+            commands.push(Command::Call { node, incarnation, seq, time, call: op });
+        }
         if commands.is_empty() {
             return;
         }
         // Encoding a command as JSON cannot fail. If it did, the commands would count as lost in transit.
         let Ok(data) = serde_json::to_vec(&commands) else { return };
-        if self.view.raw.propose(Vec::new(), data).is_ok()
-            && let Some(last) = last
-        {
+        let is_proposed = self.view.raw.propose(Vec::new(), data).is_ok();
+        if is_proposed && let Some(last) = last {
             self.calls.sent(now, last);
         }
     }

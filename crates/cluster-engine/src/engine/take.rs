@@ -2,7 +2,8 @@
 
 use nines_proto::ctl::{Call, ErrorKind, Request, Value};
 
-use super::calls::{Refused, Reply, about, invalid, permitted, takes};
+use super::calls::{Refused, Reply, about, invalid, may_grant, permitted};
+use super::fence_calls::Acknowledgement;
 use super::{Action, Caller, Engine, Now};
 use crate::Incarnation;
 use crate::state::Op;
@@ -20,7 +21,7 @@ impl Engine {
         if let Some(message) = invalid(&call.request) {
             return Err((ErrorKind::Invalid, message));
         }
-        if takes(&call.request) && !self.may_hold_more(now) {
+        if may_grant(&call.request) && !self.may_hold_more(now) {
             let reply = self.calls.keep_early(now, &self.view, caller, call)?;
             self.watch_early(now);
             return Ok(reply);
@@ -76,7 +77,11 @@ impl Engine {
             Request::Log { after, wait } => return self.calls.read_log(&self.view, connection, id, after, wait),
             Request::Fence { node, why } => (self.check_fence(caller, &node, why)?, Some(0)),
             Request::FenceAck { node, operation, incarnation, newest } => {
-                let said = (OperationId(operation), Incarnation(incarnation), newest);
+                let said = Acknowledgement {
+                    operation: OperationId(operation),
+                    incarnation: Incarnation(incarnation),
+                    newest,
+                };
                 return self.acknowledge_fence(now, caller, id, &node, said);
             }
             Request::FenceTest { node, really } => return self.test_fence(now, caller, id, &node, really),
@@ -107,7 +112,7 @@ impl Engine {
         {
             return Err((ErrorKind::Inquorate, format!("{name}: {reason}")));
         }
-        // With a wait of zero the call does not wait for a lock. But the decision itself takes time, so it gets no
+        // With a wait of zero the call does not wait for a lock. But the decision itself may_grant time, so it gets no
         // deadline.
         let deadline = wait_ms.filter(|wait| *wait > 0).map(|wait| now.ms.saturating_add(wait));
         Ok(self.calls.submit_until(now, connection, id, op, deadline))

@@ -11,7 +11,7 @@ use raft::{RawNode, StateRole};
 use super::Now;
 use super::former::Former;
 use super::peers::Peers;
-use super::start::TICKS;
+use super::start::TICKS_PER_TOKEN;
 use crate::Incarnation;
 use crate::log::{Identity, Store};
 use crate::state::{MemberRecord, State};
@@ -66,7 +66,7 @@ impl View {
 
     /// The time between two ticks of the raft library.
     pub fn tick_ms(&self) -> u64 {
-        (self.token_ms / u64::from(TICKS)).max(1)
+        (self.token_ms / u64::from(TICKS_PER_TOKEN)).max(1)
     }
 
     /// Whether this node is the leader.

@@ -6,7 +6,7 @@ use cluster_conf::NodeId;
 use super::{Engine, Now};
 
 /// The ticks between the campaigns of two nodes. If they campaigned together, they would split the votes.
-const TURN: usize = 2;
+const TICKS_BETWEEN_CAMPAIGNS: usize = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct WayBack {
@@ -23,14 +23,17 @@ impl Engine {
         let view = &self.view;
         let is_leaderless = view.leader().is_none() && view.was_admitted;
         let is_cut_off = is_leaderless && view.votes_present(now) < view.votes_needed();
-        if !std::mem::replace(&mut self.way_back.is_cut_off, is_cut_off) || is_cut_off || !is_leaderless {
+        let has_majority_again = self.way_back.is_cut_off && !is_cut_off;
+        self.way_back.is_cut_off = is_cut_off;
+        if !has_majority_again || !is_leaderless {
             return;
         }
+
         let rank = |node: NodeId| (view.conf.node(node).is_none_or(|node| node.witness), node);
         let is_ahead = |node: &NodeId| view.present(now, *node) && rank(*node) < rank(view.me());
         let ahead = view.voters().into_iter().filter(is_ahead).count();
         let raft = &mut self.view.raw.raft;
-        let elapsed = raft.randomized_election_timeout().saturating_sub(TURN * ahead + 1);
+        let elapsed = raft.randomized_election_timeout().saturating_sub(TICKS_BETWEEN_CAMPAIGNS * ahead + 1);
         raft.election_elapsed = raft.election_elapsed.max(elapsed);
         self.time.hurry(now.ms);
     }
@@ -38,7 +41,8 @@ impl Engine {
     /// Asks for a lease, if the entries that were just applied may allow one: they begin a term, or make this node a member.
     pub(super) fn ask_after_entries(&mut self, now: Now) {
         let applied = self.view.applied();
-        if std::mem::replace(&mut self.way_back.asked_at, applied) != applied {
+        if self.way_back.asked_at != applied {
+            self.way_back.asked_at = applied;
             self.ask_for_lease(now);
         }
     }

@@ -32,7 +32,7 @@ pub(super) enum End {
 }
 
 /// Whether a holder in this mode writes the value block.
-fn writes(mode: Mode) -> bool {
+fn may_write_value(mode: Mode) -> bool {
     mode >= Mode::Pw
 }
 
@@ -60,9 +60,10 @@ impl Table {
             }
             if grant.mode == mode {
                 // A second caller now relies on this lock. So withdrawing the first call must no longer free it.
-                (grant.seq, grant.before) = (0, None);
+                grant.seq = 0;
+                grant.before = None;
                 let generation = grant.generation;
-                return Some(Ok(self.told(name, generation)));
+                return Some(Ok(self.granted_answer(name, generation)));
             }
             let message = format!("{name}: held in {} already: convert it to {mode}", grant.mode);
             return Some(Err(Refusal::new(ErrorKind::Invalid, message)));
@@ -116,7 +117,7 @@ impl Table {
             accepted: None,
         };
         self.resources.entry(name.to_owned()).or_default().granted.push(grant);
-        Some(Ok(self.told(name, generation)))
+        Some(Ok(self.granted_answer(name, generation)))
     }
 
     /// Changes the mode of a lock that is held. The lock keeps its note.
@@ -135,7 +136,8 @@ impl Table {
         let Some(grant) = resource.granted_to(owner) else { return not_held() };
         let (held, note, generation) = (grant.mode, grant.note.clone(), grant.generation);
         if held == mode {
-            (grant.seq, grant.before) = (0, None);
+            grant.seq = 0;
+            grant.before = None;
         }
         if resource.converting.iter().any(|wait| wait.owner == *owner) {
             return Some(Err(Refusal::new(
@@ -145,19 +147,19 @@ impl Table {
         }
         let down = held.is_down_conversion_to(mode);
         if let Some(value) = asked.value {
-            if !writes(held) || !(held == mode || down) {
+            if !may_write_value(held) || !(held == mode || down) {
                 let message = format!("{name}: a value block is written in PW or EX, not from {held} to {mode}");
                 return Some(Err(Refusal::new(ErrorKind::Invalid, message)));
             }
             resource.value = Some((value.to_owned(), true));
         }
         if held == mode {
-            return Some(Ok(self.told(name, generation)));
+            return Some(Ok(self.granted_answer(name, generation)));
         }
         let free = resource.converting.is_empty() && resource.admits(owner, mode);
         if down || free {
             let generation = self.convert_grant(name, owner, mode, asked.seq);
-            return Some(Ok(self.told(name, generation)));
+            return Some(Ok(self.granted_answer(name, generation)));
         }
         let holders = resource.in_the_way(owner, mode);
         if asked.now_or_never {
@@ -176,7 +178,9 @@ impl Table {
         let generation = self.next_generation();
         if let Some(grant) = self.resources.get_mut(name).and_then(|resource| resource.granted_to(owner)) {
             grant.before = Some(grant.mode);
-            (grant.mode, grant.generation, grant.seq) = (mode, generation, seq);
+            grant.mode = mode;
+            grant.generation = generation;
+            grant.seq = seq;
         }
         generation
     }
@@ -197,7 +201,7 @@ impl Table {
             return Err(Refusal::new(ErrorKind::NotHeld, format!("{name}: not held by the caller")));
         };
         if let Some(value) = value {
-            if !writes(held) {
+            if !may_write_value(held) {
                 let message = format!("{name}: a value block is written in PW or EX, and this is held in {held}");
                 return Err(Refusal::new(ErrorKind::Invalid, message));
             }
@@ -289,10 +293,8 @@ impl Table {
             .collect();
         for name in &names {
             let Some(resource) = self.resources.get_mut(name) else { continue };
-            let mut gone = Vec::new();
-            for queue in [&mut resource.converting, &mut resource.waiting] {
-                gone.extend(queue.iter().filter(|wait| wait.owner.node == node).map(|wait| wait.seq));
-            }
+            let queued = resource.converting.iter().chain(&resource.waiting);
+            let gone: Vec<u64> = queued.filter(|wait| wait.owner.node == node).map(|wait| wait.seq).collect();
             resource.converting.retain(|wait| wait.owner.node != node);
             let left: Vec<Owner> =
                 resource.waiting.iter().map(|wait| &wait.owner).filter(|owner| owner.node == node).cloned().collect();
@@ -313,7 +315,7 @@ impl Table {
     pub(super) fn release(&mut self, name: &str, owner: &Owner, end: End, decided: &mut Vec<Decided>) {
         let Some(resource) = self.resources.get_mut(name) else { return };
         if end == End::Died
-            && resource.granted_to(owner).is_some_and(|grant| writes(grant.mode))
+            && resource.granted_to(owner).is_some_and(|grant| may_write_value(grant.mode))
             && let Some((_, valid)) = &mut resource.value
         {
             *valid = false;
@@ -366,7 +368,7 @@ impl Table {
                 });
                 (call, self.generation)
             };
-            decided.push(Decided { call, result: Ok(self.told(name, generation)) });
+            decided.push(Decided { call, result: Ok(self.granted_answer(name, generation)) });
         }
         self.drop_if_empty(name);
     }

@@ -275,7 +275,7 @@ impl Table {
     pub fn outcome(&self, resource: &str, owner: &Owner, mode: Mode, seq: u64) -> Outcome {
         // A lock that is on offer to another host is not granted to its present owner again.
         if let Some(grant) = self.grant(resource, owner).filter(|grant| grant.mode == mode && grant.offer.is_none()) {
-            return Outcome::Is(self.told(resource, grant.generation));
+            return Outcome::Is(self.granted_answer(resource, grant.generation));
         }
         let waits = |wait: &Wait| wait.owner == *owner && wait.seq == seq;
         match self.resources.get(resource) {
@@ -297,7 +297,9 @@ impl Table {
     #[must_use]
     pub fn accepted(&self, resource: &str, owner: &Owner, number: u64) -> Outcome {
         match self.grant(resource, owner) {
-            Some(grant) if grant.accepted == Some(number) => Outcome::Is(self.told(resource, grant.generation)),
+            Some(grant) if grant.accepted == Some(number) => {
+                Outcome::Is(self.granted_answer(resource, grant.generation))
+            }
             _ => Outcome::Isnt,
         }
     }
@@ -331,7 +333,7 @@ impl Table {
     }
 
     /// The answer to a holder of `resource`: the generation of its grant, and the value block.
-    fn told(&self, resource: &str, generation: u64) -> Value {
+    fn granted_answer(&self, resource: &str, generation: u64) -> Value {
         let value = self.resources.get(resource).and_then(|resource| resource.value.clone());
         Value::Granted { generation, value }
     }

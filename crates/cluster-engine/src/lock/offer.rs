@@ -41,15 +41,19 @@ impl Table {
         if let Some(grant) = resource.granted_to(owner) {
             if grant.accepted == Some(number) {
                 let generation = grant.generation;
-                return Ok(self.told(name, generation));
+                return Ok(self.granted_answer(name, generation));
             }
             return Err(Refusal::new(ErrorKind::Invalid, format!("{name}: this lock is held by this host already")));
         }
         let offered = Offer { to: owner.node, number };
         let grant = resource.granted.iter_mut().find(|grant| grant.offer == Some(offered)).ok_or_else(gone)?;
         let giver = std::mem::replace(&mut grant.owner, owner.clone());
-        (grant.generation, grant.since, grant.seq) = (next, time, 0);
-        (grant.before, grant.offer, grant.accepted) = (None, None, Some(number));
+        grant.generation = next;
+        grant.since = time;
+        grant.seq = 0;
+        grant.before = None;
+        grant.offer = None;
+        grant.accepted = Some(number);
         self.generation = next;
         let mode = grant.mode;
         // The new owner may also be waiting for the lock with an ordinary request. A request for the same mode is
@@ -61,7 +65,7 @@ impl Table {
             self.count -= 1;
             let call = super::CallId { node: owner.node, seq };
             let result = if wanted == mode {
-                Ok(self.told(name, next))
+                Ok(self.granted_answer(name, next))
             } else {
                 let message = format!("{name}: held in {mode} already: convert it to {wanted}");
                 Err(Refusal::new(ErrorKind::Invalid, message))
@@ -73,9 +77,9 @@ impl Table {
         // Moves the lock to its new owner in the index too.
         self.disown(&giver, name);
         self.owned.entry(owner.clone()).or_default().insert(name.to_owned());
-        let told = self.told(name, next);
+        let answer = self.granted_answer(name, next);
         self.serve(name, time, decided);
-        Ok(told)
+        Ok(answer)
     }
 
     /// Withdraws an offer.

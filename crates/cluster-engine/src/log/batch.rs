@@ -79,9 +79,9 @@ pub fn header() -> Vec<u8> {
 /// The messages cannot be encoded, or are too long for a batch.
 pub fn encode(number: u64, hard_state: &HardState, entries: &[Entry], out: &mut Vec<u8>) -> anyhow::Result<()> {
     let mut payload = Vec::new();
-    put(&mut payload, hard_state)?;
+    encode_part(&mut payload, hard_state)?;
     for entry in entries {
-        put(&mut payload, entry)?;
+        encode_part(&mut payload, entry)?;
     }
     anyhow::ensure!(
         payload.len() <= MAX_BATCH,
@@ -104,7 +104,7 @@ pub fn encode(number: u64, hard_state: &HardState, entries: &[Entry], out: &mut 
     Ok(())
 }
 
-fn put(out: &mut Vec<u8>, message: &impl Message) -> anyhow::Result<()> {
+fn encode_part(out: &mut Vec<u8>, message: &impl Message) -> anyhow::Result<()> {
     let length = message.compute_size();
     out.reserve(4 + length as usize);
     out.extend_from_slice(&length.to_le_bytes());
@@ -126,10 +126,10 @@ pub fn recover(bytes: &[u8]) -> Result<Recovered, Damage> {
         let offset = recovered.length;
         let number = recovered.number + 1;
         let Some((payload, length)) = batch(&bytes[offset..], number) else {
-            unfinished(&bytes[offset..], number).map_err(|(at, what)| Damage { offset: offset + at, what })?;
+            check_unfinished(&bytes[offset..], number).map_err(|(at, what)| Damage { offset: offset + at, what })?;
             return Ok(recovered);
         };
-        take(&payload, &mut recovered).map_err(|what| Damage { offset, what })?;
+        read_payload(&payload, &mut recovered).map_err(|what| Damage { offset, what })?;
         recovered.number = number;
         recovered.length += length;
     }
@@ -174,7 +174,7 @@ fn batch(bytes: &[u8], number: u64) -> Option<(Vec<u8>, usize)> {
 
 /// Checks that `bytes` can be the result of an interrupted write of the batch. The error has the offset of the first
 /// sector that cannot be, and the reason.
-fn unfinished(bytes: &[u8], number: u64) -> Result<(), (usize, &'static str)> {
+fn check_unfinished(bytes: &[u8], number: u64) -> Result<(), (usize, &'static str)> {
     for (place, bytes) in bytes.chunks(SECTOR).enumerate() {
         let what = match sector(bytes) {
             _ if bytes.len() < SECTOR || bytes.iter().all(|byte| *byte == 0) => continue,
@@ -188,13 +188,13 @@ fn unfinished(bytes: &[u8], number: u64) -> Result<(), (usize, &'static str)> {
     Ok(())
 }
 
-fn take(payload: &[u8], recovered: &mut Recovered) -> Result<(), &'static str> {
+fn read_payload(payload: &[u8], recovered: &mut Recovered) -> Result<(), &'static str> {
     let mut payload = payload;
-    let hard_state = part(&mut payload)?;
+    let hard_state = next_part(&mut payload)?;
     recovered.hard_state =
         HardState::parse_from_bytes(hard_state).map_err(|_| "the stored term and vote cannot be parsed")?;
     while !payload.is_empty() {
-        let entry = part(&mut payload)?;
+        let entry = next_part(&mut payload)?;
         let entry = Entry::parse_from_bytes(entry).map_err(|_| "an entry cannot be parsed")?;
         if let Some(first) = recovered.entries.first().map(|first| first.index) {
             let keep = entry.index.checked_sub(first).ok_or("an entry is older than the start of the log")?;
@@ -210,7 +210,7 @@ fn take(payload: &[u8], recovered: &mut Recovered) -> Result<(), &'static str> {
     Ok(())
 }
 
-fn part<'a>(payload: &mut &'a [u8]) -> Result<&'a [u8], &'static str> {
+fn next_part<'a>(payload: &mut &'a [u8]) -> Result<&'a [u8], &'static str> {
     let what = "a batch of entries has the wrong length";
     let (length, rest) = payload.split_first_chunk::<4>().ok_or(what)?;
     let length = u32::from_le_bytes(*length) as usize;

@@ -6,6 +6,7 @@ use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use super::Recovered;
+use crate::peer::LogEnd;
 
 /// The snapshot and the log that were read from the state directory at start.
 #[derive(Debug, Default)]
@@ -19,8 +20,8 @@ pub struct Loaded {
 pub struct Store {
     hard_state: HardState,
     conf_state: ConfState,
-    /// Index and term of the entry before the first one in `entries`.
-    before: (u64, u64),
+    /// The entry before the first one in `entries`.
+    before: LogEnd,
     entries: Vec<Entry>,
     /// Bytes of data in `entries`.
     bytes: usize,
@@ -43,7 +44,7 @@ impl Store {
         let mut store = Self {
             hard_state: log.hard_state,
             conf_state,
-            before: (0, 0),
+            before: LogEnd::default(),
             entries: Vec::new(),
             bytes: 0,
             snapshot: None,
@@ -57,19 +58,19 @@ impl Store {
             if entries.iter().any(|entry| entry.index == index && entry.term == term) {
                 // The log begins before the end of the snapshot. Only the term of its first entry is used.
                 let first = entries.remove(0);
-                store.before = (first.index, first.term);
+                store.before = LogEnd { index: first.index, term: first.term };
             } else {
                 if first != Some(index + 1) {
                     store.outdated = !entries.is_empty();
                     entries.clear();
                 }
-                store.before = (index, term);
+                store.before = LogEnd { index, term };
             }
             store.hard_state.commit = store.hard_state.commit.max(index);
             store.hard_state.term = store.hard_state.term.max(term);
         }
         if let Some(first) = entries.first() {
-            let wanted = store.before.0 + 1;
+            let wanted = store.before.index + 1;
             anyhow::ensure!(first.index == wanted, "the log begins at entry {} instead of {wanted}", first.index);
         }
         store.bytes = entries.iter().map(|entry| entry.data.len()).sum();
@@ -80,11 +81,11 @@ impl Store {
     }
 
     pub fn last(&self) -> u64 {
-        self.before.0 + self.entries.len() as u64
+        self.before.index + self.entries.len() as u64
     }
 
     fn first(&self) -> u64 {
-        self.before.0 + 1
+        self.before.index + 1
     }
 
     /// The number of entries and their size in bytes. They decide when the log is compacted.
@@ -128,23 +129,23 @@ impl Store {
 
     /// Replaces everything by a snapshot from the leader.
     pub fn restore(&mut self, snapshot: &Snapshot) {
-        self.before = (snapshot.get_metadata().index, snapshot.get_metadata().term);
+        self.before = LogEnd { index: snapshot.get_metadata().index, term: snapshot.get_metadata().term };
         self.conf_state = snapshot.get_metadata().get_conf_state().clone();
         self.entries.clear();
         self.bytes = 0;
         self.snapshot = None;
-        self.hard_state.commit = self.hard_state.commit.max(self.before.0);
-        self.hard_state.term = self.hard_state.term.max(self.before.1);
+        self.hard_state.commit = self.hard_state.commit.max(self.before.index);
+        self.hard_state.term = self.hard_state.term.max(self.before.term);
     }
 
     /// Drops the entries up to and including `index`, which a snapshot replaces.
     pub fn cut(&mut self, index: u64) {
         let Ok(term) = self.term(index) else { return };
-        let count = usize::try_from(index - self.before.0).unwrap_or_default().min(self.entries.len());
+        let count = usize::try_from(index - self.before.index).unwrap_or_default().min(self.entries.len());
         for dropped in self.entries.drain(..count) {
             self.bytes -= dropped.data.len();
         }
-        self.before = (index, term);
+        self.before = LogEnd { index, term };
     }
 
     /// Whether the log file must be written again before anything is appended. Returns true only once.
@@ -153,7 +154,7 @@ impl Store {
     }
 
     /// Whether the raft library has asked for a snapshot, which the caller then provides with [`Store::offer`].
-    pub fn snapshot_wanted(&self) -> bool {
+    pub fn take_snapshot_request(&self) -> bool {
         self.wanted.take()
     }
 
@@ -188,10 +189,10 @@ impl Storage for Store {
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        if index == self.before.0 {
-            return Ok(self.before.1);
+        if index == self.before.index {
+            return Ok(self.before.term);
         }
-        if index < self.before.0 {
+        if index < self.before.index {
             return Err(StorageError::Compacted.into());
         }
         let at = usize::try_from(index - self.first()).unwrap_or(usize::MAX);
@@ -208,7 +209,9 @@ impl Storage for Store {
 
     fn snapshot(&self, request_index: u64, _: u64) -> raft::Result<Snapshot> {
         match &self.snapshot {
-            Some(snapshot) if snapshot.get_metadata().index >= request_index.max(self.before.0) => Ok(snapshot.clone()),
+            Some(snapshot) if snapshot.get_metadata().index >= request_index.max(self.before.index) => {
+                Ok(snapshot.clone())
+            }
             _ => {
                 self.wanted.set(true);
                 Err(StorageError::SnapshotTemporarilyUnavailable.into())

@@ -13,9 +13,9 @@ use crate::lock::{Decided, Refusal};
 use crate::ms;
 
 /// The number of configurations that are kept.
-const KEPT: usize = 16;
+const MAX_HISTORY: usize = 16;
 /// The number of removed nodes whose logs are remembered.
-const REMOVED: usize = 256;
+const MAX_REMOVED: usize = 256;
 
 /// A configuration to be committed. The node that proposes it extracts the facts that the state needs. So nodes with
 /// different versions of this program agree, even if they would read the text differently.
@@ -164,10 +164,6 @@ impl Configured {
     pub fn lacks(&self, id: NodeId) -> bool {
         !self.nodes.is_empty() && !self.nodes.contains_key(&id)
     }
-
-    fn witness(&self, id: NodeId) -> bool {
-        self.nodes.get(&id).is_some_and(|node| node.witness)
-    }
 }
 
 impl State {
@@ -225,36 +221,21 @@ impl State {
                 return Err(Refusal::new(ErrorKind::Busy, message));
             }
         }
-        let graces = self.configured.grace_ms().zip(watchdog.as_ref().map(|next| next.grace_ms)).filter(|_| is_gradual);
-        let known = self.configured.watchdog.clone();
-        let known = known.map(|known| WatchdogFacts { grace_ms: graces.map_or(known.grace_ms, |(_, to)| to), ..known });
-        if known.is_some_and(|known| !known.allows(watchdog.as_ref())) {
-            let armed = self.members.iter().filter(|(_, member)| member.armed);
-            let armed: Vec<String> = armed.map(|(id, _)| self.name_of(*id)).collect();
-            if !armed.is_empty() {
-                let message = format!(
-                    "version {version} changes the <watchdog>, or the token that it goes by, while the watchdog of {} is \
-                     armed: have everything there give back its locks and keys, and try again ten seconds later",
-                    few(&armed)
-                );
-                return Err(Refusal::new(ErrorKind::Busy, message));
-            }
-            // A node that was cut off may have armed its watchdog with the old settings, and may come back with them.
-            let lost =
-                |(id, member): &(&NodeId, &MemberRecord)| nodes.contains_key(id) && member.standing == Standing::Lost;
-            let lost: Vec<String> = self.members.iter().filter(lost).map(|(id, _)| self.name_of(*id)).collect();
-            if !lost.is_empty() {
-                let message = format!(
-                    "version {version} changes the <watchdog>, or the token that it goes by, while {} is lost and may have \
-                     armed it: start or fence what is lost, or leave it out of this version",
-                    few(&lost)
-                );
-                return Err(Refusal::new(ErrorKind::Busy, message));
-            }
-            self.grace = None;
-        } else if let Some(graces) = graces {
-            self.change_grace(version, graces.into());
+
+        let mut present = self.configured.watchdog.clone();
+        let mut grace_change = None;
+        if is_gradual && let (Some(present), Some(next)) = (&mut present, &watchdog) {
+            grace_change = Some((present.grace_ms, next.grace_ms));
+            // Only the other settings have to stay as they are.
+            present.grace_ms = next.grace_ms;
         }
+        if present.is_some_and(|present| !present.allows(watchdog.as_ref())) {
+            self.check_nobody_is_armed(version, &nodes)?;
+            self.grace = None;
+        } else if let Some((from_ms, to_ms)) = grace_change {
+            self.change_grace(version, from_ms, to_ms);
+        }
+
         let hash = hash(&text);
         self.audit.record(time, "configured", &format!("version {version}"), &who, &format!("hash {hash}"));
         for (id, facts) in nodes.iter().filter(|(id, _)| !self.configured.nodes.contains_key(id)) {
@@ -271,7 +252,9 @@ impl State {
         for id in gone {
             let name = self.name_of(id);
             // The log of a node that never joined is not known.
-            if let Some(member) = self.members.remove(&id).filter(|member| !member.store.is_empty()) {
+            if let Some(member) = self.members.remove(&id)
+                && !member.store.is_empty()
+            {
                 self.configured.removed.insert(member.store, Removed { node: id, name, version, time });
             }
             self.configured.stored.remove(&id);
@@ -279,18 +262,47 @@ impl State {
             // be released.
             self.clean_up(id, Over::Boot, time, decided);
         }
-        while self.configured.removed.len() > REMOVED {
+        while self.configured.removed.len() > MAX_REMOVED {
             let oldest = self.configured.removed.iter().min_by_key(|(_, removed)| removed.version);
             let Some(oldest) = oldest.map(|(store, _)| store.clone()) else { break };
             self.configured.removed.remove(&oldest);
         }
-        (self.configured.nodes, self.configured.watchdog) = (nodes, watchdog);
+        self.configured.nodes = nodes;
+        self.configured.watchdog = watchdog;
         self.configured.history.push_back(Configuration { version, text, hash, who, time });
-        if self.configured.history.len() > KEPT {
+        if self.configured.history.len() > MAX_HISTORY {
             self.configured.history.pop_front();
         }
         effects.push(Effect::Configured { version });
         Ok(Value::Updated { version, nodes: Vec::new() })
+    }
+
+    /// Refuses the new watchdog settings of `version` if one of the members may have armed its watchdog with the old
+    /// ones. `nodes` are those of that version.
+    fn check_nobody_is_armed(&self, version: u32, nodes: &BTreeMap<NodeId, NodeFacts>) -> Result<(), Refusal> {
+        let armed = self.members.iter().filter(|(_, member)| member.armed);
+        let armed: Vec<String> = armed.map(|(id, _)| self.name_of(*id)).collect();
+        if !armed.is_empty() {
+            let message = format!(
+                "version {version} changes the <watchdog>, or the token that it goes by, while the watchdog of {} is \
+                 armed: have everything there give back its locks and keys, and try again ten seconds later",
+                few(&armed)
+            );
+            return Err(Refusal::new(ErrorKind::Busy, message));
+        }
+        // A node that was cut off may have armed its watchdog with the old settings, and may come back with them.
+        let is_lost =
+            |(id, member): &(&NodeId, &MemberRecord)| nodes.contains_key(id) && member.standing == Standing::Lost;
+        let lost: Vec<String> = self.members.iter().filter(is_lost).map(|(id, _)| self.name_of(*id)).collect();
+        if !lost.is_empty() {
+            let message = format!(
+                "version {version} changes the <watchdog>, or the token that it goes by, while {} is lost and may have \
+                 armed it: start or fence what is lost, or leave it out of this version",
+                few(&lost)
+            );
+            return Err(Refusal::new(ErrorKind::Busy, message));
+        }
+        Ok(())
     }
 
     pub(super) fn stored(&mut self, node: NodeId, stored: Stored) {
@@ -330,7 +342,9 @@ impl State {
                 let Some(member) = self.members.get_mut(&node) else {
                     return Err(Refusal::new(ErrorKind::Unknown, format!("{name} is no member of the cluster")));
                 };
-                (member.standing, member.since, member.unfenced) = (Standing::Left, time, None);
+                member.standing = Standing::Left;
+                member.since = time;
+                member.unfenced = None;
                 // The node closes its watchdog as soon as it knows that it has left.
                 member.armed = false;
                 self.void(node, "it left", time, &mut Results { decided, effects });
@@ -344,10 +358,11 @@ impl State {
 
     /// The refusal for a node that may never get a lock, which is a witness. `None` for any other node.
     pub(super) fn never_granted(&self, node: NodeId) -> Option<Refusal> {
-        self.configured.witness(node).then(|| {
-            let message = format!("{} is a witness: it votes and holds no locks", self.name_of(node));
-            Refusal::new(ErrorKind::Invalid, message)
-        })
+        if !self.configured.is_witness(node) {
+            return None;
+        }
+        let message = format!("{} is a witness: it votes and holds no locks", self.name_of(node));
+        Some(Refusal::new(ErrorKind::Invalid, message))
     }
 }
 

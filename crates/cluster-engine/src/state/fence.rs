@@ -19,7 +19,7 @@ use crate::lock::{CallId, Decided, Refusal};
 /// The number of ended operations that are kept for the history.
 const MAX_HISTORY: usize = 64;
 /// A node that agents fenced twice within this many seconds is kept out until an administrator lets it in.
-pub(super) const HELD_WITHIN: u64 = 600;
+pub(super) const HOLD_WINDOW_SECS: u64 = 600;
 /// The longest text of an agent that is kept, in bytes.
 const MAX_TEXT: usize = 512;
 
@@ -205,7 +205,8 @@ impl Fencing {
 
     pub(super) fn close(&mut self, node: NodeId, end: FenceEnd, time: u64) -> Option<Operation> {
         let mut operation = self.pending.remove(&node)?;
-        (operation.ended, operation.end) = (Some(time), Some(end));
+        operation.ended = Some(time);
+        operation.end = Some(end);
         self.history.push_back(operation.clone());
         if self.history.len() > MAX_HISTORY {
             self.history.pop_front();
@@ -213,12 +214,12 @@ impl Fencing {
         Some(operation)
     }
 
-    /// How often agents fenced `node` within [`HELD_WITHIN`] seconds of `time`.
+    /// How often agents fenced `node` within [`HOLD_WINDOW_SECS`] seconds of `time`.
     pub(super) fn recent(&self, node: NodeId, time: u64) -> usize {
         let recent = |operation: &&Operation| {
             operation.node == node
                 && matches!(operation.end, Some(FenceEnd::Agent { .. }))
-                && operation.ended.is_some_and(|ended| ended.abs_diff(time) <= HELD_WITHIN)
+                && operation.ended.is_some_and(|ended| ended.abs_diff(time) <= HOLD_WINDOW_SECS)
         };
         self.history.iter().filter(recent).count()
     }

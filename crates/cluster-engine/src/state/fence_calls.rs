@@ -44,12 +44,13 @@ impl State {
                     self.audit.record(time, "unfenced", &name, &who, "its unfence devices say so");
                     results.news(News::Unfenced { node, who: who.clone() });
                 }
-                Ok(self.unfenced(node, &name, &who, time, results))
+                Ok(self.release_hold(node, &name, &who, time, results))
             }
             Op::Armed { name, armed } => self.armed(id.node, &name, armed, time, results),
             Op::Restarts { name, is_long } => {
                 if let Some(member) = self.members.get_mut(&id.node) {
-                    (member.restarts, member.restarts_long) = (true, member.restarts_long || is_long);
+                    member.restarts = true;
+                    member.restarts_long |= is_long;
                 }
                 self.audit.record(time, "stopping", &name, &name, "its daemon ends, and is expected back");
                 Ok(Value::Done {})
@@ -160,7 +161,7 @@ impl State {
     }
 
     /// Ends the hold on a node that was kept out of the cluster, so that it may join.
-    pub(super) fn unfenced(
+    pub(super) fn release_hold(
         &mut self,
         node: NodeId,
         name: &str,

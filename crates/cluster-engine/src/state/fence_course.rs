@@ -3,13 +3,13 @@
 use cluster_conf::NodeId;
 use nines_proto::ctl::{ErrorKind, FenceEnd, Value};
 
-use super::fence::{Ended, HELD_WITHIN, Hold, News, Operation, OperationId, Results, cut};
+use super::fence::{Ended, HOLD_WINDOW_SECS, Hold, News, Operation, OperationId, Results, cut};
 use super::{Effect, MemberRecord, Over, Standing, State};
 use crate::Incarnation;
 use crate::lock::{CallId, Decided, Refusal};
 
 /// Tells the local engine and the waiting callers that the fenced run is over.
-fn over(operation: &Operation, boot: String, how: String, results: &mut Results<'_>) {
+fn announce_fenced(operation: &Operation, boot: String, how: String, results: &mut Results<'_>) {
     let Operation { node, number, waiting, .. } = operation;
     results.news(News::Fenced { node: *node, operation: *number, boot, how });
     results.answer(waiting, &Ok(Value::Fenced { operation: number.0 }));
@@ -139,8 +139,10 @@ impl State {
         let name = operation.name.clone();
         let number = operation.number;
         let member = self.members.entry(node).or_insert_with(|| MemberRecord::unknown(time));
-        (member.standing, member.since) = (Standing::Fenced, time);
-        (member.armed, member.unfenced) = (false, None);
+        member.standing = Standing::Fenced;
+        member.since = time;
+        member.armed = false;
+        member.unfenced = None;
         let boot = member.boot.clone();
         self.audit.record(time, "fenced", &name, who, &format!("operation {number}: {how}"));
         let freed = self.clean_up(node, Over::Boot, time, results.decided);
@@ -148,9 +150,9 @@ impl State {
             let why = format!("{freed} locks and keys are free after operation {number}");
             self.audit.record(time, "recovered", &name, who, &why);
         }
-        over(&operation, boot, how.to_owned(), results);
+        announce_fenced(&operation, boot, how.to_owned(), results);
         if by_agent && self.fencing.recent(node, time) >= 2 {
-            self.hold(node, &name, &format!("fenced twice within {HELD_WITHIN} seconds"), true, time, results);
+            self.hold(node, &name, &format!("fenced twice within {HOLD_WINDOW_SECS} seconds"), true, time, results);
         }
     }
 
@@ -195,7 +197,7 @@ impl State {
     ///
     /// An administrator's permission lets a node with leftovers join once. The leader checks the permission before it
     /// proposes the join, but an earlier proposal may have used it up. So the final check is here.
-    pub(super) fn may_join(
+    pub(super) fn admit(
         &mut self,
         node: NodeId,
         boot: &str,
@@ -219,7 +221,7 @@ impl State {
             let (number, how) = (operation.number, "its host has booted anew".to_owned());
             self.audit.record(time, "fenced", &operation.name, "leader", &format!("operation {number}: {how}"));
             let boot = member.boot.clone();
-            over(&operation, boot, how, results);
+            announce_fenced(&operation, boot, how, results);
         }
         true
     }

@@ -21,8 +21,8 @@ pub struct GraceChange {
 }
 
 impl State {
-    /// Begins a change between these two graces. It takes over from a change that is under way.
-    pub(super) fn change_grace(&mut self, version: u32, [from, to]: [u64; 2]) {
+    /// Begins a change between these two graces, in milliseconds. It takes over from a change that is under way.
+    pub(super) fn change_grace(&mut self, version: u32, from: u64, to: u64) {
         let (shortest, longest) = self.grace.as_ref().map_or((from, from), |it| (it.shortest_ms, it.longest_ms));
         let waiting = self.members.keys().copied().collect();
         self.has_changed_grace = true;

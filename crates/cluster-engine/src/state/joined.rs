@@ -36,9 +36,11 @@ impl State {
         }) {
             return;
         }
-        if !self.may_join(node, &boot, unclean, time, &mut Results { decided, effects }) {
+        let is_admitted = self.admit(node, &boot, unclean, time, &mut Results { decided, effects });
+        if !is_admitted {
             return;
         }
+
         let known = self.members.get(&node);
         let former = known.map_or(Incarnation::NONE, |member| member.incarnation);
         let restarted = incarnation > former;
@@ -48,7 +50,11 @@ impl State {
         let restarts_long = armed && known.is_some_and(|member| member.restarts_long);
         // An unfencing counts only for its own boot, because a late fence agent may have closed the port since.
         let unfenced = known.and_then(|member| member.unfenced.clone()).filter(|of| *of == boot);
-        let next_seq = known.filter(|_| !restarted).map_or(1, |member| member.next_seq);
+        let next_seq = match known {
+            Some(member) if !restarted => member.next_seq,
+            _ => 1,
+        };
+
         let name = self.name_of(node);
         let how = if restarted { "" } else { " is back" };
         self.audit.record(time, "joined", &name, "leader", &format!("incarnation {incarnation}{how}"));

@@ -119,7 +119,7 @@ impl Keys {
     #[must_use]
     pub fn events(&self, after: u64) -> Option<impl Iterator<Item = &KeyEvent>> {
         let from = self.events.partition_point(|event| event.revision <= after);
-        (after >= self.forgotten).then(|| self.events.range(from..))
+        if after >= self.forgotten { Some(self.events.range(from..)) } else { None }
     }
 
     /// How many keys are deleted when `node` is certainly off: those of its connections and of its boot.
@@ -180,7 +180,8 @@ impl Keys {
     /// There is no such key, or it has another revision.
     pub fn delete(&mut self, key: &str, if_revision: Option<u64>) -> Result<u64, Refusal> {
         self.check(key, if_revision)?;
-        if !self.remove(key) {
+        let has_existed = self.remove(key);
+        if !has_existed {
             return Err(Refusal::new(ErrorKind::Unknown, format!("{key}: there is no such key")));
         }
         Ok(self.revision)

@@ -125,7 +125,9 @@ impl State {
                     && member.incarnation == incarnation
                     && member.is_present()
                 {
-                    (member.standing, member.since, member.unfenced) = (Standing::Lost, time, None);
+                    member.standing = Standing::Lost;
+                    member.since = time;
+                    member.unfenced = None;
                     self.locks.stop_waiting(node, time, &mut decided);
                     let name = self.name_of(node);
                     self.audit.record(time, "lost", &name, "leader", &format!("incarnation {incarnation} is silent"));
@@ -267,6 +269,6 @@ impl State {
             | Op::Armed { .. }
             | Op::Restarts { .. } => return,
         };
-        decided.push(Decided { call: id, result: result as Result<Value, Refusal> });
+        decided.push(Decided { call: id, result });
     }
 }

@@ -69,7 +69,7 @@ impl Calls {
             Op::Put { connection: of, owner: KeyOwner::Connection, .. } => *of == connection,
             _ => false,
         };
-        self.unapplied.iter().any(|(_, _, op)| asks(op))
+        self.unapplied.iter().any(|call| asks(&call.op))
             || self.waiting.values().any(|call| asks(&call.op))
             || self.early.is_of(connection)
             || view.state.locks.owns(&Owner::connection(node, connection))

@@ -11,12 +11,19 @@ use crate::engine::{Action, Caller, Now, View};
 /// The largest number of calls that wait here.
 const MAX_EARLY: usize = 1024;
 
-/// The calls in their order of arrival, each with its deadline.
+/// The calls in their order of arrival.
 #[derive(Debug, Default)]
-pub struct Early(Vec<(Caller, Call, Option<u64>)>);
+pub struct Early(Vec<EarlyCall>);
+
+#[derive(Debug)]
+struct EarlyCall {
+    caller: Caller,
+    call: Call,
+    deadline: Option<u64>,
+}
 
 /// Whether the request can give this host a lock or a key.
-pub(crate) fn takes(request: &Request) -> bool {
+pub(crate) fn may_grant(request: &Request) -> bool {
     match request {
         Request::Lock { .. } | Request::Accept { .. } => true,
         Request::Put { owner, .. } => *owner != KeyOwner::Cluster,
@@ -25,7 +32,7 @@ pub(crate) fn takes(request: &Request) -> bool {
 }
 
 /// Whether the caller prefers an immediate refusal to waiting.
-fn at_once(request: &Request) -> bool {
+fn is_impatient(request: &Request) -> bool {
     !matches!(request, Request::Lock { wait_ms, .. } if *wait_ms != Some(0))
 }
 
@@ -36,17 +43,17 @@ impl Early {
 
     /// Whether this queue has a call of `connection`.
     pub fn is_of(&self, connection: u64) -> bool {
-        self.0.iter().any(|(caller, _, _)| caller.connection == connection)
+        self.0.iter().any(|early| early.caller.connection == connection)
     }
 
     pub fn close(&mut self, connection: u64) {
-        self.0.retain(|(caller, _, _)| caller.connection != connection);
+        self.0.retain(|early| early.caller.connection != connection);
     }
 
     /// Removes a call from the queue. Returns whether it was queued.
     pub fn cancel(&mut self, connection: u64, id: u64) -> bool {
         let before = self.0.len();
-        self.0.retain(|(caller, call, _)| (caller.connection, call.id) != (connection, id));
+        self.0.retain(|early| (early.caller.connection, early.call.id) != (connection, id));
         self.0.len() < before
     }
 }
@@ -62,11 +69,11 @@ impl Calls {
                 format!("{name}: too many requests: {MAX_EARLY} are already waiting on this host"),
             ));
         }
-        let until = match &call.request {
+        let deadline = match &call.request {
             Request::Lock { wait_ms: Some(wait), .. } => Some(now.ms.saturating_add(*wait)),
             _ => None,
         };
-        self.early.0.push((caller.clone(), call, until));
+        self.early.0.push(EarlyCall { caller: caller.clone(), call, deadline });
         Ok(Reply::Later)
     }
 
@@ -79,18 +86,18 @@ impl Calls {
     /// do not want to wait are refused too.
     pub fn check_early(&mut self, now: Now, reason: Option<&Refused>) -> Vec<Action> {
         let mut actions = Vec::new();
-        for (caller, call, until) in std::mem::take(&mut self.early.0) {
+        for EarlyCall { caller, call, deadline } in std::mem::take(&mut self.early.0) {
             let name = subject(&call.request).map(|subject| format!("{subject}: ")).unwrap_or_default();
-            match (reason, until) {
-                (Some((kind, reason)), _) if at_once(&call.request) => {
+            match (reason, deadline) {
+                (Some((kind, reason)), _) if is_impatient(&call.request) => {
                     actions.push(Action::refuse(caller.connection, call.id, *kind, format!("{name}{reason}")));
                 }
-                (_, Some(until)) if now.ms >= until && !at_once(&call.request) => {
+                (_, Some(deadline)) if now.ms >= deadline && !is_impatient(&call.request) => {
                     let reason = reason.map(|(_, reason)| format!(", {reason}")).unwrap_or_default();
                     let message = format!("{name}the time to wait has passed{reason}");
                     actions.push(Action::refuse(caller.connection, call.id, ErrorKind::Timeout, message));
                 }
-                _ => self.early.0.push((caller, call, until)),
+                _ => self.early.0.push(EarlyCall { caller, call, deadline }),
             }
         }
         actions
@@ -98,20 +105,22 @@ impl Calls {
 
     /// Removes and returns the early calls, which can be handled now. Each keeps the rest of its timeout.
     pub fn take_early(&mut self, now: Now) -> Vec<(Caller, Call)> {
-        let left = |(caller, mut call, until): (Caller, Call, Option<u64>)| {
-            if let (Request::Lock { wait_ms: Some(wait), .. }, Some(until)) = (&mut call.request, until)
+        let mut calls = Vec::new();
+        for EarlyCall { caller, mut call, deadline } in std::mem::take(&mut self.early.0) {
+            if let Request::Lock { wait_ms: Some(wait), .. } = &mut call.request
+                && let Some(deadline) = deadline
                 && *wait > 0
             {
-                *wait = until.saturating_sub(now.ms).max(1);
+                *wait = deadline.saturating_sub(now.ms).max(1);
             }
-            (caller, call)
-        };
-        std::mem::take(&mut self.early.0).into_iter().map(left).collect()
+            calls.push((caller, call));
+        }
+        calls
     }
 
     /// Refuses all early calls, because nothing else can answer them any more.
     pub fn refuse_early(&mut self, kind: ErrorKind, message: &str) -> Vec<Action> {
         let calls = std::mem::take(&mut self.early.0).into_iter();
-        calls.map(|(caller, call, _)| Action::refuse(caller.connection, call.id, kind, message)).collect()
+        calls.map(|early| Action::refuse(early.caller.connection, early.call.id, kind, message)).collect()
     }
 }

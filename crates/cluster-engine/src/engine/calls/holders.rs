@@ -35,22 +35,23 @@ impl View {
 
     /// The holder's note, plus the names of programs that outlived cluster-join and still keep the lock.
     fn note_of(&self, holder: &Holder) -> String {
-        let kept = self.outliving(holder.owner.node).filter(|_| holder.owner.connection.is_some());
-        let kept = kept.map(|who| format!("kept until the end of {who}, which outlived cluster-join"));
-        [Some(holder.note.clone()).filter(|note| !note.is_empty()), kept]
-            .into_iter()
-            .flatten()
-            .collect::<Vec<_>>()
-            .join("; ")
+        let survivors = match holder.owner.connection {
+            Some(_) => self.outliving(holder.owner.node),
+            None => None,
+        };
+        let Some(who) = survivors else { return holder.note.clone() };
+        let kept = format!("kept until the end of {who}, which outlived cluster-join");
+        if holder.note.is_empty() { kept } else { format!("{}; {kept}", holder.note) }
     }
 
     /// The end of a refusal's message: who holds the lock, and whether that host is lost.
     pub(crate) fn held_by(&self, holders: &[Holder]) -> String {
         let who: Vec<String> = holders.iter().take(3).map(|holder| self.holder_text(holder)).collect();
-        match (who.is_empty(), holders.len() > who.len()) {
-            (true, _) => String::new(),
-            (false, more) => format!(": {}{}", who.join(", "), if more { " and others" } else { "" }),
+        if who.is_empty() {
+            return String::new();
         }
+        let more = if holders.len() > who.len() { " and others" } else { "" };
+        format!(": {}{more}", who.join(", "))
     }
 
     fn holder_text(&self, holder: &Holder) -> String {

@@ -18,8 +18,9 @@ const MAX_EVENT_BYTES: usize = 256 << 10;
 #[derive(Debug, Default)]
 pub struct Watches {
     list: Vec<Watch>,
-    /// All waiting calls have been checked up to this key revision and this audit record.
-    seen: (u64, u64),
+    /// All waiting calls have been checked up to this revision of the keys, and this audit record.
+    seen_revision: u64,
+    seen_record: u64,
 }
 
 #[derive(Debug)]
@@ -48,11 +49,11 @@ impl Wants {
 
     /// The answer to a call that waits for a change, or `None` if there is nothing for it yet. Changes that were
     /// checked once are not checked again.
-    fn look(&mut self, state: &State) -> Option<Result<Value, Refused>> {
+    fn find_news(&mut self, state: &State) -> Option<Result<Value, Refused>> {
         let (prefix, after) = match self {
             Self::Records(after) => {
                 let found = records(state, *after);
-                return (!found.is_empty()).then_some(Ok(Value::Log(found)));
+                return if found.is_empty() { None } else { Some(Ok(Value::Log(found))) };
             }
             Self::Changes(prefix, after) => (prefix, after),
         };
@@ -137,7 +138,7 @@ impl Calls {
 
     /// Answers a call at once if the change that it asks for has already happened. Otherwise the call waits.
     fn watch(&mut self, view: &View, mut watch: Watch) -> Result<Reply, Refused> {
-        if let Some(answer) = watch.wants.look(&view.state) {
+        if let Some(answer) = watch.wants.find_news(&view.state) {
             return answer.map(Reply::Now);
         }
         let name = watch.wants.name();
@@ -153,14 +154,14 @@ impl Calls {
 
     /// Answers the waiting calls for which a matching change has happened.
     pub fn serve_watches(&mut self, state: &State) -> Vec<Action> {
-        let now = (state.keys.revision(), state.audit.last());
-        if self.watches.seen == now {
+        if self.watches.seen_revision == state.keys.revision() && self.watches.seen_record == state.audit.last() {
             return Vec::new();
         }
-        self.watches.seen = now;
+        self.watches.seen_revision = state.keys.revision();
+        self.watches.seen_record = state.audit.last();
         let mut actions = Vec::new();
         for mut watch in std::mem::take(&mut self.watches.list) {
-            match watch.wants.look(state) {
+            match watch.wants.find_news(state) {
                 Some(answer) => actions.extend(Action::reply(watch.connection, watch.id, answer.map(Reply::Now))),
                 None => self.watches.list.push(watch),
             }
@@ -179,8 +180,8 @@ impl View {
     pub(crate) fn keys(&self, prefix: &str) -> Result<Value, Refused> {
         let keys = &self.state.keys;
         // In the answer, each entry takes about 80 bytes more than its key and value.
-        let long: usize = keys.list(prefix).map(|(key, of)| key.len() + of.value.len() + 80).sum();
-        if long > MAX_LINE {
+        let bytes: usize = keys.list(prefix).map(|(key, of)| key.len() + of.value.len() + 80).sum();
+        if bytes > MAX_LINE {
             let message = format!("{prefix}: too many keys for one answer: ask for a longer prefix");
             return Err((ErrorKind::Invalid, message));
         }

@@ -26,13 +26,13 @@ use super::Now;
 use crate::state::Op;
 pub(super) use admission::permitted;
 use early::Early;
-pub(super) use early::takes;
+pub(super) use early::may_grant;
 use keys::Watches;
 pub(super) use request::{about, invalid};
 
 /// The largest number of calls that are proposed but not applied, and of calls in one log entry.
-const WINDOW: u64 = 1024;
-const BATCH: usize = 256;
+const MAX_IN_FLIGHT: u64 = 1024;
+const MAX_PER_ENTRY: usize = 256;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Waiting {
@@ -45,15 +45,25 @@ pub(crate) struct Waiting {
     pub given_up: Option<Failure>,
 }
 
+/// A call that may not be in the log yet.
+#[derive(Debug, Clone)]
+pub struct Submitted {
+    pub seq: u64,
+    /// Seconds since 1970.
+    pub time: u64,
+    pub op: Op,
+}
+
 #[derive(Debug, Default)]
 pub struct Calls {
     last_seq: u64,
-    /// Calls that may not be in the log yet, in order: number, time and operation.
-    unapplied: VecDeque<(u64, u64, Op)>,
+    /// In the order of their numbers.
+    unapplied: VecDeque<Submitted>,
     unapplied_bytes: usize,
     /// The number of the last call proposed to the present leader.
     sent: u64,
-    progress: u64,
+    /// When a call was last proposed, or taken by the log.
+    progress_at: u64,
     /// The calls that are not answered yet, by number.
     waiting: BTreeMap<u64, Waiting>,
     early: Early,
@@ -61,7 +71,7 @@ pub struct Calls {
 }
 
 /// The bytes of an operation's value or text. Names are not counted.
-fn weight(op: &Op) -> usize {
+fn payload_bytes(op: &Op) -> usize {
     match op {
         Op::Put { value, .. } => value.len(),
         Op::Configure { conf } => conf.text.len(),
@@ -74,10 +84,10 @@ impl Calls {
     pub fn submit(&mut self, now: Now, op: Op) -> u64 {
         self.last_seq += 1;
         if self.unapplied.is_empty() {
-            self.progress = now.ms;
+            self.progress_at = now.ms;
         }
-        self.unapplied_bytes += weight(&op);
-        self.unapplied.push_back((self.last_seq, now.unix, op));
+        self.unapplied_bytes += payload_bytes(&op);
+        self.unapplied.push_back(Submitted { seq: self.last_seq, time: now.unix, op });
         self.last_seq
     }
 
@@ -95,26 +105,25 @@ impl Calls {
 
     /// Records that the log has all calls up to `seq`, so that they are not proposed again.
     pub fn taken(&mut self, now: Now, seq: u64) {
-        while self.unapplied.front().is_some_and(|(first, _, _)| *first <= seq) {
-            if let Some((_, _, op)) = self.unapplied.pop_front() {
-                self.unapplied_bytes -= weight(&op);
-            }
+        let count = self.unapplied.partition_point(|call| call.seq <= seq);
+        for call in self.unapplied.drain(..count) {
+            self.unapplied_bytes -= payload_bytes(&call.op);
         }
         self.sent = self.sent.max(seq);
-        self.progress = now.ms;
+        self.progress_at = now.ms;
     }
 
     /// The log lacks call `wanted`: sends it and all later ones again.
     pub fn resend(&mut self, now: Now, wanted: u64) {
         // Every command after the missing call reports the same gap. Only the first report causes a resend.
-        if self.sent >= wanted && now.ms > self.progress {
+        if self.sent >= wanted && now.ms > self.progress_at {
             self.sent = wanted - 1;
-            self.progress = now.ms;
+            self.progress_at = now.ms;
         }
     }
 
     pub fn new_leader(&mut self) {
-        self.sent = self.unapplied.front().map_or(self.last_seq, |(first, _, _)| first - 1);
+        self.sent = self.unapplied.front().map_or(self.last_seq, |first| first.seq - 1);
     }
 
     /// Removes the call `seq` from the waiting calls, because the log has decided it.
@@ -134,11 +143,11 @@ impl Calls {
     }
 
     /// The calls to propose now.
-    pub fn unsent(&self) -> VecDeque<(u64, u64, Op)> {
-        let Some((first, _, _)) = self.unapplied.front() else { return VecDeque::new() };
-        let until = first + WINDOW;
-        let fresh = self.unapplied.iter().filter(|(seq, _, _)| *seq > self.sent && *seq < until);
-        fresh.take(BATCH).cloned().collect()
+    pub fn unsent(&self) -> VecDeque<Submitted> {
+        let Some(first) = self.unapplied.front() else { return VecDeque::new() };
+        let until = first.seq + MAX_IN_FLIGHT;
+        let fresh = self.unapplied.iter().filter(|call| call.seq > self.sent && call.seq < until);
+        fresh.take(MAX_PER_ENTRY).cloned().collect()
     }
 
     /// Whether a client waits for this node to leave.
@@ -149,7 +158,7 @@ impl Calls {
     pub fn sent(&mut self, now: Now, seq: u64) {
         if self.sent < seq {
             self.sent = seq;
-            self.progress = now.ms;
+            self.progress_at = now.ms;
         }
     }
 

@@ -13,7 +13,7 @@ use crate::engine::{Action, Now, View};
 use crate::state::Op;
 
 /// After this time without progress, the calls are proposed again.
-const RESEND_MS: u64 = 250;
+const RESEND_DELAY_MS: u64 = 250;
 
 /// Whether a call can time out or be cancelled before the log has decided it.
 fn can_end(op: &Op) -> bool {
@@ -33,17 +33,24 @@ impl Calls {
     /// Runs with every tick: proposes lost calls again, and ends the calls whose deadline has passed. `blocked` says
     /// why no call can be decided now. If it is set, the calls that do not want to wait end too.
     pub fn due(&mut self, now: Now, view: &View, blocked: Option<&str>) -> Vec<Action> {
-        if !self.unapplied.is_empty() && now.ms >= self.progress + RESEND_MS.max(view.token_ms / 4) {
+        if !self.unapplied.is_empty() && now.ms >= self.progress_at + RESEND_DELAY_MS.max(view.token_ms / 4) {
             self.new_leader();
-            self.progress = now.ms;
+            self.progress_at = now.ms;
         }
-        let over = |call: &Waiting| {
-            let late = call.deadline.is_some_and(|deadline| now.ms >= deadline);
-            (late || blocked.is_some() && is_impatient(&call.op)) && call.given_up.is_none()
-        };
-        let over = self.waiting.iter().filter(|(_, call)| over(call));
-        let over: Vec<(u64, Failure)> = over.map(|(seq, call)| (*seq, view.too_late(call, blocked))).collect();
-        over.into_iter().filter_map(|(seq, failure)| self.give_up(now, view, seq, failure)).collect()
+        let mut ended = Vec::new();
+        for (seq, call) in &self.waiting {
+            let is_late = call.deadline.is_some_and(|deadline| now.ms >= deadline);
+            let cannot_wait = blocked.is_some() && is_impatient(&call.op);
+            if (is_late || cannot_wait) && call.given_up.is_none() {
+                ended.push((*seq, view.timeout_failure(call, blocked)));
+            }
+        }
+
+        let mut answers = Vec::new();
+        for (seq, failure) in ended {
+            answers.extend(self.give_up(now, view, seq, failure));
+        }
+        answers
     }
 
     /// Ends the call `seq`, and answers it with `failure`. A call that cannot be undone is withdrawn first. Its answer
@@ -54,10 +61,10 @@ impl Calls {
             return None;
         }
         let call = self.waiting.remove(&seq)?;
-        let at_once = view.can_be_undone(&call.op);
+        let can_be_undone = view.can_be_undone(&call.op);
         if let Op::Lock { resource, .. } | Op::Convert { resource, .. } = &call.op {
             let withdrawal = self.submit(now, Op::Withdraw { resource: resource.clone(), call: seq });
-            if !at_once {
+            if !can_be_undone {
                 self.waiting.insert(withdrawal, Waiting { deadline: None, given_up: Some(failure), ..call });
                 return None;
             }
@@ -86,7 +93,11 @@ impl Calls {
         };
         let waiting = self.waiting.iter().filter(|(_, call)| call.given_up.is_none() && gains(&call.op));
         let seqs: Vec<u64> = waiting.map(|(seq, _)| *seq).collect();
-        seqs.into_iter().filter_map(|seq| self.give_up(now, view, seq, failure(kind, reason))).collect()
+        let mut answers = Vec::new();
+        for seq in seqs {
+            answers.extend(self.give_up(now, view, seq, failure(kind, reason)));
+        }
+        answers
     }
 
     /// Withdraws the call `id` of `connection`. Returns its answer, if it is answered at once.
@@ -101,7 +112,11 @@ impl Calls {
             let seq = *seq;
             return Ok(self.give_up(now, view, seq, cancelled));
         }
-        if self.early.cancel(connection, id) || self.watches.cancel(connection, id) {
+        let mut was_waiting = self.early.cancel(connection, id);
+        if !was_waiting {
+            was_waiting = self.watches.cancel(connection, id);
+        }
+        if was_waiting {
             return Ok(Some(Action::answer(connection, id, Err(cancelled))));
         }
         Err((ErrorKind::Unknown, format!("cannot cancel call {id}: no such call waits on this connection")))
@@ -110,7 +125,7 @@ impl Calls {
 
 impl View {
     /// The error for a call whose deadline has passed, or that cannot be decided.
-    fn too_late(&self, call: &Waiting, blocked: Option<&str>) -> Failure {
+    fn timeout_failure(&self, call: &Waiting, blocked: Option<&str>) -> Failure {
         let (Op::Lock { resource, connection, session, mode, .. }
         | Op::Convert { resource, connection, session, mode, .. }) = &call.op
         else {

@@ -14,7 +14,7 @@ use crate::state::fence::OperationId;
 /// back together with its devices. So after a failure the devices are only asked for the node's state, one method per
 /// attempt. Once they have `answered`, they are told to switch the node off if it is still silent. Some devices cannot
 /// report a state, so every third attempt tries to fence the node anyway.
-fn next(methods: Vec<Method>, attempts: u32, answered: bool) -> job::Action {
+fn next_job(methods: Vec<Method>, attempts: u32, answered: bool) -> job::Action {
     if attempts.is_multiple_of(3) || answered {
         return job::Action::Fence(methods);
     }
@@ -28,7 +28,7 @@ pub(super) struct Attempts {
     /// The fence devices have answered a status query since the last attempt.
     answered: bool,
     /// The earliest time of the next attempt.
-    again: u64,
+    retry_at: u64,
     /// How often the agents of this host failed.
     failures: u32,
 }
@@ -40,6 +40,14 @@ pub(crate) struct Target {
     pub node: NodeId,
     pub incarnation: Incarnation,
     pub attempts: u32,
+}
+
+/// The time from the end of an attempt to the next one.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RetryDelays {
+    /// The devices have answered a status query.
+    pub after_status_ms: u64,
+    pub after_failure_ms: u64,
 }
 
 impl Fencer {
@@ -54,37 +62,40 @@ impl Fencer {
 
     /// Whether the next attempt may begin now.
     pub fn is_due(&self, now: Now, operation: OperationId) -> bool {
-        let early = self.attempts.get(&operation).is_some_and(|attempts| now.ms < attempts.again);
+        let early = self.attempts.get(&operation).is_some_and(|attempts| now.ms < attempts.retry_at);
         !early && !self.runs(operation)
     }
 
     /// Begins the next attempt to fence the target, and returns the job for the agents.
     pub fn attempt(&mut self, of: Target, name: String, methods: Vec<Method>) -> Action {
         let attempts = self.attempts.entry(of.operation).or_default();
-        let action = next(methods, of.attempts, std::mem::take(&mut attempts.answered));
+        let action = next_job(methods, of.attempts, attempts.answered);
+        attempts.answered = false;
         let asks = matches!(action, job::Action::Test(..));
         let number = self.begin(Purpose::Fence { of, asks });
         Action::Fence(Job { number, node: name, action })
     }
 
-    /// Records the end of an attempt, and returns its result. After a failure, the next attempt follows after `pause`.
-    /// An answered status query (`asks`) is not a result: the real attempt follows after `token_ms`.
+    /// Records the end of an attempt, and returns its result. An answered status query (`asks`) is not a result: the
+    /// real attempt follows it.
     pub fn attempted(
         &mut self,
         now: Now,
         operation: OperationId,
         asks: bool,
         end: End,
-        (token_ms, pause): (u64, u64),
+        delays: RetryDelays,
     ) -> Option<End> {
-        let (answers, fails) = (asks && matches!(end, End::Done { .. }), matches!(end, End::Failed { .. }));
+        let has_failed = matches!(end, End::Failed { .. });
+        let is_status = asks && !has_failed;
         // Nothing is kept for an operation that ended while its agents ran.
         if let Some(attempts) = self.attempts.get_mut(&operation) {
-            attempts.answered |= answers;
-            attempts.again = now.ms.saturating_add(if answers { token_ms } else { pause });
-            attempts.failures += u32::from(fails);
+            let delay = if is_status { delays.after_status_ms } else { delays.after_failure_ms };
+            attempts.answered |= is_status;
+            attempts.retry_at = now.ms.saturating_add(delay);
+            attempts.failures += u32::from(has_failed);
         }
-        (!answers).then_some(end)
+        if is_status { None } else { Some(end) }
     }
 
     /// Whether another host should try, because this host has failed 3, 6, 12, ... times. Perhaps the agents are not
@@ -112,10 +123,18 @@ mod tests {
         let mut fencer = Fencer::default();
         let _ = fencer.attempt(target, "n2".into(), Vec::new());
         fencer.jobs.clear();
-        assert!(fencer.attempted(now, operation, false, failed(), (10, 3000)).is_some());
+        assert!(
+            fencer
+                .attempted(now, operation, false, failed(), RetryDelays { after_status_ms: 10, after_failure_ms: 3000 })
+                .is_some()
+        );
         assert!(!fencer.is_due(now, operation), "there is a pause after a failure");
         fencer.forget(operation);
-        assert!(fencer.attempted(now, operation, false, failed(), (10, 3000)).is_some());
+        assert!(
+            fencer
+                .attempted(now, operation, false, failed(), RetryDelays { after_status_ms: 10, after_failure_ms: 3000 })
+                .is_some()
+        );
         assert!(fencer.attempts.is_empty());
     }
 }

@@ -18,7 +18,10 @@ impl Fencer {
     pub fn start_agents(&mut self, now: Now, view: &View, leases: &Leases) -> (Vec<Action>, Option<NodeId>) {
         let (mut jobs, mut heir) = (Vec::new(), None);
         // A seal would cut the agents off.
-        for operation in view.state.fencing.all_pending().filter(|_| !leases.is_sealed()) {
+        if leases.is_sealed() {
+            return (jobs, heir);
+        }
+        for operation in view.state.fencing.all_pending() {
             let Operation { number, node, name, incarnation, attempts, waiting, .. } = operation;
             let (number, node) = (*number, *node);
             let finished = self
@@ -56,9 +59,12 @@ impl Fencer {
             }
             // A new leader would wait for the node's watchdog from the beginning.
             let is_dying = !view.is_member(node) && view.is_armed(node);
-            if self.gives_up(number) && !is_dying && self.hand_over(now, view, &mut heir) {
-                self.goes_on(number);
-                continue;
+            if self.gives_up(number) && !is_dying {
+                let is_handed_over = self.hand_over(now, view, &mut heir);
+                if is_handed_over {
+                    self.goes_on(number);
+                    continue;
+                }
             }
             let target = Target { operation: number, node, incarnation: *incarnation, attempts: *attempts };
             jobs.push(self.attempt(target, name.clone(), methods));
@@ -95,13 +101,13 @@ impl Fencer {
         let fencing = &view.state.fencing;
         self.results.retain(|command| match command {
             Command::FenceDone { operation, end, .. } => fencing.all_pending().any(|pending| {
-                let news = !matches!(end, Ended::Failed { attempt, .. } if *attempt < pending.attempts);
-                pending.number == *operation && news
+                let is_new = !matches!(end, Ended::Failed { attempt, .. } if *attempt < pending.attempts);
+                pending.number == *operation && is_new
             }),
             _ => false,
         });
-        let again = self.results_sent.is_none_or(|at| now.ms >= at + view.token_ms);
-        if !again || view.leader().is_none() || self.results.is_empty() {
+        let is_due = self.results_sent.is_none_or(|at| now.ms >= at + view.token_ms);
+        if !is_due || view.leader().is_none() || self.results.is_empty() {
             return Vec::new();
         }
         self.results_sent = Some(now.ms);

@@ -20,7 +20,7 @@ use crate::ms;
 use crate::state::Command;
 use crate::state::fence::{Ended, Operation, OperationId, cut};
 use attempts::Attempts;
-pub(super) use attempts::Target;
+pub(super) use attempts::{RetryDelays, Target};
 use unfence::Unfence;
 
 /// The largest number of fence jobs at the same time. At this limit, calls of clients start no further job.
@@ -65,7 +65,7 @@ pub struct Fencer {
     /// When the log recorded each lost node as lost, on this node's clock.
     lost_at: BTreeMap<NodeId, u64>,
     /// Lost nodes that hold a lock for which a client waits. These nodes are fenced sooner.
-    missed: BTreeSet<NodeId>,
+    awaited: BTreeSet<NodeId>,
     /// When this node last proposed a command about the fencing of each node.
     proposed: BTreeMap<NodeId, u64>,
     /// The results of this node's agents that the log does not have yet.
@@ -91,7 +91,8 @@ impl Fencer {
         if self.jobs.len() >= MAX_JOBS {
             return Err((ErrorKind::Busy, format!("{node}: cannot start a fence agent: {MAX_JOBS} jobs run already")));
         }
-        Ok(Action::Fence(Job { number: self.begin(purpose), node, action }))
+        let number = self.begin(purpose);
+        Ok(Action::Fence(Job { number, node, action }))
     }
 
     /// The agents of the job `number` have ended. Returns what the job was for.
@@ -100,7 +101,7 @@ impl Fencer {
     }
 
     /// Whether agents may be switching off the node `of` at this moment.
-    fn at_work_on(&self, of: NodeId) -> bool {
+    fn is_switching_off(&self, of: NodeId) -> bool {
         self.jobs
             .values()
             .any(|purpose| matches!(purpose, Purpose::Fence { of: target, asks: false } if target.node == of))
@@ -118,13 +119,13 @@ impl Fencer {
         for node in members.iter().filter(|(_, member)| !member.is_present()).map(|(node, _)| *node) {
             self.lost_at.entry(node).or_insert(now.ms);
         }
-        self.missed = view.missed();
+        self.awaited = view.lost_lock_holders();
     }
 
     /// The commands that a leader has to propose now about the fencing of nodes, each with the node.
     pub fn changes(&self, now: Now, view: &View, leases: &Leases) -> Vec<(NodeId, Command)> {
-        let again = |node: &NodeId| self.proposed.get(node).is_none_or(|at| now.ms >= at + view.token_ms);
-        let nodes = view.conf.nodes.iter().map(|node| node.id).filter(again);
+        let is_due = |node: &NodeId| self.proposed.get(node).is_none_or(|at| now.ms >= at + view.token_ms);
+        let nodes = view.conf.nodes.iter().map(|node| node.id).filter(is_due);
         nodes.filter_map(|node| Some((node, self.change(now, view, leases, node)?))).collect()
     }
 
@@ -163,7 +164,7 @@ impl Fencer {
 
     /// Whether the leader allows `node` to join. `node` is the leader itself, or a node that the leader hears.
     pub fn lets_in(&self, view: &View, node: NodeId) -> bool {
-        !self.at_work_on(node)
+        !self.is_switching_off(node)
             && view.boot_of(node).is_some_and(|boot| !view.state.is_fenced_boot(node, boot))
             && !view.state.is_held_firmly(node)
             && view.leftovers_of(node).is_none()
@@ -183,9 +184,15 @@ impl Fencer {
 /// The command that ends a fencing, if so much time has passed that the node's watchdog has certainly reset it.
 fn reset_by_watchdog(now: Now, view: &View, leases: &Leases, pending: &Operation) -> Option<Command> {
     let member = view.member(pending.node)?;
-    let moment = leases.dead_by(view, pending.node).filter(|_| member.armed && !member.is_present())?;
+    if !member.armed || member.is_present() {
+        return None;
+    }
+    let reset_by = leases.dead_by(view, pending.node)?;
     let bound = view.bound_of(pending.node)?;
-    (now.ms >= moment).then(|| Command::FenceDone {
+    if now.ms < reset_by {
+        return None;
+    }
+    Some(Command::FenceDone {
         operation: pending.number,
         incarnation: pending.incarnation,
         end: Ended::Watchdog { bound_ms: ms(bound.after_lease()) },
@@ -204,19 +211,24 @@ impl View {
     fn leftovers_of(&self, node: NodeId) -> Option<String> {
         let leftovers = if node == self.me() { &self.leftovers } else { &self.peers.hello(node)?.leftovers };
         let excused = self.state.may_have_leftovers(node, self.boot_of(node)?);
-        (!excused && !leftovers.is_empty()).then(|| cut(&format!("it has {}", leftovers.join(", "))))
+        if excused || leftovers.is_empty() {
+            return None;
+        }
+        Some(cut(&format!("it has {}", leftovers.join(", "))))
     }
 
     /// The command that records why `node` may not join, if its leftovers are the reason.
     fn held_back(&self, now: Now, node: NodeId) -> Option<Command> {
         let why = self.leftovers_of(node)?;
         let known = self.member(node).and_then(|member| member.held.as_ref());
-        let told = known.is_some_and(|hold| hold.firm || hold.why == why);
-        (!told).then(|| Command::Held { node, name: self.conf.name_of(node), why, time: now.unix })
+        if known.is_some_and(|hold| hold.firm || hold.why == why) {
+            return None;
+        }
+        Some(Command::Held { node, name: self.conf.name_of(node), why, time: now.unix })
     }
 
     /// The lost nodes that hold locks which others wait for.
-    fn missed(&self) -> BTreeSet<NodeId> {
+    fn lost_lock_holders(&self) -> BTreeSet<NodeId> {
         let lost = |node: &NodeId| self.member(*node).is_some_and(|member| !member.is_present());
         if !self.state.members.keys().any(|node| lost(node) && self.state.holds_anything(*node)) {
             return BTreeSet::new();

@@ -12,23 +12,26 @@ use crate::state::Standing;
 use crate::state::fence::Operation;
 
 /// How long a daemon may take to come back after an orderly stop, before its host is fenced.
-const RESTART_MS: u64 = 30_000;
+const RESTART_TIMEOUT_MS: u64 = 30_000;
 /// How long a daemon may take to be started again after it was killed by a signal or ran out of memory.
-const RESPAWN_MS: u64 = 5000;
+const RESPAWN_TIMEOUT_MS: u64 = 5000;
 /// A loss of the majority for this long may be the reboot of a switch. Its ports then come up one by one, and may flap.
-const OUTAGE_MS: u64 = 15_000;
+const LONG_OUTAGE_MS: u64 = 15_000;
 /// How long the nodes may take to return after such an outage.
-const RETURN_MS: u64 = 60_000;
+const RETURN_TIMEOUT_MS: u64 = 60_000;
 
 impl Fencer {
     /// Notes whether this node is in contact with a majority.
     pub(super) fn note_majority(&mut self, now: Now, majority: bool) {
         match (majority, self.quorate_at) {
-            (false, Some(_)) => (self.quorate_at, self.inquorate_at) = (None, Some(now.ms)),
+            (false, Some(_)) => {
+                self.quorate_at = None;
+                self.inquorate_at = Some(now.ms);
+            }
             (true, None) => {
                 self.quorate_at = Some(now.ms);
-                if self.inquorate_at.is_some_and(|at| now.ms >= at + OUTAGE_MS) {
-                    self.spared_until = now.ms + RETURN_MS;
+                if self.inquorate_at.is_some_and(|at| now.ms >= at + LONG_OUTAGE_MS) {
+                    self.spared_until = now.ms + RETURN_TIMEOUT_MS;
                 }
             }
             _ => {}
@@ -51,27 +54,31 @@ impl Fencer {
             _ => return None,
         };
         let until = since + ms(view.conf.fence_daemon.boot_delay);
-        (!self.missed.contains(&node) && now.ms < until).then_some(until)
+        if self.awaited.contains(&node) || now.ms >= until { None } else { Some(until) }
     }
 
     /// Notes about nodes that are expected to be booting. `calls_wait` says whether calls of this host wait. If they
     /// do, the other node of a pair gets no time to boot.
     pub fn boot_notes(&self, now: Now, view: &View, calls_wait: bool) -> Vec<Note> {
-        let members = view.state.members.iter();
-        let lost = members.filter(|(node, member)| member.standing == Standing::Lost && view.state.protected(**node));
-        let waits = lost.filter(|(node, _)| view.state.fencing.pending(**node).is_none());
-        let waits = waits.filter(|(node, _)| !calls_wait || view.peer_of_pair() != Some(**node));
-        let note = |node: NodeId, since: u64| {
+        let mut notes = Vec::new();
+        for (&node, member) in &view.state.members {
+            let is_lost_holder = member.standing == Standing::Lost && view.state.protected(node);
+            let is_needed_peer = calls_wait && view.peer_of_pair() == Some(node);
+            if !is_lost_holder || view.state.fencing.pending(node).is_some() || is_needed_peer {
+                continue;
+            }
+            let Some(until_ms) = self.boots_until(now, view, node) else { continue };
+
             let name = view.conf.name_of(node);
-            let until = utc(now.unix + self.boots_until(now, view, node)?.saturating_sub(now.ms) / 1000);
+            let until = utc(now.unix + until_ms.saturating_sub(now.ms) / 1000);
             let what = format!(
                 "{name} is away since {} and expected to boot: what it holds is free when it is back; it is fenced at \
                  {until}, or when somebody waits for that. If it does not boot, `cluster-fence {name}' fences it now",
-                utc(since)
+                utc(member.since)
             );
-            Some(Note::new(NoteKind::Lost, what).about(name))
-        };
-        waits.filter_map(|(node, member)| note(*node, member.since)).collect()
+            notes.push(Note::new(NoteKind::Lost, what).about(name));
+        }
+        notes
     }
 
     /// The run of the silent `node` that must be fenced now, and the reason. The run is 0 if the node never joined.
@@ -82,44 +89,43 @@ impl Fencer {
         leases: &Leases,
         node: NodeId,
     ) -> Option<(Incarnation, String)> {
-        let since_quorum = now.ms.saturating_sub(self.quorate_at?);
-        let waited_for_join = || view.conf.fence_daemon.post_join_delay.is_some_and(|delay| since_quorum >= ms(delay));
-        match view.member(node).filter(|member| member.incarnation > Incarnation::NONE) {
-            Some(member) => {
-                if member.standing != Standing::Lost || !view.state.protected(node) {
-                    return None;
-                }
-                let lost_for = now.ms.saturating_sub(*self.lost_at.get(&node)?);
-                // A node that fell silent while there was a majority has failed. Any other node may still be starting,
-                // as after a power failure or the repair of a switch. An armed node is soon reset by its own watchdog.
-                let quorate_at = self.quorate_at?;
-                let failed = view.peers.heard_ms(now, node).is_some_and(|heard| heard >= quorate_at);
-                // An infinite `post_join_delay` applies only to nodes that never joined. Other nodes get the default.
-                let delay = view.conf.fence_daemon.post_join_delay.or(FenceDaemon::default().post_join_delay);
-                let on_its_way = || delay.is_some_and(|delay| since_quorum < ms(delay));
-                let dying = || member.armed && leases.dead_by(view, node).is_some_and(|moment| now.ms < moment);
-                if self.boots_until(now, view, node).is_some() && (!member.armed || dying()) {
-                    return None;
-                }
-                let waited = lost_for >= view.patience_with(node) && (failed || !on_its_way() && !dying());
-                let count = view.state.locks.owned_by(node);
-                let armed = if member.armed { ", its watchdog is armed" } else { "" };
-                let why = format!("lost since {} holding {count} locks{armed}", utc(member.since));
-                waited.then_some((member.incarnation, why))
+        let quorate_at = self.quorate_at?;
+        let since_quorum = now.ms.saturating_sub(quorate_at);
+        let Some(member) = view.member(node).filter(|member| member.incarnation > Incarnation::NONE) else {
+            let has_waited = view.conf.fence_daemon.post_join_delay.is_some_and(|delay| since_quorum >= ms(delay));
+            if view.may_run_unknown_work(node) && has_waited {
+                return Some((Incarnation::NONE, "it never joined, so nobody knows what it does".to_owned()));
             }
-            None => {
-                // A node that never joined can run old workloads only while the cluster first forms. A node that is
-                // added later was never a member, or has left, or was fenced.
-                let forms = view.state.configured.history().count() <= 1;
-                let unknown = forms
-                    && !view.conf.fence_daemon.clean_start
-                    && view.conf.node(node).is_some_and(|node| !node.methods.is_empty())
-                    && view.member(node).is_none_or(|member| !member.is_fenced())
-                    && view.peers.last_heard(node).is_none();
-                (unknown && waited_for_join())
-                    .then(|| (Incarnation::NONE, "it never joined, so nobody knows what it does".to_owned()))
-            }
+            return None;
+        };
+        if member.standing != Standing::Lost || !view.state.protected(node) {
+            return None;
         }
+        let lost_for = now.ms.saturating_sub(*self.lost_at.get(&node)?);
+
+        // An armed node is soon reset by its own watchdog.
+        let is_dying = member.armed && leases.dead_by(view, node).is_some_and(|moment| now.ms < moment);
+        if self.boots_until(now, view, node).is_some() && (!member.armed || is_dying) {
+            return None;
+        }
+        if lost_for < view.patience_with(node) {
+            return None;
+        }
+
+        // A node that fell silent while there was a majority has failed. Any other node may still be starting, as
+        // after a power failure or the repair of a switch.
+        let has_failed = view.peers.heard_ms(now, node).is_some_and(|heard| heard >= quorate_at);
+        // An infinite `post_join_delay` applies only to nodes that never joined. Other nodes get the default.
+        let join_delay = view.conf.fence_daemon.post_join_delay.or(FenceDaemon::default().post_join_delay);
+        let may_be_starting = join_delay.is_some_and(|delay| since_quorum < ms(delay));
+        if !has_failed && (may_be_starting || is_dying) {
+            return None;
+        }
+
+        let count = view.state.locks.owned_by(node);
+        let armed = if member.armed { ", its watchdog is armed" } else { "" };
+        let why = format!("lost since {} holding {count} locks{armed}", utc(member.since));
+        Some((member.incarnation, why))
     }
 
     /// How long there has been a majority, in milliseconds.
@@ -129,23 +135,36 @@ impl Fencer {
 }
 
 impl View {
+    /// Whether `node`, which never joined, may run old workloads and can be fenced. That is possible only while the
+    /// cluster first forms. A node that is added later was never a member, or has left, or was fenced.
+    fn may_run_unknown_work(&self, node: NodeId) -> bool {
+        let is_forming = self.state.configured.history().count() <= 1;
+        is_forming
+            && !self.conf.fence_daemon.clean_start
+            && self.conf.node(node).is_some_and(|node| !node.methods.is_empty())
+            && self.member(node).is_none_or(|member| !member.is_fenced())
+            && self.peers.last_heard(node).is_none()
+    }
+
     /// How long the cluster waits for a lost node before it fences the node, in milliseconds.
     pub(crate) fn patience_with(&self, node: NodeId) -> u64 {
-        let fail = self.post_fail_delay();
-        let Some(member) = self.member(node) else { return fail };
+        let post_fail_delay = self.post_fail_delay();
+        let Some(member) = self.member(node) else { return post_fail_delay };
         let usual = match (member.restarts, self.peers.has_closed(node)) {
-            (true, _) => RESTART_MS,
-            (false, true) => RESPAWN_MS,
-            (false, false) => return fail,
+            (true, _) => RESTART_TIMEOUT_MS,
+            (false, true) => RESPAWN_TIMEOUT_MS,
+            (false, false) => return post_fail_delay,
         };
         // The wait for an armed node is limited to the watchdog's timeout. So is the wait for the other node of a pair,
         // because this host's own watchdog may be running too. A node that announces its restart raises its timeout.
         let is_peer = self.peer_of_pair() == Some(node);
-        let limit = self
-            .bound_of(node)
-            .filter(|_| member.armed || is_peer)
-            .map(|bound| if member.restarts && !is_peer { bound.watchdog.max(bound.grace) } else { bound.watchdog });
-        fail.max(limit.map_or(usual, |limit| ms(limit).min(usual)))
+        let limit = match self.bound_of(node) {
+            Some(bound) if is_peer => ms(bound.watchdog),
+            Some(bound) if member.armed && member.restarts => ms(bound.watchdog.max(bound.grace)),
+            Some(bound) if member.armed => ms(bound.watchdog),
+            _ => usual,
+        };
+        post_fail_delay.max(limit.min(usual))
     }
 
     pub(crate) fn post_fail_delay(&self) -> u64 {

@@ -11,7 +11,7 @@ use crate::state::fence::{News, Operation};
 
 impl Fencer {
     /// Converts a fencing operation to the form that clients get.
-    fn told(&self, now: Now, view: &View, leases: &Leases, operation: &Operation) -> FenceOperation {
+    fn for_clients(&self, now: Now, view: &View, leases: &Leases, operation: &Operation) -> FenceOperation {
         let Operation { number, name, incarnation, who, why, asked, attempts, ended, end, .. } = operation.clone();
         let state = if end.is_some() { operation.state.clone() } else { self.waits_for(now, view, leases, operation) };
         FenceOperation {
@@ -68,7 +68,7 @@ impl Fencer {
             }
         });
         let mut pending: Vec<_> =
-            view.state.fencing.all_pending().map(|operation| self.told(now, view, leases, operation)).collect();
+            view.state.fencing.all_pending().map(|operation| self.for_clients(now, view, leases, operation)).collect();
         // A pair that has lost its majority fences outside the log. The operation in the log makes no progress then,
         // so it is not shown.
         if let Some(outside) = outside {
@@ -77,7 +77,12 @@ impl Fencer {
         }
         Fences {
             pending,
-            history: view.state.fencing.history().map(|operation| self.told(now, view, leases, operation)).collect(),
+            history: view
+                .state
+                .fencing
+                .history()
+                .map(|operation| self.for_clients(now, view, leases, operation))
+                .collect(),
             nodes: nodes.collect(),
         }
     }

@@ -28,7 +28,7 @@ pub struct Unfence {
     /// The number of the newest fencing operation at the time when this host's unfence agents were started.
     after: OperationId,
     /// The next attempt is not made before this time.
-    again: u64,
+    retry_at: u64,
     /// Why the last attempt failed.
     failed: Option<String>,
 }
@@ -68,12 +68,14 @@ impl Fencer {
 
     /// Starts the agents that unfence this host, unless the daemon stops, a fencing is pending or a retry is not due.
     pub fn unfence(&mut self, now: Now, view: &View) -> Option<Action> {
-        if view.stopping || view.state.fencing.pending(view.me()).is_some() || now.ms < self.unfence.again {
+        if view.stopping || view.state.fencing.pending(view.me()).is_some() || now.ms < self.unfence.retry_at {
             return None;
         }
         let devices = view.conf.node(view.me())?.unfence.clone();
-        (self.unfence.running, self.unfence.after) = (true, view.state.fencing.last());
-        Some(Action::Fence(Job { number: self.begin(Purpose::Own), node: view.name(), action: Task::Unfence(devices) }))
+        self.unfence.running = true;
+        self.unfence.after = view.state.fencing.last();
+        let number = self.begin(Purpose::Own);
+        Some(Action::Fence(Job { number, node: view.name(), action: Task::Unfence(devices) }))
     }
 
     /// Handles the success of this host's unfence agents. Returns the call that records it in the log, or `None` if the
@@ -91,22 +93,26 @@ impl Fencer {
     /// Records that the agents failed to unfence this host.
     pub fn unfence_failed(&mut self, now: Now, view: &View, what: String) -> Option<Action> {
         self.unfence.running = false;
-        self.unfence.again = now.ms.saturating_add(ms(view.conf.fence_daemon.override_time));
-        let news = self.unfence.failed.as_ref() != Some(&what);
-        let line = news.then(|| format!("this host is not unfenced, so nothing is granted: {what}"));
+        self.unfence.retry_at = now.ms.saturating_add(ms(view.conf.fence_daemon.override_time));
+        if self.unfence.failed.as_ref() == Some(&what) {
+            return None;
+        }
+        let line = format!("this host is not unfenced, so nothing is granted: {what}");
         self.unfence.failed = Some(what);
-        line.map(Action::Log)
+        Some(Action::Log(line))
     }
 
     /// Records that this host has access to storage again, whichever node restored it.
     pub fn unfenced(&mut self) {
-        (self.unfence.done, self.unfence.lost) = (true, false);
+        self.unfence.done = true;
+        self.unfence.lost = false;
         self.unfence.failed = None;
     }
 
     /// Records that a fencing of this host has begun. The access to storage counts as lost, however the fencing ends.
     pub fn unfence_again(&mut self) {
-        (self.unfence.done, self.unfence.lost) = (false, true);
+        self.unfence.done = false;
+        self.unfence.lost = true;
     }
 
     /// After a snapshot was loaded, checks whether a fencing of this host began in the skipped part of the log.
@@ -117,11 +123,12 @@ impl Fencer {
     }
 
     pub fn unfence_notes(&self, view: &View) -> Vec<Note> {
-        let failed = self.unfence.failed.as_ref().filter(|_| !self.is_unfenced(view));
-        let note = |what: &String| {
-            let what = format!("this host is not unfenced, so nothing is granted to it: {what}");
-            Note::new(NoteKind::Unfence, what).with(format!("on another member: cluster-fence unfence {}", view.name()))
-        };
-        failed.map(note).into_iter().collect()
+        let Some(why) = &self.unfence.failed else { return Vec::new() };
+        if self.is_unfenced(view) {
+            return Vec::new();
+        }
+        let what = format!("this host is not unfenced, so nothing is granted to it: {why}");
+        let command = format!("on another member: cluster-fence unfence {}", view.name());
+        vec![Note::new(NoteKind::Unfence, what).with(command)]
     }
 }

@@ -6,13 +6,13 @@ use crate::engine::{Action, Now, View};
 use crate::ms;
 
 /// How long the watchdog stays armed after this host has released its last lock or key.
-pub const LINGER_MS: u64 = 10_000;
+pub const DISARM_DELAY_MS: u64 = 10_000;
 
 /// The time between two attempts to arm the watchdog when this host already holds something.
-const AGAIN_MS: u64 = 60_000;
+const RETRY_DELAY_MS: u64 = 60_000;
 /// The time between two urgent attempts to arm the watchdog: when the log lists it as armed, or its configuration has
 /// changed.
-const SOON_MS: u64 = 1000;
+const URGENT_RETRY_DELAY_MS: u64 = 1000;
 
 /// An order to the daemon about the watchdog. Times are on the engine's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,7 +66,9 @@ impl Leases {
             return Vec::new();
         }
         self.guard = Guard::Idle;
-        [Action::Watchdog(Watchdog::Disarm)].into_iter().chain(self.arm(now, view)).collect()
+        let mut actions = vec![Action::Watchdog(Watchdog::Disarm)];
+        actions.extend(self.arm(now, view));
+        actions
     }
 
     /// Whether this host's calls must wait until the watchdog is armed with the new settings.
@@ -86,7 +88,8 @@ impl Leases {
 
     /// Arms the watchdog, if this host may do that now.
     pub fn arm(&mut self, now: Now, view: &View) -> Option<Action> {
-        let grace = view.conf.watchdog.as_ref().map(|_| ms(view.own_grace()))?;
+        view.conf.watchdog.as_ref()?;
+        let grace = ms(view.own_grace());
         // Before it has joined, this node may use a configuration file that is not in force.
         if self.guard != Guard::Idle || view.stopping || view.is_leaving() || !view.admitted() {
             return None;
@@ -103,11 +106,14 @@ impl Leases {
             return false;
         }
         if opened {
-            (self.guard, self.outdated, self.idle_since) = (Guard::Armed, false, None);
+            self.guard = Guard::Armed;
+            self.outdated = false;
+            self.idle_since = None;
         } else {
             self.guard = Guard::Idle;
             // Retry soon if a former run left the watchdog armed: unless it is fed, it will reset this host.
-            self.again = now.ms + if view.is_armed(view.me()) || self.outdated { SOON_MS } else { AGAIN_MS };
+            let is_urgent = view.is_armed(view.me()) || self.outdated;
+            self.retry_at = now.ms + if is_urgent { URGENT_RETRY_DELAY_MS } else { RETRY_DELAY_MS };
         }
         true
     }
@@ -139,7 +145,9 @@ impl Leases {
         self.idle_since = None;
         if done {
             self.guard = Guard::Idle;
-            return Some([Action::Watchdog(Watchdog::Disarm)].into_iter().chain(self.no_reset()).collect());
+            let mut actions = vec![Action::Watchdog(Watchdog::Disarm)];
+            actions.extend(self.withdraw_reset());
+            return Some(actions);
         }
         self.guard = Guard::Armed;
         Some(Vec::new())
@@ -163,12 +171,17 @@ impl Leases {
             )];
         }
         self.outdated = false;
-        let open = std::mem::take(&mut self.guard) != Guard::Idle;
-        open.then_some(Action::Watchdog(Watchdog::Disarm)).into_iter().chain(self.no_reset()).collect()
+        let mut actions = Vec::new();
+        if self.guard != Guard::Idle {
+            self.guard = Guard::Idle;
+            actions.push(Action::Watchdog(Watchdog::Disarm));
+        }
+        actions.extend(self.withdraw_reset());
+        actions
     }
 
     /// Withdraws the announcement that the watchdog will reset this host, if one was made.
-    fn no_reset(&mut self) -> Option<Action> {
+    fn withdraw_reset(&mut self) -> Option<Action> {
         self.announced.take().map(|_| Action::Reset(None))
     }
 

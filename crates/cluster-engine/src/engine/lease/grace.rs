@@ -32,7 +32,7 @@ impl View {
     /// For how long this host feeds its watchdog after its lease.
     pub(super) fn own_grace(&self) -> Duration {
         // A daemon that speaks for a former run may have a lease before it has read the change that this run has confirmed.
-        let confirmed = self.grace_at_start.filter(|_| self.speaks_for_former());
+        let confirmed = if self.speaks_for_former() { self.grace_at_start } else { None };
         let grace = self.graces().chain(confirmed).min().unwrap_or_default();
         // Only this run's own announcement counts. The others may have seen the end of an earlier one.
         let has_announced = self.stopping && self.listens() && self.member(self.me()).is_some_and(|it| it.restarts);
@@ -52,13 +52,19 @@ impl Leases {
     pub fn confirm_grace(&mut self, now: Now, view: &View, on_disk: u32) -> Option<Op> {
         let change = view.state.grace.as_ref().filter(|change| change.waiting.contains(&view.me()))?;
         let version = change.version;
-        if self.former_feeding.0 != version {
+        if self.grace_version != version {
             let has_grown = view.state.configured.grace_ms() == Some(change.longest_ms);
-            self.former_feeding = (version, Some(if has_grown { 0 } else { self.fed_until }));
+            self.grace_version = version;
+            self.former_fed_until = Some(if has_grown { 0 } else { self.fed_until });
         }
         // An earlier run may have left the device with a longer timeout.
         let is_ours = self.guard == Guard::Armed || !view.is_armed(view.me());
         let may_confirm = is_ours && view.listens() && !view.stopping && on_disk >= version;
-        self.former_feeding.1.take_if(|until| may_confirm && now.ms >= *until).map(|_| Op::ConfirmsGrace { version })
+        let former_fed_until = self.former_fed_until?;
+        if !may_confirm || now.ms < former_fed_until {
+            return None;
+        }
+        self.former_fed_until = None;
+        Some(Op::ConfirmsGrace { version })
     }
 }

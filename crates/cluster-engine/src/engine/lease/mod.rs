@@ -45,7 +45,7 @@ use crate::Incarnation;
 use crate::ms;
 use crate::peer::Peer;
 pub use arming::Watchdog;
-use arming::{Guard, LINGER_MS};
+use arming::{DISARM_DELAY_MS, Guard};
 use seal::Seal;
 pub use seal::{SealCall, Verb};
 
@@ -64,8 +64,8 @@ pub struct Reset {
 pub struct Leases {
     /// The time stamp of this node's newest ping that a leader answered with a lease.
     granted: Option<u64>,
-    /// The term in which this node leads, and when that began. `echoed` and `last_grant` are about this term only.
-    leading: Option<(u64, u64)>,
+    /// Set while this node leads. `echoed` and `last_grant` are about this term only.
+    leading: Option<Leadership>,
     /// For each other node, the time stamp of the newest ping of this node that it echoed.
     echoed: BTreeMap<NodeId, u64>,
     /// For each node, the arrival time of the last ping that this node answered with a lease.
@@ -73,8 +73,10 @@ pub struct Leases {
     guard: Guard,
     /// The time until which the leases so far allow to feed the watchdog.
     fed_until: u64,
-    /// The version that has last changed the grace, and `fed_until` at that time. `None`: this run has confirmed it.
-    former_feeding: (u32, Option<u64>),
+    /// The configuration that has last changed the grace.
+    grace_version: u32,
+    /// `fed_until` at the time of that change. `None`: this run has confirmed the change.
+    former_fed_until: Option<u64>,
     seal: Seal,
     /// Since when this host holds nothing. When that has lasted for `linger_ms`, the watchdog is disarmed.
     idle_since: Option<u64>,
@@ -85,9 +87,15 @@ pub struct Leases {
     /// host proposes no calls until the watchdog is opened again.
     outdated: bool,
     /// The earliest time to retry opening the watchdog after a failure, for locks and keys that are already held.
-    again: u64,
+    retry_at: u64,
     /// Since when this node has been a member of a quorate cluster without having a lease.
     expected_since: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Leadership {
+    term: u64,
+    elected_at: u64,
 }
 
 impl Default for Leases {
@@ -99,13 +107,14 @@ impl Default for Leases {
             last_grant: BTreeMap::new(),
             guard: Guard::Idle,
             fed_until: 0,
-            former_feeding: (0, None),
+            grace_version: 0,
+            former_fed_until: None,
             seal: Seal::default(),
             idle_since: None,
-            linger_ms: LINGER_MS,
+            linger_ms: DISARM_DELAY_MS,
             announced: None,
             outdated: false,
-            again: 0,
+            retry_at: 0,
             expected_since: None,
         }
     }
@@ -119,14 +128,12 @@ impl Leases {
     /// Notes when this node begins or ceases to lead. Echoes and grants of an earlier term no longer count.
     pub fn note_leadership(&mut self, now: Now, view: &View) {
         let term = view.raw.raft.term;
-        match (view.leads(), self.leading) {
-            (true, Some((of, _))) if of == term => {}
-            (true, _) => {
-                self.leading = Some((term, now.ms));
-                self.echoed.clear();
-                self.last_grant.clear();
-            }
-            (false, _) => self.leading = None,
+        if !view.leads() {
+            self.leading = None;
+        } else if self.leading.is_none_or(|leading| leading.term != term) {
+            self.leading = Some(Leadership { term, elected_at: now.ms });
+            self.echoed.clear();
+            self.last_grant.clear();
         }
     }
 
@@ -192,8 +199,10 @@ impl Leases {
         lease: bool,
     ) {
         // The stamps of a former run were taken on another clock.
-        let stamp = stamp.checked_sub(view.first_stamp()).filter(|stamp| *stamp <= now.ms);
-        let Some(stamp) = stamp.filter(|_| incarnation == view.run()) else { return };
+        let Some(stamp) = stamp.checked_sub(view.first_stamp()) else { return };
+        if stamp > now.ms || incarnation != view.run() {
+            return;
+        }
         if lease {
             self.granted = self.granted.max(Some(stamp));
         } else {
@@ -208,8 +217,7 @@ impl Leases {
     /// The time by which the watchdog of `node`, if armed, has certainly reset its host. Only the leader knows this.
     pub fn dead_by(&self, view: &View, node: NodeId) -> Option<u64> {
         let bound = view.bound_of(node)?;
-        let (_, elected) = self.leading?;
-        let after_election = elected + ms(bound.after_election());
+        let after_election = self.leading?.elected_at + ms(bound.after_election());
         let granted = self.last_grant.get(&node);
         Some(granted.map_or(after_election, |at| after_election.max(at + ms(bound.after_lease()))))
     }
@@ -220,13 +228,17 @@ impl Leases {
         let Some(watchdog) = &view.conf.watchdog else { return Vec::new() };
         let grace = ms(view.own_grace());
         let expects = blocked.is_none() && view.admitted() && !self.has_lease(now, view);
-        self.expected_since = expects.then(|| self.expected_since.unwrap_or(now.ms));
+        if expects {
+            self.expected_since.get_or_insert(now.ms);
+        } else {
+            self.expected_since = None;
+        }
         if !self.is_open() {
             // The watchdog may be needed without a new call: an earlier run armed it, or this host got its locks or
             // keys while the configuration had no watchdog.
             let member = view.member(view.me()).filter(|member| member.is_present());
             let needed = member.is_some_and(|member| member.armed || view.state.holds_anything(view.me()));
-            if (needed || self.outdated) && view.admitted() && now.ms >= self.again {
+            if (needed || self.outdated) && view.admitted() && now.ms >= self.retry_at {
                 return self.arm(now, view).into_iter().collect();
             }
             return Vec::new();
@@ -238,7 +250,8 @@ impl Leases {
             actions.extend(self.feed());
         }
         if now.ms < lease {
-            if self.seal.is_open() && self.announced.take().is_some() {
+            if self.seal.is_open() && self.announced.is_some() {
+                self.announced = None;
                 actions.push(Action::Reset(None));
                 actions.push(Action::Log("this host has a lease again and is not reset".into()));
             }
@@ -261,15 +274,14 @@ impl Leases {
 
     /// Why nothing is granted to this host, if its watchdog is armed and its lease is over.
     pub fn lease_over(&self, now: Now, view: &View) -> Option<String> {
-        let over = self.is_open() && !self.has_lease(now, view);
-        over.then(|| NO_LEASE.to_owned())
+        if self.is_open() && !self.has_lease(now, view) { Some(NO_LEASE.to_owned()) } else { None }
     }
 
     /// The reason why the watchdog cannot be armed, if this host's lease is overdue. Normally a host that has just
     /// joined, or has a new leader, gets its lease with the answer to its next ping.
     pub fn lease_overdue(&self, now: Now, view: &View) -> Option<String> {
         let is_late = self.expected_since.is_some_and(|since| now.ms >= since + view.token_ms);
-        (is_late && !self.is_guarded(view) && !self.has_lease(now, view)).then(|| NO_LEASE.to_owned())
+        if is_late && !self.is_guarded(view) && !self.has_lease(now, view) { Some(NO_LEASE.to_owned()) } else { None }
     }
 
     pub fn notes(&self) -> Vec<Note> {

@@ -20,13 +20,13 @@ use crate::engine::{Action, Now, View};
 use crate::ms;
 
 /// A host that has been sealed for this long is reset. The update of a switch can take ten minutes.
-const LONGEST_MS: u64 = 30 * 60_000;
+const MAX_SEALED_MS: u64 = 30 * 60_000;
 /// A member that cannot remove its seal for this long is reset, so that its guests start where they can be reached.
-const UNSEAL_MS: u64 = 60_000;
+const UNSEAL_TIMEOUT_MS: u64 = 60_000;
 /// The pause after an `unseal` that has failed.
-const AGAIN_MS: u64 = 1000;
+const RETRY_DELAY_MS: u64 = 1000;
 /// A call of the hook may take this long. So a `prepare` that begins this early does not delay the seal.
-const CALL_MS: u64 = 20_000;
+const CALL_TIMEOUT_MS: u64 = 20_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verb {
@@ -48,7 +48,7 @@ pub struct SealCall {
 
 impl SealCall {
     /// The daemon ends a call that takes longer.
-    pub const LIMIT: Duration = Duration::from_millis(CALL_MS);
+    pub const TIMEOUT: Duration = Duration::from_millis(CALL_TIMEOUT_MS);
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -69,7 +69,7 @@ pub struct Seal {
     /// The call that is under way, and when it began.
     call: Option<(Verb, u64)>,
     /// The earliest time of the next `check`, or of another try to unseal.
-    next: u64,
+    next_call_at: u64,
     /// The end of the feeding for which the hook has last been prepared.
     prepared_for: u64,
     /// Why the host has lost its lease.
@@ -89,7 +89,7 @@ impl Seal {
 
     /// Whether this member has failed for too long to remove its seal.
     pub fn is_stuck(&self, now: Now) -> bool {
-        matches!(self.stage, Stage::Opening { since } if now.ms >= since + UNSEAL_MS)
+        matches!(self.stage, Stage::Opening { since } if now.ms >= since + UNSEAL_TIMEOUT_MS)
     }
 }
 
@@ -124,8 +124,9 @@ impl Leases {
         let grace = ms(view.own_grace());
         let respite = if is_fencing { timeout(view) * 3 / 4 } else { (timeout(view) / 2).saturating_sub(grace) };
         let is_over = self.is_open() && now.ms >= self.fed_until + respite;
-        let is_near = self.is_open() && now.ms + CALL_MS >= self.fed_until + respite && !self.has_lease(now, view);
-        let is_due = now.ms >= self.seal.next;
+        let is_near =
+            self.is_open() && now.ms + CALL_TIMEOUT_MS >= self.fed_until + respite && !self.has_lease(now, view);
+        let is_due = now.ms >= self.seal.next_call_at;
         let verb = match self.seal.stage {
             Stage::Open if is_over => Verb::Seal,
             Stage::Open if is_near && self.seal.prepared_for != self.fed_until => {
@@ -137,12 +138,12 @@ impl Leases {
                 let was_sealed = self.is_sealed();
                 self.seal.stage = Stage::Opening { since: now.ms };
                 if was_sealed {
-                    self.seal.next = now.ms + 1;
+                    self.seal.next_call_at = now.ms + 1;
                     return self.feed().into_iter().collect();
                 }
                 Verb::Unseal
             }
-            Stage::Sealed { since, .. } if is_due && now.ms < since + LONGEST_MS => Verb::Check,
+            Stage::Sealed { since, .. } if is_due && now.ms < since + MAX_SEALED_MS => Verb::Check,
             Stage::Opening { .. } if self.is_proven_member(now, view) && is_due => Verb::Unseal,
             Stage::Opening { .. } if is_over && !self.seal.is_stuck(now) => Verb::Seal,
             Stage::Sealed { .. } | Stage::Unknown | Stage::Opening { .. } => return Vec::new(),
@@ -156,7 +157,7 @@ impl Leases {
         let Some((verb, began)) = self.seal.call.take() else { return Vec::new() };
         // The time counts from the start of the call, because the answer may have waited.
         let until = began + timeout(view);
-        self.seal.next = if verb == Verb::Unseal { now.ms + AGAIN_MS } else { began + timeout(view) / 2 };
+        self.seal.next_call_at = if verb == Verb::Unseal { now.ms + RETRY_DELAY_MS } else { began + timeout(view) / 2 };
         let (mut actions, was_sealed) = (Vec::new(), self.is_sealed());
         match (verb, result, self.seal.stage) {
             (Verb::Prepare, ..) => return actions,
@@ -173,7 +174,7 @@ impl Leases {
             (_, Ok(()), Stage::Sealed { since, .. }) => self.seal.stage = Stage::Sealed { since, until },
             (_, Ok(()), _) => {
                 self.seal.stage = Stage::Sealed { since: now.ms, until };
-                let by = now.unix + (LONGEST_MS + 2 * timeout(view)) / 1000;
+                let by = now.unix + (MAX_SEALED_MS + 2 * timeout(view)) / 1000;
                 actions.push(Action::Log(format!(
                     "this host is sealed: its guests run on, but reach nothing. It opens when it is a member again. It \
                      resets itself when it finds that it was fenced, or by {}",
@@ -186,17 +187,25 @@ impl Leases {
                 self.seal.stage = Stage::Unknown;
                 actions.push(Action::Log(format!("this host cannot be sealed: {why}")));
                 let why = format!("{}; it cannot be sealed: {why}", self.seal.cause);
-                let by = self.announced.as_ref().filter(|_| !was_sealed).map(|it| it.by);
-                actions.push(self.announce(Reset { by: by.unwrap_or(now.unix + timeout(view) / 1000 + 1), why }));
+                let by = match &self.announced {
+                    Some(reset) if !was_sealed => reset.by,
+                    _ => now.unix + timeout(view) / 1000 + 1,
+                };
+                actions.push(self.announce(Reset { by, why }));
             }
         }
-        self.feed().filter(|_| was_sealed || self.is_sealed()).into_iter().chain(actions).collect()
+        if (was_sealed || self.is_sealed())
+            && let Some(order) = self.feed()
+        {
+            actions.insert(0, order);
+        }
+        actions
     }
 
     /// The order to feed the watchdog for as long as the lease or the seal allows.
     pub(super) fn feed(&self) -> Option<Action> {
         let until_ms = self.fed_until.max(self.seal.fed_until().unwrap_or(0));
-        self.is_open().then_some(Action::Watchdog(Watchdog::Feed { until_ms }))
+        if self.is_open() { Some(Action::Watchdog(Watchdog::Feed { until_ms })) } else { None }
     }
 }
 
@@ -206,11 +215,21 @@ fn timeout(view: &View) -> u64 {
 
 fn facts(view: &View) -> Vec<String> {
     let me = view.me();
-    let addresses = view.addresses.values().flatten().map(|address| format!("address {address}"));
-    let locks = view.state.locks.list().filter(|(_, granted, _)| granted.iter().any(|held| held.owner.node == me));
-    let keys = view.state.keys.list("").filter(|(_, entry)| entry.owner.is_some_and(|owner| owner.node == me));
-    // These are only reports, and allow their owner nothing.
-    let keys = keys.filter(|(key, _)| [HOSTS_DOWN, NO_TWIN].iter().all(|report| !key.starts_with(report)));
-    let held = locks.map(|(name, ..)| format!("lock {name}")).chain(keys.map(|(key, _)| format!("key {key}")));
-    addresses.chain(held).map(|line| line.replace(char::is_control, "?")).collect()
+    let mut lines = Vec::new();
+    for address in view.addresses.values().flatten() {
+        lines.push(format!("address {address}"));
+    }
+    for (name, granted, _) in view.state.locks.list() {
+        if granted.iter().any(|held| held.owner.node == me) {
+            lines.push(format!("lock {name}"));
+        }
+    }
+    for (key, entry) in view.state.keys.list("") {
+        // These are only reports, and allow their owner nothing.
+        let is_report = key.starts_with(HOSTS_DOWN) || key.starts_with(NO_TWIN);
+        if entry.owner.is_some_and(|owner| owner.node == me) && !is_report {
+            lines.push(format!("key {key}"));
+        }
+    }
+    lines.iter().map(|line| line.replace(char::is_control, "?")).collect()
 }

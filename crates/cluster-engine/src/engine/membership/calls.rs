@@ -1,6 +1,6 @@
 //! Calls that read the configuration, change it, or make this node leave.
 
-use cluster_conf::{ClusterNode, Conf, NodeId, without, without_secrets};
+use cluster_conf::{ClusterNode, Conf, without, without_secrets};
 use nines_proto::ctl::{ConfEntry, ConfStored, ErrorKind, Value, utc};
 
 use super::Membership;
@@ -18,13 +18,13 @@ pub struct Asked {
     deadline: u64,
 }
 
-fn entry(conf: &Configuration, with_text: bool) -> ConfEntry {
+fn entry(conf: &Configuration) -> ConfEntry {
     ConfEntry {
         version: conf.version,
         hash: conf.hash.clone(),
         time: conf.time,
         who: conf.who.clone(),
-        text: with_text.then(|| conf.text.clone()),
+        text: Some(conf.text.clone()),
     }
 }
 
@@ -39,7 +39,9 @@ impl View {
     }
 
     pub(crate) fn conf_history(&self) -> Value {
-        Value::ConfHistory(self.state.configured.history().map(|conf| entry(conf, false)).collect())
+        Value::ConfHistory(
+            self.state.configured.history().map(|conf| ConfEntry { text: None, ..entry(conf) }).collect(),
+        )
     }
 
     fn conf_entry(&self, version: Option<u32>) -> Result<ConfEntry, Refused> {
@@ -47,10 +49,10 @@ impl View {
         let Some(current) = configured.current() else {
             return Err((ErrorKind::Unknown, "no configuration is committed yet".into()));
         };
-        let Some(version) = version else { return Ok(entry(current, true)) };
+        let Some(version) = version else { return Ok(entry(current)) };
         let found = configured.history().find(|conf| conf.version == version);
         let kept: Vec<String> = configured.history().map(|conf| conf.version.to_string()).collect();
-        found.map(|conf| entry(conf, true)).ok_or_else(|| {
+        found.map(entry).ok_or_else(|| {
             (ErrorKind::Unknown, format!("version {version} is not kept; the stored versions are {}", kept.join(", ")))
         })
     }
@@ -166,11 +168,11 @@ impl View {
             let name = self.name();
             let fails = |error: String| (ErrorKind::Invalid, format!("{name} cannot be removed: {error}"));
             let text = without(&current.text, self.me()).map_err(|error| fails(format!("{error:#}")))?;
-            let less = Conf::parse("cluster.conf", &text).map_err(|error| fails(error.to_string()))?;
-            if let Some(reason) = self.nobody_votes(&less).or_else(|| self.conf.refuse_two_voters(&less)) {
+            let remaining = Conf::parse("cluster.conf", &text).map_err(|error| fails(error.to_string()))?;
+            if let Some(reason) = self.nobody_votes(&remaining).or_else(|| self.conf.refuse_two_voters(&remaining)) {
                 return Err(fails(reason));
             }
-            conf = Some(self.proposal(caller, &less));
+            conf = Some(self.proposal(caller, &remaining));
         }
         Ok(Op::Leave(Leave { force, conf, who: self.who(caller) }))
     }
@@ -178,14 +180,14 @@ impl View {
     /// Refuses `conf` if none of its voters is a member now, and returns the reason. Voters that never were members
     /// would form a second cluster with `conf`, while the present cluster waits for them to join.
     fn nobody_votes(&self, conf: &Conf) -> Option<String> {
-        let member = |id: &NodeId| self.is_member(*id);
+        if conf.voters().into_iter().any(|id| self.is_member(id)) {
+            return None;
+        }
         let names: Vec<String> = conf.voters().into_iter().map(|id| conf.name_of(id)).collect();
-        (!conf.voters().iter().any(member)).then(|| {
-            format!(
-                "no voter of the new configuration is a member now: start cluster-join on one of {} first",
-                names.join(", ")
-            )
-        })
+        Some(format!(
+            "no voter of the new configuration is a member now: start cluster-join on one of {} first",
+            names.join(", ")
+        ))
     }
 }
 
@@ -232,5 +234,5 @@ fn update_answer(now: Now, view: &View, asked: &Asked) -> Option<Vec<ConfStored>
         complete &= answer.is_some() || !here;
         nodes.push(ConfStored { node: node.name.clone(), stored, why });
     }
-    (complete || now.ms >= asked.deadline).then_some(nodes)
+    if complete || now.ms >= asked.deadline { Some(nodes) } else { None }
 }

@@ -9,7 +9,7 @@ use crate::engine::{Action, Now, View};
 use crate::state::configured::Stored;
 
 /// The pause before a failed write of cluster.conf is retried.
-const AGAIN_MS: u64 = 10_000;
+const RETRY_DELAY_MS: u64 = 10_000;
 
 impl Membership {
     /// The configuration that has to be on the disk: its version, its text and its hash.
@@ -29,8 +29,8 @@ impl Membership {
     /// Returns the action that writes the configuration in force to the disk, if the file there is out of date.
     pub fn write_file(&mut self, now: Now, view: &View) -> Option<Action> {
         let (version, text, hash) = self.wanted(view)?;
-        let is_older = self.file.0 < version || self.file.0 == version && self.file.1 != hash;
-        let waits = self.writing.is_some() || self.failed.is_some_and(|at| now.ms < at + AGAIN_MS);
+        let is_older = self.file_version < version || self.file_version == version && self.file_hash != hash;
+        let waits = self.writing.is_some() || self.failed.is_some_and(|at| now.ms < at + RETRY_DELAY_MS);
         if !is_older || waits {
             return None;
         }
@@ -48,7 +48,7 @@ impl Membership {
         result: Result<String, String>,
     ) -> (Option<Action>, Option<Stored>) {
         // The file's problems have changed since it was written.
-        let is_again = self.writing.is_none() && self.file.0 == version && result.is_ok();
+        let is_again = self.writing.is_none() && self.file_version == version && result.is_ok();
         if self.writing != Some(version) && !is_again {
             return (None, None);
         }
@@ -59,7 +59,9 @@ impl Membership {
                     Some(conf) => conf.hash.clone(),
                     None => hash(&view.conf.text),
                 };
-                (self.file, self.failed) = ((version, hash), None);
+                self.file_version = version;
+                self.file_hash = hash;
+                self.failed = None;
                 (true, why)
             }
             Err(why) => {
@@ -67,13 +69,13 @@ impl Membership {
                 (false, why)
             }
         };
-        let problem = (!why.is_empty()).then(|| Action::Log(format!("configuration {version}: {why}")));
+        let problem = if why.is_empty() { None } else { Some(Action::Log(format!("configuration {version}: {why}"))) };
         // A node that has not joined yet sends its report later, when it has joined.
         if !view.was_admitted || view.is_leaving() || self.removed.is_some() {
             return (problem, None);
         }
         if ok {
-            self.told = self.told.max(version);
+            self.reported_version = self.reported_version.max(version);
         }
         (problem, Some(Stored { version, ok, why }))
     }
@@ -82,17 +84,17 @@ impl Membership {
     /// call, the report also shows the leader that the node knows it has joined.
     pub fn report_file(&mut self, view: &View) -> Option<Stored> {
         let (version, _, hash) = self.wanted(view)?;
-        if self.told >= version || !view.admitted() || view.is_leaving() {
+        if self.reported_version >= version || !view.admitted() || view.is_leaving() {
             return None;
         }
-        let (ok, why) = if version < self.file.0 {
-            (false, format!("its file has version {} and is left alone", self.file.0))
-        } else if version == self.file.0 && self.file.1 == hash {
+        let (ok, why) = if version < self.file_version {
+            (false, format!("its file has version {} and is left alone", self.file_version))
+        } else if version == self.file_version && self.file_hash == hash {
             (true, String::new())
         } else {
             return None;
         };
-        self.told = version;
+        self.reported_version = version;
         Some(Stored { version, ok, why })
     }
 }

@@ -7,7 +7,7 @@ use crate::engine::{Now, View};
 use crate::state::fence::Operation;
 
 /// How many log entries a node may lag behind and still count as caught up.
-const BEHIND: u64 = 64;
+const MAX_LAG: u64 = 64;
 
 impl View {
     /// The node to hand the leadership to. It must be a member that can take over, because nothing is decided during
@@ -16,10 +16,10 @@ impl View {
         // The network paths are evaluated for the time of the last tick.
         let now = Now { ms: self.peers.last_ms(), unix: 0 };
         let reach = |id| self.merit(now, id);
-        let is_fit = |id: NodeId| self.let_in(id) && self.caught_up(id) && self.can_write(now, id);
-        let takes = |id: &NodeId| *id != self.me() && !self.away(*id) && is_fit(*id);
+        let is_fit = |id: NodeId| self.is_let_in(id) && self.caught_up(id) && self.can_write(now, id);
+        let can_take_over = |id: &NodeId| *id != self.me() && !self.away(*id) && is_fit(*id);
         let (witnesses, hosts): (Vec<NodeId>, Vec<NodeId>) =
-            self.voters().into_iter().filter(takes).partition(|id| self.is_witness(*id));
+            self.voters().into_iter().filter(can_take_over).partition(|id| self.is_witness(*id));
         let (host, witness) = (self.peers.heir(&hosts, reach), self.peers.heir(&witnesses, reach));
         // A witness becomes the leader if it reaches more nodes than the best host does.
         let better = |witness: &NodeId| host.is_none_or(|host| reach(*witness) > reach(host));
@@ -33,17 +33,17 @@ impl View {
             return self.heir();
         }
         // A witness stays leader while a fencing keeps failing, because the host that led before could not fence.
-        let tries = |operation: &Operation| operation.node != me && operation.attempts >= 3;
-        if !self.is_witness(me) || self.state.fencing.all_pending().any(tries) {
+        let keeps_failing = |operation: &Operation| operation.node != me && operation.attempts >= 3;
+        if !self.is_witness(me) || self.state.fencing.all_pending().any(keeps_failing) {
             return None;
         }
         // Skip a node that is to be fenced, because it would only hand the leadership back.
-        let leads = |heir: &NodeId| {
+        let is_better = |heir: &NodeId| {
             !self.is_witness(*heir)
                 && self.state.fencing.pending(*heir).is_none()
                 && self.merit(now, *heir) >= self.merit(now, me)
         };
-        self.heir().filter(leads)
+        self.heir().filter(is_better)
     }
 
     /// Whether the other node's disk works, as far as this node has been told.
@@ -67,7 +67,7 @@ impl View {
 
     /// Whether the log has the currently heard run of `node` as a member, and that run has made a call. The call proves
     /// that the run knows it has joined. Such a run votes again, even if it started without a log.
-    pub(crate) fn let_in(&self, node: NodeId) -> bool {
+    pub(crate) fn is_let_in(&self, node: NodeId) -> bool {
         let member = self.member(node).filter(|member| member.is_present() && member.next_seq > 1);
         let heard = self.peers.hello(node);
         member
@@ -84,7 +84,7 @@ impl View {
     pub(super) fn follows(&self, node: NodeId) -> bool {
         let committed = self.raw.raft.raft_log.committed;
         self.progress(node).is_some_and(|progress| {
-            progress.state == ProgressState::Replicate && progress.matched + BEHIND >= committed
+            progress.state == ProgressState::Replicate && progress.matched + MAX_LAG >= committed
         })
     }
 }

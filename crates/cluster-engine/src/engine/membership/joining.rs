@@ -12,14 +12,14 @@ impl Membership {
     /// The commands that the leader must propose now for nodes that have appeared or have fallen silent.
     pub fn joins_and_losses(&mut self, now: Now, view: &View, fencer: &Fencer) -> Vec<Command> {
         let mut commands = Vec::new();
-        let again = |proposed: Option<u64>| proposed.is_none_or(|at| now.ms >= at + view.token_ms);
-        if view.state.configured.current().is_none() && again(self.proposed) {
+        let is_due = |proposed: Option<u64>| proposed.is_none_or(|at| now.ms >= at + view.token_ms);
+        if view.state.configured.current().is_none() && is_due(self.proposed) {
             self.proposed = Some(now.ms);
             let conf = Box::new(Proposed::of(&view.conf, format!("leader {}", view.name())));
             commands.push(Command::Configured { conf, time: now.unix });
         }
         for node in [view.me()].into_iter().chain(view.peers.nodes()) {
-            if !again(self.changes.get(&node).copied()) {
+            if !is_due(self.changes.get(&node).copied()) {
                 continue;
             }
             let command =
@@ -44,7 +44,10 @@ fn own_change(now: Now, view: &View, fencer: &Fencer) -> Option<Command> {
         let former = view.member(node).filter(|member| member.is_present() && member.incarnation < view.run())?;
         return Some(Command::Lost { node, incarnation: former.incarnation, time });
     }
-    (!view.is_leaving()).then(|| Command::Joined {
+    if view.is_leaving() {
+        return None;
+    }
+    Some(Command::Joined {
         node,
         incarnation: view.run(),
         boot: view.boot.clone(),
@@ -60,7 +63,7 @@ fn change(now: Now, view: &View, fencer: &Fencer, node: NodeId) -> Option<Comman
     let member = record.filter(|member| member.is_present());
     let lost = |member: &MemberRecord| Command::Lost { node, incarnation: member.incarnation, time };
     if !view.present(now, node) {
-        return member.filter(|_| view.peers.silent(now, node, view.token_ms)).map(lost);
+        return if view.peers.silent(now, node, view.token_ms) { member.map(lost) } else { None };
     }
     let hello = view.peers.hello(node)?;
     if !fencer.lets_in(view, node) {

@@ -19,13 +19,14 @@ use calls::Asked;
 #[derive(Debug)]
 pub struct Membership {
     /// Version and hash of the cluster.conf on this node's disk.
-    file: (u32, String),
+    file_version: u32,
+    file_hash: String,
     /// The version that is being written to the disk.
     writing: Option<u32>,
     /// When the last attempt to write a version failed.
     failed: Option<u64>,
     /// The last version for which this node has reported to the log whether the file is on its disk.
-    told: u32,
+    reported_version: u32,
     /// The version in force, if another node has sent it and this node's log has not reached it yet. Otherwise 0.
     learned: u32,
     updates: Vec<Asked>,
@@ -46,10 +47,11 @@ pub struct Membership {
 impl Membership {
     pub fn new(conf: &Conf) -> Self {
         Self {
-            file: (conf.version, hash(&conf.text)),
+            file_version: conf.version,
+            file_hash: hash(&conf.text),
             writing: None,
             failed: None,
-            told: 0,
+            reported_version: 0,
             learned: 0,
             updates: Vec::new(),
             removed: None,
@@ -89,7 +91,7 @@ impl Membership {
 
     /// The version of the cluster.conf on this node's disk.
     pub fn file_version(&self) -> u32 {
-        self.file.0
+        self.file_version
     }
 
     /// The version in force that another node has sent, or 0 if this node's log has reached it.
@@ -147,16 +149,18 @@ impl Membership {
         let Some(version) = self.removed else {
             let until = view.leaving?;
             let over = now.ms >= until || !needed || !view.leads() && view.voters().len() > 2;
-            return over.then_some(Action::Stop);
+            return if over { Some(Action::Stop) } else { None };
         };
-        if self.file.0 < version || needed {
+        if self.file_version < version || needed {
             return None;
         }
         if view.is_leaving() {
             return Some(Action::Stop);
         }
-        let line = format!("this node is not in configuration {version}: it was removed from the cluster");
-        self.updates.is_empty().then_some(Action::Exit(line))
+        if !self.updates.is_empty() {
+            return None;
+        }
+        Some(Action::Exit(format!("this node is not in configuration {version}: it was removed from the cluster")))
     }
 
     /// Notes about problems with the configuration and the voters.
@@ -164,11 +168,12 @@ impl Membership {
         let mut notes = Vec::new();
         let note = |what: String| Note::new(NoteKind::Configuration, what);
         if let Some(current) = view.state.configured.current() {
-            let (version, hash) = &self.file;
-            if *version > current.version {
+            let version = self.file_version;
+            let is_current = version == current.version && self.file_hash == current.hash;
+            if version > current.version {
                 let what = format!("cluster.conf here has version {version}, {} is in force", current.version);
                 notes.push(note(what).with("cluster-conf update /etc/cluster/cluster.conf"));
-            } else if (current.version, &current.hash) != (*version, hash) && self.failed.is_some() {
+            } else if !is_current && self.failed.is_some() {
                 notes.push(note(format!("cluster.conf here cannot be brought to version {}", current.version)));
             }
             for node in &view.conf.nodes {
@@ -187,7 +192,9 @@ impl Membership {
             notes.push(note(format!("{name} still votes: {why}")).about(name));
         }
         for (node, store) in view.peers.stores(now, view.token_ms) {
-            if let Some(removed) = view.state.configured.removed(store).filter(|_| view.conf.node(node).is_some()) {
+            if let Some(removed) = view.state.configured.removed(store)
+                && view.conf.node(node).is_some()
+            {
                 let name = view.conf.name_of(node);
                 let what = format!(
                     "{name} is kept out: its log belongs to a node that configuration {} removed",

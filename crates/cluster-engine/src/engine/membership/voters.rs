@@ -91,7 +91,7 @@ fn is_here(now: Now, view: &View, node: NodeId) -> bool {
 /// leader has brought it up to date and let it join.
 fn has_majority(now: Now, view: &View, voters: &[NodeId]) -> bool {
     let can_vote = |node: NodeId| {
-        let has_joined = view.let_in(node) || view.conf.node(node).is_none();
+        let has_joined = view.is_let_in(node) || view.conf.node(node).is_none();
         node == view.me() || view.present(now, node) && has_joined && view.follows(node)
     };
     voters.iter().filter(|node| can_vote(**node)).count() > voters.len() / 2
@@ -112,7 +112,7 @@ fn is_long_lost(now: Now, view: &View, node: NodeId, quorate_for: u64) -> bool {
 fn spare_voters(now: Now, view: &View) -> Vec<NodeId> {
     let may_vote = |node: NodeId| view.conf.node(node).is_some_and(|node| node.votes > 0) && !view.gone(node);
     let mut spare = view.learners();
-    spare.retain(|node| may_vote(*node) && is_here(now, view, *node) && view.caught_up(*node) && view.let_in(*node));
+    spare.retain(|node| may_vote(*node) && is_here(now, view, *node) && view.caught_up(*node) && view.is_let_in(*node));
     spare.sort_unstable_by_key(|node| std::cmp::Reverse(*node));
     spare
 }

@@ -10,7 +10,7 @@ use crate::engine::calls::{Refused, Reply};
 use crate::engine::{Caller, Now, View};
 
 /// The administrator must name all lost voters within this time, in milliseconds.
-const NAMED_MS: u64 = 60_000;
+const NAMING_TIMEOUT_MS: u64 = 60_000;
 const HOW: &str = "acknowledged, with this log as the newest";
 
 impl View {
@@ -33,7 +33,7 @@ impl View {
         if has_log && !self.has_leader() && 2 * missed.len() >= all.len() { missed } else { Vec::new() }
     }
 
-    pub(super) fn way_on(&self, missed: &[NodeId]) -> String {
+    pub(super) fn command_to_give_up(&self, missed: &[NodeId]) -> String {
         let nodes: String = missed.iter().flat_map(|node| [" --ack ".into(), self.conf.name_of(*node)]).collect();
         format!("cluster-fence{nodes} --i-am-the-newest")
     }
@@ -46,11 +46,13 @@ impl Pair {
         &mut self,
         now: Now,
         view: &View,
-        (caller, id): (&Caller, u64),
-        (node, incarnation): (NodeId, Incarnation),
+        caller: &Caller,
+        id: u64,
+        node: NodeId,
+        incarnation: Incarnation,
     ) -> Option<Result<Reply, Refused>> {
         let (missed, name) = (view.missed_voters(now), view.conf.name_of(node));
-        if !missed.contains(&node) || self.go.is_some() {
+        if !missed.contains(&node) || self.decision.is_some() {
             return None;
         }
         let known = view.committed_run(node);
@@ -63,10 +65,11 @@ impl Pair {
         if let Some(refusal) = view.refuse_as_newest(now) {
             return Some(Err(refusal));
         }
-        self.gone.retain(|node, at| missed.contains(node) && now.ms < *at + NAMED_MS);
+        self.gone.retain(|node, at| missed.contains(node) && now.ms < *at + NAMING_TIMEOUT_MS);
         self.gone.insert(node, now.ms);
         if self.gone.len() < missed.len() {
-            let message = format!("other voters are away too; if all are gone for good: {}", view.way_on(&missed));
+            let message =
+                format!("other voters are away too; if all are gone for good: {}", view.command_to_give_up(&missed));
             return Some(Err((ErrorKind::Inquorate, message)));
         }
         let gone = std::mem::take(&mut self.gone).into_keys();

@@ -16,6 +16,7 @@ use cluster_conf::job::End;
 use nines_proto::ctl::{ErrorKind, FenceEnd, Value};
 
 use super::calls::{Refused, Reply};
+use super::fence_calls::Acknowledgement;
 use super::fencing::{Fencer, Target};
 use super::{Action, Caller, Now, View};
 use crate::Incarnation;
@@ -35,7 +36,7 @@ pub struct Pair {
     met: Option<(NodeId, Incarnation)>,
     work: Option<Work>,
     /// This node has decided to go on alone. It does so in the next turn.
-    go: Option<Forced>,
+    decision: Option<Forced>,
     /// This node has just gone on alone, and starts an election in the next turn to become the leader.
     campaign: bool,
     /// The log that the previous run left on disk has been applied.
@@ -55,9 +56,9 @@ pub struct Work {
     peer: NodeId,
     /// When the fencing was decided, in seconds since 1970.
     asked: u64,
-    begin: u64,
+    begin_at: u64,
     attempts: u32,
-    last: String,
+    last_error: String,
 }
 
 impl Pair {
@@ -82,21 +83,25 @@ impl Pair {
             return actions;
         }
         let met = self.met == Some((peer, incarnation));
-        if !met || view.is_leaving() || view.stopping || self.go.is_some() || view.may_be_outvoted() {
+        if !met || view.is_leaving() || view.stopping || self.decision.is_some() || view.may_be_outvoted() {
             return actions;
         }
         let heard = view.peers.heard_ms(now, peer).unwrap_or(now.ms);
-        let work = self.work.get_or_insert_with(|| {
-            let (delay, fail) = (view.head_start(peer), view.patience_with_peer(peer));
-            let begin = (heard + view.token_ms).max(now.ms).saturating_add(delay).saturating_add(fail);
-            let (name, seconds) = (view.conf.name_of(peer), (delay + fail) / 1000);
+        if self.work.is_none() {
+            let delay = view.head_start(peer) + view.patience_with_peer(peer);
+            let begin_at = (heard + view.token_ms).max(now.ms).saturating_add(delay);
+            let name = view.conf.name_of(peer);
+            let seconds = delay / 1000;
             actions.push(Action::Log(format!(
                 "{name} is silent: it is fenced in {seconds} s, then this node goes on alone"
             )));
             fencer.forget(operation);
-            Work { peer, asked: now.unix, begin, attempts: 0, last: String::new() }
-        });
-        if let Some(bound) = view.bound_of(peer).filter(|_| view.is_armed(peer)) {
+            self.work = Some(Work { peer, asked: now.unix, begin_at, attempts: 0, last_error: String::new() });
+        }
+
+        if view.is_armed(peer)
+            && let Some(bound) = view.bound_of(peer)
+        {
             // The other node gets its lease only from this node's answers to its pings. So the time until its watchdog
             // resets it counts from its last message.
             let bound = ms(bound.after_election());
@@ -112,7 +117,11 @@ impl Pair {
             return actions;
         }
         let methods = view.conf.node(peer).map(|node| node.methods.clone()).unwrap_or_default();
-        if now.ms >= work.begin && fencer.is_due(now, operation) && !methods.is_empty() {
+        if let Some(work) = &self.work
+            && now.ms >= work.begin_at
+            && fencer.is_due(now, operation)
+            && !methods.is_empty()
+        {
             let target = Target { operation, node: peer, incarnation, attempts: work.attempts };
             actions.push(fencer.attempt(target, view.conf.name_of(peer), methods));
         }
@@ -126,7 +135,8 @@ impl Pair {
 
     /// Puts this node where it is after a reboot: it does not know what the other node has done, and waits for it.
     pub fn forget_peer(&mut self) {
-        (self.met, self.work) = (None, None);
+        self.met = None;
+        self.work = None;
     }
 
     /// Handles the end of an attempt to fence the other node. `end` is `None` if only a status query was answered.
@@ -151,10 +161,10 @@ impl Pair {
             }
             End::Failed { what } => {
                 work.attempts += 1;
-                work.last.clone_from(&what);
+                work.last_error.clone_from(&what);
                 let attempts = work.attempts;
                 let line = format!("{name} is not fenced (attempt {attempts}): {what}");
-                attempts.is_power_of_two().then_some(Action::Log(line))
+                if attempts.is_power_of_two() { Some(Action::Log(line)) } else { None }
             }
         }
     }
@@ -168,8 +178,9 @@ impl Pair {
         caller: &Caller,
         id: u64,
         node: NodeId,
-        (operation, incarnation, newest): (OperationId, Incarnation, bool),
+        said: Acknowledgement,
     ) -> Option<Result<Reply, Refused>> {
+        let Acknowledgement { operation, incarnation, newest } = said;
         let peer = view.other_of_pair().filter(|peer| *peer == node)?;
         if newest && view.present(now, peer) && view.is_reinstalled(peer) {
             // Its log is gone for good. `give_up` checks that it runs nothing any more.
@@ -215,7 +226,7 @@ impl Pair {
         let epoch = view.identity.forced.epoch.max(view.state.forced.0) + 1;
         let incarnation = view.committed_run(peer);
         self.work = None;
-        self.go = Some(Forced { epoch, node: view.me(), peer, incarnation, end: Some(end), how, who });
+        self.decision = Some(Forced { epoch, node: view.me(), peer, incarnation, end: Some(end), how, who });
     }
 
     /// Returns a new decision to go on alone. A decision that an earlier run did not complete is returned too, as soon
@@ -228,10 +239,10 @@ impl Pair {
             // If the record names no peer, it only says that this node once went on alone. Nothing is left to do.
             let decided = forced.node == view.me() && forced.peer != NodeId::NONE;
             if forced.epoch > view.state.forced.0 && decided && !alone {
-                self.go = Some(forced.clone());
+                self.decision = Some(forced.clone());
             }
         }
-        self.go.take()
+        self.decision.take()
     }
 
     /// Records that this node is now the only voter, so that the next turn starts an election.
@@ -247,8 +258,8 @@ impl Pair {
     /// The first command that a leader has to commit after it went on alone.
     pub fn command(&mut self, now: Now, view: &View) -> Option<Command> {
         let forced = &view.identity.forced;
-        let again = self.proposed.is_none_or(|at| now.ms >= at + view.token_ms);
-        if forced.epoch <= view.state.forced.0 || forced.node != view.me() || forced.peer == NodeId::NONE || !again {
+        let is_due = self.proposed.is_none_or(|at| now.ms >= at + view.token_ms);
+        if forced.epoch <= view.state.forced.0 || forced.node != view.me() || forced.peer == NodeId::NONE || !is_due {
             return None;
         }
         self.proposed = Some(now.ms);

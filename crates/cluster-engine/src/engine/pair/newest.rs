@@ -106,8 +106,9 @@ impl View {
     }
 
     pub(super) fn objection(&self, now: Now) -> Option<Objection> {
-        let doubt = |node: NodeId| match self.peers.told_log(now, node, self.token_ms) {
-            Some(told) => told.has_leader.then_some(Objection::HasLeader(node)),
+        let from_its_answer = |node: NodeId| match self.peers.told_log(now, node, self.token_ms) {
+            Some(told) if told.has_leader => Some(Objection::HasLeader(node)),
+            Some(_) => None,
             None => Some(Objection::Untold(node)),
         };
         let removed = self.peers.removed_by(self.conf.version).map(Objection::Removed);
@@ -117,7 +118,7 @@ impl View {
         };
         removed
             .or_else(|| self.peers.nodes().find(is_unclean).map(Objection::Unclean))
-            .or_else(|| self.rivals(now).find_map(doubt))
+            .or_else(|| self.rivals(now).find_map(from_its_answer))
             .or_else(|| self.newer_node(now).map(Objection::Newer))
     }
 

@@ -17,7 +17,8 @@ use crate::state::fence::OperationId;
 impl View {
     /// The only other voter, if the two are a pair.
     pub(crate) fn peer_of_pair(&self) -> Option<NodeId> {
-        self.second_of_two().filter(|_| self.raw.store().conf_state().voters_outgoing.is_empty())
+        let is_changing = !self.raw.store().conf_state().voters_outgoing.is_empty();
+        if is_changing { None } else { self.second_of_two() }
     }
 
     /// The only other voter, as in `peer_of_pair`, but also while the change to these two voters is not complete.
@@ -29,7 +30,7 @@ impl View {
         let peer = voters.into_iter().find(|node| *node != me && self.conf.node(*node).is_some())?;
         // A pair that gets more nodes stays a pair until a third node votes, which may take days.
         let grows = self.was_pair && self.conf.nodes.len() > 2;
-        (self.conf.two_node || grows || self.could_be_pair([me, peer])).then_some(peer)
+        if self.conf.two_node || grows || self.could_be_pair([me, peer]) { Some(peer) } else { None }
     }
 
     /// Whether these nodes act as a pair when they are the last two voters of a larger cluster.
@@ -57,12 +58,14 @@ impl View {
         }
         let (me, applied) = (self.me(), self.applied());
         let mut entries = self.raw.store().entries().iter().rev().take_while(|entry| entry.index > applied);
+        let ends_pair =
+            |one: &ConfChangeSingle| NodeId(one.node_id) == me || one.get_change_type() == ConfChangeType::AddNode;
         entries.any(|entry| {
-            let change = (entry.get_entry_type() == EntryType::EntryConfChangeV2)
-                .then(|| ConfChangeV2::parse_from_bytes(&entry.data).unwrap_or_default());
-            let counts =
-                |one: &ConfChangeSingle| NodeId(one.node_id) == me || one.get_change_type() == ConfChangeType::AddNode;
-            change.is_some_and(|change| change.changes.iter().any(counts))
+            if entry.get_entry_type() != EntryType::EntryConfChangeV2 {
+                return false;
+            }
+            let change = ConfChangeV2::parse_from_bytes(&entry.data).unwrap_or_default();
+            change.changes.iter().any(ends_pair)
         })
     }
 
@@ -89,11 +92,14 @@ impl View {
     /// peer that announced its restart and holds locks or keys always gets the full time.
     pub(super) fn patience_with_peer(&self, peer: NodeId) -> u64 {
         let patience = self.patience_with(peer);
-        let armed = self.is_armed(self.me());
-        let grace = self.conf.watchdog.as_ref().filter(|_| armed).map(|watchdog| watchdog.quorum_grace);
-        let in_time = grace.is_none_or(|grace| grace >= grace_of_pair(Duration::from_millis(patience)));
-        let told = self.member(peer).is_some_and(|member| member.restarts);
-        if in_time || told && self.state.protected(peer) { patience } else { self.post_fail_delay() }
+        let is_in_time = match &self.conf.watchdog {
+            Some(watchdog) if self.is_armed(self.me()) => {
+                watchdog.quorum_grace >= grace_of_pair(Duration::from_millis(patience))
+            }
+            _ => true,
+        };
+        let has_announced = self.member(peer).is_some_and(|member| member.restarts);
+        if is_in_time || has_announced && self.state.protected(peer) { patience } else { self.post_fail_delay() }
     }
 
     /// How long this node waits to let the other node of a pair fence first. 0 for the node with the lower id, and

@@ -10,7 +10,7 @@ use crate::engine::{Now, View};
 impl Pair {
     /// Why this node, which is not fencing the other node, must not go on alone either.
     fn objection(&self, now: Now, view: &View) -> Option<Objection> {
-        view.objection(now).filter(|_| self.work.is_none() && view.applied() > 0)
+        if self.work.is_none() && view.applied() > 0 { view.objection(now) } else { None }
     }
 
     /// Why nothing can be granted, if the other node of a pair is the reason.
@@ -36,18 +36,18 @@ impl Pair {
             }
             return None;
         };
-        let methods = view.conf.node(peer).is_some_and(|node| !node.methods.is_empty());
-        Some(if !methods {
+        let has_methods = view.conf.node(peer).is_some_and(|node| !node.methods.is_empty());
+        Some(if !has_methods {
             format!(
                 "{name} has died or is cut off, and has no fence method; if it is on, start cluster-join there; {acknowledge}"
             )
         } else if work.attempts > 0 {
-            let (attempts, last) = (work.attempts, &work.last);
+            let (attempts, last) = (work.attempts, &work.last_error);
             format!("{name} has died or is cut off, and is not fenced after attempt {attempts} ({last}); {acknowledge}")
         } else if fencer.runs(view.pair_operation()) {
             format!("{name} has died or is cut off; it is being fenced, then this node goes on alone")
         } else {
-            let left = work.begin.saturating_sub(now.ms).div_ceil(1000);
+            let left = work.begin_at.saturating_sub(now.ms).div_ceil(1000);
             format!("{name} has died or is cut off; it is fenced in {left} s, then this node goes on alone")
         })
     }
@@ -66,7 +66,7 @@ impl Pair {
         // While the agents have not failed, the other node may still write, and nobody needs to acknowledge.
         let has_methods = view.conf.node(peer).is_some_and(|node| !node.methods.is_empty());
         let is_automatic = has_methods && self.work.as_ref().is_some_and(|work| work.attempts == 0);
-        let command = (may_go_on && !is_automatic).then(|| self.command_for(&name));
+        let command = if may_go_on && !is_automatic { Some(self.command_for(&name)) } else { None };
         vec![Note { command, ..Note::new(NoteKind::Lost, what).about(name) }]
     }
 
@@ -84,7 +84,7 @@ impl Pair {
             since.map_or_else(|| "not heard since the start".into(), |since| format!("silent since {}", utc(since)));
         let work = self.work.as_ref();
         let state = match work {
-            Some(work) if work.attempts > 0 => work.last.clone(),
+            Some(work) if work.attempts > 0 => work.last_error.clone(),
             _ => self.reason(now, view, fencer).unwrap_or_default(),
         };
         Some(FenceOperation {

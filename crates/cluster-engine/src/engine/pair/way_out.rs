@@ -9,7 +9,7 @@ use crate::engine::{Engine, Now, View};
 use crate::ms;
 
 /// Hosts that hear each other and have no leader after this many token times will not elect one by themselves.
-const STUCK: u64 = 5;
+const TOKENS_UNTIL_STUCK: u64 = 5;
 
 impl Engine {
     pub(crate) fn way_out(&self, now: Now) -> Option<Note> {
@@ -17,9 +17,9 @@ impl Engine {
         if view.other_of_pair().is_some_and(|peer| !view.present(now, peer)) {
             return None;
         }
-        let (missed, is_stuck) = (view.missed_voters(now), leaderless >= STUCK * view.token_ms);
+        let (missed, is_stuck) = (view.missed_voters(now), leaderless >= TOKENS_UNTIL_STUCK * view.token_ms);
         if missed.is_empty() {
-            return view.ask_elsewhere(now).filter(|_| is_stuck);
+            return if is_stuck { view.ask_elsewhere(now) } else { None };
         }
         // Voters that are away get the time to boot. A node without a vote does not notice that its leader is gone, so
         // their silence counts too.
@@ -42,7 +42,7 @@ impl Engine {
             view.start_the_others(now),
             view.name()
         );
-        Some(Note::new(NoteKind::Lost, what).with(view.way_on(&missed)))
+        Some(Note::new(NoteKind::Lost, what).with(view.command_to_give_up(&missed)))
     }
 }
 
@@ -77,6 +77,6 @@ impl View {
 
     fn names(&self, nodes: &[NodeId]) -> Option<String> {
         let names: Vec<String> = nodes.iter().map(|node| self.conf.name_of(*node)).collect();
-        (!names.is_empty()).then(|| names.join(" and "))
+        if names.is_empty() { None } else { Some(names.join(" and ")) }
     }
 }

@@ -21,12 +21,12 @@ pub struct Danger {
 
 impl Peers {
     /// Notes a danger that involves `node`. Returns whether it is new.
-    pub fn endangered(&mut self, node: NodeId, danger: Danger) -> bool {
+    pub fn note_danger(&mut self, node: NodeId, danger: Danger) -> bool {
         self.dangers.insert(node, danger.clone()) != Some(danger)
     }
 
     /// Clears the danger from `node`. Returns whether there was one.
-    pub fn fits(&mut self, node: NodeId) -> bool {
+    pub fn clear_danger(&mut self, node: NodeId) -> bool {
         self.dangers.remove(&node).is_some()
     }
 }
@@ -46,7 +46,7 @@ impl View {
 
     pub(crate) fn contested_reason(&self, now: Now) -> Option<String> {
         let danger = self.peers.dangers.values().find(|danger| danger.rivals)?;
-        self.is_contested(now).then(|| format!("{}; what is held stays held", danger.what))
+        if self.is_contested(now) { Some(format!("{}; what is held stays held", danger.what)) } else { None }
     }
 
     /// The notes about risks of split brain. The status shows them first.

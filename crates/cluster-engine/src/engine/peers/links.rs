@@ -6,38 +6,46 @@ use nines_proto::ctl::{Note, NoteKind};
 use crate::engine::peers::{Link, Peers};
 use crate::engine::{Now, View};
 
+/// A link has fallen silent while its node is still heard, or it works again.
+#[derive(Debug, Clone, Copy)]
+pub struct LinkChange {
+    pub node: NodeId,
+    pub ring: usize,
+    pub is_up: bool,
+}
+
 impl Peers {
     pub(crate) fn links(&self, node: NodeId) -> &[Link] {
         self.others.get(&node).map_or(&[], |peer| &peer.links)
     }
 
-    /// Records which links work. Returns the changes, each as node, network and whether the link is up. A link is
-    /// reported when it falls silent while its node is still heard, and when it works again.
-    pub fn watch_links(
-        &mut self,
-        now: Now,
-        token_ms: u64,
-        networks: impl Fn(NodeId) -> usize,
-    ) -> Vec<(NodeId, usize, bool)> {
+    /// Records which links work. Returns the changes that have to be reported.
+    pub fn watch_links(&mut self, now: Now, token_ms: u64, networks: impl Fn(NodeId) -> usize) -> Vec<LinkChange> {
         let ms = self.awake(now);
         let recent = |heard: Option<u64>| heard.is_some_and(|heard| ms < heard + token_ms);
         let mut news = Vec::new();
         for (node, peer) in &mut self.others {
             let present = recent(peer.heard.map(|heard| heard.ms));
-            let since = present.then(|| peer.present_since.unwrap_or(ms));
-            peer.present_since = since;
+            if present {
+                peer.present_since.get_or_insert(ms);
+            } else {
+                peer.present_since = None;
+            }
             // A node that has just appeared may need two token times before it uses all its links.
-            let settled = since.is_some_and(|since| ms >= since + 2 * token_ms);
+            let settled = peer.present_since.is_some_and(|since| ms >= since + 2 * token_ms);
             let networks = networks(*node);
             for (ring, link) in peer.links.iter_mut().enumerate().take(networks) {
                 // The session of an `altnet` witness arrives on the second network.
                 let up = recent(link.heard) || networks == 1 && present;
                 if up != link.up {
-                    (link.up, link.since) = (up, Some(now.unix));
+                    link.up = up;
+                    link.since = Some(now.unix);
                 }
-                if up == link.told && (up || settled) {
-                    link.told = !up;
-                    news.push((*node, ring, up));
+                let is_back = up && link.is_reported_down;
+                let is_lost = !up && settled && !link.is_reported_down;
+                if is_back || is_lost {
+                    link.is_reported_down = is_lost;
+                    news.push(LinkChange { node: *node, ring, is_up: up });
                 }
             }
         }
@@ -60,7 +68,7 @@ impl View {
             if !links.iter().any(|link| link.up) {
                 continue;
             }
-            for (ring, _) in links.iter().enumerate().filter(|(_, link)| link.told) {
+            for (ring, _) in links.iter().enumerate().filter(|(_, link)| link.is_reported_down) {
                 let (name, address) = (self.conf.name_of(node), self.link_address(node, ring));
                 let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
                 let host = host.trim_matches(['[', ']']);

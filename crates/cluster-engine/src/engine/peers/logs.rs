@@ -36,7 +36,7 @@ impl Peers {
     /// The answer that `node` has given within the last `token_ms`.
     pub fn told_log(&self, now: Now, node: NodeId, token_ms: u64) -> Option<Told> {
         let (at, told) = self.others.get(&node)?.log.told?;
-        (self.awake(now) < at + token_ms).then_some(told)
+        if self.awake(now) < at + token_ms { Some(told) } else { None }
     }
 
     /// Notes what a message of the raft library shows about its sender's log.

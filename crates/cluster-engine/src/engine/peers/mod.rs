@@ -14,6 +14,7 @@ use super::Now;
 use crate::Incarnation;
 use crate::peer::{Hello, RINGS};
 pub(super) use danger::Danger;
+pub(super) use links::LinkChange;
 pub(super) use logs::Told;
 pub(super) use paths::Paths;
 
@@ -34,13 +35,33 @@ pub(super) struct Peer {
     /// When the other node was sent a snapshot that it has not answered yet.
     snapshot_sent: Option<u64>,
     hears: Option<Hears>,
-    /// When a third node last said that it hears the other node, and which node said so.
-    vouched: Option<(u64, NodeId)>,
+    vouched: Option<Vouched>,
     /// When the other node was last sent the configuration in force.
     told_conf: Option<u64>,
     log: logs::Log,
-    /// When the other node last said that it waits for its disk, and for how many milliseconds it had waited.
-    stall: Option<(u64, u64)>,
+    stall: Option<StallReport>,
+}
+
+/// The last ping of a third node which said that it hears a node.
+#[derive(Debug, Clone, Copy)]
+struct Vouched {
+    at: u64,
+    by: NodeId,
+}
+
+/// A node's last message that it waits for its disk.
+#[derive(Debug, Clone, Copy)]
+struct StallReport {
+    at: u64,
+    waited_ms: u64,
+}
+
+/// A node that is present, and has greeted with an old configuration.
+#[derive(Debug, Clone, Copy)]
+pub struct Outdated {
+    pub node: NodeId,
+    pub incarnation: Incarnation,
+    pub config_version: u32,
 }
 
 /// The nodes that a node hears, as it said in a ping.
@@ -72,7 +93,7 @@ pub(super) struct Link {
     pub up: bool,
     pub since: Option<u64>,
     /// Whether a log message has reported this link as silent while the node is heard over the other link.
-    pub told: bool,
+    pub is_reported_down: bool,
 }
 
 #[derive(Debug)]
@@ -180,7 +201,7 @@ impl Peers {
 
     /// The nodes that this node lists in its pings as recently heard.
     pub fn lately_heard(&self, now: Now, token_ms: u64) -> Vec<NodeId> {
-        self.nodes().filter(|node| self.present(now, *node, Self::lately(token_ms))).collect()
+        self.nodes().filter(|node| self.present(now, *node, Self::listing_time_ms(token_ms))).collect()
     }
 
     /// Whether the snapshot that `node` has not answered is lost: it was sent `patience_ms` ago, or before the last
@@ -196,20 +217,20 @@ impl Peers {
 
     /// How long pings list a node after it was last heard. Two pings arrive in this time. It is shorter than the token
     /// time, so when the leader finds a dead node silent, no other node lists that node any more.
-    fn lately(token_ms: u64) -> u64 {
+    fn listing_time_ms(token_ms: u64) -> u64 {
         token_ms * 3 / 5
     }
 
     /// Records which nodes `node` hears. A repeated ping is ignored: a daemon whose main loop is held up repeats its
     /// last ping.
-    pub fn hears(&mut self, now: Now, node: NodeId, said: (Incarnation, u64), nodes: Vec<NodeId>) {
+    pub fn note_hears(&mut self, now: Now, node: NodeId, said: (Incarnation, u64), nodes: Vec<NodeId>) {
         let Some(peer) = self.others.get_mut(&node) else { return };
         if peer.hears.as_ref().is_some_and(|known| known.said >= said) {
             return;
         }
         for other in nodes.iter().filter(|other| **other != node) {
             if let Some(other) = self.others.get_mut(other) {
-                other.vouched = Some((now.ms, node));
+                other.vouched = Some(Vouched { at: now.ms, by: node });
             }
         }
         if let Some(peer) = self.others.get_mut(&node) {
@@ -219,20 +240,20 @@ impl Peers {
 
     pub fn note_stall(&mut self, now: Now, node: NodeId, waited_ms: u64) {
         if let Some(peer) = self.others.get_mut(&node) {
-            peer.stall = Some((now.ms, waited_ms));
+            peer.stall = Some(StallReport { at: now.ms, waited_ms });
         }
     }
 
     /// For how many milliseconds `node` has waited for its disk, if it has said so with its last pings.
     pub fn stall(&self, now: Now, node: NodeId, token_ms: u64) -> Option<u64> {
-        let (at, waited_ms) = self.others.get(&node)?.stall?;
-        (now.ms < at + Self::lately(token_ms)).then_some(waited_ms)
+        let StallReport { at, waited_ms } = self.others.get(&node)?.stall?;
+        if now.ms < at + Self::listing_time_ms(token_ms) { Some(waited_ms) } else { None }
     }
 
     /// A third node that has recently reported that it hears `node`.
     pub fn heard_by(&self, now: Now, node: NodeId, token_ms: u64) -> Option<NodeId> {
-        let (at, by) = self.others.get(&node)?.vouched?;
-        (now.ms < at + token_ms).then_some(by)
+        let Vouched { at, by } = self.others.get(&node)?.vouched?;
+        if now.ms < at + token_ms { Some(by) } else { None }
     }
 
     /// The other nodes of which this node keeps records.
@@ -282,15 +303,17 @@ impl Peers {
     }
 
     /// The nodes that are present, that greeted with a configuration older than `version`, and that were not sent the
-    /// newer one within the last token time. Each comes with its incarnation and the version that it has.
-    pub fn behind(&self, now: Now, version: u32, token_ms: u64) -> Vec<(NodeId, Incarnation, u32)> {
-        let here = self.others.iter().filter(|(node, _)| self.present(now, **node, token_ms));
-        let waits = here.filter(|(_, peer)| peer.told_conf.is_none_or(|at| now.ms >= at + token_ms));
-        let known = waits.filter_map(|(node, peer)| {
-            let hello = peer.hello.as_ref()?;
-            Some((*node, hello.incarnation, hello.config_version))
-        });
-        known.filter(|(_, _, known)| *known < version).collect()
+    /// newer one within the last token time.
+    pub fn outdated(&self, now: Now, version: u32, token_ms: u64) -> Vec<Outdated> {
+        let mut outdated = Vec::new();
+        for (&node, peer) in &self.others {
+            let Some(hello) = &peer.hello else { continue };
+            let is_due = peer.told_conf.is_none_or(|at| now.ms >= at + token_ms);
+            if self.present(now, node, token_ms) && is_due && hello.config_version < version {
+                outdated.push(Outdated { node, incarnation: hello.incarnation, config_version: hello.config_version });
+            }
+        }
+        outdated
     }
 
     /// Records that `node` is being sent the configuration in force.

@@ -16,9 +16,9 @@ use crate::state::fence::Operation;
 
 /// How many token times a path must be broken before it is reported, and before the leadership moves because a node
 /// does not hear the leader. A node that has just started may need this long to open its sessions.
-const SETTLED: u64 = 3;
+const TOKENS_UNTIL_SETTLED: u64 = 3;
 /// The largest number of attempts in a row to move the leadership. The pause grows after each one.
-const ATTEMPTS: u32 = 5;
+const MAX_ATTEMPTS: u32 = 5;
 
 #[derive(Debug, Default)]
 pub(crate) struct Paths {
@@ -33,21 +33,22 @@ impl Peers {
     /// Whether `node` recently reported that it hears `other`. `None` if `node` is silent, or has no recent report.
     fn says(&self, now: Now, node: NodeId, other: NodeId, token_ms: u64) -> Option<bool> {
         let hears = self.others.get(&node)?.hears.as_ref()?;
-        (self.present(now, node, token_ms) && now.ms < hears.at + token_ms).then(|| hears.nodes.contains(&other))
+        let is_recent = self.present(now, node, token_ms) && now.ms < hears.at + token_ms;
+        if is_recent { Some(hears.nodes.contains(&other)) } else { None }
     }
 
     /// Whether a node that reported at the time `at` that it hears `other` must have heard `other` later than this
     /// node did. A report just after a failure of `other` proves nothing: it may be based on an earlier message.
     fn is_later(&self, now: Now, at: u64, other: NodeId, token_ms: u64) -> bool {
-        self.heard_ms(now, other).is_none_or(|heard| at > heard + Self::lately(token_ms) + token_ms / 20)
+        self.heard_ms(now, other).is_none_or(|heard| at > heard + Self::listing_time_ms(token_ms) + token_ms / 20)
     }
 
     /// The third node that last reported hearing `node`, if the report is recent and proves that `node` was alive after
     /// this node last heard it.
-    fn outlives(&self, now: Now, node: NodeId, token_ms: u64) -> Option<NodeId> {
-        let said = self.others.get(&node)?.vouched?;
-        let lately = now.ms < said.0 + token_ms && self.present(now, said.1, token_ms);
-        Some(said.1).filter(|_| lately && self.is_later(now, said.0, node, token_ms))
+    fn heard_later_by(&self, now: Now, node: NodeId, token_ms: u64) -> Option<NodeId> {
+        let vouched = self.others.get(&node)?.vouched?;
+        let is_recent = now.ms < vouched.at + token_ms && self.present(now, vouched.by, token_ms);
+        if is_recent && self.is_later(now, vouched.at, node, token_ms) { Some(vouched.by) } else { None }
     }
 }
 
@@ -64,12 +65,12 @@ impl Paths {
     }
 
     fn find_deaf(&self, now: Now, view: &View) -> BTreeMap<(NodeId, NodeId), u64> {
-        let there =
+        let is_running =
             |node: &NodeId| *node == view.me() || view.present(now, *node) || view.reached_by(now, *node).is_some();
-        let there: Vec<NodeId> = view.conf.nodes.iter().map(|node| node.id).filter(there).collect();
+        let running: Vec<NodeId> = view.conf.nodes.iter().map(|node| node.id).filter(is_running).collect();
         let mut deaf = BTreeMap::new();
-        for listener in &there {
-            for speaker in there.iter().filter(|speaker| *speaker != listener) {
+        for listener in &running {
+            for speaker in running.iter().filter(|speaker| *speaker != listener) {
                 if view.hears(now, *listener, *speaker) == Some(false) {
                     let path = (*listener, *speaker);
                     deaf.insert(path, self.deaf.get(&path).copied().unwrap_or(now.ms));
@@ -83,15 +84,15 @@ impl Paths {
     /// does not hear this leader.
     fn better_leader(&mut self, now: Now, view: &View) -> Option<NodeId> {
         let me = view.me();
-        let missed = |((listener, speaker), since): (&(NodeId, NodeId), &u64)| {
+        let concerns_leader = |((listener, speaker), since): (&(NodeId, NodeId), &u64)| {
             if *listener == me {
                 // Do not wait here: the node that this leader does not hear would soon be lost, and then fenced.
-                view.peers.outlives(now, *speaker, view.token_ms).is_some()
+                view.peers.heard_later_by(now, *speaker, view.token_ms).is_some()
             } else {
                 *speaker == me && view.is_settled(now, *since)
             }
         };
-        if !self.deaf.iter().any(missed) {
+        if !self.deaf.iter().any(concerns_leader) {
             self.moved = None;
             return None;
         }
@@ -99,11 +100,11 @@ impl Paths {
         let early = attempts > 0 && now.ms < at + (view.token_ms << attempts);
         // After several failed attempts to fence a node, this node may be the leader because the agents of the other
         // hosts do not work. Then it keeps the leadership.
-        let tries = |operation: &Operation| operation.node != me && operation.attempts >= 3;
+        let keeps_failing = |operation: &Operation| operation.node != me && operation.attempts >= 3;
         if early
-            || attempts >= ATTEMPTS
+            || attempts >= MAX_ATTEMPTS
             || view.raw.raft.lead_transferee.is_some()
-            || view.state.fencing.all_pending().any(tries)
+            || view.state.fencing.all_pending().any(keeps_failing)
         {
             return None;
         }
@@ -178,10 +179,10 @@ impl View {
         let names = |other: &NodeId| self.peers.says(now, *other, node, self.token_ms) == Some(true);
         others
             .find(|other| counts(other) && names(other))
-            .or(self.peers.outlives(now, node, self.token_ms).filter(counts))
+            .or(self.peers.heard_later_by(now, node, self.token_ms).filter(counts))
     }
 
     fn is_settled(&self, now: Now, since: u64) -> bool {
-        now.ms >= since + SETTLED * self.token_ms
+        now.ms >= since + TOKENS_UNTIL_SETTLED * self.token_ms
     }
 }

@@ -2,6 +2,7 @@
 
 use cluster_conf::NodeId;
 
+use super::logs::Log;
 use super::{Heard, Peer, Peers};
 use crate::engine::Now;
 use crate::peer::Hello;
@@ -31,7 +32,8 @@ impl Peers {
         let same = same_run.is_some_and(|known| known.greeting == hello.greeting);
         if !same {
             peer.links.iter_mut().for_each(|link| link.sessions.clear());
-            (peer.hears, peer.log) = Default::default();
+            peer.hears = None;
+            peer.log = Log::default();
         }
         let second = same && peer.links.iter().any(|link| !link.sessions.is_empty());
         let Some(slot) = peer.links.get_mut(ring) else { return false };
@@ -42,7 +44,8 @@ impl Peers {
             // This session only repeats the greeting of an earlier session, and this node has newer information by now.
             return false;
         }
-        (peer.snapshot_sent, peer.told_conf) = (None, Some(now.ms));
+        peer.snapshot_sent = None;
+        peer.told_conf = Some(now.ms);
         peer.hello = Some(hello.clone());
         true
     }
@@ -63,11 +66,10 @@ impl Peers {
         self.strangers.retain(|_, (known, _)| *known != link);
         let present = self.present(now, node, token_ms);
         let Some(peer) = self.others.get_mut(&node) else { return false };
-        if !peer.links.iter_mut().any(|ring| ring.sessions.remove(&link)) {
-            return false;
-        }
+        let Some(ring) = peer.links.iter_mut().find(|ring| ring.sessions.contains(&link)) else { return false };
+        ring.sessions.remove(&link);
         let last = peer.links.iter().all(|ring| ring.sessions.is_empty());
-        peer.closed = peer.heard.map(|heard| heard.ms).filter(|_| last && present);
+        peer.closed = if last && present { peer.heard.map(|heard| heard.ms) } else { None };
         last
     }
 
@@ -86,10 +88,14 @@ impl Peers {
         for node in nodes {
             self.others.entry(*node).or_insert_with(|| Peer { since, ..Peer::default() });
         }
-        let known: Vec<(NodeId, usize)> =
-            self.strangers.keys().filter(|(node, _)| nodes.contains(node)).copied().collect();
-        let sessions = known.into_iter().filter_map(|at| self.strangers.remove(&at).map(|found| (at.1, found)));
-        let mut sessions: Vec<_> = sessions.map(|(ring, (link, hello))| (link, ring, hello)).collect();
+        let mut sessions = Vec::new();
+        for ((node, ring), (link, hello)) in std::mem::take(&mut self.strangers) {
+            if nodes.contains(&node) {
+                sessions.push((link, ring, hello));
+            } else {
+                self.strangers.insert((node, ring), (link, hello));
+            }
+        }
         sessions.sort_unstable_by_key(|(link, _, _)| *link);
         sessions
     }
