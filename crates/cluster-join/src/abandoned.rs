@@ -39,13 +39,14 @@ impl Abandoned {
 
     /// The connections whose programs have all ended. Each is returned once.
     pub fn take_ended(&mut self) -> Vec<u64> {
-        let ended = self.connections.extract_if(.., |connection| connection.has_ended(&self.waker));
+        let ended = self.connections.extract_if(.., |connection| connection.poll_ended(&self.waker));
         ended.map(|connection| connection.holder.connection).collect()
     }
 }
 
 impl Connection {
-    fn has_ended(&mut self, waker: &Arc<Waker>) -> bool {
+    /// Whether all programs of the connection have ended. The first call starts the search for them.
+    fn poll_ended(&mut self, waker: &Arc<Waker>) -> bool {
         // The kernel did not report the inode number of the client's socket. Without that number, the programs that the
         // client has started cannot be found, so the daemon does not wait for them.
         if self.holder.socket == 0 {

@@ -18,10 +18,10 @@ use nines_proto::session::Keyring;
 use nines_sys::file;
 
 use crate::net::wake::{self, Waker};
-use crate::net::{Choices, Wakeup, doubled, first, look_up};
+use crate::net::{Choices, Wakeup, first, look_up, shared_addresses};
 
 /// The pause between two attempts to look up the addresses of nodes, and between two checks for edits of the file.
-const AGAIN: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A result of the thread that writes cluster.conf and looks up addresses.
 #[derive(Debug)]
@@ -58,18 +58,28 @@ pub struct ConfFile {
 }
 
 impl ConfFile {
-    /// Starts the thread. `open` is a configuration with nodes whose addresses are not known yet: the thread retries
+    /// Starts the thread. `unresolved` is a configuration with nodes whose addresses are not known yet: the thread retries
     /// until it has found them all. `usual` is the default key file, or `None` if the command line names a key file.
     ///
     /// # Errors
     /// The thread or its socket cannot be made.
-    pub fn start(path: &Path, me: NodeId, usual: Option<PathBuf>, open: Option<Conf>) -> io::Result<Self> {
+    pub fn start(path: &Path, me: NodeId, usual: Option<PathBuf>, unresolved: Option<Conf>) -> io::Result<Self> {
         let (jobs, inbox) = channel();
         let (outbox, done) = channel();
         let (waker, wakeup) = wake::pair()?;
         let is_edited = Arc::<AtomicBool>::default();
-        let keeper = Writer { path: path.into(), me, usual, inbox, outbox, waker, is_edited: Arc::clone(&is_edited) };
-        thread::Builder::new().name("conf".into()).spawn(move || keeper.run(open.map(Box::new)))?;
+        let unresolved = unresolved.map(Box::new);
+        let writer = Writer {
+            path: path.into(),
+            me,
+            usual,
+            unresolved,
+            inbox,
+            outbox,
+            waker,
+            is_edited: Arc::clone(&is_edited),
+        };
+        thread::Builder::new().name("conf".into()).spawn(move || writer.run())?;
         Ok(Self { jobs, done, wakeup, path: path.into(), is_edited })
     }
 
@@ -79,7 +89,7 @@ impl ConfFile {
         let what =
             format!("{path} was edited, but the cluster goes on without the change: give it a higher config_version");
         let note = Note::new(NoteKind::Configuration, what).with(format!("cluster-conf update {path}"));
-        self.is_edited.load(Ordering::Relaxed).then_some(note)
+        if self.is_edited.load(Ordering::Relaxed) { Some(note) } else { None }
     }
 
     /// Writes `text` to the file. [`Done::Stored`] has the result.
@@ -104,38 +114,46 @@ struct Writer {
     me: NodeId,
     /// The key file for a configuration that names none. `None`: the command line names the key file.
     usual: Option<PathBuf>,
+    /// A configuration with nodes whose addresses are not known yet.
+    unresolved: Option<Box<Conf>>,
     inbox: Receiver<Job>,
     outbox: Sender<Done>,
     waker: Waker,
     is_edited: Arc<AtomicBool>,
 }
 
+/// The configuration that was written last, and the problems that were reported with it.
+struct Written {
+    version: u32,
+    text: String,
+    problems: String,
+}
+
+fn parse(text: &str) -> Option<Box<Conf>> {
+    Conf::parse("cluster.conf", text).ok().map(Box::new)
+}
+
 impl Writer {
-    /// Runs the thread's loop. `open` is a configuration with nodes whose addresses are not known yet.
-    fn run(self, mut open: Option<Box<Conf>>) {
-        let read = || cluster_conf::file::read(&self.path).ok();
-        let mut in_force = read();
-        // The version and the text that were written last, and the problems that were told with them.
-        let mut stored = None;
+    fn run(mut self) {
+        let mut in_force = self.read_file();
+        let mut written = None;
         loop {
-            let parsed = |text: &str| Conf::parse("cluster.conf", text).ok().map(Box::new);
-            let mut unknown = String::new();
-            let mut look = |conf: Option<Box<Conf>>| {
-                unknown = conf.as_deref().map(|conf| self.find(conf)).unwrap_or_default();
-                conf.filter(|_| !unknown.is_empty())
-            };
-            match self.inbox.recv_timeout(AGAIN) {
+            match self.inbox.recv_timeout(POLL_INTERVAL) {
                 Ok(Job::Store(version, text)) => {
-                    open = look(parsed(&text));
+                    let address_problems = self.resolve(parse(&text));
                     let result = replace(&self.path, text.as_bytes());
                     let result = result.map_err(|error| format!("{}: {error}", self.path.display()));
-                    in_force = read();
+                    in_force = self.read_file();
                     self.is_edited.store(false, Ordering::Relaxed);
-                    let wrong = self.problems(unknown, &text);
-                    stored = result.is_ok().then(|| (version, text, wrong.clone()));
-                    self.tell(Done::Stored { version, result: result.map(|()| wrong) });
+
+                    let problems = self.problems(address_problems, &text);
+                    written =
+                        if result.is_ok() { Some(Written { version, text, problems: problems.clone() }) } else { None };
+                    self.tell(Done::Stored { version, result: result.map(|()| problems) });
                 }
-                Ok(Job::Find(text)) => open = look(parsed(&text)),
+                Ok(Job::Find(text)) => {
+                    self.resolve(parse(&text));
+                }
                 Ok(Job::Keys(path)) => match Keyring::load(&path) {
                     Ok(keys) => self.tell(Done::Keys(keys)),
                     Err(error) => log(format_args!(
@@ -144,18 +162,43 @@ impl Writer {
                     )),
                 },
                 Err(RecvTimeoutError::Timeout) => {
-                    self.is_edited.store(read().is_some_and(|now| Some(now) != in_force), Ordering::Relaxed);
-                    open = look(open);
-                    if let Some((version, text, told)) = stored.as_mut().filter(|(.., told)| !told.is_empty()) {
-                        let wrong = self.problems(unknown, text);
-                        if wrong != *told {
-                            told.clone_from(&wrong);
-                            self.tell(Done::Stored { version: *version, result: Ok(wrong) });
-                        }
+                    let on_disk = self.read_file();
+                    self.is_edited.store(on_disk.is_some() && on_disk != in_force, Ordering::Relaxed);
+
+                    let unresolved = self.unresolved.take();
+                    let address_problems = self.resolve(unresolved);
+                    if let Some(written) = &mut written {
+                        self.report_changed_problems(written, address_problems);
                     }
                 }
                 Err(RecvTimeoutError::Disconnected) => return,
             }
+        }
+    }
+
+    fn read_file(&self) -> Option<String> {
+        cluster_conf::file::read(&self.path).ok()
+    }
+
+    /// Looks up the nodes of `conf`, and returns what is wrong with their addresses. If something is, keeps `conf` for
+    /// another try.
+    fn resolve(&mut self, conf: Option<Box<Conf>>) -> String {
+        let problems = match &conf {
+            Some(conf) => self.find(conf),
+            None => String::new(),
+        };
+        self.unresolved = if problems.is_empty() { None } else { conf };
+        problems
+    }
+
+    fn report_changed_problems(&self, written: &mut Written, address_problems: String) {
+        if written.problems.is_empty() {
+            return;
+        }
+        let problems = self.problems(address_problems, &written.text);
+        if problems != written.problems {
+            written.problems.clone_from(&problems);
+            self.tell(Done::Stored { version: written.version, result: Ok(problems) });
         }
     }
 
@@ -167,17 +210,18 @@ impl Writer {
 
     /// What is wrong with the addresses, and with the key of the configuration `text`.
     fn problems(&self, addresses: String, text: &str) -> String {
-        Vec::from_iter([addresses, self.no_key(text)].into_iter().filter(|wrong| !wrong.is_empty())).join("; ")
+        Vec::from_iter([addresses, self.key_problem(text)].into_iter().filter(|wrong| !wrong.is_empty())).join("; ")
     }
 
     /// Checks the key file that cluster-join would use with the configuration `text`. If it cannot be read,
     /// cluster-join would not start again on this host, and the returned text says so. Otherwise the text is empty.
-    fn no_key(&self, text: &str) -> String {
-        let conf = Conf::parse("cluster.conf", text).ok();
-        let key = self.usual.clone().and_then(|usual| Some(conf?.keyfile.unwrap_or(usual)));
-        let error = key.and_then(|key| Keyring::load(&key).err());
-        let why = |error| format!("cluster-join will not start again: {:#}", anyhow::Error::new(error));
-        error.map(why).unwrap_or_default()
+    fn key_problem(&self, text: &str) -> String {
+        let Some(usual) = &self.usual else { return String::new() };
+        let Some(conf) = parse(text) else { return String::new() };
+        match Keyring::load(conf.keyfile.as_ref().unwrap_or(usual)) {
+            Ok(_) => String::new(),
+            Err(error) => format!("cluster-join will not start again: {:#}", anyhow::Error::new(error)),
+        }
     }
 
     /// Looks up the addresses of all nodes. Returns a text about what is wrong with them.
@@ -190,7 +234,7 @@ impl Writer {
             }
         }
         let name = |id: &NodeId| conf.node(*id).map_or("", |node| node.name.as_str());
-        unknown.extend(doubled(addresses.iter().map(|(id, found)| (name(id), first(found)))));
+        unknown.extend(shared_addresses(addresses.iter().map(|(id, found)| (name(id), first(found)))));
         self.tell(Done::Found { conf: Box::new(conf.clone()), addresses });
         unknown.join("; ")
     }
@@ -271,10 +315,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let key = directory.path().join("key");
         let file = ConfFile::start(&directory.path().join("cluster.conf"), NodeId(1), Some(key.clone()), None).unwrap();
-        let mut results = std::iter::from_fn(|| file.done.recv_timeout(3 * AGAIN).ok()).filter_map(|done| match done {
-            Done::Stored { version, result } => Some((version, result.unwrap().is_empty())),
-            Done::Found { .. } | Done::Keys(_) => None,
-        });
+        let mut results =
+            std::iter::from_fn(|| file.done.recv_timeout(3 * POLL_INTERVAL).ok()).filter_map(|done| match done {
+                Done::Stored { version, result } => Some((version, result.unwrap().is_empty())),
+                Done::Found { .. } | Done::Keys(_) => None,
+            });
         file.store(3, Conf::plain("c", vec![ClusterNode::plain(NodeId(1), "127.0.0.1")]).text);
         assert_eq!(results.next(), Some((3, false)));
         write(&key, &[7; 64], 0o600).unwrap();

@@ -21,10 +21,10 @@ use nix::unistd::{Gid, Group};
 /// How many clients can be connected at once.
 const MAX_CONNECTIONS: usize = 512;
 /// How many of the connected clients can be read-only clients.
-const MAX_LOOKING: usize = 128;
+const MAX_READ_ONLY: usize = 128;
 /// How many bytes are read in one turn from a read-only client. The number is small, because a call of thirty bytes can
 /// cause an answer of a hundred kilobytes.
-const LOOK: usize = 512;
+const READ_ONLY_BYTES_PER_TURN: usize = 512;
 /// The limit for answers that a client has not read yet, in bytes. Above it, the client is disconnected.
 const MAX_UNREAD: usize = MAX_LINE;
 
@@ -118,8 +118,8 @@ impl Control {
         }
         for (id, connection) in &self.connections {
             let mut flags = PollFlags::empty();
-            let heard = connection.may_steer || connection.output.is_empty();
-            flags.set(PollFlags::POLLIN, heard && !connection.ending);
+            let may_send = connection.may_steer || connection.output.is_empty();
+            flags.set(PollFlags::POLLIN, may_send && !connection.ending);
             flags.set(PollFlags::POLLOUT, !connection.output.is_empty());
             list.push((Some(*id), connection.stream.as_fd(), flags));
         }
@@ -149,8 +149,8 @@ impl Control {
             stream.set_nonblocking(true)?;
             let peer = getsockopt(&stream, PeerCredentials).context("SO_PEERCRED")?;
             let may_steer = peer.uid() == 0 || peer.uid() == nix::unistd::geteuid().as_raw();
-            let looking = || self.connections.values().filter(|connection| !connection.may_steer).count();
-            if !may_steer && looking() >= MAX_LOOKING {
+            let read_only = || self.connections.values().filter(|connection| !connection.may_steer).count();
+            if !may_steer && read_only() >= MAX_READ_ONLY {
                 // Read-only clients must not use up the connections that other clients need.
                 self.counters.add(Cause::HungUp);
                 continue;
@@ -178,7 +178,7 @@ impl Control {
         // Earlier reads left no complete line, so the next newline can only be in the new bytes.
         let mut seen = connection.input.len();
         // Only one buffer is read in each turn, so that one busy client does not keep the others waiting.
-        let most = if connection.may_steer { buffer.len() } else { LOOK };
+        let most = if connection.may_steer { buffer.len() } else { READ_ONLY_BYTES_PER_TURN };
         match connection.stream.read(&mut buffer[..most]) {
             Ok(0) => connection.ending = true,
             Ok(length) => connection.input.extend_from_slice(&buffer[..length]),
@@ -236,10 +236,9 @@ impl Control {
         if let Some(connection) = self.connections.remove(&id) {
             // A client releases its locks only after it has ended the programs that need them. So if it has released
             // all locks, there are no programs to wait for, even if the log does not have the release yet.
-            let holder = self.holders.get(id).filter(|_| connection.wanted > 0);
-            heard.push(match holder {
-                Some(holder) => Heard::Abandoned(holder.clone()),
-                None => Heard::Closed { connection: id },
+            heard.push(match self.holders.get(id) {
+                Some(holder) if connection.wanted > 0 => Heard::Abandoned(holder.clone()),
+                _ => Heard::Closed { connection: id },
             });
         }
     }
@@ -313,9 +312,9 @@ fn make_directory(socket: &Path) -> anyhow::Result<()> {
         return Ok(());
     }
     // Set the mode explicitly, whatever the umask is: the members of --group must be able to reach the socket.
-    let made = DirBuilder::new().recursive(true).create(directory);
-    let made = made.and_then(|()| fs::set_permissions(directory, Permissions::from_mode(0o755)));
-    made.with_context(|| format!("{}", directory.display()))
+    let name = || directory.display().to_string();
+    DirBuilder::new().recursive(true).create(directory).with_context(name)?;
+    fs::set_permissions(directory, Permissions::from_mode(0o755)).with_context(name)
 }
 
 /// Makes the empty file `SOCKET.clients`. Clients that follow the cluster-ctl(5) of 0.6.0 open and lock it.
@@ -353,7 +352,9 @@ impl Connection {
         while !self.output.is_empty() {
             match self.stream.write(&self.output) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
-                Ok(length) => drop(self.output.drain(..length)),
+                Ok(length) => {
+                    self.output.drain(..length);
+                }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
@@ -385,7 +386,7 @@ mod tests {
         let mut heard = Vec::new();
         control.connections.get_mut(&1).unwrap().may_steer = false;
         control.read(1, &mut heard);
-        assert!((1..=LOOK / 20).contains(&heard.len()), "{}", heard.len());
+        assert!((1..=READ_ONLY_BYTES_PER_TURN / 20).contains(&heard.len()), "{}", heard.len());
         let asks = |control: &Control| control.poll_list().last().unwrap().2.contains(PollFlags::POLLIN);
         assert!(asks(&control));
         control.connections.get_mut(&1).unwrap().output = vec![b' '];

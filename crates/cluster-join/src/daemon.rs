@@ -32,15 +32,15 @@ use crate::watchdog::Guard;
 use crate::writer::{Done, Job, Writer};
 
 /// How long a stopping daemon keeps running to hand the leadership over to another node.
-const HANDOVER: Duration = Duration::from_millis(500);
+const HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long it keeps running to announce its restart, if that gains time. An election or a slow disk may lie in between.
-const ANNOUNCING: Duration = Duration::from_secs(3);
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often the greeting for new sessions is renewed, because the facts in it change.
-const HELLO_MS: u64 = 50;
+const HELLO_INTERVAL_MS: u64 = 50;
 /// The retry interval for a write that failed because the disk is full.
-const UNWRITTEN_MS: u64 = 500;
+const WRITE_RETRY_DELAY_MS: u64 = 500;
 /// The pause between two attempts to listen at an address.
-const MOVES_MS: u64 = 5000;
+const LISTEN_RETRY_DELAY_MS: u64 = 5000;
 
 /// What [`Daemon::wait`] has found. Events that come later are found in the next turn of the main loop.
 #[derive(Debug, Clone, Copy, Default)]
@@ -50,7 +50,7 @@ struct Found {
     /// The threads of the network have events from other nodes.
     net: bool,
     /// Another thread has a result: about the disk, fence agents, the seal, leftovers, or programs that outlived their connection.
-    helped: bool,
+    helpers: bool,
     /// The thread that writes cluster.conf has written it, or has found addresses of nodes.
     file: bool,
     /// A client wants to connect.
@@ -96,7 +96,7 @@ pub struct Daemon {
     /// The next value of `wired`, while it is not on the disk.
     pub next_wired: Option<Vec<NodeId>>,
     /// When to try again to listen at an address that this host could not use.
-    pub moves_at: u64,
+    pub listen_retry_at: u64,
     pub agents: Agents,
     pub realtime: bool,
     /// The watchdog, while it is armed.
@@ -109,7 +109,7 @@ pub struct Daemon {
     pub survivors: Receiver<Vec<Survivor>>,
     pub abandoned: Abandoned,
     /// Wakes the main loop for the threads that write, run fence agents or the hook, or look for leftovers and surviving programs.
-    pub helped: Wakeup,
+    pub helpers: Wakeup,
     pub waker: Arc<Waker>,
 }
 
@@ -149,31 +149,38 @@ impl Daemon {
                 && (!self.engine.is_ending() || Instant::now() >= deadline)
                 && !self.waits_for_disk(now)
             {
-                if let Some(guard) = self.watchdog.take_if(|_| !self.engine.is_sealed()) {
+                if !self.engine.is_sealed()
+                    && let Some(guard) = self.watchdog.take()
+                {
                     guard.hand_over();
                 }
                 return Ok(Exit::Ok);
             }
+
             let (mut readable, mut writable) = (Vec::new(), Vec::new());
             let found = self.wait(&mut readable, &mut writable)?;
-            if found.helped {
-                self.helped.clear();
+            if found.helpers {
+                self.helpers.clear();
             }
-            if found.signals && self.told_to_stop()? && goes_down.is_none() {
-                goes_down = Some(ending::find_out(Arc::clone(&self.waker)));
+            if found.signals {
+                let is_told_to_stop = self.read_signals()?;
+                if is_told_to_stop && goes_down.is_none() {
+                    goes_down = Some(ending::find_out(Arc::clone(&self.waker)));
+                }
             }
-            if let Some(limit) =
-                goes_down.as_ref().filter(|_| !self.waits_for_disk(now)).and_then(|it| it.try_recv().ok())
+            if let Some(answer) = &goes_down
+                && !self.waits_for_disk(now)
+                && let Ok(shutdown_timeout) = answer.try_recv()
             {
-                leave_by = Some(Instant::now() + limit.filter(|_| self.leaves_with_host()).unwrap_or_default());
+                leave_by = Some(self.deadline_for_leaving(shutdown_timeout));
             }
-            self.stop |= leave_by.is_some_and(|deadline| Instant::now() >= deadline);
+            if leave_by.is_some_and(|deadline| Instant::now() >= deadline) {
+                self.stop = true;
+            }
             if self.stop && stop_by.is_none() {
-                log(format_args!("stopping"));
-                let now = self.now();
-                self.engine.step(now, Event::Stop);
-                stop_by = Some(Instant::now() + if self.engine.restarts_long() { ANNOUNCING } else { HANDOVER });
+                stop_by = Some(self.begin_to_stop());
             }
+
             if found.file {
                 self.file_done()?;
             }
@@ -187,10 +194,28 @@ impl Daemon {
             if found.net {
                 self.wakeup.clear();
             }
+
             let (arrived, read_at) = read_input(self);
             now = read_at;
             self.take(now, arrived)?;
         }
+    }
+
+    /// Returns when the daemon begins to stop: at once, unless the host shuts down and this node first leaves the
+    /// cluster. `shutdown_timeout` is the answer of [`ending::find_out`].
+    fn deadline_for_leaving(&mut self, shutdown_timeout: Option<Duration>) -> Instant {
+        let began = Instant::now();
+        let Some(timeout) = shutdown_timeout else { return began };
+        let is_leaving = self.announce_shutdown();
+        if is_leaving { began + timeout } else { began }
+    }
+
+    /// Tells the engine that the daemon ends. Returns the latest time for that.
+    fn begin_to_stop(&mut self) -> Instant {
+        log(format_args!("stopping"));
+        let now = self.now();
+        self.engine.step(now, Event::Stop);
+        Instant::now() + if self.engine.restarts_long() { ANNOUNCE_TIMEOUT } else { HANDOVER_TIMEOUT }
     }
 
     /// Gives the input of a turn to the engine.
@@ -242,7 +267,7 @@ impl Daemon {
     }
 
     /// Tells the other nodes that the whole host shuts down. Returns whether this node leaves before the daemon ends.
-    fn leaves_with_host(&mut self) -> bool {
+    fn announce_shutdown(&mut self) -> bool {
         log(format_args!("this host goes down: telling the other nodes"));
         let now = self.now();
         let leaves = self.engine.host_goes_down(now);
@@ -256,11 +281,14 @@ impl Daemon {
 
     /// Reads the signals that have arrived, and loads the keys again after SIGHUP. Returns whether a signal tells the
     /// daemon to stop.
-    fn told_to_stop(&mut self) -> anyhow::Result<bool> {
+    fn read_signals(&mut self) -> anyhow::Result<bool> {
         let (mut stop, mut reload) = (false, false);
         while let Some(signal) = self.signals.read_signal()? {
-            let hangup = signal.ssi_signo == Signal::SIGHUP as u32;
-            (stop, reload) = (stop || !hangup, reload || hangup);
+            if signal.ssi_signo == Signal::SIGHUP as u32 {
+                reload = true;
+            } else {
+                stop = true;
+            }
         }
         if reload {
             self.file.load_keys(self.keys.clone());
@@ -275,7 +303,7 @@ impl Daemon {
         let mut fds = vec![
             PollFd::new(self.signals.as_fd(), PollFlags::POLLIN),
             PollFd::new(self.wakeup.as_fd(), PollFlags::POLLIN),
-            PollFd::new(self.helped.as_fd(), PollFlags::POLLIN),
+            PollFd::new(self.helpers.as_fd(), PollFlags::POLLIN),
             PollFd::new(self.file.wakeup.as_fd(), PollFlags::POLLIN),
         ];
         fds.extend(list.iter().map(|(_, fd, flags)| PollFd::new(*fd, *flags)));
@@ -287,7 +315,7 @@ impl Daemon {
             Err(error) => return Err(error).context("poll"),
         }
         let happened = |fd: &PollFd<'_>| fd.revents().unwrap_or(PollFlags::empty());
-        let [signals, net, helped, file] = [0, 1, 2, 3].map(|at| !happened(&fds[at]).is_empty());
+        let [signals, net, helpers, file] = [0, 1, 2, 3].map(|at| !happened(&fds[at]).is_empty());
         let mut accept = false;
         for ((id, _, _), fd) in list.iter().zip(&fds[4..]) {
             let flags = happened(fd);
@@ -303,7 +331,7 @@ impl Daemon {
                 }
             }
         }
-        Ok(Found { signals, net, helped, file, accept })
+        Ok(Found { signals, net, helpers, file, accept })
     }
 
     /// Tells the engine of the writes that have ended. If the disk is full, the write is tried again later, as long as the
@@ -320,10 +348,12 @@ impl Daemon {
                     self.engine.written(now)?;
                 }
                 Done::Failed(write, error) => {
-                    if !self.disk.failed(&error, now.ms, self.engine.write_refused(now), self.times.silence) {
+                    let is_bearable = self.engine.write_refused(now);
+                    let may_retry = self.disk.failed(&error, now.ms, is_bearable, self.times.silence);
+                    if !may_retry {
                         return Err(error);
                     }
-                    self.unwritten = Some((write, now.ms + UNWRITTEN_MS));
+                    self.unwritten = Some((write, now.ms + WRITE_RETRY_DELAY_MS));
                 }
                 Done::Identity(result) => {
                     result?;
@@ -341,7 +371,7 @@ impl Daemon {
 
     /// Does all the work that is due before the next event. `now` is the time at which the last events were read.
     fn work(&mut self, now: Now) -> anyhow::Result<()> {
-        if let Some((write, _)) = self.unwritten.take_if(|(_, again)| now.ms >= *again) {
+        if let Some((write, _)) = self.unwritten.take_if(|(_, retry_at)| now.ms >= *retry_at) {
             self.writer.begin(Job::Log(write));
         }
         let write = self.engine.turn(now)?;
@@ -351,12 +381,12 @@ impl Daemon {
         }
         self.net.set_silent(self.engine.is_silent());
         self.greet(now)?;
-        if now.ms >= self.addresses_at + HELLO_MS {
+        if now.ms >= self.addresses_at + HELLO_INTERVAL_MS {
             self.addresses_at = now.ms;
             self.try_other_addresses()?;
         }
-        if !self.net.is_settled() && now.ms >= self.moves_at {
-            self.moves_at = now.ms + MOVES_MS;
+        if !self.net.is_settled() && now.ms >= self.listen_retry_at {
+            self.listen_retry_at = now.ms + LISTEN_RETRY_DELAY_MS;
             self.rewire()?;
         }
         Ok(())
@@ -365,7 +395,7 @@ impl Daemon {
     /// Renews the greeting and the list of sessions, once they are on the disk. Only then may a removed node learn that
     /// it was removed.
     fn greet(&mut self, now: Now) -> anyhow::Result<()> {
-        if !self.engine.is_durable() || self.next_wired.is_none() && now.ms < self.hello_at + HELLO_MS {
+        if !self.engine.is_durable() || self.next_wired.is_none() && now.ms < self.hello_at + HELLO_INTERVAL_MS {
             return Ok(());
         }
         self.hello_at = now.ms;

@@ -49,7 +49,11 @@ impl Shortage {
             return Some(Self { what: format!("{} MiB of {} MiB are free", free >> 20, all >> 20), finds: "du -xah" });
         }
         let what = format!("it has room for only {} more files", disk.files_available());
-        short_of(disk.files_available(), disk.files(), 10_000).then_some(Self { what, finds: "du -x --inodes" })
+        if short_of(disk.files_available(), disk.files(), 10_000) {
+            Some(Self { what, finds: "du -x --inodes" })
+        } else {
+            None
+        }
     }
 }
 
@@ -64,7 +68,9 @@ impl Disk {
     }
 
     pub fn set_shortage(&mut self, short: Option<Shortage>) {
-        if let Some(Shortage { what, .. }) = short.as_ref().filter(|_| self.short.is_none()) {
+        if self.short.is_none()
+            && let Some(Shortage { what, .. }) = &short
+        {
             log(format_args!("{}: this directory's disk is nearly full: {what}", self.directory.display()));
         }
         self.short = short;
@@ -78,14 +84,15 @@ impl Disk {
 
     /// Notes that a write has succeeded.
     pub fn written(&mut self) {
-        if self.stuck.take().is_some() {
+        if self.stuck.is_some() {
+            self.stuck = None;
             log(format_args!("{}: can be written again", self.directory.display()));
         }
     }
 
-    /// Returns whether to retry a write that has failed. `carried` says whether the cluster can bear that for long. If
-    /// it has not for the time `stall`, the daemon must exit, so that the other nodes can fence the host.
-    pub fn failed(&mut self, error: &anyhow::Error, now: u64, carried: bool, stall: Duration) -> bool {
+    /// Returns whether to retry a write that has failed. `is_bearable` says whether the cluster can bear that for long. If
+    /// it has not for the time `timeout`, the daemon must exit, so that the other nodes can fence the host.
+    pub fn failed(&mut self, error: &anyhow::Error, now: u64, is_bearable: bool, timeout: Duration) -> bool {
         let code = error.chain().find_map(|cause| cause.downcast_ref::<io::Error>()).and_then(io::Error::raw_os_error);
         if !matches!(code, Some(ENOSPC | EDQUOT | EROFS)) {
             return false;
@@ -95,10 +102,12 @@ impl Disk {
         if self.stuck.is_none() {
             log(format_args!("{text}: this node does not vote until its log can be written; its locks stay"));
         }
-        let since = self.stuck.as_ref().map_or(now, |(_, since)| *since);
-        let since = if carried { now } else { since };
+        let since = match self.stuck {
+            Some((_, since)) if !is_bearable => since,
+            _ => now,
+        };
         self.stuck = Some((text, since));
-        now < since + ms(stall)
+        now < since + ms(timeout)
     }
 
     /// What is wrong with the disk, and which command helps.
@@ -136,15 +145,15 @@ mod tests {
     #[test]
     fn a_full_disk_is_waited_for_while_the_others_go_on_with_this_host() {
         let mut disk = Disk::new(Path::new("/tmp"));
-        let stall = Duration::from_secs(10);
+        let timeout = Duration::from_secs(10);
         for (now, code) in [(0, ENOSPC), (1_000_000, EDQUOT), (2_000_000, EROFS)] {
-            assert!(disk.failed(&failed(code), now, true, stall));
+            assert!(disk.failed(&failed(code), now, true, timeout));
         }
         assert!(disk.notes()[0].command.as_ref().unwrap().contains("remount,rw"));
         // From now on the cluster no longer counts this host as a member. The other nodes can fence it only after this
         // daemon has ended.
-        assert!(disk.failed(&failed(ENOSPC), 2_009_999, false, stall));
-        assert!(!disk.failed(&failed(ENOSPC), 2_010_000, false, stall));
+        assert!(disk.failed(&failed(ENOSPC), 2_009_999, false, timeout));
+        assert!(!disk.failed(&failed(ENOSPC), 2_010_000, false, timeout));
         disk.written();
         assert_eq!(disk.notes(), []);
     }

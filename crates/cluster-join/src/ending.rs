@@ -18,14 +18,14 @@ const UTMP: &str = "utmp";
 /// This directory exists in /run if systemd is running.
 const SYSTEMD: &str = "systemd/system";
 /// During a shutdown, the daemon's systemd unit creates this file in /run before it stops the daemon. systemd is busy
-/// then, and may not answer within [`DEADLINE`].
+/// then, and may not answer within [`SYSTEMCTL_TIMEOUT`].
 const ANNOUNCED: &str = "cluster/going-down";
 /// How long leaving the cluster may take. sysvinit kills the remaining processes after three seconds, while systemd
 /// waits for them.
-const LEAVE: Duration = Duration::from_secs(2);
-const LEAVE_UNHURRIED: Duration = Duration::from_secs(15);
+const SYSVINIT_LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+const SYSTEMD_LEAVE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long `systemctl` may take to say whether the host shuts down. It is short, because the daemon must exit soon.
-const DEADLINE: Duration = Duration::from_millis(700);
+const SYSTEMCTL_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// Whether the last runlevel in a utmp file means halt or reboot. The records of the file are this machine's `struct
 /// utmpx`.
@@ -34,7 +34,7 @@ fn halts(utmp: &[u8]) -> bool {
         // `ut_type` is a short at byte 0, and `ut_pid` an int at byte 4. `ut_pid` is the runlevel plus 256 times the
         // previous one.
         let kind = i16::from_ne_bytes(*record.first_chunk()?);
-        (kind == RUN_LVL).then(|| record.get(4).copied()).flatten()
+        if kind == RUN_LVL { record.get(4).copied() } else { None }
     };
     let last = utmp.chunks_exact(size_of::<utmpx>()).filter_map(level).next_back();
     matches!(last, Some(b'0' | b'6'))
@@ -43,7 +43,7 @@ fn halts(utmp: &[u8]) -> bool {
 fn systemd_stops() -> bool {
     let mut systemctl = Command::new("systemctl");
     systemctl.arg("is-system-running").stderr(Stdio::null());
-    matches!(child::output(&mut systemctl, 80, DEADLINE), Ok(Some((_, state))) if state.trim_ascii() == b"stopping")
+    matches!(child::output(&mut systemctl, 80, SYSTEMCTL_TIMEOUT), Ok(Some((_, state))) if state.trim_ascii() == b"stopping")
 }
 
 /// If the host shuts down, the answer is how long the daemon may take to leave the cluster. Without systemd, a shutdown is
@@ -63,10 +63,13 @@ pub fn find_out(waker: Arc<Waker>) -> Receiver<Option<Duration>> {
 
 fn goes_down(run: &Path, systemd_stops: fn() -> bool) -> Option<Duration> {
     if run.join(SYSTEMD).is_dir() {
-        (run.join(ANNOUNCED).exists() || systemd_stops()).then_some(LEAVE_UNHURRIED)
-    } else {
-        fs::read(run.join(UTMP)).is_ok_and(|utmp| halts(&utmp)).then_some(LEAVE)
+        if run.join(ANNOUNCED).exists() || systemd_stops() {
+            return Some(SYSTEMD_LEAVE_TIMEOUT);
+        }
+    } else if fs::read(run.join(UTMP)).is_ok_and(|utmp| halts(&utmp)) {
+        return Some(SYSVINIT_LEAVE_TIMEOUT);
     }
+    None
 }
 
 #[cfg(test)]
@@ -85,12 +88,12 @@ mod tests {
         let run = tempfile::tempdir().unwrap();
         let run = run.path();
         fs::write(run.join(UTMP), record(RUN_LVL, b'6')).unwrap();
-        assert_eq!(goes_down(run, || false), Some(LEAVE));
+        assert_eq!(goes_down(run, || false), Some(SYSVINIT_LEAVE_TIMEOUT));
         fs::create_dir_all(run.join(SYSTEMD)).unwrap();
-        assert_eq!((goes_down(run, || false), goes_down(run, || true)), (None, Some(LEAVE_UNHURRIED)));
+        assert_eq!((goes_down(run, || false), goes_down(run, || true)), (None, Some(SYSTEMD_LEAVE_TIMEOUT)));
         fs::create_dir(run.join("cluster")).unwrap();
         fs::write(run.join(ANNOUNCED), "").unwrap();
-        assert_eq!(goes_down(run, || false), Some(LEAVE_UNHURRIED));
+        assert_eq!(goes_down(run, || false), Some(SYSTEMD_LEAVE_TIMEOUT));
         let unit = include_str!("../../../scripts/dist/cluster-join.service");
         assert!(unit.contains(&format!(">/run/{ANNOUNCED};")));
     }

@@ -18,7 +18,7 @@ use crate::reserve::{self, BLOCK};
 /// This file says when and why this host was about to be reset.
 const RESET: &str = "reset";
 /// How long a starting daemon waits for the previous daemon to exit and unlock the state directory.
-const FORMER: Duration = Duration::from_secs(3);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The spare files of the log, the snapshot and the small files. [`crate::reserve`] explains them.
 const NEXT_LOG: &str = "next-log";
 const NEXT_SNAPSHOT: &str = "next-snapshot";
@@ -39,7 +39,7 @@ pub struct Files {
     /// The position in the log at which the next batch is written.
     end: u64,
     /// The length that this log had when it was new.
-    began: u64,
+    initial_length: u64,
     /// The length of the disk space that is reserved for the log.
     slot: u64,
     snapshot: Option<u64>,
@@ -70,6 +70,7 @@ impl Files {
             }
             None => wanted.clone(),
         };
+
         let (snapshots, logs) = list(directory)?;
         let snapshot = snapshots.last().copied();
         let loaded_snapshot = match snapshot {
@@ -83,6 +84,7 @@ impl Files {
         if let Some(index) = snapshot {
             ensure!(!logs.is_empty(), "{}: its log is missing", damaged(directory, &snapshot_name(index)));
         }
+
         let number = logs.last().copied().unwrap_or(1);
         let name = log_name(number);
         let path = directory.join(&name);
@@ -96,6 +98,7 @@ impl Files {
             "{}: the identity file is missing",
             damaged(directory, &name)
         );
+
         let file = OpenOptions::new().write(true).open(&path).with_context(|| path.display().to_string())?;
         let torn = trim_zeros(&bytes[log.length..]);
         if !torn.is_empty() {
@@ -114,9 +117,18 @@ impl Files {
         // although they are not on the disk.
         file.write_all_at(&bytes[..log.length], 0).with_context(|| path.display().to_string())?;
         file.sync_all().with_context(|| path.display().to_string())?;
-        let (end, began) = (log.length as u64, HEADER.len() as u64);
-        let mut files =
-            Self { directory: directory.into(), log: file, number, end, began, slot: 0, snapshot, _claim: claim };
+
+        let (end, initial_length) = (log.length as u64, HEADER.len() as u64);
+        let mut files = Self {
+            directory: directory.into(),
+            log: file,
+            number,
+            end,
+            initial_length,
+            slot: 0,
+            snapshot,
+            _claim: claim,
+        };
         files.remove_others();
         identity.incarnation = identity.incarnation.next();
         files.save_identity(&identity)?;
@@ -145,23 +157,29 @@ impl Files {
             [self.snapshot.map_or_else(|| at(SECOND_SNAPSHOT), |index| at(&snapshot_name(index))), at(NEXT_SNAPSHOT)];
         let length = |path: &PathBuf| fs::metadata(path).map_or(0, |metadata| metadata.len());
         self.slot = reserve::slot(&self.directory, logs.iter().chain(&snapshots).map(length).sum());
-        // Skip the present snapshot: it never grows, because the next snapshot goes into another file.
-        let large = logs.into_iter().chain(snapshots.into_iter().skip(usize::from(self.snapshot.is_some())));
-        let large = large.map(|path| (path, self.slot));
-        let small = [NEXT_IDENTITY, NEXT_RESET].map(|name| (at(name), BLOCK));
-        let failed = small.into_iter().chain(large).filter_map(|(path, length)| {
-            let error = reserve::keep(&path, length).err()?;
-            Some(format!("{}: no space can be reserved for the cluster's log: {error}", path.display()))
-        });
-        if let Some(first) = failed.collect::<Vec<_>>().first() {
-            nines_cli::log(format_args!("{first}"));
+        let mut wanted = vec![(at(NEXT_IDENTITY), BLOCK), (at(NEXT_RESET), BLOCK)];
+        wanted.extend(logs.map(|path| (path, self.slot)));
+        // The present snapshot never grows, because the next snapshot goes into another file.
+        if self.snapshot.is_none() {
+            wanted.push((at(SECOND_SNAPSHOT), self.slot));
+        }
+        wanted.push((at(NEXT_SNAPSHOT), self.slot));
+
+        let mut first_failure = None;
+        for (path, length) in wanted {
+            if let Err(error) = reserve::keep(&path, length) {
+                first_failure.get_or_insert((path, error));
+            }
+        }
+        if let Some((path, error)) = first_failure {
+            nines_cli::log(format_args!("{}: no space can be reserved for the cluster's log: {error}", path.display()));
         }
     }
 
     /// Returns the size of the log's reserved space if the log has nearly filled it. The log must then be compacted.
     #[must_use]
     pub fn is_long(&self) -> Option<u64> {
-        (self.end > self.slot / 4 * 3 && self.end > 2 * self.began).then_some(self.slot)
+        if self.end > self.slot / 4 * 3 && self.end > 2 * self.initial_length { Some(self.slot) } else { None }
     }
 
     /// Saves when and why this host is about to be reset. With `None`, the note is removed.
@@ -228,7 +246,8 @@ impl Files {
         let path = self.directory.join(&name);
         self.log = OpenOptions::new().write(true).open(&path).with_context(|| path.display().to_string())?;
         self.number += 1;
-        (self.end, self.began) = (log.len() as u64, log.len() as u64);
+        self.end = log.len() as u64;
+        self.initial_length = log.len() as u64;
         self.snapshot = snapshot;
         self.remove_others();
         Ok(())
@@ -252,7 +271,7 @@ impl Files {
 fn claim(directory: &Path) -> anyhow::Result<Flock<File>> {
     let path = directory.join("lock");
     let file = reserve::open(&path).with_context(|| path.display().to_string())?;
-    let (mut file, polling) = (file, Polling::new(FORMER, FORMER / 50));
+    let (mut file, polling) = (file, Polling::new(LOCK_TIMEOUT, LOCK_TIMEOUT / 50));
     loop {
         file = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
             Ok(claim) => return Ok(claim),

@@ -18,7 +18,7 @@ use nix::sys::socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProto
 use nix::sys::stat::fstat;
 
 /// When the file is longer than this, in bytes, it is rewritten with only the lines that still count.
-const LONG: u64 = 64 << 10;
+const REWRITE_ABOVE_BYTES: u64 = 64 << 10;
 /// A line that begins with this says that the program no longer has locks or keys.
 const GONE: &str = "- ";
 
@@ -116,7 +116,7 @@ impl Holders {
 
     fn add(&mut self, line: &str) -> io::Result<()> {
         self.length += line.len() as u64;
-        if self.length > LONG {
+        if self.length > REWRITE_ABOVE_BYTES {
             self.file = Self::write(&self.path, self.former.iter().chain(self.known.values()))?;
             self.length = 0;
             return Ok(());
@@ -132,13 +132,13 @@ impl Holders {
         if self.known.contains_key(&connection) {
             return Ok(());
         }
-        let look = || Holder {
+        let identify = || Holder {
             connection,
             pid,
             start: Process::read(pid).map_or(0, |process| process.start),
             socket: other_end(stream).unwrap_or(0),
         };
-        let holder = self.seen.entry(connection).or_insert_with(look).clone();
+        let holder = self.seen.entry(connection).or_insert_with(identify).clone();
         let line = holder.line();
         self.known.insert(connection, holder);
         self.add(&line)
@@ -250,11 +250,11 @@ mod tests {
     #[test]
     fn the_other_end_is_found_from_another_network_namespace() {
         let (one, other) = UnixStream::pair().unwrap();
-        let look = move || {
+        let identify = move || {
             // Only root can make a network namespace. For other users, this part of the test is left out.
             unshare(CloneFlags::CLONE_NEWNET).ok().map(|()| other_end(&one))
         };
-        if let Some(found) = thread::spawn(look).join().unwrap() {
+        if let Some(found) = thread::spawn(identify).join().unwrap() {
             assert_eq!(found, Some(fstat(&other).unwrap().st_ino));
         }
     }

@@ -22,8 +22,9 @@ fn missing(path: &Path, fstab: &str, mountinfo: &str) -> Option<(PathBuf, String
     fstab.lines().filter(|line| !line.trim_start().starts_with('#')).find_map(|line| {
         let [from, at, kind, options, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else { return None };
         let at = unescaped(at);
-        let usual = kind != "swap" && !options.split(',').any(|option| option == "noauto");
-        (usual && path.starts_with(&at) && !mounted.contains(&at)).then(|| (at, from.to_owned()))
+        let is_mounted_at_boot = kind != "swap" && !options.split(',').any(|option| option == "noauto");
+        let is_missing = is_mounted_at_boot && path.starts_with(&at) && !mounted.contains(&at);
+        if is_missing { Some((at, from.to_owned())) } else { None }
     })
 }
 
@@ -58,15 +59,15 @@ pub fn mounted(path: &Path) -> anyhow::Result<()> {
 /// [`NotYet`]: no interface has either address, or no name server answers. Any other error: the name does not exist.
 pub fn own_address(found: anyhow::Result<[Option<SocketAddr>; 2]>) -> anyhow::Result<()> {
     let own = found.map_err(|error| {
-        let asked = |cause: &(dyn std::error::Error + 'static)| {
+        let is_temporary = |cause: &(dyn std::error::Error + 'static)| {
             // Rust's std reports EAI_AGAIN only as text. These are the messages of glibc and musl.
             let text = cause.downcast_ref::<io::Error>().map(io::Error::to_string).unwrap_or_default();
             text.ends_with("Temporary failure in name resolution") || text.ends_with("Try again")
         };
         let text = format!("{error:#}: is the name in /etc/hosts?");
-        if error.chain().any(asked) { NotYet(text).into() } else { anyhow::anyhow!(text) }
+        if error.chain().any(is_temporary) { NotYet(text).into() } else { anyhow::anyhow!(text) }
     })?;
-    // One is enough. A card without a carrier may get no address, such as that of a cable to a dead host.
+    // One is enough. A NIC without a carrier may get no address, such as that of a cable to a dead host.
     let is_missing = |address: &SocketAddr| {
         UdpSocket::bind((address.ip(), 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
     };

@@ -21,11 +21,11 @@ use crate::net::Waker;
 /// The directory in which the kernel lists its lockspaces.
 const DLM: &str = "/sys/kernel/dlm";
 /// How long one check program may take.
-const DEADLINE: Duration = Duration::from_secs(20);
+const PROGRAM_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a starting daemon waits for all check programs.
-const SOON: Duration = Duration::from_secs(1);
+const STARTUP_WAIT: Duration = Duration::from_secs(1);
 /// The pause before a host with leftovers is checked again.
-const AGAIN: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The most bytes that are read from a program's output.
 const MAX_OUTPUT: usize = 16 << 10;
 
@@ -38,7 +38,7 @@ pub fn collect(directory: &Path) -> Vec<String> {
         let path = directory.join(&name);
         let Ok(metadata) = fs::metadata(&path) else { continue };
         if metadata.is_file() && metadata.permissions().mode() & 0o111 != 0 {
-            found.extend(ask(&path, &name));
+            found.extend(run_check(&path, &name));
         }
     }
     found.truncate(MAX_LEFTOVERS);
@@ -55,11 +55,11 @@ fn names(directory: &Path) -> Vec<String> {
 
 /// Runs one program. Exit status 0 means that the host is clean, and 1 that the program's lines name leftovers. After
 /// any other result, the host is not known to be clean.
-fn ask(path: &Path, name: &str) -> Vec<String> {
-    let (status, text) = match child::output(&mut Command::new(path), MAX_OUTPUT, DEADLINE) {
+fn run_check(path: &Path, name: &str) -> Vec<String> {
+    let (status, text) = match child::output(&mut Command::new(path), MAX_OUTPUT, PROGRAM_TIMEOUT) {
         Ok(Some(ended)) => ended,
         Ok(None) => {
-            return vec![format!("unknown leftovers ({name}: killed after {} s)", DEADLINE.as_secs())];
+            return vec![format!("unknown leftovers ({name}: killed after {} s)", PROGRAM_TIMEOUT.as_secs())];
         }
         Err(error) => return vec![format!("unknown leftovers ({name}: {error})")],
     };
@@ -78,7 +78,7 @@ fn ask(path: &Path, name: &str) -> Vec<String> {
 /// The thread for this cannot be started.
 pub fn watch(directory: PathBuf, waker: Arc<Waker>) -> io::Result<Receiver<Vec<String>>> {
     let (sender, changes) = channel();
-    let look = move || {
+    let run = move || {
         let mut last = None;
         loop {
             let found = collect(&directory);
@@ -93,10 +93,10 @@ pub fn watch(directory: PathBuf, waker: Arc<Waker>) -> io::Result<Receiver<Vec<S
             if clean {
                 return;
             }
-            thread::sleep(AGAIN);
+            thread::sleep(POLL_INTERVAL);
         }
     };
-    thread::Builder::new().name("leftovers".into()).spawn(look)?;
+    thread::Builder::new().name("leftovers".into()).spawn(run)?;
     Ok(changes)
 }
 
@@ -105,7 +105,7 @@ pub fn watch(directory: PathBuf, waker: Arc<Waker>) -> io::Result<Receiver<Vec<S
 /// cluster already knows this boot of the host.
 #[must_use]
 pub fn known_soon(changes: &Receiver<Vec<String>>, since: Instant) -> Vec<String> {
-    let left = (since + SOON).saturating_duration_since(Instant::now());
+    let left = (since + STARTUP_WAIT).saturating_duration_since(Instant::now());
     changes.recv_timeout(left).unwrap_or_else(|_| vec!["unknown leftovers (still looking for them)".into()])
 }
 

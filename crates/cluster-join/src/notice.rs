@@ -5,12 +5,12 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The minimum time before the same text about the same subject is logged again.
-const AGAIN: Duration = Duration::from_secs(60);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// The most subjects that are remembered.
-const MAX: usize = 64;
+const MAX_SUBJECTS: usize = 64;
 
 /// The most texts remembered per subject. Attempts to reach a dead host alternate between a few different errors.
-const TEXTS: usize = 8;
+const MAX_TEXTS: usize = 8;
 
 /// The last texts about each subject and when they were logged, the newest at the end.
 #[derive(Debug, Default)]
@@ -41,22 +41,24 @@ impl Notices {
         let mut said = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let last = |texts: &[(String, Instant)]| texts.last().map(|(_, at)| *at);
         let is_fresh = |at: Option<Instant>| at.is_some_and(|at| now.duration_since(at) < Duration::from_secs(1));
-        if !said.contains_key(key) && said.len() >= MAX {
+        if !said.contains_key(key) && said.len() >= MAX_SUBJECTS {
             match said.iter().map(|(key, texts)| (last(texts), key.clone())).min() {
-                Some((at, oldest)) if !is_fresh(at) => drop(said.remove(&oldest)),
+                Some((at, oldest)) if !is_fresh(at) => {
+                    said.remove(&oldest);
+                }
                 // Only connection attempts from unknown hosts cause this many subjects within a second. Drop the line:
                 // the log already has enough of them.
                 _ => return false,
             }
         }
         let texts = said.entry(key.to_owned()).or_default();
-        texts.retain(|(_, at)| now.duration_since(*at) < AGAIN);
+        texts.retain(|(_, at)| now.duration_since(*at) < REPEAT_INTERVAL);
         // Different texts about one subject are limited too, to one a second.
         if is_fresh(last(texts)) || texts.iter().any(|(former, _)| former == text) {
             return false;
         }
         texts.push((text.to_owned(), now));
-        texts.drain(..texts.len().saturating_sub(TEXTS));
+        texts.drain(..texts.len().saturating_sub(MAX_TEXTS));
         true
     }
 

@@ -35,8 +35,13 @@ impl Daemon {
                     }
                     None => Err(anyhow::anyhow!("cluster.conf has no <watchdog>")),
                 };
-                let armed = result.map(|guard| self.watchdog = Some(guard));
-                self.armed = Some(armed.map_err(|error| format!("{error:#}")));
+                match result {
+                    Ok(guard) => {
+                        self.watchdog = Some(guard);
+                        self.armed = Some(Ok(()));
+                    }
+                    Err(error) => self.armed = Some(Err(format!("{error:#}"))),
+                }
                 self.waker.wake();
             }
             Watchdog::Feed { until_ms } => {
@@ -60,7 +65,7 @@ impl Daemon {
             match action {
                 Action::Send { to, bytes } => self.net.send(to, &bytes),
                 Action::Answer { connection, mut answer } => {
-                    self.count(&mut answer);
+                    self.complete_status(&mut answer);
                     self.control.answer(connection, &answer)?;
                     if self.control.remembers(connection) && !self.engine.may_hold(connection) {
                         self.control.forget(connection);
@@ -81,7 +86,9 @@ impl Daemon {
                 Action::Wire(nodes) => self.next_wired = Some(nodes),
                 Action::Stop => self.stop = true,
                 Action::Exit(why) => {
-                    if let Some(guard) = self.watchdog.take_if(|_| self.engine.is_sealed()) {
+                    if self.engine.is_sealed()
+                        && let Some(guard) = self.watchdog.take()
+                    {
                         guard.fire();
                         log(format_args!(
                             "cluster-join exits while this host is sealed, so its watchdog resets it at once"
@@ -131,7 +138,9 @@ impl Daemon {
         }
         let mut has_changed = false;
         for (node, ring) in self.net.failing() {
-            has_changed |= self.known.get_mut(&node).is_some_and(|place| place.try_next(ring));
+            if let Some(place) = self.known.get_mut(&node) {
+                has_changed |= place.try_next(ring);
+            }
         }
         if has_changed { self.rewire() } else { Ok(()) }
     }
@@ -139,13 +148,13 @@ impl Daemon {
     pub fn rewire(&mut self) -> anyhow::Result<()> {
         let Some(Place { choices: own, .. }) = self.known.get(&self.me).cloned() else { return Ok(()) };
         let others = self.wired.iter().filter_map(|node| self.known.get(node).cloned()).collect();
-        let places = Places { own, others }.seen();
+        let places = Places { own, others }.on_shared_networks();
         self.engine.set_addresses(places.addresses(self.me));
         self.net.set_places(places, self.times)
     }
 
     /// Adds to a status what the engine does not know: the counters, and notes about the network and the disk.
-    fn count(&self, answer: &mut Answer) {
+    fn complete_status(&self, answer: &mut Answer) {
         if let Outcome::Ok(Value::Status(status)) = &mut answer.outcome {
             let absences = self.net.absences(&status.node, &status.members, &self.keys);
             status.notes.extend(absences.into_iter().chain(self.net.notes()).chain(self.file.note()));

@@ -18,7 +18,7 @@ use nix::sys::statvfs::statvfs;
 /// one of their spare files. The log is compacted before it fills its slot.
 const SLOT: u64 = 4 << 20;
 /// The minimum length of a slot, used when the disk has little free space.
-const LEAST: u64 = 64 << 10;
+const MIN_SLOT: u64 = 64 << 10;
 /// The length that is reserved for a small file: one block.
 pub const BLOCK: u64 = 4096;
 
@@ -27,7 +27,7 @@ pub const BLOCK: u64 = 4096;
 pub fn slot(directory: &Path, already: u64) -> u64 {
     let free = statvfs(directory).map_or(0, |disk| disk.blocks_available().saturating_mul(disk.fragment_size()));
     let mut slot = SLOT;
-    while slot > LEAST && 4 * slot > already.max((free + already) / 2) {
+    while slot > MIN_SLOT && 4 * slot > already.max((free + already) / 2) {
         slot /= 2;
     }
     slot
@@ -39,8 +39,8 @@ pub fn extend(file: &File, length: u64) -> io::Result<()> {
     if has >= length {
         return Ok(());
     }
-    let (from, more) = (i64::try_from(has), i64::try_from(length - has));
-    let (from, more) = (from.map_err(io::Error::other)?, more.map_err(io::Error::other)?);
+    let from = i64::try_from(has).map_err(io::Error::other)?;
+    let more = i64::try_from(length - has).map_err(io::Error::other)?;
     match fallocate(file, FallocateFlags::empty(), from, more) {
         Ok(()) => Ok(()),
         // Not every file system can reserve blocks. Writing zeros reserves them too.
@@ -130,10 +130,10 @@ mod tests {
     fn a_small_disk_has_small_slots() {
         let directory = tempfile::tempdir().unwrap();
         let usual = slot(directory.path(), 0);
-        assert!((LEAST..=SLOT).contains(&usual));
+        assert!((MIN_SLOT..=SLOT).contains(&usual));
         // Nothing is known about this disk, so no free space is counted. The slots keep the space that the files have
         // already.
         assert_eq!(slot(Path::new("/nonexistent"), 4 * SLOT), SLOT);
-        assert_eq!(slot(Path::new("/nonexistent"), 0), LEAST);
+        assert_eq!(slot(Path::new("/nonexistent"), 0), MIN_SLOT);
     }
 }

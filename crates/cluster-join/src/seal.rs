@@ -22,7 +22,7 @@ use nix::fcntl::{Flock, FlockArg};
 use crate::net::Waker;
 
 /// The most bytes of a refusal that are kept.
-const REASON: usize = 300;
+const MAX_REASON: usize = 300;
 
 #[derive(Debug)]
 pub struct Hook {
@@ -52,9 +52,9 @@ impl Hook {
         let program = self.program.clone();
         let (ends, waker) = (self.ends.clone(), Arc::clone(&self.waker));
         let work = move || {
+            let result = run(&program, &facts, &call).map_err(|error| format!("{}: {error:#}", program.display()));
             // The send fails only if the daemon is exiting.
-            let _ =
-                ends.send(run(&program, &facts, &call).map_err(|error| format!("{}: {error:#}", program.display())));
+            let _ = ends.send(result);
             waker.wake();
         };
         if let Err(error) = thread::Builder::new().name("seal".into()).spawn(work) {
@@ -87,14 +87,15 @@ fn run(program: &Path, facts: &Path, call: &SealCall) -> anyhow::Result<()> {
     let file = Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, error)| error).with_context(name)?;
     // The new text overwrites the old one, so that the file is never empty in between.
     let text = call.facts.join("\n") + "\n";
-    file.write_all_at(text.as_bytes(), 0).and_then(|()| file.set_len(text.len() as u64)).with_context(name)?;
+    file.write_all_at(text.as_bytes(), 0).with_context(name)?;
+    file.set_len(text.len() as u64).with_context(name)?;
     let mut command = Command::new(program);
     command.arg(verb).stdin(File::try_clone(&file)?).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut running = Running::start(&mut command, Vec::new(), 0)?;
     match running.wait(Instant::now() + SealCall::TIMEOUT)? {
         Some(status) if status.success() => {}
         Some(status) if running.last_line().is_empty() => bail!("{status}"),
-        Some(_) => bail!("{}", one_line(&running.last_line(), REASON)),
+        Some(_) => bail!("{}", one_line(&running.last_line(), MAX_REASON)),
         None => bail!("killed after {} s", SealCall::TIMEOUT.as_secs()),
     }
     if call.verb == Verb::Unseal { file.set_len(0).with_context(name) } else { Ok(()) }

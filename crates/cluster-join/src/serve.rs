@@ -41,7 +41,7 @@ use crate::survivors;
 use crate::writer::Writer;
 
 /// While the host is booting, the pause between two checks for what the daemon needs, in milliseconds.
-const AGAIN: u16 = 500;
+const POLL_INTERVAL_MS: u16 = 500;
 
 /// Reads and checks cluster.conf.
 ///
@@ -71,24 +71,37 @@ fn host_as_configured(args: &Args) -> anyhow::Result<(Conf, ClusterNode)> {
 /// Finds this host's node. Tries in order: the node with the host's name, the only node with one of the host's
 /// addresses, and the only node with a name like `HOST-hb`.
 fn own_node<'a>(conf: &'a Conf, host: &str) -> anyhow::Result<&'a ClusterNode> {
-    let only = |fits: &dyn Fn(&&ClusterNode) -> bool| match conf.nodes.iter().filter(fits).collect::<Vec<_>>()[..] {
+    let error = match conf.find(host) {
+        Ok(node) => return Ok(node),
+        Err(error) => error,
+    };
+    if let Some(node) = only_node(conf, has_address_here) {
+        return Ok(node);
+    }
+    let prefix = format!("{}-", host.split('.').next().unwrap_or_default().to_ascii_lowercase());
+    only_node(conf, |node| node.name.to_ascii_lowercase().starts_with(&prefix)).ok_or(error)
+}
+
+/// The node that `fits`, if exactly one does.
+fn only_node(conf: &Conf, fits: impl Fn(&ClusterNode) -> bool) -> Option<&ClusterNode> {
+    let fitting: Vec<_> = conf.nodes.iter().filter(|node| fits(node)).collect();
+    match fitting[..] {
         [node] => Some(node),
         _ => None,
-    };
+    }
+}
+
+fn has_address_here(node: &ClusterNode) -> bool {
     let is_here = |address: &SocketAddr| !address.ip().is_loopback() && UdpSocket::bind(address).is_ok();
-    let start = format!("{}-", host.split('.').next().unwrap_or_default().to_ascii_lowercase());
-    conf.find(host).or_else(|error| {
-        only(&|node| node.resolve(0).is_ok_and(|[addresses, _]| addresses.iter().any(is_here)))
-            .or_else(|| only(&|node| node.name.to_ascii_lowercase().starts_with(&start)))
-            .ok_or(error)
-    })
+    node.resolve(0).is_ok_and(|[addresses, _]| addresses.iter().any(is_here))
 }
 
 /// Calls [`host_as_configured`] again and again while the host is still booting. `None`: a signal told the daemon to
 /// stop.
 fn wait_for_host(args: &Args, signals: &SignalFd) -> anyhow::Result<Option<(Conf, ClusterNode)>> {
     let pause = || {
-        poll(&mut [PollFd::new(signals.as_fd(), PollFlags::POLLIN)], PollTimeout::from(AGAIN)).context("poll")?;
+        poll(&mut [PollFd::new(signals.as_fd(), PollFlags::POLLIN)], PollTimeout::from(POLL_INTERVAL_MS))
+            .context("poll")?;
         while let Some(signal) = signals.read_signal()? {
             if signal.ssi_signo != Signal::SIGHUP as u32 {
                 return Ok(false);
@@ -120,7 +133,7 @@ pub fn serve(args: &Args) -> anyhow::Result<Exit> {
     for finding in check(&conf.text, None).findings.iter().filter(|finding| finding.severity == Severity::Error) {
         log(format_args!("{}:{}:{}: {}", args.conf().display(), finding.line, finding.column, finding.what));
     }
-    let realtime = !args.no_realtime && hurry();
+    let realtime = if args.no_realtime { false } else { become_realtime() };
     let mut daemon = Daemon::start(args, &conf, me.id, realtime, signals)?;
     log(format_args!("node {} of cluster {}", me.name, conf.name));
     Ready::new(args.ready_fd).announce().context("--ready-fd")?;
@@ -133,7 +146,7 @@ pub fn serve(args: &Args) -> anyhow::Result<Exit> {
 
 /// Locks the memory, and gives this thread real-time priority, so that it runs even if the host is busy. Returns
 /// whether the priority was granted. If not, the threads of the network do not ask for it.
-fn hurry() -> bool {
+fn become_realtime() -> bool {
     if let Err(error) = nines_sys::proc::lock_memory() {
         log(format_args!("memory is not locked, so other nodes may fence this host when it is busy: {error}"));
     }
@@ -161,6 +174,7 @@ impl Daemon {
         if let Some(reset) = files.former_reset()? {
             log(format_args!("the previous cluster-join announced that this host would be reset by {reset}"));
         }
+
         // The slow steps run in parallel: the previous run may have left an armed watchdog, which nobody feeds until
         // the daemon has started.
         let begun = Instant::now();
@@ -170,7 +184,7 @@ impl Daemon {
             // Another daemon is running, so this daemon must not touch its clients.
             bail!("{}: another cluster-join already listens on this socket", socket.display());
         }
-        let (waker, helped) = wake_pair().context("eventfd")?;
+        let (waker, helpers) = wake_pair().context("eventfd")?;
         let waker = Arc::new(waker);
         let survivors = survivors::watch(former.clone(), Arc::clone(&waker));
         let survivors =
@@ -183,6 +197,7 @@ impl Daemon {
         }
         let found = leftovers::known_soon(&leftovers, begun);
         let survived = survivors::left_soon(&survivors, begun);
+
         let boot = match &args.boot {
             Some(boot) => boot.clone(),
             None => fs::read_to_string("/proc/sys/kernel/random/boot_id").context("boot_id")?.trim_end().to_owned(),
@@ -199,14 +214,15 @@ impl Daemon {
         }
         let former = if survived.is_empty() { Vec::new() } else { former };
         engine.set_former_programs(survived);
+
         let mut known: BTreeMap<NodeId, Place> =
             places.others.iter().map(|place| (place.node, place.clone())).collect();
         known.insert(me, Place::new(conf, me, places.own.clone()));
         let wired: Vec<NodeId> = conf.nodes.iter().map(|node| node.id).filter(|node| *node != me).collect();
-        let all = wired.iter().all(|node| known.contains_key(node));
-        let file =
-            ConfFile::start(&args.conf(), me, args.key.is_none().then(|| KEY.into()), (!all).then(|| conf.clone()))
-                .context("conf")?;
+        let has_all_addresses = wired.iter().all(|node| known.contains_key(node));
+        let unresolved = if has_all_addresses { None } else { Some(conf.clone()) };
+        let usual_key = if args.key.is_none() { Some(KEY.into()) } else { None };
+        let file = ConfFile::start(&args.conf(), me, usual_key, unresolved).context("conf")?;
         let counters = Arc::<Counters>::default();
         let control = Control::bind(&args.socket, args.group.as_deref(), Arc::clone(&counters), former)?;
         let (times, hello, run) = (Times::of(conf), engine.hello(), random()?);
@@ -233,7 +249,7 @@ impl Daemon {
             hello_at: now.ms,
             addresses_at: now.ms,
             next_wired: None,
-            moves_at: 0,
+            listen_retry_at: 0,
             agents,
             realtime,
             watchdog: None,
@@ -243,7 +259,7 @@ impl Daemon {
             leftovers,
             survivors,
             abandoned,
-            helped,
+            helpers,
             waker,
             file,
             me,

@@ -24,10 +24,10 @@ use crate::holders::Holder;
 use crate::net::Waker;
 
 /// How long surviving programs may take to end by themselves. clvm-lock kills its command after two seconds.
-const GRACE: Duration = Duration::from_millis(2500);
+const KILL_DELAY: Duration = Duration::from_millis(2500);
 /// How long a starting daemon waits for the surviving programs to end. After that it starts anyway, but keeps the locks
 /// of the previous run held until they have ended.
-const SOON: Duration = Duration::from_millis(500);
+const STARTUP_WAIT: Duration = Duration::from_millis(500);
 
 /// The inode number of the client's socket, if the process was started under a lock. clvm-lock puts the number into the
 /// environment of its command.
@@ -111,14 +111,14 @@ fn named(processes: &[Process]) -> Vec<Survivor> {
 }
 
 /// Reports which programs use the locks of `holders`, at the start and after each change, until there are none. Kills
-/// them after [`GRACE`].
+/// them after [`KILL_DELAY`].
 ///
 /// # Errors
 /// The thread for this cannot be started.
 pub fn watch(mut holders: Vec<Holder>, waker: Arc<Waker>) -> io::Result<Receiver<Vec<Survivor>>> {
     let (sender, changes) = channel();
     let begun = Instant::now();
-    let look = move || {
+    let run = move || {
         let (mut last, mut killed) = (None, BTreeSet::new());
         loop {
             let found = find(&holders);
@@ -134,7 +134,7 @@ pub fn watch(mut holders: Vec<Holder>, waker: Arc<Waker>) -> io::Result<Receiver
                 return;
             }
             let waited = begun.elapsed();
-            if waited >= GRACE {
+            if waited >= KILL_DELAY {
                 for process in &found {
                     // This process counts as a holder from now on. So the processes that it has started are found even
                     // after its own end.
@@ -142,7 +142,8 @@ pub fn watch(mut holders: Vec<Holder>, waker: Arc<Waker>) -> io::Result<Receiver
                         holders.push(Holder { pid: process.pid, start: process.start, ..Holder::default() });
                     }
                     let result = kill(process);
-                    if killed.insert((process.pid, process.start)) {
+                    let is_first_try = killed.insert((process.pid, process.start));
+                    if is_first_try {
                         let how =
                             result.map_or_else(|error| format!("cannot be killed: {error}"), |()| "killed".into());
                         log(format_args!(
@@ -152,25 +153,29 @@ pub fn watch(mut holders: Vec<Holder>, waker: Arc<Waker>) -> io::Result<Receiver
                     }
                 }
             }
-            thread::sleep(if waited < SOON {
-                Duration::from_millis(10)
-            } else if waited < 4 * GRACE {
-                Duration::from_millis(100)
-            } else {
-                Duration::from_secs(1)
-            });
+            thread::sleep(poll_interval(waited));
         }
     };
-    thread::Builder::new().name("survivors".into()).spawn(look)?;
+    thread::Builder::new().name("survivors".into()).spawn(run)?;
     Ok(changes)
 }
 
-/// Waits until no surviving program is left, at most until [`SOON`] after `since`. Returns those that still run.
+fn poll_interval(waited: Duration) -> Duration {
+    if waited < STARTUP_WAIT {
+        Duration::from_millis(10)
+    } else if waited < 4 * KILL_DELAY {
+        Duration::from_millis(100)
+    } else {
+        Duration::from_secs(1)
+    }
+}
+
+/// Waits until no surviving program is left, at most until [`STARTUP_WAIT`] after `since`. Returns those that still run.
 #[must_use]
 pub fn left_soon(changes: &Receiver<Vec<Survivor>>, since: Instant) -> Vec<Survivor> {
     let mut left = vec![Survivor::Unknown];
     while !left.is_empty() {
-        let wait = (since + SOON).saturating_duration_since(Instant::now());
+        let wait = (since + STARTUP_WAIT).saturating_duration_since(Instant::now());
         match changes.recv_timeout(wait) {
             Ok(found) => left = found,
             Err(_) => break,

@@ -25,7 +25,7 @@ use crate::clock::Clock;
 
 /// After its last permitted feeding time, the thread has this many milliseconds to close the device. Later it leaves
 /// the device open, because closing counts as feeding and would delay the reset.
-const LET_GO: u64 = 250;
+const CLOSE_TIMEOUT_MS: u64 = 250;
 
 /// An armed watchdog. If it is dropped without [`Guard::disarm`], the device stays armed, as it does when the process
 /// dies.
@@ -115,8 +115,8 @@ fn prepare(file: &File, timeout: Duration) -> anyhow::Result<Duration> {
         options & device::MAGIC_CLOSE != 0,
         "the driver disarms this watchdog when cluster-join is killed (no magic close): use another driver"
     );
-    let hungry = agree(file, i32::try_from(timeout.as_secs())?)?;
-    Ok(Duration::from_secs(u64::try_from(hungry)?))
+    let real_timeout = agree(file, i32::try_from(timeout.as_secs())?)?;
+    Ok(Duration::from_secs(u64::try_from(real_timeout)?))
 }
 
 impl Guard {
@@ -141,18 +141,18 @@ impl Guard {
              with nowayout=0"
         );
         let file = open(path).with_context(|| name.clone())?;
-        let hungry = match prepare(&file, timeout) {
-            Ok(hungry) => hungry,
+        let real_timeout = match prepare(&file, timeout) {
+            Ok(real_timeout) => real_timeout,
             Err(error) if is_relied_on => return Err(error.context(name)),
             Err(error) => {
                 close(file).with_context(|| name.clone())?;
                 return Err(error.context(name));
             }
         };
-        if hungry < timeout {
-            let (hungry, timeout) = (hungry.as_secs(), timeout.as_secs());
+        if real_timeout < timeout {
+            let (real_timeout, timeout) = (real_timeout.as_secs(), timeout.as_secs());
             nines_cli::log(format_args!(
-                "{name}: resets the host after {hungry} s, and not after {timeout} s as in cluster.conf: a restart of \
+                "{name}: resets the host after {real_timeout} s, and not after {timeout} s as in cluster.conf: a restart of \
                  cluster-join must take less time"
             ));
         }
@@ -165,7 +165,7 @@ impl Guard {
                 if realtime && let Err(error) = nines_sys::proc::run_realtime() {
                     nines_cli::log(format_args!("the watchdog is fed without real-time scheduling: {error}"));
                 }
-                feed(file, &path, hungry / 4, || clock.ms(), &orders)
+                feed(file, &path, real_timeout / 4, || clock.ms(), &orders)
             })
             .context("cannot start the thread that feeds the watchdog")?;
         Ok(Self { shared, clock, thread })
@@ -219,13 +219,21 @@ fn open(path: &Path) -> io::Result<File> {
 
 /// Sets the shortest timeout that the driver takes.
 fn shorten(driver: &impl Driver) {
-    let _ = (1..driver.timeout().unwrap_or(2)).find(|seconds| driver.set(*seconds).is_ok());
+    for seconds in 1..driver.timeout().unwrap_or(2) {
+        if driver.set(seconds).is_ok() {
+            return;
+        }
+    }
 }
 
 /// Sets a timeout of at most `left_ms`, if that is longer. So the reset comes a whole timeout before the others count on it.
 fn lengthen(driver: &impl Driver, left_ms: u64) {
     let (Ok(usual), Ok(longer)) = (driver.timeout(), i32::try_from(left_ms / 1000)) else { return };
-    if longer > usual && !agree(driver, longer).is_ok_and(|agreed| agreed >= usual) {
+    if longer <= usual {
+        return;
+    }
+    let agreed = agree(driver, longer);
+    if !agreed.is_ok_and(|agreed| agreed >= usual) {
         let _ = driver.set(usual);
     }
 }
@@ -234,49 +242,58 @@ fn close(mut file: File) -> io::Result<()> {
     file.write_all(b"V")
 }
 
+/// Feeds the device once. Opens it first if it was closed.
+fn feed_once(file: &mut Option<File>, path: &Path) -> io::Result<()> {
+    let device = match file {
+        Some(device) => device,
+        None => file.insert(open(path)?),
+    };
+    device.write_all(&[0])
+}
+
 fn feed(file: File, path: &Path, period: Duration, now_ms: impl Fn() -> u64, shared: &Shared) -> io::Result<()> {
-    let (mut file, mut well) = (Some(file), true);
+    let (mut file, mut was_fed) = (Some(file), true);
     let mut orders = shared.orders();
     loop {
         let (now, until) = (now_ms(), orders.until_ms);
         if let Some(end) = orders.end {
-            match end {
-                End::Disarm => close(file.map_or_else(|| open(path), Ok)?)?,
-                // A device that has been let go stays closed, because opening would feed it.
-                End::Fire => file.iter().for_each(shorten),
-                End::HandOver => file.iter().for_each(|file| lengthen(file, until.saturating_sub(now))),
+            match (end, file) {
+                (End::Disarm, Some(file)) => close(file)?,
+                (End::Disarm, None) => close(open(path)?)?,
+                (End::Fire, Some(file)) => shorten(&file),
+                (End::HandOver, Some(file)) => lengthen(&file, until.saturating_sub(now)),
+                // A device that was closed stays closed, because opening would feed it.
+                (End::Fire | End::HandOver, None) => {}
             }
             return Ok(());
         }
         if now < until {
             // The mutex is released before the write. Otherwise a device that hangs would also stop the main loop.
             drop(orders);
-            let fed = file.take().map_or_else(|| open(path), Ok).and_then(|mut open| {
-                let fed = open.write_all(&[0]);
-                file = Some(open);
-                fed
-            });
+            let fed = feed_once(&mut file, path);
             if let Err(error) = &fed
-                && well
+                && was_fed
             {
                 nines_cli::log(format_args!(
                     "{}: this watchdog cannot be fed, and may reset this host: {error}",
                     path.display()
                 ));
             }
-            well = fed.is_ok();
+            was_fed = fed.is_ok();
             orders = shared.orders();
             if now_ms() > orders.until_ms.saturating_add(ms(DECIDE)) {
                 // This thread was held up between the clock and the write. A whole timeout from now would end after
                 // the time from which the other nodes count this host as reset.
-                file.iter().for_each(shorten);
+                if let Some(file) = &file {
+                    shorten(file);
+                }
                 nines_cli::log(format_args!("{}: was fed too late, so it resets this host at once", path.display()));
                 return Err(io::Error::other("it was fed too late"));
             }
             if orders.end.is_some() {
                 continue;
             }
-        } else if now < until.saturating_add(LET_GO) {
+        } else if now < until.saturating_add(CLOSE_TIMEOUT_MS) {
             // The kernel counts closing the device as feeding it once more. So it is closed at once. If it were closed
             // only at the end of this process, the reset would come later than the other nodes expect.
             file = None;

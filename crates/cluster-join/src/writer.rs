@@ -16,9 +16,9 @@ use crate::files::Files;
 use crate::net::Waker;
 
 /// The pause between two checks of the free space.
-const LOOK: Duration = Duration::from_secs(10);
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How long an ending daemon waits for its last writes, such as the note about a reset.
-const LAST_WRITES: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub enum Job {
@@ -53,7 +53,8 @@ impl Writer {
     /// # Errors
     /// The thread cannot be made.
     pub fn start(files: Files, realtime: bool, waker: Arc<Waker>) -> io::Result<Self> {
-        let ((jobs, inbox), (outbox, done)) = (channel(), channel());
+        let (jobs, inbox) = channel();
+        let (outbox, done) = channel();
         thread::Builder::new().name("disk".into()).spawn(move || {
             if realtime && let Err(error) = nines_sys::proc::run_realtime() {
                 log(format_args!("the cluster's log is written without real-time scheduling: {error}"));
@@ -82,23 +83,23 @@ impl Writer {
 impl Drop for Writer {
     fn drop(&mut self) {
         self.jobs = None;
-        let deadline = Instant::now() + LAST_WRITES;
+        let deadline = Instant::now() + DRAIN_TIMEOUT;
         while self.done.recv_timeout(deadline.saturating_duration_since(Instant::now())).is_ok() {}
     }
 }
 
 fn run(mut files: Files, inbox: &Receiver<Job>, tell: impl Fn(Done)) {
-    let (mut next_look, mut shortage) = (Instant::now(), None);
+    let (mut next_check, mut shortage) = (Instant::now(), None);
     loop {
-        if Instant::now() >= next_look {
-            next_look = Instant::now() + LOOK;
+        if Instant::now() >= next_check {
+            next_check = Instant::now() + SPACE_CHECK_INTERVAL;
             let found = Shortage::of(files.directory());
             if found != shortage {
                 shortage.clone_from(&found);
                 tell(Done::Space(found));
             }
         }
-        match inbox.recv_timeout(next_look.saturating_duration_since(Instant::now())) {
+        match inbox.recv_timeout(next_check.saturating_duration_since(Instant::now())) {
             Ok(Job::Log(write)) => tell(match files.write(&write) {
                 Ok(()) => Done::Log { room: files.is_long() },
                 Err(error) => Done::Failed(write, error),

@@ -29,7 +29,10 @@ impl Net {
         let note = |member: &Member| {
             let node = NodeId(member.id);
             let is_reached = locked(&self.shared.sessions).reaches(node);
-            let outlet = self.outlets.get(&(node, 0)).filter(|_| !is_reached)?;
+            if is_reached {
+                return None;
+            }
+            let outlet = self.outlets.get(&(node, 0))?;
             let why = outlet.why()?;
             let start = match (member.state, &why) {
                 (MemberState::Absent, _) => "has not joined",
@@ -38,7 +41,7 @@ impl Net {
                 }
                 _ => return None,
             };
-            let (what, command) = told(&why, (me, own?), (&member.name, outlet.address), key);
+            let (what, command) = explain(&why, (me, own?), (&member.name, outlet.address), key);
             let note = Note::new(NoteKind::Network, format!("{} {start}: {what}", member.name)).about(&member.name);
             Some(Note { command, ..note })
         };
@@ -46,7 +49,7 @@ impl Net {
     }
 }
 
-fn told(why: &Why, ours: (&str, SocketAddr), theirs: (&str, SocketAddr), key: &Path) -> (String, Option<String>) {
+fn explain(why: &Why, ours: (&str, SocketAddr), theirs: (&str, SocketAddr), key: &Path) -> (String, Option<String>) {
     let (name, address) = theirs;
     let (ip, port) = (address.ip(), address.port());
     if ours.1.ip().is_loopback() != ip.is_loopback() {

@@ -21,8 +21,8 @@ use crate::count::Cause;
 /// The limits for connections without a valid greeting yet: per address of a node, and for all other addresses
 /// (strangers) together. One more connection closes the oldest, or is refused if closed connections are not cleaned up
 /// yet. With these limits a node can still connect while strangers open a few hundred connections a second.
-const PER_NODE: usize = 16;
-const STRANGERS: usize = 32;
+const MAX_PER_NODE: usize = 16;
+const MAX_STRANGERS: usize = 32;
 /// The most connections that the kernel keeps for this node until they are accepted.
 const BACKLOG: i32 = 1024;
 
@@ -46,7 +46,7 @@ impl Listening {
         let this = Self { socket: Arc::clone(&socket), ended: Arc::clone(&ended) };
         let shared = Arc::clone(shared);
         thread::Builder::new().name("accept".into()).spawn(move || {
-            shared.hurry();
+            shared.run_realtime();
             while !ended.load(Ordering::Acquire) {
                 match socket.accept() {
                     Ok((stream, from)) => {
@@ -55,7 +55,7 @@ impl Listening {
                             if ended.load(Ordering::Acquire) {
                                 return;
                             }
-                            thread::park_timeout(shared.pause());
+                            thread::park_timeout(shared.retry_delay());
                         }
                         admit(stream, from, ring, &shared);
                     }
@@ -97,8 +97,8 @@ fn listen(own: SocketAddr, later: bool) -> io::Result<TcpListener> {
 
 fn admit(stream: TcpStream, from: SocketAddr, ring: usize, shared: &Arc<Shared>) {
     let what = from.ip().to_string();
-    let class = Some(from.ip()).filter(|address| shared.is_known(*address));
-    let most = if class.is_some() { PER_NODE } else { STRANGERS };
+    let class = if shared.is_known(from.ip()) { Some(from.ip()) } else { None };
+    let most = if class.is_some() { MAX_PER_NODE } else { MAX_STRANGERS };
     let id = shared.next_link();
     let Ok(copy) = stream.try_clone() else {
         return shared.notices.say_of_stranger(&what, "connection refused: no file descriptor is left");
@@ -117,7 +117,7 @@ fn admit(stream: TcpStream, from: SocketAddr, ring: usize, shared: &Arc<Shared>)
     waiting.push((id, copy));
     drop(handshakes);
     let threads = Arc::clone(shared);
-    let serve = move || serve(stream, from, (ring, id, class), &threads);
+    let serve = move || serve(stream, from, ring, id, class, &threads);
     if thread::Builder::new().name("peer-in".into()).spawn(serve).is_err() {
         leave(&shared.handshakes, class, id);
         shared.notices.say_of_stranger(&what, "connection refused: no thread can be started");
@@ -135,7 +135,7 @@ fn leave(handshakes: &Mutex<Handshakes>, class: Option<IpAddr>, id: u64) {
     }
 }
 
-fn serve(stream: TcpStream, from: SocketAddr, (ring, link, class): (usize, u64, Option<IpAddr>), shared: &Arc<Shared>) {
+fn serve(stream: TcpStream, from: SocketAddr, ring: usize, link: u64, class: Option<IpAddr>, shared: &Arc<Shared>) {
     let began = locked(&shared.sessions).began();
     let session = greet(stream, class.is_some(), shared);
     leave(&shared.handshakes, class, link);
@@ -149,7 +149,7 @@ fn serve(stream: TcpStream, from: SocketAddr, (ring, link, class): (usize, u64, 
         return shared.notices.say(&shared.name(hello.node), &format!("{error:#}"));
     }
     shared.notices.forget(&from.ip().to_string());
-    shared.hurry();
+    shared.run_realtime();
     read_all(session.receiver, at, link, hello, from.ip(), shared);
 }
 
@@ -178,23 +178,28 @@ fn register(
     drop(sessions);
     let threads = Arc::clone(shared);
     let send = move || {
-        threads.hurry();
+        threads.run_realtime();
         // The error is ignored here, because the reader thread reports why the session broke.
         let _ = waiting.send_all(&mut sender, &threads);
         sender.close();
     };
-    let started = thread::Builder::new().name("peer-out".into()).spawn(send);
-    started.map(drop).context("cannot start the thread that sends to this node").inspect_err(|_| {
+    if let Err(error) = thread::Builder::new().name("peer-out".into()).spawn(send) {
         locked(&shared.sessions).ended(at, link);
-    })
+        return Err(error).context("cannot start the thread that sends to this node");
+    }
+    Ok(())
 }
 
 fn greet(stream: TcpStream, is_node: bool, shared: &Shared) -> anyhow::Result<Option<(session::Session, Hello)>> {
     shared.tune(&stream)?;
     // The nodes try each other's ports.
-    if is_node && !session::lobby::speaks(&stream).inspect_err(|_| shared.counters.add(Cause::Silent))? {
-        return Ok(None);
+    if is_node {
+        let speaks = session::lobby::speaks(&stream).inspect_err(|_| shared.counters.add(Cause::Silent))?;
+        if !speaks {
+            return Ok(None);
+        }
     }
+
     let ours = shared.hello();
     let keys = locked(&shared.keys).clone();
     let session = session::Session::accept_any(stream, keys.keys(), PURPOSE, &super::greeting::encode(&ours)?);

@@ -43,7 +43,7 @@ use crate::count::{Cause, Counters};
 use crate::notice::Notices;
 use incoming::{Handshakes, Listening};
 use outgoing::Outlet;
-pub use place::{Addresses, Choices, Place, Places, doubled, first, look_up};
+pub use place::{Addresses, Choices, Place, Places, first, look_up, shared_addresses};
 use sessions::{Sent, Sessions};
 pub use wake::{Waker, Wakeup, pair as wake_pair};
 
@@ -53,7 +53,7 @@ const NETWORK_CONTROL: u32 = 0xc0;
 const INTERACTIVE: i32 = 6;
 
 /// The capacity of the main loop's event queue. When it is full, the network threads block.
-const ARRIVALS: usize = 256;
+const MAX_ARRIVALS: usize = 256;
 /// A message of this size or more goes over one link only. Snapshots can be so large. Messages with parts of the log
 /// have about half this size at most.
 const LARGE: usize = 2 << 20;
@@ -64,7 +64,7 @@ const HEADER: usize = 16;
 /// without telling the sender, and a session would then hang at the first large message.
 const SEGMENT: u32 = 536;
 /// cluster-stat shows a note if a session fails to open for this long while another session with the node works.
-const TOLD_AFTER: Duration = Duration::from_secs(5);
+const REPORT_AFTER: Duration = Duration::from_secs(5);
 
 /// The sessions of this node.
 #[derive(Debug)]
@@ -131,6 +131,13 @@ pub struct Setup {
     pub run: u64,
 }
 
+/// The source address that the kernel's routes give a packet to `to`. Nothing is sent.
+fn source_for(to: SocketAddr) -> Option<SocketAddr> {
+    let socket = Socket::new(Domain::for_address(to), Type::DGRAM, None).ok()?;
+    socket.connect(&to.into()).ok()?;
+    socket.local_addr().ok()?.as_socket()
+}
+
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -141,7 +148,7 @@ impl Net {
     /// # Errors
     /// An address cannot be listened on.
     pub fn start(places: Places, setup: Setup) -> anyhow::Result<(Self, Receiver<Event>, Wakeup)> {
-        let (arrivals, inbox) = sync_channel(ARRIVALS);
+        let (arrivals, inbox) = sync_channel(MAX_ARRIVALS);
         let (waker, wakeup) = wake::pair().context("eventfd")?;
         let shared = Arc::new(Shared {
             keys: Mutex::new(setup.keys),
@@ -180,12 +187,28 @@ impl Net {
     /// This node cannot listen at any address, or no thread can be started for a new node.
     pub fn set_places(&mut self, places: Places, times: Times) -> anyhow::Result<()> {
         let Places { own: choices, others } = places;
-        let mut own = first(&choices);
-        let more = || choices.iter().enumerate().flat_map(|(ring, all)| all.iter().skip(1).map(move |at| (ring, *at)));
-        self.also.retain(|address, _| more().any(|(_, at)| at == *address));
-        self.wanted = own;
+        let mut further = Vec::new();
+        for (ring, addresses) in choices.iter().enumerate() {
+            further.extend(addresses.iter().skip(1).map(|address| (ring, *address)));
+        }
+        self.also.retain(|known, _| further.iter().any(|(_, address)| address == known));
+        self.wanted = first(&choices);
         self.shared.token_ms.store(ms(times.token), Ordering::Relaxed);
         self.shared.silence_ms.store(ms(times.silence), Ordering::Relaxed);
+
+        let own = self.move_listeners()?;
+        *locked(&self.shared.own) = own;
+        for (ring, address) in further {
+            if !address.ip().is_loopback() {
+                self.also.entry(address).or_insert_with(|| Listening::start(address, ring, true, &self.shared).ok());
+            }
+        }
+        self.update_outlets(&own, &others)
+    }
+
+    /// Listens at the addresses in `wanted`, as far as that is possible. Returns those at which this node listens now.
+    fn move_listeners(&mut self) -> anyhow::Result<Addresses> {
+        let mut own = self.wanted;
         let before = *locked(&self.shared.own);
         for ring in 0..RINGS {
             if before[ring] != own[ring] && before[ring].is_some() && own.contains(&before[ring]) {
@@ -217,7 +240,7 @@ impl Net {
                     if self.listening.iter().all(Option::is_none) {
                         return Err(error);
                     }
-                    own[ring] = before[ring].filter(|_| self.listening[ring].is_some());
+                    own[ring] = if self.listening[ring].is_some() { before[ring] } else { None };
                     let instead = own[ring].map_or_else(
                         || "this host does not use this network now".to_owned(),
                         |former| format!("this host still uses {former}"),
@@ -226,25 +249,27 @@ impl Net {
                 }
             }
         }
-        *locked(&self.shared.own) = own;
-        for (ring, address) in more().filter(|(_, address)| !address.ip().is_loopback()) {
-            self.also.entry(address).or_insert_with(|| Listening::start(address, ring, true, &self.shared).ok());
-        }
+        Ok(own)
+    }
+
+    /// Ends the sessions that no longer fit these addresses, and opens the missing ones.
+    fn update_outlets(&mut self, own: &Addresses, others: &[Place]) -> anyhow::Result<()> {
         let nodes: Vec<NodeId> = others.iter().map(|place| place.node).collect();
-        locked(&self.shared.places).clone_from(&others);
-        let wanted = |at: &(NodeId, usize), outlet: &Outlet| {
-            let place = others.iter().find(|place| place.node == at.0);
-            place.is_some_and(|it| it.addresses[at.1] == Some(outlet.address) && it.source(at.1, &own) == outlet.source)
-        };
-        self.outlets.retain(|at, outlet| wanted(at, outlet));
+        *locked(&self.shared.places) = others.to_vec();
+        self.outlets.retain(|&(node, ring), outlet| {
+            let Some(place) = others.iter().find(|place| place.node == node) else { return false };
+            place.addresses[ring] == Some(outlet.address) && place.source(ring, own) == outlet.source
+        });
         locked(&self.shared.sessions).keep_nodes(&nodes);
         self.numbers.retain(|node, _| nodes.contains(node));
-        for place in &others {
-            for (ring, address) in place.addresses.iter().enumerate() {
-                let Some(address) = address.filter(|_| !self.outlets.contains_key(&(place.node, ring))) else {
+
+        for place in others {
+            for (ring, address) in place.addresses.into_iter().enumerate() {
+                let Some(address) = address else { continue };
+                if self.outlets.contains_key(&(place.node, ring)) {
                     continue;
-                };
-                let outlet = Outlet::start(place, ring, (place.source(ring, &own), address), &self.shared)?;
+                }
+                let outlet = Outlet::start(place, ring, place.source(ring, own), address, &self.shared)?;
                 self.outlets.insert((place.node, ring), outlet);
             }
         }
@@ -293,7 +318,7 @@ impl Net {
         let one_way = |(node, ring): &(NodeId, usize), outlet: &Outlet| {
             // An `altnet` witness connects to this host's second address.
             let ring = if outlet.source == own[1] && own[1].is_some() { 1 } else { *ring };
-            sessions.answers_over_its_own(*node, ring) && outlet.fails_for().is_some_and(|time| time >= TOLD_AFTER)
+            sessions.has_incoming(*node, ring) && outlet.fails_for().is_some_and(|time| time >= REPORT_AFTER)
         };
         let outlets = self.outlets.iter().filter(|(at, outlet)| one_way(at, outlet));
         let notes = outlets.map(|((node, _), outlet)| {
@@ -312,14 +337,11 @@ impl Net {
     /// Whether the only link to `node` uses this host's first address, although its packets leave over the second network.
     pub fn is_detour(&self, node: NodeId) -> bool {
         let [first, Some(second)] = *locked(&self.shared.own) else { return false };
-        let outlet = self.outlets.get(&(node, 0)).filter(|_| !self.outlets.contains_key(&(node, 1)));
-        // This sends nothing, but makes the kernel choose a source.
-        let routed_from = |to: SocketAddr| {
-            let socket = Socket::new(Domain::for_address(to), Type::DGRAM, None).ok()?;
-            socket.connect(&to.into()).and_then(|()| socket.local_addr()).ok()?.as_socket()
-        };
-        let from = outlet.filter(|outlet| outlet.source == first).and_then(|outlet| routed_from(outlet.address));
-        from.is_some_and(|from| from.ip() == second.ip())
+        let Some(outlet) = self.outlets.get(&(node, 0)) else { return false };
+        if self.outlets.contains_key(&(node, 1)) || outlet.source != first {
+            return false;
+        }
+        source_for(outlet.address).is_some_and(|source| source.ip() == second.ip())
     }
 
     /// Sets the greeting for new sessions.
@@ -335,7 +357,7 @@ impl Net {
 
     /// The main loop must call this in each turn. If it stops doing so, this node falls silent too.
     pub fn set_silent(&self, is_silent: bool) {
-        *locked(&self.shared.alive_at) = (!is_silent).then(Instant::now);
+        *locked(&self.shared.alive_at) = if is_silent { None } else { Some(Instant::now()) };
     }
 
     /// Ends every session. New ones open after that.
@@ -377,13 +399,13 @@ impl Shared {
     }
 
     /// How long a read or a write may wait for the other node.
-    fn patience(&self) -> Duration {
+    fn io_timeout(&self) -> Duration {
         self.token().max(Duration::from_secs(1)) * 3
     }
 
     /// The pause between two attempts to open a session. It is short, so that a link that works again is used within a
     /// token time.
-    fn pause(&self) -> Duration {
+    fn retry_delay(&self) -> Duration {
         Duration::from_millis(200).min(self.token() / 5)
     }
 
@@ -392,7 +414,7 @@ impl Shared {
     }
 
     /// Gives this thread real-time priority. An error is ignored, because the daemon has logged it at startup.
-    fn hurry(&self) {
+    fn run_realtime(&self) {
         if self.realtime {
             let _ = nines_sys::proc::run_realtime();
         }
@@ -411,7 +433,7 @@ impl Shared {
         let idle = Duration::from_secs(1);
         socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(idle).with_interval(idle).with_retries(3))?;
         socket.set_tcp_user_timeout(Some(self.token() * 2))?;
-        stream.set_read_timeout(Some(self.patience()))?;
-        stream.set_write_timeout(Some(self.patience()))
+        stream.set_read_timeout(Some(self.io_timeout()))?;
+        stream.set_write_timeout(Some(self.io_timeout()))
     }
 }

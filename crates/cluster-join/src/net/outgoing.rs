@@ -22,7 +22,7 @@ use super::sessions::{At, Session};
 use super::{Place, SEGMENT, Shared, locked};
 
 /// The timeout for one attempt to connect.
-const CONNECT: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// An outgoing session that this node keeps open. Dropping this ends the session and its thread.
 #[derive(Debug)]
@@ -57,7 +57,8 @@ impl Outlet {
     pub fn start(
         place: &Place,
         ring: usize,
-        (source, address): (Option<SocketAddr>, SocketAddr),
+        source: Option<SocketAddr>,
+        address: SocketAddr,
         shared: &Arc<Shared>,
     ) -> anyhow::Result<Self> {
         let (keep, wanted) = channel();
@@ -92,10 +93,10 @@ impl Drop for Outlet {
 
 impl Outgoing {
     fn run(self) {
-        self.shared.hurry();
+        self.shared.run_realtime();
         loop {
             while self.shared.is_silent() {
-                if !self.is_wanted(self.shared.pause()) {
+                if !self.wait_if_wanted(self.shared.retry_delay()) {
                     return;
                 }
             }
@@ -104,7 +105,7 @@ impl Outgoing {
                 Ok(opened) => {
                     self.shared.notices.forget(&self.link());
                     *locked(&self.fails) = None;
-                    if self.is_wanted(Duration::ZERO)
+                    if self.wait_if_wanted(Duration::ZERO)
                         && let Err(error) = self.serve(opened)
                     {
                         self.complain(&format!("send: {error}"));
@@ -117,8 +118,8 @@ impl Outgoing {
                 }
             }
             // After a session that worked, or an attempt that has waited in vain, the next one begins at once.
-            let lasted = before.elapsed() > self.shared.pause();
-            if !self.is_wanted(if lasted { Duration::ZERO } else { self.shared.pause() }) {
+            let lasted = before.elapsed() > self.shared.retry_delay();
+            if !self.wait_if_wanted(if lasted { Duration::ZERO } else { self.shared.retry_delay() }) {
                 return;
             }
         }
@@ -132,7 +133,7 @@ impl Outgoing {
         receiver.stream().set_read_timeout(None)?;
         let (shared, from) = (Arc::clone(&self.shared), self.address.ip());
         let read = move || {
-            shared.hurry();
+            shared.run_realtime();
             read_all(receiver, at, link, hello, from, &shared);
         };
         thread::Builder::new().name(format!("from-{}-{}", at.node, at.ring)).spawn(read)?;
@@ -143,7 +144,7 @@ impl Outgoing {
     }
 
     /// Waits for the time `wait`, but only while the session is wanted. Returns whether it is still wanted.
-    fn is_wanted(&self, wait: Duration) -> bool {
+    fn wait_if_wanted(&self, wait: Duration) -> bool {
         self.wanted.recv_timeout(wait) != Err(RecvTimeoutError::Disconnected)
     }
 
@@ -231,7 +232,7 @@ impl Outgoing {
         if let Some(own) = self.source.filter(|own| own.is_ipv4() == self.address.is_ipv4()) {
             socket.bind(&SocketAddr::new(own.ip(), 0).into())?;
         }
-        socket.connect_timeout(&self.address.into(), CONNECT.min(self.shared.token() / 2))?;
+        socket.connect_timeout(&self.address.into(), CONNECT_TIMEOUT.min(self.shared.token() / 2))?;
         Ok(socket.into())
     }
 }

@@ -12,7 +12,7 @@ use cluster_engine::peer::RINGS;
 
 /// How long a starting daemon waits for names to be looked up. The time is short, because the previous run may have
 /// left an armed watchdog, which resets the host if nobody feeds it.
-const PATIENCE: Duration = Duration::from_secs(1);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A node's address on each network, if it has one there.
 pub type Addresses = [Option<SocketAddr>; RINGS];
@@ -60,25 +60,25 @@ pub fn look_up(conf: &Conf, me: NodeId, node: &ClusterNode) -> anyhow::Result<Ch
 }
 
 /// Describes each address that two nodes share. Connections that are meant for the second node then reach the first.
-pub fn doubled<'a>(found: impl IntoIterator<Item = (&'a str, Addresses)>) -> Vec<String> {
+pub fn shared_addresses<'a>(found: impl IntoIterator<Item = (&'a str, Addresses)>) -> Vec<String> {
     let mut taken: Vec<(SocketAddr, &str)> = Vec::new();
-    let mut doubled = Vec::new();
-    for (name, address) in
-        found.into_iter().flat_map(|(name, both)| both.into_iter().flatten().map(move |at| (name, at)))
-    {
-        match taken.iter().find(|(other, _)| *other == address) {
-            Some((_, other)) => {
-                doubled.push(format!("node {name}: {} is the address of {other} as well", address.ip()));
+    let mut problems = Vec::new();
+    for (name, addresses) in found {
+        for address in addresses.into_iter().flatten() {
+            match taken.iter().find(|(other, _)| *other == address) {
+                Some((_, other)) => {
+                    problems.push(format!("node {name}: {} is the address of {other} as well", address.ip()));
+                }
+                None => taken.push((address, name)),
             }
-            None => taken.push((address, name)),
         }
     }
-    doubled
+    problems
 }
 
 impl Places {
     /// Looks up the addresses in `conf` that node `me` can use. Also returns texts about what is wrong with them.
-    /// Another node is left out if its address is not found within [`PATIENCE`]. The daemon starts without that node,
+    /// Another node is left out if its address is not found within [`LOOKUP_TIMEOUT`]. The daemon starts without that node,
     /// because the name server may be a guest that waits for this daemon.
     ///
     /// # Errors
@@ -88,16 +88,19 @@ impl Places {
         let others = || conf.nodes.iter().filter(|node| node.id != me);
         for node in others().cloned() {
             let (sender, conf) = (sender.clone(), conf.clone());
-            let look = move || drop(sender.send((node.id, look_up(&conf, me, &node))));
+            let resolve = move || {
+                // After the timeout nobody waits for the answer.
+                let _ = sender.send((node.id, look_up(&conf, me, &node)));
+            };
             thread::Builder::new()
                 .name("name".into())
-                .spawn(look)
+                .spawn(resolve)
                 .context("cannot start a thread to look up a node's name")?;
         }
         drop(sender);
         let node = conf.node(me).context("this node is not in cluster.conf")?;
         let own = node.resolve(conf.port)?;
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + LOOKUP_TIMEOUT;
         let next = || found.recv_timeout(until.saturating_duration_since(Instant::now())).ok();
         let mut answers: BTreeMap<NodeId, anyhow::Result<Choices>> = std::iter::from_fn(next).collect();
         let (mut places, mut wrong) = (Vec::new(), Vec::new());
@@ -108,21 +111,23 @@ impl Places {
                     continue;
                 }
                 Some(Err(error)) => format!("{error:#}"),
-                None => format!("node {name}: the name lookup took longer than {} s", PATIENCE.as_secs()),
+                None => format!("node {name}: the name lookup took longer than {} s", LOOKUP_TIMEOUT.as_secs()),
             };
             wrong.push(format!("{why}; trying again until it has an address"));
         }
         let all = places.iter().map(|place| (place.name.as_str(), place.addresses));
-        wrong.extend(doubled(all.chain([(conf.name_of(me).as_str(), first(&own))])));
-        Ok((Self { own, others: places }.seen(), wrong))
+        wrong.extend(shared_addresses(all.chain([(conf.name_of(me).as_str(), first(&own))])));
+        Ok((Self { own, others: places }.on_shared_networks(), wrong))
     }
 
     /// Removes the addresses on networks that this node is not on.
     #[must_use]
-    pub fn seen(mut self) -> Self {
+    pub fn on_shared_networks(mut self) -> Self {
         for place in &mut self.others {
             for (theirs, ours) in place.addresses.iter_mut().zip(first(&self.own)) {
-                *theirs = theirs.filter(|_| ours.is_some());
+                if ours.is_none() {
+                    *theirs = None;
+                }
             }
         }
         self
@@ -145,7 +150,7 @@ impl Place {
 
     /// Which of its `own` addresses this node uses for that link.
     pub fn source(&self, ring: usize, own: &Addresses) -> Option<SocketAddr> {
-        own[1].filter(|_| self.is_altnet).or(own[ring])
+        if self.is_altnet && own[1].is_some() { own[1] } else { own[ring] }
     }
 
     /// Switches to the node's next address on this network. Returns whether the address has changed.

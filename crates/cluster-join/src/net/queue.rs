@@ -19,8 +19,8 @@ use super::{HEADER, Shared};
 
 /// The limits of one session's send queue, in messages and in bytes. Further messages are dropped. That is safe,
 /// because the consensus protocol repeats lost messages.
-const QUEUED: usize = 1024;
-const QUEUED_BYTES: usize = 96 << 20;
+const MAX_MESSAGES: usize = 1024;
+const MAX_BYTES: usize = 96 << 20;
 
 /// The producer's end of the queue. When it is dropped, [`Waiting::send_all`] returns.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub struct Waiting {
 }
 
 pub fn queue() -> (Queue, Waiting) {
-    let (sender, frames) = sync_channel(QUEUED);
+    let (sender, frames) = sync_channel(MAX_MESSAGES);
     let bytes = Arc::new(AtomicUsize::new(0));
     (Queue { frames: sender, bytes: Arc::clone(&bytes) }, Waiting { frames, bytes })
 }
@@ -46,12 +46,15 @@ impl Queue {
     /// Queues a frame. Returns false if the queue is full.
     pub fn offer(&self, frame: &Arc<[u8]>) -> bool {
         let length = frame.len();
-        let taken = self.bytes.fetch_add(length, Ordering::Relaxed) + length <= QUEUED_BYTES
-            && self.frames.try_send(Arc::clone(frame)).is_ok();
-        if !taken {
-            self.bytes.fetch_sub(length, Ordering::Relaxed);
+        let queued_before = self.bytes.fetch_add(length, Ordering::Relaxed);
+        if queued_before + length <= MAX_BYTES {
+            let sent = self.frames.try_send(Arc::clone(frame));
+            if sent.is_ok() {
+                return true;
+            }
         }
-        taken
+        self.bytes.fetch_sub(length, Ordering::Relaxed);
+        false
     }
 }
 
@@ -65,17 +68,17 @@ impl Waiting {
     /// # Errors
     /// The session broke.
     pub fn send_all(&self, sender: &mut Sender, shared: &Shared) -> io::Result<()> {
-        let (mut ping, mut spoke): (Option<Arc<[u8]>>, _) = (None, Instant::now());
+        let (mut ping, mut last_frame_at): (Option<Arc<[u8]>>, _) = (None, Instant::now());
         loop {
             let frame = match (self.take(shared, ping.is_some()), &ping) {
                 (Ok(frame), _) => {
-                    spoke = Instant::now();
+                    last_frame_at = Instant::now();
                     if is_ping(&frame[HEADER..]) {
                         ping = Some(Arc::clone(&frame));
                     }
                     frame
                 }
-                (Err(Timeout), Some(again)) if may_repeat(shared, spoke) => Arc::clone(again),
+                (Err(Timeout), Some(again)) if may_repeat(shared, last_frame_at) => Arc::clone(again),
                 (Err(Timeout), _) => {
                     ping = None;
                     continue;
@@ -89,9 +92,9 @@ impl Waiting {
         }
     }
 
-    /// Returns the next frame. With `soon`, waits for at most half a token time.
-    fn take(&self, shared: &Shared, soon: bool) -> Result<Arc<[u8]>, RecvTimeoutError> {
-        let frame = if soon { self.frames.recv_timeout(shared.token() / 2)? } else { self.frames.recv()? };
+    /// Returns the next frame. With `has_timeout`, waits for at most half a token time.
+    fn take(&self, shared: &Shared, has_timeout: bool) -> Result<Arc<[u8]>, RecvTimeoutError> {
+        let frame = if has_timeout { self.frames.recv_timeout(shared.token() / 2)? } else { self.frames.recv()? };
         self.bytes.fetch_sub(frame.len(), Ordering::Relaxed);
         Ok(frame)
     }
@@ -105,8 +108,8 @@ impl Waiting {
     }
 }
 
-fn may_repeat(shared: &Shared, spoke: Instant) -> bool {
-    !shared.is_silent() && ms(spoke.elapsed()) < shared.silence_ms.load(Ordering::Relaxed)
+fn may_repeat(shared: &Shared, last_frame_at: Instant) -> bool {
+    !shared.is_silent() && ms(last_frame_at.elapsed()) < shared.silence_ms.load(Ordering::Relaxed)
 }
 
 /// Whether the other end has closed the connection. A write shows that too late: the first write after the close

@@ -14,19 +14,19 @@ use crate::count::Cause;
 /// Reads a session until it ends. Reports its opening, each message, and its end to the main loop.
 pub fn read_all(mut receiver: Receiver, at: At, link: u64, hello: Hello, from: IpAddr, shared: &Shared) {
     let node = at.node;
-    let arrived = |arrival| {
+    let report = |arrival| {
         let sent = shared.arrivals.send(arrival).is_ok();
         shared.waker.wake();
         sent
     };
-    if !arrived(Event::PeerUp { link, ring: at.ring, hello }) {
+    if !report(Event::PeerUp { link, ring: at.ring, hello }) {
         return;
     }
     let end = loop {
         match receiver.receive(HEADER + MAX_MESSAGE) {
             Ok(Some(frame)) => {
                 let Some(bytes) = unpack(frame, at, link, shared) else { continue };
-                if !arrived(Event::Message { link, node, bytes }) {
+                if !report(Event::Message { link, node, bytes }) {
                     return;
                 }
             }
@@ -43,10 +43,11 @@ pub fn read_all(mut receiver: Receiver, at: At, link: u64, hello: Hello, from: I
         }
     };
     // If this node opened the session, another thread reports its end.
-    if locked(&shared.sessions).ended(at, link) && !at.ours {
+    let was_current = locked(&shared.sessions).ended(at, link);
+    if was_current && !at.ours {
         shared.notices.say(&format!("{} from {from}", shared.name(node)), &end);
     }
-    arrived(Event::PeerDown { link, node });
+    report(Event::PeerDown { link, node });
 }
 
 /// Returns the message in a frame. `None`: the frame is malformed, or the message came before over another session.
@@ -59,8 +60,11 @@ fn unpack(mut frame: Vec<u8>, at: At, link: u64, shared: &Shared) -> Option<Vec<
     // Each cast takes one half of the header.
     #[allow(clippy::cast_possible_truncation)]
     let (run, number) = ((header >> 64) as u64, header as u64);
-    if number != 0 && !locked(&shared.sessions).fresh(at, link, run, number) {
-        return None;
+    if number != 0 {
+        let is_first_copy = locked(&shared.sessions).fresh(at, link, run, number);
+        if !is_first_copy {
+            return None;
+        }
     }
     frame.drain(..HEADER);
     Some(frame)

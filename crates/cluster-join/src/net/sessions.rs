@@ -96,7 +96,10 @@ impl Sessions {
     /// the session `link` over which it came.
     pub fn fresh(&mut self, at: At, link: u64, run: u64, number: u64) -> bool {
         let current = self.open.get(&at).is_some_and(|session| session.link == link);
-        current && self.windows.entry(at.node).or_default().fresh(run, number)
+        if !current {
+            return false;
+        }
+        self.windows.entry(at.node).or_default().fresh(run, number)
     }
 
     /// Removes a session that has ended. Returns false if it was replaced or removed before.
@@ -126,7 +129,7 @@ impl Sessions {
     }
 
     /// Whether `node` has opened a session on this network.
-    pub fn answers_over_its_own(&self, node: NodeId, ring: usize) -> bool {
+    pub fn has_incoming(&self, node: NodeId, ring: usize) -> bool {
         self.open.contains_key(&At { node, ring, ours: false })
     }
 
@@ -177,17 +180,24 @@ impl Sessions {
 
     /// Ends the sessions with nodes that are not in `nodes`.
     pub fn keep_nodes(&mut self, nodes: &[NodeId]) {
-        let gone = |node: NodeId| !nodes.contains(&node);
-        self.open.iter().filter(|(at, _)| gone(at.node)).for_each(|(_, session)| session.end());
-        self.windows.retain(|node, _| !gone(*node));
+        for (at, session) in &self.open {
+            if !nodes.contains(&at.node) {
+                session.end();
+            }
+        }
+        self.windows.retain(|node, _| nodes.contains(node));
     }
 
     /// Ends the sessions that other nodes opened with a key that is no longer valid. Also ends the sessions that this
     /// node opened with any key but the main one. This node then opens them again with the main key.
     pub fn keep_keys(&mut self, keys: &Keyring) {
         self.ended += 1;
-        let over = |at: &At, key: &Key| if at.ours { !keys.is_main(key) } else { !keys.keys().contains(key) };
-        self.open.iter().filter(|(at, session)| over(at, &session.key)).for_each(|(_, session)| session.end());
+        for (at, session) in &self.open {
+            let is_valid = if at.ours { keys.is_main(&session.key) } else { keys.keys().contains(&session.key) };
+            if !is_valid {
+                session.end();
+            }
+        }
     }
 }
 

@@ -29,7 +29,8 @@ pub fn pair() -> io::Result<(Waker, Wakeup)> {
 impl Waker {
     /// Wakes the main loop. Queue the event for the main loop before calling this.
     pub fn wake(&self) {
-        if !self.0.woken.swap(true, Ordering::SeqCst) {
+        let was_woken = self.0.woken.swap(true, Ordering::SeqCst);
+        if !was_woken {
             // This fails only if the counter is full, and then the main loop wakes up anyway.
             let _ = self.0.event.write(1);
         }

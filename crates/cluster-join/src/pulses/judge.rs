@@ -17,7 +17,7 @@ const LONGEST_TASK: Duration = Duration::from_secs(600);
 /// After this long without a beat, people are told, whatever the loop waits for.
 const REPORT_AFTER: Duration = Duration::from_secs(120);
 /// For this many seconds, they are told of a restart.
-const RESTART_IS_NEWS: u64 = 3600;
+const RESTART_REPORT_SECS: u64 = 3600;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
@@ -40,7 +40,8 @@ pub struct Judge {
 impl Judge {
     /// Takes a sample. `observe` tells what the loop does, and `None` if its process is gone.
     pub fn sample(&mut self, now: u64, beat: Beat, observe: impl FnOnce() -> Option<Activity>) -> Verdict {
-        let has_changed = self.last.replace(beat) != Some(beat);
+        let has_changed = self.last != Some(beat);
+        self.last = Some(beat);
         if has_changed {
             self.sleep = Duration::ZERO;
             self.task = Duration::ZERO;
@@ -87,7 +88,7 @@ impl Judge {
     }
 
     pub fn trouble(&self, now: u64) -> Option<Trouble> {
-        let recent_kill = self.killed_at.filter(|at| now.abs_diff(*at) < RESTART_IS_NEWS);
+        let recent_kill = self.killed_at.filter(|at| now.abs_diff(*at) < RESTART_REPORT_SECS);
         self.acute.or(recent_kill.map(|at| Trouble::Restarted { at }))
     }
 }

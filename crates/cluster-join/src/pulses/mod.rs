@@ -34,8 +34,11 @@ pub fn watch(socket: PathBuf) -> io::Result<()> {
         loop {
             thread::sleep(SAMPLE_INTERVAL);
             let troubles = sample_all(&folder, &mut watched);
+            if published.as_ref() == Some(&troubles) {
+                continue;
+            }
             // Without a majority the next sample tries again.
-            if published.as_ref() != Some(&troubles) && publish(&socket, &troubles).is_ok() {
+            if publish(&socket, &troubles).is_ok() {
                 published = Some(troubles);
             }
         }
@@ -59,7 +62,7 @@ fn sample_all(folder: &Path, watched: &mut BTreeMap<String, Watched>) -> BTreeMa
             continue;
         };
         let Watched { judge, observer } = watched.entry(name.clone()).or_default();
-        let observe = || has_file_open(beat, &path).then(|| observer.observe(beat));
+        let observe = || if has_file_open(beat, &path) { Some(observer.observe(beat)) } else { None };
         let now = nines_cli::now();
         if judge.sample(now, beat, observe) == Verdict::Hangs {
             let process = beat.process;
@@ -89,7 +92,10 @@ fn publish(socket: &Path, troubles: &BTreeMap<String, Trouble>) -> anyhow::Resul
     let mut client = Client::connect(Some(socket))?;
     let status = client.status()?;
     let own = status.members.iter().find(|member| member.name == status.node);
-    let Some(own) = own.filter(|_| status.quorate) else { anyhow::bail!("no majority") };
+    let own = match own {
+        Some(own) if status.quorate => own,
+        _ => anyhow::bail!("no majority"),
+    };
     let record = Daemons { boot: own.boot.clone(), troubles: troubles.clone() };
     let value = if troubles.is_empty() { None } else { Some(serde_json::to_string(&record)?) };
     let key = keys::daemons(&status.node);
