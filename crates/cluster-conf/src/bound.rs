@@ -6,9 +6,9 @@ use crate::Conf;
 
 /// The longest time that the watchdog's feeder, slowed by a busy host or disk, needs to notice that its lease has
 /// ended.
-pub const DECIDE: Duration = Duration::from_millis(1000);
+pub const DECIDE_TIME: Duration = Duration::from_millis(1000);
 /// The longest time from the watchdog's timeout until the machine writes nothing more.
-const RESET: Duration = Duration::from_millis(1000);
+const RESET_TIME: Duration = Duration::from_millis(1000);
 /// The largest error of a clock, in parts per million.
 const DRIFT_PPM: u32 = 1000;
 /// If both nodes of a pair want to fence each other, the node with the higher id waits this long, so that one survives.
@@ -16,24 +16,24 @@ pub const HEAD_START: Duration = Duration::from_secs(5);
 /// A disk that does not answer for this long counts as failed. Linux gives a SATA command 30 s, and then resets the link.
 pub const LONGEST_STALL: Duration = Duration::from_secs(45);
 /// A daemon that does nothing for this long counts as failed.
-const SILENCE: Duration = Duration::from_secs(10);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time that a slow fence agent needs.
-const AGENT: Duration = Duration::from_secs(10);
+const SLOW_AGENT_TIME: Duration = Duration::from_secs(10);
 /// The time that a busy host needs to start cluster-join again.
-const RESTART: Duration = Duration::from_secs(25);
+const SLOW_RESTART_TIME: Duration = Duration::from_secs(25);
 
 /// The `quorum_grace` that a node of a pair needs, so that it can fence the other node before its own watchdog resets
 /// it. `patience` is how long the node waits for the return of the other node before it fences.
 #[must_use]
 pub fn grace_of_pair(patience: Duration) -> Duration {
-    HEAD_START + AGENT + patience
+    HEAD_START + SLOW_AGENT_TIME + patience
 }
 
 /// The grace of a host whose daemon has announced its restart. A grace that suffices for a seal does not suffice for a
 /// busy host to start the daemon again.
 #[must_use]
 pub fn grace_of_restart(grace: Duration) -> Duration {
-    (grace * 5).min(RESTART).max(grace)
+    (grace * 5).min(SLOW_RESTART_TIME).max(grace)
 }
 
 /// The bound: the longest time until the watchdog of a lost host has reset it. Clock drift is added to these parts.
@@ -51,8 +51,10 @@ pub struct Bound {
 /// and waits for its disk. A pair's limit may be lower, because the peer must fence this host before its own watchdog fires.
 #[must_use]
 pub fn longest_silence(conf: &Conf) -> Duration {
-    let pair = conf.watchdog.as_ref().filter(|_| conf.two_node);
-    pair.map_or(SILENCE, |watchdog| SILENCE.min((watchdog.timeout + watchdog.quorum_grace) / 4))
+    match &conf.watchdog {
+        Some(watchdog) if conf.two_node => SILENCE_TIMEOUT.min((watchdog.timeout + watchdog.quorum_grace) / 4),
+        _ => SILENCE_TIMEOUT,
+    }
 }
 
 impl Bound {
@@ -63,9 +65,9 @@ impl Bound {
         Some(Self {
             lease: conf.token,
             grace: watchdog.quorum_grace,
-            decide: DECIDE,
+            decide: DECIDE_TIME,
             watchdog: watchdog.timeout,
-            reset: RESET,
+            reset: RESET_TIME,
         })
     }
 

@@ -101,9 +101,11 @@ impl ClusterNode {
             Ok(found)
         };
         let first = addresses(&self.name, format!("node {}", self.name))?;
-        let altname = self.altname.as_ref();
-        let second = altname.map(|altname| addresses(altname, format!("node {}: altname {altname}", self.name)));
-        Ok([first, second.transpose()?.unwrap_or_default()])
+        let second = match &self.altname {
+            Some(altname) => addresses(altname, format!("node {}: altname {altname}", self.name))?,
+            None => Vec::new(),
+        };
+        Ok([first, second])
     }
 }
 

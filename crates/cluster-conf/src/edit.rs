@@ -28,6 +28,7 @@ pub fn without(text: &str, id: NodeId) -> anyhow::Result<String> {
     let raised = with_grace_of_at_least(text, grace_of_pair(conf.fence_daemon.post_fail_delay))?;
     let is_pair = crate::Conf::parse("cluster.conf", &raised)?.leaves_a_pair(id);
     let text = if is_pair { &raised } else { text };
+
     let document = Document::parse(text)?;
     let root = document.root_element();
     let list = root.children().find(|node| node.has_tag_name("clusternodes")).context("<clusternodes> is missing")?;
@@ -38,6 +39,7 @@ pub fn without(text: &str, id: NodeId) -> anyhow::Result<String> {
     let version = root.attribute_node("config_version").context("config_version is missing")?;
     let next: u32 = version.value().parse().context("config_version")?;
     let next = next.checked_add(1).context("config_version is the highest possible, and cannot be raised")?;
+
     let mut edits: Vec<(Range<usize>, String)> =
         vec![(version.range(), format!("config_version=\"{next}\"")), (with_indent(text, node.range()), String::new())];
     for cman in root.children().filter(|node| node.has_tag_name("cman")) {
@@ -58,12 +60,18 @@ pub fn without(text: &str, id: NodeId) -> anyhow::Result<String> {
             }
         });
     }
+    Ok(apply_edits(text, edits))
+}
+
+/// Replaces each range of `text`. The ranges must not overlap.
+pub(crate) fn apply_edits(text: &str, mut edits: Vec<(Range<usize>, String)>) -> String {
+    // The last edit comes first, so that the other ranges stay valid.
     edits.sort_by_key(|(range, _)| std::cmp::Reverse((range.start, range.end)));
     let mut text = text.to_owned();
     for (range, new) in edits {
         text.replace_range(range, &new);
     }
-    Ok(text)
+    text
 }
 
 /// Raises `quorum_grace`, if there is a watchdog and its grace is shorter.
@@ -74,7 +82,7 @@ pub fn with_grace_of_at_least(text: &str, grace: Duration) -> anyhow::Result<Str
     let is_short = crate::Conf::parse("cluster.conf", text)?.watchdog.is_some_and(|it| it.quorum_grace < grace);
     let (document, mut raised) = (Document::parse(text)?, text.to_owned());
     let watchdog = document.root_element().children().find(|node| node.has_tag_name("watchdog"));
-    if let Some(watchdog) = watchdog.filter(|_| is_short) {
+    if is_short && let Some(watchdog) = watchdog {
         let after_tag = watchdog.range().start + "<watchdog".len();
         match watchdog.attribute_node("quorum_grace") {
             Some(former) => raised.replace_range(former.range_value(), &grace.as_secs().to_string()),
@@ -87,7 +95,8 @@ pub fn with_grace_of_at_least(text: &str, grace: Duration) -> anyhow::Result<Str
 /// Extends `range`, which is about to be removed, by the indent and line end before it, so that no empty line is left.
 pub(crate) fn with_indent(text: &str, range: Range<usize>) -> Range<usize> {
     let before = text[..range.start].trim_end_matches([' ', '\t']);
-    before.strip_suffix('\n').map_or(before, |line| line.strip_suffix('\r').unwrap_or(line)).len()..range.end
+    let without_line_end = before.strip_suffix("\r\n").or_else(|| before.strip_suffix('\n')).unwrap_or(before);
+    without_line_end.len()..range.end
 }
 
 /// Replaces the `config_version` in `text`, and no other byte.

@@ -32,7 +32,7 @@ pub const PLUG: [&str; 5] = ["plug", "port", "blade", "fm", "domain"];
 pub const ADDRESS: [&str; 3] = ["ip", "ipaddr", "hostname"];
 
 /// How long an agent may take if its device has no `timeout`. If the device's options ask for pauses, these are added.
-pub const DEADLINE: Duration = Duration::from_secs(60);
+pub const AGENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Whether the node must be fenced by hand. Old files say so with the agent `fence_manual`, which is not a program.
 #[must_use]

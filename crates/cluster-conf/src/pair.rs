@@ -21,9 +21,9 @@ impl Conf {
     /// Whether two of the nodes could fence each other, if the grace left them the time.
     #[must_use]
     pub fn may_become_pair(&self) -> bool {
-        let unhurried = Self { watchdog: None, ..self.clone() };
-        let mut twos = self.nodes.iter().flat_map(|one| self.nodes.iter().map(|other| [one.id, other.id]));
-        twos.any(|[one, other]| one < other && unhurried.can_fence_each_other([one, other]))
+        let without_watchdog = Self { watchdog: None, ..self.clone() };
+        let mut pairs = self.nodes.iter().flat_map(|one| self.nodes.iter().map(|other| [one.id, other.id]));
+        pairs.any(|[one, other]| one < other && without_watchdog.can_fence_each_other([one, other]))
     }
 
     /// Whether it is safe to make a pair of these nodes. Neither may have an unfence device, or be a witness, which must
@@ -48,8 +48,8 @@ impl Conf {
     /// fence resets its survivor, so only an administrator may ask for that.
     pub(crate) fn leaves_a_pair(&self, gone: NodeId) -> bool {
         let left: Vec<NodeId> = self.nodes.iter().map(|node| node.id).filter(|id| *id != gone).collect();
-        left.try_into()
-            .is_ok_and(|two| if self.watchdog.is_some() { self.can_fence_each_other(two) } else { self.may_pair(two) })
+        let Ok(two) = <[NodeId; 2]>::try_from(left) else { return false };
+        if self.watchdog.is_some() { self.can_fence_each_other(two) } else { self.may_pair(two) }
     }
 
     /// Whether a witness is one of a pair. It could go on alone, and keep the only host out.
@@ -87,8 +87,8 @@ impl Conf {
                  expected_votes"
             ));
         }
-        let is_hasty = next.may_become_pair() && !next.can_fence_each_other(two);
-        if self.voters().len() <= 2 || next.two_node && !is_hasty || next.watchdog.is_none() {
+        let lacks_time_to_fence = next.may_become_pair() && !next.can_fence_each_other(two);
+        if self.voters().len() <= 2 || next.two_node && !lacks_time_to_fence || next.watchdog.is_none() {
             return None;
         }
         Some(format!(

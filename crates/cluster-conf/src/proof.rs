@@ -8,7 +8,7 @@ use std::ops::Range;
 use anyhow::{Context, Result};
 use roxmltree::{Document, Node};
 
-use crate::edit::{with_grace_of_at_least, with_indent};
+use crate::edit::{apply_edits, with_grace_of_at_least, with_indent};
 use crate::fence::is_a_person;
 use crate::secret::is_secret_option;
 use crate::{ClusterNode, Conf, Method, grace_of_pair, hash};
@@ -145,12 +145,7 @@ fn rewritten(text: &str, node: &str, method: &Method, tag: &str, proof: &str) ->
         let indent = &text[with_indent(text, start..start)];
         edits.push((end..end, format!("{indent}{proof}")));
     }
-    edits.sort_by_key(|(range, _)| std::cmp::Reverse((range.start, range.end)));
-    let mut text = text.to_owned();
-    for (range, new) in edits {
-        text.replace_range(range, &new);
-    }
-    Ok(text)
+    Ok(apply_edits(text, edits))
 }
 
 fn children<'a, 'input>(parent: Node<'a, 'input>, tag: &'static str) -> impl Iterator<Item = Node<'a, 'input>> + Clone {

@@ -289,7 +289,7 @@ impl<'a, 'input> Reader<'a, 'input> {
             let altnet = self.number(node, "altnet", "0 or 1", |flag: &u8| *flag <= 1)? == Some(1);
             let mut known = ClusterNode { votes, witness, ..ClusterNode::plain(id, name) };
             self.clusternode(node, devices, &mut known)?;
-            // `check` refuses the other cases. Older nodes accept them, so they may be in force all the same.
+            // `check` refuses the other cases. A stored configuration may have them all the same.
             known.altnet = altnet && witness && known.altname.is_none();
             conf.nodes.push(known);
             if conf.nodes.len() > MAX_NODES {

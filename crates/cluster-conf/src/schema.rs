@@ -236,7 +236,7 @@ impl Kind {
     pub fn refuses(self, value: &str) -> Option<String> {
         let (low, high, unit) = match self {
             Self::Text => return None,
-            Self::Flag => return (value != "0" && value != "1").then(|| "0 or 1".into()),
+            Self::Flag => return if value == "0" || value == "1" { None } else { Some("0 or 1".into()) },
             Self::Number(low, high, unit) => (low, high, unit),
         };
         if value.parse().is_ok_and(|number: i64| (low..=high).contains(&number)) {

@@ -17,7 +17,7 @@ use nix::poll::{PollFd, PollFlags};
 use crate::decide::{Cluster, Host, Standing};
 
 /// Timeout for changing a key. Without it the call would block during a loss of quorum, and delay kernel events.
-const ANSWER: Option<Duration> = Some(Duration::from_secs(10));
+const REPLY_TIMEOUT: Option<Duration> = Some(Duration::from_secs(10));
 
 /// A connection that waits for changes of keys. It becomes readable when a key changes.
 #[derive(Debug)]
@@ -46,9 +46,9 @@ impl Watch {
             return Ok(None);
         }
         // With no call pending, the connection becomes readable only when it closes. `wait_for` reports that.
-        match self.client.wait_for(self.call.take().unwrap_or(0), ANSWER) {
+        match self.client.wait_for(self.call.take().unwrap_or(0), REPLY_TIMEOUT) {
             Ok(Value::Events { events, .. }) => Ok(Some(events.into_iter().map(|event| event.key).collect())),
-            Err(error) if !is(&error, ErrorKind::Gone) => Err(error.into()),
+            Err(error) if !is_refusal(&error, ErrorKind::Gone) => Err(error.into()),
             _ => Ok(Some(Vec::new())),
         }
     }
@@ -60,7 +60,7 @@ impl AsFd for Watch {
     }
 }
 
-pub fn is(error: &ClientError, kind: ErrorKind) -> bool {
+pub fn is_refusal(error: &ClientError, kind: ErrorKind) -> bool {
     error.refusal().is_some_and(|refusal| refusal.kind == kind)
 }
 
@@ -102,7 +102,7 @@ impl Link {
     }
 
     /// Returns this host's identity and, if the keys are known, the state of the cluster.
-    pub fn look(&mut self) -> anyhow::Result<(Identity, Option<Cluster>)> {
+    pub fn read_state(&mut self) -> anyhow::Result<(Identity, Option<Cluster>)> {
         self.watch.take()?;
         // The first read goes through the quorum, so it includes all earlier writes of this host. Later reads are
         // local, and never return older data than the first.
@@ -111,7 +111,7 @@ impl Link {
                 self.watch.ask(keys::DLM_SPACES, revision)?;
                 self.entries = Some(entries);
             }
-            Err(error) if is(&error, ErrorKind::Inquorate) => {}
+            Err(error) if is_refusal(&error, ErrorKind::Inquorate) => {}
             Err(error) => return Err(error.into()),
         }
         // Read the status after the keys: if a key is gone because its host was fenced, the status must show that.
@@ -143,18 +143,23 @@ impl Link {
         let key = keys::dlm_space(space, record.member.node);
         let known = self.entries.iter().flatten().find(|entry| entry.key == key);
         let (value, if_revision) = (serde_json::to_string(record)?, Some(known.map_or(0, |entry| entry.revision)));
-        self.client.call(Request::Put { key: key.clone(), value, if_revision, owner: KeyOwner::Host }, ANSWER)?;
+        self.client
+            .call(Request::Put { key: key.clone(), value, if_revision, owner: KeyOwner::Host }, REPLY_TIMEOUT)?;
         let (mode, note) = (Mode::Ex, format!("lockspace {space}"));
         let lock = Request::Lock { resource: key, mode, wait_ms: None, sticky: true, session: None, note };
-        Ok(self.client.call(lock, ANSWER).map(drop)?)
+        self.client.call(lock, REPLY_TIMEOUT)?;
+        Ok(())
     }
 
     pub fn withdraw(&mut self, space: &str, node: u32) -> anyhow::Result<()> {
         let key = keys::dlm_space(space, node);
         let unlock = Request::Unlock { resource: key.clone(), sticky: true, session: None, value: None };
-        match self.client.call(unlock, ANSWER) {
-            Err(error) if !is(&error, ErrorKind::NotHeld) => Err(error.into()),
-            _ => Ok(self.client.call(Request::Delete { key, if_revision: None }, ANSWER).map(drop)?),
+        if let Err(error) = self.client.call(unlock, REPLY_TIMEOUT)
+            && !is_refusal(&error, ErrorKind::NotHeld)
+        {
+            return Err(error.into());
         }
+        self.client.call(Request::Delete { key, if_revision: None }, REPLY_TIMEOUT)?;
+        Ok(())
     }
 }

@@ -20,7 +20,7 @@ use crate::overdue::Overdue;
 use crate::{Args, posix, targets};
 
 /// Poll interval while a lockspace or an error exists. Watching keys does not show the loss of a host or of quorum.
-const AGAIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until a signal arrives. A kernel error ends the daemon; its next run starts from the kernel's state.
 pub fn run(args: &Args, presence: &Presence) -> anyhow::Result<()> {
@@ -75,22 +75,27 @@ struct Daemon<'a> {
 impl Daemon<'_> {
     /// Runs the loop's body once. Returns the longest time that may pass before the next call.
     fn turn(&mut self) -> anyhow::Result<Duration> {
-        let cluster = match self.look_at_cluster() {
-            Ok((me, cluster)) => self.introduce(&me).map(|()| cluster)?,
+        let cluster = match self.read_cluster() {
+            Ok((me, cluster)) => {
+                self.introduce(&me)?;
+                cluster
+            }
             Err(error) => {
-                self.give_up(&error);
+                self.disconnect(&error);
                 None
             }
         };
-        let (kernel, has_news) = self.look_at_kernel()?;
+        let (kernel, has_news) = self.read_kernel()?;
         if let Some(cluster) = &cluster {
-            self.overdue.look(cluster, self.args.socket.as_deref());
+            self.overdue.request_fencings(cluster, self.args.socket.as_deref());
         }
         let actions = self.decider.step(&kernel, cluster.as_ref());
         for action in actions {
             self.change_kernel(&action, &kernel)?;
-            if let Some(Err(error)) = cluster.as_ref().map(|cluster| self.change_key(&action, cluster.node)) {
-                self.give_up(&error);
+            if let Some(cluster) = &cluster
+                && let Err(error) = self.change_key(&action, cluster.node)
+            {
+                self.disconnect(&error);
                 break;
             }
         }
@@ -101,12 +106,15 @@ impl Daemon<'_> {
         if has_news {
             return Ok(Duration::ZERO);
         }
-        Ok(if is_idle { Pulse::LONGEST_WAIT } else { AGAIN })
+        Ok(if is_idle { Pulse::LONGEST_WAIT } else { POLL_INTERVAL })
     }
 
-    fn look_at_cluster(&mut self) -> anyhow::Result<(Identity, Option<Cluster>)> {
-        let link = self.link.take().map_or_else(|| Link::connect(self.args.socket.as_deref()), Ok)?;
-        self.link.insert(link).look()
+    fn read_cluster(&mut self) -> anyhow::Result<(Identity, Option<Cluster>)> {
+        let link = match &mut self.link {
+            Some(link) => link,
+            None => self.link.insert(Link::connect(self.args.socket.as_deref())?),
+        };
+        link.read_state()
     }
 
     fn introduce(&mut self, me: &Identity) -> anyhow::Result<()> {
@@ -118,7 +126,7 @@ impl Daemon<'_> {
     }
 
     /// Closes the connections, which cancels their calls.
-    fn give_up(&mut self, error: &anyhow::Error) {
+    fn disconnect(&mut self, error: &anyhow::Error) {
         self.link = None;
         let text = format!("{error:#}");
         if text != self.trouble {
@@ -128,8 +136,8 @@ impl Daemon<'_> {
     }
 
     /// Reads the kernel's state. Also returns whether an event has arrived, in which case the state may be out of date.
-    fn look_at_kernel(&mut self) -> anyhow::Result<(Kernel, bool)> {
-        let mut kernel = kernel::look();
+    fn read_kernel(&mut self) -> anyhow::Result<(Kernel, bool)> {
+        let mut kernel = kernel::read_state();
         // Read the events after the state. The "leave" event of an earlier lockspace of the same name is then read
         // while the present lockspace is still new, and is ignored.
         let news = self.events.take()?;
@@ -151,7 +159,11 @@ impl Daemon<'_> {
 
     fn change_kernel(&mut self, action: &Action, kernel: &Kernel) -> anyhow::Result<()> {
         match action {
-            Action::Stop { space } => kernel::stop(space).inspect(|()| log(format_args!("{space}: stopped"))),
+            Action::Stop { space } => {
+                kernel::stop(space)?;
+                log(format_args!("{space}: stopped"));
+                Ok(())
+            }
             Action::Release { space } => {
                 let waited_for = self.waits.remove(space).unwrap_or_else(|| "cluster-join".into());
                 let (error, what) = match kernel.spaces[space].phase {
@@ -177,7 +189,8 @@ impl Daemon<'_> {
                 kernel::start(space, nodes, kernel.spaces[space].phase == Phase::New)
             }
             Action::Wait { space, why } => {
-                if self.waits.insert(space.clone(), why.clone()).as_ref() != Some(why) {
+                let logged = self.waits.insert(space.clone(), why.clone());
+                if logged.as_ref() != Some(why) {
                     log(format_args!("{space}: waits for {why}"));
                 }
                 Ok(())
@@ -189,7 +202,8 @@ impl Daemon<'_> {
     fn change_key(&mut self, action: &Action, node: u32) -> anyhow::Result<()> {
         match (action, &mut self.link) {
             (Action::Publish { space, record }, Some(link)) => {
-                targets::settle().and_then(|()| link.publish(space, record))
+                targets::settle()?;
+                link.publish(space, record)
             }
             (Action::Withdraw { space }, Some(link)) => link.withdraw(space, node),
             _ => Ok(()),

@@ -156,7 +156,7 @@ impl Decider {
         let mut actions = Vec::new();
         for (name, lockspace) in &kernel.spaces {
             let is_new = lockspace.phase != Phase::Joined && lockspace.phase != Phase::Ending;
-            let unknown = Course { runs: !is_new, used: is_new.then_some(0) };
+            let unknown = Course { runs: !is_new, used: if is_new { Some(0) } else { None } };
             let course = self.courses.get(&lockspace.instance).copied().unwrap_or(unknown);
             let mut turn = Turn { name, lockspace, course, actions: &mut actions };
             turn.decide(cluster);
@@ -208,7 +208,9 @@ fn peers(kernel: &Kernel, cluster: &Cluster) -> Vec<Action> {
         }
     }
     for (name, Record { member, address, .. }) in records() {
-        if kernel.spaces.get(name).is_some_and(|lockspace| is_used(name, lockspace)) && known.insert(member.node) {
+        let is_needed = kernel.spaces.get(name).is_some_and(|lockspace| is_used(name, lockspace));
+        if is_needed && !known.contains(&member.node) {
+            known.insert(member.node);
             actions.push(Action::AddPeer { node: member.node, boot: member.boot.clone(), address: *address });
         }
     }
@@ -282,7 +284,8 @@ impl Turn<'_> {
     }
 
     fn stop(&mut self) {
-        if std::mem::take(&mut self.course.runs) {
+        if self.course.runs {
+            self.course.runs = false;
             self.actions.push(Action::Stop { space: self.name.into() });
         }
     }

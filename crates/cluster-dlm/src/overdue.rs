@@ -13,16 +13,16 @@ use nines_proto::records::keys;
 use crate::decide::{Cluster, Standing};
 
 /// How long a lost member may take to finish its shutdown.
-const PATIENCE: Duration = Duration::from_secs(30);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the lock request stays queued, in milliseconds. Once fencing has begun, it no longer needs the request.
-const WAIT_MS: u64 = 10_000;
+const REQUEST_TIMEOUT_MS: u64 = 10_000;
 
 /// The locks of lost members, each with the time of its next request.
 #[derive(Debug, Default)]
 pub struct Overdue(BTreeMap<String, Instant>);
 
 impl Overdue {
-    pub fn look(&mut self, cluster: &Cluster, socket: Option<&Path>) {
+    pub fn request_fencings(&mut self, cluster: &Cluster, socket: Option<&Path>) {
         let now = Instant::now();
         let mut due = BTreeMap::new();
         for (name, space) in cluster.spaces.iter().filter(|(_, space)| space.0.contains_key(&cluster.node)) {
@@ -34,18 +34,20 @@ impl Overdue {
                         "{name}: node {} is still lost, and has to be fenced before this lockspace goes on",
                         member.node
                     ));
-                    wait_for(lock.clone(), socket);
+                    request_lock(lock.clone(), socket);
                 }
-                due.insert(lock, next.filter(|next| *next > now).unwrap_or(now + PATIENCE));
+                due.insert(lock, next.filter(|next| *next > now).unwrap_or(now + SHUTDOWN_TIMEOUT));
             }
         }
         self.0 = due;
     }
 }
 
-fn wait_for(lock: String, socket: Option<&Path>) {
+fn request_lock(lock: String, socket: Option<&Path>) {
     // The request triggers the fencing; its result does not matter. Closing the connection releases the lock.
     if let Ok(mut client) = Client::connect(socket) {
-        thread::spawn(move || client.lock(&lock, Mode::Cr, Some(WAIT_MS), "cluster-dlm waits for a fencing").is_ok());
+        thread::spawn(move || {
+            client.lock(&lock, Mode::Cr, Some(REQUEST_TIMEOUT_MS), "cluster-dlm waits for a fencing").is_ok()
+        });
     }
 }

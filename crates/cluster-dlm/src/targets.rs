@@ -4,5 +4,8 @@
 use transport::target::Target;
 
 pub fn settle() -> anyhow::Result<()> {
-    Target::all().and_then(|all| all.iter().try_for_each(|target| target.settle(None))).map_err(anyhow::Error::msg)
+    for target in Target::all().map_err(anyhow::Error::msg)? {
+        target.settle(None).map_err(anyhow::Error::msg)?;
+    }
+    Ok(())
 }

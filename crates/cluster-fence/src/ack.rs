@@ -22,7 +22,12 @@ pub fn acknowledge(args: &Args, nodes: &[String]) -> anyhow::Result<Exit> {
             log(format_args!("{}", stakes::going_on_alone(&status, nodes)));
         }
     }
-    let confirmed = nodes.iter().map(|node| confirmed(args, &mut client, node)).collect::<anyhow::Result<Vec<_>>>()?;
+    // Nothing is acknowledged before the administrator has confirmed all nodes.
+    let mut confirmed = Vec::new();
+    for node in nodes {
+        confirmed.push(ask_to_confirm(args, &mut client, node)?);
+    }
+
     let mut lines = Vec::new();
     for (node, (operation, incarnation)) in nodes.iter().zip(confirmed) {
         let request = Request::FenceAck { node: node.into(), operation, incarnation, newest: args.i_am_the_newest };
@@ -44,7 +49,7 @@ pub fn acknowledge(args: &Args, nodes: &[String]) -> anyhow::Result<Exit> {
 }
 
 /// Asks the administrator to confirm. Returns the numbers of the confirmed fencing and of the node's run.
-fn confirmed(args: &Args, client: &mut Client, node: &str) -> anyhow::Result<(u64, u64)> {
+fn ask_to_confirm(args: &Args, client: &mut Client, node: &str) -> anyhow::Result<(u64, u64)> {
     let pending = fences(client)?.pending;
     Ok(match chosen(args, node, &pending)? {
         Some(operation) => {

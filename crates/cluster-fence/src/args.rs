@@ -107,8 +107,8 @@ impl Args {
         if names_a_fencing && self.ack.is_empty() {
             anyhow::bail!("--operation, --incarnation and --i-am-the-newest need --ack");
         }
-        let only = tasks.pop().filter(|_| tasks.is_empty());
-        only.ok_or_else(|| anyhow::anyhow!("name one node, or one of list, history, test and unfence: see --help"))
+        anyhow::ensure!(tasks.len() == 1, "name one node, or one of list, history, test and unfence: see --help");
+        Ok(tasks.remove(0))
     }
 }
 

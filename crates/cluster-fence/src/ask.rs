@@ -12,7 +12,7 @@ use nines_proto::ctl::{Client, FenceOperation, Request, Value};
 use crate::{Args, fences, stakes};
 
 /// The interval at which the progress of the fencing is polled.
-const POLL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Asks the cluster to fence the node, and waits until it is fenced. The progress and the reasons of failed
 /// attempts go to stderr.
@@ -24,8 +24,11 @@ pub fn fence(args: &Args, node: &str, why: &str) -> anyhow::Result<Exit> {
     if warning.is_grave && io::stdin().is_terminal() {
         confirm(args, node, &warning.lines.join("\n"))?;
     } else {
-        warning.lines.iter().for_each(|line| log(format_args!("{line}")));
+        for line in &warning.lines {
+            log(format_args!("{line}"));
+        }
     }
+
     let request = Request::Fence { node: node.into(), why: why.into() };
     let (sender, answered) = mpsc::channel();
     // The request is sent before the thread starts. So the cluster gets it even if the timeout is very short.
@@ -34,10 +37,12 @@ pub fn fence(args: &Args, node: &str, why: &str) -> anyhow::Result<Exit> {
         // After a timeout the receiver is gone, so a failed send is ignored.
         let _ = sender.send(client.wait_for(id, None));
     });
+
     let until = args.timeout.map(|seconds| Instant::now() + Duration::from_secs(seconds));
     let mut known = String::new();
     loop {
-        let left = until.map_or(POLL, |until| until.saturating_duration_since(Instant::now()).min(POLL));
+        let left =
+            until.map_or(POLL_INTERVAL, |until| until.saturating_duration_since(Instant::now()).min(POLL_INTERVAL));
         match answered.recv_timeout(left) {
             Ok(answer) => return fenced(args, node, &answer?),
             Err(mpsc::RecvTimeoutError::Disconnected) => bail!("{node}: the wait for its fencing was interrupted"),

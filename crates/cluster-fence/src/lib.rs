@@ -22,7 +22,7 @@ use nines_proto::ctl::{Client, ClientError, ErrorKind, Fences, Request, Value};
 use trial::Trial;
 
 /// The time limit of calls that the daemon answers without asking other nodes.
-const ANSWER: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[must_use]
 pub fn main() -> ExitCode {
@@ -58,7 +58,7 @@ fn refused(error: anyhow::Error) -> anyhow::Result<Exit> {
 }
 
 fn fences(client: &mut Client) -> anyhow::Result<Fences> {
-    match client.call(Request::Fences, Some(ANSWER))? {
+    match client.call(Request::Fences, Some(REPLY_TIMEOUT))? {
         Value::Fences(fences) => Ok(fences),
         other => bail!("unexpected answer of cluster-join: {other:?}"),
     }
@@ -120,7 +120,9 @@ fn unfence(args: &Args, node: &str) -> anyhow::Result<Exit> {
 
 /// Whether the configuration has `node`, but no `<unfence>` devices for it.
 fn has_no_devices(client: &mut Client, node: &str) -> anyhow::Result<bool> {
-    let Value::Conf(conf) = client.call(Request::Conf { version: None }, Some(ANSWER))? else { return Ok(false) };
+    let Value::Conf(conf) = client.call(Request::Conf { version: None }, Some(REPLY_TIMEOUT))? else {
+        return Ok(false);
+    };
     let conf = Conf::parse("cluster.conf", &conf.text.unwrap_or_default())?;
     Ok(conf.nodes.iter().any(|known| known.name == node && known.unfence.is_empty()))
 }

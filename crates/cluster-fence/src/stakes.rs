@@ -39,16 +39,28 @@ pub struct Warning {
 
 /// Fencing never waits for the domains' records: after a second, only the votes in `status` are judged.
 pub fn of_fencing(socket: Option<&Path>, status: &Status, node: &str) -> Warning {
-    let (socket, name, (sender, answer)) = (socket.map(Path::to_owned), node.to_owned(), mpsc::channel());
-    thread::spawn(move || read(socket.as_deref()).map(|situation| sender.send(judge(&situation, &name)).is_ok()));
-    answer.recv_timeout(Duration::from_secs(1)).unwrap_or_else(|_| judge(&Situation::read(status, &[], &[]), node))
+    let socket = socket.map(Path::to_owned);
+    let name = node.to_owned();
+    let (sender, answer) = mpsc::channel();
+    thread::spawn(move || {
+        if let Some(situation) = read(socket.as_deref()) {
+            // After the timeout nobody waits for the answer.
+            let _ = sender.send(judge(&situation, &name));
+        }
+    });
+    match answer.recv_timeout(Duration::from_secs(1)) {
+        Ok(warning) => warning,
+        Err(_) => judge(&Situation::read(status, &[], &[]), node),
+    }
 }
 
 /// One of two goes on alone only after a fencing, and a device that waits for its trial fences nobody.
 pub fn of_first_trial(status: &Status, fences: &Fences, node: &str) -> Option<String> {
     let has_no_device = fences.nodes.iter().any(|it| it.node == node && it.is_by_hand(is_a_person));
-    (has_no_device && status.members.len() == 2)
-        .then(|| format!("Until {node} has booted, this host has no majority, and its mirrored guests stand still."))
+    if !has_no_device || status.members.len() != 2 {
+        return None;
+    }
+    Some(format!("Until {node} has booted, this host has no majority, and its mirrored guests stand still."))
 }
 
 fn read(socket: Option<&Path>) -> Option<Situation> {

@@ -67,7 +67,7 @@ impl Trial {
     /// To be called when the devices have reported success. Returns why the trial has failed, if it has.
     pub fn watch(&self, client: &mut Client, boot_timeout: Duration) -> Result<Option<String>> {
         let (node, method) = (&self.node, &self.method.name);
-        if !self.awaits(client, self.token + SILENCE_MARGIN, |seen| seen != Seen::Running)? {
+        if !self.wait_until(client, self.token + SILENCE_MARGIN, |seen| seen != Seen::Running)? {
             let victims = self.bystanders(&client.status()?).map(|names| format!(", and {names} has gone down"));
             let mut why = format!(
                 "{node} still runs{}: method {method} switches another machine, or none",
@@ -83,7 +83,7 @@ impl Trial {
             return Ok(None);
         }
         log(format_args!("{node}: has fallen silent; waiting for its boot: switch it on if it stays off"));
-        if !self.awaits(client, boot_timeout, |seen| seen == Seen::Rebooted)? {
+        if !self.wait_until(client, boot_timeout, |seen| seen == Seen::Rebooted)? {
             let seconds = boot_timeout.as_secs();
             return Ok(Some(format!(
                 "{node} is not back from a boot after {seconds} s, so method {method} is not proven"
@@ -101,10 +101,10 @@ impl Trial {
     }
 
     /// Whether the node gets into such a state in time.
-    fn awaits(&self, client: &mut Client, timeout: Duration, is_wanted: fn(Seen) -> bool) -> Result<bool> {
+    fn wait_until(&self, client: &mut Client, timeout: Duration, is_wanted: fn(Seen) -> bool) -> Result<bool> {
         let start = Instant::now();
         loop {
-            // The clock comes first, so that the last look is made after the time is up.
+            // The clock comes first, so that the last status is read after the time is up.
             let is_late = start.elapsed() >= timeout;
             if is_wanted(self.seen(&client.status()?, &self.node)) {
                 return Ok(true);

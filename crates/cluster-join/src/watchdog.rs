@@ -16,7 +16,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use cluster_conf::bound::DECIDE;
+use cluster_conf::bound::DECIDE_TIME;
 use cluster_engine::ms;
 use nines_sys::watchdog as device;
 use nix::libc::O_NONBLOCK;
@@ -281,7 +281,7 @@ fn feed(file: File, path: &Path, period: Duration, now_ms: impl Fn() -> u64, sha
             }
             was_fed = fed.is_ok();
             orders = shared.orders();
-            if now_ms() > orders.until_ms.saturating_add(ms(DECIDE)) {
+            if now_ms() > orders.until_ms.saturating_add(ms(DECIDE_TIME)) {
                 // This thread was held up between the clock and the write. A whole timeout from now would end after
                 // the time from which the other nodes count this host as reset.
                 if let Some(file) = &file {
@@ -467,8 +467,8 @@ mod tests {
 
     #[test]
     fn a_feeding_that_was_held_up_beyond_the_margin_is_the_last() {
-        assert_eq!(disarm_after_a_late_feeding(ms(DECIDE)), (Ok(()), b"V".to_vec()));
-        assert_eq!(disarm_after_a_late_feeding(ms(DECIDE) + 1), (Err("it was fed too late".into()), Vec::new()));
+        assert_eq!(disarm_after_a_late_feeding(ms(DECIDE_TIME)), (Ok(()), b"V".to_vec()));
+        assert_eq!(disarm_after_a_late_feeding(ms(DECIDE_TIME) + 1), (Err("it was fed too late".into()), Vec::new()));
     }
 
     #[test]

@@ -208,10 +208,12 @@ impl Command {
             (Err(_), None) if words.get(1).is_some_and(is_named) => {}
             // As with flock, the command may follow the resource without `--`.
             (Err(error), None) => {
-                let starts = (2..words.len()).filter(|at| !words[*at].as_encoded_bytes().starts_with(b"-"));
-                let mut runs =
-                    starts.filter_map(|at| plain(&[&words[..at], &["--".into()], &words[at..]].concat()).ok());
-                return runs.next().filter(|run| !is_named(&run.resource.clone().into())).map(Self::Run).ok_or(error);
+                let mut starts = (2..words.len()).filter(|at| !words[*at].as_encoded_bytes().starts_with(b"-"));
+                let with_dashes_at = |at: usize| [&words[..at], &["--".into()], &words[at..]].concat();
+                return match starts.find_map(|at| plain(&with_dashes_at(at)).ok()) {
+                    Some(run) if !is_named(&run.resource.clone().into()) => Ok(Self::Run(run)),
+                    _ => Err(error),
+                };
             }
         }
         let matches = named.try_get_matches_from(words)?;
@@ -230,7 +232,7 @@ fn table(named: &clap::Command) -> String {
 /// Checks that a value block has the right length and only hexadecimal digits.
 fn block(text: &str) -> Result<String, String> {
     let fits = text.len() == VALUE_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    fits.then(|| text.to_owned()).ok_or_else(|| format!("a value block has {VALUE_DIGITS} hexadecimal digits"))
+    if fits { Ok(text.to_owned()) } else { Err(format!("a value block has {VALUE_DIGITS} hexadecimal digits")) }
 }
 
 /// Converts seconds, which may have a fraction, to milliseconds.

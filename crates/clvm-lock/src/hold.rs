@@ -20,22 +20,28 @@ pub fn take(args: &Take) -> anyhow::Result<Exit> {
     let mut client = Client::connect(args.ask.at.socket.as_deref())?;
     let whose = args.owner.whose();
     let note = note(args.note.as_deref().unwrap_or_default());
-    let granted = client.lock_as(whose, &args.resource, args.mode(), args.ask.wait_ms(), &note);
-    granted.map_or_else(|error| refused(error, args.ask.conflict_exit_code), print)
+    match client.lock_as(whose, &args.resource, args.mode(), args.ask.wait_ms(), &note) {
+        Ok(granted) => print(granted),
+        Err(error) => refused(error, args.ask.conflict_exit_code),
+    }
 }
 
 pub fn convert(args: &Convert) -> anyhow::Result<Exit> {
     let mut client = Client::connect(args.ask.at.socket.as_deref())?;
     let (whose, value) = (args.owner.whose(), args.value.as_deref());
-    let granted = client.convert_as(whose, &args.resource, args.mode(), args.ask.wait_ms(), value);
-    granted.map_or_else(|error| refused(error, args.ask.conflict_exit_code), print)
+    match client.convert_as(whose, &args.resource, args.mode(), args.ask.wait_ms(), value) {
+        Ok(granted) => print(granted),
+        Err(error) => refused(error, args.ask.conflict_exit_code),
+    }
 }
 
 pub fn give_back(args: &GiveBack) -> anyhow::Result<Exit> {
     let mut client = Client::connect(args.at.socket.as_deref())?;
     let deadline = Duration::from_secs(30);
-    let given = client.unlock_as(args.owner.whose(), &args.resource, args.value.as_deref(), Some(deadline));
-    given.map(|()| Exit::Ok).or_else(|error| refused(error, 1))
+    match client.unlock_as(args.owner.whose(), &args.resource, args.value.as_deref(), Some(deadline)) {
+        Ok(()) => Ok(Exit::Ok),
+        Err(error) => refused(error, 1),
+    }
 }
 
 /// Prints `GENERATION`, or `GENERATION VALUE valid|doubtful` if the lock has a value block.

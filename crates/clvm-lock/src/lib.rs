@@ -67,6 +67,7 @@ fn lock_and_run(args: &Run) -> anyhow::Result<Exit> {
         let took = asked.elapsed().as_secs_f64();
         log(format_args!("{resource}: {mode} after {took:.6} seconds, generation {}", lock.generation));
     }
+
     // From here on, signals are forwarded to the command. Before this point, a signal ends this program as usual.
     let watched: Vec<Signal> = run::FORWARDED.into_iter().chain([Signal::SIGCHLD]).collect();
     let signals = nines_sys::proc::signal_fd(&watched)?;
@@ -75,7 +76,7 @@ fn lock_and_run(args: &Run) -> anyhow::Result<Exit> {
     if ended == Ended::LockLost {
         return Ok(Exit::Code(LOST));
     }
-    let value = args.value.as_deref().filter(|_| ended == Ended::With(0));
+    let value = if ended == Ended::With(0) { args.value.as_deref() } else { None };
     give_back(args, &mut client, value);
     Ok(match ended {
         Ended::With(code) | Ended::NotStarted(code) => Exit::Code(code),
@@ -99,7 +100,11 @@ fn purpose(args: &Run) -> String {
     let mut text = format!("pid {}:", std::process::id());
     match &args.command {
         Some(line) => text += &format!(" {line}"),
-        None => args.argv.iter().for_each(|word| text += &format!(" {}", word.to_string_lossy())),
+        None => {
+            for word in &args.argv {
+                text += &format!(" {}", word.to_string_lossy());
+            }
+        }
     }
     note(&text)
 }

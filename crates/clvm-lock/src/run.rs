@@ -18,7 +18,7 @@ use nix::sys::stat::fstat;
 use nix::unistd::{Pid, getpgid, getpgrp, tcgetpgrp};
 
 /// If the lock is lost, how long the command has between SIGTERM and SIGKILL.
-const GRACE: Duration = Duration::from_secs(2);
+const KILL_DELAY: Duration = Duration::from_secs(2);
 /// The signals that are passed on to the command.
 pub const FORWARDED: [Signal; 3] = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP];
 
@@ -114,7 +114,7 @@ pub fn run(command: &mut Command, lock: &impl AsFd, signals: &SignalFd) -> anyho
         let broken = fds.get(1).and_then(PollFd::revents).is_some_and(|flags| !flags.is_empty());
         while let Some(signal) = signals.read_signal().context("signalfd")? {
             let typed = shares_terminal && signal.ssi_code == nix::libc::SI_KERNEL;
-            if let Some(signal) = FORWARDED.iter().find(|known| !typed && **known as u32 == signal.ssi_signo) {
+            if !typed && let Some(signal) = FORWARDED.iter().find(|known| **known as u32 == signal.ssi_signo) {
                 signal_to(&child, *signal);
             }
         }
@@ -129,10 +129,10 @@ pub fn run(command: &mut Command, lock: &impl AsFd, signals: &SignalFd) -> anyho
             lost = true;
             nines_cli::log(format_args!("the lock is lost, because cluster-join has ended: stopping the command"));
             signal_to(&child, Signal::SIGTERM);
-            kill_at = Some(Instant::now() + GRACE);
+            kill_at = Some(Instant::now() + KILL_DELAY);
         }
         if kill_at.is_some_and(|at| Instant::now() >= at) {
-            nines_cli::log(format_args!("the command did not stop within {} seconds: killed", GRACE.as_secs()));
+            nines_cli::log(format_args!("the command did not stop within {} seconds: killed", KILL_DELAY.as_secs()));
             signal_to(&child, Signal::SIGKILL);
             let _ = child.kill();
             kill_at = None;

@@ -40,7 +40,7 @@ pub fn daemon(stage: Stage) -> anyhow::Result<Option<Pid>> {
     };
     let mut lock = byte(stage);
     fcntl(&file, FcntlArg::F_GETLK(&mut lock)).context(FILE)?;
-    Ok((lock.l_pid > 0).then_some(Pid::from_raw(lock.l_pid)))
+    Ok(if lock.l_pid > 0 { Some(Pid::from_raw(lock.l_pid)) } else { None })
 }
 
 #[derive(Debug)]
@@ -53,11 +53,13 @@ impl Presence {
         let file = File::options().create(true).append(true).mode(0o600).open(FILE).context(FILE)?;
         match fcntl(&file, FcntlArg::F_SETLK(&byte(Stage::Runs))) {
             Err(Errno::EAGAIN | Errno::EACCES) => Ok(None),
-            other => other.map(|_| Some(Self(file))).context(FILE),
+            Err(error) => Err(error).context(FILE),
+            Ok(_) => Ok(Some(Self(file))),
         }
     }
 
     pub fn show_ready(&self) -> anyhow::Result<()> {
-        fcntl(&self.0, FcntlArg::F_SETLK(&byte(Stage::Ready))).map(drop).context(FILE)
+        fcntl(&self.0, FcntlArg::F_SETLK(&byte(Stage::Ready))).context(FILE)?;
+        Ok(())
     }
 }

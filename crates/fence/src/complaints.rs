@@ -62,7 +62,7 @@ impl Metadata {
             let name = parameter.name.as_str();
             let is_it = |(given, value): &(String, String)| !value.is_empty() && self.is_name_of(given, parameter);
             let known = COMMON.contains(&name) || options::is_action(name) || device.attributes.iter().any(is_it);
-            (!known).then(|| format!("{} needs {name}", device.agent))
+            if known { None } else { Some(format!("{} needs {name}", device.agent)) }
         })
     }
 

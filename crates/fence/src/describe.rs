@@ -10,7 +10,7 @@ use crate::agent::{Agents, CallError};
 use crate::metadata::{DocumentError, Metadata};
 
 /// How long an agent may take to print its metadata.
-const DEADLINE: Duration = Duration::from_secs(20);
+const METADATA_TIMEOUT: Duration = Duration::from_secs(20);
 /// How many bytes of a script are searched for signs that it knows the action `metadata`.
 const MAX_SCRIPT: u64 = 1 << 20;
 
@@ -38,9 +38,9 @@ impl Agents {
         }
         // Old agents read `option`, newer ones `action`. Some accept this action only on the command line.
         let options = ["option", "action"].map(|name| (name.to_owned(), "metadata".to_owned()));
-        let mut reply = self.call(agent, &[], &options, DEADLINE)?;
+        let mut reply = self.call(agent, &[], &options, METADATA_TIMEOUT)?;
         if reply.code != Some(0) || Metadata::parse(&reply.output).is_err() {
-            reply = self.call(agent, &["-o", "metadata"], &[], DEADLINE)?;
+            reply = self.call(agent, &["-o", "metadata"], &[], METADATA_TIMEOUT)?;
         }
         if reply.code != Some(0) {
             return Err(MetadataError::Refused(reply.ending));

@@ -13,13 +13,13 @@ use crate::way::Way;
 
 /// How long a device may go on reporting `on` after its agent has succeeded, unless it has a `power_timeout`. The
 /// agents of the fence-agents package wait for the same time.
-const PATIENCE: Duration = Duration::from_secs(20);
+const POWER_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to retry the status query if the device does not answer.
-const SILENCE: Duration = Duration::from_secs(3);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for one status query.
-const ANSWER: Duration = Duration::from_secs(20);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The pause between two requests.
-const PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The state that a device reports after its agent has succeeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,18 +73,18 @@ impl Agents {
     fn wait_until_off(&self, node: &str, device: &Device, metadata: Option<&Metadata>) -> State {
         let (began, mut last) = (Instant::now(), State::Unknown);
         loop {
-            match self.query(node, device, "status", metadata, ANSWER) {
+            match self.query(node, device, "status", metadata, QUERY_TIMEOUT) {
                 Ok(reply) if reply.code == Some(2) => return State::Off,
                 // Some scripts exit with 0 for every action, so the status proves nothing without the word "on".
                 Ok(reply) if reply.code == Some(0) && !reports_on(&reply.output) => return State::Unknown,
                 Ok(reply) if reply.code == Some(0) => last = State::On,
                 _ => {}
             }
-            let limit = if last == State::On { patience(device) } else { SILENCE };
+            let limit = if last == State::On { power_timeout(device) } else { SILENCE_TIMEOUT };
             if began.elapsed() >= limit {
                 return last;
             }
-            thread::sleep(PAUSE);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 }
@@ -93,12 +93,12 @@ fn reports_on(output: &[u8]) -> bool {
     output.split(|byte| !byte.is_ascii_alphanumeric()).any(|word| word.eq_ignore_ascii_case(b"on"))
 }
 
-fn patience(device: &Device) -> Duration {
-    seconds(device, "power_timeout").filter(|time| !time.is_zero()).unwrap_or(PATIENCE)
+fn power_timeout(device: &Device) -> Duration {
+    seconds(device, "power_timeout").filter(|time| !time.is_zero()).unwrap_or(POWER_TIMEOUT)
 }
 
 fn still_on(device: &Device) -> String {
-    let seconds = patience(device).as_secs_f64();
+    let seconds = power_timeout(device).as_secs_f64();
     format!(
         "device {}: {} reported success, but {seconds} s later the device still reports on",
         device.name, device.agent

@@ -69,9 +69,13 @@ impl Metadata {
     pub fn name_of<'a>(&'a self, name: &'a str) -> Option<&'a str> {
         let plain = name.to_ascii_lowercase().replace('-', "_");
         let known = |name: &str| self.parameter(name).map(|parameter| parameter.name.as_str());
-        let newer = || self.parameters.iter().find(|parameter| parameter.obsoletes.as_deref() == Some(&plain));
-        let other = || aliases(&plain)?.iter().find_map(|name| known(name));
-        known(name).or_else(|| known(&plain)).or_else(|| Some(newer()?.name.as_str())).or_else(other)
+        if let Some(known) = known(name).or_else(|| known(&plain)) {
+            return Some(known);
+        }
+        if let Some(newer) = self.parameters.iter().find(|parameter| parameter.obsoletes.as_deref() == Some(&plain)) {
+            return Some(&newer.name);
+        }
+        aliases(&plain)?.iter().find_map(|name| known(name))
     }
 
     /// The name under which the agent gets the device's attribute `name`. `None` if the agent lacks this option, or if
@@ -82,7 +86,7 @@ impl Metadata {
         let same = |other: &str| other == known || aliases(known).is_some_and(|names| names.contains(&other));
         let replaces = |other: &str| other != name && self.parameter(other).is_some() && same(other);
         let replaced = known != name && device.attributes.iter().any(|(other, _)| replaces(other));
-        (!replaced).then_some(known)
+        if replaced { None } else { Some(known) }
     }
 
     /// Whether `given` is another name of the option `parameter`.

@@ -175,9 +175,11 @@ impl Agents {
                 (End::Failed { what: format!("method {}: {why}", method.name) }, Vec::new(), false)
             }
         };
-        for device in method.devices.iter().filter(|device| !is_a_person(&device.agent) && !rebooted) {
-            if !on.iter().any(|known| same_outlet(known, device)) {
-                on.push(device.clone());
+        if !rebooted {
+            for device in &method.devices {
+                if !is_a_person(&device.agent) && !on.iter().any(|known| same_outlet(known, device)) {
+                    on.push(device.clone());
+                }
             }
         }
         (end, Rest { agents: self.clone(), node: node.into(), off: SwitchedOff { on, by_default: Vec::new() } })

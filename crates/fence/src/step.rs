@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_conf::Device;
-use cluster_conf::fence::{DEADLINE, is_a_person};
+use cluster_conf::fence::{AGENT_TIMEOUT, is_a_person};
 
 use crate::agent::Agents;
 use crate::metadata::Metadata;
@@ -11,7 +11,7 @@ use crate::options;
 use crate::plan::Step;
 
 /// The upper limit for attributes such as `timeout`. A longer time in cluster.conf is reduced to this limit.
-const LONGEST: Duration = Duration::from_secs(3600);
+const MAX_DURATION: Duration = Duration::from_secs(3600);
 
 impl Agents {
     /// Calls the agent of the step's device. `metadata` is that of the agent, if it has any. Returns a text for people
@@ -29,13 +29,12 @@ impl Agents {
         }
         let options = options::build(device, node, action.as_deref(), metadata);
         let reply = self.call(&device.agent, &[], &options, deadline(device));
-        match reply.map_err(|error| failed(error.to_string()))? {
-            reply if reply.code == Some(0) => {
-                let done = action.as_deref().map(|action| format!(" {action}")).unwrap_or_default();
-                Ok(format!("{} ({}{done})", device.name, device.agent))
-            }
-            reply => Err(failed(reply.ending)),
+        let reply = reply.map_err(|error| failed(error.to_string()))?;
+        if reply.code != Some(0) {
+            return Err(failed(reply.ending));
         }
+        let done = action.as_deref().map(|action| format!(" {action}")).unwrap_or_default();
+        Ok(format!("{} ({}{done})", device.name, device.agent))
     }
 }
 
@@ -50,7 +49,7 @@ pub(crate) fn deadline(device: &Device) -> Duration {
         Some(timeout) if !timeout.is_zero() => timeout,
         _ => {
             let pauses = ["delay", "power_wait"].into_iter().filter_map(|name| seconds(device, name));
-            DEADLINE + pauses.sum::<Duration>()
+            AGENT_TIMEOUT + pauses.sum::<Duration>()
         }
     }
 }
@@ -59,7 +58,7 @@ pub(crate) fn deadline(device: &Device) -> Duration {
 pub(crate) fn seconds(device: &Device, name: &str) -> Option<Duration> {
     let (_, value) = device.attributes.iter().rfind(|(given, _)| given == name)?;
     let seconds = value.trim().trim_end_matches('s').parse().ok()?;
-    Some(Duration::try_from_secs_f64(seconds).ok()?.min(LONGEST))
+    Some(Duration::try_from_secs_f64(seconds).ok()?.min(MAX_DURATION))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::metadata::Metadata;
 
 /// Agents that wait until the node is off, although their metadata have no `power_timeout`. They learn that it is off
 /// from `fence_virtd`, from the kernel that writes the node's crash dump, or from our AoE targets.
-const WAIT: [&str; 4] = ["fence_xvm", "fence_virt", "fence_kdump", "fence_aoemask"];
+const AGENTS_THAT_WAIT: [&str; 4] = ["fence_xvm", "fence_virt", "fence_kdump", "fence_aoemask"];
 
 /// How one device is switched off.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,11 +30,14 @@ impl Way {
     /// The way to do `action` with this device. It depends on the agent's metadata.
     #[must_use]
     pub fn of(device: &Device, action: Option<&str>, metadata: Option<&Metadata>) -> Self {
-        let reboots = action.map_or_else(|| metadata.is_none_or(Metadata::reboots), |action| action == "reboot");
+        let reboots = match action {
+            Some(action) => action == "reboot",
+            None => metadata.is_none_or(Metadata::reboots),
+        };
         let offers = |action| metadata.is_none_or(|metadata| metadata.offers(action));
         let cycles = reboots && asks_for_cycle(device, metadata);
         let confirm = metadata.is_some_and(|metadata| {
-            !WAIT.contains(&device.agent.as_str())
+            !AGENTS_THAT_WAIT.contains(&device.agent.as_str())
                 && metadata.parameter("power_timeout").is_none()
                 && metadata.offers("status")
         });

@@ -30,7 +30,9 @@ pub fn check<'a>(root: Node<'a, '_>, conf: &Conf, agents: &dyn Agents, findings:
         }
         // `node` has the same methods and devices as the element, in the same order.
         for (at, method) in all_methods(element).zip(node.all_methods()) {
-            if let Some(why) = agents.method(method).filter(|_| !method.devices.is_empty()) {
+            if let Some(why) = agents.method(method)
+                && !method.devices.is_empty()
+            {
                 findings.error(at, format!("method `{}' of {}: {why}", method.name, node.name));
             }
             ask(at, &method.devices, agents, findings);

@@ -6,18 +6,20 @@ use roxmltree::Node;
 use super::{Findings, MAX_FINDINGS, Severity, child};
 use crate::schema::{self, Element};
 
-/// How many levels of elements are checked. No known element is deeper.
-const DEEPEST: usize = 16;
+/// How many levels of elements are checked. No known element is levels_left.
+const MAX_DEPTH: usize = 16;
 
 pub fn check<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
-    if let Some(element) = schema::element("cluster").filter(|_| root.has_tag_name("cluster")) {
-        check_element(root, element, DEEPEST, findings);
+    if root.has_tag_name("cluster")
+        && let Some(element) = schema::element("cluster")
+    {
+        check_element(root, element, MAX_DEPTH, findings);
         unused_devices(root, findings);
     }
 }
 
-fn check_element<'a>(node: Node<'a, '_>, element: &Element, deeper: usize, findings: &mut Findings<'a, '_>) {
-    if element.open || deeper == 0 || findings.is_full() {
+fn check_element<'a>(node: Node<'a, '_>, element: &Element, levels_left: usize, findings: &mut Findings<'a, '_>) {
+    if element.open || levels_left == 0 || findings.is_full() {
         return;
     }
     for attribute in node.attributes().take(MAX_FINDINGS) {
@@ -40,9 +42,9 @@ fn check_element<'a>(node: Node<'a, '_>, element: &Element, deeper: usize, findi
             return;
         }
         let name = child.tag_name().name();
-        match schema::element(name).filter(|_| element.children.contains(&name)) {
-            Some(known) => check_element(child, known, deeper - 1, findings),
-            None => {
+        match schema::element(name) {
+            Some(known) if element.children.contains(&name) => check_element(child, known, levels_left - 1, findings),
+            _ => {
                 let elsewhere = schema::ELEMENTS.iter().find(|other| other.children.contains(&name));
                 let hint = match elsewhere {
                     Some(parent) => format!(": it belongs in <{}>", parent.name),
@@ -80,7 +82,8 @@ fn unused_devices<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
             findings.error(device, "a fencedevice without a name: no method can use it");
             continue;
         };
-        if !seen.insert(name) {
+        let is_first = seen.insert(name);
+        if !is_first {
             findings.error(device, format!("a second fencedevice `{name}'"));
         } else if !used.contains(name) {
             findings.warning(device, format!("fence device `{name}' is in no method"));

@@ -5,27 +5,30 @@ use std::time::Duration;
 use roxmltree::Node;
 
 use super::{Findings, Severity, child, clusternodes, devices, methods};
-use crate::fence::DEADLINE;
+use crate::fence::AGENT_TIMEOUT;
 use crate::{Bound, Conf};
 
 pub fn check<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_>) {
     let bound = Bound::of(conf);
-    joining(root, conf, findings);
+    check_joining(root, conf, findings);
     if let Some(bound) = bound {
-        watchdog(root, conf, &bound, findings);
+        check_watchdog(root, conf, &bound, findings);
     }
     for device in clusternodes(root).flat_map(methods).flat_map(devices) {
-        agent(device, bound.as_ref(), findings);
+        check_agent(device, bound.as_ref(), findings);
     }
 }
 
-fn joining<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_>) {
+fn check_joining<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_>) {
     let at = child(root, "fence_daemon").unwrap_or(root);
     let daemon = &conf.fence_daemon;
     // An election and the first message of a new member take about two token times.
     let can_fence =
         !daemon.clean_start && conf.nodes.len() > 2 && conf.nodes.iter().any(|node| !node.methods.is_empty());
-    if let Some(delay) = daemon.post_join_delay.filter(|delay| *delay <= conf.token * 2 && can_fence) {
+    if can_fence
+        && let Some(delay) = daemon.post_join_delay
+        && delay <= conf.token * 2
+    {
         let what = format!(
             "post_join_delay {} is not longer than two tokens of {}: a node that starts that much after the first \
              majority is fenced",
@@ -45,7 +48,7 @@ fn joining<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_>)
     }
 }
 
-fn watchdog<'a>(root: Node<'a, '_>, conf: &Conf, bound: &Bound, findings: &mut Findings<'a, '_>) {
+fn check_watchdog<'a>(root: Node<'a, '_>, conf: &Conf, bound: &Bound, findings: &mut Findings<'a, '_>) {
     let Some(at) = child(root, "watchdog") else { return };
     // The watchdog is fed four times per timeout, so a pause of over three quarters of the timeout can reset the host.
     let pause = bound.watchdog * 3 / 4;
@@ -88,7 +91,10 @@ fn watchdog<'a>(root: Node<'a, '_>, conf: &Conf, bound: &Bound, findings: &mut F
     }
     // A starting cluster fences nodes that have not joined after `post_join_delay`. A host without a majority can still
     // join while `quorum_grace` lasts, so it should not be fenced during that time.
-    if let Some(delay) = daemon.post_join_delay.filter(|delay| bound.grace > *delay && !daemon.clean_start) {
+    if !daemon.clean_start
+        && let Some(delay) = daemon.post_join_delay
+        && bound.grace > delay
+    {
         let what = format!(
             "quorum_grace {} is longer than post_join_delay {}: a starting cluster may fence a host that is frozen and \
              about to come back",
@@ -100,7 +106,7 @@ fn watchdog<'a>(root: Node<'a, '_>, conf: &Conf, bound: &Bound, findings: &mut F
 }
 
 /// Compares the pauses in the agent's options with the time after which the agent is killed.
-fn agent<'a>(device: Node<'a, '_>, bound: Option<&Bound>, findings: &mut Findings<'a, '_>) {
+fn check_agent<'a>(device: Node<'a, '_>, bound: Option<&Bound>, findings: &mut Findings<'a, '_>) {
     let name = device.attribute("name").unwrap_or_default();
     let number = |names: &[&str]| findings.option(device, names).map(str::parse::<f64>);
     for names in [["timeout"], ["delay"], ["power_wait"], ["power_timeout"]] {
@@ -110,21 +116,22 @@ fn agent<'a>(device: Node<'a, '_>, bound: Option<&Bound>, findings: &mut Finding
             return;
         }
     }
-    let of = |name: &str| number(&[name]).and_then(Result::ok).filter(|number| number.is_finite()).unwrap_or(0.0);
-    let pauses = of("delay") + of("power_wait");
+    let seconds_of =
+        |name: &str| number(&[name]).and_then(Result::ok).filter(|number| number.is_finite()).unwrap_or(0.0);
+    let pauses = seconds_of("delay") + seconds_of("power_wait");
     let given = match findings.option(device, &["timeout"]) {
-        Some(_) => of("timeout"),
-        None => DEADLINE.as_secs_f64() + pauses,
+        Some(_) => seconds_of("timeout"),
+        None => AGENT_TIMEOUT.as_secs_f64() + pauses,
     };
     if given <= pauses {
         let what = format!(
             "fence device `{name}' pauses {pauses} s (delay, power_wait) and is stopped after {given} s: it can never succeed"
         );
         findings.add_at_attribute(Severity::Error, device, "timeout", what);
-    } else if given < pauses + of("power_timeout") {
+    } else if given < pauses + seconds_of("power_timeout") {
         let what = format!(
             "fence device `{name}' is stopped after {given} s, before its own {} s (delay, power_wait, power_timeout) are over",
-            pauses + of("power_timeout")
+            pauses + seconds_of("power_timeout")
         );
         findings.add_at_attribute(Severity::Warning, device, "timeout", what);
     }

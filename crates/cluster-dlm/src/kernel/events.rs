@@ -27,11 +27,12 @@ pub struct News {
 
 impl Events {
     pub fn open() -> anyhow::Result<Self> {
-        let open = || {
+        let open = || -> nix::Result<Self> {
             let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
             let fd = socket(AddressFamily::Netlink, SockType::Datagram, flags, SockProtocol::NetlinkKObjectUEvent)?;
             setsockopt(&fd, sockopt::RcvBufForce, &BUFFER)?;
-            bind(fd.as_raw_fd(), &NetlinkAddr::new(0, GROUP)).map(|()| Self(fd))
+            bind(fd.as_raw_fd(), &NetlinkAddr::new(0, GROUP))?;
+            Ok(Self(fd))
         };
         open().context("cannot open the socket for the kernel's uevents")
     }
@@ -49,7 +50,9 @@ impl Events {
             let head = buffer[..length].split(|byte| *byte == 0).next().unwrap_or_default();
             if let Some((action, space)) = String::from_utf8_lossy(head).split_once("@/kernel/dlm/") {
                 news.any = true;
-                news.ending.extend((action == "offline").then(|| space.to_owned()));
+                if action == "offline" {
+                    news.ending.push(space.to_owned());
+                }
             }
         }
     }

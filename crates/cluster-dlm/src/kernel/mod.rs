@@ -51,7 +51,7 @@ pub(crate) fn open() -> anyhow::Result<File> {
     Ok(monitor)
 }
 
-pub(crate) fn look() -> Kernel {
+pub(crate) fn read_state() -> Kernel {
     Kernel { spaces: spaces(), peers: peers::list() }
 }
 

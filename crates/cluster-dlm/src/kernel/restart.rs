@@ -17,13 +17,13 @@ use super::{answer, mark_gone, names, numbers, spaces};
 use crate::decide::Phase;
 
 /// How long the kernel may take for a step that waits for no other host.
-const STEP: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(200);
+const STEP_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The kernel's function that waits for our answer.
-const ASKS: &str = "do_uevent";
+const WAITS_FOR_ANSWER: &str = "do_uevent";
 /// The kernel function that waits, after this host has left its last lockspace, until the others have dropped the host.
-const DISCONNECTS: &str = "midcomms_shutdown";
+const WAITS_FOR_PEERS: &str = "midcomms_shutdown";
 
 pub(super) fn finish_interrupted() -> anyhow::Result<()> {
     for space in in_phase(Phase::Gone) {
@@ -33,13 +33,13 @@ pub(super) fn finish_interrupted() -> anyhow::Result<()> {
     if in_phase(Phase::Joined).is_empty() {
         return Ok(());
     }
-    if in_phase(Phase::New).is_empty() && in_phase(Phase::Gone).is_empty() && sleeps_in(ASKS) {
+    if in_phase(Phase::New).is_empty() && in_phase(Phase::Gone).is_empty() && sleeps_in(WAITS_FOR_ANSWER) {
         answer_waiter()?;
     }
     // A lockspace that is being removed looks joined, but has no recovery thread. It must not be started, so wait.
-    wait_while(|| threads() < in_phase(Phase::Joined).len() && !sleeps_in(DISCONNECTS));
+    wait_while(|| threads() < in_phase(Phase::Joined).len() && !sleeps_in(WAITS_FOR_PEERS));
     match &lockspaces()[..] {
-        [space] if sleeps_in(DISCONNECTS) => mark_gone(space),
+        [space] if sleeps_in(WAITS_FOR_PEERS) => mark_gone(space),
         _ => Ok(()),
     }
 }
@@ -50,9 +50,9 @@ fn answer_waiter() -> anyhow::Result<()> {
     let unused: Vec<_> = in_phase(Phase::Joined).into_iter().filter(|space| !is_in_use(space)).collect();
     if let [space] = &unused[..] {
         answer(space, None)?;
-        wait_while(|| sleeps_in(ASKS));
+        wait_while(|| sleeps_in(WAITS_FOR_ANSWER));
         // If the program is leaving, the lockspace's thread ends next. Give it time for that.
-        sleep(PAUSE);
+        sleep(POLL_INTERVAL);
     } else {
         log(format_args!(
             "a program waits to join or leave one of the lockspaces {}; see cluster-dlm(8)",
@@ -67,7 +67,7 @@ fn in_phase(phase: Phase) -> Vec<String> {
 }
 
 fn wait_while(condition: impl Fn() -> bool) {
-    Polling::new(STEP, PAUSE).until(|| !condition());
+    Polling::new(STEP_TIMEOUT, POLL_INTERVAL).until(|| !condition());
 }
 
 fn numbered(directory: &Path) -> Vec<PathBuf> {

@@ -11,7 +11,7 @@ use nines_proto::records::keys::{self, DLM_FILES};
 use nix::errno::Errno;
 
 use super::request::{GET, LOCK, Request, UNLOCK};
-use crate::cluster::{Identity, is};
+use crate::cluster::{Identity, is_refusal};
 
 /// Limits for the number of locked files and the bytes in their keys. Any user can lock files, and the cluster's other
 /// programs need room for keys too.
@@ -52,7 +52,8 @@ impl Files {
                     return Ok(Some(Request { pid: *pid, start: *start, end: *end, ..found }));
                 }
                 (GET, None) => {}
-                (LOCK, Some(_)) => return Ok((request.wait == 0).then(|| request.failed(Errno::EAGAIN))),
+                (LOCK, Some(_)) if request.wait == 0 => return Ok(Some(request.failed(Errno::EAGAIN))),
+                (LOCK, Some(_)) => return Ok(None),
                 (LOCK, None) => ranges.lock(range.clone()),
                 (UNLOCK, _) => ranges.unlock(&range),
                 _ => return Ok(Some(request.failed(Errno::EINVAL))),
@@ -66,7 +67,7 @@ impl Files {
             match self.write(&key, &ranges, entry.map_or(0, |entry| entry.revision)) {
                 Ok(true) => return Ok(Some(request.done())),
                 Ok(false) => {}
-                Err(error) if is(&error, ErrorKind::Busy) && !request.is_close() => {
+                Err(error) if is_refusal(&error, ErrorKind::Busy) && !request.is_close() => {
                     return Ok(Some(request.failed(Errno::ENOLCK)));
                 }
                 Err(error) => return Err(error.into()),
@@ -91,11 +92,10 @@ impl Files {
 
     /// Returns the name of the lockspace with this id, and this host's member entry in it.
     fn member(&mut self, id: u32) -> anyhow::Result<Option<(String, Member)>> {
-        let find = |spaces: Spaces, node| {
-            let (name, mut space) = spaces.into_iter().find(|(name, _)| name::id(name) == id)?;
-            Some((name, space.0.remove(&node)?.member))
-        };
-        Ok(find(self.spaces()?, self.node))
+        let found = self.spaces()?.into_iter().find(|(name, _)| name::id(name) == id);
+        let Some((name, mut space)) = found else { return Ok(None) };
+        let record = space.0.remove(&self.node);
+        Ok(record.map(|record| (name, record.member)))
     }
 
     /// Returns the POSIX locks in these keys, without those of former members. The members are read after the keys, so
@@ -122,9 +122,9 @@ impl Files {
 
     /// Writes the key by compare-and-set. Returns whether the key still had this `revision`.
     fn write(&mut self, key: &str, ranges: &Ranges, revision: u64) -> Result<bool, ClientError> {
-        let value = serde_json::to_string(ranges).ok().filter(|_| !ranges.0.is_empty());
+        let value = if ranges.0.is_empty() { None } else { serde_json::to_string(ranges).ok() };
         match self.client.replace(key, value, revision) {
-            Err(error) if is(&error, ErrorKind::Changed) || is(&error, ErrorKind::Unknown) => Ok(false),
+            Err(error) if is_refusal(&error, ErrorKind::Changed) || is_refusal(&error, ErrorKind::Unknown) => Ok(false),
             other => other.map(|_| true),
         }
     }

@@ -26,7 +26,7 @@ const DEVICE: &str = "/dev/dlm_plock";
 /// The file with the unanswered requests. The kernel delivers each only once, so a restarted daemon reads them here.
 const PENDING: &str = "/run/cluster-dlm/requests";
 /// The retry interval while cluster-join does not answer or has no quorum.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Starts the thread. It ends with the process.
 pub fn serve(socket: Option<PathBuf>) -> anyhow::Result<()> {
@@ -43,10 +43,11 @@ pub fn serve(socket: Option<PathBuf>) -> anyhow::Result<()> {
                 log(format_args!("requests for POSIX locks cannot be served now, and wait: {text}"));
                 trouble = text;
             }
-            thread::sleep(AGAIN);
+            thread::sleep(RETRY_DELAY);
         }
     };
-    thread::Builder::new().name("posix".into()).spawn(run).map(drop).context("cannot start the thread for POSIX locks")
+    thread::Builder::new().name("posix".into()).spawn(run).context("cannot start the thread for POSIX locks")?;
+    Ok(())
 }
 
 struct Server {
@@ -91,7 +92,9 @@ impl Server {
             self.answer(if ended.is_empty() { request.failed(Errno::ENOENT) } else { request.done() });
         } else {
             // Answer the interrupted requests, because another thread of the process may still wait for one of them.
-            ended.into_iter().for_each(|waiting| self.answer(waiting.failed(Errno::EINTR)));
+            for waiting in ended {
+                self.answer(waiting.failed(Errno::EINTR));
+            }
             self.pending.push(request);
         }
         self.store()

@@ -54,9 +54,9 @@ impl Request {
     pub fn ends(&self, waiting: &Self) -> bool {
         let owner = |request: &Self| (request.space, request.inode, request.owner);
         let lock = |request: &Self| (request.pid, request.start, request.end, request.exclusive);
-        waiting.operation == LOCK
-            && waiting.wait != 0
-            && owner(self) == owner(waiting)
-            && if self.operation == CANCEL { lock(self) == lock(waiting) } else { self.is_close() }
+        if waiting.operation != LOCK || waiting.wait == 0 || owner(self) != owner(waiting) {
+            return false;
+        }
+        if self.operation == CANCEL { lock(self) == lock(waiting) } else { self.is_close() }
     }
 }
