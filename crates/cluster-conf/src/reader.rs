@@ -134,6 +134,7 @@ impl<'a, 'input> Reader<'a, 'input> {
                 tag => self.warn(child.range().start, format!("<{tag}> is unknown and ignored")),
             }
         }
+
         // Reverse order, so that the first element with a setting wins, as in cman.
         for child in root.children().rev() {
             match child.tag_name().name() {
@@ -142,6 +143,7 @@ impl<'a, 'input> Reader<'a, 'input> {
                 _ => {}
             }
         }
+
         if let Some(watchdog) = watchdog {
             self.watchdog(watchdog, &mut conf)?;
         }
@@ -248,6 +250,7 @@ impl<'a, 'input> Reader<'a, 'input> {
             // An `expected_votes` that is too low is only a warning: cman also raised it to the sum of the votes.
             self.warn(node.range().start, format!("{what}: a majority of {sum} is needed"));
         }
+
         for child in node.children().filter(Node::is_element) {
             if !["multicast", "altmulticast"].contains(&child.tag_name().name()) {
                 self.warn(child.range().start, format!("<{}> is unknown and ignored", child.tag_name().name()));
@@ -296,6 +299,7 @@ impl<'a, 'input> Reader<'a, 'input> {
                 return Err(self.node_error(node, format!("more than {MAX_NODES} nodes")));
             }
         }
+
         if conf.nodes.is_empty() {
             return Err(self.node_error(list, "<clusternodes> has no clusternode"));
         }
@@ -336,6 +340,7 @@ impl<'a, 'input> Reader<'a, 'input> {
                 tag => self.warn(child.range().start, format!("<{tag}> is unknown and ignored")),
             }
         }
+
         let agents = |devices: &[Device]| devices.iter().map(|device| device.agent.clone()).collect::<Vec<_>>();
         let unfence = agents(&known.unfence);
         for (element, method) in methods.into_iter().zip(&known.methods) {

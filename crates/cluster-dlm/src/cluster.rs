@@ -114,6 +114,7 @@ impl Link {
             Err(error) if is_refusal(&error, ErrorKind::Inquorate) => {}
             Err(error) => return Err(error.into()),
         }
+
         // Read the status after the keys: if a key is gone because its host was fenced, the status must show that.
         let status = self.client.status()?;
         let me = Identity::of(&status)?;
@@ -126,6 +127,7 @@ impl Link {
             };
             Some((node_id(member).ok()?, Host { name: member.name.clone(), boot: member.boot.clone(), standing }))
         };
+
         let cluster = Cluster {
             node: me.node,
             boot: me.boot.clone(),

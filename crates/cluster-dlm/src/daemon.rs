@@ -40,6 +40,7 @@ pub fn run(args: &Args, presence: &Presence) -> anyhow::Result<()> {
         waits: BTreeMap::new(),
         trouble: String::new(),
     };
+
     let mut pulse = Pulse::start("cluster-dlm", args.socket.as_deref());
     while signals.read_signal()?.is_none() {
         let pause = daemon.turn()?;
@@ -49,6 +50,7 @@ pub fn run(args: &Args, presence: &Presence) -> anyhow::Result<()> {
         let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
         poll_until(&mut fds, Some(Instant::now() + pause)).context("poll")?;
     }
+
     pulse.end();
     for space in lockspaces() {
         log(format_args!("{space}: this lockspace is blocked until cluster-dlm runs again"));
@@ -85,6 +87,7 @@ impl Daemon<'_> {
                 None
             }
         };
+
         let (kernel, has_news) = self.read_kernel()?;
         if let Some(cluster) = &cluster {
             self.overdue.request_fencings(cluster, self.args.socket.as_deref());
@@ -99,6 +102,7 @@ impl Daemon<'_> {
                 break;
             }
         }
+
         if self.link.is_some() {
             self.trouble.clear();
         }

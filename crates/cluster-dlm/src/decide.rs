@@ -207,6 +207,7 @@ fn peers(kernel: &Kernel, cluster: &Cluster) -> Vec<Action> {
             known.insert(node);
         }
     }
+
     for (name, Record { member, address, .. }) in records() {
         let is_needed = kernel.spaces.get(name).is_some_and(|lockspace| is_used(name, lockspace));
         if is_needed && !known.contains(&member.node) {

@@ -144,12 +144,14 @@ impl Hello {
                 theirs.node, self.config_version, theirs.config_version
             ));
         }
+
         if theirs.config_version > self.config_version && !theirs.nodes.contains(&self.node) {
             return Some(format!(
                 "has cluster.conf version {}, which does not have this node (version {}): it was removed",
                 theirs.config_version, self.config_version
             ));
         }
+
         let same = self.began_like(theirs);
         if !same && self.last == 0 && theirs.last == 0 {
             return Some(format!("has other nodes in its cluster.conf (version {})", theirs.config_version));
@@ -160,11 +162,13 @@ impl Hello {
                 theirs.voters, self.voters
             ));
         }
+
         if self.both_went_alone(theirs) {
             return Some(
                 "went on alone, and so did this node: stop the one whose changes are to be lost and empty its --state directory".into(),
             );
         }
+
         // This comes last, so that it does not hide a split brain.
         if major_and_minor(&theirs.version).is_none_or(|release| release < OLDEST_PEER) {
             let (major, minor) = OLDEST_PEER;
@@ -364,6 +368,7 @@ fn check(message: &Message, from: NodeId, to: NodeId) -> anyhow::Result<()> {
         | T::MsgRequestPreVoteResponse => ensure!(message.term > 0, "malformed Raft message: {kind:?} without a term"),
         _ => bail!("Raft message of unexpected type {kind:?}"),
     }
+
     for entry in &message.entries {
         match entry.get_entry_type() {
             EntryType::EntryNormal => {}
@@ -371,12 +376,14 @@ fn check(message: &Message, from: NodeId, to: NodeId) -> anyhow::Result<()> {
             _ => bail!("malformed Raft message: unexpected change of the voters"),
         }
     }
+
     if kind == T::MsgAppend {
         let first = message.index.checked_add(1).context("malformed Raft message: the index overflows")?;
         let mut numbered = message.entries.iter().zip(first..);
         let is_in_sequence = numbered.all(|(entry, index)| entry.index == index && entry.term <= message.term);
         ensure!(is_in_sequence, "malformed Raft message: entries are out of sequence");
     }
+
     if kind == T::MsgSnapshot {
         let metadata = message.get_snapshot().get_metadata();
         ensure!(metadata.index > 0 && metadata.term > 0, "malformed Raft message: empty snapshot");

@@ -86,6 +86,7 @@ fn test(args: &Args, node: &str, really: bool) -> anyhow::Result<Exit> {
         ask::confirm(args, node, &lines.join("\n"))?;
         trial = Trial::prepare(&mut client, node)?;
     }
+
     match client.call(Request::FenceTest { node: node.into(), really }, None)? {
         Value::Tested(mut tested) => {
             let boot_timeout = args.timeout.map_or(trial::BOOT_TIMEOUT, Duration::from_secs);

@@ -42,6 +42,7 @@ impl Trial {
         let Ok(known) = conf.find(node) else { return Ok(None) };
         let Some(method) = known.methods_to_test().into_iter().next() else { return Ok(None) };
         let is_daemon_old = before.members.iter().any(|it| it.name == before.node && it.is_before_0_7());
+
         // It would switch the first method that counts, and another one would get the proof.
         if is_daemon_old && known.methods.first() != Some(&method) {
             let why = "this host's cluster-join is older than its packages: reboot it, or type this on another host";
@@ -56,6 +57,7 @@ impl Trial {
                 No(format!("{node}: {why}: first add a witness, or take <watchdog> out of cluster.conf")).into()
             );
         }
+
         if !before.members.iter().any(|it| it.name == known.name && is_heard(it)) {
             log(format_args!("{node}: does not run, so this test cannot show that it is the one that is switched"));
             return Ok(None);
@@ -79,6 +81,7 @@ impl Trial {
             };
             return Ok(Some(why));
         }
+
         if !self.needs_proof {
             return Ok(None);
         }
@@ -89,6 +92,7 @@ impl Trial {
                 "{node} is not back from a boot after {seconds} s, so method {method} is not proven"
             )));
         }
+
         if let Some(names) = self.bystanders(&client.status()?) {
             return Ok(Some(format!("{names} has gone down too: does it share its power or its device with {node}?")));
         }

@@ -67,6 +67,7 @@ impl Agents {
                 report(programs.run(&job));
             }
         };
+
         // A thread's name is at most 15 bytes long.
         let name: String = format!("{what} {node}").chars().filter(char::is_ascii).take(15).collect();
         if let Err(error) = thread::Builder::new().name(name).spawn(run) {

@@ -97,6 +97,7 @@ impl Control {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => return Err(error).with_context(|| format!("{name}")),
         }
+
         // The umask of this process denies access to all other users from the moment that the socket is created.
         let listener = UnixListener::bind(path).with_context(|| format!("{name}"))?;
         listener.set_nonblocking(true)?;
@@ -177,6 +178,7 @@ impl Control {
         let mut buffer = [0; 16 << 10];
         // Earlier reads left no complete line, so the next newline can only be in the new bytes.
         let mut seen = connection.input.len();
+
         // Only one buffer is read in each turn, so that one busy client does not keep the others waiting.
         let most = if connection.may_steer { buffer.len() } else { READ_ONLY_BYTES_PER_TURN };
         match connection.stream.read(&mut buffer[..most]) {
@@ -185,6 +187,7 @@ impl Control {
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => return,
             Err(_) => return self.close(id, heard),
         }
+
         while let Some(end) = connection.input[seen..].iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = connection.input.drain(..=seen + end).collect();
             seen = 0;
@@ -207,6 +210,7 @@ impl Control {
                 Err(error) => connection.fail(0, &format!("malformed request: {error}")),
             }
         }
+
         // A call with a configuration can be longer than `MAX_CALL`. Read-only clients never need to send one.
         let most = if connection.may_steer { MAX_LINE } else { MAX_CALL };
         if connection.input.len() > most {

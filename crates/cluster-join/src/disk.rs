@@ -91,7 +91,7 @@ impl Disk {
     }
 
     /// Returns whether to retry a write that has failed. `is_bearable` says whether the cluster can bear that for long. If
-    /// it has not for the time `timeout`, the daemon must exit, so that the other nodes can fence the host.
+    /// it has not been able to for `timeout`, the daemon must exit, so that the other nodes can fence the host.
     pub fn failed(&mut self, error: &anyhow::Error, now: u64, is_bearable: bool, timeout: Duration) -> bool {
         let code = error.chain().find_map(|cause| cause.downcast_ref::<io::Error>()).and_then(io::Error::raw_os_error);
         if !matches!(code, Some(ENOSPC | EDQUOT | EROFS)) {

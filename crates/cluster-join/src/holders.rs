@@ -218,6 +218,7 @@ fn ask_for_peer(ours: u32) -> Option<u64> {
     let kernel = kernel.ok()?;
     sendto(kernel.as_raw_fd(), &request, &NetlinkAddr::new(0, 0), MsgFlags::empty()).ok()?;
     let mut answer = [0; 512];
+
     // The kernel queues its answer before `sendto` returns, so there is no need to wait.
     let length = recv(kernel.as_raw_fd(), &mut answer, MsgFlags::MSG_DONTWAIT).ok()?;
     let answer = answer.get(..length)?;

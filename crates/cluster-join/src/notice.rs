@@ -51,6 +51,7 @@ impl Notices {
                 _ => return false,
             }
         }
+
         let texts = said.entry(key.to_owned()).or_default();
         texts.retain(|(_, at)| now.duration_since(*at) < REPEAT_INTERVAL);
         // Different texts about one subject are limited too, to one a second.

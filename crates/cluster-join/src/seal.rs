@@ -82,6 +82,7 @@ fn run(program: &Path, facts: &Path, call: &SealCall) -> anyhow::Result<()> {
         Verb::Seal if fs::metadata(program).is_ok_and(|file| file.permissions().mode() & 0o111 != 0) => "seal",
         Verb::Seal => bail!("there is no such program"),
     };
+
     let name = || facts.display().to_string();
     let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(facts).with_context(name)?;
     let file = Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, error)| error).with_context(name)?;

@@ -149,6 +149,7 @@ impl Guard {
                 return Err(error.context(name));
             }
         };
+
         if real_timeout < timeout {
             let (real_timeout, timeout) = (real_timeout.as_secs(), timeout.as_secs());
             nines_cli::log(format_args!(
@@ -156,6 +157,7 @@ impl Guard {
                  cluster-join must take less time"
             ));
         }
+
         let shared = Arc::new(Shared { orders: Mutex::new(Orders { until_ms, end: None }), changed: Condvar::new() });
         let orders = Arc::clone(&shared);
         let path = PathBuf::from(path);

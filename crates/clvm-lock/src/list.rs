@@ -46,6 +46,7 @@ pub fn list(args: &List) -> anyhow::Result<Exit> {
             status.node
         ));
     }
+
     let now = nines_cli::now();
     let lines: Vec<Line<'_>> = locks.iter().flat_map(lines).collect();
     let mut out = nines_cli::stdout();

@@ -59,6 +59,7 @@ pub fn command(
             command
         }
     };
+
     command.env("CLUSTER_LOCK_RESOURCE", resource).env("CLUSTER_LOCK_GENERATION", lock.generation.to_string());
     command.env(CONNECTION_VARIABLE, fstat(client).context("fstat")?.st_ino.to_string());
     command.env_remove("CLUSTER_LOCK_VALUE").env_remove("CLUSTER_LOCK_VALUE_STATE");
@@ -66,6 +67,7 @@ pub fn command(
         let state = if *valid { "valid" } else { "doubtful" };
         command.env("CLUSTER_LOCK_VALUE", value).env("CLUSTER_LOCK_VALUE_STATE", state);
     }
+
     // The command gets its own process group, so that everything that it starts can be stopped with it. At a terminal
     // it stays in the group of this program, because it has to be in the foreground there.
     if !std::io::stdin().is_terminal() && !in_foreground() {
@@ -100,6 +102,7 @@ pub fn run(command: &mut Command, lock: &impl AsFd, signals: &SignalFd) -> anyho
             return Ok(Ended::NotStarted(code));
         }
     };
+
     // If the command shares this program's process group, the terminal sends it signals such as Ctrl-C directly. They
     // must not be forwarded a second time.
     let shares_terminal = getpgid(i32::try_from(child.id()).ok().map(Pid::from_raw)) == Ok(getpgrp());

@@ -114,6 +114,7 @@ impl Agents {
             }
             input.push_str(&format!("{name}={value}\n"));
         }
+
         let until = Instant::now() + deadline;
         let start = |source| CallError::Start { agent: agent.into(), source };
         let mut command = command(&path, arguments);

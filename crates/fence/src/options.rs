@@ -118,6 +118,7 @@ pub fn build(device: &Device, node: &str, action: Option<&str>, metadata: Option
         let value = if selects { value.trim() } else { value };
         options.push((known.unwrap_or(name).to_owned(), value.to_owned()));
     }
+
     options.push(("nodename".into(), given("nodename").map_or(node, |(_, value)| value).into()));
     options.push(("agent".into(), device.agent.clone()));
     if let Some(action) = action {

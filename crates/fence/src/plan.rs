@@ -67,6 +67,7 @@ pub fn plan(method: &Method) -> Result<Plan<'_>, PlanError> {
             }
         }
     }
+
     if let Some(on) = plan.on.iter().find(|on| !plan.off.iter().any(|off| same_outlet(off.device, on.device))) {
         return Err(PlanError::NeverOff { device: on.device.name.clone() });
     }

@@ -130,6 +130,7 @@ impl Agents {
                 }
             }
         }
+
         if failures.is_empty() {
             failures.push(by_hand(node, "has no fence method"));
         }

@@ -55,6 +55,7 @@ impl Agents {
                 }
             }
         }
+
         if asked == 0 {
             states.push(by_hand(node, "has no fence device that can be asked"));
             good = false;

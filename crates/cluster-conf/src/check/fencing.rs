@@ -181,6 +181,7 @@ fn missing_methods<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<
             findings.warning(at, what);
         }
     }
+
     if !some_have && !watchdog && conf.nodes.len() > 1 && !conf.two_node {
         let at = child(root, "clusternodes").unwrap_or(root);
         let what = "no node has a fence method and there is no <watchdog>: the locks of a lost node wait for \

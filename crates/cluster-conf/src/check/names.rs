@@ -6,7 +6,7 @@ use roxmltree::Node;
 use super::{Findings, MAX_FINDINGS, Severity, child};
 use crate::schema::{self, Element};
 
-/// How many levels of elements are checked. No known element is levels_left.
+/// How many levels of elements are checked. No known element is deeper.
 const MAX_DEPTH: usize = 16;
 
 pub fn check<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
@@ -37,6 +37,7 @@ fn check_element<'a>(node: Node<'a, '_>, element: &Element, levels_left: usize, 
             findings.add(severity, attribute.range().start, what);
         }
     }
+
     for child in node.children().filter(Node::is_element) {
         if findings.is_full() {
             return;

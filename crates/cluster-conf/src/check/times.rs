@@ -37,6 +37,7 @@ fn check_joining<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a
         );
         findings.add_at_attribute(Severity::Warning, at, "post_join_delay", what);
     }
+
     if daemon.clean_start {
         let what = "clean_start=\"1\": nodes that were never seen count as off; use it only after you have checked that \
                     they are";
@@ -70,6 +71,7 @@ fn check_watchdog<'a>(root: Node<'a, '_>, conf: &Conf, bound: &Bound, findings: 
         );
         findings.add_at_attribute(Severity::Warning, at, "timeout", what);
     }
+
     let after = bound.after_lease();
     let daemon = &conf.fence_daemon;
     if daemon.post_fail_delay >= after {
@@ -81,6 +83,7 @@ fn check_watchdog<'a>(root: Node<'a, '_>, conf: &Conf, bound: &Bound, findings: 
         let at = child(root, "fence_daemon").unwrap_or(root);
         findings.add_at_attribute(Severity::Warning, at, "post_fail_delay", what);
     }
+
     if bound.grace > bound.watchdog + bound.lease && bound.grace > Duration::from_secs(60) {
         let what = format!(
             "quorum_grace {}: unless a fence agent is faster, the locks of a lost host wait {}",
@@ -89,6 +92,7 @@ fn check_watchdog<'a>(root: Node<'a, '_>, conf: &Conf, bound: &Bound, findings: 
         );
         findings.add_at_attribute(Severity::Warning, at, "quorum_grace", what);
     }
+
     // A starting cluster fences nodes that have not joined after `post_join_delay`. A host without a majority can still
     // join while `quorum_grace` lasts, so it should not be fenced during that time.
     if !daemon.clean_start
@@ -116,6 +120,7 @@ fn check_agent<'a>(device: Node<'a, '_>, bound: Option<&Bound>, findings: &mut F
             return;
         }
     }
+
     let seconds_of =
         |name: &str| number(&[name]).and_then(Result::ok).filter(|number| number.is_finite()).unwrap_or(0.0);
     let pauses = seconds_of("delay") + seconds_of("power_wait");
@@ -135,6 +140,7 @@ fn check_agent<'a>(device: Node<'a, '_>, bound: Option<&Bound>, findings: &mut F
         );
         findings.add_at_attribute(Severity::Warning, device, "timeout", what);
     }
+
     if let Some(after) = bound.map(Bound::after_lease).filter(|after| pauses >= after.as_secs_f64()) {
         let what =
             format!("fence device `{name}' pauses {pauses} s; a lost host has reset itself after {}", seconds(after));

@@ -15,6 +15,7 @@ pub fn check<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_
         );
         findings.warning(list, what);
     }
+
     for element in clusternodes(root) {
         let Some(node) = node_of(conf, element) else { continue };
         if element.attribute("altnet") == Some("1") && !node.altnet {
@@ -31,6 +32,7 @@ pub fn check<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_
             findings.warning(element, what);
         }
     }
+
     if conf.nodes.iter().all(|node| node.witness) {
         findings.error(list, "every node is a witness: none could hold a lock");
     }
@@ -46,6 +48,7 @@ pub fn check<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_
             findings.warning(element, format!("{name} has no <altname>, but other nodes have: it has only one link"));
         }
     }
+
     // Each name and altname found so far, with the name of its node.
     let mut taken: Vec<(&str, &str)> = conf.nodes.iter().map(|node| (node.name.as_str(), node.name.as_str())).collect();
     for element in clusternodes(root) {

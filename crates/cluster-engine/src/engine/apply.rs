@@ -41,6 +41,7 @@ impl Engine {
                 }
             }
         }
+
         self.old_copies.applied(self.view.state_at);
         // The daemon ends before the next tick, and its restart may just have got more time.
         if self.view.stopping {
@@ -129,6 +130,7 @@ impl Engine {
             };
             return self.out.push(Action::answer(connection, id, result));
         }
+
         let value = match result {
             Ok(value) => value,
             // The cluster dropped this request while this node was lost. The client still waits, so ask again.
@@ -144,6 +146,7 @@ impl Engine {
                 return self.out.push(Action::answer(connection, id, Err(self.view.failure(refusal))));
             }
         };
+
         let reply = match (&call.op, value) {
             (Op::Get { key }, _) => Ok(Reply::Now(self.view.key(key))),
             (Op::Keys { prefix }, _) => self.view.keys(prefix).map(Reply::Now),

@@ -36,6 +36,7 @@ impl Engine {
                 return self.log(format!("this host cannot parse version {version} of cluster.conf: {error}"));
             }
         };
+
         if version != self.view.conf.version || self.view.was_admitted {
             self.log(format!("configuration {version} is in force"));
         }
@@ -46,11 +47,13 @@ impl Engine {
             self.view.peers.count_anew(now, self.view.token_ms);
             self.time.hurry(now.ms);
         }
+
         self.view.token_ms = token_ms;
         if version < self.membership.file_version() {
             // The file that was read at the start is not in force. It may lack nodes or have other addresses for them.
             self.out.push(Action::Find(text.to_owned()));
         }
+
         // The device knows nothing of the grace, and must stay open while that changes.
         let device = |conf: &Conf| conf.watchdog.as_ref().map(|it| (it.device.clone(), it.timeout));
         let watchdog_changed = device(&self.view.conf) != device(&conf);

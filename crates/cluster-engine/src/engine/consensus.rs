@@ -81,6 +81,7 @@ impl Engine {
                 entry.index
             ));
         };
+
         let me = self.view.me();
         let demotes_me = change
             .changes
@@ -99,6 +100,7 @@ impl Engine {
             // A message that cannot be encoded counts as lost.
             let _ = self.send(messages);
         }
+
         match self.view.raw.apply_conf_change(&change) {
             Ok(state) => {
                 let line = format!("voters {:?}, learners {:?}", state.voters, state.learners);
@@ -111,6 +113,7 @@ impl Engine {
                 self.log(format!("entry {} of the cluster's log: cannot change the voters: {error}", entry.index));
             }
         }
+
         if let Ok(command) = serde_json::from_slice::<Command>(&change.context)
             && matches!(command, Command::Voters { .. })
         {

@@ -114,6 +114,7 @@ impl Engine {
             return Err((ErrorKind::Invalid, format!("{name} is not off: {by} still hears it")));
         }
         self.can_decide(now, name)?;
+
         // A voter that has just died still counts as present. The call would wait for a leader that never comes.
         if newest && self.view.leader().is_none() {
             return Err((
@@ -121,6 +122,7 @@ impl Engine {
                 format!("{name}: not acknowledged, because a majority may still elect a leader: try again"),
             ));
         }
+
         // An acknowledgement may reach the log late, when a new operation has begun, and must not confirm that
         // operation. So an operation number that is not assigned yet is refused here: the administrator cannot have
         // read it anywhere.

@@ -37,6 +37,7 @@ impl Engine {
         let name = self.view.conf.name_of(forced.peer);
         self.log(format!("{name} is certainly off ({}): this node goes on alone", forced.how));
         self.change_identity(|identity| identity.forced = forced);
+
         // New sessions carry a new greeting, which tells a joining third node that this node went on alone.
         self.reconnect();
         let alone = ConfState { voters: NodeId::numbers(&[self.view.me()]), ..ConfState::default() };

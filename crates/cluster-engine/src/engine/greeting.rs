@@ -27,6 +27,7 @@ impl Engine {
             return;
         }
         self.membership.greeted(node);
+
         // A node that was away may remember this node's log from before this node was removed and added again. That old
         // log is ignored.
         let known = hello.known.get(&me).filter(|(_, store)| self.view.state.configured.removed(store).is_none());
@@ -40,6 +41,7 @@ impl Engine {
         if self.blank && hello.last > 0 {
             self.adopt_formation(now, &hello);
         }
+
         // This check must come before the return below, because a second greeting may never arrive. Until `catching_up`
         // is set, a node that lost its log votes as if it were a new node.
         if self.blank && hello.commit > 0 && !self.view.identity.catching_up {
@@ -48,6 +50,7 @@ impl Engine {
                 "this node's log is empty, but the cluster's is not: this node has no vote before it has caught up",
             );
         }
+
         if let Some((incarnation, store)) = known {
             let another_boot = hello.boots.get(&me).is_some_and(|boot| *boot != self.view.boot);
             let another = *store != self.view.identity.store || another_boot;
@@ -55,6 +58,7 @@ impl Engine {
                 return self.known_as_later(*incarnation, store);
             }
         }
+
         // If the other node's log was emptied, it has fewer entries than this leader remembers.
         if self.view.leads()
             && let Some(progress) = self.view.raw.raft.mut_prs().get_mut(node.0)

@@ -142,6 +142,7 @@ impl Engine {
                 format!("another daemon has joined as this node (incarnation {incarnation}): two hosts of one name?");
             return self.out.push(Action::Exit(line));
         }
+
         // An emptied state directory is no old copy: everything in it has come from the cluster since then.
         let emptied = self.view.identity.catching_up && store != self.view.identity.store;
         let drops_log = !self.blank && !emptied;
@@ -153,6 +154,7 @@ impl Engine {
             ));
             self.old_copies.is_own = true;
         }
+
         let seed = self.seed;
         self.change_identity(|identity| {
             if drops_log {

@@ -121,6 +121,7 @@ impl Engine {
             let remedy = self.pair.reason(now, &self.view, &self.fencer).unwrap_or(remedy);
             return Some(format!("{votes} of {expected} votes, {needed} needed: {}; {remedy}", what.join(", ")));
         }
+
         let leaderless = self.lead.leaderless_since.is_some_and(|since| now.ms >= since + 2 * self.view.token_ms);
         if leaderless && self.view.identity.catching_up {
             return Some(

@@ -16,6 +16,7 @@ impl Engine {
         self.rewire(now);
         self.forced_applied();
         self.fencer.unfence_if_fenced(&self.view);
+
         // The member record shows whether this node left, even if the client that asked for it is gone. Without a
         // record, the node was removed: by its own `leave` call if one waits here, otherwise by a configuration update.
         let left = self.view.member(self.view.me()).map(|member| member.has_left());

@@ -65,6 +65,7 @@ impl Engine {
                 return Ok(Some(self.replace(&snapshot, &entries)?));
             }
         }
+
         if (room.is_none() && entries < max_entries && bytes < max_bytes) || applied < first {
             return Ok(None);
         }
@@ -76,6 +77,7 @@ impl Engine {
             }
             tail += 1;
         }
+
         // The first kept entry only supplies the term that precedes the other entries.
         let cut = (applied + 1 - (tail as u64)).clamp(first, applied);
         let all = self.view.raw.store().entries();

@@ -81,6 +81,7 @@ impl Engine {
             applied = snapshot.get_metadata().index;
             state = State::decode(snapshot.get_data())?;
         }
+
         let batch = loaded.log.number;
         let store = Store::new(conf_state, loaded)?;
         let mut old_copies = OldCopies::default();
@@ -107,6 +108,7 @@ impl Engine {
             leaving: None,
             stopping: false,
         };
+
         let mut engine = Self {
             time: Time::new(now),
             writes: Writes::new(batch),
@@ -129,6 +131,7 @@ impl Engine {
             overflows: 0,
             out: Vec::new(),
         };
+
         engine.spread_elections();
         engine.set_priority();
         if let Some(current) = engine.view.state.configured.current().cloned()

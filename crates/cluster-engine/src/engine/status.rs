@@ -29,6 +29,7 @@ impl View {
             (Some(member), _) => (MemberState::Lost, Some(member.since)),
             (None, _) => (MemberState::Absent, None),
         };
+
         let version = if id == self.me() {
             Some(env!("CARGO_PKG_VERSION").into())
         } else {

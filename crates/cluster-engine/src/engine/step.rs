@@ -107,6 +107,7 @@ impl Engine {
             }
             self.spread_elections();
         }
+
         if ticks > 0 {
             // After a pause, the receiving threads may need a moment too. So decisions that depend on a node's silence
             // wait for the next tick. If every tick is late, they are delayed only at every second tick.
@@ -174,6 +175,7 @@ impl Engine {
                 return;
             }
         };
+
         if let Some(message) = self.acceptable(now, message) {
             // The raft library refuses answers that it does not expect and messages of an old term. That is normal.
             let _ = self.view.raw.step(message);
@@ -253,6 +255,7 @@ impl Engine {
                 let _ = self.view.raw.propose_conf_change(Vec::new(), change);
             }
         }
+
         commands.extend(self.fence_changes(now));
         // The log ignores the calls of a lost node, so the node proposes them only when it is a member again.
         let may_propose_calls = self.view.leader().is_some()
@@ -270,6 +273,7 @@ impl Engine {
         if commands.is_empty() {
             return;
         }
+
         // Encoding a command as JSON cannot fail. If it did, the commands would count as lost in transit.
         let Ok(data) = serde_json::to_vec(&commands) else { return };
         let is_proposed = self.view.raw.propose(Vec::new(), data).is_ok();

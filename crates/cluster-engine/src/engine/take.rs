@@ -32,7 +32,8 @@ impl Engine {
     fn handle(&mut self, now: Now, caller: &Caller, id: u64, request: Request) -> Result<Reply, Refused> {
         let connection = caller.connection;
         // The locks of a session belong to the host, so they outlive the connection.
-        let owner = |sticky: bool, session: &Option<String>| (!sticky && session.is_none()).then_some(connection);
+        let owner =
+            |sticky: bool, session: &Option<String>| if sticky || session.is_some() { None } else { Some(connection) };
         let (op, wait_ms) = match request {
             Request::Status => return Ok(Reply::Now(Value::Status(Box::new(self.status(now))))),
             Request::Locks => return Ok(Reply::Now(Value::Locks(self.view.locks()))),
@@ -112,7 +113,7 @@ impl Engine {
         {
             return Err((ErrorKind::Inquorate, format!("{name}: {reason}")));
         }
-        // With a wait of zero the call does not wait for a lock. But the decision itself may_grant time, so it gets no
+        // With a wait of zero the call does not wait for a lock. But the decision itself takes time, so it gets no
         // deadline.
         let deadline = wait_ms.filter(|wait| *wait > 0).map(|wait| now.ms.saturating_add(wait));
         Ok(self.calls.submit_until(now, connection, id, op, deadline))

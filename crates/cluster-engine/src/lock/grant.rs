@@ -68,12 +68,14 @@ impl Table {
             let message = format!("{name}: held in {} already: convert it to {mode}", grant.mode);
             return Some(Err(Refusal::new(ErrorKind::Invalid, message)));
         }
+
         if let Some(wait) = resource.waiting.iter().find(|wait| wait.owner == *owner) {
             let mut refusal =
                 Refusal::new(ErrorKind::Busy, format!("{name}: the same owner already waits for this lock"));
             refusal.holders.push(wait.holder());
             return Some(Err(refusal));
         }
+
         let free = resource.converting.is_empty() && resource.waiting.is_empty() && resource.admits(owner, mode);
         // A lock in mode NL conflicts with nothing, and does not wait in any queue.
         let grantable = free || mode == Mode::Nl;
@@ -88,6 +90,7 @@ impl Table {
         } else {
             None
         };
+
         if let Some(refusal) = refusal {
             self.drop_if_empty(name);
             return Some(Err(refusal));
@@ -103,6 +106,7 @@ impl Table {
             self.remember(owner, name);
             return None;
         }
+
         self.remember(owner, name);
         let generation = self.next_generation();
         let grant = Grant {
@@ -145,6 +149,7 @@ impl Table {
                 format!("{name}: the lock's mode is already being converted"),
             )));
         }
+
         let down = held.is_down_conversion_to(mode);
         if let Some(value) = asked.value {
             if !may_write_value(held) || !(held == mode || down) {
@@ -153,6 +158,7 @@ impl Table {
             }
             resource.value = Some((value.to_owned(), true));
         }
+
         if held == mode {
             return Some(Ok(self.granted_answer(name, generation)));
         }
@@ -165,6 +171,7 @@ impl Table {
         if asked.now_or_never {
             return Some(Err(Refusal { kind: ErrorKind::Busy, message: format!("{name}: in use"), holders }));
         }
+
         // An earlier conversion waits for this holder, and this conversion would queue behind it: a deadlock.
         if let Some(ahead) = resource.converting.iter().find(|wait| !wait.mode.compatible(held)) {
             let message = format!("{name}: another holder converts to {} and waits for this one", ahead.mode);
@@ -320,6 +327,7 @@ impl Table {
         {
             *valid = false;
         }
+
         let mut refused = Vec::new();
         let before = resource.granted.len() + resource.waiting.len();
         resource.granted.retain(|grant| grant.owner != *owner);

@@ -45,6 +45,7 @@ impl Table {
             }
             return Err(Refusal::new(ErrorKind::Invalid, format!("{name}: this lock is held by this host already")));
         }
+
         let offered = Offer { to: owner.node, number };
         let grant = resource.granted.iter_mut().find(|grant| grant.offer == Some(offered)).ok_or_else(gone)?;
         let giver = std::mem::replace(&mut grant.owner, owner.clone());
@@ -56,6 +57,7 @@ impl Table {
         grant.accepted = Some(number);
         self.generation = next;
         let mode = grant.mode;
+
         // The new owner may also be waiting for the lock with an ordinary request. A request for the same mode is
         // granted now. A request for another mode is refused, as a new request would be.
         let waited: Vec<(u64, _)> =
@@ -72,6 +74,7 @@ impl Table {
             };
             decided.push(Decided { call, result });
         }
+
         // The giver loses its lock, and any conversion that it still waited for.
         self.release(name, &giver, End::Given, decided);
         // Moves the lock to its new owner in the index too.

@@ -51,6 +51,7 @@ impl Store {
             wanted: Cell::new(false),
             outdated: false,
         };
+
         let mut entries = log.entries;
         if let Some(snapshot) = &snapshot {
             let (index, term) = (snapshot.get_metadata().index, snapshot.get_metadata().term);
@@ -69,6 +70,7 @@ impl Store {
             store.hard_state.commit = store.hard_state.commit.max(index);
             store.hard_state.term = store.hard_state.term.max(term);
         }
+
         if let Some(first) = entries.first() {
             let wanted = store.before.index + 1;
             anyhow::ensure!(first.index == wanted, "the log begins at entry {} instead of {wanted}", first.index);

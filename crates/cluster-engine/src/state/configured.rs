@@ -290,6 +290,7 @@ impl State {
             );
             return Err(Refusal::new(ErrorKind::Busy, message));
         }
+
         // A node that was cut off may have armed its watchdog with the old settings, and may come back with them.
         let is_lost =
             |(id, member): &(&NodeId, &MemberRecord)| nodes.contains_key(id) && member.standing == Standing::Lost;
@@ -332,6 +333,7 @@ impl State {
             );
             return Err(Refusal::new(ErrorKind::Busy, message));
         }
+
         let how = if held.is_empty() { String::new() } else { format!("gave back {}", few(&held)) };
         let who = leave.who;
         match leave.conf {
@@ -350,6 +352,7 @@ impl State {
                 self.void(node, "it left", time, &mut Results { decided, effects });
             }
         }
+
         self.clean_up(node, Over::Boot, time, decided);
         self.audit.record(time, "left", &name, &who, &how);
         effects.push(Effect::Left { node });

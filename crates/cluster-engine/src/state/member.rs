@@ -123,6 +123,7 @@ impl From<Record> for MemberRecord {
             Record { incarnation: Incarnation::NONE, .. } => Standing::Absent,
             _ => Standing::Lost,
         };
+
         let Record {
             since,
             incarnation,

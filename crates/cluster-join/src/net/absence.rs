@@ -59,6 +59,7 @@ fn explain(why: &Why, ours: (&str, SocketAddr), theirs: (&str, SocketAddr), key:
             format!("{name} is {ip} on this host, where no other host is: give it its real address in /etc/hosts");
         return (what, Some(format!("getent hosts {name}")));
     }
+
     let (what, command) = match why {
         Why::Silent => (
             format!(

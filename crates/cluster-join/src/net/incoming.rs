@@ -114,6 +114,7 @@ fn admit(stream: TcpStream, from: SocketAddr, ring: usize, shared: &Arc<Shared>)
             return;
         }
     }
+
     waiting.push((id, copy));
     drop(handshakes);
     let threads = Arc::clone(shared);
@@ -183,6 +184,7 @@ fn register(
         let _ = waiting.send_all(&mut sender, &threads);
         sender.close();
     };
+
     if let Err(error) = thread::Builder::new().name("peer-out".into()).spawn(send) {
         locked(&shared.sessions).ended(at, link);
         return Err(error).context("cannot start the thread that sends to this node");

@@ -167,6 +167,7 @@ impl Net {
             notices: Notices::default(),
             counters: setup.counters,
         });
+
         let mut net = Self {
             shared,
             listening: [None, None],
@@ -217,6 +218,7 @@ impl Net {
                 self.listening[ring] = None;
             }
         }
+
         for ring in 0..RINGS {
             if before[ring] == own[ring] {
                 continue;

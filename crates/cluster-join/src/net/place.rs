@@ -97,6 +97,7 @@ impl Places {
                 .spawn(resolve)
                 .context("cannot start a thread to look up a node's name")?;
         }
+
         drop(sender);
         let node = conf.node(me).context("this node is not in cluster.conf")?;
         let own = node.resolve(conf.port)?;

@@ -42,6 +42,7 @@ pub fn read_all(mut receiver: Receiver, at: At, link: u64, hello: Hello, from: I
             }
         }
     };
+
     // If this node opened the session, another thread reports its end.
     let was_current = locked(&shared.sessions).ended(at, link);
     if was_current && !at.ours {

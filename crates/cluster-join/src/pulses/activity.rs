@@ -14,7 +14,7 @@ const GENERATIONS: usize = 4;
 pub enum Activity {
     /// The loop, another thread of the daemon, or a program that the loop has started.
     WaitsForDisk,
-    WaitsForProcessor,
+    WaitsForCpu,
     /// It has run since the last sample, or has started a program that has not ended.
     Busy,
     /// It is stopped, or waits for something that has not come since the last sample.
@@ -40,10 +40,10 @@ impl Observer {
             Some(State::Stopped) => Activity::Asleep,
             _ if others.contains(&State::Uninterruptible) => Activity::WaitsForDisk,
             Some(State::Runnable) if has_run_for.is_some_and(|time| time >= STARVED_BELOW) => Activity::Busy,
-            Some(State::Runnable) => Activity::WaitsForProcessor,
+            Some(State::Runnable) => Activity::WaitsForCpu,
             _ if has_run_for != Some(0) || !children.is_empty() => Activity::Busy,
             // That thread may have a lock that the loop waits for.
-            _ if others.contains(&State::Runnable) => Activity::WaitsForProcessor,
+            _ if others.contains(&State::Runnable) => Activity::WaitsForCpu,
             _ => Activity::Asleep,
         }
     }
@@ -116,11 +116,11 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_sleeps_or_is_stopped_is_told_from_one_that_waits_for_a_child_or_a_processor() {
+    fn a_process_that_sleeps_or_is_stopped_is_told_from_one_that_waits_for_a_child_or_a_cpu() {
         assert!(comes_to_be("read line", Activity::Asleep));
         assert!(comes_to_be("kill -STOP $$", Activity::Asleep));
         assert!(comes_to_be("cat; :", Activity::Busy));
         // Between these samples it cannot get enough of a CPU.
-        assert!(comes_to_be("while :; do :; done", Activity::WaitsForProcessor));
+        assert!(comes_to_be("while :; do :; done", Activity::WaitsForCpu));
     }
 }

@@ -11,9 +11,9 @@ pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// After this long without a beat, a loop is not just idle.
 const SUSPECT_AFTER: Duration = Pulse::LONGEST_WAIT.saturating_add(SAMPLE_INTERVAL);
 /// A suspect loop hangs when it has not even woken for this long. No call of our daemons waits a minute for an answer.
-const LONGEST_SLEEP: Duration = Duration::from_secs(40);
+const SLEEP_TIMEOUT: Duration = Duration::from_secs(40);
 /// It also hangs when it spins, or retries, for this long.
-const LONGEST_TASK: Duration = Duration::from_secs(600);
+const TASK_TIMEOUT: Duration = Duration::from_secs(600);
 /// After this long without a beat, people are told, whatever the loop waits for.
 const REPORT_AFTER: Duration = Duration::from_secs(120);
 /// For this many seconds, they are told of a restart.
@@ -61,7 +61,7 @@ impl Judge {
         };
         let trouble = match activity {
             Activity::WaitsForDisk => Trouble::WaitsForDisk,
-            Activity::WaitsForProcessor => Trouble::WaitsForProcessor,
+            Activity::WaitsForCpu => Trouble::WaitsForProcessor,
             Activity::Busy => {
                 self.sleep = Duration::ZERO;
                 self.task += SAMPLE_INTERVAL;
@@ -73,11 +73,12 @@ impl Judge {
                 Trouble::Busy
             }
         };
+
         if self.silence >= REPORT_AFTER {
             // The first cause stays, because each change would be another alert.
             self.acute.get_or_insert(trouble);
         }
-        if self.sleep < LONGEST_SLEEP && self.task < LONGEST_TASK {
+        if self.sleep < SLEEP_TIMEOUT && self.task < TASK_TIMEOUT {
             return Verdict::Leave;
         }
         self.sleep = Duration::ZERO;
@@ -125,9 +126,9 @@ mod tests {
     }
 
     #[test]
-    fn waiting_for_a_disk_or_a_processor_is_reported_but_is_no_hang() {
+    fn waiting_for_a_disk_or_a_cpu_is_reported_but_is_no_hang() {
         for (activity, trouble) in
-            [(Activity::WaitsForDisk, Trouble::WaitsForDisk), (Activity::WaitsForProcessor, Trouble::WaitsForProcessor)]
+            [(Activity::WaitsForDisk, Trouble::WaitsForDisk), (Activity::WaitsForCpu, Trouble::WaitsForProcessor)]
         {
             let (killed, judge) = after_last_beat(&[Some(activity)]);
             assert_eq!((killed, judge.trouble(3600)), (None, Some(trouble)));

@@ -57,6 +57,7 @@ impl Wants {
             }
             Self::Changes(prefix, after) => (prefix, after),
         };
+
         let keys = &state.keys;
         let Some(behind) = keys.events(*after) else {
             let message =
@@ -72,6 +73,7 @@ impl Wants {
             bytes += event.key.len() + event.value.as_ref().map_or(0, String::len);
             events.push(event.clone());
         }
+
         if events.is_empty() {
             *after = revision.max(*after);
             return None;

@@ -67,6 +67,7 @@ impl Fencer {
                 tested: view.state.fencing.tested(node.id).cloned(),
             }
         });
+
         let mut pending: Vec<_> =
             view.state.fencing.all_pending().map(|operation| self.for_clients(now, view, leases, operation)).collect();
         // A pair that has lost its majority fences outside the log. The operation in the log makes no progress then,
@@ -75,6 +76,7 @@ impl Fencer {
             pending.retain(|operation| operation.node != outside.node);
             pending.insert(0, outside);
         }
+
         Fences {
             pending,
             history: view
@@ -108,6 +110,7 @@ impl Fencer {
             };
             notes.push(note.about(name));
         }
+
         for (node, member) in &view.state.members {
             let Some(hold) = &member.held else { continue };
             let name = view.conf.name_of(*node);

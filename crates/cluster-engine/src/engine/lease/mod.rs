@@ -243,6 +243,7 @@ impl Leases {
             }
             return Vec::new();
         }
+
         let mut actions = if self.outdated { self.open_anew(now, view) } else { Vec::new() };
         let Some(lease) = self.lease_until(now, view) else { return actions };
         if lease + grace > self.fed_until && !self.seal.is_stuck(now) {

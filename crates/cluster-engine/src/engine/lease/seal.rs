@@ -194,6 +194,7 @@ impl Leases {
                 actions.push(self.announce(Reset { by, why }));
             }
         }
+
         if (was_sealed || self.is_sealed())
             && let Some(order) = self.feed()
         {

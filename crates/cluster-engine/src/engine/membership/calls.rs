@@ -79,6 +79,7 @@ impl View {
                 conf.name, self.conf.name
             )));
         }
+
         if let Some(reason) = blocked {
             return Err((ErrorKind::Inquorate, format!("not quorate: {reason}")));
         }
@@ -96,6 +97,7 @@ impl View {
             );
             return Err((ErrorKind::Changed, message));
         }
+
         for node in &conf.nodes {
             if let Some(known) = self.state.configured.node(node.id).filter(|known| known.name != node.name) {
                 let what = format!(
@@ -105,6 +107,7 @@ impl View {
                 return Err(invalid(what));
             }
         }
+
         let away = |node: &&ClusterNode| !self.is_member(node.id);
         if conf.port != self.conf.port
             && let Some(node) = conf.nodes.iter().filter(|node| self.conf.node(node.id).is_some()).find(away)
@@ -116,6 +119,7 @@ impl View {
             );
             return Err((ErrorKind::Busy, message));
         }
+
         let voting = self.voters_and_outgoing();
         if let Some(back) =
             conf.nodes.iter().find(|node| self.state.configured.lacks(node.id) && voting.contains(&node.id))
@@ -127,6 +131,7 @@ impl View {
             );
             return Err((ErrorKind::Busy, message));
         }
+
         if let Some(reason) = self.nobody_votes(&conf).or_else(|| self.conf.refuse_two_voters(&conf)) {
             return Err(invalid(reason));
         }
@@ -157,6 +162,7 @@ impl View {
             );
             return Err((ErrorKind::Inquorate, message));
         }
+
         if !self.admitted() {
             return Err((ErrorKind::Busy, "this node has not joined yet".into()));
         }

@@ -69,6 +69,7 @@ impl Membership {
                 (false, why)
             }
         };
+
         let problem = if why.is_empty() { None } else { Some(Action::Log(format!("configuration {version}: {why}"))) };
         // A node that has not joined yet sends its report later, when it has joined.
         if !view.was_admitted || view.is_leaving() || self.removed.is_some() {

@@ -44,6 +44,7 @@ fn own_change(now: Now, view: &View, fencer: &Fencer) -> Option<Command> {
         let former = view.member(node).filter(|member| member.is_present() && member.incarnation < view.run())?;
         return Some(Command::Lost { node, incarnation: former.incarnation, time });
     }
+
     if view.is_leaving() {
         return None;
     }

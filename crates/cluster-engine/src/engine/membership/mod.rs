@@ -184,6 +184,7 @@ impl Membership {
                 }
             }
         }
+
         if let Some(version) = self.removed {
             notes.push(note(format!("this node is not in configuration {version}")));
         }

@@ -62,6 +62,7 @@ impl Pair {
                 format!("the last known incarnation of {name} is {known}, not {incarnation}"),
             )));
         }
+
         if let Some(refusal) = view.refuse_as_newest(now) {
             return Some(Err(refusal));
         }

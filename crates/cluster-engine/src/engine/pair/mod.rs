@@ -211,6 +211,7 @@ impl Pair {
         } else {
             None
         };
+
         if let Some(refusal) = refusal {
             return Some(Err(refusal));
         }

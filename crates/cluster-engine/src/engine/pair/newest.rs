@@ -102,7 +102,7 @@ impl View {
             }
         };
         let (end, node) = self.rivals(now).map(|node| (end_of(node), node)).max()?;
-        (end > own).then_some(node)
+        if end > own { Some(node) } else { None }
     }
 
     pub(super) fn objection(&self, now: Now) -> Option<Objection> {

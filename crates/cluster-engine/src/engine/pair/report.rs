@@ -36,6 +36,7 @@ impl Pair {
             }
             return None;
         };
+
         let has_methods = view.conf.node(peer).is_some_and(|node| !node.methods.is_empty());
         Some(if !has_methods {
             format!(

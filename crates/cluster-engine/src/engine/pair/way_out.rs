@@ -21,6 +21,7 @@ impl Engine {
         if missed.is_empty() {
             return if is_stuck { view.ask_elsewhere(now) } else { None };
         }
+
         // Voters that are away get the time to boot. A node without a vote does not notice that its leader is gone, so
         // their silence counts too.
         let delay = ms(view.conf.fence_daemon.boot_delay);

@@ -92,12 +92,14 @@ impl Paths {
                 *speaker == me && view.is_settled(now, *since)
             }
         };
+
         if !self.deaf.iter().any(concerns_leader) {
             self.moved = None;
             return None;
         }
         let (at, attempts) = self.moved.unwrap_or((0, 0));
         let early = attempts > 0 && now.ms < at + (view.token_ms << attempts);
+
         // After several failed attempts to fence a node, this node may be the leader because the agents of the other
         // hosts do not work. Then it keeps the leadership.
         let keeps_failing = |operation: &Operation| operation.node != me && operation.attempts >= 3;
@@ -108,6 +110,7 @@ impl Paths {
         {
             return None;
         }
+
         // The new leader must have strictly more paths. Otherwise the leadership would circle among nodes that each
         // miss a path.
         let heir = view.heir().filter(|heir| view.merit(now, *heir) > view.merit(now, me))?;

@@ -24,6 +24,7 @@ impl Peers {
         let Some(peer) = self.others.get_mut(&hello.node) else { return false };
         let run = |hello: &Hello| (hello.incarnation, hello.store.clone());
         let same_run = peer.hello.as_ref().filter(|known| run(known) == run(hello));
+
         // Two threads report two sessions, perhaps not in the order in which the sessions opened. So an older
         // greeting may come after a newer one.
         if same_run.is_some_and(|known| known.greeting > hello.greeting) {
