@@ -16,11 +16,11 @@ use crate::counters::{areas, regions};
 
 const PROGRAM: &str = "domu-backup";
 const COUNTERS_MEMORY: &str = "/sys/module/dm_mod/parameters/stats_current_allocated_bytes";
-const PROCESSORS: &str = "/sys/devices/system/cpu/possible";
-/// The most areas in a volume. Each costs the kernel 120 bytes, and 104 for each processor.
-const AREAS: u64 = 16_384;
+const POSSIBLE_CPUS: &str = "/sys/devices/system/cpu/possible";
+/// The most areas in a volume. Each costs the kernel 120 bytes, and 104 for each CPU.
+const MAX_AREAS: u64 = 16_384;
 /// The smallest area, in sectors.
-const SMALLEST: u64 = 32_768;
+const MIN_AREA: u64 = 32_768;
 
 /// The key `lvm/changes/ID`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +38,7 @@ pub struct Map {
 impl Map {
     #[must_use]
     pub fn new(mark: &str, sectors: u64) -> Self {
-        let area = sectors.div_ceil(AREAS).next_power_of_two().max(SMALLEST);
+        let area = sectors.div_ceil(MAX_AREAS).next_power_of_two().max(MIN_AREA);
         let written = (0..sectors.div_ceil(area).div_ceil(4)).map(|_| '0').collect();
         Self { mark: mark.into(), sectors, area, written, closed: 0 }
     }
@@ -47,14 +47,16 @@ impl Map {
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let map: Self = serde_json::from_str(text).ok()?;
-        let (new, is_plain) = (Self::new("", map.sectors), |text: &str| text.bytes().all(|it| it.is_ascii_hexdigit()));
-        let fits = (map.area, map.written.len()) == (new.area, new.written.len());
-        (fits && !map.mark.is_empty() && is_plain(&map.mark) && is_plain(&map.written)).then_some(map)
+        let new = Self::new("", map.sectors);
+        let fits = map.area == new.area && map.written.len() == new.written.len();
+        let is_hex = |text: &str| text.bytes().all(|it| it.is_ascii_hexdigit());
+        (fits && !map.mark.is_empty() && is_hex(&map.mark) && is_hex(&map.written)).then_some(map)
     }
 
     /// The map of the volume with this id. With `stale`, the caller must just have read another key with a majority.
     pub fn get(client: &mut Client, id: &str, stale: bool) -> Option<Self> {
-        Self::parse(&client.get(&format!("{CHANGES}{id}"), stale).ok()?.1?.value)
+        let (_, entry) = client.get(&format!("{CHANGES}{id}"), stale).ok()?;
+        Self::parse(&entry?.value)
     }
 
     /// Stores or deletes the map. The caller has the volume's lock, or that of its group.
@@ -63,7 +65,8 @@ impl Map {
     /// The cluster has no majority, or no room for one more map.
     pub fn put(client: &mut Client, id: &str, map: Option<&Self>) -> io::Result<()> {
         let (key, value) = (format!("{CHANGES}{id}"), map.map(serde_json::to_string).transpose()?);
-        let revision = client.get(&key, false).map_err(io::Error::other)?.1.map_or(0, |entry| entry.revision);
+        let (_, entry) = client.get(&key, false).map_err(io::Error::other)?;
+        let revision = entry.map_or(0, |entry| entry.revision);
         if revision == 0 && value.is_none() {
             return Ok(());
         }
@@ -84,6 +87,7 @@ impl Map {
         digit.and_then(|digit| char::from(*digit).to_digit(16)).is_none_or(|digit| digit >> (area % 4) & 1 == 1)
     }
 
+    /// Adds the writes in an answer to `@stats_print`. `None`: it does not cover the volume.
     fn with(self, counters: &str) -> Option<Self> {
         // A counter may stand for several areas of the map.
         let counted = areas(counters)?;
@@ -108,24 +112,16 @@ impl<F: Fn(&str) -> io::Result<String>> Counters<F> {
     /// # Errors
     /// They would take too much of the host's memory.
     pub fn start(&self, map: &Map) -> io::Result<()> {
-        let number =
-            |file: &str, word| fs::read_to_string(file).ok()?.split_whitespace().nth(word)?.parse::<u64>().ok();
-        // The kernel's own limit is a quarter. The rest of that is for pvmove, and for the search for bad sectors.
         // A volume's former counters go when its backup is complete, so their successors take no more.
-        if !self.exist()
-            && number(COUNTERS_MEMORY, 0)
-                .zip(number("/proc/meminfo", 1))
-                .is_some_and(|(used, kib)| used >= (kib << 10) / 8)
-        {
+        if !self.exist() && is_memory_used_up() {
             return Err(io::Error::other(
                 "the counters of changed blocks, for backups, use an eighth of this host's memory already: raise \
                  dom0_mem",
             ));
         }
-        let last = fs::read_to_string(PROCESSORS).ok().and_then(|it| it.trim().rsplit('-').next()?.parse::<u64>().ok());
-        // So a host with many processors needs no more memory than one with four.
-        let area = map.area * (last.unwrap_or(0) + 1).div_ceil(4).next_power_of_two();
-        self.0(&format!("@stats_create 0+{} {area} {PROGRAM} {}", map.sectors, map.mark)).map(drop)
+        // So a host with many CPUs needs no more memory than one with four.
+        let area = map.area * possible_cpus().div_ceil(4).next_power_of_two();
+        self.send(&format!("@stats_create 0+{} {area} {PROGRAM} {}", map.sectors, map.mark)).map(drop)
     }
 
     #[must_use]
@@ -137,7 +133,7 @@ impl<F: Fn(&str) -> io::Result<String>> Counters<F> {
     #[must_use]
     pub fn add_to(&self, map: Map) -> Option<Map> {
         let region = self.regions(|mark| mark == map.mark).ok()?.pop()?;
-        map.with(&self.0(&format!("@stats_print {region}")).ok()?)
+        map.with(&self.send(&format!("@stats_print {region}")).ok()?)
     }
 
     /// Deletes all counters but those of the mark `kept`.
@@ -146,14 +142,33 @@ impl<F: Fn(&str) -> io::Result<String>> Counters<F> {
     /// The kernel refuses.
     pub fn stop_others(&self, kept: Option<&str>) -> io::Result<()> {
         let others = self.regions(|mark| Some(mark) != kept)?;
-        others.iter().try_for_each(|region| self.0(&format!("@stats_delete {region}")).map(drop))
+        others.iter().try_for_each(|region| self.send(&format!("@stats_delete {region}")).map(drop))
+    }
+
+    fn send(&self, message: &str) -> io::Result<String> {
+        (self.0)(message)
     }
 
     /// A line of the list is `ID: START+LENGTH AREA PROGRAM MARK`.
     fn regions(&self, is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<String>> {
-        let list = self.0(&format!("@stats_list {PROGRAM}"))?;
+        let list = self.send(&format!("@stats_list {PROGRAM}"))?;
         Ok(list.lines().filter(|line| line.split(' ').nth(4).is_some_and(&is_wanted)).flat_map(regions).collect())
     }
+}
+
+/// Whether all counters take an eighth of the host's memory. The kernel's own limit is a quarter. The rest of that is for
+/// pvmove, and for the search for bad sectors.
+fn is_memory_used_up() -> bool {
+    let number = |file: &str, word| fs::read_to_string(file).ok()?.split_whitespace().nth(word)?.parse::<u64>().ok();
+    let used = number(COUNTERS_MEMORY, 0);
+    let total_kib = number("/proc/meminfo", 1);
+    used.zip(total_kib).is_some_and(|(used, kib)| used >= (kib << 10) / 8)
+}
+
+fn possible_cpus() -> u64 {
+    let range = fs::read_to_string(POSSIBLE_CPUS).unwrap_or_default();
+    let last = range.trim().rsplit('-').next().and_then(|number| number.parse::<u64>().ok());
+    last.unwrap_or(0) + 1
 }
 
 #[cfg(test)]
@@ -184,7 +199,7 @@ mod tests {
     #[test]
     fn only_the_counters_of_its_own_mark_are_added() {
         let line =
-            |area: u64| format!("{}+32768 9 0 9 0 {1} 0 {1} 0 0 0 0 0 0\n", area * SMALLEST, u8::from(area == 4));
+            |area: u64| format!("{}+32768 9 0 9 0 {1} 0 {1} 0 0 0 0 0 0\n", area * MIN_AREA, u8::from(area == 4));
         let counters = Counters(|message: &str| match message {
             "@stats_print 3" => Ok((0..5).map(line).collect()),
             _ => Ok("2: 0+163840 32768 domu-backup ff\n3: 0+163840 32768 domu-backup 5e1f\n".into()),

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use crate::KeeperLock;
-use crate::slow::{FRESH, name};
+use crate::slow::{NOTE_LIFETIME, name};
 
 const FOLDER: &str = "/run/lvm/dying";
 /// A failure that takes this long is worth avoiding.
-pub const LONG: Duration = Duration::from_secs(1);
+pub const SLOW_FAILURE_THRESHOLD: Duration = Duration::from_secs(1);
 
 fn file(device: &Path) -> Option<PathBuf> {
     Some(Path::new(FOLDER).join(name(&nines_sys::blk::sysfs_of(device)?)?))
@@ -21,32 +21,39 @@ fn file(device: &Path) -> Option<PathBuf> {
 
 /// Notes that a read of the label of `device` has failed after the time `took`. Without the note, commands only take longer.
 pub fn note_failure(device: &Path, took: Duration) {
-    if took >= LONG && KeeperLock::is_running() {
-        let _ = fs::create_dir_all(FOLDER)
-            .map(|()| file(device).map(|file| fs::write(file, device.as_os_str().as_bytes())));
+    if took < SLOW_FAILURE_THRESHOLD || !KeeperLock::is_running() || fs::create_dir_all(FOLDER).is_err() {
+        return;
+    }
+    if let Some(file) = file(device) {
+        let _ = fs::write(file, device.as_os_str().as_bytes());
     }
 }
 
 #[must_use]
 pub fn is_noted(device: &Path) -> bool {
     let age = || fs::metadata(file(device)?).ok()?.modified().ok()?.elapsed().ok();
-    Path::new(FOLDER).exists() && age().is_some_and(|age| age < FRESH)
+    Path::new(FOLDER).exists() && age().is_some_and(|age| age < NOTE_LIFETIME)
 }
 
 /// Keeps all notes fresh, and returns their devices. The note of a disk that is gone is removed.
 #[must_use]
 pub fn renew() -> Vec<PathBuf> {
-    let renew = |note: PathBuf| {
-        let device = PathBuf::from(fs::read_to_string(&note).ok().filter(|text| !text.is_empty())?);
-        if file(&device).as_ref() != Some(&note) {
-            return fs::remove_file(note).ok().and(None);
-        }
-        fs::File::open(note).and_then(|file| file.set_modified(SystemTime::now())).ok().map(|()| device)
-    };
-    fs::read_dir(FOLDER).into_iter().flatten().flatten().filter_map(|entry| renew(entry.path())).collect()
+    fs::read_dir(FOLDER).into_iter().flatten().flatten().filter_map(|entry| renew_note(&entry.path())).collect()
+}
+
+fn renew_note(note: &Path) -> Option<PathBuf> {
+    let device = PathBuf::from(fs::read_to_string(note).ok().filter(|text| !text.is_empty())?);
+    if file(&device).as_deref() != Some(note) {
+        let _ = fs::remove_file(note);
+        return None;
+    }
+    fs::File::open(note).and_then(|file| file.set_modified(SystemTime::now())).ok()?;
+    Some(device)
 }
 
 pub fn forget(device: &Path) {
-    // A note that stays is tried again.
-    let _ = file(device).map(fs::remove_file);
+    if let Some(file) = file(device) {
+        // A note that stays is tried again.
+        let _ = fs::remove_file(file);
+    }
 }

@@ -67,7 +67,9 @@ impl Gate {
         let mut gates = Self::list(control, false)?;
         let stalled: Vec<_> =
             gates.iter().filter(|gate| gate.failed && gate.is_below()).flat_map(Self::above).collect();
-        gates.iter_mut().for_each(|gate| gate.failed |= stalled.contains(&gate.id));
+        for gate in &mut gates {
+            gate.failed |= stalled.contains(&gate.id);
+        }
         Ok(gates)
     }
 
@@ -81,21 +83,14 @@ impl Gate {
         Ok(Self::list(control, true)?.into_iter().filter(is_free).collect())
     }
 
+    /// Either the [idle](Self::idle) gates, or all others.
     fn list(control: &Control, idle: bool) -> io::Result<Vec<Self>> {
         let devices = control.list()?;
         let behind = devices.iter().filter_map(|device| volume(device, BEHIND).map(|id| (id, device)));
         let legs = devices.iter().filter_map(|device| Some((volume(device, LEGS)?, device)));
         let legs: BTreeMap<_, _> = legs.collect();
-        let is_idle = |(id, _): &(&str, &Listed)| {
-            legs.get(id).is_some_and(|legs| {
-                let table = |layer| control.table(By::Uuid(&format!("LVM-{id}{layer}")), false).unwrap_or_default();
-                // With a snapshot, the target in between is `snapshot-origin` or `snapshot-merge`.
-                let numbers = format!("{}:{}", legs.major, legs.minor);
-                let is_on_legs = |target: &Target| target.params.split(' ').next() == Some(&numbers);
-                table(BEHIND).iter().any(is_on_legs) && maps_legs(&table(LEGS))
-            })
-        };
-        let behind = behind.filter(|gate| is_idle(gate) == idle);
+        let is_idle = |id: &str| legs.get(id).is_some_and(|legs| leads_to_legs(control, id, legs));
+        let behind = behind.filter(|(id, _)| is_idle(id) == idle);
         Ok(behind.filter_map(|(id, device)| Self::ask(control, id, (device.major, device.minor))).collect())
     }
 
@@ -109,18 +104,32 @@ impl Gate {
             let Some((id, _)) = named(number) else { continue };
             let below = deps(&format!("LVM-{id}"));
             let behind = below.iter().copied().filter_map(named).find(|(own, _)| own.strip_suffix(BEHIND) == Some(&id));
-            gates.extend(
-                behind.and_then(|(_, path)| Self::ask(control, &id, path)).filter(|gate| !gates.contains(gate)),
-            );
+            if let Some(gate) = behind.and_then(|(_, path)| Self::ask(control, &id, path))
+                && !gates.contains(&gate)
+            {
+                gates.push(gate);
+            }
             next.extend(below);
         }
         gates
     }
 
+    /// The uuid of the gate's own device.
+    #[must_use]
+    pub fn uuid(&self) -> String {
+        format!("LVM-{}", self.id)
+    }
+
+    /// The uuid of the device behind the gate.
+    #[must_use]
+    pub fn behind_uuid(&self) -> String {
+        format!("LVM-{}{BEHIND}", self.id)
+    }
+
     /// Whether requests wait behind the gate because the volume's thin pool is full.
     #[must_use]
     pub fn waits_for_room(&self, control: &Control) -> bool {
-        let behind = format!("LVM-{}{BEHIND}", self.id);
+        let behind = self.behind_uuid();
         let is_thin =
             control.table(By::Uuid(&behind), false).is_ok_and(|table| table.iter().any(|it| it.kind == "thin"));
         // The status of a pool does not return while the pool waits for its disk.
@@ -140,7 +149,7 @@ impl Gate {
     /// # Errors
     /// The gate is gone.
     pub fn fail_in_pool(&self, control: &Control) -> io::Result<()> {
-        let behind = format!("LVM-{}{BEHIND}", self.id);
+        let behind = self.behind_uuid();
         self.fail(control)?;
         let table = [Target { start: 0, length: self.size / 512, kind: "error".into(), params: String::new() }];
         control.load(By::Uuid(&behind), &table, false)?;
@@ -235,8 +244,17 @@ impl Gate {
     }
 
     fn tell(&self, control: &Control, message: &str) -> io::Result<()> {
-        control.message(By::Uuid(&format!("LVM-{}", self.id)), message).map(drop)
+        control.message(By::Uuid(&self.uuid()), message).map(drop)
     }
+}
+
+/// Whether the device behind the gate `id` lies on the device `legs`, and that has the legs of a mirror.
+fn leads_to_legs(control: &Control, id: &str, legs: &Listed) -> bool {
+    let table = |layer| control.table(By::Uuid(&format!("LVM-{id}{layer}")), false).unwrap_or_default();
+    // With a snapshot, the target in between is `snapshot-origin` or `snapshot-merge`.
+    let numbers = format!("{}:{}", legs.major, legs.minor);
+    let is_on_legs = |target: &Target| target.params.split(' ').next() == Some(&numbers);
+    table(BEHIND).iter().any(is_on_legs) && maps_legs(&table(LEGS))
 }
 
 fn in_sysfs((major, minor): (u32, u32)) -> PathBuf {

@@ -12,7 +12,7 @@ use nix::fcntl::OFlag;
 use nix::poll::{PollFd, PollFlags};
 
 /// One call takes at most this many lines from the log.
-const LINES: usize = 1000;
+const MAX_LINES: usize = 1000;
 
 /// A reader of the log, which begins at the oldest line.
 #[derive(Debug)]
@@ -27,18 +27,9 @@ impl Default for KernelLog {
 impl KernelLog {
     /// The next lines, each with its header `LEVEL,NUMBER,TIME,FLAGS;`.
     pub fn news(&mut self) -> Vec<String> {
-        let mut line = [0; 8192];
-        let next = || {
-            let file = self.0.as_mut()?;
-            // After lines were overwritten, one read fails, and the next one has the oldest line.
-            let length = file.read(&mut line).or_else(|error| match error.kind() {
-                ErrorKind::BrokenPipe => file.read(&mut line),
-                _ => Err(error),
-            });
-            let length = length.ok().filter(|length| *length > 0)?;
-            Some(String::from_utf8_lossy(&line[..length]).into_owned())
-        };
-        std::iter::from_fn(next).take(LINES).collect()
+        let Some(file) = &mut self.0 else { return Vec::new() };
+        let mut buffer = [0; 8192];
+        std::iter::from_fn(|| read_line(file, &mut buffer)).take(MAX_LINES).collect()
     }
 
     /// All lines so far that were not read yet.
@@ -48,12 +39,22 @@ impl KernelLog {
 
     /// Waits for a line, but no longer than `limit`.
     pub fn wait(&self, limit: Duration) {
-        let poll =
-            |file: &File| poll_until(&mut [PollFd::new(file.as_fd(), PollFlags::POLLIN)], Some(Instant::now() + limit));
-        if self.0.as_ref().is_none_or(|file| poll(file).is_err()) {
+        let Some(file) = &self.0 else { return thread::sleep(limit) };
+        let polled = poll_until(&mut [PollFd::new(file.as_fd(), PollFlags::POLLIN)], Some(Instant::now() + limit));
+        if polled.is_err() {
             thread::sleep(limit);
         }
     }
+}
+
+fn read_line(file: &mut File, buffer: &mut [u8]) -> Option<String> {
+    let read = match file.read(buffer) {
+        // After lines were overwritten, one read fails, and the next one has the oldest line.
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => file.read(buffer),
+        read => read,
+    };
+    let length = read.ok().filter(|length| *length > 0)?;
+    Some(String::from_utf8_lossy(&buffer[..length]).into_owned())
 }
 
 /// The number of a line. It grows until the next boot.
@@ -66,7 +67,8 @@ pub fn number(line: &str) -> Option<u64> {
 #[must_use]
 pub fn text_of(line: &str) -> Option<&str> {
     let (header, text) = line.split_once(';')?;
-    header.split(',').next()?.parse::<u8>().ok().filter(|level| *level < 8).map(|_| text)
+    let level: u8 = header.split(',').next()?.parse().ok()?;
+    (level < 8).then_some(text)
 }
 
 /// A resync could not read its source, and has left a gap in its targets.
@@ -89,7 +91,8 @@ impl Gap {
     pub fn parse(line: &str) -> Option<Self> {
         let text = text_of(line)?.strip_prefix("md/raid1:mdX: dm-")?;
         let (source, rest) = text.split_once(": unrecoverable I/O read error for block ")?;
-        Some(Self { source: source.parse().ok()?, sector: rest.split_once('\n')?.0.parse().ok()? })
+        let (sector, _) = rest.split_once('\n')?;
+        Some(Self { source: source.parse().ok()?, sector: sector.parse().ok()? })
     }
 }
 

@@ -32,12 +32,15 @@ pub fn read(uuid: &str) -> Disks {
 pub fn write(uuid: &str, disks: &Disks) -> io::Result<()> {
     let path = Path::new(FOLDER).join(uuid);
     if disks.is_empty() {
-        return fs::remove_file(&path).or_else(|error| if path.exists() { Err(error) } else { Ok(()) });
+        return remove_if_there(&path);
     }
     // This runs for each volume that is activated, so it saves system calls: nothing in memory needs a flush.
     let new = Path::new(FOLDER).join(format!(".{uuid}.{}", std::process::id()));
-    let write = || fs::write(&new, text(disks));
-    write().or_else(|_| open_lock_directory(Path::new(FOLDER)).and_then(|_| write()))?;
+    if fs::write(&new, text(disks)).is_err() {
+        // This makes the folder.
+        let _folder = open_lock_directory(Path::new(FOLDER))?;
+        fs::write(&new, text(disks))?;
+    }
     fs::rename(&new, path)
 }
 
@@ -63,7 +66,11 @@ pub fn hold(uuid: &str) -> io::Result<()> {
 /// # Errors
 /// The folder cannot be written.
 pub fn release(uuid: &str) -> io::Result<()> {
-    fs::remove_file(mark(uuid)).or_else(|error| if mark(uuid).exists() { Err(error) } else { Ok(()) })
+    remove_if_there(&mark(uuid))
+}
+
+fn remove_if_there(file: &Path) -> io::Result<()> {
+    fs::remove_file(file).or_else(|error| if file.exists() { Err(error) } else { Ok(()) })
 }
 
 /// The uuids of the devices that have the mark of [`hold`].

@@ -66,7 +66,9 @@ pub fn collect(copy: &dyn Medium, page: u64, others: &[Source<'_>]) -> Page {
     for within in steps(0..PAGE.min(copy.size().saturating_sub(page)), SECTOR) {
         let read = |(medium, start): &Source<'_>| medium.read(start + within, SECTOR).ok();
         let sector = [(copy, page)].iter().chain(others).filter_map(read).find(|bytes| bytes.len() as u64 == SECTOR);
-        collected.lost.extend(sector.is_none().then_some(page + within));
+        if sector.is_none() {
+            collected.lost.push(page + within);
+        }
         collected.bytes.extend(sector.unwrap_or_else(|| vec![0; 512]));
     }
     collected

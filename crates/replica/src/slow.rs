@@ -10,7 +10,7 @@ use std::{fs, io};
 
 const FOLDER: &str = "/run/lvm/slow";
 /// An older file is from a vg-keeper that has ended.
-pub(crate) const FRESH: Duration = Duration::from_secs(15);
+pub(crate) const NOTE_LIFETIME: Duration = Duration::from_secs(15);
 
 fn file(device: &Path) -> Option<PathBuf> {
     Some(Path::new(FOLDER).join(name(device)?))
@@ -33,8 +33,8 @@ pub fn is_any() -> bool {
 #[must_use]
 pub fn first_block(device: &Path) -> Option<Vec<u8>> {
     let file = file(device)?;
-    fs::metadata(&file).ok()?.modified().ok()?.elapsed().ok().filter(|age| *age < FRESH)?;
-    fs::read(file).ok()
+    let age = fs::metadata(&file).ok()?.modified().ok()?.elapsed().ok()?;
+    if age < NOTE_LIFETIME { fs::read(file).ok() } else { None }
 }
 
 /// Notes the first block of each slow device, by its folder in sysfs. All others are not slow.
@@ -45,8 +45,11 @@ pub fn note(devices: &BTreeMap<PathBuf, Vec<u8>>) -> io::Result<()> {
     let files: BTreeMap<_, _> = devices.iter().filter_map(|(device, block)| Some((file(device)?, block))).collect();
     let former = fs::read_dir(FOLDER).into_iter().flatten().flatten().map(|entry| entry.path());
     former.filter(|file| !files.contains_key(file)).try_for_each(fs::remove_file)?;
-    files.into_iter().try_for_each(|(file, block)| {
+    for (file, block) in files {
         let new = file.with_extension("new");
-        fs::create_dir_all(FOLDER).and_then(|()| fs::write(&new, block)).and_then(|()| fs::rename(new, file))
-    })
+        fs::create_dir_all(FOLDER)?;
+        fs::write(&new, block)?;
+        fs::rename(new, file)?;
+    }
+    Ok(())
 }

@@ -2,7 +2,7 @@
 //! only then does the guest get the error. When the disk is back, vg-keeper has it attached to the guest again, and
 //! records the copy as in sync once the guest has resynced it.
 //!
-//! The folders are floors, from the bottom up: `decide`, `cluster`, `watch`, `act` and `daemon`. None imports a later one.
+//! The modules are layers, from the bottom up: `decide`, `cluster`, `watch`, `act` and `daemon`. None imports a later one.
 #![forbid(unsafe_code)]
 
 mod act;

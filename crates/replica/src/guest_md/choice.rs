@@ -31,6 +31,7 @@ pub(super) fn choose_in(
             (vec![newest], format!("{}{word}", copies::STARTED_FROM_STALE))
         }
     };
+
     // If the array is new, or was not shut down cleanly, the guest's md resyncs its first member to the others. So only
     // the first member is in sync. If the domain ends during that resync, md continues it at the next start.
     current.sort_by_key(|(_, member)| member.role());
@@ -40,12 +41,19 @@ pub(super) fn choose_in(
     current.extend(array.members().filter(goes_on));
     let is_clean = current.iter().all(|(_, member)| member.is_all_clean());
     let resyncing = if is_clean { Vec::new() } else { current.split_off(1) };
+
     for volume in volumes {
         let is_among = |members: &[Member<'_>]| members.iter().any(|(chosen, _)| chosen.id == volume.id);
         let old = record.and_then(|record| record.copy(&volume.id));
         let mut copy = old.cloned().unwrap_or_default();
-        (copy.volume, copy.id, copy.array) = (volume.name.clone(), volume.id.clone(), name.to_owned());
-        (copy.disk, copy.attached, copy.fill, copy.furthest) = (volume.disk.clone(), None, None, None);
+        copy.volume.clone_from(&volume.name);
+        copy.id.clone_from(&volume.id);
+        copy.array = name.to_owned();
+        copy.disk.clone_from(&volume.disk);
+        copy.attached = None;
+        copy.fill = None;
+        copy.furthest = None;
+
         let has_all = copy.is_in_sync() || copy.state == copies::State::Settling { was_in_sync: true };
         copy.state = match copy.state {
             _ if is_among(&current) => copies::State::InSync,
@@ -59,6 +67,7 @@ pub(super) fn choose_in(
         // If an admin has chosen the copy to start from, keep the other copies' data until an admin discards it.
         let differs = is_left_out && reason.is_empty() && array.differs_unknown_to_md(volume, source);
         copy.overwrite = is_left_out && (copy.overwrite || differs);
+
         let why = match &volume.state {
             _ if copy.is_in_sync() => reason.clone(),
             _ if !is_left_out => copies::MAY_BE_RESYNCING.to_owned(),
@@ -70,9 +79,10 @@ pub(super) fn choose_in(
         if is_left_out {
             start.without.push((volume.id.clone(), why.clone()));
         }
-        if old.is_none_or(|old| old.is_in_sync() != copy.is_in_sync() || old.state.is_settling()) || !reason.is_empty()
-        {
-            (copy.since, copy.why) = (now, why);
+        let has_changed = old.is_none_or(|old| old.is_in_sync() != copy.is_in_sync() || old.state.is_settling());
+        if has_changed || !reason.is_empty() {
+            copy.since = now;
+            copy.why = why;
         }
         start.copies.push(copy);
     }
@@ -101,11 +111,15 @@ impl<'a> Array<'a> {
     fn current(&self) -> Result<Vec<Member<'a>>, Refusal> {
         let candidates: Vec<_> = self.members().filter(|(volume, _)| self.is_listed(volume)).collect();
         let counts = |member: &Superblock| candidates.iter().all(|(_, other)| other.counts(member));
-        let is_whole = |member: &Member<'_>| !member.1.is_unfinished() && counts(member.1) && !self.has_lagged(member);
+        let is_whole = |member: &Member<'_>| {
+            let (_, own) = member;
+            !own.is_unfinished() && counts(own) && !self.has_lagged(member)
+        };
         let mut current: Vec<_> = candidates.iter().copied().filter(is_whole).collect();
         if current.iter().any(|(_, member)| !member.lacks_data()) {
             current.retain(|(_, member)| !member.lacks_data());
         }
+
         // A copy that was rolled back or restored is still active in all superblocks. Only its event counter or its
         // timestamp shows that it is stale.
         let whole = current.clone();
@@ -113,6 +127,7 @@ impl<'a> Array<'a> {
         let latest = current.iter().rev().max_by_key(|(_, member)| member.last_update()).copied();
         let (first, latest) = latest.ok_or_else(|| self.refusal(&candidates))?;
         current.retain(|(volume, own)| volume.id == first.id || own.was_written_with(latest));
+
         // The record may be older than the disks, for example if the cluster's log was restored from a backup.
         let contradiction = current.iter().find_map(|(volume, own)| {
             let mut others = self.members().filter(|(other, _)| !self.recorded_as(other, |copy| copy.overwrite));

@@ -86,6 +86,7 @@ pub fn choose(record: Option<&Record>, volumes: &[Volume], stale: Option<&str>, 
             }
         }
     }
+
     for array in arrays {
         let copies: Vec<_> =
             volumes.iter().filter(|volume| self::array(record, volumes, volume).as_ref() == Some(&array)).collect();
@@ -103,10 +104,11 @@ pub fn choose(record: Option<&Record>, volumes: &[Volume], stale: Option<&str>, 
         }
         choice::choose_in(&mut start, record, &array, &copies, stale, now)?;
     }
+
     // A domain cannot start without any volume, even if the admin accepts stale data.
     if !volumes.is_empty() && volumes.iter().all(|volume| start.without.iter().any(|(id, _)| *id == volume.id)) {
-        let (first, why) = (&volumes[0], &start.without[0].1);
-        return Err(Refusal::Missing { volume: first.name.clone(), why: why.clone() });
+        let (_, why) = &start.without[0];
+        return Err(Refusal::Missing { volume: volumes[0].name.clone(), why: why.clone() });
     }
     Ok(start)
 }
@@ -117,25 +119,33 @@ pub fn choose(record: Option<&Record>, volumes: &[Volume], stale: Option<&str>, 
 /// Volumes with several arrays go by the name of one array. The recorded name is kept when the guest adds an array.
 #[must_use]
 pub fn array(record: Option<&Record>, volumes: &[Volume], volume: &Volume) -> Option<String> {
-    match &volume.state {
-        State::Member(own) => {
-            let related: Vec<_> = volumes.iter().filter_map(member).filter(|other| other.shares_array(own)).collect();
-            let names = |member: &Superblock| -> BTreeSet<_> {
-                member.parts().map(|part| format!("{:032x}", part.array)).collect()
-            };
-            let mut all: BTreeSet<_> = related.iter().flat_map(|member| names(member)).collect();
-            let recorded = record.and_then(|record| record.copies.iter().find(|copy| all.contains(&copy.array)));
-            // Volumes that have only some arrays in common cannot replace each other.
-            let are_alike = related.iter().all(|member| names(member) == all);
-            // An array with an unrecorded member could run on that member alone, and the record would not show it.
-            let is_outside = |other: &Volume| record.is_none_or(|record| record.copy(&other.id).is_none());
-            let mut outside = volumes.iter().filter(|other| is_outside(other)).filter_map(member);
-            let recorded = recorded.filter(|_| are_alike || !outside.any(|other| other.shares_array(own)));
-            let recorded = recorded.or_else(|| place(record?, volumes, volume).filter(|_| related.len() == 1));
-            recorded.map(|copy| copy.array.clone()).or_else(|| all.pop_first().filter(|_| are_alike))
+    let recorded_array = || Some(place(record?, volumes, volume)?.array.clone());
+    let Some(own) = member(volume) else { return recorded_array() };
+    let related: Vec<_> = volumes.iter().filter_map(member).filter(|other| other.shares_array(own)).collect();
+    let mut all: BTreeSet<_> = related.iter().flat_map(|member| array_names(member)).collect();
+    // Volumes that have only some arrays in common cannot replace each other.
+    let are_alike = related.iter().all(|member| array_names(member) == all);
+
+    if let Some(record) = record
+        && let Some(recorded) = record.copies.iter().find(|copy| all.contains(&copy.array))
+    {
+        // An array with an unrecorded member could run on that member alone, and the record would not show it.
+        let mut unrecorded = volumes.iter().filter(|other| record.copy(&other.id).is_none()).filter_map(member);
+        if are_alike || !unrecorded.any(|other| other.shares_array(own)) {
+            return Some(recorded.array.clone());
         }
-        State::Missing(_) | State::Single => place(record?, volumes, volume).map(|copy| copy.array.clone()),
     }
+    if related.len() == 1
+        && let Some(name) = recorded_array()
+    {
+        return Some(name);
+    }
+    if are_alike { all.pop_first() } else { None }
+}
+
+/// The names of all arrays on a volume.
+fn array_names(member: &Superblock) -> BTreeSet<String> {
+    member.parts().map(|part| format!("{:032x}", part.array)).collect()
 }
 
 /// The volume's copy in the record, or the copy that it replaces.

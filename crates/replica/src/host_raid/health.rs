@@ -120,8 +120,8 @@ impl Top {
     #[must_use]
     pub fn recovered(&self) -> Option<u64> {
         let working = self.parts.values().filter(|health| **health != Health::Dead).count();
-        (self.action == SyncAction::Recover && working == self.places && self.synced.0 < self.synced.1)
-            .then_some(self.synced.0)
+        let (done, all) = self.synced;
+        (self.action == SyncAction::Recover && working == self.places && done < all).then_some(done)
     }
 
     /// How many legs are in sync.
@@ -190,6 +190,7 @@ fn raid(params: &[&str], state: &[&str]) -> Option<Top> {
     };
     let legs = devices.chunks_exact(2).zip(letters.chars()).filter(|(leg, _)| leg[1] != "-");
     let parts = legs.map(|(leg, letter)| (leg[1].into(), health(letter))).collect();
+
     let number = |word: Option<&&str>| word.and_then(|word| word.parse().ok()).unwrap_or(0);
     let max_rate = number(params.iter().skip_while(|word| **word != "max_recovery_rate").nth(1));
     let places = letters.len();

@@ -82,19 +82,25 @@ pub fn plan(mirror: &Mirror, found: &Found<'_>) -> Plan {
     let is_missed = |index| trusted.iter().any(|other| metas[*other].is_some_and(|meta| meta.misses(index)));
     let rank = |index: &usize| metas[*index].map(|meta| (!meta.is_resyncing, !is_missed(*index), meta.events));
     let source = trusted.iter().copied().rev().max_by_key(rank).and_then(|index| Some((index, metas[index]?)));
+
     let mut running = mirror.clone();
     for index in old {
         let leg = &mut running.legs[index];
         leg.rebuild |= needs_rebuild(metas[index], source.map(|(_, meta)| meta));
         leg.rebuild |= leg.copy.lost_cache && (leg.split || metas[index].is_some_and(|meta| meta.is_resyncing));
     }
+
     // The kernel does not let a volume grow with a table that also rebuilds a leg, so that leg waits for the next
     // table. A volume that was never active has no recorded size, and the kernel needs all legs to start it.
     let has_size = source.map_or(metas.iter().all(Option::is_none), |(_, meta)| meta.sectors == found.sectors);
     let grows = source.is_some_and(|(_, meta)| meta.sectors < found.sectors);
     // A leg that was being resynced may be the source only if the record lists a leg as in sync.
     let source = source.filter(|(_, meta)| !found.is_running && (mirror.has_current() || !meta.is_resyncing));
-    let source = source.and_then(|source| follow(&mut running, source, &trusted, found));
+    let source = match source {
+        Some(source) => follow(&mut running, source, &trusted, found),
+        None => None,
+    };
+
     let rebuilds = |index: &usize| running.is_old(*index) && running.legs[*index].rebuild;
     let legs: Vec<_> = legs.iter().copied().filter(|index| has_size || !rebuilds(index)).collect();
     let rebuilt: Vec<_> = legs.iter().copied().filter(rebuilds).collect();
@@ -116,9 +122,8 @@ pub fn resume(mirror: &Mirror, found: &Found<'_>) -> Option<Plan> {
         (meta.events, meta.sectors, meta.is_resyncing) == (metas[0].events, found.sectors, mirror.is_old(index))
             && mirror.legs[index].copy.state != State::Replaced
     };
-    let (legs, running) = (found.legs.to_vec(), without_bitmap(mirror));
-    (legs.len() == metas.len() && mirror.has_current() && metas.iter().enumerate().all(fits))
-        .then(|| Plan::plain(running, legs))
+    let agree = found.legs.len() == metas.len() && mirror.has_current() && metas.iter().enumerate().all(fits);
+    agree.then(|| Plan::plain(without_bitmap(mirror), found.legs.to_vec()))
 }
 
 /// Marks the `trusted` legs that differ from the source as stale. If any leg is stale, returns the source and the
@@ -133,7 +138,10 @@ fn follow(
     let is_dirty = |index: usize| lead.is_dirty || found.metas[index].is_some_and(|meta| meta.is_dirty);
     let has_writes = |index: usize| lead.has_writes || found.metas[index].is_some_and(|meta| meta.has_writes);
     let is_unbounded = unbounded(mirror, source, |index| has_writes(index) && !lead.misses(index));
-    mirror.legs.iter_mut().zip(&is_unbounded).for_each(|(leg, is_unbounded)| leg.rebuild |= is_unbounded);
+    for (leg, is_unbounded) in mirror.legs.iter_mut().zip(&is_unbounded) {
+        leg.rebuild |= is_unbounded;
+    }
+
     for index in trusted.iter().copied() {
         let fits = |meta: Meta| !meta.is_resyncing && !meta.misses(source) && meta.has_geometry_of(&lead);
         let is_apart = is_unbounded[index] || !found.metas[index].is_some_and(fits);
@@ -142,6 +150,7 @@ fn follow(
         leg.rebuild |= is_apart;
         leg.mark(index == source || is_equal, found.now, &why);
     }
+
     let failed = (0..mirror.legs.len()).filter(|index| mirror.is_old(*index)).map(Meta::bit).sum();
     let events = found.metas.iter().flatten().map(|meta| meta.events).max()?.saturating_add(1);
     (failed != 0).then_some((source, Meta { events, failed, is_resyncing: false, events_cleared: 0, ..lead }))

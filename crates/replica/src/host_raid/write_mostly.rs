@@ -11,13 +11,13 @@ pub fn safe_marks(mut remote: Vec<usize>, plan: &Plan, headers: &[Vec<u8>], sect
         return Vec::new();
     }
     // With a source in the plan, the other legs are not in sync for md, and get all regions that may differ.
-    let are_equal = |bytes: &Vec<u8>| {
+    let is_in_sync = |bytes: &Vec<u8>| {
         Meta::read(bytes, sectors).is_some_and(|meta| meta.sectors == sectors)
             && (plan.source.is_some() || Meta::is_resynced(bytes, sectors))
     };
     // md resyncs a new or grown volume from its first unmarked leg, but Linux 6.12 reads from its very first leg until
     // then (`choose_first_rdev` in drivers/md/raid1.c). If these were two legs, data would change after it was read.
-    if !headers.iter().all(are_equal) {
+    if !headers.iter().all(is_in_sync) {
         let first_local = plan.legs.iter().copied().filter(|index| !remote.contains(index)).min();
         remote.retain(|index| Some(*index) > first_local);
     }

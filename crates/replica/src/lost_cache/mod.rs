@@ -61,7 +61,9 @@ impl Loss {
     fn of_mirror(&self, mirror: &Mirror, now: u64) -> (Mirror, Vec<Lost>) {
         let (spoiled, lost) = self.sort(&Vec::from_iter(mirror.legs.iter().map(|leg| &leg.copy)));
         let mut next = mirror.after_distrusting(&spoiled, now).unwrap_or_else(|_| mirror.clone());
-        next.legs.iter_mut().filter(|leg| spoiled.contains(&leg.copy.id)).for_each(|leg| leg.copy.why = WHY.into());
+        for leg in next.legs.iter_mut().filter(|leg| spoiled.contains(&leg.copy.id)) {
+            leg.copy.why = WHY.into();
+        }
         (next, lost)
     }
 
@@ -88,9 +90,12 @@ impl Loss {
         };
         let can_go =
             |copy: &&&Copy| !copy.is_in_sync() || copies.iter().any(|it| it.array == copy.array && is_source(it));
-        let has_stayed = |copy: &Copy, since: u64| is_written(copy) && copy.since == since;
-        let is_hit =
-            |copy: &&&Copy| self.written.get(&copy.id).is_some_and(|it| it.is_none_or(|since| has_stayed(copy, since)));
+        let is_hit = |copy: &&&Copy| match self.written.get(&copy.id) {
+            None => false,
+            Some(None) => true,
+            // Its bitmap has the lost writes if it was dropped since.
+            Some(Some(since)) => is_written(copy) && copy.since == *since,
+        };
         let (spoiled, last): (Vec<&Copy>, Vec<&Copy>) = copies.iter().filter(is_hit).partition(can_go);
         let lost = |copy: &Copy| {
             let volume = whole_name(&copy.volume);

@@ -104,28 +104,39 @@ impl Records {
     ) -> Result<(), ClientError> {
         loss.members = self.members;
         let mirrored = self.mirrors.iter().map(|stored| stored.id.clone()).collect();
-        let mirrors: Vec<_> = self.mirrors.into_iter().map(|it| (loss.of_mirror(&it.mirror, now), it)).collect();
-        let domains: Vec<_> =
-            self.domains.into_iter().map(|it| (loss.of_domain(&it.record, &mirrored, now), it)).collect();
-        let lost = mirrors.iter().flat_map(|((_, lost), _)| lost).chain(domains.iter().flat_map(|((_, lost), _)| lost));
-        for Lost { id, volume } in lost.collect::<BTreeSet<_>>() {
+        let mut lost = BTreeSet::new();
+        let mut mirrors = Vec::new();
+        for stored in self.mirrors {
+            let (next, volumes) = loss.of_mirror(&stored.mirror, now);
+            lost.extend(volumes);
+            mirrors.push((stored, next));
+        }
+        let mut domains = Vec::new();
+        for entry in self.domains {
+            let (next, volumes) = loss.of_domain(&entry.record, &mirrored, now);
+            lost.extend(volumes);
+            domains.push((entry, next));
+        }
+
+        for Lost { id, volume } in &lost {
             let host = self.node.clone();
             Unflushed { volume: volume.clone(), disk: disk.into(), host, time: now, ..Unflushed::default() }
                 .put(client, id)?;
             tell(Cost::Writes(volume.clone()));
         }
+
         let mut tell_resync = || {
             // Without the file, the check still reports the stale copy.
             let _ = note_disk(disk);
             tell(Cost::Resync);
         };
-        for ((next, _), mut stored) in mirrors {
+        for (mut stored, next) in mirrors {
             if next != stored.mirror {
                 stored.put(client, Some(next))?;
                 tell_resync();
             }
         }
-        for ((next, _), mut entry) in domains {
+        for (mut entry, next) in domains {
             if next != entry.record {
                 entry.put(client, next)?;
                 tell_resync();

@@ -21,10 +21,10 @@ use crate::decide::cluster_view::Known;
 use crate::decide::silent_disks::Silent;
 use crate::log_once::Trouble;
 
-/// Time between two looks at the disks. The kernel sends no event when a request is late.
-const LOOK: Duration = Duration::from_millis(250);
+/// Time between two checks of the disks. The kernel sends no event when a request is late.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time between two searches for new disks.
-const SEARCH: Duration = Duration::from_secs(3);
+const SEARCH_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Starts the thread. It ends with the process.
 ///
@@ -66,9 +66,9 @@ impl Disks {
     fn run(&mut self) {
         loop {
             self.search();
-            let next = Instant::now() + SEARCH;
+            let next = Instant::now() + SEARCH_INTERVAL;
             while Instant::now() < next {
-                thread::sleep(if self.disks.is_empty() { SEARCH } else { LOOK });
+                thread::sleep(if self.disks.is_empty() { SEARCH_INTERVAL } else { POLL_INTERVAL });
                 self.fail_dead();
             }
         }
@@ -83,16 +83,19 @@ impl Disks {
         let mut new = Disk::all();
         new.retain(|disk| folder::present(&disk.folder) == disk.folder);
         self.targets.note(&new);
-        new.retain(|disk| !self.disks.get_mut(&disk.name).is_some_and(|(_, watch)| watch.covers(disk)));
+        new.retain(|disk| !self.is_watched(disk));
         if new.is_empty() {
             return;
         }
+
         let known = self.hosts().unwrap_or_default();
         let is_known = |disk: &Disk| disk.owner().is_some_and(|owner| known.owners.contains_key(&owner));
         let has_gate = |disk: &Disk| users(disk).iter().any(|uuid| uuid.ends_with(BEHIND));
         for disk in new.into_iter().filter(|disk| is_known(disk) || has_gate(disk)) {
             match disk.watch() {
-                Ok(watch) => drop(self.disks.insert(disk.name.clone(), (disk, watch))),
+                Ok(watch) => {
+                    self.disks.insert(disk.name.clone(), (disk, watch));
+                }
                 Err(error) => self.trouble.report(
                     "",
                     &format!("cannot watch a remote disk: {error}: a lost host may stop guests for 15 seconds"),
@@ -101,11 +104,24 @@ impl Disks {
         }
     }
 
+    fn is_watched(&mut self, disk: &Disk) -> bool {
+        self.disks.get_mut(&disk.name).is_some_and(|(_, watch)| watch.covers(disk))
+    }
+
+    fn silent_disks(&mut self) -> Vec<(Silent, Disk)> {
+        let mut silent = Vec::new();
+        for (disk, watch) in self.disks.values_mut() {
+            if let Some(time) = watch.silence()
+                && let Some(owner) = disk.owner()
+            {
+                silent.push((Silent { time, owner, is_exposed: is_exposed(disk) }, disk.clone()));
+            }
+        }
+        silent
+    }
+
     fn fail_dead(&mut self) {
-        let silence = |(disk, watch): &mut (Disk, Box<dyn Watch>)| {
-            Some((Silent { time: watch.silence()?, owner: disk.owner()?, is_exposed: is_exposed(disk) }, disk.clone()))
-        };
-        let silent: Vec<_> = self.disks.values_mut().filter_map(silence).collect();
+        let silent = self.silent_disks();
         if silent.is_empty() {
             return;
         }
@@ -115,6 +131,7 @@ impl Disks {
         if dead.is_empty() {
             return;
         }
+
         let names = Vec::from_iter(dead.iter().map(|disk| disk.name.as_str())).join(" ");
         match transport::fail(&dead) {
             Ok(()) => {
@@ -131,7 +148,8 @@ impl Disks {
         let mut client = Client::connect(self.socket.as_deref())?;
         let status = client.status()?;
         let (_, reports) = client.keys(&keys::host(""), true)?;
-        Ok(Known::read(&status, &reports, &[]).0)
+        let (known, _broken) = Known::read(&status, &reports, &[]);
+        Ok(known)
     }
 }
 
@@ -145,8 +163,8 @@ fn is_exposed(disk: &Disk) -> bool {
     if users.is_empty() {
         return disk.is_in_use();
     }
-    !Control::open()
-        .is_ok_and(|control| users.iter().all(|uuid| is_shielded(&control, uuid) || is_of_backup(&control, uuid)))
+    let Ok(control) = Control::open() else { return true };
+    !users.iter().all(|uuid| is_shielded(&control, uuid) || is_of_backup(&control, uuid))
 }
 
 /// Errors of this device cost only a backup's snapshot (Linux, `drivers/md/dm-snap.c`, `pending_complete`).

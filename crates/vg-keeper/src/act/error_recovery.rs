@@ -15,8 +15,8 @@ use serde_json::Value;
 use transport::folder::below;
 use transport::target::Target;
 
-/// In tenths of a second. Disks for RAID come with this limit, and the transports give a silent disk 8 seconds or more.
-const LIMIT: u64 = 70;
+/// Disks for RAID come with this limit, and the transports give a silent disk 8 seconds or more.
+const LIMIT_DECISECONDS: u64 = 70;
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 const SMARTCTL_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -25,18 +25,22 @@ const SMARTCTL_TIMEOUT: Duration = Duration::from_secs(60);
 /// # Errors
 /// The system allows no more threads.
 pub fn start() -> io::Result<()> {
-    let run = || {
-        let mut done = BTreeSet::new();
-        loop {
-            for (disk, plugging) in exported_disks() {
-                if !done.contains(&(disk.clone(), plugging.clone())) && try_to_limit(&disk) {
-                    done.insert((disk, plugging));
-                }
-            }
-            thread::sleep(POLL_INTERVAL);
-        }
-    };
     thread::Builder::new().name("recovery".into()).spawn(run).map(drop)
+}
+
+fn run() {
+    let mut done = BTreeSet::new();
+    loop {
+        for (disk, plugging) in exported_disks() {
+            if done.contains(&(disk.clone(), plugging.clone())) {
+                continue;
+            }
+            if try_to_limit(&disk) {
+                done.insert((disk, plugging));
+            }
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
 }
 
 /// The SCSI and SATA disks below this host's exports, each with the kernel's number for this plugging of it.
@@ -53,13 +57,7 @@ fn exported_disks() -> Vec<(PathBuf, String)> {
 
 /// Returns false if smartctl is not installed, or has not ended.
 fn try_to_limit(disk: &Path) -> bool {
-    let smartctl = |setting: &str| {
-        let ended =
-            output(Command::new("smartctl").args(["--json", "-l", setting]).arg(disk), 1 << 16, SMARTCTL_TIMEOUT);
-        let (_, answer) = ended.ok()??;
-        Some(serde_json::from_slice(&answer).unwrap_or_default())
-    };
-    match limit(smartctl) {
+    match limit(|setting| smartctl(disk, setting)) {
         Some(Outcome::Set) => log(format_args!("{}: now gives up on a bad sector within 7 seconds", disk.display())),
         Some(Outcome::Refused) => {
             log(format_args!("{}: refuses a time limit for bad sectors, so one may cost its legs", disk.display()));
@@ -68,6 +66,12 @@ fn try_to_limit(disk: &Path) -> bool {
         None => return false,
     }
     true
+}
+
+fn smartctl(disk: &Path, setting: &str) -> Option<Value> {
+    let ended = output(Command::new("smartctl").args(["--json", "-l", setting]).arg(disk), 1 << 16, SMARTCTL_TIMEOUT);
+    let (_status, answer) = ended.ok()??;
+    Some(serde_json::from_slice(&answer).unwrap_or_default())
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -80,16 +84,20 @@ enum Outcome {
 
 /// `smartctl` returns the answer to `smartctl --json -l SETTING`.
 fn limit(mut smartctl: impl FnMut(&str) -> Option<Value>) -> Option<Outcome> {
-    let short = |answer: &Value| {
-        ["read", "write"].map(|kind| answer["ata_sct_erc"][kind]["deciseconds"].as_u64().filter(|it| *it <= LIMIT))
-    };
     let before = smartctl("scterc")?;
-    if before["ata_sct_erc"].is_null() || !short(&before).contains(&None) {
+    if before["ata_sct_erc"].is_null() || !short_limits(&before).contains(&None) {
         return Some(Outcome::Unchanged);
     }
-    let [read, write] = short(&before).map(|limit| limit.unwrap_or(LIMIT));
+    let [read, write] = short_limits(&before).map(|limit| limit.unwrap_or(LIMIT_DECISECONDS));
     smartctl(&format!("scterc,{read},{write}"))?;
-    Some(if short(&smartctl("scterc")?).contains(&None) { Outcome::Refused } else { Outcome::Set })
+    let after = smartctl("scterc")?;
+    Some(if short_limits(&after).contains(&None) { Outcome::Refused } else { Outcome::Set })
+}
+
+/// The disk's limits for reads and for writes. `None`: that limit is off, or too long.
+fn short_limits(answer: &Value) -> [Option<u64>; 2] {
+    ["read", "write"]
+        .map(|kind| answer["ata_sct_erc"][kind]["deciseconds"].as_u64().filter(|it| *it <= LIMIT_DECISECONDS))
 }
 
 #[cfg(test)]

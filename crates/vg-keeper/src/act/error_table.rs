@@ -22,7 +22,7 @@ use crate::watch::labels::{Labels, Place, Verdict};
 /// The folder with the real tables of the volumes that refuse all requests. Each file is named after the device's uuid.
 const TABLES: &str = "/run/vg-keeper";
 /// How long a round of the main loop waits for a label read. A later round collects the result of a slower disk.
-const LABEL: Duration = Duration::from_millis(100);
+const LABEL_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A table, with the device numbers and the sysfs folder of each disk. A disk may come back with other numbers.
 #[derive(Debug, PartialEq, Eq)]
@@ -115,6 +115,7 @@ pub fn refuse(control: &Control, uuid: &str) -> io::Result<()> {
     if mapped::held().iter().any(|held| held == uuid) {
         return Ok(());
     }
+
     let mapping = Mapping::of(control, uuid)?;
     let length = mapping.table.iter().map(|target| target.length).sum();
     fs::create_dir_all(TABLES)?;
@@ -144,16 +145,19 @@ pub fn restore(control: &Control, labels: &mut Labels) -> io::Result<Vec<(WrongD
             for (_, disk) in &mut mapping.disks {
                 *disk = successors.entry(disk.clone()).or_insert_with(|| present(disk)).clone();
             }
-            let verdicts = mapping.verdicts(labels, uuid, LABEL);
+            let verdicts = mapping.verdicts(labels, uuid, LABEL_TIMEOUT);
             for verdict in &verdicts {
                 if let Verdict::Other(disk) = verdict {
                     wrong.push((disk.clone(), volume(control, uuid).unwrap_or_else(|| uuid.into())));
                 }
             }
-            let are_back = verdicts.iter().all(|verdict| *verdict == Verdict::Same);
-            let table = mapping.renumbered(|disk| number(disk).ok()).filter(|_| are_back);
-            let table = table.map(|table| Vec::from_iter(table.into_iter().map(with_real_flushes)));
-            if table.is_none_or(|table| load(control, uuid, &table).is_err()) {
+            if verdicts.iter().any(|verdict| *verdict != Verdict::Same) {
+                continue;
+            }
+
+            let Some(table) = mapping.renumbered(|disk| number(disk).ok()) else { continue };
+            let table: Vec<_> = table.into_iter().map(with_real_flushes).collect();
+            if load(control, uuid, &table).is_err() {
                 continue;
             }
         }
@@ -166,7 +170,8 @@ pub fn restore(control: &Control, labels: &mut Labels) -> io::Result<Vec<(WrongD
 pub fn volume(control: &Control, uuid: &str) -> Option<String> {
     let name = control.status(By::Uuid(uuid)).ok()??.name;
     let layers = [BEHIND, "-real", "-cow"].into_iter().filter(|layer| uuid.contains(layer));
-    let (vg, lv) = split_dm_name(layers.fold(&name[..], |name, layer| name.strip_suffix(layer).unwrap_or(name)))?;
+    let plain_name = layers.fold(&name[..], |name, layer| name.strip_suffix(layer).unwrap_or(name));
+    let (vg, lv) = split_dm_name(plain_name)?;
     Some(format!("{vg}/{lv}"))
 }
 

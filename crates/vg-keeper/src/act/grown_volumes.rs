@@ -13,7 +13,7 @@ use crate::cluster::keep_following;
 use crate::log_once::Trouble;
 
 /// Time between two tries while cluster-join does not answer, there is no majority, or vg-tool fails.
-const AGAIN: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_secs(3);
 
 /// Starts the thread. It ends with the process.
 ///
@@ -21,7 +21,7 @@ const AGAIN: Duration = Duration::from_secs(3);
 /// The system allows no more threads.
 pub fn start(socket: Option<PathBuf>) -> io::Result<()> {
     let mut trouble = Trouble::default();
-    keep_following("grown-volumes", AGAIN, move || follow(socket.as_deref(), &mut trouble))
+    keep_following("grown-volumes", RETRY_DELAY, move || follow(socket.as_deref(), &mut trouble))
 }
 
 /// Reloads each volume that a cluster key reports as extended, until an error occurs. `trouble` is the last one logged.
@@ -33,14 +33,16 @@ fn follow(socket: Option<&Path>, trouble: &mut Trouble) -> Result<(), ClientErro
         let (revision, entries) = client.keys(&prefix, false)?;
         let mut failures = Vec::new();
         for entry in entries {
-            let is_lock = |lock: &LockState| entry.key.strip_prefix(&prefix) == Some(&lock.resource);
-            let mut holders = client.locks()?.into_iter().filter(is_lock).flat_map(|lock| lock.granted);
+            let is_its_lock = |lock: &LockState| entry.key.strip_prefix(&prefix) == Some(&lock.resource);
+            let mut holders = client.locks()?.into_iter().filter(is_its_lock).flat_map(|lock| lock.granted);
             // Only a volume that is active here needs a reload. Any other gets the new size when it is activated.
-            if holders.any(|holder| holder.node == node)
-                && let Some(why) = refresh(&[format!("/dev/{}", entry.value)], Parked::Stays).error
-            {
-                failures.push(format!("{}: has grown, but its device cannot be resized: {why}", clean(&entry.value)));
-                continue;
+            if holders.any(|holder| holder.node == node) {
+                let refreshed = refresh(&[format!("/dev/{}", entry.value)], Parked::Stays);
+                if let Some(why) = refreshed.error {
+                    failures
+                        .push(format!("{}: has grown, but its device cannot be resized: {why}", clean(&entry.value)));
+                    continue;
+                }
             }
             client.replace(&entry.key, None, entry.revision)?;
         }

@@ -13,8 +13,8 @@ use xen_host::xl::Xl;
 /// This folder has an empty file for each paused domain, because vg-keeper may exit before the domain is resumed.
 const PAUSED: &str = "/run/vg-keeper/paused";
 /// Timeout for xl. It is long, because xl waits for other xl processes.
-const LIMIT: Duration = Duration::from_secs(20);
-const OUTPUT: usize = 64 << 10;
+const XL_TIMEOUT: Duration = Duration::from_secs(20);
+const MAX_OUTPUT: usize = 64 << 10;
 
 #[derive(Debug)]
 pub struct Pauses {
@@ -72,15 +72,17 @@ impl Pauses {
 
 /// Pauses or resumes a domain. If the domain is gone, nothing has to be done.
 fn xl(domain: &str, paused: bool) -> io::Result<()> {
-    let run = |arguments: &[&str]| {
-        let ended = output(&mut Xl::from_env().program.command(arguments), OUTPUT, LIMIT)?;
-        let ended = ended.ok_or_else(|| io::Error::other(format!("xl {}: timed out", arguments.join(" "))));
-        ended.map(|(status, output)| status.success().then(|| String::from_utf8_lossy(&output).into_owned()))
-    };
-    set(run, &RunDir::from_env().path_of(domain, Mark::Paused), domain, paused)
+    set(run_xl, &RunDir::from_env().path_of(domain, Mark::Paused), domain, paused)
 }
 
-/// The logic of [`xl`]. `run` returns xl's output if xl succeeds. The file `wish` exists if an admin paused the domain.
+/// Returns xl's output if xl succeeds.
+fn run_xl(arguments: &[&str]) -> io::Result<Option<String>> {
+    let ended = output(&mut Xl::from_env().program.command(arguments), MAX_OUTPUT, XL_TIMEOUT)?;
+    let (status, output) = ended.ok_or_else(|| io::Error::other(format!("xl {}: timed out", arguments.join(" "))))?;
+    Ok(status.success().then(|| String::from_utf8_lossy(&output).into_owned()))
+}
+
+/// The logic of [`xl`]. `run` is as [`run_xl`]. The file `wish` exists if an admin paused the domain.
 fn set(run: impl Fn(&[&str]) -> io::Result<Option<String>>, wish: &Path, domain: &str, paused: bool) -> io::Result<()> {
     let state = || {
         let listed = run(&["list"])?.ok_or_else(|| io::Error::other("xl list has failed"))?;
@@ -95,6 +97,7 @@ fn set(run: impl Fn(&[&str]) -> io::Result<Option<String>>, wish: &Path, domain:
             let _ = fs::remove_file(wish);
         }
     }
+
     let verb = if paused { "pause" } else { "unpause" };
     run(&[verb, domain])?;
     // xl's exit status does not say whether the domain is paused.

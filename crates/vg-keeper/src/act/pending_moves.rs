@@ -24,12 +24,12 @@ use crate::log_once::Trouble;
 use crate::watch::labels::reach;
 
 /// Polling interval while any group has pending work.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two runs of vg-tool while another host moves data, or a move fails.
-const MOVING: Duration = Duration::from_secs(5);
+const MOVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Time between two runs of vg-tool that go on with rebuilds, or look for a disk with old metadata.
 /// Each activation also looks for that disk.
-const BEHIND: Duration = Duration::from_secs(20);
+const REBUILD_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The runs of vg-tool for one group.
 #[derive(Debug, Default)]
@@ -47,7 +47,7 @@ struct Runs {
 pub fn start(socket: Option<PathBuf>, stalls: Stalls) -> io::Result<()> {
     reach::watch(socket.clone())?;
     let mut runs = BTreeMap::new();
-    keep_following("groups", LOOK, move || follow(socket.as_deref(), &mut runs, &stalls))
+    keep_following("groups", POLL_INTERVAL, move || follow(socket.as_deref(), &mut runs, &stalls))
 }
 
 fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>, stalls: &Stalls) -> Result<(), ClientError> {
@@ -56,37 +56,55 @@ fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>, stalls: &Sta
     loop {
         let (revision, entries) = client.keys(GROUPS, true)?;
         runs.retain(|key, _| entries.iter().any(|entry| entry.key == *key));
-        let (mut is_unfinished, mut failing) = (false, Vec::new());
         // A rebuild changes the group after the record of its volume, so the watch below does not miss it.
-        let mirrors = client.keys(MIRRORS, true)?.1;
-        let mirrors = mirrors.iter().filter_map(|entry| Stored::read(entry)?.ok());
-        let is_new = |leg: &Leg| leg.meta.is_some() && leg.copy.state.is_incomplete();
-        let unfilled: Vec<_> = mirrors.filter(|stored| stored.mirror.legs.iter().any(is_new)).collect();
+        let unfilled = unfilled_mirrors(&mut client)?;
+
+        let mut is_unfinished = false;
+        let mut failing = Vec::new();
         for entry in entries {
-            let is_filling = unfilled.iter().any(|stored| stored.id.starts_with(&entry.key[GROUPS.len()..]));
+            let group_id = &entry.key[GROUPS.len()..];
+            let is_filling = unfilled.iter().any(|stored| stored.id.starts_with(group_id));
             let Ok(group) = serde_json::from_str::<Group>(&entry.value) else { continue };
             let runs = runs.entry(entry.key.clone()).or_insert_with(|| Runs::new(&group, &inherited));
-            if let Some(error) = runs.failures.look(&group, is_filling) {
+            if let Some(error) = runs.failures.lasting_error(&group, is_filling) {
                 failing.push(Stall { kind: Stalled::Work, volume: group.name.clone(), detail: error.into() });
             }
-            let pause = match () {
-                // A vg-tool has suspended a volume and may have been killed. A guest waits, so poll often.
-                () if mapped::held().iter().any(|uuid| uuid.contains(&entry.key[GROUPS.len()..])) => LOOK,
-                () if group.moves > 0 => MOVING,
-                () if is_filling || group.rebuilds > 0 || group.erasing > 0 || !group.behind.is_empty() => BEHIND,
-                () if !group.unwritable.is_empty() => BEHIND,
-                () => continue,
-            };
-            runs.keep(group, is_filling, pause);
-            is_unfinished = true;
+            if let Some(pause) = pause_between_runs(group_id, &group, is_filling) {
+                runs.keep(group, is_filling, pause);
+                is_unfinished = true;
+            }
         }
         inherited.clear();
         stalls.tell(Finder::Groups, failing);
+
         // A failed flush leaves a leg to be filled, and changes no group. So even an idle watch ends.
-        match client.watch(GROUPS, revision, Some(if is_unfinished { LOOK } else { BEHIND })) {
+        match client.watch(GROUPS, revision, Some(if is_unfinished { POLL_INTERVAL } else { REBUILD_INTERVAL })) {
             Ok(_) | Err(ClientError::Slow { .. }) => {}
             Err(error) => return Err(error),
         }
+    }
+}
+
+/// The `raid1` volumes with a new leg that has never been in sync.
+fn unfilled_mirrors(client: &mut Client) -> Result<Vec<Stored>, ClientError> {
+    let (_, entries) = client.keys(MIRRORS, true)?;
+    let mirrors = entries.iter().filter_map(|entry| Stored::read(entry)?.ok());
+    let is_new = |leg: &Leg| leg.meta.is_some() && leg.copy.state.is_incomplete();
+    Ok(mirrors.filter(|stored| stored.mirror.legs.iter().any(is_new)).collect())
+}
+
+/// `None`: the group has no pending work.
+fn pause_between_runs(id: &str, group: &Group, is_filling: bool) -> Option<Duration> {
+    let is_rebuilding = is_filling || group.rebuilds > 0 || group.erasing > 0;
+    if mapped::held().iter().any(|uuid| uuid.contains(id)) {
+        // A vg-tool has suspended a volume and may have been killed. A guest waits, so poll often.
+        Some(POLL_INTERVAL)
+    } else if group.moves > 0 {
+        Some(MOVE_INTERVAL)
+    } else if is_rebuilding || !group.behind.is_empty() || !group.unwritable.is_empty() {
+        Some(REBUILD_INTERVAL)
+    } else {
+        None
     }
 }
 

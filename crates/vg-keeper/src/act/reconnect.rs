@@ -19,9 +19,9 @@ use transport::folder::{self, is_down, uuid as uuid_of, whole};
 use crate::act::error_table::{Mapping, refuse, refuses, restore};
 use crate::watch::labels::{Labels, Verdict};
 
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// For how long [`close_idle`] may keep the main loop from the gates.
-const SLICE: Duration = Duration::from_millis(500);
+const CLOSE_TIME_SLICE: Duration = Duration::from_millis(500);
 
 /// Tries to reconnect the disks behind these gates, and returns the gates whose disks are there. `patience` is how long
 /// the driver may take to find the disks.
@@ -34,29 +34,37 @@ pub fn revive<'a>(
     gates: &[&'a Gate],
     patience: Duration,
 ) -> io::Result<Vec<&'a Gate>> {
-    let path = |gate: &Gate| format!("LVM-{}{BEHIND}", gate.id);
     let mut disks = BTreeSet::new();
     for gate in gates {
-        disks.extend(data_disks(control, &path(gate))?);
+        disks.extend(data_disks(control, &gate.behind_uuid())?);
     }
     for disk in disks.iter().filter(|disk| is_down(disk)) {
         close(control, labels, whole(disk), None)?;
     }
-    let is_away = |gate: &&&Gate| layers(control, &path(gate)).iter().any(|uuid| refuses(control, uuid));
-    if gates.iter().any(|gate| is_away(&gate)) {
+
+    let is_away = |gate: &Gate| layers(control, &gate.behind_uuid()).iter().any(|uuid| refuses(control, uuid));
+    if gates.iter().any(|gate| is_away(gate)) {
         transport::discover();
-        let polling = Polling::new(patience, LOOK);
-        while gates.iter().any(|gate| is_away(&gate)) && polling.again() {
+        let polling = Polling::new(patience, POLL_INTERVAL);
+        while gates.iter().any(|gate| is_away(gate)) && polling.again() {
             restore(control, labels)?;
         }
     }
+
     // Check the labels even if a disk was never away: during a disk swap, its target keeps answering, with errors.
-    let mut is_known = |uuid: &String| {
-        let verdicts = Mapping::of(control, uuid).map(|mapping| mapping.verdicts(labels, uuid, patience));
-        verdicts.is_ok_and(|verdicts| verdicts.iter().all(|verdict| *verdict == Verdict::Same))
-    };
-    let back = gates.iter().filter(|gate| !is_away(gate) && layers(control, &path(gate)).iter().all(&mut is_known));
-    Ok(back.copied().collect())
+    let mut back = Vec::new();
+    for gate in gates.iter().copied().filter(|gate| !is_away(gate)) {
+        if layers(control, &gate.behind_uuid()).iter().all(|uuid| has_same_disks(control, labels, uuid, patience)) {
+            back.push(gate);
+        }
+    }
+    Ok(back)
+}
+
+/// Reads the labels of the disks of the device `uuid`. Returns whether it was made on these disks.
+fn has_same_disks(control: &Control, labels: &mut Labels, uuid: &str, patience: Duration) -> bool {
+    let Ok(mapping) = Mapping::of(control, uuid) else { return false };
+    mapping.verdicts(labels, uuid, patience).iter().all(|verdict| *verdict == Verdict::Same)
 }
 
 /// The folders of the disks and partitions that a volume's table uses.
@@ -131,14 +139,17 @@ pub fn holders(disk: &Path) -> io::Result<Vec<String>> {
 /// # Errors
 /// Device-mapper refuses a step.
 pub fn close_idle(control: &Control, labels: &mut Labels) -> io::Result<bool> {
-    let until = Instant::now() + SLICE;
+    let until = Instant::now() + CLOSE_TIME_SLICE;
     for disk in Disk::all().into_iter().filter(Disk::is_down) {
         // An error means that the disk was removed meanwhile.
         let Ok(users) = holders(&disk.folder) else { continue };
         let shielded = users.iter().filter(|uuid| is_shielded(control, uuid)).count();
-        if (shielded == users.len() || shielded > 0 && disk.needs_flushes())
-            && !close(control, labels, &disk.folder, Some(until))?
-        {
+        let may_close = shielded == users.len() || shielded > 0 && disk.needs_flushes();
+        if !may_close {
+            continue;
+        }
+        let is_finished = close(control, labels, &disk.folder, Some(until))?;
+        if !is_finished {
             return Ok(true);
         }
     }
@@ -165,12 +176,15 @@ pub fn close_exchanged(control: &Control, labels: &mut Labels) -> io::Result<()>
 /// Whether I/O errors of this device reach no user. That is true for a volume behind a gate, for an unused volume, and
 /// for a volume that only such devices use.
 pub fn is_shielded(control: &Control, uuid: &str) -> bool {
-    let is_closed = || {
-        let Ok(Some(info)) = control.status(By::Uuid(uuid)) else { return false };
-        let above = holders(Path::new(&format!("/sys/dev/block/{}:{}", info.major, info.minor))).unwrap_or_default();
-        usize::try_from(info.open_count) == Ok(above.len()) && above.iter().all(|uuid| is_shielded(control, uuid))
-    };
-    uuid.starts_with("LVM-") && (uuid.ends_with(BEHIND) || is_closed())
+    if !uuid.starts_with("LVM-") {
+        return false;
+    }
+    if uuid.ends_with(BEHIND) {
+        return true;
+    }
+    let Ok(Some(info)) = control.status(By::Uuid(uuid)) else { return false };
+    let above = holders(Path::new(&format!("/sys/dev/block/{}:{}", info.major, info.minor))).unwrap_or_default();
+    usize::try_from(info.open_count) == Ok(above.len()) && above.iter().all(|uuid| is_shielded(control, uuid))
 }
 
 /// Gives all volumes on a disk a table that refuses all requests, so that nobody has the disk open. Returns false if it
@@ -182,7 +196,7 @@ fn close(control: &Control, labels: &mut Labels, disk: &Path, until: Option<Inst
         // The disk may have lost writes. A table that refuses requests lets each flush succeed, so gates are closed first.
         // A user without a gate keeps the failed disk, and its errors.
         let mut gates = if devices.is_empty() { Vec::new() } else { Gate::all(control)? };
-        gates.retain(|gate| devices.contains(&format!("LVM-{}{BEHIND}", gate.id)));
+        gates.retain(|gate| devices.contains(&gate.behind_uuid()));
         gates.iter().try_for_each(|gate| gate.close(control))?;
         if until.is_some() && gates.iter().any(|gate| !gate.failed) {
             return Ok(false);
@@ -192,6 +206,7 @@ fn close(control: &Control, labels: &mut Labels, disk: &Path, until: Option<Inst
         // Something other than a volume has the disk open, so it would stay open anyway.
         return Ok(true);
     }
+
     for uuid in &devices {
         refuse(control, uuid)?;
         // A device that vg-tool holds keeps its table, and must not keep the main loop busy.

@@ -13,9 +13,9 @@ use nines_sys::proc::unblock_signals;
 use crate::cluster::keep_following;
 
 /// Retry delay while cluster-join does not answer, and polling interval while any command's key is left in the cluster.
-const AGAIN: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_secs(3);
 /// At most this many characters of stdout and of stderr are sent back, because the size of a key is limited.
-const TOLD: usize = 1000;
+const MAX_OUTPUT: usize = 1000;
 /// vg-tool's status for a command that has failed.
 const FAILED: u8 = 5;
 
@@ -24,7 +24,7 @@ const FAILED: u8 = 5;
 /// # Errors
 /// The system allows no more threads.
 pub fn start(socket: Option<PathBuf>) -> io::Result<()> {
-    keep_following("orders", AGAIN, move || follow(socket.as_deref()))
+    keep_following("orders", RETRY_DELAY, move || follow(socket.as_deref()))
 }
 
 fn follow(socket: Option<&Path>) -> Result<(), ClientError> {
@@ -33,7 +33,8 @@ fn follow(socket: Option<&Path>) -> Result<(), ClientError> {
     loop {
         let (revision, entries) = client.keys(&prefix, false)?;
         entries.iter().try_for_each(|entry| serve(&mut client, entry))?;
-        match client.watch(&prefix, revision, (!entries.is_empty()).then_some(AGAIN)) {
+        let timeout = if entries.is_empty() { None } else { Some(RETRY_DELAY) };
+        match client.watch(&prefix, revision, timeout) {
             Ok(_) | Err(ClientError::Slow { .. }) => {}
             Err(error) => return Err(error),
         }
@@ -41,7 +42,8 @@ fn follow(socket: Option<&Path>) -> Result<(), ClientError> {
 }
 
 fn serve(client: &mut Client, entry: &KeyEntry) -> Result<(), ClientError> {
-    if !client.locks()?.iter().any(|lock| lock.resource == entry.key && !lock.granted.is_empty()) {
+    let is_awaited = client.locks()?.iter().any(|lock| lock.resource == entry.key && !lock.granted.is_empty());
+    if !is_awaited {
         return client.replace(&entry.key, None, entry.revision).map(drop);
     }
     // A command is never run twice: `--mirrors +1` would add two legs.
@@ -60,17 +62,18 @@ fn run(args: &[String]) -> Answer {
     if !args.first().is_some_and(|command| command == "lvconvert" || command == "lvchange") {
         return failed("vg-keeper runs only lvconvert and lvchange.".into());
     }
-    // Keep the end of a long output, because the cause of a failure is in the last lines.
-    let end = |bytes: &[u8]| {
-        let letters: Vec<_> = String::from_utf8_lossy(bytes).chars().collect();
-        letters[letters.len().saturating_sub(TOLD)..].iter().collect()
-    };
     match unblock_signals(Command::new("vg-tool").args(args).stdin(Stdio::null())).output() {
         Ok(output) => Answer {
             status: output.status.code().and_then(|code| code.try_into().ok()).unwrap_or(FAILED),
-            stdout: end(&output.stdout),
-            stderr: end(&output.stderr),
+            stdout: end_of(&output.stdout),
+            stderr: end_of(&output.stderr),
         },
         Err(error) => failed(format!("vg-tool: {error}")),
     }
+}
+
+/// Keeps the end of a long output, because the cause of a failure is in the last lines.
+fn end_of(output: &[u8]) -> String {
+    let letters: Vec<_> = String::from_utf8_lossy(output).chars().collect();
+    letters[letters.len().saturating_sub(MAX_OUTPUT)..].iter().collect()
 }

@@ -10,24 +10,26 @@ use std::{fs, io};
 
 use nines_cli::log;
 use nines_sys::dm::Control;
-use replica::host_raid::{Health, LEGS, SyncAction, Top};
+use replica::host_raid::{LEGS, SyncAction, Top};
 
 /// The sysctl with md's resync limit in KiB a second, for all arrays that have no limit of their own. A per-volume
 /// limit is not used, because it is part of the table, and a table reload would stall the guest's I/O for a moment.
-const LIMIT: &str = "/proc/sys/dev/raid/speed_limit_max";
+const SYSCTL: &str = "/proc/sys/dev/raid/speed_limit_max";
 /// The file with our limit and the former limit, so that the next vg-keeper can restore the limit after a crash.
 const NOTE: &str = "/run/vg-keeper/speed-limit";
 /// How often the speeds are measured.
-const INTERVAL: Duration = Duration::from_secs(2);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// The full speed is measured again after this time, because it changes with the disks' other work.
-const AGAIN: Duration = Duration::from_secs(300);
+const FULL_SPEED_LIFETIME: Duration = Duration::from_secs(300);
 /// The kernel's own limit. Any other one is the administrator's, and is never raised.
-const DEFAULT: u64 = 200_000;
+const DEFAULT_LIMIT: u64 = 200_000;
 const UNLIMITED: u64 = 50_000_000;
 /// A resync loses one percent of its speed for each write in a second, from this many on. Even idle guests write a little.
-const BUSY: u64 = 10;
-/// The least percentages of the full speed: for a volume that has one copy left, and for other resyncs and scrubs.
-const FLOORS: (u64, u64) = (60, 5);
+const IDLE_WRITES: u64 = 10;
+/// The least percentage of the full speed for a volume that has one copy left.
+const EXPOSED_FLOOR: u64 = 60;
+/// The same for other resyncs, and for scrubs.
+const FLOOR: u64 = 5;
 
 /// The counters of one raid1 volume.
 #[derive(Debug, Clone, Copy)]
@@ -54,7 +56,7 @@ pub struct Throttle {
 
 impl Throttle {
     pub fn new() -> Self {
-        let sysctl = Sysctl { limit: LIMIT.into(), note: NOTE.into() };
+        let sysctl = Sysctl { limit: SYSCTL.into(), note: NOTE.into() };
         warn(sysctl.restore());
         Self { sysctl, last: (Instant::now(), Sample::new()), full: None }
     }
@@ -62,7 +64,7 @@ impl Throttle {
     /// Sets or restores md's limit, if it is time to measure again. `is_calm`: no resync or scrub runs.
     pub fn adjust(&mut self, control: &Control, is_calm: bool) {
         let (since, before) = &self.last;
-        if since.elapsed() < INTERVAL {
+        if since.elapsed() < SAMPLE_INTERVAL {
             return;
         }
         let now = if is_calm { Sample::new() } else { sample(control) };
@@ -70,8 +72,9 @@ impl Throttle {
         // A scrub is in no hurry, and keeps the kernel's limit.
         let is_resyncing = now.values().any(|volume| volume.position.is_some() && !volume.is_scrub);
         self.last = (Instant::now(), now);
+
         self.full = match (self.full, pace) {
-            (Some(full), Some(_)) => Some(full).filter(|(_, measured)| measured.elapsed() < AGAIN),
+            (Some((speed, measured)), Some(_)) if measured.elapsed() < FULL_SPEED_LIFETIME => Some((speed, measured)),
             // A resync that has made no progress yet tells nothing about its full speed.
             (None, Some((speed @ 1.., share))) => {
                 log(format_args!("resyncs are limited to {share}% of {speed} KiB a second while guests write"));
@@ -79,8 +82,15 @@ impl Throttle {
             }
             _ => None,
         };
-        let limit = self.full.zip(pace).map_or(UNLIMITED, |((full, _), (_, share))| (full * share).div_ceil(100));
-        warn(if is_resyncing || self.full.is_some() { self.sysctl.set(limit) } else { self.sysctl.restore() });
+        let limit = match (self.full, pace) {
+            (Some((full_speed, _)), Some((_, share))) => (full_speed * share).div_ceil(100),
+            _ => UNLIMITED,
+        };
+        if is_resyncing || self.full.is_some() {
+            warn(self.sysctl.set(limit));
+        } else {
+            warn(self.sysctl.restore());
+        }
     }
 }
 
@@ -92,7 +102,7 @@ impl Drop for Throttle {
 
 fn warn(result: io::Result<()>) {
     if let Err(error) = result {
-        log(format_args!("{LIMIT}: {error}"));
+        log(format_args!("{SYSCTL}: {error}"));
     }
 }
 
@@ -108,19 +118,26 @@ fn sample(control: &Control) -> Sample {
     let volumes = listed.iter().filter_map(|device| {
         let id = device.uuid.as_deref()?.strip_prefix("LVM-")?.strip_suffix(LEGS)?;
         let top = Top::of(control, id).filter(|top| top.is_raid)?;
-        let (read, writes) = stat(&format!("{}:{}", device.major, device.minor))?;
-        // md reports its position only every few seconds. So count what it reads from the legs for itself.
-        let is_scrub = matches!(top.action, SyncAction::Check | SyncAction::Repair);
-        let position = || {
-            let legs: u64 = top.parts.keys().filter_map(|leg| Some(stat(leg)?.0)).sum();
-            legs.saturating_sub(read) / if is_scrub { top.places.max(1) as u64 } else { 1 }
-        };
-        let is_running = top.max_rate == 0 && !matches!(top.action, SyncAction::Idle | SyncAction::Frozen);
-        let is_exposed =
-            top.action == SyncAction::Recover && top.parts.values().filter(|it| **it == Health::Whole).count() < 2;
-        Some((id.to_owned(), Counters { writes, position: is_running.then(position), is_exposed, is_scrub }))
+        Some((id.to_owned(), counters(&top, &format!("{}:{}", device.major, device.minor))?))
     });
     volumes.collect()
+}
+
+/// `numbers` are those of the device with the legs.
+fn counters(top: &Top, numbers: &str) -> Option<Counters> {
+    let (read, writes) = stat(numbers)?;
+    let is_scrub = matches!(top.action, SyncAction::Check | SyncAction::Repair);
+    let is_running = top.max_rate == 0 && !matches!(top.action, SyncAction::Idle | SyncAction::Frozen);
+    let is_exposed = top.action == SyncAction::Recover && top.whole_legs() < 2;
+    let position = if is_running {
+        // md reports its position only every few seconds. So count what it reads from the legs for itself.
+        let read_from_legs: u64 = top.parts.keys().filter_map(|leg| stat(leg)).map(|(read, _)| read).sum();
+        let legs_read = if is_scrub { top.places.max(1) as u64 } else { 1 };
+        Some(read_from_legs.saturating_sub(read) / legs_read)
+    } else {
+        None
+    };
+    Some(Counters { writes, position, is_exposed, is_scrub })
 }
 
 /// The speed of the fastest resync between two samples in KiB a second, and the percentage of the full speed that it may
@@ -130,11 +147,12 @@ fn pace(before: &Sample, now: &Sample, elapsed: Duration) -> Option<(u64, u64)> 
     let both = || now.iter().filter_map(|(id, now)| Some((before.get(id)?, now)));
     let writes = per_second(both().map(|(before, now)| now.writes.saturating_sub(before.writes)).sum())?;
     let sectors = both().filter_map(|(before, now)| Some(now.position?.saturating_sub(before.position?))).max()?;
-    let floor = if now.values().any(|it| it.is_exposed && it.position.is_some()) { FLOORS.0 } else { FLOORS.1 };
-    Some((per_second(sectors / 2)?, (100 + BUSY).saturating_sub(writes).clamp(floor, 100)))
+    let floor = if now.values().any(|it| it.is_exposed && it.position.is_some()) { EXPOSED_FLOOR } else { FLOOR };
+    let share = (100 + IDLE_WRITES).saturating_sub(writes).clamp(floor, 100);
+    Some((per_second(sectors / 2)?, share))
 }
 
-/// The paths of [`LIMIT`] and [`NOTE`].
+/// The paths of [`SYSCTL`] and [`NOTE`].
 #[derive(Debug)]
 struct Sysctl {
     limit: PathBuf,
@@ -145,9 +163,12 @@ impl Sysctl {
     /// Sets the limit, but not above the administrator's own limit.
     fn set(&self, limit: u64) -> io::Result<()> {
         let (now, noted) = (fs::read_to_string(&self.limit)?, fs::read_to_string(&self.note).unwrap_or_default());
-        let former = noted.split_once(' ').filter(|(ours, _)| *ours == now.trim()).map_or(now.trim(), |it| it.1);
+        let former = match noted.split_once(' ') {
+            Some((ours, former)) if ours == now.trim() => former,
+            _ => now.trim(),
+        };
         let former: u64 = former.parse().map_err(io::Error::other)?;
-        let limit = if former == DEFAULT { limit } else { limit.min(former) }.to_string();
+        let limit = if former == DEFAULT_LIMIT { limit } else { limit.min(former) }.to_string();
         if limit != now.trim() {
             fs::create_dir_all(self.note.parent().unwrap_or(Path::new("/")))?;
             fs::write(&self.note, format!("{limit} {former}"))?;

@@ -25,12 +25,19 @@ pub struct Cluster {
     mark: Option<Mark>,
 }
 
-/// Whether there is quorum, the state of each member, and the revision of the keys.
-type Mark = (bool, Vec<MemberState>, u64);
+/// Enough of the cluster's state to notice a change.
+#[derive(Debug, PartialEq, Eq)]
+struct Mark {
+    quorate: bool,
+    members: Vec<MemberState>,
+    /// The revision of all keys.
+    revision: u64,
+}
 
 fn mark(client: &mut Client) -> Result<Mark, ClientError> {
     let status = client.status()?;
-    Ok((status.quorate, status.members.iter().map(|it| it.state).collect(), client.get(keys::PLAN, true)?.0))
+    let (revision, _) = client.get(keys::PLAN, true)?;
+    Ok(Mark { quorate: status.quorate, members: status.members.iter().map(|it| it.state).collect(), revision })
 }
 
 impl Cluster {
@@ -41,13 +48,18 @@ impl Cluster {
 
     /// Reads the cluster's present state, and whether it has quorum. `None`: cluster-join does not answer.
     pub fn read(&mut self) -> Option<(Known, bool)> {
-        let (mark, news, trouble) = match self.with(|client| Ok((mark(client)?, read(client)?))) {
-            Ok((mark, (known, quorate, broken))) => (Some(mark), Some((known, quorate)), broken.join("; ")),
-            Err(error) => (None, None, error.to_string()),
-        };
-        self.mark = mark;
-        self.trouble.report("", &trouble);
-        news
+        match self.with(|client| Ok((mark(client)?, read(client)?))) {
+            Ok((mark, (known, quorate, broken))) => {
+                self.mark = Some(mark);
+                self.trouble.report("", &broken.join("; "));
+                Some((known, quorate))
+            }
+            Err(error) => {
+                self.mark = None;
+                self.trouble.report("", &error.to_string());
+                None
+            }
+        }
     }
 
     /// Whether a key or a member has changed since the last read. The cost does not depend on the number of guests.
@@ -72,16 +84,17 @@ impl Cluster {
     }
 
     /// Writes the record of a mirrored volume.
-    pub fn mirror(&mut self, stored: &mut Stored, mirror: Mirror) -> Result<(), ClientError> {
+    pub fn record_mirror(&mut self, stored: &mut Stored, mirror: Mirror) -> Result<(), ClientError> {
         self.with(|client| stored.put(client, Some(mirror)))
     }
 
-    /// Records what a search for bad sectors has found. `volume` is the volume's id and name. Returns whether the record has changed.
-    pub fn unreadable(&mut self, volume: (&str, &str), searched: &Searched) -> Result<bool, ClientError> {
+    /// Records what a search for bad sectors has found in a volume. Returns whether the record has changed.
+    pub fn record_unreadable(&mut self, id: &str, name: &str, searched: &Searched) -> Result<bool, ClientError> {
         self.with(|client| {
-            let (_, before) = Unreadable::get(client, volume.0)?;
-            Unreadable::note(client, volume, searched)?;
-            Ok(Unreadable::get(client, volume.0)?.1 != before)
+            let (_, before) = Unreadable::get(client, id)?;
+            Unreadable::note(client, (id, name), searched)?;
+            let (_, after) = Unreadable::get(client, id)?;
+            Ok(after != before)
         })
     }
 
@@ -119,7 +132,8 @@ pub fn publish(socket: Option<&Path>, prefix: &str, value: Option<String>) -> Re
 fn read(client: &mut Client) -> Result<(Known, bool, Vec<String>), ClientError> {
     let status = client.status()?;
     let (_, mut entries) = client.keys(keys::XEN, !status.quorate)?;
-    entries.extend(client.keys(keys::GROUPS, true)?.1);
+    let (_, groups) = client.keys(keys::GROUPS, true)?;
+    entries.extend(groups);
     let locks = client.locks()?;
     let (known, broken) = Known::read(&status, &entries, &locks);
     Ok((known, status.quorate, broken))

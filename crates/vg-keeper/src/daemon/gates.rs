@@ -29,15 +29,15 @@ use crate::watch::mirror_tables::Device;
 use crate::watch::test_reads::Reader;
 
 /// A disk is reported when its guest has waited this long. Most guests that can run degraded do so sooner.
-const STALLED: Duration = Duration::from_secs(30);
+const STALL_REPORT_DELAY: Duration = Duration::from_secs(30);
 /// After this time from its start, vg-keeper has read the cluster's records, and the counters of each gate several times.
 const WARM_UP: Duration = Duration::from_secs(15);
 /// A slow disk that the former vg-keeper has reported is found again within this time.
 const SLOW_DISK_WARM_UP: Duration = Duration::from_secs(60);
 /// The disks of all volumes are looked up again after this time, because a disk may have got another owner.
-const LOCATE: Duration = Duration::from_secs(30);
+const LOCATE_INTERVAL: Duration = Duration::from_secs(30);
 /// vg-tool changes a volume's table within this time after its group.
-const TABLES_FOLLOW: Duration = Duration::from_secs(5);
+const TABLE_CHANGE_DELAY: Duration = Duration::from_secs(5);
 
 struct Volume {
     path: (u32, u32),
@@ -54,8 +54,10 @@ pub struct Watched {
     volumes: BTreeMap<String, Volume>,
     /// When the disks of all volumes were last looked up.
     located: Duration,
-    /// The last revision of the groups, and when it was first seen.
-    groups_changed: (u64, Duration),
+    /// The last revision of the groups.
+    groups_revision: u64,
+    /// When that was first seen, or data was last being moved.
+    groups_changed: Duration,
     comparisons: Comparisons,
     pub sectors: Sectors,
     progress: Progress,
@@ -67,12 +69,22 @@ pub struct Watched {
 
 impl Watched {
     pub fn new(stalls: Stalls) -> Self {
-        let (volumes, located, groups_changed, comparisons, sectors, progress, suspended, trouble) = Default::default();
-        Self { volumes, located, groups_changed, comparisons, sectors, progress, suspended, stalls, trouble }
+        Self {
+            volumes: BTreeMap::new(),
+            located: Duration::ZERO,
+            groups_revision: 0,
+            groups_changed: Duration::ZERO,
+            comparisons: Comparisons::default(),
+            sectors: Sectors::default(),
+            progress: Progress::default(),
+            suspended: BTreeMap::new(),
+            stalls,
+            trouble: Trouble::default(),
+        }
     }
 
     /// Reads this host's gates and the last known superblocks of the copies behind them, by the id of the volume.
-    pub fn look(
+    pub fn read_gates(
         &mut self,
         control: &Control,
         started: Instant,
@@ -80,7 +92,10 @@ impl Watched {
         targets: &Targets,
     ) -> io::Result<Gates> {
         // Collect before the gates are read, so that what a rescue has done to its gate is over when that is believed.
-        self.sectors.collect(control).iter().for_each(|id| keeper.explained(id));
+        for id in self.sectors.collect(control) {
+            keeper.explained(&id);
+        }
+
         let mut gates = Gate::all(control)?;
         let ids = BTreeMap::from_iter(gates.iter().map(|gate| (gate.path, &gate.id)));
         self.volumes.retain(|id, volume| ids.get(&volume.path) == Some(&id));
@@ -94,11 +109,13 @@ impl Watched {
             self.watch(gate, keeper)?;
             let is_dead = self.volumes[&gate.id].reader.as_ref().is_some_and(Reader::take_death);
             if self.sectors.has_gate(&gate.id) {
-                (gate.failed, gate.holds) = (true, gate.holds || self.sectors.is_undecided(&gate.id));
+                gate.failed = true;
+                gate.holds |= self.sectors.is_undecided(&gate.id);
             } else if is_dead && !gate.failed && keeper.can_do_without(&gate.id) {
                 gate.failed = gate.close(control).is_ok();
             }
         }
+
         let is_cut_off = gates.iter().any(|gate| gate.failed) && is_cut_off(&keeper.view.known, &targets.states());
         let now = started.elapsed();
         keeper.note_cut_off(now, is_cut_off);
@@ -107,12 +124,14 @@ impl Watched {
             let volume = &self.volumes[&gate.id];
             let (superblock, is_blank) = volume.reader.as_ref().map(Reader::latest).unwrap_or_default();
             let home = keeper.view.known.home(&volume.disks).map(str::to_owned);
+            let was_tried = keeper.was_tried(now, &gate, home.as_deref());
+            let failing = keeper.failing(now, &gate);
             let seen = Seen {
                 superblock,
                 is_blank,
-                tried: keeper.was_tried(now, &gate, home.as_deref()) && !self.sectors.is_undecided(&gate.id),
+                tried: was_tried && !self.sectors.is_undecided(&gate.id),
                 is_needless: needless.contains(&gate.id),
-                failing: keeper.failing(now, &gate),
+                failing,
                 is_searched: self.sectors.scans.is_done(&gate) && !self.sectors.is_busy(),
                 is_searching: self.sectors.is_searching(&gate.id),
                 home,
@@ -122,8 +141,9 @@ impl Watched {
             };
             all.insert(seen.gate.id.clone(), seen);
         }
+
         keeper.pace(now, &mut all, |gate| Load::of(control, gate), |id| Load::of_writes(control, id));
-        self.comparisons.look(&keeper.view.known.domains, &mut all)?;
+        self.comparisons.update(&keeper.view.known.domains, &mut all)?;
         Ok(all)
     }
 
@@ -134,7 +154,9 @@ impl Watched {
         let is_read = !gate.is_below() && (!is_part || keeper.can_do_without(&gate.id));
         let new = || Volume { path: gate.path, reader: None, disks: Vec::new(), exports: BTreeSet::new() };
         let reader = &mut self.volumes.entry(gate.id.clone()).or_insert_with(new).reader;
-        reader.take_if(|reader| !is_read || reader.is_leg != is_part);
+        if reader.as_ref().is_some_and(|reader| !is_read || reader.is_leg != is_part) {
+            *reader = None;
+        }
         if is_read && reader.is_none() {
             *reader = Some(Reader::start(gate.device(), is_part)?);
         }
@@ -149,24 +171,29 @@ impl Watched {
         gate.open(control)
     }
 
-    /// Looks up the disks of new volumes. And those of all, if one may have moved, or that was long ago.
+    /// Looks up the disks of new volumes. It does so for all volumes if one may have moved, and at intervals.
     pub fn locate(&mut self, control: &Control, now: Duration, known: &Known) {
-        if self.groups_changed.0 != known.groups_changed || !known.moving.is_empty() {
-            self.groups_changed = (known.groups_changed, now);
+        if self.groups_revision != known.groups_changed || !known.moving.is_empty() {
+            self.groups_revision = known.groups_changed;
+            self.groups_changed = now;
         }
-        let is_due = self.located < self.groups_changed.1 + TABLES_FOLLOW || now >= self.located + LOCATE;
-        self.located = if is_due { now } else { self.located };
+        let is_due = self.located < self.groups_changed + TABLE_CHANGE_DELAY || now >= self.located + LOCATE_INTERVAL;
+        if is_due {
+            self.located = now;
+        }
+
         for (id, volume) in self.volumes.iter_mut().filter(|(_, volume)| is_due || volume.disks.is_empty()) {
             // While its disk is away, a volume's table names no disk.
             if let Some(disks) = targets(control, id).ok().filter(|disks| !disks.is_empty()) {
-                (volume.disks, volume.exports) = (disks, exports(control, id).unwrap_or_default());
+                volume.disks = disks;
+                volume.exports = exports(control, id).unwrap_or_default();
             }
         }
     }
 
     /// Goes on with the searches for bad sectors, and tells what stands still. An error is logged, and the next round
     /// tries again.
-    pub fn tend(&mut self, control: &Control, now: Duration, keeper: &Rounds, (gates, devices): (&Gates, &[Device])) {
+    pub fn tend(&mut self, control: &Control, now: Duration, keeper: &Rounds, gates: &Gates, devices: &[Device]) {
         let known = &keeper.view.known;
         let awaits_source = |Device { id, table, .. }: &Device| {
             let facts = |mirror| LegFacts { mirror, gates, table, known, now: 0 };
@@ -175,11 +202,8 @@ impl Watched {
         };
         self.progress
             .note(now, devices.iter().map(|device| (device.id.as_str(), &device.table, awaits_source(device))));
-        let tended = self.sectors.tend_idle(control, known, !devices.is_empty());
-        let tended = tended.and_then(|()| self.search(now, keeper, gates));
-        let tended = tended.and_then(|()| self.sectors.follow_kernel(control, known, gates));
-        self.trouble
-            .report("cannot handle bad sectors: ", &tended.err().map(|error| error.to_string()).unwrap_or_default());
+        let error = self.tend_sectors(control, now, known, gates, devices).err();
+        self.trouble.report("cannot handle bad sectors: ", &error.map(|error| error.to_string()).unwrap_or_default());
 
         // A parked volume has no legs, and waits for its guest.
         let suspended = devices.iter().filter(|it| it.table.is_changing && !it.table.parts.is_empty());
@@ -192,17 +216,30 @@ impl Watched {
         self.tell_slow_disks(control, now, keeper, gates);
     }
 
+    fn tend_sectors(
+        &mut self,
+        control: &Control,
+        now: Duration,
+        known: &Known,
+        gates: &Gates,
+        devices: &[Device],
+    ) -> io::Result<()> {
+        self.sectors.tend_idle(control, known, !devices.is_empty())?;
+        self.scan_sources(now, known, gates)?;
+        self.sectors.follow_kernel(control, known, gates)
+    }
+
     fn find_stalls(&self, control: &Control, now: Duration, keeper: &Rounds, gates: &Gates) -> Vec<Stall> {
         let mut stalls = Vec::new();
         for (id, seen) in gates.iter().filter(|(_, seen)| seen.gate.holds) {
-            if seen.failing >= STALLED.as_secs() {
+            if seen.failing >= STALL_REPORT_DELAY.as_secs() {
                 stalls.extend(stall(control, Stalled::Gate, id, seen.home.as_ref()));
-            } else if keeper.stands_still(id) >= STALLED {
+            } else if keeper.stands_still(id) >= STALL_REPORT_DELAY {
                 stalls.extend(stall(control, Stalled::Driver, id, seen.home.as_ref()));
             }
         }
 
-        let lasting = self.suspended.iter().filter(|(_, since)| now >= **since + STALLED);
+        let lasting = self.suspended.iter().filter(|(_, since)| now >= **since + STALL_REPORT_DELAY);
         let mut changes: Vec<_> = lasting.filter_map(|(id, _)| stall(control, Stalled::Change, id, None)).collect();
         // A disk that is waited for is the better explanation.
         changes.retain(|change| stalls.iter().all(|disk| disk.volume != change.volume));
@@ -248,15 +285,17 @@ impl Watched {
 
     /// Reads or mends the recorded bad sectors. The cluster must just have been asked.
     pub fn reread(&mut self, control: &Control, keeper: &Rounds, gates: &Gates) {
-        if keeper.view.quorate
-            && let Err(error) = self.sectors.reread(control, &keeper.view.known, gates)
-        {
+        if !keeper.view.quorate {
+            return;
+        }
+        if let Err(error) = self.sectors.reread(control, &keeper.view.known, gates) {
             log(format_args!("cannot handle bad sectors: {error}"));
         }
     }
 
-    fn search(&mut self, now: Duration, keeper: &Rounds, gates: &Gates) -> io::Result<()> {
-        let (known, mut sources) = (&keeper.view.known, BTreeMap::new());
+    /// Goes on reading the sources of the resyncs that have stopped.
+    fn scan_sources(&mut self, now: Duration, known: &Known, gates: &Gates) -> io::Result<()> {
+        let mut sources = BTreeMap::new();
         for id in self.progress.stopped(now) {
             let mirrors = known.mirrors.iter().filter(|stored| stored.id == id);
             let legs = mirrors.flat_map(|stored| &stored.mirror.legs).map(|leg| &leg.copy);

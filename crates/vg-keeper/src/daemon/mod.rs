@@ -20,11 +20,12 @@ use nix::poll::{PollFd, PollFlags};
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
 use nix::time::{ClockId, clock_gettime};
+use replica::gate::Gate;
 use transport::Disk;
 
 use crate::act::error_table::restore;
 use crate::act::guest_md::Pauses;
-use crate::act::mirrors::{Mirrors, Refreshes, hold, tables_with_gaps};
+use crate::act::mirrors::{Means, Mirrors, Refreshes, hold, tables_with_gaps};
 use crate::act::reconnect::{close_exchanged, close_idle, revive};
 use crate::act::resync_speed::Throttle;
 use crate::act::{
@@ -42,18 +43,18 @@ use crate::watch::mirror_tables::Volumes;
 use crate::watch::resync_gaps::Gaps;
 
 /// Time between two rounds (passes of the main loop) when nothing happens.
-const ROUND: Duration = Duration::from_secs(1);
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two rounds while a gate queues the failed I/O of a guest.
-const HURRY: Duration = Duration::from_millis(250);
+const URGENT_ROUND_INTERVAL: Duration = Duration::from_millis(250);
 /// Time between two rounds while all volumes are raid1 over NVMe/TCP, and nothing happens to them. Each of their failures
 /// is an event, so these rounds only compare the speeds of the disks.
-const CALM: Duration = Duration::from_secs(5);
-/// Time between two looks at whether a vg-tool has ended, or at the kernel's events while tables change.
-const SOON: Duration = Duration::from_millis(100);
-/// A round reads all volumes. So what can wait does so for this many times the processor time of the last one.
-const GATHER: u32 = 20;
+const CALM_ROUND_INTERVAL: Duration = Duration::from_secs(5);
+/// Time between two checks of whether a vg-tool has ended, or of the kernel's events while tables change.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A round reads all volumes. So changes that can wait are gathered for this many times the CPU time of the last one.
+const GATHER_FACTOR: u32 = 20;
 /// How long the driver may take to find a disk again, before a guest continues without that disk.
-const FOUND: Duration = Duration::from_secs(3);
+const REVIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub fn run(socket: Option<&Path>, ready_fd: Option<u32>) -> anyhow::Result<()> {
     let socket = socket.map(Path::to_owned);
@@ -64,6 +65,7 @@ pub fn run(socket: Option<&Path>, ready_fd: Option<u32>) -> anyhow::Result<()> {
         Err(error) => Err(NotYet(format!("{CONTROL}: {error}")).into()),
     };
     Ready::new(ready_fd).announce().context("ready-fd")?;
+
     let targets = dead_disks::start(socket.clone()).context("cannot start the thread that watches remote disks")?;
     deny::start(socket.clone()).context("cannot start the thread that denies fenced hosts")?;
     error_recovery::start().context("cannot start the thread that limits the disks' time for bad sectors")?;
@@ -78,11 +80,12 @@ pub fn run(socket: Option<&Path>, ready_fd: Option<u32>) -> anyhow::Result<()> {
     vouch::start(socket.clone()).context("cannot start the thread that vouches for NVMe/TCP connections")?;
     let report = Report::start(socket.clone()).context("cannot start the thread that reports wrong disks")?;
     thread::spawn(load_modules);
+
     let pause = || {
         // Without device-mapper no volume is active, so what stood still before a reboot has ended.
         stalls.tell(Finder::Gates, []);
         stalls.tell(Finder::SlowDisks, []);
-        sleep(&signals, None, Instant::now() + ROUND).map(|woken| woken != Woken::Signal)
+        sleep(&signals, None, Instant::now() + ROUND_INTERVAL).map(|woken| woken != Woken::Signal)
     };
     let Some(control) = wait_until_there(open, pause)? else { return Ok(()) };
     bad_sectors::finish_earlier(&control)
@@ -108,17 +111,16 @@ pub fn run(socket: Option<&Path>, ready_fd: Option<u32>) -> anyhow::Result<()> {
     daemon.watched.sectors.begin_trace();
     let mut throttle = Throttle::new();
     let mut pulse = Pulse::start("vg-keeper", socket.as_deref());
+
     loop {
+        let began = cpu_time();
         // Arm the poll before the round, so that a device-mapper event during the round also ends the wait below.
-        let began = processor_time();
         daemon.events.has_failure(&daemon.control).context(CONTROL)?;
         let mut rest = daemon.round()?;
         // Closing a disk takes time for each of its volumes, so do it only when no step is due for a guest. It fails
         // while a volume is being deactivated; the next round retries.
         if !rest.pause.is_zero() {
-            let closed = close_idle(&daemon.control, &mut daemon.labels)
-                .and_then(|is_unfinished| close_exchanged(&daemon.control, &mut daemon.labels).map(|()| is_unfinished));
-            match closed {
+            match daemon.close_disks() {
                 Ok(true) => rest.pause = Duration::ZERO,
                 Ok(false) => {}
                 Err(error) => {
@@ -126,9 +128,11 @@ pub fn run(socket: Option<&Path>, ready_fd: Option<u32>) -> anyhow::Result<()> {
                 }
             }
         }
-        throttle.adjust(&daemon.control, rest.pause == CALM);
+        throttle.adjust(&daemon.control, rest.pause == CALM_ROUND_INTERVAL);
         pulse.beat();
-        if daemon.rest(&signals, &rest, processor_time().saturating_sub(began))? == Woken::Signal {
+
+        let cost = cpu_time().saturating_sub(began);
+        if daemon.rest(&signals, &rest, cost)? == Woken::Signal {
             daemon.watched.sectors.end();
             pulse.end();
             return Ok(());
@@ -148,8 +152,8 @@ fn load_modules() {
     let _ = unblock_signals(&mut command).status();
 }
 
-/// What this thread has used so far.
-fn processor_time() -> Duration {
+/// The CPU time that this thread has used so far.
+fn cpu_time() -> Duration {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map_or(Duration::ZERO, Duration::from)
 }
 
@@ -171,7 +175,7 @@ struct Rest {
     is_urgent: bool,
     /// A copy is stale.
     is_degraded: bool,
-    /// Each failure is an event, so no look has to find one.
+    /// Each failure is an event, so no round has to search for one.
     has_events: bool,
 }
 
@@ -210,35 +214,36 @@ struct Daemon {
 }
 
 impl Daemon {
-    /// Waits until the next round is due, or something has changed. A failure and a waiting guest end the wait within [`SOON`].
-    /// Other changes are gathered, in proportion to the `cost` of the last round.
+    /// Waits until the next round is due, or something has changed. A failure and a waiting guest end the wait within
+    /// [`POLL_INTERVAL`]. Other changes are gathered, in proportion to the `cost` of the last round.
     fn rest(&mut self, signals: &SignalFd, rest: &Rest, cost: Duration) -> anyhow::Result<Woken> {
         let is_pressing = rest.is_urgent || !rest.has_events || self.mirrors.is_pressing(&self.refreshes);
-        let gathered = Instant::now() + if is_pressing { Duration::ZERO } else { (cost * GATHER).min(CALM) };
+        let gathered =
+            Instant::now() + if is_pressing { Duration::ZERO } else { (cost * GATHER_FACTOR).min(CALM_ROUND_INTERVAL) };
         let mut until = Instant::now() + rest.pause;
         if !rest.pause.is_zero() {
             until = until.max(gathered);
         }
         loop {
-            let look = if self.refreshes.is_running() {
-                SOON
+            let poll_interval = if self.refreshes.is_running() {
+                POLL_INTERVAL
             } else if rest.is_urgent {
-                HURRY
+                URGENT_ROUND_INTERVAL
             } else {
-                ROUND
+                ROUND_INTERVAL
             };
-            let woken = sleep(signals, Some(&self.control), until.min(Instant::now() + look))?;
+            let woken = sleep(signals, Some(&self.control), until.min(Instant::now() + poll_interval))?;
             if woken == Woken::Signal || Instant::now() >= until || self.refreshes.has_ended() {
                 return Ok(woken);
             }
             if woken == Woken::Event {
-                let began = processor_time();
+                let began = cpu_time();
                 if rest.is_urgent || self.events.has_failure(&self.control).context(CONTROL)? {
                     return Ok(woken);
                 }
                 until = until.min(gathered);
-                // Even that look grows with the devices, and more tables are about to follow.
-                thread::sleep((processor_time().saturating_sub(began) * GATHER).min(SOON));
+                // Even that check grows with the devices, and more tables are about to follow.
+                thread::sleep((cpu_time().saturating_sub(began) * GATHER_FACTOR).min(POLL_INTERVAL));
             }
             if working_disks() != self.disks || self.has_lost_cache.load(Relaxed) {
                 return Ok(Woken::Event);
@@ -254,22 +259,29 @@ impl Daemon {
     /// How long to wait after a round that has left nothing to do.
     fn pause(&self, gates: &Gates, volumes: &Volumes, is_settled: bool) -> Rest {
         let is_urgent = gates.values().any(|seen| seen.gate.is_waiting());
-        // Nothing but a look tells what a guest's md has done, that an AoE address has got another disk, or that a migration
+        // Only a round finds out what a guest's md has done, that an AoE address has got another disk, or that a migration
         // has left a volume parked.
         let has_events = gates.keys().all(|id| self.keeper.view.known.mirrors_with(id).next().is_some())
             && self.disks.iter().all(Disk::needs_flushes)
             && !self.watched.sectors.is_busy()
             && volumes.parked.is_empty();
         let pause = match (is_urgent, has_events) {
-            (true, false) => HURRY,
-            (false, true) if is_settled && !gates.is_empty() && volumes.are_still() => CALM,
-            _ => ROUND,
+            (true, false) => URGENT_ROUND_INTERVAL,
+            (false, true) if is_settled && !gates.is_empty() && volumes.are_still() => CALM_ROUND_INTERVAL,
+            _ => ROUND_INTERVAL,
         };
         Rest { pause, is_urgent, has_events, is_degraded: self.keeper.is_degraded(gates) }
     }
 
-    /// Looks at the gates and does what is due.
-    fn round(&mut self) -> anyhow::Result<Rest> {
+    /// Closes the disks that are down or exchanged. Returns true if that has to go on after the next round.
+    fn close_disks(&mut self) -> io::Result<bool> {
+        let is_unfinished = close_idle(&self.control, &mut self.labels)?;
+        close_exchanged(&self.control, &mut self.labels)?;
+        Ok(is_unfinished)
+    }
+
+    /// Takes note of the disks that have appeared, and of what other threads have done since the last round.
+    fn collect_changes(&mut self) -> anyhow::Result<()> {
         let former = std::mem::replace(&mut self.disks, working_disks());
         for disk in self.disks.iter().filter(|disk| !former.contains(disk)) {
             self.keeper.note_new_disk(self.started.elapsed(), disk.owner().as_deref());
@@ -278,19 +290,32 @@ impl Daemon {
         if let Some(thread) = self.healing.take_if(|thread| thread.is_finished()) {
             self.healed(thread);
         }
-        self.report.tell(
-            restore(&self.control, &mut self.labels).context("cannot restore the volumes' device-mapper tables")?,
-        );
-        if self.refreshes.collect() | self.has_lost_cache.swap(false, Relaxed) {
+        let wrong_disks =
+            restore(&self.control, &mut self.labels).context("cannot restore the volumes' device-mapper tables")?;
+        self.report.tell(wrong_disks);
+
+        let has_refreshed = self.refreshes.collect();
+        let has_lost_cache = self.has_lost_cache.swap(false, Relaxed);
+        if has_refreshed || has_lost_cache {
             self.keeper.forget_news();
         }
-        let (gates, volumes) = (self.look()?, self.volumes());
+        Ok(())
+    }
+
+    /// Reads the gates and does what is due.
+    fn round(&mut self) -> anyhow::Result<Rest> {
+        self.collect_changes()?;
+        let gates = self.read_gates()?;
+        let volumes = self.read_volumes();
         // Block volumes that have lost a leg before asking the cluster, because its answer may take seconds.
         self.hold(&gates, &volumes);
         self.mirrors.note_turns(&volumes, &mut self.refreshes);
-        self.watched.tend(&self.control, self.started.elapsed(), &self.keeper, (&gates, &volumes.mirrored));
-        if self.keeper.view.quorate && self.watched.sectors.record(&self.control, &mut self.cluster) {
-            self.keeper.forget_news();
+        self.watched.tend(&self.control, self.started.elapsed(), &self.keeper, &gates, &volumes.mirrored);
+        if self.keeper.view.quorate {
+            let has_recorded = self.watched.sectors.record(&self.control, &mut self.cluster);
+            if has_recorded {
+                self.keeper.forget_news();
+            }
         }
         if self.keeper.is_degraded(&gates) && !self.cluster.has_changed() {
             self.keeper.note_unchanged(self.started.elapsed());
@@ -298,32 +323,18 @@ impl Daemon {
         if volumes.parked.is_empty() && self.gaps.is_empty() && (gates.is_empty() || self.can_rest(&gates, &volumes)) {
             return Ok(self.pause(&gates, &volumes, !self.mirrors.has_healing_left()));
         }
+
         // A later gap may be in a table that is newer than the record and the tables of this round.
         let known_gaps = self.gaps.position();
-        let news = self.cluster.read();
-        self.keeper.learn(self.started.elapsed(), news);
-        // Activate the parked volumes (placeholders that queue I/O) of this host's domains. xen-domctl normally does
-        // that after a migration, but it may have been killed.
-        for (_, path) in
-            volumes.parked.iter().filter(|(id, _)| self.keeper.view.quorate && self.keeper.view.known.is_needed(id))
-        {
-            self.refreshes.unpark(path);
-        }
+        self.read_cluster();
+        self.unpark(&volumes);
         self.watched.locate(&self.control, self.started.elapsed(), &self.keeper.view.known);
-        // The cluster may have taken seconds to answer, so the gates are read again.
-        let (mut gates, mut volumes) = (self.look()?, self.volumes());
-        // This loop ends, because each step changes the record or the gates of a mirrored volume.
-        while self.mirrors.keep(
-            (&self.control, &mut self.cluster, &mut self.refreshes, &self.watched.sectors),
-            &mut self.keeper.view,
-            (&gates, &volumes),
-        ) {
-            (gates, volumes) = (self.look()?, self.volumes());
-        }
+        let (gates, volumes) = self.keep_mirrors()?;
         if self.keeper.view.quorate {
             self.gaps.keep_only(known_gaps, &tables_with_gaps(&volumes.mirrored, &self.keeper.view.known, &gates));
         }
         self.hold(&gates, &volumes);
+
         let steps = self.steps(&gates);
         let done = self.perform_all(&steps, &gates);
         // Once a copy is recorded as stale it may be failed. Its guest waits for that, so do not wait for a new round.
@@ -333,9 +344,46 @@ impl Daemon {
         if !done {
             self.watched.reread(&self.control, &self.keeper, &gates);
         }
+
         let rest = self.pause(&gates, &volumes, false);
         // If a step was done, further steps may be due now.
         Ok(Rest { pause: if done { Duration::ZERO } else { rest.pause }, ..rest })
+    }
+
+    fn read_cluster(&mut self) {
+        let news = self.cluster.read();
+        self.keeper.learn(self.started.elapsed(), news);
+    }
+
+    /// Activates the parked volumes (placeholders that queue I/O) of this host's domains. xen-domctl normally does that
+    /// after a migration, but it may have been killed.
+    fn unpark(&mut self, volumes: &Volumes) {
+        let view = &self.keeper.view;
+        for (id, path) in &volumes.parked {
+            if view.quorate && view.known.is_needed(id) {
+                self.refreshes.unpark(path);
+            }
+        }
+    }
+
+    /// Performs the steps of the mirrored volumes until none is due, and returns the gates and tables as they are then. It
+    /// reads them first, because the cluster may have taken seconds to answer.
+    fn keep_mirrors(&mut self) -> io::Result<(Gates, Volumes)> {
+        // This loop ends, because each step changes the record or the gates of a mirrored volume.
+        loop {
+            let gates = self.read_gates()?;
+            let volumes = self.read_volumes();
+            let means = Means {
+                control: &self.control,
+                cluster: &mut self.cluster,
+                refreshes: &mut self.refreshes,
+                sectors: &self.watched.sectors,
+            };
+            let has_changed = self.mirrors.keep(means, &mut self.keeper.view, &gates, &volumes);
+            if !has_changed {
+                return Ok((gates, volumes));
+            }
+        }
     }
 
     fn can_rest(&self, gates: &Gates, volumes: &Volumes) -> bool {
@@ -373,16 +421,17 @@ impl Daemon {
             Ok(Err(error)) => Some(format!("cannot run xen-domctl heal: {error}")),
             Err(_) => Some("internal error: the thread that runs xen-domctl heal has crashed".into()),
         };
-        if self.keeper.healed(ailment.as_deref()) {
+        let is_new = self.keeper.healed(ailment.as_deref());
+        if is_new {
             log(format_args!("{}", ailment.unwrap_or_default()));
         }
     }
 
-    fn look(&mut self) -> io::Result<Gates> {
-        self.watched.look(&self.control, self.started, &mut self.keeper, &self.targets)
+    fn read_gates(&mut self) -> io::Result<Gates> {
+        self.watched.read_gates(&self.control, self.started, &mut self.keeper, &self.targets)
     }
 
-    fn volumes(&mut self) -> Volumes {
+    fn read_volumes(&mut self) -> Volumes {
         let mut volumes = Volumes::read(&self.control);
         self.gaps.mark(&mut volumes);
         volumes
@@ -394,6 +443,7 @@ impl Daemon {
         self.watched.sectors.call_off(|id| self.keeper.is_held(id));
     }
 
+    /// Returns whether the step has changed something.
     fn perform(&mut self, step: &Step, gates: &Gates) -> anyhow::Result<bool> {
         match step {
             Step::Record { domain, record, why } => {
@@ -412,37 +462,12 @@ impl Daemon {
                     .with_context(|| format!("cannot make the I/O of copy {id} return errors"))?;
             }
             Step::Revive { ids } => {
-                let ids = &ids.iter().filter(|id| !self.watched.sectors.has_gate(id)).cloned().collect::<Vec<_>>();
+                let ids: Vec<_> = ids.iter().filter(|id| !self.watched.sectors.has_gate(id)).cloned().collect();
                 if ids.is_empty() {
                     return Ok(false);
                 }
-                // Wait only briefly if quorum or the disk's host is lost: the guests may be allowed to run degraded at
-                // any moment, and must not wait for this attempt then.
-                let view = &self.keeper.view;
-                let is_away = |id: &String| gates[id].home.as_ref().is_some_and(|home| view.known.is_away(home));
-                let patience = if !view.quorate || ids.iter().any(is_away) { HURRY } else { FOUND };
-                let failed: Vec<_> = ids.iter().map(|id| &gates[id].gate).collect();
-                let revived = revive(&self.control, &mut self.labels, &failed, patience);
-                // Read the clock after the attempt, so that the retry interval counts from the attempt's end.
-                self.keeper.revived(self.started.elapsed(), ids);
-                let mut revived = revived.context("cannot retry the failed disks of mirrors")?;
-                failed.iter().filter(|gate| !revived.contains(gate)).for_each(|gate| self.keeper.missed(&gate.id));
-                // A host that has lost its disk's cache records that before it serves the disk again.
-                if !revived.is_empty() && Disk::all().iter().any(Disk::needs_flushes) {
-                    let news = self.cluster.read();
-                    self.keeper.learn(self.started.elapsed(), news);
-                    revived.retain(|gate| !self.keeper.view.known.must_leave(&gate.id));
-                }
-                for gate in revived {
-                    if self.keeper.blames_outage(&gate.id) && self.watched.open(&self.control, gate).is_ok() {
-                        continue;
-                    }
-                    // The rescue opens the gate when it has looked for a bad sector.
-                    let known = (&self.keeper.view.known, gates);
-                    self.watched
-                        .sectors
-                        .rescue(&self.control, known, gate, None)
-                        .context("cannot check a failed copy for bad sectors")?;
+                for gate in self.reconnect(&ids, gates)? {
+                    self.reopen(gate, gates)?;
                 }
             }
             Step::Pause { domain, why } => {
@@ -454,15 +479,58 @@ impl Daemon {
                 log(format_args!("{domain}: unpaused"));
             }
             Step::Heal { domain } => {
-                if !self.keeper.heals(self.started.elapsed(), domain) {
-                    return Ok(false);
-                }
-                let mut command = Command::new("xen-domctl");
-                command.args(["heal", "--kept", domain]).env_remove(nines_cli::LOG).stdin(Stdio::null());
-                self.healing = Some(thread::spawn(move || unblock_signals(&mut command).output()));
+                self.start_healing(domain);
                 return Ok(false);
             }
         }
         Ok(true)
+    }
+
+    /// Tries to reconnect the disks behind the gates `ids`. Returns the gates that may be opened.
+    fn reconnect<'a>(&mut self, ids: &[String], gates: &'a Gates) -> anyhow::Result<Vec<&'a Gate>> {
+        // Wait only briefly if quorum or the disk's host is lost: the guests may be allowed to run degraded at any
+        // moment, and must not wait for this attempt then.
+        let view = &self.keeper.view;
+        let is_away = |id: &String| gates[id].home.as_ref().is_some_and(|home| view.known.is_away(home));
+        let patience = if !view.quorate || ids.iter().any(is_away) { URGENT_ROUND_INTERVAL } else { REVIVE_TIMEOUT };
+        let failed: Vec<_> = ids.iter().map(|id| &gates[id].gate).collect();
+        let revived = revive(&self.control, &mut self.labels, &failed, patience);
+        // Read the clock after the attempt, so that the retry interval counts from the attempt's end.
+        self.keeper.revived(self.started.elapsed(), ids);
+
+        let mut revived = revived.context("cannot retry the failed disks of mirrors")?;
+        for gate in failed.iter().filter(|gate| !revived.contains(gate)) {
+            self.keeper.missed(&gate.id);
+        }
+        // A host that has lost its disk's cache records that before it serves the disk again.
+        if !revived.is_empty() && Disk::all().iter().any(Disk::needs_flushes) {
+            self.read_cluster();
+            revived.retain(|gate| !self.keeper.view.known.must_leave(&gate.id));
+        }
+        Ok(revived)
+    }
+
+    /// Opens a gate whose disk is back. Unless an outage explains the failure, a rescue first searches for a bad sector.
+    fn reopen(&mut self, gate: &Gate, gates: &Gates) -> anyhow::Result<()> {
+        if self.keeper.blames_outage(&gate.id) {
+            let opened = self.watched.open(&self.control, gate);
+            if opened.is_ok() {
+                return Ok(());
+            }
+        }
+        self.watched
+            .sectors
+            .rescue(&self.control, &self.keeper.view.known, gates, gate, None)
+            .context("cannot check a failed copy for bad sectors")
+    }
+
+    /// Starts `xen-domctl heal`, unless it runs already for any domain.
+    fn start_healing(&mut self, domain: &str) {
+        let may_start = self.keeper.heals(self.started.elapsed(), domain);
+        if may_start {
+            let mut command = Command::new("xen-domctl");
+            command.args(["heal", "--kept", domain]).env_remove(nines_cli::LOG).stdin(Stdio::null());
+            self.healing = Some(thread::spawn(move || unblock_signals(&mut command).output()));
+        }
     }
 }

@@ -59,52 +59,48 @@ impl Known {
     /// written.
     #[must_use]
     pub fn read(status: &Status, entries: &[KeyEntry], locks: &[LockState]) -> (Self, Vec<String>) {
-        let own = own(locks, &status.node);
-        let (mut domains, mut broken, mut copying) = (Vec::new(), Vec::new(), BTreeSet::new());
-        let locked: BTreeSet<_> = locks.iter().filter_map(domain_lock::held).map(|(domain, _)| domain).collect();
+        let mut broken = Vec::new();
+        let mut records = Vec::new();
         for entry in entries.iter().filter(|entry| entry.key.starts_with(keys::COPIES)) {
             match Entry::read(entry) {
-                Ok(entry) => {
-                    if locked.contains(entry.domain.as_str()) {
-                        copying.extend(resyncing_hosts(entry.record.copies.iter()));
-                    }
-                    let generation = own.get(entry.domain.as_str()).copied();
-                    domains.extend(generation.map(|generation| Domain { entry, generation }));
-                }
+                Ok(record) => records.push(record),
                 Err(why) => broken.push(why),
             }
         }
-        let mirrors = entries.iter().filter_map(Stored::read);
-        let mirrors: Vec<_> = mirrors.filter_map(|stored| stored.map_err(|why| broken.push(why)).ok()).collect();
-        let granted: BTreeSet<_> = locks.iter().filter(|it| !it.granted.is_empty()).map(|it| &*it.resource).collect();
-        let active = mirrors.iter().filter(|stored| granted.contains(&*stored.id));
-        copying.extend(active.flat_map(|stored| resyncing_hosts(stored.mirror.legs.iter().map(|leg| &leg.copy))));
-        let is_moving = |entry: &&KeyEntry| serde_json::from_str::<Group>(&entry.value).is_ok_and(|it| it.is_copying());
-        let groups = entries.iter().filter(|entry| entry.key.starts_with(keys::GROUPS)).filter(is_moving);
-        let moving = groups.map(|entry| entry.key[keys::GROUPS.len()..].to_owned()).collect();
-        let held = locks.iter().filter_map(domain_lock::held);
-        let leaving = held.filter(|(_, holder)| holder.offered_to.is_some() && holder.node == status.node);
-        let leaving = leaving.map(|(domain, _)| domain.to_owned()).collect();
-        let hosts = |state| status.members.iter().filter(|it| it.state == state).map(|it| it.name.clone()).collect();
-        let [fenced, lost, members] = [MemberState::Fenced, MemberState::Lost, MemberState::Member].map(hosts);
-        let (vacated, owners) = (vacated(status, entries, locks), hosts_by_owner(status, entries));
-        let (node, unreadable) = (status.node.clone(), Unreadable::all(entries));
+        let mut mirrors = Vec::new();
+        for stored in entries.iter().filter_map(Stored::read) {
+            match stored {
+                Ok(stored) => mirrors.push(stored),
+                Err(why) => broken.push(why),
+            }
+        }
+
+        let copying = copying_hosts(&records, &mirrors, locks);
+        let own = own(locks, &status.node);
+        let domains = records.into_iter().filter_map(|entry| {
+            let generation = *own.get(entry.domain.as_str())?;
+            Some(Domain { entry, generation })
+        });
+        let hosts = |state| -> BTreeSet<_> {
+            status.members.iter().filter(|it| it.state == state).map(|it| it.name.clone()).collect()
+        };
+        let lost = hosts(MemberState::Lost);
         let groups = entries.iter().filter(|entry| entry.key.starts_with(keys::GROUPS));
         let known = Self {
-            groups_changed: groups.map(|entry| entry.revision).max().unwrap_or(0),
-            awaits_starts: awaits_starts(&node, entries, locks, &lost),
-            domains,
-            leaving,
+            domains: domains.collect(),
+            leaving: leaving(locks, &status.node),
             mirrors,
-            vacated,
-            fenced,
-            lost,
-            members,
-            node,
-            owners,
-            unreadable,
+            vacated: vacated(status, entries, locks),
+            fenced: hosts(MemberState::Fenced),
+            members: hosts(MemberState::Member),
+            node: status.node.clone(),
+            owners: hosts_by_owner(status, entries),
+            unreadable: Unreadable::all(entries),
             copying,
-            moving,
+            moving: moving_groups(entries),
+            groups_changed: groups.map(|entry| entry.revision).max().unwrap_or(0),
+            awaits_starts: awaits_starts(&status.node, entries, locks, &lost),
+            lost,
             parts: OnceLock::new(),
         };
         (known, broken)
@@ -151,13 +147,7 @@ impl Known {
 
     /// The records of the host-mirrored volumes that contain the sub-volume `id` (a leg, its metadata, or the log).
     pub fn mirrors_with<'a>(&'a self, id: &str) -> impl Iterator<Item = &'a Stored> {
-        let index = self.parts.get_or_init(|| {
-            let mut index = HashMap::<_, Vec<_>>::new();
-            for (at, stored) in self.mirrors.iter().enumerate() {
-                stored.mirror.parts().for_each(|part| index.entry(part.clone()).or_default().push(at));
-            }
-            index
-        });
+        let index = self.parts.get_or_init(|| index_by_part(&self.mirrors));
         let mirrors = index.get(id).into_iter().flatten().filter_map(|at| self.mirrors.get(*at));
         mirrors.filter(move |stored| stored.mirror.parts().any(|part| part == id))
     }
@@ -168,7 +158,7 @@ impl Known {
         self.lost.contains(host) || self.fenced.contains(host)
     }
 
-    /// The host that has all these disks. Each disk is given as the Ethernet address of its target, or as `None` if
+    /// The host that has all these disks. Each disk is given by its owner (see [`transport::Disk::owner`]), or as `None` if
     /// this host has it. The name is empty if the disks are in several hosts. `None`: nothing is known yet.
     #[must_use]
     pub fn home<'a>(&'a self, disks: &'a [Option<String>]) -> Option<&'a str> {
@@ -178,11 +168,38 @@ impl Known {
             Some(owner) => self.owners.get(owner).unwrap_or(owner),
         };
         let first = home(disks.first()?);
-        let name = if disks.iter().all(|disk| home(disk) == first) { first.as_str() } else { "" };
-        disks.iter().all(|disk| !home(disk).is_empty()).then_some(name)
+        if disks.iter().any(|disk| home(disk).is_empty()) {
+            return None;
+        }
+        Some(if disks.iter().all(|disk| home(disk) == first) { first.as_str() } else { "" })
     }
 }
 
+fn index_by_part(mirrors: &[Stored]) -> HashMap<String, Vec<usize>> {
+    let mut index = HashMap::<_, Vec<_>>::new();
+    for (at, stored) in mirrors.iter().enumerate() {
+        for part in stored.mirror.parts() {
+            index.entry(part.clone()).or_default().push(at);
+        }
+    }
+    index
+}
+
+/// The ids of the groups in which vg-tool copies data.
+fn moving_groups(entries: &[KeyEntry]) -> BTreeSet<String> {
+    let groups = entries.iter().filter_map(|entry| Some((entry.key.strip_prefix(keys::GROUPS)?, &entry.value)));
+    let moving = groups.filter(|(_, value)| serde_json::from_str::<Group>(value).is_ok_and(|group| group.is_copying()));
+    moving.map(|(id, _)| id.to_owned()).collect()
+}
+
+/// The domains whose locks the host `node` has offered to another host.
+fn leaving(locks: &[LockState], node: &str) -> BTreeSet<String> {
+    let held = locks.iter().filter_map(domain_lock::held);
+    let offered = held.filter(|(_, holder)| holder.offered_to.is_some() && holder.node == node);
+    offered.map(|(domain, _)| domain.to_owned()).collect()
+}
+
+/// Whether a domain that should run does not, or the plan has a start for the host `node`.
 fn awaits_starts(node: &str, entries: &[KeyEntry], locks: &[LockState], lost: &BTreeSet<String>) -> bool {
     let held = locks.iter().filter_map(domain_lock::held).filter(|(_, holder)| !lost.contains(&holder.node));
     let running = BTreeSet::from_iter(held.map(|(domain, _)| domain));
@@ -197,10 +214,24 @@ fn awaits_starts(node: &str, entries: &[KeyEntry], locks: &[LockState], lost: &B
     })
 }
 
+/// The hosts whose disks the resync of a running domain or of an active mirror reads or writes.
+fn copying_hosts(domains: &[Entry], mirrors: &[Stored], locks: &[LockState]) -> BTreeSet<String> {
+    let running: BTreeSet<_> = locks.iter().filter_map(domain_lock::held).map(|(domain, _)| domain).collect();
+    let granted: BTreeSet<_> = locks.iter().filter(|it| !it.granted.is_empty()).map(|it| &*it.resource).collect();
+    let mut hosts = BTreeSet::new();
+    for entry in domains.iter().filter(|entry| running.contains(entry.domain.as_str())) {
+        hosts.extend(resyncing_hosts(entry.record.copies.iter()));
+    }
+    for stored in mirrors.iter().filter(|stored| granted.contains(&*stored.id)) {
+        hosts.extend(resyncing_hosts(stored.mirror.legs.iter().map(|leg| &leg.copy)));
+    }
+    hosts
+}
+
 /// The hosts of these copies, if one of them is being resynced.
-fn resyncing_hosts<'a>(copies: impl Iterator<Item = &'a Copy> + Clone) -> impl Iterator<Item = String> {
+fn resyncing_hosts<'a>(copies: impl Iterator<Item = &'a Copy> + Clone) -> Vec<String> {
     let is_resyncing = copies.clone().any(|copy| copy.fill.is_some() || copy.state.is_settling());
-    copies.filter(move |_| is_resyncing).map(|copy| copy.home.clone())
+    if is_resyncing { copies.map(|copy| copy.home.clone()).collect() } else { Vec::new() }
 }
 
 /// The domains whose locks the host `node` holds, with the generation of each lock.
@@ -224,7 +255,8 @@ impl View {
     /// Stores a newly read state. Without quorum, the previous state stays, and no record can be written.
     pub fn learn(&mut self, known: Known, quorate: bool) {
         if quorate {
-            (self.known, self.unsure) = (known, Vec::new());
+            self.known = known;
+            self.unsure.clear();
         } else {
             let is_new = |new: &Domain| {
                 let mut all = self.known.domains.iter().chain(&self.unsure);
@@ -252,7 +284,8 @@ impl View {
     /// Notes that a write of this record has failed. The cluster may still have applied it, if the answer was lost.
     pub fn doubt(&mut self, domain: &str, record: &Record) {
         let position = self.known.domains.iter().position(|known| known.entry.domain == domain);
-        let Some(mut known) = position.map(|position| self.known.domains.remove(position)) else { return };
+        let Some(position) = position else { return };
+        let mut known = self.known.domains.remove(position);
         for copy in &mut known.entry.record.copies {
             if let Some(new) = record.copy(&copy.id).filter(|new| new.is_in_sync()) {
                 copy.state = new.state;

@@ -6,9 +6,9 @@
 
 use nines_proto::records::groups::Group;
 
-/// After this many failures, the cluster is told at most [`TOLD`] characters of the last error.
-const FAILURES: u32 = 3;
-const TOLD: usize = 300;
+/// After this many failures, the cluster is told at most [`MAX_ERROR_LENGTH`] characters of the last error.
+const REPORT_AFTER_FAILURES: u32 = 3;
+const MAX_ERROR_LENGTH: usize = 300;
 
 /// This host's failures in one group, since the work there has last been seen to go on.
 #[derive(Debug, Default)]
@@ -23,14 +23,14 @@ pub struct Failures {
 impl Failures {
     /// The former vg-keeper has reported that the work keeps failing with `error`.
     pub fn inherited(group: &Group, error: String) -> Self {
-        Self { count: FAILURES, error, moves: group.moves, moved: last_moved(group) }
+        Self { count: REPORT_AFTER_FAILURES, error, moves: group.moves, moved: last_moved(group) }
     }
 
     /// Notes the end of a run. `error` is empty if it has ended well. `is_filling`: a new leg is not in sync yet.
     pub fn note(&mut self, group: &Group, is_filling: bool, error: &str) {
         let is_moving = group.moves > 0 && !is_filling && group.rebuilds == 0;
         if !error.is_empty() {
-            let (count, error) = (self.count.saturating_add(1), error.chars().take(TOLD).collect());
+            let (count, error) = (self.count.saturating_add(1), error.chars().take(MAX_ERROR_LENGTH).collect());
             *self = Self { count, error, moves: group.moves, moved: last_moved(group) };
         } else if !is_moving || group.moves < self.moves || last_moved(group) > self.moved {
             *self = Self::default();
@@ -38,15 +38,17 @@ impl Failures {
     }
 
     /// The error to tell the cluster, if the work keeps failing.
-    pub fn look(&mut self, group: &Group, is_filling: bool) -> Option<&str> {
+    pub fn lasting_error(&mut self, group: &Group, is_filling: bool) -> Option<&str> {
         // This host's run may take hours. With other work in the group, only its end shows whether all goes on.
         let has_other = is_filling || group.rebuilds > 0 || group.erasing > 0 || !group.unwritable.is_empty();
         let goes_on = !has_other && self.moves == 1 && group.moves == 1 && last_moved(group) > self.moved;
         // A piece that is undone looks like progress too, so that only ends a report, and prevents none.
-        if goes_on && self.count >= FAILURES || !is_filling && !group.is_copying() {
+        let is_reported = self.count >= REPORT_AFTER_FAILURES;
+        let is_finished = !is_filling && !group.is_copying();
+        if goes_on && is_reported || is_finished {
             *self = Self::default();
         }
-        (self.count >= FAILURES).then_some(&self.error)
+        (self.count >= REPORT_AFTER_FAILURES).then_some(&self.error)
     }
 }
 
@@ -67,18 +69,18 @@ mod tests {
     fn failing(group: &Group) -> Failures {
         let mut failures = Failures::default();
         for _ in 0..3 {
-            assert_eq!(failures.look(group, false), None);
+            assert_eq!(failures.lasting_error(group, false), None);
             failures.note(group, false, "bad");
             failures.note(group, false, "");
         }
-        assert_eq!(failures.look(group, false), Some("bad"));
+        assert_eq!(failures.lasting_error(group, false), Some("bad"));
         failures
     }
 
     #[test]
     fn a_move_is_told_until_it_goes_on_or_ends() {
         for later in [moving(1, 8), moving(0, 7)] {
-            assert_eq!(failing(&moving(1, 7)).look(&later, false), None);
+            assert_eq!(failing(&moving(1, 7)).lasting_error(&later, false), None);
         }
     }
 
@@ -87,7 +89,7 @@ mod tests {
         for later in [Group { committed: 200, ..moving(1, 7) }, moving(1, 101)] {
             let mut failures = failing(&moving(1, 7));
             failures.note(&later, false, "");
-            assert_eq!(failures.look(&later, false), Some("bad"));
+            assert_eq!(failures.lasting_error(&later, false), Some("bad"));
         }
     }
 
@@ -95,9 +97,9 @@ mod tests {
     fn with_other_work_only_the_end_of_a_run_tells() {
         for (moves, is_filling) in [(2, false), (1, true)] {
             let (mut failures, later) = (failing(&moving(moves, 7)), moving(moves, 9));
-            assert_eq!(failures.look(&later, is_filling), Some("bad"));
+            assert_eq!(failures.lasting_error(&later, is_filling), Some("bad"));
             failures.note(&later, is_filling, "");
-            assert_eq!(failures.look(&later, is_filling), None);
+            assert_eq!(failures.lasting_error(&later, is_filling), None);
         }
     }
 
@@ -105,8 +107,8 @@ mod tests {
     fn one_good_run_ends_the_report_during_a_rebuild() {
         let (mut failures, group) = (Failures::default(), Group { rebuilds: 1, ..moving(1, 7) });
         (0..3).for_each(|_| failures.note(&group, true, "not quorate"));
-        assert_eq!(failures.look(&group, true), Some("not quorate"));
+        assert_eq!(failures.lasting_error(&group, true), Some("not quorate"));
         failures.note(&group, true, "");
-        assert_eq!(failures.look(&group, true), None);
+        assert_eq!(failures.lasting_error(&group, true), None);
     }
 }

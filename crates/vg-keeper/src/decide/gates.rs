@@ -84,12 +84,13 @@ pub enum Step {
 /// whether it could be written.
 #[must_use]
 pub fn decide(facts: &CopyFacts<'_>) -> Vec<Step> {
-    let CopyFacts { gates, domains, quorate, vacated, .. } = facts;
+    let CopyFacts { gates, domains, quorate, .. } = facts;
     // Pauses come first, because a guest keeps writing until it is paused.
-    let (mut steps, mut ids) = (pauses(facts), Vec::new());
-    let owner = |id: &str| domains.iter().find_map(|domain| Some((domain, domain.entry.record.copy(id)?)));
+    let mut steps = pauses(facts);
+
+    let mut ids = Vec::new();
     for (id, seen) in gates.iter().filter(|(_, seen)| seen.gate.failed && seen.gate.holds) {
-        match owner(id) {
+        match owner(domains, id) {
             Some((_, copy)) if !copy.is_in_sync() => steps.push(Step::Fail { id: id.clone() }),
             Some((domain, copy)) if *quorate && seen.tried && has_working_partner(gates, domain, copy) => {}
             None if seen.is_needless || has_timed_out(domains, seen) => steps.push(Step::Fail { id: id.clone() }),
@@ -98,33 +99,44 @@ pub fn decide(facts: &CopyFacts<'_>) -> Vec<Step> {
             _ => ids.push(id.clone()),
         }
     }
-    // Fail stale copies on a host in maintenance before its disks are switched off, so that the guest does not have to
-    // wait for a silent disk. Also fail a stale copy that is slow, needs a full resync, or could be booted from.
-    let rests = |copy: &Copy| vacated.contains(&copy.home) || copy.state.is_slow();
-    let goes = |id: &str| {
-        let old = owner(id).filter(|(_, copy)| !copy.is_in_sync());
-        old.is_some_and(|(domain, copy)| rests(copy) || copy.overwrite || could_boot_alone(gates, domain, copy))
-    };
     let passing = gates.iter().filter(|(_, seen)| seen.gate.holds && !seen.gate.failed);
-    steps.extend(passing.filter(|(id, _)| goes(id)).map(|(id, _)| Step::Fail { id: id.clone() }));
+    steps.extend(passing.filter(|(id, _)| must_be_failed(facts, id)).map(|(id, _)| Step::Fail { id: id.clone() }));
     if !ids.is_empty() {
         ids.sort();
         steps.push(Step::Revive { ids });
     }
+
     if *quorate {
         let busy = resync::busy(facts);
         for domain in *domains {
-            let changed = change(facts, domain);
-            let is_old = |copy: &Copy| !rests(copy) && is_away(gates, domain, copy);
-            let has_old = || domain.entry.record.copies.iter().any(is_old);
-            if let Some((record, why)) = changed {
-                steps.push(Step::Record { domain: domain.entry.domain.clone(), record, why });
-            } else if resync::has_room(&busy, domain) && has_old() {
-                steps.push(Step::Heal { domain: domain.entry.domain.clone() });
+            let name = &domain.entry.domain;
+            let can_return = |copy: &Copy| !rests(facts, copy) && is_away(gates, domain, copy);
+            if let Some((record, why)) = change(facts, domain) {
+                steps.push(Step::Record { domain: name.clone(), record, why });
+            } else if resync::has_room(&busy, domain) && domain.entry.record.copies.iter().any(can_return) {
+                steps.push(Step::Heal { domain: name.clone() });
             }
         }
     }
     steps
+}
+
+/// The copy with this id, and its domain.
+fn owner<'a>(domains: &'a [Domain], id: &str) -> Option<(&'a Domain, &'a Copy)> {
+    domains.iter().find_map(|domain| Some((domain, domain.entry.record.copy(id)?)))
+}
+
+/// Whether the copy is not to be used for now, although its disk may answer.
+fn rests(facts: &CopyFacts<'_>, copy: &Copy) -> bool {
+    facts.vacated.contains(&copy.home) || copy.state.is_slow()
+}
+
+/// Whether the copy behind a working gate is stale and must be failed. On a host in maintenance that happens before its
+/// disks are switched off, so that the guest does not have to wait for a silent disk. It also happens to a stale copy that
+/// is slow, needs a full resync, or could be booted from.
+fn must_be_failed(facts: &CopyFacts<'_>, id: &str) -> bool {
+    let Some((domain, copy)) = owner(facts.domains, id) else { return false };
+    !copy.is_in_sync() && (rests(facts, copy) || copy.overwrite || could_boot_alone(facts.gates, domain, copy))
 }
 
 /// Whether this volume has no mirror, and its guest has waited as long as the domain file allows.

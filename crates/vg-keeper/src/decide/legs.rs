@@ -11,6 +11,8 @@ use crate::decide::gates::Seen;
 use crate::decide::rounds::Gates;
 
 const FAILED: &str = "its disk failed";
+/// A failover ends within this many seconds.
+const FAILOVER_SECONDS: u64 = 180;
 
 /// The state of a mirrored volume, as device-mapper reports it.
 #[derive(Debug, Clone, Default)]
@@ -56,11 +58,11 @@ impl Table {
     /// The legs whose gates must block I/O, because the kernel has dropped another leg and that is not recorded yet.
     /// The gates show this without the cluster, because vg-keeper fails a dropped leg's gate only after the loss is
     /// recorded. But `xen-domctl destroy` fails it without a record.
-    pub fn waiting(&self, gates: &Gates, known: &Known) -> impl Iterator<Item = &String> + use<'_> {
+    pub fn waiting(&self, gates: &Gates, known: &Known) -> Vec<&String> {
         let counts = |id: &str, seen: &Seen| seen.gate.holds || known.copy(id).is_some_and(Copy::is_in_sync);
         let is_unrecorded = |id: &String| self.has_dropped(id) && gates.get(id).is_some_and(|seen| counts(id, seen));
         let must_wait = self.parts.keys().any(is_unrecorded);
-        self.survivors().filter(move |_| must_wait)
+        if must_wait { self.survivors().collect() } else { Vec::new() }
     }
 }
 
@@ -98,17 +100,10 @@ pub fn decide(facts: &LegFacts<'_>, quorate: bool) -> Option<Step> {
     if !quorate {
         return None;
     }
-    let is_old = |leg: &&Leg| !leg.copy.is_in_sync();
-    let is_lost = |leg: &&Leg| {
-        table.has_dropped(&leg.copy.id) || facts.has_gap(leg) || facts.loss(leg).is_some() && facts.has_truth()
-    };
-    let lost = mirror.legs.iter().filter(is_old).filter(is_lost);
-    let log = mirror.log.iter().filter(|log| facts.is_broken(log));
-    let holds = |id: &&String| gates.get(*id).is_some_and(|seen| seen.gate.holds);
     if let Some(step) = facts.note_failed_resync().or_else(|| facts.note_slow_resync()) {
         return Some(step);
     }
-    let going: Vec<_> = lost.flat_map(Leg::parts).chain(log).filter(holds).cloned().collect();
+    let going = facts.parts_to_fail();
     if !going.is_empty() {
         return Some(Step::Fail(going));
     }
@@ -116,28 +111,49 @@ pub fn decide(facts: &LegFacts<'_>, quorate: bool) -> Option<Step> {
         return Some(step);
     }
     if table.is_changing || mirror.parts().any(|id| gates.get(id).is_some_and(|seen| !seen.gate.holds)) {
-        return (facts.has_truth() || facts.has_kept_wrong_leg()).then_some(Step::Reload);
+        return (facts.has_working_source() || facts.has_kept_wrong_leg()).then_some(Step::Reload);
     }
-    // A leg outside the table may still have gates, if vg-tool was killed after it had created them.
-    let may_be_back =
-        |leg: &Leg| facts.may_be_back(leg) && !(leg.rebuild && (facts.has_bad_source() || facts.is_searching()));
-    let is_resynced = table.keeps_bits && mirror.legs.iter().all(|leg| leg.copy.is_in_sync() && facts.works(leg));
-    let can_heal = is_resynced || facts.has_truth() && mirror.legs.iter().any(may_be_back);
-    facts.restart().or_else(|| facts.take_leg()).or_else(|| facts.follow()).or(can_heal.then_some(Step::Heal))
+    if let Some(step) = facts.restart().or_else(|| facts.take_leg()).or_else(|| facts.follow()) {
+        return Some(step);
+    }
+    facts.can_heal().then_some(Step::Heal)
 }
 
 impl LegFacts<'_> {
+    /// The gates that still queue requests for a lost leg that is recorded as stale, or for a broken log.
+    fn parts_to_fail(&self) -> Vec<String> {
+        let is_lost = |leg: &&Leg| {
+            self.table.has_dropped(&leg.copy.id)
+                || self.has_gap(leg)
+                || self.loss(leg).is_some() && self.has_working_source()
+        };
+        let stale = self.mirror.legs.iter().filter(|leg| !leg.copy.is_in_sync());
+        let log = self.mirror.log.iter().filter(|log| self.is_broken(log));
+        let parts = stale.filter(is_lost).flat_map(Leg::parts).chain(log);
+        parts.filter(|id| self.gates.get(*id).is_some_and(|seen| seen.gate.holds)).cloned().collect()
+    }
+
+    /// Whether a new table could bring a stale leg back, or let the bits of a finished resync expire.
+    fn can_heal(&self) -> bool {
+        let legs = &self.mirror.legs;
+        let is_resynced = self.table.keeps_bits && legs.iter().all(|leg| leg.copy.is_in_sync() && self.works(leg));
+        // A leg outside the table may still have gates, if vg-tool was killed after it had created them.
+        let can_return =
+            |leg: &Leg| self.may_be_back(leg) && !(leg.rebuild && (self.has_bad_source() || self.is_searching()));
+        is_resynced || self.has_working_source() && legs.iter().any(can_return)
+    }
+
     /// Whether the volume serves its requests although its table has failed parts.
     #[must_use]
     pub fn goes_on_degraded(&self) -> bool {
-        self.table.is_raid && !self.table.is_changing && self.has_truth()
+        self.table.is_raid && !self.table.is_changing && self.has_working_source()
     }
 
-    /// Whether all stale legs have gone away with their hosts in the last three minutes, in which a failover ends.
+    /// Whether all stale legs have gone away with their hosts so lately that the failover may not have ended.
     #[must_use]
     pub fn has_just_lost_host(&self) -> bool {
         let mut stale = self.mirror.legs.iter().map(|leg| &leg.copy).filter(|copy| !copy.is_in_sync());
-        stale.all(|copy| self.known.is_away(&copy.home) && self.now.abs_diff(copy.since) < 180)
+        stale.all(|copy| self.known.is_away(&copy.home) && self.now.abs_diff(copy.since) < FAILOVER_SECONDS)
     }
 
     #[must_use]
@@ -189,18 +205,20 @@ impl LegFacts<'_> {
     fn note_slow_resync(&self) -> Option<Step> {
         let mut legs = self.mirror.legs.iter().enumerate();
         let (index, pause) = legs.find_map(|(index, leg)| {
-            let is_due = leg.copy.state.is_stale() && !leg.rests;
-            Some((index, self.gates.get(&leg.copy.id)?.slow.filter(|_| is_due && self.has_truth())?))
+            let pause = self.gates.get(&leg.copy.id)?.slow?;
+            let is_due = leg.copy.state.is_stale() && !leg.rests && self.has_working_source();
+            is_due.then_some((index, pause))
         })?;
         let mut next = self.mirror.clone();
         let leg = &mut next.legs[index];
-        (leg.rests, leg.rest) = (true, Some(self.now..self.now.saturating_add(pause)));
+        leg.rests = true;
+        leg.rest = Some(self.now..self.now.saturating_add(pause));
         let why = format!("postpones the resync of {} for {pause} s: {SLOW}", leg.copy.volume);
         Some(Step::Record(next, why))
     }
 
     fn health(&self, id: &str) -> Option<Health> {
-        self.table.parts.get(id).copied().filter(|_| !self.table.is_changing)
+        if self.table.is_changing { None } else { self.table.parts.get(id).copied() }
     }
 
     /// Whether this part has failed for good, so that requests should not wait for it any longer.
@@ -235,7 +253,7 @@ impl LegFacts<'_> {
     }
 
     /// Whether an in-sync leg works.
-    fn has_truth(&self) -> bool {
+    fn has_working_source(&self) -> bool {
         self.mirror.legs.iter().any(|leg| leg.copy.is_in_sync() && self.works(leg))
     }
 
@@ -257,7 +275,8 @@ impl LegFacts<'_> {
         let mut next = self.mirror.clone();
         let leg = &mut next.legs[index];
         leg.copy.mark(state, self.now, why);
-        (leg.rebuild, leg.rests) = (leg.rebuild && !state.is_in_sync(), self.rests(&leg.copy));
+        leg.rebuild &= !state.is_in_sync();
+        leg.rests = self.rests(&leg.copy);
         next
     }
 
@@ -270,7 +289,8 @@ impl LegFacts<'_> {
             // The kernel never drops its last in-sync leg. So it must have just finished the resync of another leg.
             let is_whole = |id: &&String| table.parts[*id] == Health::Whole || table.survivors().count() == 1;
             let heir = table.survivors().filter(is_whole).find(|id| gates.get(*id).is_some_and(|it| it.gate.holds))?;
-            next.legs.iter_mut().find(|leg| leg.copy.id == *heir)?.mark(true, self.now, "");
+            let heir = next.legs.iter_mut().find(|leg| leg.copy.id == *heir)?;
+            heir.mark(true, self.now, "");
         }
         Some(Step::Record(next, format!("goes on without {}: {FAILED}", mirror.legs[index].copy.volume)))
     }
@@ -299,18 +319,21 @@ impl LegFacts<'_> {
             |id: &String| gates.get(id).is_some_and(|it| it.is_searched) && !known.unreadable.contains_key(id);
         let has_source = mirror.legs.iter().any(|leg| leg.copy.is_in_sync() && is_clear(&leg.copy.id));
         let is_behind = |leg: &Leg| !leg.copy.is_in_sync() && table.parts.contains_key(&leg.copy.id);
-        let index = mirror.legs.iter().position(is_behind).filter(|_| table.has_stopped() && has_source)?;
+        if !table.has_stopped() || !has_source {
+            return None;
+        }
+
+        let index = mirror.legs.iter().position(is_behind)?;
+        let leg = &mirror.legs[index];
+        if leg.rebuild {
+            return Some(Step::Fail(leg.parts().filter(|id| gates.contains_key(*id)).cloned().collect()));
+        }
         let mut next = (*mirror).clone();
-        Some(if std::mem::replace(&mut next.legs[index].rebuild, true) {
-            Step::Fail(mirror.legs[index].parts().filter(|id| gates.contains_key(*id)).cloned().collect())
-        } else {
-            Step::Record(
-                next,
-                format!("the resync of {} has stopped, and begins again", mirror.legs[index].copy.volume),
-            )
-        })
+        next.legs[index].rebuild = true;
+        Some(Step::Record(next, format!("the resync of {} has stopped, and begins again", leg.copy.volume)))
     }
 
+    /// Records a stale leg as in sync when the kernel has finished its resync.
     fn take_leg(&self) -> Option<Step> {
         let is_whole = |leg: &Leg| self.health(&leg.copy.id) == Some(Health::Whole) && self.works(leg);
         let mut legs = self.mirror.legs.iter().enumerate();
@@ -324,7 +347,9 @@ impl LegFacts<'_> {
         for (Leg { copy, rests, rest, .. }, leg) in next.legs.iter_mut().zip(&self.mirror.legs) {
             if let Some(seen) = self.gates.get(&copy.id) {
                 copy.size = seen.gate.size;
-                copy.home = seen.home.clone().unwrap_or_else(|| copy.home.clone());
+                if let Some(home) = &seen.home {
+                    copy.home.clone_from(home);
+                }
                 // A host sees no addresses for its local disks. In that case keep the recorded addresses.
                 if !seen.exports.is_empty() {
                     copy.exports.clone_from(&seen.exports);
@@ -335,16 +360,19 @@ impl LegFacts<'_> {
                 why = format!("tries {} again", copy.volume);
             }
             // A clock that was set back ends the rest too, and so does a new host whose clock is behind.
-            if rest.take_if(|rest| !rest.contains(&self.now)).is_some() {
+            if rest.as_ref().is_some_and(|rest| !rest.contains(&self.now)) {
+                *rest = None;
                 why = format!("tries {} again", copy.volume);
             }
             *rests = self.rests(copy) || rest.is_some();
+
             // The kernel shows a stopped resync as finished. The record keeps how far it has come.
             if self.table.has_stopped() {
                 continue;
             }
             let former = copy.fill.take();
-            if let (false, Some(Health::Resyncing(percent))) = (copy.is_in_sync(), self.health(&copy.id))
+            if !copy.is_in_sync()
+                && let Some(Health::Resyncing(percent)) = self.health(&copy.id)
                 && (former.is_some() || self.works(leg))
             {
                 copy.fill = Some(Resync::after(former, Some(percent), self.now));

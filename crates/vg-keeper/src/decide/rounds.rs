@@ -3,33 +3,33 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use nines_proto::records::mirrors::Leg;
 use replica::gate::Gate;
 
 use crate::decide::cluster_view::{Known, View};
 use crate::decide::gates::{CopyFacts, Seen, Step, decide};
 use crate::decide::legs::Table;
-use crate::decide::slow_copies::Load;
-use crate::decide::slow_copies::Paces;
+use crate::decide::slow_copies::{Load, Paces};
 
 /// The cluster's keys and locks are read at least this often, and always before something is done.
-const READ: Duration = Duration::from_secs(30);
+const READ_INTERVAL: Duration = Duration::from_secs(30);
 /// How often keys and locks are read while a copy is stale, because the copy's host may return.
-const READ_SOON: Duration = Duration::from_secs(2);
+const DEGRADED_READ_INTERVAL: Duration = Duration::from_secs(2);
 /// Time between two attempts to reconnect a failed disk.
-const AGAIN: Duration = Duration::from_secs(3);
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(3);
 /// Time between two runs of `xen-domctl heal` for a domain. It doubles after each failure, up to 64 seconds.
-const HEAL: Duration = Duration::from_secs(2);
+const HEAL_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// After quorum returns, silent disks get this much time to come back before a guest continues without them.
-const SETTLE: Duration = Duration::from_secs(10);
+const GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// After a long loss of quorum they get half its length, up to this time: the ports of a switch come up one by one.
-const RETURN: Duration = Duration::from_secs(60);
+const MAX_GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// Extra time for the disks of all other hosts to come back if they fail together. With the driver's own timeout,
 /// that makes 30 seconds. Dropping these disks would leave every mirror of this host with one disk.
-const CUT_OFF: Duration = Duration::from_secs(21);
+const CUT_OFF_GRACE_PERIOD: Duration = Duration::from_secs(21);
 /// Failures of a disk within this time count as one outage. A bad sector fails a gate again each time the gate opens.
-const RELAPSE: Duration = Duration::from_secs(10);
+const RELAPSE_WINDOW: Duration = Duration::from_secs(10);
 /// If a disk fails again within this time after an attempt to reconnect it, the guest runs degraded at once.
-const STEADY: Duration = Duration::from_secs(60);
+const FLAPPING_WINDOW: Duration = Duration::from_secs(60);
 
 /// The gates of this host, by the id of the volume.
 pub type Gates = BTreeMap<String, Seen>;
@@ -46,13 +46,13 @@ pub struct Rounds {
     /// For each host whose disk has appeared within the grace period: until when its gates may take to open.
     returning: BTreeMap<String, Duration>,
     /// When quorum was lost. `None`: the cluster has quorum.
-    alone: Option<Duration>,
-    /// Whether the disks of all other hosts were down at the last look.
+    quorum_lost: Option<Duration>,
+    /// Whether the disks of all other hosts were down in the last round.
     is_cut_off: bool,
     /// The closed gates whose disks were out of reach during a network outage.
     unreached: BTreeSet<String>,
     /// When the cluster was last asked. `None`: it has to be asked in the next round.
-    read: Option<Duration>,
+    last_read: Option<Duration>,
     /// When the cluster was last found unchanged since then.
     unchanged: Duration,
     /// A disk has appeared since the last attempt to reconnect one.
@@ -63,11 +63,18 @@ pub struct Rounds {
     failing: BTreeMap<String, (Duration, Duration)>,
     /// The domain for which `xen-domctl heal` is running.
     healing: Option<String>,
-    /// For each domain whose healing failed: the error, and the number of failures since a host last returned.
-    ailments: BTreeMap<String, (String, u32)>,
+    /// By the name of each domain whose healing has failed.
+    ailments: BTreeMap<String, Ailment>,
     /// The legs whose I/O stays blocked until the loss of another leg is recorded, see [`Rounds::hold`].
     held: BTreeSet<String>,
     paces: Paces,
+}
+
+#[derive(Debug, Default)]
+struct Ailment {
+    error: String,
+    /// The number of failures since a host last returned.
+    failures: u32,
 }
 
 impl Rounds {
@@ -76,7 +83,7 @@ impl Rounds {
     /// booted. Otherwise two things are needed: the grace period after a network outage is over, also for a disk that has
     /// just used it to come back, and either the host is lost or vg-keeper has recently tried to reconnect the disk.
     pub fn was_tried(&mut self, now: Duration, gate: &Gate, home: Option<&str>) -> bool {
-        if !gate.failed && self.tried.get(&gate.id).is_some_and(|tried| now >= *tried + STEADY) {
+        if !gate.failed && self.tried.get(&gate.id).is_some_and(|tried| now >= *tried + FLAPPING_WINDOW) {
             self.tried.remove(&gate.id);
         }
         let (known, home) = (&self.view.known, home.unwrap_or_default());
@@ -87,16 +94,16 @@ impl Rounds {
 
     /// For how many seconds the disk behind this gate has been failing.
     pub fn failing(&mut self, now: Duration, gate: &Gate) -> u64 {
-        if !gate.failed {
-            self.unreached.remove(&gate.id);
-        }
         if gate.failed {
             let (first, last) = self.failing.entry(gate.id.clone()).or_insert((now, now));
             // While this keeper was held up, nobody has tried whether the disk is back.
-            *first += now.saturating_sub(*last).saturating_sub(RELAPSE);
+            *first += now.saturating_sub(*last).saturating_sub(RELAPSE_WINDOW);
             *last = now;
-        } else if self.failing.get(&gate.id).is_some_and(|(_, last)| now >= *last + RELAPSE) {
-            self.failing.remove(&gate.id);
+        } else {
+            self.unreached.remove(&gate.id);
+            if self.failing.get(&gate.id).is_some_and(|(_, last)| now >= *last + RELAPSE_WINDOW) {
+                self.failing.remove(&gate.id);
+            }
         }
         self.failing.get(&gate.id).map_or(0, |(first, last)| last.saturating_sub(*first).as_secs())
     }
@@ -143,33 +150,48 @@ impl Rounds {
                 self.paces.note(now, id, writes(id), false);
             }
         }
-        let leg = |id: &str| {
-            let mut legs = known.mirrors_with(id).flat_map(|stored| &stored.mirror.legs);
-            legs.find(|leg| leg.parts().any(|part| part == id))
-        };
+
         for (id, Seen { gate, .. }) in gates.iter() {
-            let copy = leg(id).map(|leg| &leg.copy).or_else(|| known.copy(id));
-            if copy.is_some_and(|copy| copy.state.is_slow()) || leg(id).is_some_and(|leg| leg.rest.is_some()) {
+            let leg = leg_with(known, id);
+            let copy = leg.map(|leg| &leg.copy).or_else(|| known.copy(id));
+            if copy.is_some_and(|copy| copy.state.is_slow()) || leg.is_some_and(|leg| leg.rest.is_some()) {
                 self.paces.dropped(now, id);
             }
             if gate.failed || self.paces.is_due(now, id) {
                 let is_copying = copy.is_some_and(|copy| known.is_copying(copy));
-                self.paces.note(now, id, Some(gate).filter(|gate| !gate.failed).and_then(&load), is_copying);
+                let counters = if gate.failed { None } else { load(gate) };
+                self.paces.note(now, id, counters, is_copying);
             }
         }
+
         for (id, seen) in gates {
-            let partners = || known.partners(id).map(|partner| partner.id.as_str());
-            let is_held_up = known.mirrors_with(id).any(|stored| self.paces.is_held_up(&stored.id));
-            // On a slow disk a write can spend most of its time on md's superblock and bitmap, while the leg's data rests.
-            let meta = |id: &str| leg(id)?.meta.as_deref();
-            let is_stale = known.copy(id).is_some_and(|copy| copy.state.is_stale());
-            let pause = |id: &str, partners: Vec<&str>| match is_stale {
-                true => self.paces.pause_of_resync(id, partners.into_iter()).filter(|_| is_held_up),
-                false => self.paces.pause(id, partners.into_iter(), is_held_up),
-            };
-            let by_meta = || pause(meta(id).filter(|_| is_held_up)?, partners().filter_map(meta).collect());
-            seen.slow = pause(id, partners().collect()).or_else(by_meta);
+            seen.slow = self.pause_of_slow_copy(id);
         }
+    }
+
+    /// If the copy `id` is too slow: the seconds for which to do without it.
+    fn pause_of_slow_copy(&self, id: &str) -> Option<u64> {
+        let known = &self.view.known;
+        let is_held_up = known.mirrors_with(id).any(|stored| self.paces.is_held_up(&stored.id));
+        let is_stale = known.copy(id).is_some_and(|copy| copy.state.is_stale());
+        let compare = |own: &str, others: Vec<&str>| {
+            if !is_stale {
+                self.paces.pause(own, others.into_iter(), is_held_up)
+            } else if is_held_up {
+                self.paces.pause_of_resync(own, others.into_iter())
+            } else {
+                None
+            }
+        };
+
+        let partners = || known.partners(id).map(|partner| partner.id.as_str());
+        let by_data = compare(id, partners().collect());
+        if by_data.is_some() || !is_held_up {
+            return by_data;
+        }
+        // On a slow disk a write can spend most of its time on md's superblock and bitmap, while the leg's data rests.
+        let meta = |id: &str| leg_with(known, id)?.meta.as_deref();
+        compare(meta(id)?, partners().filter_map(meta).collect())
     }
 
     /// Whether the disk behind this gate is so slow that the guest of its mirror can hardly write.
@@ -207,7 +229,7 @@ impl Rounds {
     /// Notes whether the disks of all other hosts are down, see [`crate::decide::silent_disks::is_cut_off`].
     pub fn note_cut_off(&mut self, now: Duration, is_cut_off: bool) {
         if is_cut_off && !self.is_cut_off {
-            self.settled = self.settled.max(now + CUT_OFF);
+            self.settled = self.settled.max(now + CUT_OFF_GRACE_PERIOD);
         }
         self.is_cut_off = is_cut_off;
     }
@@ -216,11 +238,16 @@ impl Rounds {
     /// that are still open. `tables` are the mirrored volumes of this host, with their ids.
     pub fn hold<'a>(&mut self, tables: impl Iterator<Item = (&'a str, &'a Table)>, gates: &Gates) -> Vec<String> {
         // Skip a volume that has no record in the cluster: no leg is listed as in sync, so there is no loss to record.
-        let is_known = self.read.is_some() && self.view.quorate;
-        let is_lost = |id: &str| is_known && self.view.known.mirrors.iter().all(|stored| stored.id != id);
-        let tables =
-            tables.filter(|(id, table)| table.waiting(gates, &self.view.known).next().is_some() && !is_lost(id));
-        self.held = tables.flat_map(|(_, table)| table.waiting(gates, &self.view.known)).cloned().collect();
+        let is_known = self.last_read.is_some() && self.view.quorate;
+        let has_no_record = |id: &str| is_known && self.view.known.mirrors.iter().all(|stored| stored.id != id);
+        let mut held = BTreeSet::new();
+        for (id, table) in tables {
+            let waiting = table.waiting(gates, &self.view.known);
+            if !waiting.is_empty() && !has_no_record(id) {
+                held.extend(waiting.into_iter().cloned());
+            }
+        }
+        self.held = held;
         self.held.iter().filter(|id| gates.get(*id).is_some_and(|seen| !seen.gate.failed)).cloned().collect()
     }
 
@@ -240,9 +267,10 @@ impl Rounds {
         let is_waiting = |seen: &Seen| seen.gate.is_waiting();
         let is_calm = paused.is_empty() && gates.keys().all(has_owner) && !gates.values().any(is_waiting);
         let is_fresh = |read: Duration| {
-            now < read + READ && (now < read.max(self.unchanged) + READ_SOON || !self.is_degraded(gates))
+            now < read + READ_INTERVAL
+                && (now < read.max(self.unchanged) + DEGRADED_READ_INTERVAL || !self.is_degraded(gates))
         };
-        is_calm && self.read.is_some_and(is_fresh) && self.steps(now, unix, gates, paused).is_empty()
+        is_calm && self.last_read.is_some_and(is_fresh) && self.steps(now, unix, gates, paused).is_empty()
     }
 
     /// Whether a copy of this host's volumes is stale.
@@ -264,14 +292,16 @@ impl Rounds {
     /// reconnect it.
     pub fn note_new_disk(&mut self, now: Duration, owner: Option<&str>) {
         self.has_new_disk = true;
-        if let Some(host) = owner.and_then(|owner| self.view.known.owners.get(owner)).filter(|_| now < self.settled) {
-            self.returning.insert(host.clone(), now + SETTLE);
+        if now < self.settled
+            && let Some(host) = owner.and_then(|owner| self.view.known.owners.get(owner))
+        {
+            self.returning.insert(host.clone(), now + GRACE_PERIOD);
         }
     }
 
     /// Makes the next round ask the cluster again, because the cached state may be out of date.
     pub fn forget_news(&mut self) {
-        self.read = None;
+        self.last_read = None;
     }
 
     /// Stores the cluster's state, and whether the cluster has quorum. `None`: cluster-join did not answer.
@@ -281,17 +311,18 @@ impl Rounds {
                 let before = &self.view.known;
                 let has_returned = before.lost.union(&before.fenced).any(|host| !known.is_away(host));
                 if quorate && has_returned {
-                    self.ailments.values_mut().for_each(|(_, failures)| *failures = 0);
+                    self.ailments.values_mut().for_each(|ailment| ailment.failures = 0);
                 }
                 self.view.learn(known, quorate);
             }
             None => self.view.quorate = false,
         }
-        self.read = Some(now);
-        self.alone = (!self.view.quorate).then(|| self.alone.unwrap_or(now));
-        if let Some(since) = self.alone {
-            self.settled_for_lost = now + RETURN.min(now.saturating_sub(since) / 2);
-            self.settled = self.settled.max(now + SETTLE).max(self.settled_for_lost);
+        self.last_read = Some(now);
+
+        self.quorum_lost = if self.view.quorate { None } else { Some(self.quorum_lost.unwrap_or(now)) };
+        if let Some(since) = self.quorum_lost {
+            self.settled_for_lost = now + MAX_GRACE_PERIOD.min(now.saturating_sub(since) / 2);
+            self.settled = self.settled.max(now + GRACE_PERIOD).max(self.settled_for_lost);
         }
     }
 
@@ -304,18 +335,19 @@ impl Rounds {
         steps.retain_mut(|step| match step {
             Step::Heal { .. } if self.healing.is_some() => false,
             Step::Heal { domain } => {
-                let failures = self.ailments.get(domain).map_or(0, |(_, failures)| *failures);
-                is_due(domain, HEAL * (1 << failures.min(5))) && self.is_worth_healing(domain, gates)
+                let failures = self.ailments.get(domain).map_or(0, |ailment| ailment.failures);
+                is_due(domain, HEAL_RETRY_DELAY * (1 << failures.min(5))) && self.is_worth_healing(domain, gates)
             }
             Step::Revive { ids } => {
                 ids.retain(|id| !self.held.contains(id));
                 // The first attempt may find a disk that is back, but whose label is not read yet.
                 let until = |id: &String| self.returning.get(gates[id].home.as_ref()?);
                 let is_back = |id: &String| self.unreached.contains(id) && until(id).is_some_and(|until| now < *until);
-                ids.iter().any(|id| self.has_new_disk || is_back(id) || is_due(id, AGAIN))
+                ids.iter().any(|id| self.has_new_disk || is_back(id) || is_due(id, RECONNECT_INTERVAL))
             }
             Step::Record { .. } | Step::Fail { .. } | Step::Pause { .. } | Step::Resume { .. } => true,
         });
+
         // Only the first `Heal` step of this list runs, and a guest can make it take long. For fairness, the domain
         // that has waited longest comes first.
         steps.sort_by_key(|step| if let Step::Heal { domain } = step { Some(self.tried.get(domain)) } else { None });
@@ -347,20 +379,24 @@ impl Rounds {
 
     /// Notes that `xen-domctl heal` has ended, with the error `ailment` if it failed. Returns whether the error is new.
     pub fn healed(&mut self, ailment: Option<&str>) -> bool {
-        self.read = None;
+        self.last_read = None;
         let Some(domain) = self.healing.take() else { return false };
-        match ailment {
-            Some(ailment) => {
-                let (former, failures) = self.ailments.entry(domain).or_default();
-                *failures = failures.saturating_add(1);
-                std::mem::replace(former, ailment.to_owned()) != ailment
-            }
-            None => {
-                self.ailments.remove(&domain);
-                false
-            }
-        }
+        let Some(error) = ailment else {
+            self.ailments.remove(&domain);
+            return false;
+        };
+        let ailment = self.ailments.entry(domain).or_default();
+        let is_new = ailment.error != error;
+        ailment.error = error.to_owned();
+        ailment.failures = ailment.failures.saturating_add(1);
+        is_new
     }
+}
+
+/// The leg that has the part `id`.
+fn leg_with<'a>(known: &'a Known, id: &str) -> Option<&'a Leg> {
+    let mut legs = known.mirrors_with(id).flat_map(|stored| &stored.mirror.legs);
+    legs.find(|leg| leg.parts().any(|part| part == id))
 }
 
 #[cfg(test)]

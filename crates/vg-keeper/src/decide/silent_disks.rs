@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::decide::cluster_view::Known;
 
 /// How long the disk of a lost host may be silent before it is failed.
-const LOST: Duration = Duration::from_millis(1500);
+const LOST_HOST_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// A remote disk that does not answer its requests.
 #[derive(Debug, Clone)]
@@ -26,7 +26,7 @@ impl Silent {
     #[must_use]
     pub fn is_dead(&self, known: &Known) -> bool {
         let Some(host) = known.owners.get(&self.owner) else { return false };
-        known.fenced.contains(host) || known.lost.contains(host) && self.time >= LOST && !self.is_exposed
+        known.fenced.contains(host) || known.lost.contains(host) && self.time >= LOST_HOST_TIMEOUT && !self.is_exposed
     }
 }
 

@@ -4,21 +4,21 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// The requests of a gate are averaged over this time.
-const SAMPLE: Duration = Duration::from_secs(5);
-/// A copy is slow if its requests have taken over [`SLOW`] milliseconds on average in each sample of this time.
-const WINDOW: Duration = Duration::from_secs(60);
-const SLOW: u64 = 1000;
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+/// A copy is slow if its requests have taken over [`SLOW_MILLIS`] milliseconds on average in each sample of this time.
+const SLOW_WINDOW: Duration = Duration::from_secs(60);
+const SLOW_MILLIS: u64 = 1000;
 /// A resync counts as slow when this many samples in a row are slow. One would not do: a short outage of the link makes one.
 const SLOW_SAMPLES: usize = 3;
 /// A resync or a move may keep a sound disk that busy. Then the copy is dropped only if a write of the guest takes this long too.
-const HELD_UP: Duration = Duration::from_secs(10);
+const HOLD_UP_THRESHOLD: Duration = Duration::from_secs(10);
 /// A slow copy is dropped only if another copy is this many times faster. Otherwise the cause is the guest's load.
-const FASTER: u64 = 20;
+const FASTER_FACTOR: u64 = 20;
 /// Seconds until a slow copy is tried again. The pause doubles each time, at most [`DOUBLINGS`] times.
-const PAUSE: u64 = 120;
+const PAUSE_SECONDS: u64 = 120;
 const DOUBLINGS: u32 = 9;
 /// The pause is short again when a copy has not been slow for this long.
-const FORGIVEN: Duration = Duration::from_secs(2 * 86_400);
+const PAUSE_RESET_PERIOD: Duration = Duration::from_secs(2 * 86_400);
 
 /// The counters of a device.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -44,11 +44,14 @@ struct Pace {
     /// The counters of the last samples in which a request has ended.
     latest: VecDeque<Load>,
     /// When a request last ended, or none was under way.
-    moved: (Duration, u64),
+    moved: Duration,
+    /// How many requests had ended by then.
+    ended: u64,
+    /// When the counters were last read.
     noted: Duration,
     /// When a resync or a move last used the disk.
     copied: Option<Duration>,
-    /// When a request last took [`HELD_UP`].
+    /// When a request last took [`HOLD_UP_THRESHOLD`].
     held_up: Option<Duration>,
 }
 
@@ -56,25 +59,29 @@ impl Paces {
     /// Notes the counters of a gate. `None`: the gate is closed, and the time that requests wait in it says nothing about
     /// its disk's speed. The disk `is_copying` in a resync or a move.
     pub fn note(&mut self, now: Duration, id: &str, load: Option<Load>, is_copying: bool) {
-        let Some(load) = load else { return drop(self.gates.remove(id)) };
-        let new = || Pace { moved: (now, load.ended), ..Pace::default() };
+        let Some(load) = load else {
+            self.gates.remove(id);
+            return;
+        };
+        let new = || Pace { moved: now, ended: load.ended, ..Pace::default() };
         let pace = self.gates.entry(id.to_owned()).or_insert_with(new);
-        let Pace { samples, latest, moved, noted, copied, .. } = pace;
+        let Pace { samples, latest, moved, ended, noted, copied, .. } = pace;
         *noted = now;
         let has_ended = latest.back().is_none_or(|last| last.ended != load.ended);
         if has_ended {
             latest.push_back(load);
             latest.drain(..latest.len().saturating_sub(SLOW_SAMPLES + 1));
         }
-        if load.under_way == 0 || load.ended != moved.1 {
-            *moved = (now, load.ended);
+        if load.under_way == 0 || load.ended != *ended {
+            *moved = now;
+            *ended = load.ended;
         }
         if is_copying {
             *copied = Some(now);
         }
-        if samples.back().is_none_or(|(time, _)| now >= *time + SAMPLE) {
+        if samples.back().is_none_or(|(time, _)| now >= *time + SAMPLE_INTERVAL) {
             samples.push_back((now, load));
-            while samples.get(1).is_some_and(|(time, _)| now >= *time + WINDOW) {
+            while samples.get(1).is_some_and(|(time, _)| now >= *time + SLOW_WINDOW) {
                 samples.pop_front();
             }
         }
@@ -86,19 +93,19 @@ impl Paces {
     /// Whether it is time to read the counters of this gate again.
     #[must_use]
     pub fn is_due(&self, now: Duration, id: &str) -> bool {
-        self.gates.get(id).is_none_or(|pace| now >= pace.noted + SAMPLE)
+        self.gates.get(id).is_none_or(|pace| now >= pace.noted + SAMPLE_INTERVAL)
     }
 
     /// Forgets the gates that are gone.
     pub fn retain(&mut self, now: Duration, exists: impl Fn(&str) -> bool) {
         self.gates.retain(|id, _| exists(id));
-        self.drops.retain(|_, (_, last)| now < *last + FORGIVEN);
+        self.drops.retain(|_, (_, last)| now < *last + PAUSE_RESET_PERIOD);
     }
 
     /// For how long the gate has had requests under way, of which none has ended, when its counters were last read.
     #[must_use]
     pub fn stands_still(&self, id: &str) -> Duration {
-        self.gates.get(id).map_or(Duration::ZERO, |pace| pace.noted.saturating_sub(pace.moved.0))
+        self.gates.get(id).map_or(Duration::ZERO, |pace| pace.noted.saturating_sub(pace.moved))
     }
 
     /// Whether the gate had requests when its counters were first read, and has ended none since.
@@ -108,13 +115,14 @@ impl Paces {
     }
 
     /// If the copy `id` is slow and one of the copies `others` is much faster: the seconds for which to do without it.
-    /// `is_held_up` is about the guest, see [`HELD_UP`].
+    /// `is_held_up` is about the guest, see [`HOLD_UP_THRESHOLD`].
     #[must_use]
     pub fn pause<'a>(&self, id: &str, mut others: impl Iterator<Item = &'a str>, is_held_up: bool) -> Option<u64> {
-        let own = self.gates.get(id).filter(|pace| pace.is_slow() && (is_held_up || !pace.has_copied()))?.mean()?;
+        let slow = self.gates.get(id).filter(|pace| pace.is_slow() && (is_held_up || !pace.has_copied()))?;
+        let own = slow.mean()?;
         // A disk that hangs has a good average, because that has only the requests which have ended.
-        let moving = |other: &str| self.gates.get(other).filter(|pace| pace.moved.0 == pace.noted);
-        let is_faster = |other: &str| moving(other).and_then(Pace::mean).is_some_and(|it| it <= own / FASTER);
+        let moving = |other: &str| self.gates.get(other).filter(|pace| pace.moved == pace.noted);
+        let is_faster = |other: &str| moving(other).and_then(Pace::mean).is_some_and(|it| it <= own / FASTER_FACTOR);
         others.any(is_faster).then(|| self.next_pause(id))
     }
 
@@ -124,7 +132,7 @@ impl Paces {
     pub fn pause_of_resync<'a>(&self, id: &str, mut others: impl Iterator<Item = &'a str>) -> Option<u64> {
         let own = self.gates.get(id).filter(|pace| pace.is_slow_now())?.latest_mean()?;
         let is_faster =
-            |other: &str| self.gates.get(other).and_then(Pace::latest_mean).is_some_and(|it| it <= own / FASTER);
+            |other: &str| self.gates.get(other).and_then(Pace::latest_mean).is_some_and(|it| it <= own / FASTER_FACTOR);
         others.any(is_faster).then(|| self.next_pause(id))
     }
 
@@ -138,18 +146,20 @@ impl Paces {
     #[must_use]
     pub fn holds_up(&self, now: Duration, id: &str, mirror: &str) -> bool {
         let held_up = self.gates.get(mirror).and_then(|pace| pace.held_up);
-        held_up.is_some_and(|last| now < last + WINDOW) && self.gates.get(id).is_some_and(Pace::is_slow_now)
+        held_up.is_some_and(|last| now < last + SLOW_WINDOW) && self.gates.get(id).is_some_and(Pace::is_slow_now)
     }
 
     fn next_pause(&self, id: &str) -> u64 {
-        PAUSE << self.drops.get(id).map_or(0, |(times, _)| DOUBLINGS.min(*times))
+        PAUSE_SECONDS << self.drops.get(id).map_or(0, |(times, _)| DOUBLINGS.min(*times))
     }
 
     /// Notes that the record lists the copy as slow.
     pub fn dropped(&mut self, now: Duration, id: &str) {
-        if self.gates.remove(id).is_some_and(|pace| pace.is_slow() || pace.is_slow_now()) {
+        let Some(pace) = self.gates.remove(id) else { return };
+        if pace.is_slow() || pace.is_slow_now() {
             let (times, last) = self.drops.entry(id.to_owned()).or_default();
-            (*times, *last) = (times.saturating_add(1), now);
+            *times = times.saturating_add(1);
+            *last = now;
         }
     }
 }
@@ -158,7 +168,7 @@ impl Pace {
     /// The average milliseconds of a request in the whole window. `None`: none has ended, or the window is not full.
     fn mean(&self) -> Option<u64> {
         let ((from, first), (to, last)) = (self.samples.front()?, self.samples.back()?);
-        mean(first, last).filter(|_| *to >= *from + WINDOW)
+        if *to >= *from + SLOW_WINDOW { mean(first, last) } else { None }
     }
 
     fn has_copied(&self) -> bool {
@@ -166,8 +176,10 @@ impl Pace {
     }
 
     fn is_held_up(&self, now: Duration) -> bool {
-        let last = self.latest.iter().nth_back(1).zip(self.latest.back()).and_then(|(from, to)| mean(from, to));
-        now.saturating_sub(self.moved.0).max(Duration::from_millis(last.unwrap_or(0))) >= HELD_UP
+        let last_two = self.latest.iter().nth_back(1).zip(self.latest.back());
+        let last_took = Duration::from_millis(last_two.and_then(|(from, to)| mean(from, to)).unwrap_or(0));
+        let stands_still = now.saturating_sub(self.moved);
+        stands_still.max(last_took) >= HOLD_UP_THRESHOLD
     }
 
     fn latest_mean(&self) -> Option<u64> {
@@ -176,7 +188,7 @@ impl Pace {
 
     fn is_slow_now(&self) -> bool {
         let means = self.latest.iter().zip(self.latest.iter().skip(1)).filter_map(|(from, to)| mean(from, to));
-        means.filter(|millis| *millis > SLOW).count() == SLOW_SAMPLES
+        means.filter(|millis| *millis > SLOW_MILLIS).count() == SLOW_SAMPLES
     }
 
     fn is_slow(&self) -> bool {
@@ -184,13 +196,15 @@ impl Pace {
         let busy = pairs().filter(|(from, to)| to.under_way > 0 || to.ended != from.ended).count();
         let means = || pairs().filter_map(|(from, to)| mean(from, to));
         // One long request is an outage.
-        2 * busy >= self.samples.len() && means().count() > 1 && means().all(|millis| millis > SLOW)
+        2 * busy >= self.samples.len() && means().count() > 1 && means().all(|millis| millis > SLOW_MILLIS)
     }
 }
 
-/// The kernel's milliseconds have 32 bits, and wrap.
+/// The average milliseconds of the requests that have ended between two readings. `None`: there are none.
 fn mean(from: &Load, to: &Load) -> Option<u64> {
-    (to.millis.wrapping_sub(from.millis) & u64::from(u32::MAX)).checked_div(to.ended.wrapping_sub(from.ended))
+    // The kernel's milliseconds have 32 bits, and wrap.
+    let millis = to.millis.wrapping_sub(from.millis) & u64::from(u32::MAX);
+    millis.checked_div(to.ended.wrapping_sub(from.ended))
 }
 
 #[cfg(test)]
@@ -248,7 +262,7 @@ mod tests {
             for (millis, turn) in [[0, 0]].iter().chain(millis).zip(0..) {
                 for ((id, load), millis) in ["a", "b"].into_iter().zip(&mut loads).zip(millis) {
                     (load.ended, load.millis) = (load.ended + 1, load.millis + millis);
-                    paces.note(SAMPLE * turn, id, Some(*load), true);
+                    paces.note(SAMPLE_INTERVAL * turn, id, Some(*load), true);
                 }
             }
             paces.pause_of_resync("a", ["b"].into_iter())

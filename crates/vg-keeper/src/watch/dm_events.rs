@@ -1,5 +1,5 @@
 //! Tells a failure from the other events of device-mapper. The kernel also wakes vg-keeper for each new table, ten times for
-//! the start of one volume. A round for each of those would read all volumes, and take the processor from a failover.
+//! the start of one volume. A round for each of those would read all volumes, and take CPU time from a failover.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,12 +15,9 @@ impl Events {
     /// Whether anything may have failed since the last call. Any later event makes `control` readable.
     pub fn has_failure(&mut self, control: &Control) -> io::Result<bool> {
         control.await_event()?;
+        let with_news = self.note(control.list()?);
         // A raid1 also reports the end of a resync.
-        let is_sound_raid = |uuid: &String| {
-            let top = uuid.strip_prefix("LVM-").and_then(|id| Top::of(control, id.strip_suffix(LEGS)?));
-            top.is_some_and(|top| top.is_raid && top.parts.values().all(|health| *health != Health::Dead))
-        };
-        Ok(!self.note(control.list()?).iter().all(is_sound_raid))
+        Ok(!with_news.iter().all(|uuid| is_sound_raid(control, uuid)))
     }
 
     /// Returns the uuids of the devices that have new events.
@@ -30,6 +27,11 @@ impl Events {
         let former = std::mem::replace(&mut self.0, counts.collect());
         self.0.iter().filter(|(uuid, count)| former.get(*uuid) != Some(count)).map(|(uuid, _)| uuid.clone()).collect()
     }
+}
+
+fn is_sound_raid(control: &Control, uuid: &str) -> bool {
+    let top = uuid.strip_prefix("LVM-").and_then(|id| Top::of(control, id.strip_suffix(LEGS)?));
+    top.is_some_and(|top| top.is_raid && top.parts.values().all(|health| *health != Health::Dead))
 }
 
 #[test]

@@ -42,11 +42,17 @@ impl Failure {
             "0x1" if rest.contains(" phys_seg 0 ") => Request::Flush,
             _ => return None,
         };
-        // nvme1c2n1 is the hidden path to the disk nvme1n1.
-        let path = disk.strip_prefix("nvme").and_then(|rest| Some((rest.split_once('c')?.0, rest.split_once('n')?.1)));
-        let device = path.map_or_else(|| disk.into(), |(subsystem, namespace)| format!("nvme{subsystem}n{namespace}"));
+        let device = visible_nvme_disk(disk).unwrap_or_else(|| disk.into());
         Some(Self { device, request, passes: PASSING.contains(&kind) })
     }
+}
+
+/// nvme1c2n1 is the hidden path to the disk nvme1n1. `None`: `name` is no such path.
+fn visible_nvme_disk(name: &str) -> Option<String> {
+    let numbers = name.strip_prefix("nvme")?;
+    let (subsystem, _) = numbers.split_once('c')?;
+    let (_, namespace) = numbers.split_once('n')?;
+    Some(format!("nvme{subsystem}n{namespace}"))
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use crate::decide::gates::Domain;
 use crate::decide::rounds::Gates;
 
 /// How long to wait before the next try if the copies differ, so that md's resync can advance.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The key of a comparison. Each start of the domain gives a new key, and so a new comparison.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +36,7 @@ impl Comparisons {
     ///
     /// # Errors
     /// The system allows no more threads.
-    pub fn look(&mut self, domains: &[Domain], gates: &mut Gates) -> io::Result<()> {
+    pub fn update(&mut self, domains: &[Domain], gates: &mut Gates) -> io::Result<()> {
         let mut former = std::mem::take(&mut self.0);
         for Domain { entry, generation } in domains {
             for copy in &entry.record.copies {
@@ -46,7 +46,10 @@ impl Comparisons {
                 let (Some(source), Some(seen)) = (source, gates.get_mut(&copy.id)) else { continue };
                 let devices = [source, seen.gate.device()];
                 let subject = Subject { id: copy.id.clone(), generation: *generation, since: copy.since, devices };
-                let result = former.remove(&subject).map_or_else(|| start(subject.devices.clone(), was_in_sync), Ok)?;
+                let result = match former.remove(&subject) {
+                    Some(running) => running,
+                    None => start(subject.devices.clone(), was_in_sync)?,
+                };
                 seen.was_equal = result.load(Ordering::Relaxed);
                 self.0.insert(subject, result);
             }
@@ -67,12 +70,14 @@ fn compare(source: &Path, copy: &Path, was_whole: bool, place: &Weak<AtomicBool>
     while place.strong_count() > 0 {
         let began = Instant::now();
         // The devices are opened for each step, because lvchange needs them to be closed in between.
-        let open = Disk::open_killable;
-        match open(source)
-            .and_then(|source| comparison.step(&source, &open(copy)?, was_whole.then(|| started.elapsed())))
-        {
+        let compared = Disk::open_killable(source).and_then(|source| {
+            let copy = Disk::open_killable(copy)?;
+            let age = was_whole.then(|| started.elapsed());
+            comparison.step(&source, &copy, age)
+        });
+        match compared {
             Ok(Compared::Partly) => nines_cli::rest_after(began),
-            Ok(Compared::Different) | Err(_) => thread::sleep(PAUSE),
+            Ok(Compared::Different) | Err(_) => thread::sleep(RETRY_DELAY),
             Ok(Compared::Equal) => {
                 if let Some(result) = place.upgrade() {
                     result.store(true, Ordering::Relaxed);

@@ -11,7 +11,7 @@ use crate::decide::slow_copies::Load;
 impl Load {
     /// The requests that go through a gate. vg-keeper's own go past it.
     pub(crate) fn of(control: &Control, gate: &Gate) -> Option<Self> {
-        let device = control.status(By::Uuid(&format!("LVM-{}", gate.id))).ok()??;
+        let device = control.status(By::Uuid(&gate.uuid())).ok()??;
         Self::of_numbers((device.major, device.minor))
     }
 
@@ -19,8 +19,8 @@ impl Load {
     pub(crate) fn of_writes(control: &Control, id: &str) -> Option<Self> {
         let device = control.status(By::Uuid(&format!("LVM-{id}"))).ok()??;
         let folder = PathBuf::from(format!("/sys/dev/block/{}:{}", device.major, device.minor));
-        let (all, flying) = (numbers_in(&folder.join("stat"))?, numbers_in(&folder.join("inflight"))?);
-        Some(Self { ended: *all.get(4)?, millis: *all.get(7)?, under_way: *flying.get(1)? })
+        let (all, in_flight) = (numbers_in(&folder.join("stat"))?, numbers_in(&folder.join("inflight"))?);
+        Some(Self { ended: *all.get(4)?, millis: *all.get(7)?, under_way: *in_flight.get(1)? })
     }
 
     /// The requests that a gate has sent to its disk.

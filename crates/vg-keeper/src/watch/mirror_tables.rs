@@ -46,6 +46,7 @@ impl Volumes {
         };
         let others = by_id.iter().map(|(id, it)| ((*id).to_owned(), format!("/dev/mapper/{}", it.name))).collect();
         let mut volumes = Self { read_at, mirrored: Vec::new(), parked: Vec::new(), others };
+
         for (id, legs) in by_id.iter().filter_map(|(id, legs)| Some((id.strip_suffix(LEGS)?, legs))) {
             // While a linear volume is converted to a mirror, the suspended device is the one behind its old gate.
             let is_changing = [BEHIND, "", LEGS].iter().any(|layer| is_suspended(&format!("{id}{layer}")));
@@ -57,11 +58,19 @@ impl Volumes {
             if top.is_parked {
                 volumes.parked.push((id.to_owned(), path.clone()));
             }
+
             let parts = top.parts.iter().filter_map(|(numbers, it)| Some(((*ids.get(numbers)?).to_owned(), *it)));
-            let (parts, is_idle) = (parts.collect(), top.action == SyncAction::Idle);
-            let (is_raid, keeps_bits) = (top.is_raid, is_idle && top.keeps_bits());
-            let table =
-                Table { parts, is_raid, is_changing, is_idle, keeps_bits, has_gap: false, position: top.synced.0 };
+            let is_idle = top.action == SyncAction::Idle;
+            let (position, _total) = top.synced;
+            let table = Table {
+                parts: parts.collect(),
+                is_raid: top.is_raid,
+                is_changing,
+                is_idle,
+                keeps_bits: is_idle && top.keeps_bits(),
+                has_gap: false,
+                position,
+            };
             let minors = table.parts.keys().filter_map(|id| Some(by_id.get(id.as_str())?.minor)).collect();
             volumes.mirrored.push(Device { id: id.to_owned(), path, numbers: (legs.major, legs.minor), minors, table });
         }
@@ -77,6 +86,7 @@ impl Volumes {
     /// The paths of the active volumes that are recorded as mirrors, but have no mirror table yet. vg-tool is converting
     /// them, or was killed during the conversion, so they may be suspended.
     pub fn unconverted<'a>(&'a self, view: &'a View) -> impl Iterator<Item = &'a String> {
-        view.known.mirrors.iter().filter(|_| view.quorate).filter_map(|stored| self.others.get(&stored.id))
+        let mirrors = if view.quorate { view.known.mirrors.as_slice() } else { &[] };
+        mirrors.iter().filter_map(|stored| self.others.get(&stored.id))
     }
 }

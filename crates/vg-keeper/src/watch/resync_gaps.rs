@@ -11,8 +11,9 @@ use crate::watch::mirror_tables::Volumes;
 
 /// The number of the last line of the kernel's log whose gap is dealt with. The next vg-keeper goes on behind it.
 const POSITION: &str = "/run/vg-keeper/gaps-position";
-/// The kernel logs only this many gaps in that time, for all volumes together (`DEFAULT_RATELIMIT_BURST`).
-const BURST: (usize, Duration) = (10, Duration::from_secs(5));
+/// The kernel logs only this many gaps in [`BURST_PERIOD`], for all volumes together (`DEFAULT_RATELIMIT_BURST`).
+const BURST: usize = 10;
+const BURST_PERIOD: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub struct Gaps {
@@ -40,19 +41,23 @@ impl Gaps {
                 self.sources.insert(gap.source, number);
                 self.last = number;
                 self.times.push_front(Instant::now());
-                self.times.truncate(BURST.0);
+                self.times.truncate(BURST);
             }
         }
+
         // While the kernel leaves lines out, any resync may have a gap.
-        if self.times.len() == BURST.0 {
-            let minors = volumes.mirrored.iter().flat_map(|device| &device.minors);
-            let is_silent = self.times[0] - self.times[BURST.0 - 1] < BURST.1;
-            self.sources.extend(minors.filter(|_| is_silent).map(|minor| (*minor, self.last)));
+        if self.times.len() == BURST {
+            let is_silent = self.times[0] - self.times[BURST - 1] < BURST_PERIOD;
+            if is_silent {
+                let minors = volumes.mirrored.iter().flat_map(|device| &device.minors);
+                self.sources.extend(minors.map(|minor| (*minor, self.last)));
+            }
             // Once the rate limit has ended, this call has marked every table that it could affect.
-            if !is_silent || self.times[0].elapsed() >= BURST.1 {
+            if !is_silent || self.times[0].elapsed() >= BURST_PERIOD {
                 self.times.pop_back();
             }
         }
+
         for device in &mut volumes.mirrored {
             device.table.has_gap = device.minors.iter().any(|minor| self.sources.contains_key(minor));
         }

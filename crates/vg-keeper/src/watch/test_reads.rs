@@ -15,16 +15,16 @@ use nines_sys::blk::Disk;
 use replica::sectors::works_beside;
 
 /// Time between two reads of a copy.
-const PAUSE: Duration = Duration::from_secs(1);
+const READ_INTERVAL: Duration = Duration::from_secs(1);
 /// A cached superblock expires after this time.
-const FRESH: Duration = Duration::from_secs(3);
+const SUPERBLOCK_LIFETIME: Duration = Duration::from_secs(3);
 /// A copy is blank after this many reads in a row find no superblock. One read can collide with md's write of it.
-const BLANK: u32 = 3;
+const BLANK_AFTER_READS: u32 = 3;
 
 /// Time between two reads of a leg that works. It has no superblock to follow.
-const LEG_PAUSE: Duration = Duration::from_secs(5);
-/// A disk is dead after this many looks in a row could read nothing.
-const DEAD: u32 = 3;
+const LEG_READ_INTERVAL: Duration = Duration::from_secs(5);
+/// A disk is dead after this many attempts in a row could read nothing.
+const DEAD_AFTER_READS: u32 = 3;
 
 #[derive(Debug, Default)]
 struct Latest {
@@ -48,7 +48,7 @@ impl Reader {
     pub fn start(device: PathBuf, is_leg: bool) -> io::Result<Self> {
         let latest = Arc::default();
         let place = Arc::downgrade(&latest);
-        thread::Builder::new().name("look".into()).spawn(move || look(&device, is_leg, &place))?;
+        thread::Builder::new().name("look".into()).spawn(move || keep_reading(&device, is_leg, &place))?;
         Ok(Self { latest, is_leg })
     }
 
@@ -56,40 +56,48 @@ impl Reader {
     #[must_use]
     pub fn latest(&self) -> (Option<Superblock>, bool) {
         let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-        let fresh = latest.superblock.as_ref().filter(|(read, _)| read.elapsed() < FRESH);
-        fresh.map_or((None, false), |(_, superblock)| (superblock.clone(), superblock.is_none()))
+        let fresh = latest.superblock.as_ref().filter(|(read, _)| read.elapsed() < SUPERBLOCK_LIFETIME);
+        match fresh {
+            Some((_, superblock)) => (superblock.clone(), superblock.is_none()),
+            None => (None, false),
+        }
     }
 
-    /// Whether the disk is dead. The count begins again then, so that old looks do not condemn a disk that is back.
+    /// Whether the disk is dead. The count begins again then, so that old failures do not condemn a disk that is back.
     pub fn take_death(&self) -> bool {
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_dead = latest.failures >= DEAD;
-        latest.failures = if is_dead { 0 } else { latest.failures };
+        let is_dead = latest.failures >= DEAD_AFTER_READS;
+        if is_dead {
+            latest.failures = 0;
+        }
         is_dead
     }
 
-    /// The disk is back, so the looks that have failed so far no longer count.
+    /// The disk is back, so the reads that have failed so far no longer count.
     pub fn forget_failures(&self) {
         self.latest.lock().unwrap_or_else(PoisonError::into_inner).failures = 0;
     }
 }
 
-fn look(path: &Path, is_leg: bool, place: &Weak<Mutex<Latest>>) {
+fn keep_reading(path: &Path, is_leg: bool, place: &Weak<Mutex<Latest>>) {
     let mut blank = 0;
     while place.strong_count() > 0 {
-        // The device is opened for each look, because lvchange needs it to be closed in between.
+        // The device is opened for each read, because lvchange needs it to be closed in between.
         let disk = Disk::open_killable(path).ok();
-        let read = disk.as_ref().filter(|_| !is_leg).and_then(|disk| Superblock::of(disk).ok());
-        let is_dead = disk.is_some_and(|disk| read.is_none() && is_dead(&disk));
+        let read = if is_leg { None } else { disk.as_ref().and_then(|disk| Superblock::of(disk).ok()) };
+        let is_dead = read.is_none() && disk.as_ref().is_some_and(is_dead);
+        drop(disk);
+
         let Some(shared) = place.upgrade() else { return };
-        blank = if matches!(read, Some(None)) { BLANK.min(blank + 1) } else { 0 };
-        let found = read.filter(|found| found.is_some() || blank == BLANK);
+        blank = if matches!(read, Some(None)) { BLANK_AFTER_READS.min(blank + 1) } else { 0 };
+        let found = read.filter(|found| found.is_some() || blank == BLANK_AFTER_READS);
         let mut latest = shared.lock().unwrap_or_else(PoisonError::into_inner);
         latest.superblock = found.map(|found| (Instant::now(), found));
         latest.failures = if is_dead { latest.failures.saturating_add(1) } else { 0 };
         drop(latest);
         drop(shared);
-        thread::sleep(if is_leg && !is_dead { LEG_PAUSE } else { PAUSE });
+
+        thread::sleep(if is_leg && !is_dead { LEG_READ_INTERVAL } else { READ_INTERVAL });
     }
 }
 

@@ -11,24 +11,25 @@ use replica::gate::{Gate, HOLDS};
 use super::pass::{is_passing, pass};
 use crate::decide::slow_copies::Load;
 
-/// The passes that are under way, or due, by the id of the gate.
+/// The passes that are under way, by the id of the gate. `None`: the pass is due, and waits until the mirror is idle.
 #[derive(Debug, Default)]
 pub struct IdleGates(BTreeMap<String, Option<JoinHandle<io::Result<()>>>>);
 
 impl IdleGates {
-    /// Has the gates of mirrors with only one copy queue, and gives each request that waits there the mirror's own answer.
+    /// Turns queueing on in the gates of mirrors with only one copy, and gives each waiting request the mirror's own answer.
     pub fn tend(&mut self, control: &Control, gates: Vec<Gate>, has_one_copy: impl Fn(&str) -> bool) -> io::Result<()> {
         let (ended, running): (BTreeMap<_, _>, _) = std::mem::take(&mut self.0)
             .into_iter()
             .partition(|(_, it)| it.as_ref().is_none_or(JoinHandle::is_finished));
         self.0 = running;
+
         for gate in gates {
             if self.0.contains_key(&gate.id) || is_passing(&gate) {
                 continue;
             }
             // Only vg-tool ends the queueing again: it may be about to make the volume linear, and the gate a real one.
             if !gate.holds && has_one_copy(&gate.id) {
-                control.message(By::Uuid(&format!("LVM-{}", gate.id)), HOLDS)?;
+                control.message(By::Uuid(&gate.uuid()), HOLDS)?;
             }
             if !gate.failed || !gate.has_failed(control) {
                 continue;
@@ -38,15 +39,20 @@ impl IdleGates {
                 continue;
             }
             // A pass would wait for the requests in the mirror, and keep their leg's rescue out meanwhile.
-            let (id, is_empty) = (gate.id.clone(), Load::behind(&gate).is_none_or(|load| load.under_way == 0));
-            let start =
-                || thread::Builder::new().name("idle".into()).spawn(move || pass(&Control::open()?, &gate, None));
-            self.0.insert(id, is_empty.then(start).transpose()?);
+            let is_empty = Load::behind(&gate).is_none_or(|load| load.under_way == 0);
+            let id = gate.id.clone();
+            let thread = if is_empty { Some(start_pass(gate)?) } else { None };
+            self.0.insert(id, thread);
         }
+
         ended.into_values().flatten().try_for_each(|thread| thread.join().unwrap_or(Ok(())))
     }
 
     pub fn is_busy(&self) -> bool {
         !self.0.is_empty()
     }
+}
+
+fn start_pass(gate: Gate) -> io::Result<JoinHandle<io::Result<()>>> {
+    thread::Builder::new().name("idle".into()).spawn(move || pass(&Control::open()?, &gate, None))
 }

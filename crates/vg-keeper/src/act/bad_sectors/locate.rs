@@ -11,41 +11,72 @@ use replica::counters::{areas, joined, regions};
 /// The name under which device-mapper's statistics list the counted ranges.
 const PROGRAM: &str = "vg-keeper";
 /// A round counts in about this many areas. Each costs the kernel about 100 bytes per CPU.
-const AREAS: u64 = 4096;
+const AREAS_PER_ROUND: u64 = 4096;
 /// The smallest area, in sectors.
-const SMALLEST: u64 = 64;
+const MIN_AREA: u64 = 64;
 /// This many sectors are few enough to read them page by page.
-const FEW: u64 = 4096;
+const FEW_SECTORS: u64 = 4096;
 /// The most sectors that are read page by page, if a busy guest keeps the rounds from narrowing them down further.
-const MOST: u64 = 1 << 16;
-const ROUNDS: usize = 4;
+const MAX_SECTORS: u64 = 1 << 16;
+const MAX_ROUNDS: usize = 4;
 
 /// The ranges of bytes in which the waiting reads lie. `uuid` is the device behind the gate, which has `size` bytes.
 /// `let_through` sends the waiting requests to the disk, and returns when they have ended or failed again.
 pub fn waiting_reads(
     control: &Control,
-    (uuid, size): (&str, u64),
+    uuid: &str,
+    size: u64,
     mut let_through: impl FnMut() -> io::Result<()>,
 ) -> io::Result<Vec<Range<u64>>> {
-    let ask = |message: String| control.message(By::Uuid(uuid), &message);
-    let own = || Ok::<_, io::Error>(regions(&ask(format!("@stats_list {PROGRAM}"))?));
-    let delete = || own()?.iter().try_for_each(|region| ask(format!("@stats_delete {region}")).map(drop));
-    let round = |suspects: &[Range<u64>], step: u64| {
-        delete()?;
-        for Range { start, end } in suspects {
-            ask(format!("@stats_create {start}+{} {step} {PROGRAM}", end - start))?;
-        }
+    let statistics = Statistics { control, uuid };
+    let sectors = narrow(size / 512, |suspects, step| {
+        statistics.delete()?;
+        statistics.create(suspects, step)?;
         let_through()?;
+        statistics.areas_with_reads()
+    });
+    statistics.delete()?;
+    Ok(sectors?.into_iter().map(|range| range.start * 512..range.end * 512).collect())
+}
+
+/// vg-keeper's counters on the device `uuid`.
+struct Statistics<'a> {
+    control: &'a Control,
+    uuid: &'a str,
+}
+
+impl Statistics<'_> {
+    /// Counts the requests within `ranges`, in areas of `step` sectors.
+    fn create(&self, ranges: &[Range<u64>], step: u64) -> io::Result<()> {
+        for Range { start, end } in ranges {
+            self.send(&format!("@stats_create {start}+{} {step} {PROGRAM}", end - start))?;
+        }
+        Ok(())
+    }
+
+    fn areas_with_reads(&self) -> io::Result<Vec<Range<u64>>> {
         let mut read = Vec::new();
-        for region in own()? {
-            let areas = areas(&ask(format!("@stats_print {region}"))?).ok_or(io::ErrorKind::InvalidData)?;
+        for region in self.regions()? {
+            let areas = areas(&self.send(&format!("@stats_print {region}"))?).ok_or(io::ErrorKind::InvalidData)?;
             read.extend(areas.into_iter().filter(|area| area.reads > 0).map(|area| area.sectors));
         }
         Ok(read)
-    };
-    let sectors = narrow(size / 512, round);
-    delete()?;
-    Ok(sectors?.into_iter().map(|range| range.start * 512..range.end * 512).collect())
+    }
+
+    fn delete(&self) -> io::Result<()> {
+        for region in self.regions()? {
+            self.send(&format!("@stats_delete {region}"))?;
+        }
+        Ok(())
+    }
+
+    fn regions(&self) -> io::Result<Vec<String>> {
+        Ok(regions(&self.send(&format!("@stats_list {PROGRAM}"))?))
+    }
+
+    fn send(&self, message: &str) -> io::Result<String> {
+        self.control.message(By::Uuid(self.uuid), message)
+    }
 }
 
 /// `round` counts in areas of a given number of sectors, within the given ranges, and returns the areas with reads.
@@ -55,15 +86,16 @@ fn narrow(
 ) -> io::Result<Vec<Range<u64>>> {
     let length = |ranges: &[Range<u64>]| ranges.iter().map(|range| range.end - range.start).sum::<u64>();
     let mut suspects: Vec<_> = std::iter::once(0..sectors).collect();
-    for _ in 0..ROUNDS {
-        let mut read = round(&suspects, length(&suspects).div_ceil(AREAS).next_power_of_two().max(SMALLEST))?;
+    for _ in 0..MAX_ROUNDS {
+        let step = length(&suspects).div_ceil(AREAS_PER_ROUND).next_power_of_two().max(MIN_AREA);
+        let mut read = round(&suspects, step)?;
         read.sort_by_key(|range| range.start);
         suspects = joined(&read);
-        if length(&suspects) <= FEW {
+        if length(&suspects) <= FEW_SECTORS {
             break;
         }
     }
-    Ok(if length(&suspects) <= MOST { suspects } else { Vec::new() })
+    Ok(if length(&suspects) <= MAX_SECTORS { suspects } else { Vec::new() })
 }
 
 #[cfg(test)]

@@ -5,9 +5,9 @@
 //! locate   finds the read that has failed
 //! pass     lets that one read fail, if no copy has its bytes
 //! scan     reads what a resync has stopped at, and recorded sectors    (a thread for each gate)
-//! reported finds those that have passed the gate, in the kernel's log
+//! reported finds the errors that have passed the gate, in the kernel's log
 //! trace    finds them when the log is too full
-//! idle     keeps such a one from failing other requests, in a volume that was converted
+//! idle     keeps such an error from failing other requests, in a volume that was converted
 //! behind   reads and writes past a gate
 //! ```
 
@@ -49,11 +49,11 @@ use trace::Trace;
 pub use trace::failed_read;
 
 /// A rescue that takes longer is called off, so that the guest can go on with another copy.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RESCUE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Recorded sectors are read again after this time, because the guest may have overwritten them.
-const AGAIN: Duration = Duration::from_secs(600);
+const REREAD_INTERVAL: Duration = Duration::from_secs(600);
 /// A copy that needs more than [`MOST_PAGES`] pages written again within this time counts as failed.
-const WORN: Duration = Duration::from_secs(86_400);
+const WEAR_PERIOD: Duration = Duration::from_secs(86_400);
 
 #[derive(Debug, Default)]
 pub struct Sectors {
@@ -65,12 +65,27 @@ pub struct Sectors {
     trace: Trace,
     /// The ranges that the kernel has reported while a scan of their volume ran, by the id of the gate.
     reported: BTreeMap<String, Vec<Range<u64>>>,
-    /// How many pages of each copy were written again, and since when.
-    mended: BTreeMap<String, (usize, Instant)>,
-    /// For each gate with recorded sectors: these, whether it had another copy, and when they were last read.
-    reread: BTreeMap<String, (Unreadable, bool, Instant)>,
+    /// By the id of the gate.
+    mended: BTreeMap<String, Mended>,
+    /// For each gate with recorded sectors.
+    reread: BTreeMap<String, Reread>,
     /// What the cluster has yet to record, with the id of each gate.
     unrecorded: Vec<(String, Searched)>,
+}
+
+/// How many pages of a copy were written again, and since when.
+#[derive(Debug)]
+struct Mended {
+    pages: usize,
+    since: Instant,
+}
+
+/// The last read of a volume's recorded sectors.
+#[derive(Debug)]
+struct Reread {
+    record: Unreadable,
+    had_other_copy: bool,
+    began: Instant,
 }
 
 #[derive(Debug)]
@@ -97,18 +112,22 @@ impl Sectors {
     pub fn rescue(
         &mut self,
         control: &Control,
-        (known, gates): (&Known, &Gates),
+        known: &Known,
+        gates: &Gates,
         gate: &Gate,
         suspects: Option<Vec<Range<u64>>>,
     ) -> io::Result<()> {
         if self.rescues.contains_key(&gate.id) {
             return Ok(());
         }
-        let (others, above) = (others(known, gates, &gate.id), gate.above());
-        self.mended.retain(|_, (_, since)| since.elapsed() < WORN);
-        if others != Others::None && self.mended.get(&gate.id).is_some_and(|(pages, _)| *pages >= MOST_PAGES) {
+        let others = others(known, gates, &gate.id);
+        let above = gate.above();
+        self.mended.retain(|_, mended| mended.since.elapsed() < WEAR_PERIOD);
+        let is_worn = self.mended.get(&gate.id).is_some_and(|mended| mended.pages >= MOST_PAGES);
+        if is_worn && others != Others::None {
             return gate.open(control);
         }
+
         let idle = Gate::idle(control)?.into_iter().find(|idle| above.contains(&idle.id));
         let is_called_off = Arc::<AtomicBool>::default();
         let rescue = Rescue { gate: gate.clone(), others, suspects, idle, is_called_off: Arc::clone(&is_called_off) };
@@ -122,14 +141,16 @@ impl Sectors {
         let mut news = Vec::from_iter(self.kernel.news().iter().filter_map(|line| Reported::of(line)));
         news.extend(self.trace.news().into_iter().map(Reported::on_any_disk));
         let mut earlier = std::mem::take(&mut self.reported);
-        let has_any = !news.is_empty() || !earlier.is_empty();
-        for (id, seen) in gates.iter().filter(|(id, _)| has_any && others(known, gates, id) == Others::None) {
-            // These reads are reported too.
-            let found = self.unrecorded.iter().filter(|(of, _)| of == id).map(|(_, searched)| &searched.pages);
-            let found = Vec::from_iter(found.chain(known.unreadable.get(volume_id(id)).map(|it| &it.pages)).flatten());
-            let ranges = news.iter().filter_map(|reported| reported.behind(control, &seen.gate));
-            let ranges = ranges.chain(earlier.remove(id).unwrap_or_default());
-            let mut ranges = Vec::from_iter(ranges.filter(|range| !found.iter().any(|page| range.contains(page))));
+        if news.is_empty() && earlier.is_empty() {
+            return Ok(());
+        }
+
+        for (id, seen) in gates.iter().filter(|(id, _)| others(known, gates, id) == Others::None) {
+            // The kernel also reports our own reads of the pages that are found already.
+            let found = self.found_pages(known, id);
+            let mut ranges: Vec<_> = news.iter().filter_map(|reported| reported.behind(control, &seen.gate)).collect();
+            ranges.extend(earlier.remove(id).unwrap_or_default());
+            ranges.retain(|range| !found.iter().any(|page| range.contains(page)));
             ranges.sort_by_key(|range| range.start);
             ranges.dedup();
             ranges.truncate(MOST_PAGES);
@@ -145,13 +166,21 @@ impl Sectors {
         Ok(())
     }
 
+    /// The bad pages behind the gate `id` that are recorded, or about to be.
+    fn found_pages(&self, known: &Known, id: &str) -> Vec<u64> {
+        let unrecorded = self.unrecorded.iter().filter(|(of, _)| of == id).map(|(_, searched)| &searched.pages);
+        let recorded = known.unreadable.get(volume_id(id)).map(|record| &record.pages);
+        unrecorded.chain(recorded).flatten().copied().collect()
+    }
+
     /// See [`IdleGates::tend`].
     pub fn tend_idle(&mut self, control: &Control, known: &Known, has_mirrors: bool) -> io::Result<()> {
         let has_one_copy = |id: &str| {
             let legs = known.mirrors.iter().filter(|stored| stored.id == id).flat_map(|stored| &stored.mirror.legs);
             legs.filter(|leg| leg.copy.is_in_sync()).count() == 1
         };
-        self.idle.tend(control, if has_mirrors { Gate::idle(control)? } else { Vec::new() }, has_one_copy)
+        let gates = if has_mirrors { Gate::idle(control)? } else { Vec::new() };
+        self.idle.tend(control, gates, has_one_copy)
     }
 
     /// Whether a rescue opens and closes this gate now. It counts as closed meanwhile.
@@ -159,7 +188,7 @@ impl Sectors {
         self.rescues.contains_key(id)
     }
 
-    /// Whether it is still open whether the disk behind this gate has failed.
+    /// Whether a rescue has yet to find out if the disk behind this gate has failed.
     pub fn is_undecided(&self, id: &str) -> bool {
         let mut rescues = self.rescues.iter().filter(|(_, rescue)| !rescue.is_called_off.load(Relaxed));
         rescues.any(|(own, rescue)| own == id || rescue.above.iter().any(|above| above == id))
@@ -176,8 +205,11 @@ impl Sectors {
 
     /// Calls off the rescues that take too long, and those whose gates `must_stay_closed`.
     pub fn call_off(&self, must_stay_closed: impl Fn(&str) -> bool) {
-        let due = self.rescues.iter().filter(|(id, rescue)| rescue.began.elapsed() >= PATIENCE || must_stay_closed(id));
-        due.for_each(|(_, rescue)| rescue.is_called_off.store(true, Relaxed));
+        for (id, rescue) in &self.rescues {
+            if rescue.began.elapsed() >= RESCUE_TIMEOUT || must_stay_closed(id) {
+                rescue.is_called_off.store(true, Relaxed);
+            }
+        }
     }
 
     /// Fails a copy. Its rescue is called off first, which would otherwise open the gate again.
@@ -190,8 +222,8 @@ impl Sectors {
     pub fn end(&self) {
         self.call_off(|_| true);
         if !self.rescues.is_empty() || self.idle.is_busy() {
-            thread::sleep(pass::MOMENT);
-            rescue::wait_until(PATIENCE, pass::is_finished);
+            thread::sleep(pass::KERNEL_DELAY);
+            rescue::wait_until(RESCUE_TIMEOUT, pass::is_finished);
         }
     }
 
@@ -199,7 +231,7 @@ impl Sectors {
     pub fn collect(&mut self, control: &Control) -> Vec<String> {
         self.unrecorded.extend(self.scans.collect());
         let ended: Vec<_> =
-            self.rescues.iter().filter(|(_, it)| it.thread.is_finished()).map(|it| it.0.clone()).collect();
+            self.rescues.iter().filter(|(_, it)| it.thread.is_finished()).map(|(id, _)| id.clone()).collect();
         let mut sound = Vec::new();
         for (id, Running { thread, above, .. }) in ended.iter().filter_map(|id| self.rescues.remove_entry(id)) {
             let name = volume(control, &format!("LVM-{id}")).unwrap_or_else(|| id.clone());
@@ -213,7 +245,7 @@ impl Sectors {
             };
             for page in &mended {
                 log(format_args!("{name}: had a bad sector at byte {page}, which is written again from another copy"));
-                self.mended.entry(id.clone()).or_insert_with(|| (0, Instant::now())).0 += 1;
+                self.mended.entry(id.clone()).or_insert_with(|| Mended { pages: 0, since: Instant::now() }).pages += 1;
             }
             if let Some(page) = searched.pages.first() {
                 log(format_args!("{name}: has a bad sector at byte {page}, and no copy in sync has its data"));
@@ -233,12 +265,12 @@ impl Sectors {
     pub fn record(&mut self, control: &Control, cluster: &mut Cluster) -> bool {
         let before = self.unrecorded.len();
         while let Some((id, searched)) = self.unrecorded.first() {
-            let name = volume(control, &format!("LVM-{id}"));
-            match name.map_or(Ok(false), |name| cluster.unreadable((volume_id(id), &name), searched)) {
-                // vg-tool may have written these pages since they were read, and taken them out of the record.
-                Ok(true) => drop(self.reread.remove(id)),
-                Ok(false) => {}
-                Err(_) => break,
+            if let Some(name) = volume(control, &format!("LVM-{id}")) {
+                let Ok(has_changed) = cluster.record_unreadable(volume_id(id), &name, searched) else { break };
+                if has_changed {
+                    // vg-tool may have written these pages since they were read, and taken them out of the record.
+                    self.reread.remove(id);
+                }
             }
             self.unrecorded.remove(0);
         }
@@ -257,16 +289,19 @@ impl Sectors {
         for (id, seen) in gates.iter().filter(|(id, seen)| is_lowest(id) && seen.gate.holds && !seen.gate.failed) {
             let Some(record) = known.unreadable.get(volume_id(id)) else { continue };
             let has_other = matches!(others(known, gates, id), Others::Legs(_) | Others::Halves(_));
-            let is_fresh = |(former, had_other, read): &(Unreadable, bool, Instant)| {
-                former == record && *had_other == has_other && read.elapsed() < AGAIN
-            };
+            let is_fresh = self.reread.get(id).is_some_and(|last| {
+                last.record == *record && last.had_other_copy == has_other && last.began.elapsed() < REREAD_INTERVAL
+            });
             // A search that is under way may cover other places, or have read these before they were written.
-            if self.reread.get(id).is_some_and(is_fresh) || self.scans.has(id) || self.has_gate(id) {
+            if is_fresh || self.scans.has(id) || self.has_gate(id) {
                 continue;
             }
-            self.reread.insert(id.clone(), (record.clone(), has_other, Instant::now()));
+            self.reread.insert(
+                id.clone(),
+                Reread { record: record.clone(), had_other_copy: has_other, began: Instant::now() },
+            );
             if has_other {
-                self.rescue(control, (known, gates), &seen.gate, Some(record.ranges()))?;
+                self.rescue(control, known, gates, &seen.gate, Some(record.ranges()))?;
             } else {
                 self.scans.start(&seen.gate, record.ranges())?;
             }
@@ -286,17 +321,20 @@ fn others(known: &Known, gates: &Gates, id: &str) -> Others {
     let gate = |copy: &Copy| gates.get(&copy.id).filter(|seen| seen.gate.holds);
     if let Some(stored) = known.mirrors_with(id).next() {
         let leg = stored.mirror.legs.iter().find(|leg| leg.parts().any(|part| part == id));
-        let others = leg.into_iter().flat_map(|leg| known.partners(&leg.copy.id));
-        return match (leg, others.filter_map(|copy| Some(gate(copy)?.gate.clone())).collect::<Vec<_>>()) {
-            (Some(_), others) if others.is_empty() => Others::None,
-            (Some(leg), others) if leg.copy.id == id => Others::Legs(others),
-            _ => Others::Spare,
+        let Some(leg) = leg else { return Others::Spare };
+        let others: Vec<_> = known.partners(&leg.copy.id).filter_map(gate).map(|seen| seen.gate.clone()).collect();
+        return if others.is_empty() {
+            Others::None
+        } else if leg.copy.id == id {
+            Others::Legs(others)
+        } else {
+            Others::Spare
         };
     }
+
     let halves = known.partners(id).filter_map(gate);
     // Where md lists bad blocks, a half can be read but does not have the guest's data.
     let whole = halves.filter(|seen| seen.superblock.as_ref().is_some_and(|it| !it.lacks_data()));
-    Some(whole.map(|seen| seen.gate.clone()).collect::<Vec<_>>())
-        .filter(|it| !it.is_empty())
-        .map_or(Others::None, Others::Halves)
+    let whole: Vec<_> = whole.map(|seen| seen.gate.clone()).collect();
+    if whole.is_empty() { Others::None } else { Others::Halves(whole) }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use nines_sys::dm::{By, Control, Event};
-use replica::gate::{BEHIND, FAIL, Gate, HOLDS, passes_errors};
+use replica::gate::{FAIL, Gate, HOLDS, passes_errors};
 use replica::mapped;
 
 use super::rescue::wait_until;
@@ -19,50 +19,57 @@ use super::rescue::wait_until;
 const UNFINISHED: &str = "/run/vg-keeper/passing";
 /// The kernel does not tell when it has handed the waiting requests on, nor when a suspension keeps new ones out. Both
 /// take far less than this.
-pub const MOMENT: Duration = Duration::from_millis(100);
-const BEGINS: Duration = Duration::from_secs(5);
+pub const KERNEL_DELAY: Duration = Duration::from_millis(100);
+const SUSPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Lets the requests through that wait in `gate`, and opens it. `idle` is the old gate of a converted volume above it,
 /// which would fail all requests after one error.
 pub fn pass(control: &Control, gate: &Gate, idle: Option<&Gate>) -> io::Result<()> {
-    let behind = format!("LVM-{}{BEHIND}", gate.id);
+    let behind = gate.behind_uuid();
     let lock = mapped::lock()?;
-    // vg-tool has suspended the device, and only it may resume it. The gate fails again, and is looked at then.
+    // vg-tool has suspended the device, and only it may resume it. The gate fails again, and is examined then.
     if control.status(By::Uuid(&behind))?.is_none_or(|info| info.suspended) || mapped::held().contains(&behind) {
         return gate.open(control);
     }
     note(gate, HOLDS)?;
-    let begun = control.hold(By::Uuid(&behind)).and_then(|_| gate.open(control)).and_then(|()| {
-        // An earlier pass still suspends the idle gate if the mirror has tried the same read again.
-        if let Some(idle) = idle.filter(|idle| !is_passing(idle)) {
-            // With queueing, the requests that come meanwhile survive until the idle gate is open again.
-            let then = if idle.holds { HOLDS } else { FAIL };
-            // With `HOLDS` in the note, the next vg-keeper would also resume the device behind it, which is not ours.
-            note(idle, FAIL)?;
-            control.message(By::Uuid(&format!("LVM-{}", idle.id)), HOLDS)?;
-            // Nobody waits for this thread: the requests in the mirror may need `gate` again.
-            drop(suspend(control, idle, then)?);
-        }
-        suspend(control, gate, HOLDS)
-    });
-    thread::sleep(MOMENT);
+    let begun = begin(control, gate, idle);
+    thread::sleep(KERNEL_DELAY);
     let resumed = control.swap(By::Uuid(&behind), Event::OURS);
     drop(lock);
     resumed?;
     begun?.join().unwrap_or_else(|_| Err(io::Error::other("a thread that handles bad sectors has crashed")))
 }
 
-/// Starts a thread that suspends the gate until its requests have ended. Returns when the gate has stopped queueing.
+/// Collects the waiting requests in the device behind the gate, and begins to suspend the gates.
+fn begin(control: &Control, gate: &Gate, idle: Option<&Gate>) -> io::Result<JoinHandle<io::Result<()>>> {
+    control.hold(By::Uuid(&gate.behind_uuid()))?;
+    gate.open(control)?;
+    // An earlier pass still suspends the idle gate if the mirror has tried the same read again.
+    if let Some(idle) = idle.filter(|idle| !is_passing(idle)) {
+        // With queueing, the requests that come meanwhile survive until the idle gate is open again.
+        let then = if idle.holds { HOLDS } else { FAIL };
+        // With `HOLDS` in the note, the next vg-keeper would also resume the device behind it, which is not ours.
+        note(idle, FAIL)?;
+        control.message(By::Uuid(&idle.uuid()), HOLDS)?;
+        // Nobody waits for this thread: the requests in the mirror may need `gate` again.
+        drop(suspend(control, idle, then)?);
+    }
+    suspend(control, gate, HOLDS)
+}
+
+/// Starts a thread that suspends the gate until its requests have ended, and sends it the message `then` afterwards.
+/// Returns when the gate has stopped queueing.
 fn suspend(control: &Control, gate: &Gate, then: &'static str) -> io::Result<JoinHandle<io::Result<()>>> {
-    let (own, uuid) = (gate.clone(), format!("LVM-{}", gate.id));
+    let (own, uuid) = (gate.clone(), gate.uuid());
     let thread = thread::Builder::new().name("pass".into()).spawn(move || {
         let control = Control::open()?;
-        let suspended = control.suspend(By::Uuid(&format!("LVM-{}", own.id)), false);
-        finish(&control, &own, then).and(suspended.map(drop))
+        let suspended = control.suspend(By::Uuid(&own.uuid()), false);
+        finish(&control, &own, then)?;
+        suspended.map(drop)
     })?;
     let queues = || control.table(By::Uuid(&uuid), false).is_ok_and(|table| !passes_errors(&table));
     // The thread may have to wait for a suspension by vg-tool, and that for the requests which this pass keeps back.
-    wait_until(BEGINS, || thread.is_finished() || !queues());
+    wait_until(SUSPEND_TIMEOUT, || thread.is_finished() || !queues());
     Ok(thread)
 }
 
@@ -72,7 +79,7 @@ fn note(gate: &Gate, then: &str) -> io::Result<()> {
 }
 
 fn finish(control: &Control, gate: &Gate, then: &str) -> io::Result<()> {
-    let uuid = format!("LVM-{}", gate.id);
+    let uuid = gate.uuid();
     control.swap(By::Uuid(&uuid), Event::OURS)?;
     gate.open(control)?;
     control.message(By::Uuid(&uuid), then)?;
@@ -96,7 +103,7 @@ pub fn finish_earlier(control: &Control) -> io::Result<()> {
             fs::remove_file(entry.path())?;
             continue;
         };
-        let (is_idle, behind) = (fs::read_to_string(entry.path())? == FAIL, format!("LVM-{}{BEHIND}", gate.id));
+        let (is_idle, behind) = (fs::read_to_string(entry.path())? == FAIL, gate.behind_uuid());
         finish(control, gate, if is_idle { FAIL } else { HOLDS })?;
         if !is_idle && !mapped::held().contains(&behind) {
             control.swap(By::Uuid(&behind), Event::OURS)?;

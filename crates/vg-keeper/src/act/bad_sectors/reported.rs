@@ -6,18 +6,18 @@ use std::ops::Range;
 use std::path::Path;
 
 use nines_sys::dm::{By, Control, Target};
-use replica::gate::{BEHIND, Gate};
+use replica::gate::Gate;
 use replica::kernel_log::Gap;
 
 use crate::watch::failed_requests::{Failure, Request};
 
 /// The log names only the first sector of a request, which has at most this many bytes.
-const REQUEST: u64 = 4 << 20;
+const MAX_REQUEST: u64 = 4 << 20;
 
 /// A read that has failed.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Reported {
-    /// The name in sysfs of a whole disk, or of a gate. `None`: it may be any disk. To read a sound one there costs little.
+    /// The name in sysfs of a whole disk, or of a gate. `None`: it may be any disk. Reading a sound disk there costs little.
     disk: Option<String>,
     sector: u64,
 }
@@ -42,15 +42,23 @@ impl Reported {
 
     /// The bytes of the gate's volume in which the bad sector lies. `None`: it is not in a linear part of that volume.
     pub(super) fn behind(&self, control: &Control, gate: &Gate) -> Option<Range<u64>> {
-        let table = control.table(By::Uuid(&format!("LVM-{}{BEHIND}", gate.id)), false).ok()?;
-        let within = |Target { start, length, params, .. }: &Target| {
-            let mut words = params.split(' ');
-            let sector = self.on(&Path::new("/sys/dev/block").join(words.next()?))?;
-            Some(start + sector.checked_sub(words.next()?.parse().ok()?).filter(|sector| sector < length)?)
+        let table = control.table(By::Uuid(&gate.behind_uuid()), false).ok()?;
+        let own = control.status(By::Uuid(&gate.uuid())).ok()??;
+        let sector = if self.disk == Some(format!("dm-{}", own.minor)) {
+            self.sector
+        } else {
+            table.iter().find_map(|target| self.within(target))?
         };
-        let own = control.status(By::Uuid(&format!("LVM-{}", gate.id))).ok()??;
-        let in_gate = (self.disk == Some(format!("dm-{}", own.minor))).then_some(self.sector);
-        in_gate.or_else(|| table.iter().find_map(within)).map(|sector| sector * 512..sector * 512 + REQUEST)
+        Some(sector * 512..sector * 512 + MAX_REQUEST)
+    }
+
+    /// The number of the sector in the volume, if this line of its table maps it.
+    fn within(&self, target: &Target) -> Option<u64> {
+        let mut words = target.params.split(' ');
+        let on_device = self.on(&Path::new("/sys/dev/block").join(words.next()?))?;
+        let first: u64 = words.next()?.parse().ok()?;
+        let offset = on_device.checked_sub(first).filter(|offset| *offset < target.length)?;
+        Some(target.start + offset)
     }
 
     /// The number of the sector on the device with this folder in sysfs: the disk, a partition, or an md mirror of these.
@@ -61,8 +69,11 @@ impl Reported {
             return self.on(folder.parent()?)?.checked_sub(start);
         }
         let member = |member: &Path| self.on(&member.join("block"))?.checked_sub(number(&member.join("offset"))?);
-        let in_array = || transport::folder::entries(folder.join("md")).find_map(|entry| member(&entry));
-        in_array().or_else(|| self.disk.as_ref().is_none_or(|disk| folder.ends_with(disk)).then_some(self.sector))
+        if let Some(in_array) = transport::folder::entries(folder.join("md")).find_map(|entry| member(&entry)) {
+            return Some(in_array);
+        }
+        let is_this_disk = self.disk.as_ref().is_none_or(|disk| folder.ends_with(disk));
+        is_this_disk.then_some(self.sector)
     }
 }
 

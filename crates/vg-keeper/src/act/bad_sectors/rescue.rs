@@ -14,19 +14,19 @@ use md_format::scrub::same_place;
 use nines_proto::records::unreadable::{MOST_PAGES, PAGE, Searched};
 use nines_sys::dm::{By, Control};
 use nines_sys::poll::Polling;
-use replica::gate::{BEHIND, Gate};
+use replica::gate::Gate;
 use replica::sectors::{Source, collect, search, works_beside};
 
 use super::behind::Behind;
 use super::locate::waiting_reads;
-use super::pass::{MOMENT, pass};
+use super::pass::{KERNEL_DELAY, pass};
 use crate::decide::slow_copies::Load;
 use crate::watch::io_counters::is_writing;
 
 /// How long another copy may take to finish the writes that were sent to both.
-const DRAINS: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Where the bytes of a gate's volume are as well.
+/// Where else the bytes of a gate's volume are.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Others {
     /// Nowhere.
@@ -69,7 +69,7 @@ impl Rescue {
             return Ok(Outcome::default());
         }
         let outcome = self.examine(&control);
-        self.check()?;
+        self.ensure_not_called_off()?;
         match &outcome {
             Ok(it) if it.is_explained && !it.searched.pages.is_empty() && self.suspects.is_none() => {
                 pass(&control, &self.gate, self.idle.as_ref())?;
@@ -81,33 +81,40 @@ impl Rescue {
 
     fn examine(&self, control: &Control) -> io::Result<Outcome> {
         self.close(control)?;
-        let behind = format!("LVM-{}{BEHIND}", self.gate.id);
-        let let_through = || {
-            self.check()?;
-            self.gate.open(control)?;
-            thread::sleep(MOMENT);
-            self.close(control)
-        };
-        let mut outcome = Outcome { is_explained: self.suspects.is_some(), ..Outcome::default() };
-        if let Some(recorded) = &self.suspects {
-            // These pages are known to be bad, and a read of each may take seconds.
-            outcome.searched.ranges.clone_from(recorded);
-            for page in recorded.iter().map(|range| range.start) {
-                self.settle(control, page, &mut outcome)?;
-            }
-            return Ok(outcome);
+        match &self.suspects {
+            Some(recorded) => self.mend_recorded(control, recorded),
+            None => self.search_waiting_reads(control),
         }
-        let (own, mut goes_on) = (Behind(&self.gate), Ok(true));
+    }
+
+    /// These pages are known to be bad, and a read of each may take seconds. So they are not searched for.
+    fn mend_recorded(&self, control: &Control, recorded: &[Range<u64>]) -> io::Result<Outcome> {
+        let mut outcome = Outcome { is_explained: true, ..Outcome::default() };
+        outcome.searched.ranges = recorded.to_vec();
+        for page in recorded.iter().map(|range| range.start) {
+            self.mend_or_note(control, page, &mut outcome)?;
+        }
+        Ok(outcome)
+    }
+
+    fn search_waiting_reads(&self, control: &Control) -> io::Result<Outcome> {
+        let behind = self.gate.behind_uuid();
+        let suspects = waiting_reads(control, &behind, self.gate.size, || self.let_through(control))?;
+
+        let own = Behind(&self.gate);
+        let mut outcome = Outcome::default();
+        let mut goes_on = Ok(true);
         // The guest waits meanwhile. So the search ends at a page that no copy has: its read has to fail anyway.
-        let searched = search(&own, &waiting_reads(control, (&behind, self.gate.size), let_through)?, |page| {
+        let searched = search(&own, &suspects, |page| {
             outcome.is_explained = works_beside(&own, page);
-            goes_on = if outcome.is_explained { self.settle(control, page, &mut outcome) } else { Ok(false) };
+            goes_on = if outcome.is_explained { self.mend_or_note(control, page, &mut outcome) } else { Ok(false) };
             matches!(goes_on, Ok(true))
         });
         goes_on?;
         if !outcome.is_explained || searched.pages.len() >= MOST_PAGES {
             return Ok(Outcome::default());
         }
+
         outcome.searched.ranges = searched.ranges;
         // vg-tool can give up only the sectors of a volume that has extents of its own.
         let is_plain = |kind: &str| ["linear", "striped", "delay", "error"].contains(&kind);
@@ -117,8 +124,16 @@ impl Rescue {
         Ok(outcome)
     }
 
+    /// Opens the gate for a moment.
+    fn let_through(&self, control: &Control) -> io::Result<()> {
+        self.ensure_not_called_off()?;
+        self.gate.open(control)?;
+        thread::sleep(KERNEL_DELAY);
+        self.close(control)
+    }
+
     /// Mends a bad page, or notes that no copy has it. Returns whether it is mended.
-    fn settle(&self, control: &Control, page: u64, outcome: &mut Outcome) -> io::Result<bool> {
+    fn mend_or_note(&self, control: &Control, page: u64, outcome: &mut Outcome) -> io::Result<bool> {
         loop {
             self.close(control)?;
             if !self.mend(page)? {
@@ -136,10 +151,10 @@ impl Rescue {
     /// Writes a page again. Returns false if no copy has it. An error means that the mirror should do without this copy.
     fn mend(&self, page: u64) -> io::Result<bool> {
         let own = &Behind(&self.gate);
-        let is_own = || io::Error::other(format!("cannot read its mirror's superblock or bitmap at byte {page}"));
+        let in_metadata = || io::Error::other(format!("cannot read its mirror's superblock or bitmap at byte {page}"));
         let gates = match &self.others {
             Others::None => return Ok(false),
-            Others::Spare => return Err(is_own()),
+            Others::Spare => return Err(in_metadata()),
             Others::Legs(gates) | Others::Halves(gates) => gates,
         };
         let mut others = Vec::new();
@@ -147,15 +162,25 @@ impl Rescue {
             let disk = Behind(gate);
             let is_half = matches!(self.others, Others::Halves(_));
             let place = if is_half { same_place([own, &disk], page..page + PAGE)? } else { Some(page) };
-            others.push((gate, disk, place.ok_or_else(is_own)?));
+            others.push((gate, disk, place.ok_or_else(in_metadata)?));
         }
+
         // A copy without writes under way has all that this one has. Reading it spares the slow reads of each bad sector.
-        let mut quiet = others.iter().filter(|(gate, ..)| wait_until(DRAINS, || !is_writing(gate)));
+        let mut quiet = others.iter().filter(|(gate, ..)| wait_until(DRAIN_TIMEOUT, || !is_writing(gate)));
         let whole = quiet.find_map(|(_, disk, place)| disk.read(*place, PAGE).ok());
         let sources: Vec<Source<'_>> = others.iter().map(|(_, disk, place)| (disk as &dyn Medium, *place)).collect();
-        let by_sector = || Some(collect(own, page, &sources)).filter(|it| it.lost.is_empty()).map(|it| it.bytes);
-        let Some(bytes) = whole.or_else(by_sector) else { return Ok(false) };
-        self.check()?;
+        let bytes = match whole {
+            Some(bytes) => bytes,
+            None => {
+                let collected = collect(own, page, &sources);
+                if !collected.lost.is_empty() {
+                    return Ok(false);
+                }
+                collected.bytes
+            }
+        };
+
+        self.ensure_not_called_off()?;
         let written = own.write(page, &bytes).and_then(|()| own.read(page, PAGE));
         written.map(|_| true).map_err(|error| io::Error::other(format!("cannot write byte {page} again: {error}")))
     }
@@ -164,16 +189,16 @@ impl Rescue {
     fn close(&self, control: &Control) -> io::Result<()> {
         self.gate.close(control)?;
         let is_empty = || Load::behind(&self.gate).is_none_or(|load| load.under_way == 0);
-        wait_until(Duration::MAX, || is_empty() || self.check().is_err());
-        self.check()
+        wait_until(Duration::MAX, || is_empty() || self.ensure_not_called_off().is_err());
+        self.ensure_not_called_off()
     }
 
-    fn check(&self) -> io::Result<()> {
+    fn ensure_not_called_off(&self) -> io::Result<()> {
         if self.is_called_off.load(Relaxed) { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
     }
 }
 
 /// The kernel sends no event when a device has finished its requests.
 pub fn wait_until(limit: Duration, is_true: impl Fn() -> bool) -> bool {
-    Polling::new(limit, MOMENT / 10).until(is_true)
+    Polling::new(limit, KERNEL_DELAY / 10).until(is_true)
 }

@@ -17,7 +17,7 @@ use replica::sectors::{search, works_beside};
 
 use super::behind::Behind;
 use super::rescue::wait_until;
-use super::{AGAIN, PATIENCE};
+use super::{REREAD_INTERVAL, RESCUE_TIMEOUT};
 use crate::decide::cluster_view::Known;
 use crate::decide::rounds::Gates;
 
@@ -30,8 +30,16 @@ pub struct Scans {
     threads: BTreeMap<String, JoinHandle<Option<Searched>>>,
     /// When that last happened, by the id of the gate.
     given_up: BTreeMap<String, Instant>,
-    /// For the source of each stopped resync: how far it was read, and whether it has had a recorded bad sector.
-    sources: BTreeMap<String, (u64, bool)>,
+    /// The sources of the stopped resyncs, by the id of the gate.
+    sources: BTreeMap<String, Source>,
+}
+
+#[derive(Debug)]
+struct Source {
+    /// Up to which byte it was read.
+    position: u64,
+    /// Whether it has had a recorded bad sector.
+    had_bad: bool,
 }
 
 impl Scans {
@@ -48,29 +56,24 @@ impl Scans {
     /// Begins to read these ranges of bytes. The volume must not be being read already.
     pub fn start(&mut self, gate: &Gate, ranges: Vec<Range<u64>>) -> io::Result<()> {
         let own = gate.clone();
-        let read = move || {
-            let (disk, mut works) = (Behind(&own), true);
-            let searched = search(&disk, &ranges, |page| {
-                works = works_beside(&disk, page);
-                // A rescue has closed the gate, and waits until its disk is idle.
-                wait_until(PATIENCE, || !is_closed(&own));
-                works
-            });
-            works.then_some(searched)
-        };
-        self.threads.insert(gate.id.clone(), thread::Builder::new().name("scan".into()).spawn(read)?);
+        let thread = thread::Builder::new().name("scan".into()).spawn(move || scan(&own, &ranges))?;
+        self.threads.insert(gate.id.clone(), thread);
         Ok(())
     }
 
     /// The results of the threads that have ended, with the id of each gate.
     pub fn collect(&mut self) -> Vec<(String, Searched)> {
         let ended: Vec<_> = self.threads.iter().filter(|(_, it)| it.is_finished()).map(|(id, _)| id.clone()).collect();
-        let threads = ended.iter().filter_map(|id| self.threads.remove_entry(id));
-        let results = Vec::from_iter(threads.map(|(id, thread)| (id, thread.join().ok().flatten())));
-        self.given_up.retain(|_, since| since.elapsed() < AGAIN);
-        let failed = results.iter().filter(|(_, searched)| searched.is_none());
-        self.given_up.extend(failed.map(|(id, _)| (id.clone(), Instant::now())));
-        results.into_iter().filter_map(|(id, searched)| Some((id, searched?))).collect()
+        self.given_up.retain(|_, since| since.elapsed() < REREAD_INTERVAL);
+        let mut results = Vec::new();
+        for (id, thread) in ended.iter().filter_map(|id| self.threads.remove_entry(id)) {
+            if let Ok(Some(searched)) = thread.join() {
+                results.push((id, searched));
+            } else {
+                self.given_up.insert(id, Instant::now());
+            }
+        }
+        results
     }
 
     /// Goes on reading the `sources` of stopped resyncs. Each has the percentage that its resync is known to have reached.
@@ -78,8 +81,8 @@ impl Scans {
         self.sources.retain(|id, _| sources.contains_key(id));
         for (gate, percent) in sources.iter().filter_map(|(id, percent)| Some((&gates.get(id)?.gate, *percent))) {
             let pages = known.unreadable.get(&gate.id).map_or(0, |record| record.pages.len());
-            let start = (gate.size / 100 * u64::from(percent), false);
-            let (position, had_bad) = self.sources.entry(gate.id.clone()).or_insert(start);
+            let start = Source { position: gate.size / 100 * u64::from(percent), had_bad: false };
+            let Source { position, had_bad } = self.sources.entry(gate.id.clone()).or_insert(start);
             *had_bad |= pages > 0;
             if *position < gate.size && pages < MOST_PAGES && !self.threads.contains_key(&gate.id) {
                 let stretch = *position..gate.size.min(*position + STRETCH);
@@ -93,8 +96,21 @@ impl Scans {
     /// Whether a resync from this source may begin again, unless bad sectors are recorded for it.
     pub fn is_done(&self, gate: &Gate) -> bool {
         let is_read = |position: u64| position >= gate.size && !self.has(&gate.id);
-        self.sources.get(&gate.id).is_some_and(|(position, had_bad)| *had_bad || is_read(*position))
+        self.sources.get(&gate.id).is_some_and(|source| source.had_bad || is_read(source.position))
     }
+}
+
+/// `None`: the disk has failed as a whole.
+fn scan(gate: &Gate, ranges: &[Range<u64>]) -> Option<Searched> {
+    let disk = Behind(gate);
+    let mut works = true;
+    let searched = search(&disk, ranges, |page| {
+        works = works_beside(&disk, page);
+        // A rescue may have closed the gate, and waits until its disk is idle.
+        wait_until(RESCUE_TIMEOUT, || !is_closed(gate));
+        works
+    });
+    works.then_some(searched)
 }
 
 fn is_closed(gate: &Gate) -> bool {

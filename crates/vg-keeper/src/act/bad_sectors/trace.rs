@@ -22,7 +22,7 @@ const SETTINGS: [(&str, &str); 4] = [
     ("events/block/block_rq_error/enable", "1"),
 ];
 /// One call takes at most this many events.
-const EVENTS: usize = 1000;
+const MAX_EVENTS: usize = 1000;
 
 /// A reader of the events. It has none if the kernel does not allow tracing.
 #[derive(Debug, Default)]
@@ -47,7 +47,7 @@ impl Trace {
     /// The first sector of each read that has failed since the last call.
     pub fn news(&mut self) -> Vec<u64> {
         let lines = self.0.iter_mut().flat_map(|pipe| pipe.lines().map_while(Result::ok));
-        lines.take(EVENTS).filter_map(|line| failed_read(&line)).collect()
+        lines.take(MAX_EVENTS).filter_map(|line| failed_read(&line)).collect()
     }
 }
 
@@ -56,8 +56,12 @@ impl Trace {
 #[must_use]
 pub fn failed_read(event: &str) -> Option<u64> {
     let (request, rest) = event.strip_prefix("block_rq_error: ")?.split_once(" () ")?;
-    request.split_once(' ').filter(|(_, kind)| kind.starts_with('R'))?;
-    rest.split_once(" + ")?.0.parse().ok()
+    let (_device, kind) = request.split_once(' ')?;
+    if !kind.starts_with('R') {
+        return None;
+    }
+    let (sector, _length) = rest.split_once(" + ")?;
+    sector.parse().ok()
 }
 
 #[cfg(test)]

@@ -6,14 +6,13 @@
 
 mod targets;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use nines_proto::ctl::{Client, ClientError};
 use nines_proto::records::copies;
-use nines_proto::records::copies::Entry;
 use nines_proto::records::denials::{self, Denials};
 use nines_proto::records::keys;
 use transport::target::Target;
@@ -24,9 +23,9 @@ use crate::log_once::Trouble;
 use targets::{Targets, Wanted};
 
 /// Time between two checks of the targets if no member changes. A target that restarts may have lost its denials.
-const CHECK: Duration = Duration::from_secs(15);
+const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// Time between two tries while a target or cluster-join does not answer, or there is no majority.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Starts the thread. It ends with the process.
 ///
@@ -34,7 +33,7 @@ const AGAIN: Duration = Duration::from_secs(1);
 /// The system allows no more threads.
 pub fn start(socket: Option<PathBuf>) -> io::Result<()> {
     let mut denier = Denier { socket, targets: Targets::read(), trouble: Trouble::default() };
-    keep_following("deny", AGAIN, move || denier.follow())
+    keep_following("deny", RETRY_DELAY, move || denier.follow())
 }
 
 struct Denier {
@@ -47,18 +46,23 @@ impl Denier {
     /// Follows the cluster's audit log, and updates the targets after a fencing or join. Returns only with an error.
     fn follow(&mut self) -> Result<(), ClientError> {
         let mut client = Client::connect(self.socket.as_deref())?;
-        let (mut record, mut done, mut next) = (0, None, Instant::now());
+        let mut last_record = 0;
+        let mut denied = None;
+        let mut next_check = Instant::now();
         loop {
             let status = client.status()?;
             // Without a majority, a host that looks fenced may have joined again.
             if !status.quorate {
-                done = None;
-            } else if done != Some(denials::due(&status)) || Instant::now() >= next {
-                (done, next) = (self.check()?, Instant::now() + CHECK);
+                denied = None;
+            } else if denied != Some(denials::due(&status)) || Instant::now() >= next_check {
+                denied = self.check()?;
+                next_check = Instant::now() + CHECK_INTERVAL;
             }
-            let wait = if done.is_some() { next.saturating_duration_since(Instant::now()) } else { AGAIN };
-            match client.log(record, true, Some(wait)) {
-                Ok(records) => record = records.last().map_or(record, |last| last.number),
+
+            let wait =
+                if denied.is_some() { next_check.saturating_duration_since(Instant::now()) } else { RETRY_DELAY };
+            match client.log(last_record, true, Some(wait)) {
+                Ok(records) => last_record = records.last().map_or(last_record, |last| last.number),
                 Err(ClientError::Slow { .. }) => {}
                 Err(error) => return Err(error),
             }
@@ -77,23 +81,26 @@ impl Denier {
         if all.is_empty() && entry.is_none() {
             return Ok(Some(due));
         }
+
         let former: Option<Denials> = entry.and_then(|entry| serde_json::from_str(&entry.value).ok());
         let mut next = former.clone().unwrap_or_default();
         let mut wanted = Wanted { is_new: next.hosts != due || next.only.is_some(), ..Wanted::default() };
         if !due.is_empty() {
             let (_, entries) = client.keys(keys::XEN, true)?;
-            wanted.hosts = Known::read(&status, &entries, &[]).0.owners;
+            let (known, _broken) = Known::read(&status, &entries, &[]);
+            wanted.hosts = known.owners;
             wanted.hosts.retain(|_, host| due.contains_key(host));
-            let exports = |entry: Entry| -> BTreeSet<_> {
-                entry.record.places().flat_map(|(_, _, exports)| exports).cloned().collect()
-            };
-            wanted.exports = copies::with_legs(&entries).0.into_iter().flat_map(exports).collect();
+            let (domains, _broken) = copies::with_legs(&entries);
+            let places = domains.iter().flat_map(|domain| domain.record.places());
+            wanted.exports = places.flat_map(|(_, _, exports)| exports).cloned().collect();
         }
+
         let (done, trouble) = self.targets.adjust(&all, &wanted);
         let trouble = trouble.join("; ");
         if wanted.is_new {
             // If a disk hangs, publish the exports that are done, so that domains can start on this host's other disks.
-            (next.hosts, next.only) = (due.clone(), (!trouble.is_empty()).then_some(done));
+            next.hosts = due.clone();
+            next.only = if trouble.is_empty() { None } else { Some(done) };
         }
         self.trouble.report("", &trouble);
         if former.as_ref() != Some(&next) {

@@ -16,7 +16,7 @@ use transport::target::{Export, Target};
 const FOLDER: &str = "/var/lib/vg-keeper";
 const FILE: &str = "denied";
 /// Timeout for a target to finish the pending writes of a denied host. After it, the next export is handled.
-const LIMIT: Duration = Duration::from_secs(3);
+const TARGET_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The hosts that the targets have to deny, and the exports where they do that.
 #[derive(Debug, Default)]
@@ -50,20 +50,23 @@ impl Targets {
             self.save();
         }
         let (mut done, mut trouble) = (BTreeSet::new(), Vec::new());
-        let mut failed = |what: &dyn Display, error| {
-            trouble.push(format!(
-                "{what}: fenced hosts may still write here; if this target hangs, start it again: {error}"
-            ));
-        };
-        let has_work = !wanted.hosts.is_empty() || !self.ours.is_empty();
-        for target in targets.iter().filter(|_| has_work) {
-            let Ok((exports, _)) = target.exports(LIMIT).map_err(|error| failed(&target.0.display(), error)) else {
-                continue;
+        if wanted.hosts.is_empty() && self.ours.is_empty() {
+            return (done, trouble);
+        }
+        for target in targets {
+            let exports = match target.exports(TARGET_TIMEOUT) {
+                Ok((served, _refused)) => served,
+                Err(error) => {
+                    trouble.push(may_still_write(target.0.display(), &error));
+                    continue;
+                }
             };
             for export in exports {
                 match self.adjust_export(target, &export, wanted) {
-                    Ok(()) => drop(done.insert(export.export)),
-                    Err(error) => failed(&export.export, error),
+                    Ok(()) => {
+                        done.insert(export.export);
+                    }
+                    Err(error) => trouble.push(may_still_write(&export.export, &error)),
                 }
             }
         }
@@ -72,8 +75,11 @@ impl Targets {
 
     fn adjust_export(&mut self, target: &Target, export: &Export, wanted: &Wanted) -> Result<(), String> {
         let name = &export.export;
-        let hosts = wanted.hosts.iter().filter(|_| wanted.exports.contains(name));
-        let hosts: BTreeMap<_, _> = hosts.filter_map(|(owner, host)| Some((target.initiator(owner)?, host))).collect();
+        let hosts: BTreeMap<_, _> = if wanted.exports.contains(name) {
+            wanted.hosts.iter().filter_map(|(owner, host)| Some((target.initiator(owner)?, host))).collect()
+        } else {
+            BTreeMap::new()
+        };
         let denied: Vec<_> = export.denied.iter().filter_map(|who| target.initiator(who)).collect();
         let new: Vec<_> = hosts.iter().filter(|(who, _)| !denied.contains(who)).collect();
         if !new.is_empty() {
@@ -81,15 +87,18 @@ impl Targets {
             self.save();
         }
         for who in hosts.keys().filter(|who| wanted.is_new || !denied.contains(who)) {
-            target.deny(name, who, LIMIT)?;
+            target.deny(name, who, TARGET_TIMEOUT)?;
         }
         for host in new.iter().map(|(_, host)| host).collect::<BTreeSet<_>>() {
             log(format_args!("{name}: {host} was fenced, and is denied until it has joined again"));
         }
+
         let is_back = |who: &str| target.initiator(who).is_some_and(|who| !hosts.contains_key(&who));
         let back: Vec<_> = self.ours.iter().filter(|(of, who)| of == name && is_back(who)).cloned().collect();
         for denial in back {
-            if target.admit(name, &denial.1, LIMIT)? {
+            let (_, initiator) = &denial;
+            let is_saved = target.admit(name, initiator, TARGET_TIMEOUT)?;
+            if is_saved {
                 self.ours.remove(&denial);
                 self.save();
             }
@@ -104,8 +113,15 @@ impl Targets {
         let write =
             |file: &mut fs::File| self.ours.iter().try_for_each(|(export, who)| writeln!(file, "{export} {who}"));
         let saved = fs::create_dir_all(FOLDER).and_then(|()| replace(&path, 0o600, write));
-        if let (true, Err(error)) = (std::mem::replace(&mut self.is_saved, saved.is_ok()), saved) {
+        if self.is_saved
+            && let Err(error) = &saved
+        {
             log(format_args!("{}: {error}", path.display()));
         }
+        self.is_saved = saved.is_ok();
     }
+}
+
+fn may_still_write(what: impl Display, error: &str) -> String {
+    format!("{what}: fenced hosts may still write here; if this target hangs, start it again: {error}")
 }

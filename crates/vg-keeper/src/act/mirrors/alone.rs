@@ -22,23 +22,25 @@ pub fn go_on(
 ) -> anyhow::Result<Option<(String, JoinHandle<()>)>> {
     let uuid = format!("LVM-{}{LEGS}", stored.id);
     let legs = By::Uuid(&uuid);
-    // Leave a suspended device alone: vg-tool suspends it before reading the record, so it may be at work now.
-    let running = || -> anyhow::Result<Option<u64>> {
-        let is_running = control.status(legs)?.is_some_and(|info| !info.suspended && !info.inactive_table);
-        Ok(control.table(legs, false)?.first().filter(|it| is_running && it.kind == "mirror").map(|it| it.length))
-    };
     let works = |id: &str| gates.get(id).is_some_and(|seen| seen.gate.holds && !seen.gate.failed);
     let index = stored.mirror.legs.iter().position(|leg| leg.copy.is_in_sync() && works(&leg.copy.id));
-    let (Some(index), Some(_)) = (index, running()?) else { return Ok(None) };
+    let is_running = running_length(control, legs)?.is_some();
+    let (Some(index), true) = (index, is_running) else { return Ok(None) };
+
     let mut next = stored.mirror.clone();
     next.log_is_old = true;
     for (_, leg) in next.legs.iter_mut().enumerate().filter(|(other, _)| *other != index) {
         leg.mark(false, now(), "a disk of its volume failed while the group was locked");
     }
     let leg = next.legs[index].copy.clone();
-    cluster.mirror(stored, next).inspect_err(|_| stored.mirror.legs.clear())?;
+    if let Err(error) = cluster.record_mirror(stored, next) {
+        // The cluster may still have applied the write, so the legs are unknown until the record is read again.
+        stored.mirror.legs.clear();
+        return Err(error.into());
+    }
+
     let image = control.status(By::Uuid(&format!("LVM-{}", leg.id)))?.context("the device of its leg is gone")?;
-    let Some(length) = running()? else { return Ok(None) };
+    let Some(length) = running_length(control, legs)? else { return Ok(None) };
     let params = format!("{}:{} 0", image.major, image.minor);
     control.load(legs, &[Target { start: 0, length, kind: "linear".into(), params }], false)?;
     let swap = move || {
@@ -46,5 +48,14 @@ pub fn go_on(
             log(format_args!("{uuid}: cannot switch the mirror to one leg: {error}"));
         }
     };
-    Ok(Some((leg.volume, thread::Builder::new().name("alone".into()).spawn(swap)?)))
+    let thread = thread::Builder::new().name("alone".into()).spawn(swap)?;
+    Ok(Some((leg.volume, thread)))
+}
+
+/// The sectors of the device `legs`, if it has the type `mirror` and runs. A suspended device is left alone: vg-tool
+/// suspends it before reading the record, so it may be at work now.
+fn running_length(control: &Control, legs: By<'_>) -> anyhow::Result<Option<u64>> {
+    let is_running = control.status(legs)?.is_some_and(|info| !info.suspended && !info.inactive_table);
+    let table = control.table(legs, false)?;
+    Ok(table.first().filter(|target| is_running && target.kind == "mirror").map(|target| target.length))
 }

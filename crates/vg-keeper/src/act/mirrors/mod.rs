@@ -9,6 +9,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use nines_cli::{log, now};
+use nines_proto::records::mirrors::Stored;
 use nines_sys::dm::Control;
 use replica::host_raid::{Health, RESYNCS, Top};
 
@@ -19,14 +20,15 @@ use crate::decide::legs::{LegFacts, Step, decide};
 use crate::decide::rounds::{Gates, Rounds};
 use crate::decide::slow_copies::Load;
 use crate::watch::mirror_tables::{Device, Volumes};
+use refresh::Healing;
 pub use refresh::Refreshes;
 
 /// How long a leg must look in sync before that is recorded.
-const STEADY: Duration = Duration::from_millis(900);
+const CONFIRM_DELAY: Duration = Duration::from_millis(900);
 /// How long a volume may be suspended before vg-keeper assumes that vg-tool was killed.
-const SUSPENDED: Duration = Duration::from_secs(3);
+const SUSPENSION_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long writes may wait for vg-tool after a leg or log was failed. Then vg-keeper reloads the table itself.
-const HELD: Duration = Duration::from_secs(10);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// No batch of short resyncs begins while this many run, because each queues its requests in front of the guests'.
 const ALL_RESYNCS: usize = 2 * RESYNCS;
 
@@ -47,11 +49,19 @@ impl Due {
         Self { step, revision, since: same.map_or_else(Instant::now, |it| it.since) }
     }
 
-    /// Whether a table that was read at `read_at` still asks for the step after [`STEADY`]. The present time does not count,
-    /// because other volumes' records may have taken seconds since.
+    /// Whether a table that was read at `read_at` still asks for the step after [`CONFIRM_DELAY`]. The present time
+    /// does not count, because other volumes' records may have taken seconds since.
     fn is_steady(&self, read_at: Instant) -> bool {
-        read_at >= self.since + STEADY
+        read_at >= self.since + CONFIRM_DELAY
     }
+}
+
+/// What [`Mirrors::keep`] works with.
+pub struct Means<'a> {
+    pub control: &'a Control,
+    pub cluster: &'a mut Cluster,
+    pub refreshes: &'a mut Refreshes,
+    pub sectors: &'a Sectors,
 }
 
 #[derive(Debug, Default)]
@@ -60,7 +70,7 @@ pub struct Mirrors {
     due: BTreeMap<String, Due>,
     /// The threads of [`alone::go_on`], by the id of the volume.
     swaps: BTreeMap<String, JoinHandle<()>>,
-    /// No turn for a long resync was free at the last look.
+    /// No turn for a long resync was free in the last round.
     is_full: bool,
 }
 
@@ -98,32 +108,45 @@ fn free_turns(devices: &[Device]) -> usize {
     RESYNCS.saturating_sub(running_resyncs(devices))
 }
 
-/// The step for each volume that has a part on this host, with the volume's index in `known.mirrors`, and whether it is
-/// known to begin a long resync.
-fn steps<'a>(
-    devices: &'a [Device],
-    view: &View,
-    gates: &Gates,
-    refreshes: &Refreshes,
-) -> Vec<(usize, &'a Device, Step, bool)> {
+/// A step for a volume that has a part on this host.
+struct Task<'a> {
+    /// The volume's index in [`Known::mirrors`].
+    index: usize,
+    device: &'a Device,
+    step: Step,
+    /// The step is known to begin a long resync.
+    is_long: bool,
+}
+
+fn tasks<'a>(devices: &'a [Device], view: &View, gates: &Gates, refreshes: &Refreshes) -> Vec<Task<'a>> {
     let known = &view.known;
     let indexes: BTreeMap<_, _> = known.mirrors.iter().enumerate().map(|(index, stored)| (&stored.id, index)).collect();
     let running = running_resyncs(devices);
-    let step = |device: &'a Device| {
-        let index = *indexes.get(&device.id)?;
-        let mirror = Some(&known.mirrors[index].mirror).filter(|it| it.parts().any(|id| gates.contains_key(id)))?;
+
+    let mut tasks = Vec::new();
+    for device in devices {
+        let Some(&index) = indexes.get(&device.id) else { continue };
+        let mirror = &known.mirrors[index].mirror;
+        if !mirror.parts().any(|id| gates.contains_key(id)) {
+            continue;
+        }
         let facts = LegFacts { mirror, gates, table: &device.table, known, now: now() };
         let is_long = facts.needs_full_resync() || refreshes.waits_for_turn(&device.path);
-        match decide(&facts, view.quorate)? {
+        let most_resyncs = if is_long { RESYNCS } else { ALL_RESYNCS };
+        match decide(&facts, view.quorate) {
+            None => {}
             // The guest runs, and the new table only frees devices. That waits for a failover, which needs the same lock.
-            Step::Reload if facts.goes_on_degraded() => {
-                (!known.awaits_starts || !facts.has_just_lost_host()).then_some((index, device, Step::Heal, false))
+            Some(Step::Reload) if facts.goes_on_degraded() => {
+                let is_put_off = known.awaits_starts && facts.has_just_lost_host();
+                if !is_put_off {
+                    tasks.push(Task { index, device, step: Step::Heal, is_long: false });
+                }
             }
-            Step::Heal if running >= if is_long { RESYNCS } else { ALL_RESYNCS } => None,
-            step => Some((index, device, step, is_long)),
+            Some(Step::Heal) if running >= most_resyncs => {}
+            Some(step) => tasks.push(Task { index, device, step, is_long }),
         }
-    };
-    devices.iter().filter_map(step).collect()
+    }
+    tasks
 }
 
 /// Whether a request of the volume waits in the gate of a leg.
@@ -133,32 +156,33 @@ fn has_waiting_request(device: &Device, gates: &Gates) -> bool {
 }
 
 /// Fails the gates of these parts of a volume. Returns whether that has succeeded for any.
-fn fail(control: &Control, sectors: &Sectors, (gates, device): (&Gates, &Device), ids: &[String]) -> bool {
+fn fail(control: &Control, sectors: &Sectors, gates: &Gates, device: &Device, ids: &[String]) -> bool {
     // If md has dropped a leg since the table was read, these may be all that it has left. The next round sees that.
     let dead = |health: &&Health| **health == Health::Dead;
     let before = device.table.parts.values().filter(dead).count();
     if Top::of(control, &device.id).is_some_and(|top| top.parts.values().filter(dead).count() > before) {
         return false;
     }
-    let fail = |id: &&String| {
-        sectors
-            .fail(control, &gates[*id].gate)
-            .inspect_err(|error| log(format_args!("cannot make the I/O of leg {id} return errors: {error}")))
-            .is_ok()
-    };
-    ids.iter().filter(fail).count() > 0
+
+    let mut has_failed_any = false;
+    for id in ids {
+        match sectors.fail(control, &gates[id].gate) {
+            Ok(()) => has_failed_any = true,
+            Err(error) => log(format_args!("cannot make the I/O of leg {id} return errors: {error}")),
+        }
+    }
+    has_failed_any
 }
 
 impl Mirrors {
     /// Whether no step is due for any mirrored volume, according to the cached cluster state.
     pub fn can_rest(volumes: &Volumes, view: &View, gates: &Gates, refreshes: &Refreshes) -> bool {
-        let is_due =
-            |(_, device, step, _): &(usize, &Device, Step, bool)| *step != Step::Heal || refreshes.is_due(&device.path);
-        !steps(&volumes.mirrored, view, gates, refreshes).iter().any(is_due)
+        let is_due = |task: &Task<'_>| task.step != Step::Heal || refreshes.is_due(&task.device.path);
+        !tasks(&volumes.mirrored, view, gates, refreshes).iter().any(is_due)
             && volumes.unconverted(view).next().is_none()
     }
 
-    /// Whether a volume has waited for its refresh at the last look.
+    /// Whether a volume has waited for its refresh in the last round.
     pub fn has_healing_left(&self) -> bool {
         self.due.values().any(|due| due.step == Step::Heal)
     }
@@ -166,41 +190,44 @@ impl Mirrors {
     /// Whether the next round must not be put off: a guest waits for a table, or nothing else would end a resync or begin
     /// the next one. The end of a refresh brings a round anyway.
     pub fn is_pressing(&self, refreshes: &Refreshes) -> bool {
-        let is_due = |is_it: fn(&Step) -> bool| self.due.values().any(|due| is_it(&due.step));
-        is_due(|step| *step == Step::Reload)
-            || !refreshes.is_running() && (self.is_full || is_due(|step| matches!(step, Step::Confirm(..))))
+        let awaits_reload = self.due.values().any(|due| due.step == Step::Reload);
+        let awaits_confirmation = self.due.values().any(|due| matches!(due.step, Step::Confirm(..)));
+        awaits_reload || !refreshes.is_running() && (self.is_full || awaits_confirmation)
     }
 
-    /// Has the volumes that wait for a turn tried at once, if one has come free.
+    /// If a turn has come free, the volumes that wait for one are tried at once.
     pub fn note_turns(&mut self, volumes: &Volumes, refreshes: &mut Refreshes) {
         let is_full = free_turns(&volumes.mirrored) == 0;
-        if std::mem::replace(&mut self.is_full, is_full) && !is_full {
+        if self.is_full && !is_full {
             refreshes.forget_pauses();
         }
+        self.is_full = is_full;
     }
 
     /// Performs the steps that are due for the mirrored volumes. Returns whether more steps may be due at once.
-    pub fn keep(
-        &mut self,
-        (control, cluster, refreshes, sectors): (&Control, &mut Cluster, &mut Refreshes, &Sectors),
-        view: &mut View,
-        (gates, volumes): (&Gates, &Volumes),
-    ) -> bool {
-        let (former, mut done) = (std::mem::take(&mut self.due), false);
-        volumes.unconverted(view).for_each(|path| refreshes.hurry(path));
-        let (mut steps, mut healing) = (steps(&volumes.mirrored, view, gates, refreshes), Vec::new());
+    pub fn keep(&mut self, means: Means<'_>, view: &mut View, gates: &Gates, volumes: &Volumes) -> bool {
+        let Means { control, cluster, refreshes, sectors } = means;
+        let former = std::mem::take(&mut self.due);
+        for path in volumes.unconverted(view) {
+            refreshes.hurry(path);
+        }
+        let mut tasks = tasks(&volumes.mirrored, view, gates, refreshes);
         let turns = free_turns(&volumes.mirrored);
+
+        let mut done = false;
+        let mut healing = Vec::new();
         // Each record waits for the disks of a majority. A guest that begins to write meanwhile is the next one.
-        while !steps.is_empty() {
-            let next = steps.iter().position(|(_, device, ..)| has_waiting_request(device, gates)).unwrap_or(0);
-            let (index, device @ Device { path, table, .. }, step, is_long) = steps.remove(next);
+        while !tasks.is_empty() {
+            let next = tasks.iter().position(|task| has_waiting_request(task.device, gates)).unwrap_or(0);
+            let Task { index, device, step, is_long } = tasks.remove(next);
+            let Device { path, table, .. } = device;
             let stored = &mut view.known.mirrors[index];
             let due = Due::after(former.get(&stored.id), step.clone(), stored.revision);
             self.due.insert(stored.id.clone(), due.clone());
             let passes_errors = |id: &String| gates.get(id).is_some_and(|seen| !seen.gate.holds);
             match step {
                 Step::Confirm(..) if !due.is_steady(volumes.read_at) => {}
-                Step::Record(mirror, why) | Step::Confirm(mirror, why) => match cluster.mirror(stored, mirror) {
+                Step::Record(mirror, why) | Step::Confirm(mirror, why) => match cluster.record_mirror(stored, mirror) {
                     Ok(()) => {
                         log(format_args!("{path}: {why}"));
                         done = true;
@@ -208,7 +235,7 @@ impl Mirrors {
                         if let Some(Step::Fail(ids)) =
                             decide(&LegFacts { mirror, gates, table, known, now: now() }, true)
                         {
-                            fail(control, sectors, (gates, device), &ids);
+                            fail(control, sectors, gates, device, &ids);
                         }
                     }
                     Err(error) => {
@@ -218,36 +245,44 @@ impl Mirrors {
                         stored.mirror.legs.clear();
                     }
                 },
-                Step::Fail(ids) => done |= fail(control, sectors, (gates, device), &ids),
+                Step::Fail(ids) => done |= fail(control, sectors, gates, device, &ids),
                 Step::Reload if self.swaps.get(&stored.id).is_some_and(|swap| !swap.is_finished()) => {}
-                Step::Reload if stored.mirror.parts().any(passes_errors) && due.since.elapsed() >= HELD => {
-                    match alone::go_on(control, cluster, stored, gates) {
-                        Ok(Some((leg, swap))) => {
-                            self.swaps.insert(stored.id.clone(), swap);
-                            log(format_args!(
-                                "{path}: reloading the mirror takes too long, so it goes on with {leg} alone"
-                            ));
-                        }
-                        Ok(None) => {}
-                        Err(error) => {
-                            log(format_args!(
-                                "{path}: cannot go on with one copy, so its writes still wait: {error:#}"
-                            ));
-                        }
-                    }
+                Step::Reload if stored.mirror.parts().any(passes_errors) && due.since.elapsed() >= RELOAD_TIMEOUT => {
+                    self.go_on_alone(control, cluster, stored, gates, path);
                     refreshes.hurry(path);
                 }
-                Step::Reload if stored.mirror.parts().any(passes_errors) || due.since.elapsed() >= SUSPENDED => {
+                Step::Reload
+                    if stored.mirror.parts().any(passes_errors) || due.since.elapsed() >= SUSPENSION_TIMEOUT =>
+                {
                     refreshes.hurry(path);
                 }
                 Step::Reload => {}
-                Step::Heal if table.is_raid => healing.push((path.clone(), is_long)),
+                Step::Heal if table.is_raid => healing.push(Healing { path: path.clone(), is_long }),
                 // vg-tool counts only the resyncs of raid1, so another volume has a run of its own.
-                Step::Heal => refreshes.in_turn(vec![(path.clone(), is_long)], turns),
+                Step::Heal => refreshes.in_turn(vec![Healing { path: path.clone(), is_long }], turns),
             }
         }
         refreshes.in_turn(healing, turns);
         done
+    }
+
+    /// Calls [`alone::go_on`] for the volume at `path`, and logs the result.
+    fn go_on_alone(
+        &mut self,
+        control: &Control,
+        cluster: &mut Cluster,
+        stored: &mut Stored,
+        gates: &Gates,
+        path: &str,
+    ) {
+        match alone::go_on(control, cluster, stored, gates) {
+            Ok(Some((leg, swap))) => {
+                self.swaps.insert(stored.id.clone(), swap);
+                log(format_args!("{path}: reloading the mirror takes too long, so it goes on with {leg} alone"));
+            }
+            Ok(None) => {}
+            Err(error) => log(format_args!("{path}: cannot go on with one copy, so its writes still wait: {error:#}")),
+        }
     }
 }
 
@@ -260,11 +295,11 @@ mod tests {
     #[test]
     fn only_a_later_table_confirms_a_leg_however_long_the_keeper_was_held_up() {
         let confirm = || Step::Confirm(Mirror::default(), String::new());
-        let long_ago = Instant::now().checked_sub(5 * STEADY).unwrap();
+        let long_ago = Instant::now().checked_sub(5 * CONFIRM_DELAY).unwrap();
         let first = Due { step: confirm(), revision: 1, since: long_ago };
         let second = Due::after(Some(&first), confirm(), 1);
-        assert!(!second.is_steady(long_ago + STEADY / 2));
-        assert!(second.is_steady(long_ago + STEADY));
-        assert!(!Due::after(Some(&first), confirm(), 2).is_steady(long_ago + STEADY), "the record has changed");
+        assert!(!second.is_steady(long_ago + CONFIRM_DELAY / 2));
+        assert!(second.is_steady(long_ago + CONFIRM_DELAY));
+        assert!(!Due::after(Some(&first), confirm(), 2).is_steady(long_ago + CONFIRM_DELAY), "the record has changed");
     }
 }

@@ -8,10 +8,10 @@ use crate::act::vg_tool::{Parked, Refreshed, refresh};
 use crate::log_once::Trouble;
 
 /// Time between two runs of vg-tool for a volume with blocked I/O.
-const HURRY: Duration = Duration::from_secs(1);
+const URGENT_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Retry delay while a disk is missing. It grows with each run, up to a minute, and is reset after two idle minutes.
-const PAUSE: Duration = Duration::from_secs(2);
-const LONGEST: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// One run of vg-tool gets at most this many volumes. It reads the disks only once, but a start waits for all of them.
 const BATCH: usize = 8;
 
@@ -21,6 +21,13 @@ pub struct Refreshes {
     runs: BTreeMap<String, Runs>,
     /// The threads that run vg-tool, with the paths that each has got.
     threads: Vec<(Vec<String>, JoinHandle<Refreshed>)>,
+}
+
+/// A volume whose stale legs may go into its table again.
+pub struct Healing {
+    pub path: String,
+    /// That begins a long resync.
+    pub is_long: bool,
 }
 
 #[derive(Debug)]
@@ -34,6 +41,12 @@ struct Runs {
     trouble: Trouble,
 }
 
+impl Runs {
+    fn new() -> Self {
+        Self { is_running: false, ended: Instant::now(), count: 0, waits: false, trouble: Trouble::default() }
+    }
+}
+
 impl Refreshes {
     /// Joins the threads whose vg-tool has ended, and logs new errors. Returns whether any has ended.
     pub fn collect(&mut self) -> bool {
@@ -43,11 +56,13 @@ impl Refreshes {
             let Refreshed { waiting, mut error } = thread.join().unwrap_or_default();
             for (path, runs) in self.runs.iter_mut().filter(|(path, _)| paths.contains(path)) {
                 runs.waits = waiting.contains(path);
+                // One error is logged only once, for all volumes of the run.
                 runs.trouble.report(&format!("{}: ", paths.join(" ")), &error.take().unwrap_or_default());
-                (runs.ended, runs.is_running) = (Instant::now(), false);
+                runs.ended = Instant::now();
+                runs.is_running = false;
             }
         }
-        self.runs.retain(|_, runs| runs.is_running || runs.ended.elapsed() < LONGEST * 2);
+        self.runs.retain(|_, runs| runs.is_running || runs.ended.elapsed() < MAX_RETRY_DELAY * 2);
         any
     }
 
@@ -71,20 +86,30 @@ impl Refreshes {
 
     /// Whether [`in_turn`](Self::in_turn) would start a run.
     pub fn is_due(&self, path: &str) -> bool {
-        let is_rested = |runs: &Runs| !runs.is_running && runs.ended.elapsed() >= (PAUSE * runs.count).min(LONGEST);
+        let is_rested =
+            |runs: &Runs| !runs.is_running && runs.ended.elapsed() >= (RETRY_DELAY * runs.count).min(MAX_RETRY_DELAY);
         // A run that hangs in the kernel must not keep the other volumes from healing.
-        let hangs = |path: &String| self.runs.get(path).is_none_or(|runs| runs.ended.elapsed() >= LONGEST * 2);
+        let hangs = |path: &String| self.runs.get(path).is_none_or(|runs| runs.ended.elapsed() >= MAX_RETRY_DELAY * 2);
         self.threads.iter().flat_map(|(paths, _)| paths).all(hangs) && self.runs.get(path).is_none_or(is_rested)
     }
 
     /// Starts one vg-tool for the first of these volumes, unless it is running for any volume. It leaves out those for
-    /// which it has recently finished. Those that were tried least come first. Each has a flag for a long resync, of
-    /// which `turns` may begin.
-    pub fn in_turn(&mut self, mut due: Vec<(String, bool)>, mut turns: usize) {
-        due.retain(|(path, _)| self.is_due(path));
-        due.sort_by_key(|(path, _)| self.runs.get(path).map(|runs| runs.count));
-        due.retain(|(_, is_long)| turns.checked_sub(usize::from(*is_long)).inspect(|left| turns = *left).is_some());
-        let paths = Vec::from_iter(due.into_iter().take(BATCH).map(|(path, _)| path));
+    /// which it has recently finished. Those that were tried least come first. At most `turns` long resyncs begin.
+    pub fn in_turn(&mut self, mut due: Vec<Healing>, mut turns: usize) {
+        due.retain(|volume| self.is_due(&volume.path));
+        due.sort_by_key(|volume| self.runs.get(&volume.path).map(|runs| runs.count));
+
+        let mut paths = Vec::new();
+        for Healing { path, is_long } in due {
+            if is_long {
+                if turns == 0 {
+                    continue;
+                }
+                turns -= 1;
+            }
+            paths.push(path);
+        }
+        paths.truncate(BATCH);
         if !paths.is_empty() {
             self.start(paths, Parked::Stays);
         }
@@ -101,22 +126,17 @@ impl Refreshes {
     }
 
     fn start_soon(&mut self, path: &str, parked: Parked) {
-        if self.runs.get(path).is_none_or(|runs| !runs.is_running && runs.ended.elapsed() >= HURRY) {
+        if self.runs.get(path).is_none_or(|runs| !runs.is_running && runs.ended.elapsed() >= URGENT_RETRY_DELAY) {
             self.start(vec![path.to_owned()], parked);
         }
     }
 
     fn start(&mut self, paths: Vec<String>, parked: Parked) {
         for path in &paths {
-            let new = || Runs {
-                is_running: false,
-                ended: Instant::now(),
-                count: 0,
-                waits: false,
-                trouble: Trouble::default(),
-            };
-            let runs = self.runs.entry(path.clone()).or_insert_with(new);
-            (runs.is_running, runs.ended, runs.count) = (true, Instant::now(), runs.count.saturating_add(1));
+            let runs = self.runs.entry(path.clone()).or_insert_with(Runs::new);
+            runs.is_running = true;
+            runs.ended = Instant::now();
+            runs.count = runs.count.saturating_add(1);
         }
         self.threads.push((paths.clone(), thread::spawn(move || refresh(&paths, parked))));
     }

@@ -12,56 +12,76 @@ use crate::decide::gates::{CopyFacts, Domain, Seen};
 
 /// Returns the domain's updated record and the reason for the change. `None`: the present record is still correct.
 pub fn change(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, String)> {
-    let CopyFacts { gates, now, vacated, .. } = facts;
+    let mut copies = domain.entry.record.copies.iter();
+    copies
+        .find_map(|copy| change_state(facts, domain, copy))
+        .or_else(|| change_places(facts, domain))
+        .or_else(|| change_progress(facts, domain))
+}
+
+/// As [`change`], if this copy has become stale, is in sync again, or is to be tried again.
+fn change_state(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy) -> Option<(Record, String)> {
+    let CopyFacts { gates, now, vacated, .. } = *facts;
     let record = &domain.entry.record;
-    // Whether the guest has dropped an unreadable copy. It has if the other copies' superblocks show that one copy is
-    // missing, and all of those other copies are still active.
-    let has_dropped = |copy: &Copy| {
-        let is_other_lost = || record.partners(copy).any(|partner| is_lost(gates, domain, partner));
-        has_dropped_one(gates, domain, &copy.array) == Some(true) && !is_other_lost()
-    };
-    for copy in &record.copies {
-        let volume = &copy.volume;
-        if copy.has_rested(*now) {
-            let mut record = record.clone();
-            record.copies.iter_mut().filter(|own| own.id == copy.id).for_each(|own| own.end_rest(*now));
-            return Some((record, format!("tries {volume} again")));
-        }
-        let Some(seen) = gates.get(&copy.id) else { continue };
-        if copy.is_in_sync() {
-            // The gate may have failed a copy that the record lists as in sync. This happens if the answer to an
-            // earlier change of the record was lost.
-            let (state, why) = if seen.gate.failed && (seen.tried || !seen.gate.holds) {
-                (State::Stale, "its disk failed")
-            } else if is_lost(gates, domain, copy) || superblock(gates, copy).is_none() && has_dropped(copy) {
-                (State::Dropped, DROPPED)
-            } else if seen.is_blank {
-                (State::Stale, "it has no md superblock")
-            } else if superblock(gates, copy).is_some_and(Superblock::lags) {
-                (State::Stale, "the guest uses write-behind for it")
-            } else if vacated.contains(&copy.home) {
-                (State::Stale, "its host is in maintenance")
-            } else if let Some(pause) = seen.slow {
-                (State::Slow { until: now.saturating_add(pause) }, SLOW)
-            } else {
-                continue;
-            };
-            if has_working_partner(gates, domain, copy)
-                && let Ok(record) = record.without(&copy.id, state, *now, why)
-            {
-                // md rewrites an erased superblock from memory, which hides the damage. So force a full resync.
-                let record = if seen.is_blank { record.with_spoiled(&copy.id, *now, why) } else { record };
-                return Some((record, format!("goes on without {volume}: {why}")));
-            }
-        } else if !vacated.contains(&copy.home) && !copy.state.is_slow() && resync::is_done(facts, domain, copy) {
-            return Some((record.with_whole(&copy.id, *now), format!("{volume} is in sync again")));
-        }
+    let volume = &copy.volume;
+    if copy.has_rested(now) {
+        let mut record = record.clone();
+        record.copies.iter_mut().filter(|own| own.id == copy.id).for_each(|own| own.end_rest(now));
+        return Some((record, format!("tries {volume} again")));
     }
-    let mut now = Record { generation: domain.generation, ..record.clone() };
-    let copies = now.copies.iter_mut().map(|copy| (&copy.id, &mut copy.home, &mut copy.exports, &mut copy.size));
-    let singles = now.singles.iter_mut().map(|it| (&it.id, &mut it.home, &mut it.exports, &mut it.size));
+
+    let seen = gates.get(&copy.id)?;
+    if !copy.is_in_sync() {
+        let is_back = !vacated.contains(&copy.home) && !copy.state.is_slow() && resync::is_done(facts, domain, copy);
+        return is_back.then(|| (record.with_whole(&copy.id, now), format!("{volume} is in sync again")));
+    }
+
+    let (state, why) = loss(facts, domain, copy, seen)?;
+    if !has_working_partner(gates, domain, copy) {
+        return None;
+    }
+    let record = record.without(&copy.id, state, now, why).ok()?;
+    // md rewrites an erased superblock from memory, which hides the damage. So force a full resync.
+    let record = if seen.is_blank { record.with_spoiled(&copy.id, now, why) } else { record };
+    Some((record, format!("goes on without {volume}: {why}")))
+}
+
+/// The new state of a copy that is recorded as in sync, and the reason. `None`: it can stay in sync.
+fn loss(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy, seen: &Seen) -> Option<(State, &'static str)> {
+    let gates = facts.gates;
+    // The gate may have failed a copy that the record lists as in sync. This happens if the answer to an earlier change of
+    // the record was lost.
+    if seen.gate.failed && (seen.tried || !seen.gate.holds) {
+        Some((State::Stale, "its disk failed"))
+    } else if is_lost(gates, domain, copy) || is_unreadable_and_dropped(gates, domain, copy) {
+        Some((State::Dropped, DROPPED))
+    } else if seen.is_blank {
+        Some((State::Stale, "it has no md superblock"))
+    } else if superblock(gates, copy).is_some_and(Superblock::lags) {
+        Some((State::Stale, "the guest uses write-behind for it"))
+    } else if facts.vacated.contains(&copy.home) {
+        Some((State::Stale, "its host is in maintenance"))
+    } else {
+        seen.slow.map(|pause| (State::Slow { until: facts.now.saturating_add(pause) }, SLOW))
+    }
+}
+
+/// The guest has dropped an unreadable copy if the other copies' superblocks show that one copy is missing, and all of
+/// those other copies are still active.
+fn is_unreadable_and_dropped(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
+    superblock(gates, copy).is_none()
+        && has_dropped_one(gates, domain, &copy.array) == Some(true)
+        && !domain.entry.record.partners(copy).any(|partner| is_lost(gates, domain, partner))
+}
+
+/// As [`change`], if the domain has come to this host, or its volumes have other sizes, hosts or disks.
+fn change_places(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, String)> {
+    let record = &domain.entry.record;
+    let mut next = Record { generation: domain.generation, ..record.clone() };
+    let copies = next.copies.iter_mut().map(|copy| (&copy.id, &mut copy.home, &mut copy.exports, &mut copy.size));
+    let singles = next.singles.iter_mut().map(|it| (&it.id, &mut it.home, &mut it.exports, &mut it.size));
     for (id, home, exports, size) in copies.chain(singles) {
-        let Some(seen) = gates.get(id) else { continue };
+        let Some(seen) = facts.gates.get(id) else { continue };
         *size = seen.gate.size;
         if let Some(seen) = &seen.home {
             home.clone_from(seen);
@@ -71,27 +91,33 @@ pub fn change(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, String)
             exports.clone_from(&seen.exports);
         }
     }
+
     // After a migration, writing the new generation also keeps the source host's vg-keeper from changing the record.
-    let why = if now.generation == record.generation {
+    let why = if next.generation == record.generation {
         "recorded which hosts have its copies"
     } else {
         "is on this host now"
     };
-    if now != *record {
-        return Some((now, why.to_owned()));
-    }
-    now.copies = record.copies.iter().map(|copy| resync::follow(facts, domain, copy)).collect();
-    let changed = now.copies.iter().find(|copy| !record.copies.contains(copy))?;
-    let idle = if changed.attached.is_some() { "attached" } else { "not being resynced" };
+    (next != *record).then(|| (next, why.to_owned()))
+}
+
+/// As [`change`], if the resync of a copy has advanced.
+fn change_progress(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, String)> {
+    let record = &domain.entry.record;
+    let mut next = record.clone();
+    next.copies = record.copies.iter().map(|copy| resync::follow(facts, domain, copy)).collect();
+    let changed = next.copies.iter().find(|copy| !record.copies.contains(copy))?;
     let idle = if changed.state == State::Blank {
         "without a superblock"
     } else if changed.is_in_sync() {
         "a member again"
+    } else if changed.attached.is_some() {
+        "attached"
     } else {
-        idle
+        "not being resynced"
     };
     let why = format!("{} is {}", changed.volume, changed.progress_for(Wording::People).unwrap_or_else(|| idle.into()));
-    Some((now, why))
+    Some((next, why))
 }
 
 fn superblock<'a>(gates: &'a BTreeMap<String, Seen>, copy: &Copy) -> Option<&'a Superblock> {
@@ -136,7 +162,10 @@ fn is_lost(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool
 /// Whether the superblocks of this copy and of all in-sync copies say that this copy has all data.
 fn is_whole(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
     let holds = gates.get(&copy.id).is_some_and(|seen| seen.gate.holds);
-    let Some(own) = superblock(gates, copy).filter(|own| holds && !own.lags() && !copy.overwrite) else { return false };
+    let Some(own) = superblock(gates, copy) else { return false };
+    if !holds || own.lags() || copy.overwrite {
+        return false;
+    }
     let partners: Vec<_> = domain.entry.record.partners(copy).collect();
     let equals = |partner: &Superblock| partner.equals(own);
     !partners.is_empty() && partners.iter().all(|partner| superblock(gates, partner).is_some_and(equals))

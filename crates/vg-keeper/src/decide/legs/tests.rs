@@ -119,11 +119,11 @@ fn the_volume_stands_still_until_a_dropped_leg_is_recorded() {
         case.set("a", Health::Dead);
         (case.quorate, case.table.is_changing) = (false, is_changing);
         assert_eq!(case.steps(), [""; 0]);
-        assert_eq!(case.table.waiting(&case.gates, &case.known).collect::<Vec<_>>(), ["b"]);
+        assert_eq!(case.table.waiting(&case.gates, &case.known), ["b"]);
         case.fail("b");
         case.quorate = true;
         assert_eq!(case.steps(), ["goes on without a: its disk failed", "let go a a-meta"]);
-        assert_eq!(case.table.waiting(&case.gates, &case.known).count(), 0);
+        assert_eq!(case.table.waiting(&case.gates, &case.known).len(), 0);
     }
 }
 

@@ -1,5 +1,5 @@
 use nines_proto::records::copies::{Copy, State};
-use nines_proto::records::mirrors::{Leg, Mirror, Stored};
+use nines_proto::records::mirrors::{Mirror, Stored};
 
 use super::*;
 
@@ -48,14 +48,14 @@ fn only_a_disk_that_was_missed_in_an_outage_is_not_searched_for_bad_sectors() {
     let mut keeper = Rounds::default();
     keeper.learn(Duration::ZERO, None);
     ["m1", "m2"].into_iter().for_each(|id| keeper.missed(id));
-    keeper.learn(SETTLE, Some((Known::default(), true)));
+    keeper.learn(GRACE_PERIOD, Some((Known::default(), true)));
     assert_eq!(["m0", "m1", "m1"].map(|id| keeper.blames_outage(id)), [false, true, false]);
 
-    keeper.failing(SETTLE, &Gate { id: "m2".into(), ..Gate::default() });
+    keeper.failing(GRACE_PERIOD, &Gate { id: "m2".into(), ..Gate::default() });
     assert!(!keeper.blames_outage("m2"), "its gate was open in between");
     keeper.missed("m1");
     assert!(!keeper.blames_outage("m1"), "a bad sector can make a disk too slow to be found");
-    keeper.note_cut_off(SETTLE, true);
+    keeper.note_cut_off(GRACE_PERIOD, true);
     keeper.missed("m1");
     assert!(keeper.blames_outage("m1"));
 }
@@ -66,11 +66,11 @@ fn a_gate_that_opened_without_a_search_gets_one_before_its_copy_is_dropped() {
     let (mut keeper, ids) = (Rounds::default(), ["m1".to_owned()]);
     keeper.learn(Duration::ZERO, None);
     keeper.missed("m1");
-    keeper.learn(SETTLE, Some((Known::default(), true)));
+    keeper.learn(GRACE_PERIOD, Some((Known::default(), true)));
     let mut is_dropped_after_an_attempt = || {
-        keeper.revived(RETURN, &ids);
+        keeper.revived(MAX_GRACE_PERIOD, &ids);
         keeper.blames_outage("m1");
-        keeper.was_tried(RETURN, &gate, Some("n2"))
+        keeper.was_tried(MAX_GRACE_PERIOD, &gate, Some("n2"))
     };
     assert_eq!([is_dropped_after_an_attempt(), is_dropped_after_an_attempt()], [false, true]);
 }
@@ -82,8 +82,8 @@ fn a_disk_gets_time_to_come_back_unless_its_host_was_fenced() {
     assert!(!keeper.was_tried(soon, &gate, Some("n2")));
     keeper.learn(soon, None);
     keeper.revived(soon, &["m1".to_owned()]);
-    assert!(!keeper.was_tried(SETTLE, &gate, Some("n2")));
-    assert!(keeper.was_tried(soon + SETTLE, &gate, Some("n2")));
+    assert!(!keeper.was_tried(GRACE_PERIOD, &gate, Some("n2")));
+    assert!(keeper.was_tried(soon + GRACE_PERIOD, &gate, Some("n2")));
     keeper.view.known.fenced.insert("n3".into());
     assert!(keeper.was_tried(soon, &gate, Some("n3")) && !keeper.was_tried(soon, &gate, None));
 }

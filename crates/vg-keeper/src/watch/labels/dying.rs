@@ -1,6 +1,7 @@
 //! Tries the disks that all others leave alone: see [`replica::dying`].
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
@@ -18,26 +19,28 @@ impl Probes {
     pub fn renew(&mut self) {
         self.0.retain(|_, probe| !probe.is_finished());
         for device in dying::renew() {
-            if !self.0.contains_key(&device) {
-                let own = device.clone();
-                let probe = thread::Builder::new().name("dying".into()).spawn(move || probe(&own));
-                self.0.extend(probe.ok().map(|probe| (device, probe)));
+            let Entry::Vacant(entry) = self.0.entry(device.clone()) else { continue };
+            if let Ok(thread) = thread::Builder::new().name("dying".into()).spawn(move || probe(&device)) {
+                entry.insert(thread);
             }
         }
     }
 }
 
 fn probe(device: &Path) {
-    let fails_slowly = || {
-        let began = Instant::now();
-        Disk::open_killable(device).and_then(|disk| disk.read(0, START)).is_err() && began.elapsed() >= dying::LONG
-    };
-    if fails_slowly() {
+    if fails_slowly(device) {
         log(format_args!(
             "{}: each read fails slowly, so commands treat this disk as missing without reading it",
             device.display()
         ));
-        while fails_slowly() {}
+        while fails_slowly(device) {}
     }
     dying::forget(device);
+}
+
+/// Reads the disk's label once.
+fn fails_slowly(device: &Path) -> bool {
+    let began = Instant::now();
+    let read = Disk::open_killable(device).and_then(|disk| disk.read(0, START));
+    read.is_err() && began.elapsed() >= dying::SLOW_FAILURE_THRESHOLD
 }

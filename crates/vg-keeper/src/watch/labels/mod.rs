@@ -46,16 +46,24 @@ pub struct Place<'a> {
     pub number: &'a str,
 }
 
-/// The noted name, address and path of a remote disk. `None` for other disks, which cannot be swapped while open.
-fn names(disk: &Path) -> Option<(String, String, String)> {
+/// The names of a remote disk.
+struct Names {
+    /// See [`transport::Disk::noted_name`].
+    name: String,
+    address: String,
+    path: String,
+}
+
+/// `None` for a local disk, which cannot be swapped while it is open.
+fn names(disk: &Path) -> Option<Names> {
     let disk = transport::Disk::of(disk)?;
-    Some((disk.noted_name(), disk.name.clone(), disk.device().display().to_string()))
+    Some(Names { name: disk.noted_name(), address: disk.name.clone(), path: disk.device().display().to_string() })
 }
 
 impl Labels {
     /// Checks by its label that a disk is still the same after an outage. `patience` is the timeout for the read.
     pub fn recognise(&mut self, place: Place<'_>, patience: Duration) -> Verdict {
-        let Some((name, address, path)) = names(place.disk) else { return Verdict::Same };
+        let Some(Names { name, address, path }) = names(place.disk) else { return Verdict::Same };
         let noted = mapped::read(place.uuid).remove(&name);
         let Some(reading) = self.readings.get(&path, noted.is_none(), patience) else { return Verdict::Unread };
         // If no identity was saved, take the PV id from the metadata. Reject a disk that is stamped as having reused
@@ -71,22 +79,27 @@ impl Labels {
     /// Whether another disk has appeared at the address of `disk` while the device `uuid` had it open. Also saves the
     /// disk's identity in the device's file (see `replica::mapped`), if that file does not list the disk yet.
     pub fn has_changed(&mut self, uuid: &str, disk: &Path) -> bool {
-        let Some((name, _, path)) = names(disk) else { return false };
+        let Some(Names { name, path, .. }) = names(disk) else { return false };
         let Some(reading) = self.readings.get(&path, false, Duration::ZERO) else { return false };
         let (mut noted, doubt) = (mapped::read(uuid), (uuid.to_owned(), name.clone()));
         if noted.get(&name).is_some_and(|expected| expected.is(reading.identity)) {
             self.doubts.remove(&doubt);
             return false;
         }
+
         // Wait for a newer read: this one may date from before the disk joined its group and the device was created.
-        if reading.began <= *self.doubts.entry(doubt.clone()).or_insert_with(Instant::now) {
+        let first_doubt = *self.doubts.entry(doubt.clone()).or_insert_with(Instant::now);
+        if reading.began <= first_doubt {
             return false;
         }
         self.doubts.remove(&doubt);
         if noted.contains_key(&name) {
             return true;
         }
-        noted.extend(reading.identity.map(|identity| (name, identity)));
+
+        if let Some(identity) = reading.identity {
+            noted.insert(name, identity);
+        }
         // Ignore a write error: without the file, the group's metadata identifies the disk.
         let _ = mapped::write(uuid, &noted);
         false
@@ -94,7 +107,7 @@ impl Labels {
 
     /// Drops the cached labels of a disk and its partitions. Called when the driver has marked the disk as down.
     pub fn forget(&mut self, disk: &Path) {
-        let Some((.., whole)) = names(disk) else { return };
+        let Some(Names { path: whole, .. }) = names(disk) else { return };
         self.readings
             .forget(|path| path.strip_prefix(&whole).is_some_and(|rest| rest.is_empty() || rest.starts_with('p')));
     }

@@ -24,11 +24,11 @@ use crate::cluster::keep_following;
 use crate::log_once::Trouble;
 
 /// Time between two reads of a label. vg-tool waits twice as long and more for a new report.
-const LOOK: Duration = Duration::from_secs(2);
-/// How long one look waits for a label, or for a search.
-const PATIENCE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// How long one round waits for a label, or for a search.
+const READ_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time between two searches while a disk is missing.
-const SEARCH: Duration = Duration::from_secs(10);
+const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
 /// A report names at most this many lost volumes, so that it fits into its key. The others follow as these are rebuilt.
 const MOST_LOST: usize = 800;
 const MOST_MODELS: usize = 16;
@@ -43,7 +43,7 @@ struct Disk {
     volumes: BTreeSet<String>,
 }
 
-/// What one look at a disk has found.
+/// What the last read of a disk's label has found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Works {
@@ -55,6 +55,14 @@ enum State {
 }
 
 impl Disk {
+    /// `name` is vg-tool's. That of a missing disk is no path.
+    fn named(name: &str) -> Self {
+        let device = if name.starts_with('/') { fs::canonicalize(name).ok() } else { None };
+        let model = device.as_ref().and_then(|device| blk::model_and_serial(&blk::sysfs_of(device)?));
+        let luks = device.as_deref().and_then(luks::under);
+        Self { device, model, luks, volumes: BTreeSet::new() }
+    }
+
     /// `former` is this host's last report. A disk of which nothing new is known stays as it was there.
     fn state(&self, id: &str, former: &Disks, readings: &mut Readings) -> State {
         let Some(device) = &self.device else { return State::Absent(Absence::Missing) };
@@ -62,7 +70,7 @@ impl Disk {
         if is_own && blk::sysfs_of(device).is_some_and(|it| blk::is_read_only(&it)) {
             return State::Fails;
         }
-        match readings.answer(&device.to_string_lossy(), PATIENCE) {
+        match readings.answer(&device.to_string_lossy(), READ_TIMEOUT) {
             Answer::Label(Some(label)) if label.id.to_string() == id => State::Works { is_own },
             Answer::Label(_) | Answer::NoDevice => State::Absent(Absence::Missing),
             Answer::Silent => State::Absent(Absence::Silent),
@@ -75,10 +83,22 @@ impl Disk {
 
 /// The disks, by the ids of their group and of themselves.
 type Devices = BTreeMap<(String, String), Disk>;
-/// The size of each group, and the disks that lack its newest metadata.
-type Groups = BTreeMap<String, (u64, Vec<String>)>;
-/// What calls for a new search when it changes: the groups, and the remote disks.
-type Mark = (Groups, BTreeSet<String>);
+/// By the id of the group.
+type Groups = BTreeMap<String, GroupState>;
+
+#[derive(Clone, PartialEq, Eq)]
+struct GroupState {
+    size: u64,
+    /// The disks that lack the group's newest metadata.
+    behind: Vec<String>,
+}
+
+/// What calls for a new search when it changes.
+#[derive(PartialEq, Eq)]
+struct Mark {
+    groups: Groups,
+    remote_disks: BTreeSet<String>,
+}
 
 #[derive(Default)]
 struct Watch {
@@ -86,7 +106,7 @@ struct Watch {
     devices: Option<Devices>,
     search: Option<Receiver<Result<Devices, String>>>,
     searched: Option<(Mark, Instant)>,
-    /// All disks of the groups worked at the last look.
+    /// All disks of the groups worked in the last round.
     is_whole: bool,
     /// The ids of the disks that vg-tool could not write. They count as failed.
     unwritable: BTreeSet<String>,
@@ -101,32 +121,36 @@ struct Watch {
 /// The system allows no more threads.
 pub fn watch(socket: Option<PathBuf>) -> io::Result<()> {
     let mut watch = Watch::default();
-    keep_following("reach", LOOK, move || watch.look(socket.as_deref()))
+    keep_following("reach", POLL_INTERVAL, move || watch.update_report(socket.as_deref()))
 }
 
 impl Watch {
-    fn look(&mut self, socket: Option<&Path>) -> Result<(), ClientError> {
+    fn update_report(&mut self, socket: Option<&Path>) -> Result<(), ClientError> {
         self.probes.renew();
         let mut client = Client::connect(socket)?;
         let mut groups = BTreeMap::new();
         self.unwritable.clear();
-        for entry in client.keys(keys::GROUPS, true)?.1 {
+        let (_, entries) = client.keys(keys::GROUPS, true)?;
+        for entry in entries {
             let Group { size, behind, unwritable, .. } = serde_json::from_str(&entry.value).unwrap_or_default();
             self.unwritable.extend(unwritable);
-            groups.insert(entry.key[keys::GROUPS.len()..].to_owned(), (size, behind));
+            groups.insert(entry.key[keys::GROUPS.len()..].to_owned(), GroupState { size, behind });
         }
-        let remote = transport::Disk::all().into_iter().map(|disk| disk.name);
-        self.search((groups.clone(), remote.collect()));
+
+        let remote_disks = transport::Disk::all().into_iter().map(|disk| disk.name).collect();
+        self.start_search(Mark { groups: groups.clone(), remote_disks });
+        self.collect_search();
         if self.devices.is_none() {
             return Ok(());
         }
+
         let key = keys::reach(&client.status()?.node);
         let (_, entry) = client.get(&key, true)?;
         let former: Reach = entry.as_ref().and_then(|it| serde_json::from_str(&it.value).ok()).unwrap_or_default();
         let reach = self.read(groups.keys(), &former);
         self.note_slow(&groups);
         if reach != former {
-            let value = serde_json::to_string(&reach).ok().filter(|_| !groups.is_empty());
+            let value = if groups.is_empty() { None } else { serde_json::to_string(&reach).ok() };
             client.replace(&key, value, entry.map_or(0, |entry| entry.revision))?;
         }
         Ok(())
@@ -135,7 +159,7 @@ impl Watch {
     /// Notes the slow disks of each group whose newest metadata is on a quick one too. A failure costs starts only time.
     fn note_slow(&self, groups: &Groups) {
         let mut slow = BTreeMap::new();
-        for (group, (_, behind)) in groups {
+        for (group, GroupState { behind, .. }) in groups {
             let disks = self.devices.iter().flatten().filter(|((of, _), _)| of == group);
             let disks = Vec::from_iter(disks.filter_map(|((_, id), disk)| Some((id, disk.device.as_ref()?.to_str()?))));
             if disks.iter().any(|(id, path)| !behind.contains(id) && self.readings.is_quick(path)) {
@@ -148,15 +172,22 @@ impl Watch {
         let _ = replica::slow::note(&slow);
     }
 
-    /// Begins a search if one is due, and takes the result of one that has ended.
-    fn search(&mut self, mark: Mark) {
-        let is_fresh = |(then, at): &(Mark, Instant)| *then == mark && (self.is_whole || at.elapsed() < SEARCH);
-        if self.search.is_none() && !mark.0.is_empty() && !self.searched.as_ref().is_some_and(is_fresh) {
-            let (done, answer) = mpsc::channel();
-            let thread = thread::Builder::new().name("search".into()).spawn(move || done.send(list()).is_ok());
-            (self.search, self.searched) = (thread.ok().map(|_| answer), Some((mark, Instant::now())));
+    /// Begins a search if one is due.
+    fn start_search(&mut self, mark: Mark) {
+        let is_fresh =
+            |(then, at): &(Mark, Instant)| *then == mark && (self.is_whole || at.elapsed() < SEARCH_INTERVAL);
+        if self.search.is_some() || mark.groups.is_empty() || self.searched.as_ref().is_some_and(is_fresh) {
+            return;
         }
-        let result = match self.search.as_ref().map(|answer| answer.recv_timeout(PATIENCE)) {
+        let (done, answer) = mpsc::channel();
+        let thread = thread::Builder::new().name("search".into()).spawn(move || done.send(list()).is_ok());
+        self.search = thread.is_ok().then_some(answer);
+        self.searched = Some((mark, Instant::now()));
+    }
+
+    /// Takes the result of the search, if that ends soon.
+    fn collect_search(&mut self) {
+        let result = match self.search.as_ref().map(|answer| answer.recv_timeout(READ_TIMEOUT)) {
             None | Some(Err(RecvTimeoutError::Timeout)) => return,
             Some(answer) => answer.unwrap_or_else(|error| Err(error.to_string())),
         };
@@ -166,6 +197,7 @@ impl Watch {
             self.searched = None;
             return;
         };
+
         let former = self.devices.take().unwrap_or_default();
         // A missing disk most likely returns at the same place.
         for (ids, disk) in found.iter_mut().filter(|(_, disk)| disk.device.is_none()) {
@@ -189,6 +221,7 @@ impl Watch {
                 let state = if is_unwritable { State::Fails } else { disk.state(id, &former, &mut self.readings) };
                 states.insert(*id, state);
             }
+
             let mut disks = former.next(states.iter().filter_map(|(id, state)| match state {
                 State::Works { is_own } => Some(((*id).clone(), *is_own)),
                 State::Fails | State::Absent(_) => None,
@@ -197,14 +230,8 @@ impl Watch {
             let failed = disks.failed.iter().filter_map(|id| listed.get(id));
             disks.lost = failed.flat_map(|disk| &disk.volumes).take(room).cloned().collect();
             room -= disks.lost.len();
-            for id in disks.failed.iter().chain(&disks.own).take(MOST_MODELS) {
-                // Another disk may have the device of a failed one by now.
-                let present = listed.get(id).filter(|_| disks.own.contains(id)).and_then(|disk| disk.model.as_ref());
-                disks.models.extend(present.or(former.models.get(id)).map(|model| (id.clone(), model.clone())));
-            }
-            for id in &disks.own {
-                disks.encrypted.extend(listed.get(id).and_then(|disk| Some((id.clone(), disk.luks.clone()?))));
-            }
+
+            note_hardware(&mut disks, &former, &listed);
             for id in disks.failed.clone() {
                 explain(&mut disks, &former, &id, states.get(&id).copied());
             }
@@ -214,6 +241,22 @@ impl Watch {
         }
         self.is_whole = is_whole;
         reach
+    }
+}
+
+/// Notes the models of the failed disks and of this host's own, and the LUKS devices of its own.
+fn note_hardware(disks: &mut Disks, former: &Disks, listed: &BTreeMap<&String, &Disk>) {
+    for id in disks.failed.iter().chain(&disks.own).take(MOST_MODELS) {
+        // Another disk may have the device of a failed one by now.
+        let present = if disks.own.contains(id) { listed.get(id).and_then(|disk| disk.model.as_ref()) } else { None };
+        if let Some(model) = present.or(former.models.get(id)) {
+            disks.models.insert(id.clone(), model.clone());
+        }
+    }
+    for id in &disks.own {
+        if let Some(luks) = listed.get(id).and_then(|disk| disk.luks.clone()) {
+            disks.encrypted.insert(id.clone(), luks);
+        }
     }
 }
 
@@ -238,14 +281,11 @@ fn list() -> Result<Devices, String> {
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).map_err(|_| {
         String::from_utf8_lossy(&output.stderr).lines().last().unwrap_or("printed no report").trim().to_owned()
     })?;
+
     let mut disks = Devices::new();
     for row in report["report"][0]["pvseg"].as_array().into_iter().flatten() {
         let [group, id, name, volume] = FIELDS.map(|field| row[field].as_str().unwrap_or_default());
-        let device = || fs::canonicalize(name).ok().filter(|_| name.starts_with('/'));
-        let disk = disks.entry((group.replace('-', ""), id.to_owned()));
-        let model = || blk::model_and_serial(&blk::sysfs_of(&device()?)?);
-        let luks = || luks::under(&device()?);
-        let disk = disk.or_insert_with(|| Disk { device: device(), model: model(), luks: luks(), ..Disk::default() });
+        let disk = disks.entry((group.replace('-', ""), id.to_owned())).or_insert_with(|| Disk::named(name));
         disk.volumes.extend(volume.get(..SHORT_ID).map(str::to_owned));
     }
     Ok(disks)

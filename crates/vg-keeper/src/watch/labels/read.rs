@@ -16,16 +16,16 @@ use replica::dying;
 use crate::decide::slow_copies::Load;
 
 /// A label is read again after this time.
-const AGAIN: Duration = Duration::from_secs(1);
+const REREAD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A disk is slow when each read has taken [`SLOW`] for this time.
-const LASTING: Duration = Duration::from_secs(8);
-const SLOW: Duration = Duration::from_secs(1);
+/// A disk is slow when each read has taken [`SLOW_READ_THRESHOLD`] for this time.
+const SLOW_PERIOD: Duration = Duration::from_secs(8);
+const SLOW_READ_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// A disk is silent when it has had requests for this time, and has ended none.
-const SILENT: Duration = Duration::from_secs(10);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// It is silent in any case when one read takes this long. Not every device counts its requests.
-const LONGEST_READ: Duration = Duration::from_secs(120);
+const READ_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What the reads of a disk's label have shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,8 +54,12 @@ impl Standstill {
             self.since = None;
             return Duration::ZERO;
         };
-        self.since.take_if(|(ended, _)| *ended != load.ended);
-        now - self.since.get_or_insert((load.ended, now)).1
+        let since = match self.since {
+            Some((ended, since)) if ended == load.ended => since,
+            _ => now,
+        };
+        self.since = Some((load.ended, since));
+        now - since
     }
 }
 
@@ -97,11 +101,8 @@ impl Readings {
         reads.collect(Duration::ZERO);
         let serves = |last: &&Reading| !with_group || last.group.is_some();
         let last = reads.last.as_ref().filter(serves);
-        if reads.under_way.is_none() && last.is_none_or(|last| last.began.elapsed() >= AGAIN) {
-            let ((done, answer), path, with_group) = (mpsc::channel(), path.to_owned(), reads.with_group);
-            let read = move || done.send(read(path.as_ref(), with_group)).is_ok();
-            let thread = thread::Builder::new().name("label".into()).spawn(read);
-            reads.under_way = thread.ok().map(|_| (Instant::now(), answer));
+        if reads.under_way.is_none() && last.is_none_or(|last| last.began.elapsed() >= REREAD_INTERVAL) {
+            reads.start(path.to_owned());
         }
         reads.collect(patience);
         reads.last.as_ref().filter(serves)
@@ -112,8 +113,9 @@ impl Readings {
         let label = self.get(path, false, patience).map(|reading| Answer::Label(reading.identity));
         let reads = self.0.entry(path.to_owned()).or_default();
         let waited = reads.under_way.as_ref().map(|(began, _)| began.elapsed());
-        let load = waited.and_then(|_| Load::read(&blk::sysfs_of(path.as_ref())?));
-        let is_silent = reads.standstill.observe(load, Instant::now()) >= SILENT || waited >= Some(LONGEST_READ);
+        let load = if waited.is_some() { blk::sysfs_of(path.as_ref()).and_then(|it| Load::read(&it)) } else { None };
+        let stands_still = reads.standstill.observe(load, Instant::now());
+        let is_silent = stands_still >= SILENCE_TIMEOUT || waited >= Some(READ_TIMEOUT);
         match reads.failure {
             Some(Answer::Error) => Answer::Error,
             _ if is_silent => Answer::Silent,
@@ -125,13 +127,16 @@ impl Readings {
     pub fn of_slow(&self, path: &str) -> Option<&[u8]> {
         let reads = self.0.get(path)?;
         let since = reads.slow_since.or(reads.under_way.as_ref().map(|(began, _)| *began))?;
-        reads.last.as_ref().filter(|_| since.elapsed() >= LASTING).map(|last| &last.start[..])
+        if since.elapsed() < SLOW_PERIOD {
+            return None;
+        }
+        reads.last.as_ref().map(|last| &last.start[..])
     }
 
     /// Whether a disk answers much faster than a slow one. If so, this host's load does not explain the slow one.
     pub fn is_quick(&self, path: &str) -> bool {
         let last = self.0.get(path).and_then(|reads| reads.last.as_ref());
-        last.is_some_and(|last| last.took < SLOW / 4) && self.of_slow(path).is_none()
+        last.is_some_and(|last| last.took < SLOW_READ_THRESHOLD / 4) && self.of_slow(path).is_none()
     }
 
     /// Forgets the readings of the paths that `is_meant` selects, because other disks may be there now.
@@ -141,6 +146,16 @@ impl Readings {
 }
 
 impl Reads {
+    /// Begins a read in a thread of its own.
+    fn start(&mut self, path: String) {
+        let (done, answer) = mpsc::channel();
+        let with_group = self.with_group;
+        let run = move || done.send(read(path.as_ref(), with_group)).is_ok();
+        if thread::Builder::new().name("label".into()).spawn(run).is_ok() {
+            self.under_way = Some((Instant::now(), answer));
+        }
+    }
+
     fn collect(&mut self, patience: Duration) {
         let Some((began, answer)) = &self.under_way else { return };
         match answer.recv_timeout(patience.saturating_sub(began.elapsed())) {
@@ -152,7 +167,7 @@ impl Reads {
                 self.under_way = None;
             }
         }
-        let slow = self.last.as_ref().filter(|last| last.took >= SLOW);
+        let slow = self.last.as_ref().filter(|last| last.took >= SLOW_READ_THRESHOLD);
         self.slow_since = slow.map(|last| self.slow_since.unwrap_or(last.began));
     }
 }
@@ -172,7 +187,7 @@ fn read(path: &Path, with_group: bool) -> Result<Reading, Answer> {
         return Err(Answer::NoDevice);
     }
     let took = began.elapsed();
-    let group = with_group.then(|| group(&disk, &Label::find(&start).ok()?));
+    let group = if with_group { Some(Label::find(&start).ok().and_then(|label| group(&disk, &label))) } else { None };
     Ok(Reading { began, took, identity: Identity::find(&start), start, group })
 }
 
@@ -215,13 +230,13 @@ mod tests {
     #[test]
     fn a_read_that_has_not_ended_is_no_failure_and_an_old_label_still_counts() {
         let (_done, pending) = mpsc::channel();
-        let began = Instant::now().checked_sub(3 * SILENT).unwrap();
+        let began = Instant::now().checked_sub(3 * SILENCE_TIMEOUT).unwrap();
         let mut readings = Readings::default();
         readings.0.insert("late".into(), Reads { under_way: Some((began, pending)), ..Reads::default() });
         assert_eq!(readings.answer("late", Duration::ZERO), Answer::Unknown);
-        let last = Reading { began, took: SILENT, start: Vec::new(), identity: None, group: None };
+        let last = Reading { began, took: SILENCE_TIMEOUT, start: Vec::new(), identity: None, group: None };
         readings.0.get_mut("late").unwrap().last = Some(last);
         assert_eq!(readings.answer("late", Duration::ZERO), Answer::Label(None));
-        assert_eq!(readings.answer("/dev/no such disk", LONGEST_READ), Answer::NoDevice);
+        assert_eq!(readings.answer("/dev/no such disk", READ_TIMEOUT), Answer::NoDevice);
     }
 }

@@ -1,7 +1,7 @@
 //! Reports wrong disks to the cluster: disks found at the address of another disk, and disks that local targets refuse.
 
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 use std::{io, thread};
 
@@ -14,10 +14,10 @@ use transport::target::{Refused, Target};
 use crate::cluster::publish;
 
 /// Polling interval for the local targets, and also the timeout for their answer.
-const PAUSE: Duration = Duration::from_secs(3);
-/// A report lists at most `MOST` disks and `VOLUMES` volumes per disk, because the size of a key is limited.
-const MOST: usize = 16;
-const VOLUMES: usize = 3;
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
+/// A report lists at most `MAX_DISKS` disks and `MAX_VOLUMES` volumes per disk, because the size of a key is limited.
+const MAX_DISKS: usize = 16;
+const MAX_VOLUMES: usize = 3;
 
 /// A channel to the thread that publishes this host's wrong disks in a cluster key.
 #[derive(Debug)]
@@ -33,22 +33,7 @@ impl Report {
     /// The system allows no more threads.
     pub fn start(socket: Option<PathBuf>) -> io::Result<Self> {
         let (news, received) = mpsc::channel();
-        let run = move || {
-            let (mut found, mut written) = (Vec::new(), None);
-            loop {
-                match received.recv_timeout(PAUSE) {
-                    Ok(news) => found = news,
-                    Err(RecvTimeoutError::Timeout) => {}
-                    Err(RecvTimeoutError::Disconnected) => return,
-                }
-                let all: Vec<_> = refused().chain(found.iter().cloned()).take(MOST).collect();
-                if written.as_ref() != Some(&all) {
-                    // Ignore the error: the main loop already logs when cluster-join does not answer.
-                    written = write(socket.as_deref(), &all).ok().map(|()| all);
-                }
-            }
-        };
-        thread::Builder::new().name("report".into()).spawn(run)?;
+        thread::Builder::new().name("report".into()).spawn(move || run(socket.as_deref(), &received))?;
         Ok(Self { news, told: Vec::new() })
     }
 
@@ -59,23 +44,47 @@ impl Report {
         });
         let mut disks: Vec<WrongDisk> = Vec::new();
         for of_one in found.chunk_by(|(a, _), (b, _)| a == b) {
-            let volumes = of_one.iter().take(VOLUMES).map(|(_, volume)| volume.clone()).collect();
+            let volumes = of_one.iter().take(MAX_VOLUMES).map(|(_, volume)| volume.clone()).collect();
             disks.push(WrongDisk { volumes, ..of_one[0].0.clone() });
         }
+
         for WrongDisk { address, expected, found, .. } in disks.iter().filter(|disk| !self.told.contains(disk)) {
             let (expected, found) = (expected.as_deref().unwrap_or("another"), found.as_deref().unwrap_or("none"));
             log(format_args!(
                 "{address}: wrong disk, which is not read or written: expected PV {expected}, found {found}"
             ));
         }
-        if disks != self.told && self.news.send(disks.clone()).is_ok() {
-            self.told = disks;
+        if disks != self.told {
+            let sent = self.news.send(disks.clone());
+            if sent.is_ok() {
+                self.told = disks;
+            }
         }
     }
 }
 
+/// Keeps the key up to date, until the sender of `news` is dropped.
+fn run(socket: Option<&Path>, news: &Receiver<Vec<WrongDisk>>) {
+    let mut found = Vec::new();
+    let mut written = None;
+    loop {
+        match news.recv_timeout(POLL_INTERVAL) {
+            Ok(disks) => found = disks,
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+        let all: Vec<_> = refused().chain(found.iter().cloned()).take(MAX_DISKS).collect();
+        if written.as_ref() != Some(&all) {
+            // Ignore the error: the main loop already logs when cluster-join does not answer.
+            let is_written = write(socket, &all).is_ok();
+            written = is_written.then_some(all);
+        }
+    }
+}
+
+/// The disks that this host's targets refuse.
 fn refused() -> impl Iterator<Item = WrongDisk> {
-    let ask = |target: Target| Some(target.exports(PAUSE).ok()?.1);
+    let ask = |target: Target| target.exports(POLL_INTERVAL).ok().map(|(_served, refused)| refused);
     let disk = |Refused { export, path, expected, found }| WrongDisk {
         address: export,
         expected: Some(expected),
@@ -87,5 +96,6 @@ fn refused() -> impl Iterator<Item = WrongDisk> {
 }
 
 fn write(socket: Option<&Path>, disks: &[WrongDisk]) -> Result<(), ClientError> {
-    publish(socket, WRONG_DISKS, serde_json::to_string(disks).ok().filter(|_| !disks.is_empty()))
+    let value = if disks.is_empty() { None } else { serde_json::to_string(disks).ok() };
+    publish(socket, WRONG_DISKS, value)
 }
