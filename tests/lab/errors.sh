@@ -12,6 +12,7 @@ busy_target
 grown_writes
 flush
 flush_of_another
+unrecorded_flush
 last_flush
 late_keeper
 final_flush
@@ -144,6 +145,24 @@ flush_of_another() {
     loses node3 data "$sector"
     on node1 'zcat /var/pattern.gz | dd of=/dev/vg/data bs=1M skip=6 seek=6 count=1 iflag=fullblock oflag=direct status=none'
     fails 1 on node3 'sync /dev/vdc'
+    is_told 'unflushed node3'
+    has_legs data node1 node3
+    has_pattern data '' node1 node3
+    is_removed data
+}
+
+# node3's vg-keeper reaches no cluster when the flush fails, and the next one finds what a reboot would leave.
+unrecorded_flush() {
+    a_volume data node1 node3
+    loses node3 data "$sector"
+    stop node3 vg-keeper
+    daemon node3 vg-keeper vg-keeper --socket /nowhere
+    on node1 'zcat /var/pattern.gz | dd of=/dev/vg/data bs=1M skip=6 seek=6 count=1 iflag=fullblock oflag=direct status=none'
+    fails 1 on node3 'sync /dev/vdc'
+    await node3 30 'grep e0.3 /var/lib/vg-keeper/failed-flushes'
+    stop node3 vg-keeper
+    on node3 'rm /run/vg-keeper/log-position; sed -i "s/$(cat /proc/sys/kernel/random/boot_id)/former/" /var/lib/vg-keeper/failed-flushes'
+    daemon node3 vg-keeper vg-keeper
     is_told 'unflushed node3'
     has_legs data node1 node3
     has_pattern data '' node1 node3
