@@ -28,7 +28,7 @@ pub fn of_volumes(situation: &Situation) -> Vec<Finding> {
                  them. Tell the guest's owner, then end this report with vg-tool lvchange --deltag vg-tool.overwritten {volume}"
             );
             let note = Note::new(NoteKind::Disk, what).with(format!("vg-tool lvs -o +lv_tags {volume}"));
-            findings.push(Finding::warning(format!("given-up-writes {volume}"), note));
+            findings.push(Finding::warning(Cause::GivenUpWrites { volume }, note));
         }
     }
     findings
