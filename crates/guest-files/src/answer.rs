@@ -6,10 +6,13 @@ use anyhow::{Context, bail, ensure};
 use nines_cli::{No, log};
 
 use crate::layout::Place;
-use crate::reader::{self, Doubt, Kind, Lookup, Printer};
+use crate::output::Kind;
+use crate::reader::{self, Doubt, Lookup, Printer};
 
 const ADVICE: &str = "restore the whole domain to be sure";
 
+/// The argument of `--extract`.
+#[derive(Debug)]
 pub struct Request<'a> {
     /// The name of the only file system that is to be asked.
     chosen: Option<String>,
@@ -17,6 +20,8 @@ pub struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
+    /// # Errors
+    /// The name of a file system is not followed by a path.
     pub fn parse(text: &'a [u8]) -> anyhow::Result<Self> {
         let Some(rest) = text.strip_prefix(b"(") else { return Ok(Self { chosen: None, path: text }) };
         let end =
@@ -24,6 +29,8 @@ impl<'a> Request<'a> {
         Ok(Self { chosen: Some(String::from_utf8_lossy(&rest[..end]).into_owned()), path: &rest[end + 1..] })
     }
 
+    /// The path, for messages.
+    #[must_use]
     pub fn label(&self) -> String {
         String::from_utf8_lossy(self.path).into_owned()
     }

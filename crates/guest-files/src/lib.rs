@@ -10,12 +10,14 @@
 //! reader   looks a path up in one file system: ext2 to ext4, XFS, or any other that GRUB knows
 //! answer   weighs what all file systems say
 //! tool     runs those tools
+//! output   parses what they print
 //! ```
 #![forbid(unsafe_code)]
 
 mod answer;
 mod device;
 mod layout;
+pub mod output;
 mod reader;
 mod tool;
 mod view;
@@ -27,7 +29,7 @@ use std::path::{Path, PathBuf};
 use anyhow::ensure;
 use nines_cli::No;
 
-use crate::answer::Request;
+pub use crate::answer::Request;
 use crate::device::Device;
 use crate::view::View;
 

@@ -15,6 +15,7 @@ use md_format::Medium;
 use md_format::superblock::Membership;
 
 use crate::device::Device;
+use crate::output::partx::{self, Partition};
 use crate::reader::grub::Grub;
 use crate::tool;
 use crate::view::View;
@@ -93,6 +94,16 @@ pub fn scan(disks: &[Arc<Device>], view: &View) -> anyhow::Result<Vec<Place>> {
 impl Named {
     fn whole(name: String, device: Arc<Device>) -> Self {
         Self { name, aliases: Vec::new(), device, is_partition: false }
+    }
+
+    fn partition(&self, partition: &Partition) -> Self {
+        let inside = |name: &String| format!("{name},{}", partition.name);
+        Self {
+            name: inside(&self.name),
+            aliases: self.aliases.iter().map(inside).collect(),
+            device: self.device.part(partition.start, partition.length),
+            is_partition: true,
+        }
     }
 }
 
@@ -195,23 +206,8 @@ fn is_ext(file: &Path) -> anyhow::Result<bool> {
 
 fn partitions(disk: &Named, file: &Path) -> anyhow::Result<Vec<Named>> {
     // It fails for a disk without a table.
-    let output = tool::limited("partx").args(["-g", "-r", "-o", "NR,START,SECTORS,TYPE,SCHEME"]).arg(file).output()?;
+    let output = tool::limited("partx").args(partx::OPTIONS).arg(file).output()?;
     ensure!(matches!(output.status.code(), Some(0 | 1)), "partx has failed: {}", output.status);
-    let partition = |line: &str| {
-        let [number, start, sectors, kind, scheme] = line.split(' ').collect::<Vec<_>>()[..] else { return None };
-        let is_extended = matches!(kind, "0x5" | "0xf" | "0x85");
-        if is_extended {
-            return None;
-        }
-        let bytes = |sectors: &str| sectors.parse::<u64>().ok()?.checked_mul(SECTOR);
-        let scheme = if scheme == "dos" { "msdos" } else { scheme };
-        let inside = |name: &String| format!("{name},{scheme}{number}");
-        Some(Named {
-            name: inside(&disk.name),
-            aliases: disk.aliases.iter().map(inside).collect(),
-            device: disk.device.part(bytes(start)?, bytes(sectors)?),
-            is_partition: true,
-        })
-    };
-    Ok(String::from_utf8_lossy(&output.stdout).lines().filter_map(partition).collect())
+    let partitions = partx::partitions(&String::from_utf8_lossy(&output.stdout));
+    Ok(partitions.iter().map(|partition| disk.partition(partition)).collect())
 }

@@ -8,8 +8,8 @@ use std::process::{Command, Output};
 
 use anyhow::{Context, ensure};
 
-use super::Kind;
-use super::tree::{Entry, Inode, InodeKind, Tree};
+use super::tree::Tree;
+use crate::output::{Entry, Inode, debugfs};
 use crate::tool;
 
 const ROOT: u64 = 2;
@@ -43,39 +43,15 @@ impl<'a> Ext<'a> {
     /// Fails for an encrypted inode, whose names or bytes only the guest can read.
     fn flags(&self, inode: &Inode) -> anyhow::Result<u32> {
         let status = self.status(inode.number)?;
-        let status = String::from_utf8_lossy(&status);
-        let flags = word_after(&status, "Flags: 0x").and_then(|flags| u32::from_str_radix(flags, 16).ok());
-        let flags = flags.context("debugfs shows no flags")?;
+        let flags = debugfs::flags(&String::from_utf8_lossy(&status)).context("debugfs shows no flags")?;
         ensure!(flags & ENCRYPTED == 0, "the guest has encrypted this path");
         Ok(flags)
     }
 }
 
-fn word_after<'a>(text: &'a str, label: &str) -> Option<&'a str> {
-    text.split_once(label)?.1.split_whitespace().next()
-}
-
-/// Parses the answer to `stat`.
-fn parse_inode(status: &str) -> Option<Inode> {
-    let kind = match word_after(status, "Type:")? {
-        "regular" => InodeKind::Plain(Kind::File),
-        "directory" => InodeKind::Plain(Kind::Directory),
-        "symlink" => InodeKind::Link,
-        "bad" => return None,
-        _ => InodeKind::Plain(Kind::Special),
-    };
-    let modified = status.lines().find(|line| line.trim_start().starts_with("mtime:"))?.split_once("-- ")?.1;
-    Some(Inode {
-        number: word_after(status, "Inode:")?.parse().ok()?,
-        kind,
-        size: word_after(status, "Size:")?.parse().ok()?,
-        modified: modified.to_owned(),
-    })
-}
-
 impl Tree for Ext<'_> {
     fn root(&self) -> anyhow::Result<Inode> {
-        parse_inode(&String::from_utf8_lossy(&self.status(ROOT)?)).context("its root directory is damaged")
+        debugfs::inode(&String::from_utf8_lossy(&self.status(ROOT)?)).context("its root directory is damaged")
     }
 
     fn child(&self, directory: &Inode, path: &Path) -> anyhow::Result<Option<Inode>> {
@@ -88,43 +64,29 @@ impl Tree for Ext<'_> {
             ensure!(!ignores_case, "a directory on the path ignores case: spell the name as its list does");
             return Ok(None);
         }
-        let inode = parse_inode(&String::from_utf8_lossy(&tool::checked(output)?));
+        let inode = debugfs::inode(&String::from_utf8_lossy(&tool::checked(output)?));
         inode.map(Some).with_context(|| format!("the inode of {} is damaged", path.display()))
     }
 
     fn entries(&self, directory: &Inode) -> anyhow::Result<Vec<Entry>> {
         self.flags(directory)?;
-        // Each entry is `/inode/mode/user/group/name/size/` and a newline. No name has a slash.
         let listing = tool::checked(self.ask(format!("ls -p -r <{}>", directory.number))?)?;
-        let fields: Vec<&[u8]> = listing.split(|byte| *byte == b'/').skip(1).collect();
-        let mut entries = Vec::new();
-        for entry in fields.chunks(7) {
-            let [inode, _, _, _, name, _, _] = entry else { anyhow::bail!("the directory is damaged") };
-            let inode = String::from_utf8_lossy(inode).parse().context("the directory is damaged")?;
-            // An unused entry has the inode 0.
-            if inode != 0 {
-                entries.push(Entry { name: name.to_vec(), inode });
-            }
-        }
-        Ok(entries)
+        debugfs::entries(&listing).context("the directory is damaged")
     }
 
     fn inodes(&self, numbers: &[u64]) -> anyhow::Result<Vec<Inode>> {
         let script: String = numbers.iter().map(|number| format!("stat <{number}>\n")).collect();
         let output = tool::run_script(tool::limited("debugfs").args(["-c", "-f", "-"]).arg(self.file), &script)?;
         let text = String::from_utf8_lossy(&tool::checked(output)?).into_owned();
-        let inodes: Vec<Inode> = text.split("debugfs: stat <").filter_map(parse_inode).collect();
+        let inodes: Vec<Inode> = text.split("debugfs: stat <").filter_map(debugfs::inode).collect();
         let is_complete = inodes.iter().map(|inode| &inode.number).eq(numbers);
         ensure!(is_complete, "an inode of the directory is damaged");
         Ok(inodes)
     }
 
     fn link_target(&self, link: &Inode) -> anyhow::Result<Vec<u8>> {
-        // A short target is in the inode, and `stat` prints it last.
         let status = self.status(link.number)?;
-        let quoted = status.strip_suffix(b"\"\n").unwrap_or_default();
-        let (before, target) = quoted.split_at(quoted.len().saturating_sub(usize::try_from(link.size)?));
-        if before.ends_with(b"Fast link dest: \"") {
+        if let Some(target) = debugfs::short_link_target(&status, usize::try_from(link.size)?) {
             return Ok(target.to_vec());
         }
         let mut target = Vec::new();

@@ -6,7 +6,8 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::process::Command;
 
-use super::{Doubt, Kind, Lookup, Printer};
+use super::{Doubt, Lookup, Printer};
+use crate::output::Kind;
 use crate::tool;
 
 const PROGRAM: &str = "grub-fstest";

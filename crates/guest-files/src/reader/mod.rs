@@ -8,14 +8,7 @@ mod xfs;
 use std::io::Write;
 
 use crate::layout::Content;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    File,
-    Directory,
-    /// A device, a pipe or a socket.
-    Special,
-}
+use crate::output::Kind;
 
 /// Prints a file's bytes, or a directory's entries.
 pub type Printer<'a> = Box<dyn FnOnce(&mut dyn Write) -> anyhow::Result<()> + 'a>;

@@ -7,32 +7,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 
-use super::{Doubt, Kind, Lookup, Printer};
+use super::{Doubt, Lookup, Printer};
+use crate::output::{Entry, Inode, InodeKind, Kind, compact_time};
 
 /// Linux's limits.
 const MOST_LINKS: usize = 40;
 const LONGEST_LINK: u64 = 4096;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum InodeKind {
-    Link,
-    Plain(Kind),
-}
-
-#[derive(Debug, Clone)]
-pub struct Inode {
-    pub number: u64,
-    pub kind: InodeKind,
-    pub size: u64,
-    /// When its data was last changed, as ctime(3) prints that.
-    pub modified: String,
-}
-
-/// A name in a directory.
-pub struct Entry {
-    pub name: Vec<u8>,
-    pub inode: u64,
-}
 
 pub trait Tree {
     fn root(&self) -> anyhow::Result<Inode>;
@@ -171,12 +151,4 @@ fn list(tree: &impl Tree, directory: &Inode, out: &mut dyn Write) -> anyhow::Res
         }
     }
     Ok(writeln!(out)?)
-}
-
-/// Turns `Sat Jan  9 22:40:18 2027` into `20270109224018`.
-fn compact_time(time: &str) -> Option<String> {
-    const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let [_, month, day, clock, year] = time.split_whitespace().collect::<Vec<_>>()[..] else { return None };
-    let month = MONTHS.iter().position(|name| *name == month)? + 1;
-    Some(format!("{year}{month:02}{day:0>2}{}", clock.replace(':', "")))
 }

@@ -7,14 +7,14 @@ use std::collections::HashSet;
 use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::str::FromStr;
 
 use anyhow::{Context, ensure};
 use md_format::Medium;
 
-use super::Kind;
-use super::tree::{Entry, Inode, InodeKind, Tree};
+use super::tree::Tree;
 use crate::device::Device;
+use crate::output::xfs::{self, Extent, Geometry, field};
+use crate::output::{Entry, Inode};
 use crate::tool;
 
 const COPY_BYTES: u64 = 1 << 20;
@@ -23,18 +23,8 @@ pub struct Xfs<'a> {
     file: &'a Path,
     device: &'a Device,
     root: u64,
-    block_size: u64,
-    blocks_per_group: u64,
+    geometry: Geometry,
     logged: HashSet<u64>,
-}
-
-/// A run of a file's blocks. All numbers are bytes.
-struct Extent {
-    offset: u64,
-    length: u64,
-    on_device: u64,
-    /// It is preallocated, and reads as zeros.
-    is_unwritten: bool,
 }
 
 impl<'a> Xfs<'a> {
@@ -45,8 +35,10 @@ impl<'a> Xfs<'a> {
             file,
             device,
             root: field(&superblock, "rootino")?,
-            block_size: field(&superblock, "blocksize")?,
-            blocks_per_group: field(&superblock, "agblocks")?,
+            geometry: Geometry {
+                block_size: field(&superblock, "blocksize")?,
+                blocks_per_group: field(&superblock, "agblocks")?,
+            },
             logged,
         })
     }
@@ -54,26 +46,7 @@ impl<'a> Xfs<'a> {
     fn extents(&self, inode: &Inode) -> anyhow::Result<Vec<Extent>> {
         let text =
             ask_text(self.file, &format!("inode {}\nprint core.nextents core.realtime\nbmap -d\n", inode.number))?;
-        ensure!(field::<u8>(&text, "core.realtime")? == 0, "the file is on a realtime device");
-        let extents: Vec<Extent> = text.lines().filter_map(|line| self.parse_extent(line)).collect();
-        ensure!(extents.len() == field::<usize>(&text, "core.nextents")?, "the list of the file's blocks is damaged");
-        Ok(extents)
-    }
-
-    /// Parses `data offset 3 startblock 27 (0/27) count 1 flag 0`. In parentheses are the group, and the block in it.
-    fn parse_extent(&self, line: &str) -> Option<Extent> {
-        let words: Vec<&str> = line.split([' ', '(', '/', ')']).filter(|word| !word.is_empty()).collect();
-        let ["data", "offset", offset, "startblock", _, group, block, "count", count, "flag", flag] = words[..] else {
-            return None;
-        };
-        let number = |word: &str| word.parse::<u64>().ok();
-        let block = number(group)?.checked_mul(self.blocks_per_group)?.checked_add(number(block)?)?;
-        Some(Extent {
-            offset: number(offset)?.checked_mul(self.block_size)?,
-            length: number(count)?.checked_mul(self.block_size)?,
-            on_device: block.checked_mul(self.block_size)?,
-            is_unwritten: flag != "0",
-        })
+        xfs::extents(&text, self.geometry)
     }
 }
 
@@ -81,20 +54,7 @@ impl<'a> Xfs<'a> {
 fn logged_inodes(file: &Path) -> anyhow::Result<HashSet<u64>> {
     let mut command = tool::limited("xfs_logprint");
     command.args(["-t"]).arg(file);
-    // The text of a large log would not fit into memory.
-    let (inodes, output) = tool::stream(&mut command, |text| {
-        let mut inodes = HashSet::new();
-        for line in io::BufRead::split(io::BufReader::new(text), b'\n') {
-            let line = line?;
-            let line = String::from_utf8_lossy(&line);
-            if line.trim_start().starts_with("INODE:") {
-                let number = line.split_whitespace().find_map(|word| word.strip_prefix("ino:0x"));
-                let number = number.and_then(|number| u64::from_str_radix(number, 16).ok());
-                inodes.insert(number.ok_or_else(|| io::Error::other(format!("xfs_logprint has printed: {line}")))?);
-            }
-        }
-        Ok(inodes)
-    })?;
+    let (inodes, output) = tool::stream(&mut command, |text| xfs::logged_inodes(io::BufReader::new(text)))?;
     ensure!(output.status.code() != Some(tool::NOT_INSTALLED), "XFS needs its tools: apt-get install xfsprogs");
     tool::checked(output).context("its log cannot be read")?;
     Ok(inodes)
@@ -109,26 +69,6 @@ fn ask(file: &Path, script: &str) -> anyhow::Result<Vec<u8>> {
 
 fn ask_text(file: &Path, script: &str) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&ask(file, script)?).into_owned())
-}
-
-/// The value in the line `name = value`.
-fn field<T: FromStr>(text: &str, name: &str) -> anyhow::Result<T> {
-    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(" = "));
-    value.and_then(|value| value.parse().ok()).with_context(|| format!("xfs_db shows no {name}"))
-}
-
-/// Parses one entry of `ls`, and returns the text after it. An entry has a position, an inode, a type, a hash, the
-/// length of the name, the name and a verdict.
-fn parse_entry(mut text: &[u8]) -> Option<(Entry, &[u8])> {
-    let mut words = Vec::new();
-    for _ in 0..5 {
-        let trimmed = text.trim_ascii_start();
-        let end = trimmed.iter().position(|byte| *byte == b' ')?;
-        words.push(std::str::from_utf8(&trimmed[..end]).ok()?);
-        text = &trimmed[end + 1..];
-    }
-    let (name, rest) = text.split_at_checked(words[4].parse().ok()?)?;
-    Some((Entry { name: name.to_vec(), inode: words[1].parse().ok()? }, rest.strip_prefix(b" (good)\n")?))
 }
 
 impl Tree for Xfs<'_> {
@@ -146,34 +86,15 @@ impl Tree for Xfs<'_> {
 
     fn entries(&self, directory: &Inode) -> anyhow::Result<Vec<Entry>> {
         let listing = ask(self.file, &format!("inode {}\nls\n", directory.number))?;
-        let mut text = &listing[..];
-        let mut entries = Vec::new();
-        while !text.is_empty() {
-            let (entry, rest) = parse_entry(text).context("a directory is damaged")?;
-            entries.push(entry);
-            text = rest;
-        }
-        // Each has `.` and `..`.
-        ensure!(entries.len() >= 2, "a directory is damaged");
-        Ok(entries)
+        xfs::entries(&listing).context("a directory is damaged")
     }
 
     fn inodes(&self, numbers: &[u64]) -> anyhow::Result<Vec<Inode>> {
         let request = |number: &u64| format!("inode {number}\nprint core.mode core.size core.mtime.sec\n");
         let text = ask_text(self.file, &numbers.iter().map(request).collect::<String>())?;
-        let lines: Vec<&str> = text.lines().collect();
+        let lines: Vec<&str> = text.split_inclusive('\n').collect();
         ensure!(lines.len() == 3 * numbers.len(), "an inode is damaged");
-        let inode = |(number, lines): (&u64, &[&str])| {
-            let kind = match u32::from_str_radix(&field::<String>(lines[0], "core.mode")?, 8)? & 0o170_000 {
-                0o100_000 => InodeKind::Plain(Kind::File),
-                0o040_000 => InodeKind::Plain(Kind::Directory),
-                0o120_000 => InodeKind::Link,
-                _ => InodeKind::Plain(Kind::Special),
-            };
-            let size = field(lines[1], "core.size")?;
-            Ok(Inode { number: *number, kind, size, modified: field(lines[2], "core.mtime.sec")? })
-        };
-        numbers.iter().zip(lines.chunks(3)).map(inode).collect()
+        numbers.iter().zip(lines.chunks(3)).map(|(number, lines)| xfs::inode(*number, &lines.concat())).collect()
     }
 
     fn link_target(&self, link: &Inode) -> anyhow::Result<Vec<u8>> {
