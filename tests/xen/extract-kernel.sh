@@ -4,7 +4,7 @@
 . "$(dirname -- "$0")/../lib/base.sh"
 private_mounts
 . "$top/tests/lib/restic.sh"
-requires debugfs fusermount3 grub-fstest jq losetup lvm mformat mkfs.xfs nbdfuse nbdkit sfdisk xfs_io perl
+requires debugfs fusermount3 genisoimage grub-fstest jq losetup lvm mformat mkfs.xfs mkzftree nbdfuse nbdkit sfdisk xfs_io perl
 (: <>/dev/fuse) 2>/dev/null || skip 'needs FUSE'
 . "$top/tests/lib/domu.sh"
 cd "$tmp"
@@ -62,7 +62,7 @@ in_partition() {
 truncate -s 36M group
 disk=$(losetup -f --show group) || skip 'needs a free loop device'
 cleanup "losetup -d $disk"
-guests_lvm() { lvm "$@" -qq --devices "$disk" --driverloaded n --config 'global/activation=0 backup { backup=0 archive=0 }'; }
+guests_lvm() { lvm "$@" -qq --devices "$disk${second:+,$second}" --driverloaded n --config 'global/activation=0 backup { backup=0 archive=0 }'; }
 guests_lvm vgcreate its-vg "$disk"
 guests_lvm lvcreate -an -Zn -l 4 -n root its-vg "$disk:4-7"
 guests_lvm lvextend -l 8 its-vg/root
@@ -129,6 +129,61 @@ in_lvm xfs
 backup_of before group >backup
 refuses /holes 'put one of (lvm/its--vg-root) (lvm/its--vg-root~2) in front'
 
+echo 'a volume in two stripes, which was extended by linear segments'
+truncate -s 36M left right
+disk=$(losetup -f --show left) && cleanup "losetup -d $disk"
+second=$(losetup -f --show right) && cleanup "losetup -d $second"
+guests_lvm vgcreate wide "$disk" "$second"
+guests_lvm lvcreate -an -Zn -i 2 -I 64k -l 2 -n root wide "$disk:1" "$second:2"
+guests_lvm lvextend -i 1 -l 4 wide/root "$second:0-1"
+guests_lvm lvextend -i 1 -l 8 wide/root "$disk:2-5"
+# The extents have 4 MiB, and begin at 1 MiB.
+perl -e 'open LEFT, "+<left" and open RIGHT, "+<right" or die; seek LEFT, 5 << 20, 0; seek RIGHT, 9 << 20, 0;
+    print { $_ % 2 ? RIGHT : LEFT } (read(STDIN, $chunk, 65536) && $chunk) for 0 .. 127' <ext4
+dd if=ext4 of=right bs=1M skip=8 count=8 seek=1 conv=notrunc status=none
+dd if=ext4 of=left bs=1M skip=16 seek=9 conv=notrunc status=none
+# GRUB confirms that these are LVM's places.
+grub-fstest -c 2 left right cat '(lvm/wide-root)0+65536' | cmp - ext4
+backup_of right left >backup
+for file in /folder/file /scattered /busy/new; do is_right "$file"; done
+lists /many/
+backup_of left >backup
+refuses /folder/file '(lvm/wide-root): one of its disks is not in the backup'
+
+echo 'a kind of volume that only GRUB assembles'
+guests_lvm lvremove wide/root
+guests_lvm lvcreate -an -Zn -l 8 -n one wide "$disk"
+guests_lvm lvcreate -an -Zn -l 8 -n other wide "$second"
+# lvcreate makes no mirror without device-mapper.
+guests_lvm vgcfgbackup -f metadata wide
+sed -i 's/, "VISIBLE"//; /logical_volumes {/a root { id = "mirror-0000-0000-0000-0000-0000-000000" status = ["READ", "WRITE", "VISIBLE"]\
+segment_count = 1 segment1 { start_extent = 0 extent_count = 8 type = "mirror" mirror_count = 2 region_size = 4096 mirrors = ["one", 0, "other", 0] } }' metadata
+guests_lvm vgcfgrestore -f metadata wide
+in_both_legs() {
+    for leg in left right; do dd if="$1" of=$leg bs=1M seek=1 conv=notrunc status=none; done
+    backup_of left right >backup
+}
+# GRUB does not know the feature inline_data.
+in_both_legs ext4
+refuses /folder/file '(lvm/wide-root): it is a volume of the type mirror'
+crashed usual mkfs.ext4 -q -F -b 4096 -E nodiscard
+in_both_legs usual
+refuses /folder/file 'may be wrong: (lvm/wide-root): only GRUB reads this one'
+cmp out kernel/folder/file
+refuses /busy/changed 'may be wrong'
+refuses /busy/new 'cannot be looked up in (lvm/wide-root)'
+
+echo 'a file system that only GRUB reads: Linux would unpack this file'
+mkdir plain
+seq 20000 >plain/numbers
+mkzftree plain packed
+genisoimage -quiet -R -z -o disc packed
+backup_of disc ext4 >backup
+refuses /numbers 'may be wrong: (loop0): only GRUB reads this one'
+refuses /none 'cannot be looked up in (loop0)'
+is_right /holes
+says 'is from (loop1); others may have it too: (loop0)'
+
 # member NAME TEXT: a disk of a mirror from tests/golden/md, with this text in /file.
 member() {
     truncate -s 16M "$1"
@@ -157,3 +212,9 @@ is_right /holes
 is_right /nothing
 fails 0 domu-restore --extract '(loop0)/empty/' backup
 refuses /none 'no such file'
+
+echo 'a crash has left a file of FAT with more bytes than clusters'
+entry=$(grep -abo 'HOLES      ' fat | cut -d : -f 1)
+printf '\0\0\20\0' | dd of=fat bs=1 seek=$((entry + 28)) conv=notrunc status=none
+backup_of fat >backup
+refuses /holes 'is incomplete'

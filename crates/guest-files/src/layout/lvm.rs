@@ -94,8 +94,9 @@ fn map(group: &Vg, lv: &Lv, volumes: &[PhysicalVolume]) -> anyhow::Result<Arc<De
         };
         let length = bytes(segment.count);
         let chunk = match stripe_size {
-            Some(sectors) if areas.len() > 1 => sectors.saturating_mul(SECTOR),
-            _ => length,
+            _ if areas.len() == 1 => length,
+            Some(sectors) => sectors.saturating_mul(SECTOR),
+            None => bail!("its stripes have no size"),
         };
         segments.push(Segment { length, chunk, stripes: areas.iter().map(stripe).collect::<anyhow::Result<_>>()? });
     }

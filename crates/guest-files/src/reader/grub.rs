@@ -1,10 +1,12 @@
 //! Reads any other file system with grub-fstest(1).
 
-use std::ffi::OsString;
-use std::io;
+use std::ffi::{OsStr, OsString};
+use std::io::{self, Write};
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::process::Command;
+
+use anyhow::ensure;
 
 use super::{Doubt, Lookup, Printer};
 use crate::output::Kind;
@@ -22,8 +24,8 @@ pub struct Grub {
 impl Grub {
     /// The file system in `file`, which blkid(8) calls `kind`. Btrfs may go on in the guest's `disks`.
     pub fn on_file(file: PathBuf, disks: &[PathBuf], kind: &str) -> Self {
-        // These have neither a journal nor unwritten blocks.
-        let doubt = if matches!(kind, "vfat" | "iso9660") { None } else { Some(Doubt::Unverified) };
+        // FAT has no journal, no unwritten blocks, no links and no compression.
+        let doubt = if kind == "vfat" { None } else { Some(Doubt::Unverified) };
         Self { files: [&[file], disks].concat(), device: "loop0".to_owned(), doubt }
     }
 
@@ -57,14 +59,33 @@ impl Grub {
         } else {
             anyhow::bail!("{complaint}");
         };
-        let print: Printer<'a> = Box::new(move |out| {
-            let (tool, verb): (_, &[&str]) = match kind {
-                Kind::Directory => (tool::limited(PROGRAM), &["ls", "--", "-la"]),
-                Kind::File | Kind::Special => (Command::new(PROGRAM), &["cat"]),
-            };
-            let (_, output) = tool::stream(self.with_files(tool).args(verb).arg(path), |data| io::copy(data, out))?;
-            tool::checked(output).map(drop)
+        let print: Printer<'a> = Box::new(move |out| match kind {
+            Kind::Directory => self.list(&path, out),
+            Kind::File | Kind::Special => self.copy(&path, out),
         });
         Ok(Lookup { found: Some((kind, print)), doubt: self.doubt })
+    }
+
+    fn list(&self, path: &OsStr, out: &mut dyn Write) -> anyhow::Result<()> {
+        let mut command = self.with_files(tool::limited(PROGRAM));
+        let (_, output) = tool::stream(command.args(["ls", "--", "-la"]).arg(path), |data| io::copy(data, out))?;
+        tool::checked(output)?;
+        Ok(())
+    }
+
+    fn copy(&self, path: &OsStr, out: &mut dyn Write) -> anyhow::Result<()> {
+        let mut command = self.with_files(Command::new(PROGRAM));
+        let (copied, output) = tool::stream(command.arg("cat").arg(path), |data| io::copy(data, out))?;
+        tool::checked(output)?;
+        // GRUB stops without a complaint where a file's blocks end before its size, as after a crash in FAT.
+        ensure!(self.has_at_most(path, copied)?, "its blocks end after {copied} bytes");
+        Ok(())
+    }
+
+    /// GRUB refuses to skip more bytes than the file's size.
+    fn has_at_most(&self, path: &OsStr, size: u64) -> anyhow::Result<bool> {
+        let mut command = self.with_files(tool::limited(PROGRAM));
+        let output = command.args(["-s", &(size + 1).to_string(), "-n", "1", "crc"]).arg(path).output()?;
+        Ok(tool::complaint(&output).is_some_and(|complaint| complaint.contains("invalid skip value")))
     }
 }

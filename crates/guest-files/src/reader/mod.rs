@@ -25,7 +25,7 @@ pub struct Lookup<'a> {
 pub enum Doubt {
     #[error("the file or a directory on its path has changes in the log of XFS, which only a kernel can replay")]
     Logged,
-    #[error("only GRUB reads this one, and it ignores journals and preallocated blocks")]
+    #[error("only GRUB reads this one, and it ignores journals, preallocated blocks and some kinds of compression")]
     Unverified,
 }
 
