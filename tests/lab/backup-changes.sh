@@ -9,7 +9,6 @@
 . "$top/tests/lib/halves.sh"
 . "$top/tests/lib/three-hosts.sh"
 . "$top/tests/lib/restic.sh"
-. "$top/tests/lib/released.sh"
 . "$top/tests/lib/steps.sh"
 steps_are "$@" <<'END'
 setup
@@ -19,7 +18,6 @@ restarted
 falsified
 power_cut
 latency
-older_host
 END
 
 setup() {
@@ -98,23 +96,6 @@ power_cut() {
     "$LAB" kill node1
     await node2 60 '! cluster-stat locks | grep D_db'
     comes_back
-    reads_all
-}
-changes_to_aoe() {
-    transport=aoe
-    for host in $hosts; do on "$host" 'echo aoe >/etc/cluster/transport; kill -HUP $(cat /run/target.pid)'; done
-    for host in $hosts; do await "$host" 30 '! aoe-stat && [ -z "$(ls /sys/kernel/config/nvmet/subsystems)" ]'; done
-    for host in $hosts; do stop "$host" target && daemon "$host" target "$(target_of "$host" "${host#node}")"; done
-    all_hosts_run
-    is_whole_now
-}
-# That version has only AoE, so this step is the last.
-older_host() {
-    released a714f47a vg-tool
-    "$LAB" push node2 "$old/vg-tool" /run/vg-tool
-    on node1 'xen-domctl destroy db'
-    [ "$transport" = aoe ] || changes_to_aoe
-    on node2 '/run/vg-tool lvchange -aey vg/db' && writes node2 600 && on node2 '/run/vg-tool lvchange -an vg/db'
     reads_all
 }
 

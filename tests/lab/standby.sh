@@ -9,7 +9,6 @@
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/failures.sh"
 . "$top/tests/lib/guests.sh"
-. "$top/tests/lib/released.sh"
 . "$top/tests/lib/steps.sh"
 # Some steps hold the switch back, and the others are quicker with it. lab/sealing has a twin with the watchdog.
 fencing=switch more_programs=xen-standby between_looks=1
@@ -22,7 +21,7 @@ $(printf '%s enrolled\n' remus_killed saver_killed feed_killed twin_killed recei
     restorer_killed others_killed killed_in_first_copy twin_killed_in_failover receiver_killed_in_failover twin_lost \
     slow_fencing twin_killed_in_fencing receiver_killed_in_fencing twin_killed_before_its_answer \
     storage_cable twins_storage_cable public_cable twins_public_cable isolated held neighbours backed_up changed maintained lasts \
-    killed_in_renewal renewed cut_in_renewal own_script older_host burst restless hangs rebooted second_disk finish)
+    killed_in_renewal renewed cut_in_renewal own_script burst restless hangs rebooted second_disk finish)
 END
 
 setup() {
@@ -104,17 +103,6 @@ own_script() {
     twin_killed
     power_cut
     on "$here" 'rm /run/own-script && sed -i /own-script/d /etc/xen/scripts/vif-bridge'
-}
-
-# The released xen-standby takes over from this one, and then feeds it. The second power cut removes it.
-older_host() {
-    released a714f47a xen-standby
-    on "$other" 'mkdir -p /run/first && ln -sf /opt/fivenines/xen-domctl /run/first/'
-    "$LAB" push "$other" "$old/xen-standby" /run/first/
-    twin_killed
-    await "$other" 10 'readlink /proc/$(cat /run/xen-standby.pid)/exe | grep /run/first/'
-    power_cut
-    power_cut
 }
 
 # The same without a twin, to compare with.

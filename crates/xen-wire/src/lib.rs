@@ -1,7 +1,7 @@
 //! Carries a guest's memory to another host, for a migration or for a twin.
 //!
-//! A Noise session copies each byte several times, and its cipher is slower than a fast network. So if the destination
-//! knows this format, the source's first message is the letter `K` and a new random key. From then
+//! A Noise session copies each byte several times, and its cipher is slower than a fast network. So before any memory,
+//! the source sends the letter `K` and a new random key. From then
 //! on the source writes the records of `cipher`. The last byte of a record says whether the rest is an ordinary
 //! message or a piece of memory from the [`packer`]. The destination's few messages stay in the Noise session.
 #![forbid(unsafe_code)]
@@ -23,8 +23,6 @@ pub use priority::{end_giving_way, give_way};
 
 /// Longest message: a domain's configuration, or a piece of its memory.
 pub const MAX_MESSAGE: usize = 2 << 20;
-/// The kind of a message with a piece of the domain's memory.
-pub const DATA: u8 = b'D';
 /// Largest piece of memory in one message. Large pieces mean fewer handovers between threads or processes, and each
 /// handover costs time.
 pub const PIECE: usize = 256 << 10;
@@ -72,10 +70,6 @@ impl Outlet {
         self.session.send_joined(&[KEY], &key)
     }
 
-    pub fn packs(&self) -> bool {
-        self.cipher.is_some()
-    }
-
     /// Whether a send would have to wait for the network.
     pub fn is_full(&self) -> bool {
         poll(&mut [PollFd::new(self.session.stream().as_fd(), PollFlags::POLLOUT)], PollTimeout::ZERO) == Ok(0)
@@ -87,9 +81,10 @@ impl Outlet {
     }
 
     /// Sends a piece of memory, and returns how many bytes that took. The contents of `piece` are lost.
+    /// [`Self::start_packing`] comes first.
     pub fn send_piece(&mut self, piece: &mut Vec<u8>, may_compress: bool) -> io::Result<usize> {
         let Some(cipher) = &mut self.cipher else {
-            return self.session.send_joined(&[DATA], piece).map(|()| piece.len());
+            return Err(io::Error::other("internal error: memory is sent before its key"));
         };
         self.packer.pack(piece, may_compress);
         piece.push(PACKED);
@@ -122,10 +117,6 @@ impl Inlet {
     pub fn new(session: Receiver) -> (Self, SyncSender<Vec<u8>>) {
         let (used, spare) = mpsc::sync_channel(WINDOW);
         (Self { session, cipher: None, packer: Packer::default(), spare }, used)
-    }
-
-    pub fn unpacks(&self) -> bool {
-        self.cipher.is_some()
     }
 
     /// The next message. `None`: the source has closed the connection.

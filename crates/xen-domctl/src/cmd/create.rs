@@ -242,7 +242,7 @@ impl Started<'_> {
         }
         let record = registry::entry_of(domain, volumes.clone());
         let node = cluster.client.status()?.node;
-        // A domain started by an early version of this program has no entry in the cluster, only a note on its host.
+        // If a running domain has no entry in the cluster, its note on this host tells its volumes.
         let noted = |held: &Held| {
             let domain = run.read(&held.domain).ok().flatten().filter(|_| held.holder.node == node)?;
             let volumes = context.vg_tool.uses(&domain).unwrap_or_default();

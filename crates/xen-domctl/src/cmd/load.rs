@@ -71,7 +71,6 @@ impl Load {
 
 fn ask(context: &Context, domain: &str) -> anyhow::Result<Vec<Load>> {
     let host = Host::of(context, domain).ok_or_else(|| No("the host is not a member of the cluster".into()))?;
-    ensure!(!host.member.is_before_0_6(), "the host needs version 0.6.0 or later");
     let (words, mut answer) = (["load", "--json", domain].map(String::from).to_vec(), Vec::new());
     let exit = host.run_into(host.connect(&Options::default())?, words, false, &context.signals, &mut |bytes| {
         answer.extend(bytes);

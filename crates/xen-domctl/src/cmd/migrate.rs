@@ -136,9 +136,7 @@ fn try_once(
     link::established(session.sender.stream())?;
     xen_wire::give_way(session.sender.stream());
     let mut outlet = Outlet::new(session.sender);
-    if welcome.unpacks {
-        outlet.start_packing().with_context(|| node.to_owned())?;
-    }
+    outlet.start_packing().with_context(|| node.to_owned())?;
     let driver = SourceDriver::new(
         context,
         name,

@@ -78,7 +78,7 @@ fn write(cluster: &mut Cluster, order: &Order, wish: Wish, began: Instant) -> an
         let takes_back = wish == Wish::Start && situation.is_deaf(name);
         let ending = holder.filter(|_| wish != Wish::Start || situation.is_asked_to_end(name) && !takes_back);
         if let Some(holder) = ending.filter(|holder| situation.is_member(&holder.node)) {
-            check_keeper(cluster, &situation, name, &holder.node)?;
+            check_keeper(&situation, name, &holder.node)?;
             if wish == Wish::Restart {
                 check_place(&situation, name, former)?;
             }
@@ -121,14 +121,12 @@ fn refuse_paused(situation: &Situation, name: &str) -> Result<(), No> {
     Err(No(format!("{name}: is paused on {}: first type there: xen-domctl unpause {name}", holder.node)))
 }
 
-fn check_keeper(cluster: &mut Cluster, situation: &Situation, name: &str, host: &str) -> anyhow::Result<()> {
-    let is_old = cluster.client.status()?.members.iter().any(|it| it.name == host && it.is_before_0_5());
+fn check_keeper(situation: &Situation, name: &str, host: &str) -> anyhow::Result<()> {
     let report = situation.nodes.get(host).and_then(|node| node.report.as_ref());
     let is_kept = report.is_some_and(|report| !report.value.missing.contains(&Part::XenKeeper));
-    let why = if is_old { "is of an earlier version" } else { "does not run" };
     ensure!(
-        is_kept && !is_old,
-        No(format!("{name}: is on {host}, whose xen-keeper {why}: use xen-domctl shutdown {name}"))
+        is_kept,
+        No(format!("{name}: is on {host}, whose xen-keeper does not run: use xen-domctl shutdown {name}"))
     );
     Ok(())
 }

@@ -8,7 +8,6 @@ use xen_host::needs;
 const GRUB_FOR_PVH: &str = "/usr/lib/grub-xen/grub-i386-xen_pvh.bin";
 
 /// The text that the cluster stores for a person's file. Lines are only appended, so messages name the file's own lines.
-/// They say outright what an older host would read otherwise.
 pub fn as_enrolled(text: &str) -> String {
     let settings = file::parse(text.as_bytes()).unwrap_or_default();
     let get = |key: &str| match &settings.iter().find(|setting| setting.key == key)?.value {

@@ -28,10 +28,7 @@ pub fn claim(cluster: &mut Cluster, run: &RunDir, name: &str) -> anyhow::Result<
     // This host has seen the grant of the lock, and so all that the former holder has written.
     let (_, Some(entry)) = cluster.client.get(&keys::twin(name), true)? else { return Ok(None) };
     cluster.client.delete(&entry.key, None)?;
-    // An earlier version starts a domain without deleting that record.
-    let (_, started) = cluster.client.get(&keys::registry(name), true)?;
-    let is_last_run = started.is_some_and(|started| started.revision < entry.revision);
-    let twin = serde_json::from_str::<Twin>(&entry.value).ok().filter(|twin| is_last_run && !twin.id.is_empty());
+    let twin = serde_json::from_str::<Twin>(&entry.value).ok().filter(|twin| !twin.id.is_empty());
     let Some((twin, note)) = twin.zip(run.marked(name, Mark::Twin)) else { return Ok(None) };
     Ok(Some((twin.id, notes::parse_note(note.as_bytes(), &run.path_of(name, Mark::Twin))?)))
 }

@@ -1,5 +1,5 @@
 //! The messages between the two hosts of a migration. The first byte is the kind of the message.
-//! Memory follows as raw bytes, everything else as JSON.
+//! The rest is JSON. The guest's memory has a form of its own: see [`xen_wire`].
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use xen_host::blkfront::queues::Queues;
 use xen_host::memory;
 use xen_host::needs::Need;
-use xen_wire::{DATA, Inlet, Received, unreadable};
+use xen_wire::{Inlet, Received, unreadable};
 pub use xen_wire::{MAX_MESSAGE, PIECE, WINDOW};
 
 use crate::volume::write_cache::Caches;
@@ -46,10 +46,10 @@ pub struct Welcome {
     /// vg-keeper runs on the destination.
     #[serde(default)]
     pub keeps_copies: bool,
-    /// The host also accepts sessions for commands, see [`crate::remote`].
+    /// Always true. Without it, a host of 0.6.0 sends no commands: see [`crate::remote`].
     #[serde(default)]
     pub runs_commands: bool,
-    /// The host takes packed memory, see [`super::wire`], and acknowledges it with [`ToSource::Taken`].
+    /// Always true. Without it, a host of 0.6.0 does not pack the memory that it sends.
     #[serde(default)]
     pub unpacks: bool,
 }
@@ -86,7 +86,7 @@ pub struct Start {
     /// The memory that the domain has now, in MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<u64>,
-    /// The destination may book its part of the pause. A source of an older version would then drop its own part.
+    /// Always true. Without it, a destination of 0.6.0 does not book its part of the pause.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shares_pause: bool,
 }
@@ -167,15 +167,12 @@ impl ToDestination {
         inlet.receive()?.map(decode).transpose()
     }
 
+    /// # Panics
+    /// This is [`Self::Data`], which [`xen_wire::Outlet::send_piece`] sends.
     pub fn encode(&self) -> Vec<u8> {
         match self {
             Self::Start(start) => tagged(b'S', start),
-            Self::Data(bytes) => {
-                let mut message = Vec::with_capacity(bytes.len() + 1);
-                message.push(DATA);
-                message.extend_from_slice(bytes);
-                message
-            }
+            Self::Data(_) => unreachable!("memory is sent as packed pieces"),
             Self::Go => b"G".to_vec(),
             Self::Cancel => b"C".to_vec(),
             Self::TookBack => b"T".to_vec(),
@@ -186,7 +183,6 @@ impl ToDestination {
     pub fn decode(message: &[u8]) -> Result<Self, String> {
         match message.split_first() {
             Some((b'S', json)) => untagged(json).map(Self::Start),
-            Some((&DATA, bytes)) => Ok(Self::Data(bytes.to_vec())),
             Some((b'G', [])) => Ok(Self::Go),
             Some((b'C', [])) => Ok(Self::Cancel),
             Some((b'T', [])) => Ok(Self::TookBack),
@@ -261,8 +257,6 @@ mod tests {
     fn every_message_reads_back() {
         let to_destination = [
             ToDestination::Start(start().into()),
-            ToDestination::Data(vec![0, 255, 7]),
-            ToDestination::Data(Vec::new()),
             ToDestination::Go,
             ToDestination::Cancel,
             ToDestination::TookBack,
@@ -286,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_said_is_as_hosts_of_the_first_release_write_it() {
+    fn empty_fields_are_left_out() {
         let hello = r#"{"version":1,"from":"a","domain":"g"}"#;
         let read: Hello = serde_json::from_str(hello).unwrap();
         assert_eq!(serde_json::to_string(&read).unwrap(), hello);

@@ -72,7 +72,7 @@ pub fn tidy_guarded(context: &Context, run: &RunDir, cluster: &mut Cluster, name
     let rows = if ours { arrived(&context.xl, &identity)? } else { context.xl.find(&identity)? };
     let own = rows.iter().find(|row| !row.is_half_moved());
     if let Some(row) = own.filter(|_| ours && !identity.has_uuid()) {
-        // An early version wrote no UUID into the note. Add it, so that the domain is found under any name.
+        // The note lacks the UUID. Add it, so that the domain is found under any name.
         domain.set_uuid(&row.uuid);
         run.write(name, &domain.to_xl())?;
     }

@@ -51,23 +51,22 @@ impl Host {
     }
 
     /// # Errors
-    /// The host does not answer, or its version runs no commands. Nothing was done there.
+    /// The host does not answer. Nothing was done there.
     pub fn connect(&self, options: &Options) -> anyhow::Result<Session> {
         let (domain, node) = (&self.domain, &self.member.name);
         let key = conf::key(options.key.clone(), options.conf.clone())?;
         let address = conf::with_port(&self.member.address, options.port)?;
         let hello = Hello { version: VERSION, from: self.from.clone(), domain: domain.clone(), ..Hello::default() };
-        let refusal =
-            |why: &str| No(format!("{domain}: is on {node}, whose xen-domctl receive {why}; type the command there"));
         let session = link::connect(address)
             .and_then(|stream| Session::connect(stream, &key, PURPOSE, &link::encode_hello(&hello)))
-            .map_err(|error| refusal(&format!("does not answer: {error}")))?;
+            .map_err(|error| {
+                No(format!(
+                    "{domain}: is on {node}, whose xen-domctl receive does not answer: {error}; type the command there"
+                ))
+            })?;
         let welcome: Welcome = link::decode_hello(&session.hello)
             .with_context(|| format!("{node}: cannot read the greeting of its xen-domctl receive"))?;
         anyhow::ensure!(welcome.node == *node, "{address}: the host at this address is {}, not {node}", welcome.node);
-        if !welcome.runs_commands {
-            return Err(refusal("is of an earlier version").into());
-        }
         link::established(session.sender.stream())?;
         Ok(session)
     }

@@ -16,7 +16,7 @@ pub struct Order {
     pub words: Vec<String>,
     /// The command gets a pseudo terminal as its standard input and output.
     pub terminal: bool,
-    /// The login user who has typed the command. Releases before 0.5.0 leave this out.
+    /// The login user who has typed the command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
 }

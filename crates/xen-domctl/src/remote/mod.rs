@@ -6,5 +6,5 @@
 pub mod client;
 pub mod message;
 
-/// The version in the greeting of a session for a command. A host that knows only migrations refuses it.
+/// The version in the greeting of a session for a command. It tells such a session from a migration.
 pub const VERSION: u32 = 2;

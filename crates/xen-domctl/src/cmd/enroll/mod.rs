@@ -299,8 +299,8 @@ fn all_others_lack(situation: &Situation, need: &Need) -> bool {
     !reports.is_empty() && reports.iter().all(|report| report.value.lacks.contains(need))
 }
 
-/// The needs that count if another host has them, even if this one does not. An MTU is not among them, because older hosts
-/// and those without the bridge never report that they lack it. For an enrolled domain no new question is asked, because
+/// The needs that count if another host has them, even if this one does not. An MTU is not among them, because hosts
+/// without the bridge never report that they lack it. For an enrolled domain no new question is asked, because
 /// it would not fail over meanwhile.
 fn may_be_elsewhere(situation: &Situation, domain: &Domain) -> Vec<Need> {
     let is_asked = |need: &Need| situation.domains.values().any(|it| it.value.needs.contains(need));

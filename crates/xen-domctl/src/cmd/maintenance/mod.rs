@@ -35,11 +35,11 @@ pub struct Order {
     /// Print one JSON object
     #[arg(long, conflicts_with = "switch")]
     json: bool,
-    /// For node-drain: neither begin nor end a manual maintenance. That of 0.3.0 is a script, which may run during an upgrade
-    #[arg(long, hide = true, requires = "switch", conflicts_with = "evacuate")]
+    /// For node-drain: neither begin nor end a manual maintenance.
+    #[arg(skip)]
     drain: bool,
-    /// For node-drain: the host shuts down in any case, so refuse nothing
-    #[arg(long, hide = true, requires = "drain")]
+    /// For node-drain: the host shuts down in any case, so refuse nothing.
+    #[arg(skip)]
     going_down: bool,
 }
 

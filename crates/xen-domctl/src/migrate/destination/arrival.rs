@@ -17,8 +17,8 @@ use crate::migrate::driver::Moving;
 use crate::migrate::message::Start;
 use crate::volume::{Active, write_cache};
 
-/// Refuses the domain if this host is in maintenance. A source of an older version has not checked that. A maintenance
-/// that begins after this check waits for the domain, because a host with an offered lock does not count as empty.
+/// Refuses the domain if a maintenance of this host has begun since the source's own check. A maintenance that begins
+/// after this check waits for the domain, because a host with an offered lock does not count as empty.
 pub fn refuse_maintenance(domain: &Moving, socket: Option<PathBuf>) -> anyhow::Result<()> {
     Cluster::connect(socket)?.refuse_own_maintenance(&domain.name)
 }
@@ -73,7 +73,7 @@ fn check_and_note(run: &RunDir, name: &str, start: &Start) -> anyhow::Result<()>
         bail!("its disk {missing} is not on this host");
     }
     write_cache::check(&start.caches).map_err(anyhow::Error::msg)?;
-    // An older version on the source does not check these files before the migration, so warn here.
+    // These files were not checked before the migration if their list was too long for the greeting.
     for path in needs::files(&domain).iter().filter(|path| !Path::new(path).exists()) {
         log(format_args!("{name}: {path} is not on this host, and its next boot will need it"));
     }

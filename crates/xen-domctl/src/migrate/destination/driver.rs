@@ -14,7 +14,7 @@ use nines_proto::session::Session;
 use nix::poll::{PollFd, PollFlags};
 use xen_host::arrivals::Reservation;
 use xen_host::handshake;
-use xen_host::notes::{Guard, RunDir, parse_note};
+use xen_host::notes::{Guard, RunDir};
 use xen_host::pause::reconnect;
 use xen_host::program::Process;
 use xen_host::sharing::NoSearch;
@@ -58,14 +58,11 @@ impl Admitted<'_> {
     pub fn run(self) -> anyhow::Result<()> {
         let (mut inlet, used) = Inlet::new(self.session.receiver);
         // If receiving the first message fails, there is nothing to undo yet.
-        let mut start = match ToDestination::receive(&mut inlet).with_context(|| self.from.clone())? {
+        let start = match ToDestination::receive(&mut inlet).with_context(|| self.from.clone())? {
             Some(ToDestination::Start(start)) => *start,
             Some(_) => bail!("{}: protocol error: the first message does not start a migration", self.from),
             None => bail!("{}: the connection was closed", self.from),
         };
-        // A source of an older version does not say how much memory the domain has.
-        let noted = || parse_note(start.config.as_bytes(), &self.run.config(&self.name)).ok()?.number("memory");
-        start.memory = start.memory.or_else(noted);
         let volumes = start.uses().map_err(|why| anyhow!("{}: {why}", self.from))?;
         let machine = Destination::new(&start);
         let domain = Moving {
@@ -77,7 +74,7 @@ impl Admitted<'_> {
             xl: self.context.xl.clone(),
             vg_tool: self.context.vg_tool.clone(),
         };
-        let (taken, outlet) = (inlet.unpacks().then_some(0), Outlet::new(self.session.sender));
+        let outlet = Outlet::new(self.session.sender);
         let receive = move || ToDestination::receive(&mut inlet);
         let driver = Driver::new(domain, self.cluster, outlet, receive, |message| {
             message.map_or_else(Event::PeerGone, Event::Peer)
@@ -99,7 +96,7 @@ impl Admitted<'_> {
             feed: None,
             header: Header::default(),
             used,
-            taken,
+            taken: 0,
             hurry: None,
             _ending: ending,
             reservation: None,
@@ -120,8 +117,8 @@ struct DestinationDriver {
     header: Header,
     /// Takes back the memory of the pieces that xl has got.
     used: SyncSender<Vec<u8>>,
-    /// How many pieces xl has got. `None`: the source does not want to know.
-    taken: Option<usize>,
+    /// How many pieces xl has got.
+    taken: usize,
     /// Once this pipe is closed, xl has to exit within [`XL_ENDS`].
     hurry: Option<PipeWriter>,
     /// Dropping this pipe ends the thread that waits for the daemon to stop.
@@ -168,12 +165,12 @@ impl DestinationDriver {
             match feed.write_next() {
                 Ok(Some(piece)) => {
                     let _ = self.used.try_send(piece);
-                    self.taken = self.taken.map(|taken| taken + 1);
-                    if self.taken.is_some_and(|taken| taken % TAKEN == 0) {
+                    self.taken += 1;
+                    if self.taken.is_multiple_of(TAKEN) {
                         self.driver.send(&ToSource::Taken.encode());
                     }
                 }
-                // A source of an older version sends for as long as this host receives.
+                // A source that ignores the window must not fill this host's memory.
                 Ok(None) if feed.backlog() > WINDOW => {}
                 Ok(None) => {
                     if let Some(event) = self.driver.next_before(Instant::now()) {
@@ -287,7 +284,7 @@ impl DestinationDriver {
 
     /// Books the part of the pause that the source does not see.
     fn account_for_reconnection(&self) -> io::Result<()> {
-        let Some(id) = self.reconnecting.filter(|_| self.start.shares_pause) else { return Ok(()) };
+        let Some(id) = self.reconnecting else { return Ok(()) };
         let (name, socket) = (self.driver.domain.name.clone(), self.socket.clone());
         named("reconnect", move || {
             let Some(pause) = reconnect::measure(id) else { return };

@@ -123,7 +123,7 @@ impl SourceDriver {
             xl: context.xl.clone(),
             vg_tool: context.vg_tool.clone(),
         };
-        let window = Arc::new(Window::new(outlet.packs()));
+        let window = Arc::new(Window::default());
         let shared = Arc::clone(&window);
         let receive = move || receive(&mut receiver, &shared);
         let driver = Driver::new(domain, cluster, outlet, receive, |message| {

@@ -18,8 +18,6 @@ const URGENT: Duration = Duration::from_secs(30);
 /// Shared by the threads that read xl's stream, send it, and hear from the destination.
 #[derive(Debug, Default)]
 pub struct Window {
-    /// Whether the destination says what its xl has taken.
-    is_acknowledged: bool,
     pieces: Mutex<Pieces>,
     changed: Condvar,
 }
@@ -43,10 +41,6 @@ pub enum Shut {
 }
 
 impl Window {
-    pub fn new(is_acknowledged: bool) -> Self {
-        Self { is_acknowledged, ..Self::default() }
-    }
-
     fn pieces(&self) -> MutexGuard<'_, Pieces> {
         self.pieces.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -79,7 +73,6 @@ impl Window {
         self.change(|pieces| {
             pieces.is_urgent = is_suspended;
             pieces.sent += 1;
-            pieces.taken += usize::from(!self.is_acknowledged);
             pieces.spare.push(buffer);
         });
     }
@@ -111,8 +104,7 @@ mod tests {
 
     #[test]
     fn reading_waits_for_a_destination_that_acknowledges() {
-        assert_eq!(send_all(&Window::new(false)), 100);
-        let window = Window::new(true);
+        let window = Window::default();
         assert!(!window.is_backed_up());
         assert_eq!(send_all(&window), WINDOW);
         assert!(window.is_backed_up());

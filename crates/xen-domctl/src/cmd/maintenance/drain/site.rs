@@ -45,9 +45,9 @@ pub fn power_off(stop: u64) -> anyhow::Result<Exit> {
     // A host that fails here gets the next order all the same, which stops its keeper too.
     on_each(&all, &with_xen("timeout 15 xend stop"), ANSWER);
 
-    // All disks stay until the last guest has ended. A release before `--halt` knows only the second command.
+    // All disks stay until the last guest has ended.
     log(format_args!("shutting all guests down"));
-    let halt = with_xen(&format!("node-drain --halt --stop {stop} || node-drain --move 0 --stop {stop}"));
+    let halt = with_xen(&format!("node-drain --halt --stop {stop}"));
     let mut answering = Vec::new();
     for (host, status) in on_each(&all, &halt, Duration::from_secs(stop) + CLEAN_UP) {
         if host.is_some() && status == Some(NO_CONNECTION) {
