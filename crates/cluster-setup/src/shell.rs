@@ -50,7 +50,7 @@ impl Shell {
         }
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().with_context(|| command.get_program().display().to_string())?;
-        let words: Vec<String> = words.iter().map(|word| quoted(word.as_ref())).collect();
+        let words: Vec<String> = words.iter().map(|word| nines_cli::shell_quoted(word.as_ref())).collect();
         // Because of the braces, the shell runs nothing of a script that was cut short.
         let script = format!("{{\n{SCRIPT}\ncall {}\n}} </dev/null\n", words.join(" "));
         let stdin = child.stdin.take();
@@ -68,21 +68,5 @@ impl Shell {
             _ if said.is_empty() => Err(anyhow!("{}", output.status)),
             _ => Err(anyhow!(said)),
         }
-    }
-}
-
-fn quoted(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_word_reaches_the_shell_unchanged() {
-        let word = "it's \"$HOME\" `id` \\ ;\n*''";
-        let output = Command::new("sh").arg("-c").arg(format!("printf %s {}", quoted(word))).output().unwrap();
-        assert_eq!(output.stdout, word.as_bytes());
     }
 }

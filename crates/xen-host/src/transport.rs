@@ -82,7 +82,7 @@ pub fn pipe(path: &Path) -> anyhow::Result<()> {
 /// Quotes a path for sh.
 fn quoted(path: &Path) -> anyhow::Result<String> {
     let text = path.to_str().ok_or_else(|| anyhow!("{}: the path is not UTF-8", path.display()))?;
-    Ok(format!("'{}'", text.replace('\'', r"'\''")))
+    Ok(nines_cli::shell_quoted(text))
 }
 
 #[cfg(test)]

@@ -134,10 +134,10 @@ fn needs_root() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// `word` as one word of a shell's command line.
+/// `word` as one word of a command line that a person reads, so with quotes only where they are needed.
 fn quoted(word: &str) -> String {
     let is_plain = word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.,:+-/@".contains(&byte));
-    if is_plain { word.into() } else { format!("'{}'", nines_cli::clean(word).replace('\'', r"'\''")) }
+    if is_plain { word.into() } else { nines_cli::shell_quoted(&nines_cli::clean(word)) }
 }
 
 /// 16 random hexadecimal digits.
