@@ -6,13 +6,14 @@ requires jq
 mkdir "$tmp/bin"
 cat >"$tmp/bin/cluster-stat" <<END
 #!/bin/sh
-if [ "\$1" = fences ]; then cat "$tmp/fences.json"; else cat "$tmp/status.json"; fi || exit 2
+cat "$tmp/status.json" || exit 2
 END
 cat >"$tmp/bin/xen-domctl" <<END
 #!/bin/sh
 case \$1:\${3-} in
     maintenance:--json) cat "$tmp/\$2.json" && exit 1 || exit 2 ;;
     maintenance:on | maintenance:off) echo "\$2 \$3" >>"$tmp/done" ;;
+    maintenance:--may-reboot) ! grep -s . "$tmp/objection" >&2 ;;
     maintenance:) [ ! -e "$tmp/needed" ] ;;
     copies:) cat "$tmp/copies.json" || exit 2 ;;
 esac
@@ -27,8 +28,7 @@ export PATH="$tmp/bin:$PATH:${SCRIPTS:-$top/scripts/sbin}" PAUSE=0.05 RSH="$tmp/
 
 # cluster STATE-OF-C BOOT-OF-B
 cluster() {
-    jq -cn --arg c "$1" --arg boot "$2" '{node: "a", quorate: true, votes_needed: 2, votes_expected: 3,
-        votes: (if $c == "member" then 3 else 2 end),
+    jq -cn --arg c "$1" --arg boot "$2" '{node: "a",
         members: [{name: "a", state: "member"}, {name: "b", state: "member", $boot}, {name: "c", state: $c}]}' >"$tmp/new"
     mv "$tmp/new" "$tmp/status.json"
 }
@@ -62,6 +62,7 @@ did ''
 
 echo 'it waits for copies that it cannot read, for a majority without the host, and for a boot that it has seen'
 cluster lost first
+echo 'the cluster would have no majority without b' >"$tmp/objection"
 rm "$tmp/copies.json"
 start err sh -c "exec $(example --print fivenines-guide.7 upgrade) b"
 wait_for 10 said copies.json
@@ -70,31 +71,12 @@ did ''
 wait_for 10 said 'would have no majority without b'
 did 'b on,b apt-get -y install /root/fivenines-*.deb'
 cluster member first
+rm "$tmp/objection"
 wait_for 10 said status.json
 did 'b reboot'
 cluster member second
 wait "$pid" || fail "$(cat "$tmp/err")"
 did 'b off'
-
-echo 'of two voters that are no pair, none is rebooted while the watchdog of the other one is armed'
-# two PAIR BOOT-OF-B
-two() {
-    jq -cn --argjson pair "$1" --arg boot "$2" '{node: "a", quorate: true, votes: 2, votes_needed: 2, votes_expected: 2, $pair,
-        members: [{name: "a", state: "member"}, {name: "b", state: "member", $boot}]}' >"$tmp/new"
-    mv "$tmp/new" "$tmp/status.json"
-}
-for way_out in pair unarmed; do
-    two null first
-    echo '{"nodes": [{"node": "a", "armed": true}]}' >"$tmp/fences.json"
-    start err rolling-upgrade --reboot true b
-    wait_for 10 said 'the watchdog would reset the other voter'
-    did 'b on,b true'
-    if [ "$way_out" = pair ]; then two true first; else echo '{"nodes": []}' >"$tmp/fences.json"; fi
-    wait_for 10 said status.json
-    two null second
-    wait "$pid" || fail "$(cat "$tmp/err")"
-    did 'b reboot,b off'
-done
 
 echo 'a host whose vote is needed, or that may have a volume, is upgraded, and its reboot waits'
 cluster member first

@@ -30,6 +30,9 @@ for command in "1 xen-domctl create $tmp/new.cfg" "1 xen-domctl restore $tmp/db.
     is .empty true || fail "after $command: $(state .)"
 done
 
+echo 'no watchdog is armed, so rolling-upgrade may reboot it'
+fails 0 on 2 xen-domctl maintenance "$net.1" --may-reboot
+
 echo 'cluster-stat shows it'
 for view in '' --json; do on 2 cluster-stat $view | grep -qF "$net.1 is in maintenance" || fail "not in cluster-stat $view"; done
 on 2 cluster-stat --metrics - | grep -qxF "fivenines_node_maintenance{node=\"$net.1\"} 1" || fail 'not in the metrics'

@@ -3,6 +3,7 @@
 pub mod drain;
 pub mod emptiness;
 mod evacuate;
+mod reboot;
 
 use clap::ValueEnum;
 use nines_cli::{Exit, No, clean, log};
@@ -35,6 +36,9 @@ pub struct Order {
     /// Print one JSON object
     #[arg(long, conflicts_with = "switch")]
     json: bool,
+    /// For rolling-upgrade: exit with 1 unless the cluster can spare the host's vote for a reboot
+    #[arg(long, hide = true, conflicts_with_all = ["switch", "json"])]
+    may_reboot: bool,
     /// For node-drain: neither begin nor end a manual maintenance.
     #[arg(skip)]
     drain: bool,
@@ -62,6 +66,9 @@ pub fn maintenance(context: &Context, order: &Order) -> anyhow::Result<Exit> {
         let Some(host) = situation.nodes.get(node) else {
             return Err(No(format!("{node}: not one of the cluster's nodes")).into());
         };
+        if order.may_reboot {
+            return reboot::check(&mut cluster, &situation, node);
+        }
         let Some(switch) = order.switch else { return show(&mut cluster, node, order.json) };
         let former = host.maintenance.clone().unwrap_or_default();
         let mut now = former.value.clone();
