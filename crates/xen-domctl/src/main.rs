@@ -16,7 +16,7 @@ fn main() -> ExitCode {
         Some(backup::EXTRACTOR) => Ok(nines_cli::run("domu-restore", backup::extract_unprivileged)),
         Some(backup::GUARDIAN) => Ok(nines_cli::run(backup::GUARDIAN, backup::guardian)),
         name => {
-            let is_step = std::env::args_os().nth(1).is_some_and(|verb| verb == "new-domain");
+            let is_step = std::env::args_os().nth(1).is_some_and(|verb| verb == "new-domain" || verb == "new-machine");
             let program =
                 if is_step { "domu-new" } else { name.filter(|name| *name == "xm").map_or("xen-domctl", |_| "xm") };
             nines_cli::parse().map(|args| nines_cli::run(program, || xen_domctl::main(args)))

@@ -27,16 +27,49 @@ pub fn now(xl: &Xl, socket: Option<&Path>, run: &RunDir, name: &str) -> String {
 /// As [`now`], for a domain whose row in xl's table is known.
 pub fn here(name: &str, row: &Row) -> String {
     let id = row.id;
-    let letter = |index: usize| row.state.as_bytes().get(index).copied().unwrap_or(b'-');
     let again = format!("xen-domctl destroy {name} and create start it again");
-    match (letter(3), letter(4)) {
-        _ if letter(5) == b'd' => format!("it is ending here, with id {id}; see xl list"),
-        (b's', b's') => format!("it is suspended here, as {} with id {id}, and does not run; {again}", row.name),
-        (b's', b'c') => format!("it has crashed here, with id {id}; {again}"),
-        (b's', _) => format!("it has shut down here, with id {id}; {again}"),
-        _ if row.is_half_moved() => format!("a copy of it is here, as {} with id {id}; {again}", row.name),
-        _ if letter(2) == b'p' => format!("it is paused here; xen-domctl unpause {name} lets it run on"),
-        _ => format!("it runs here, with id {id}"),
+    match Condition::of(row) {
+        Condition::Ending => format!("it is ending here, with id {id}; see xl list"),
+        Condition::Suspended => {
+            format!("it is suspended here, as {} with id {id}, and does not run; {again}", row.name)
+        }
+        Condition::Crashed => format!("it has crashed here, with id {id}; {again}"),
+        Condition::ShutDown => format!("it has shut down here, with id {id}; {again}"),
+        Condition::HalfMoved => format!("a copy of it is here, as {} with id {id}; {again}", row.name),
+        Condition::Paused => format!("it is paused here; xen-domctl unpause {name} lets it run on"),
+        Condition::Runs => format!("it runs here, with id {id}"),
+    }
+}
+
+/// What a row of xl's table says about its domain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Condition {
+    Ending,
+    Suspended,
+    Crashed,
+    ShutDown,
+    HalfMoved,
+    Paused,
+    Runs,
+}
+
+impl Condition {
+    pub fn of(row: &Row) -> Self {
+        let letter = |index: usize| row.state.as_bytes().get(index).copied().unwrap_or(b'-');
+        match (letter(3), letter(4)) {
+            _ if letter(5) == b'd' => Self::Ending,
+            (b's', b's') => Self::Suspended,
+            (b's', b'c') => Self::Crashed,
+            (b's', _) => Self::ShutDown,
+            _ if row.is_half_moved() => Self::HalfMoved,
+            _ if letter(2) == b'p' => Self::Paused,
+            _ => Self::Runs,
+        }
+    }
+
+    /// Whether only `xen-domctl destroy` helps, as [`here`] then says.
+    pub fn needs_destroy(self) -> bool {
+        matches!(self, Self::Suspended | Self::Crashed | Self::ShutDown | Self::HalfMoved)
     }
 }
 

@@ -68,6 +68,7 @@ END
         if [ -n "$raid1" ]; then root_device=/dev/xvda1; else root_device=UUID=$uuid; fi
         printf 'root = "%s ro"\nextra = "%s"\n' "$root_device" "net.ifnames=0 fsck.repair=yes${extra:+ $extra}"
     fi
+    # check_address_is_free reads this line in the files of all releases, so it must not be reworded.
     [ -z "$address" ] || echo "# domu-new gave it the address $address."
     # If the hosts' processors differ, limit the guest to the CPU features that all hosts have.
     xen-domctl cpuid

@@ -10,7 +10,7 @@ open_images() {
     [ ! -t 2 ] || say 'checking the images; an OVA or OVF with a manifest is read whole for that'
     set -- -- "$work" "$@"
     [ -n "$boot" ] || set -- --look "$@"
-    long xen-domctl new-machine "$@" >"$work/machine" 2>"$work/said" || die "$(sed 's/^xen-domctl: //' "$work/said")"
+    long xen-domctl new-machine "$@" >"$work/machine" || exit 2
     answer=$(machine '.hardware as $it | @sh "least=\(.disks[0].bytes / 1048576 | ceil) count=\(.disks | length)
         found_boot=\(.system.boot // "") has_cloud_init=\(.system.has_cloud_init) is_windows=\($it.is_windows)
         own_memory=\($it.memory // "") own_vcpus=\($it.vcpus // "") left_out=\($it.left_out // [] | unique | join(", "))",

@@ -4,14 +4,14 @@ use std::io::{IsTerminal, Write, stdout};
 
 use nines_cli::{Exit, clean, log};
 use nines_proto::ctl::utc;
-use nines_proto::records::copies::{Wording, entries};
-use nines_proto::records::keys;
+use nines_proto::records::copies::{Entry, Wording, entries};
 use serde_json::json;
 
 use crate::context::Context;
 
 pub fn show(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Result<Exit> {
-    let (entries, broken) = entries(&mut context.cluster()?.client)?;
+    let mut client = context.cluster()?.client;
+    let (entries, broken) = entries(&mut client)?;
     for why in &broken {
         log(format_args!("{why}"));
     }
@@ -42,6 +42,6 @@ pub fn show(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Resu
         }
     }
     // An unreadable record gives status 2, so that a script does not conclude that there are no stale copies.
-    let prefix = domain.map(|domain| format!("{}:", keys::copies(domain))).unwrap_or_default();
-    Ok(if broken.iter().any(|why| why.starts_with(&prefix)) { Exit::Code(2) } else { Exit::Ok })
+    let is_unreadable = !broken.is_empty() && domain.is_none_or(|domain| Entry::get(&mut client, domain).is_err());
+    Ok(if is_unreadable { Exit::Code(2) } else { Exit::Ok })
 }

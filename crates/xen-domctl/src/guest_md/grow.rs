@@ -21,7 +21,8 @@ use crate::context::Context;
 use crate::definition::copies;
 use crate::gates::all_gates;
 
-/// The reason in the record of a half that is out of its mirror for this command.
+/// The reason in the record of a half that is out of its mirror for this command. It is stored, and is the only mark of
+/// such a half, so it must not be reworded.
 const GROWING: &str = "it is being extended";
 /// How long a stale half may show no resync. An idle guest notices its loss only at its next write.
 const BEGINS: Duration = Duration::from_secs(180);
@@ -78,7 +79,7 @@ pub fn grow_half(
     gate.fail(&Control::open()?)?;
     // From now on md gets an error for each write that the half misses, so its bitmap is enough for the resync.
     cluster.change_copies(name, |record| {
-        let own = record.copies.iter_mut().filter(|own| own.id == half.id && own.why == GROWING);
+        let own = record.copies.iter_mut().filter(|own| own.id == half.id && is_growing(own));
         own.for_each(|own| own.overwrite = false);
     })?;
     take_away(context, &run, name, &half).with_context(|| format!("{name}: {volume}"))?;
@@ -89,6 +90,10 @@ pub fn grow_half(
 }
 
 const NO_POLICY: &str = "the guest does not take a copy back into its mirror by itself: see fivenines-paper(7)";
+
+fn is_growing(half: &Copy) -> bool {
+    half.why == GROWING
+}
 
 fn copy(cluster: &mut Cluster, name: &str, volume: &str) -> anyhow::Result<Copy> {
     let copy = copies(cluster, name)?.into_iter().find(|copy| copy.volume == volume);
@@ -113,7 +118,7 @@ fn wait_until_whole(context: &Context, cluster: &mut Cluster, name: &str, volume
             log(format_args!("{name}: {} is {progress}", stale.volume));
         }
         told = progress;
-        let is_ours = stale.why == GROWING;
+        let is_ours = is_growing(&stale);
         let limit = if stale.fill.is_some() { STUCK } else { BEGINS };
         if context.is_interrupted() || !is_ours && stale.fill.is_none() || idle_since.elapsed() >= limit {
             let why = if is_ours && stale.taken_back == Some(false) { NO_POLICY } else { "see xen-domctl copies" };

@@ -56,6 +56,8 @@ pub struct Domain {
     pub settings: Vec<(String, Value)>,
     /// Lines of the file that have no effect.
     pub warnings: Vec<SyntaxError>,
+    /// The keys among `settings` that xl does not know. Each has a warning.
+    pub unknown_keys: Vec<String>,
 }
 
 impl Domain {
@@ -90,6 +92,7 @@ impl Domain {
             set("uuid", uuid.value.clone());
         }
         let mut warnings = Vec::new();
+        let mut unknown_keys = Vec::new();
         for (key, value) in (Boot { file, exists, warnings: &mut warnings }).settings()? {
             set(key, Value::Text(value));
         }
@@ -145,12 +148,13 @@ impl Domain {
                 // A later Xen may know this key. xl ignores an unknown key, but refuses a key with capital letters.
                 key if key.starts_with(|c: char| c.is_ascii_lowercase()) && key == key.to_ascii_lowercase() => {
                     settings.push((key.to_owned(), assignment.value.clone()));
+                    unknown_keys.push(key.to_owned());
                     warnings.push(SyntaxError::new(assignment.at, format!("xl 4.20 does not know `{key}'; passed on")));
                 }
                 key => warnings.push(SyntaxError::new(assignment.at, format!("xl does not know `{key}'; ignored"))),
             }
         }
-        let mut domain = Self { name: name_text.to_owned(), disks, timeouts, settings, warnings };
+        let mut domain = Self { name: name_text.to_owned(), disks, timeouts, settings, warnings, unknown_keys };
         if domain.boots_by_uefi() && find("bios_path_override").is_none() {
             let cause = "Debian's OVMF does not run on Xen: name another in `bios_path_override', see domu-new(8)";
             domain.warnings.extend(find("bios").or(find("firmware")).map(|it| SyntaxError::new(it.at, cause)));

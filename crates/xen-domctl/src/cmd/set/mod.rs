@@ -16,7 +16,6 @@ use nines_cli::{Exit, No, log};
 use nines_proto::records::Access;
 use serde_json::json;
 use xen_host::domain::{Domain, SYSTEM};
-use xen_host::file::SyntaxError;
 use xen_host::notes::{self, RunDir};
 
 use super::enroll::{Source, enroll_text, warn_if_unprotected};
@@ -66,12 +65,8 @@ fn change(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
         log(format_args!("{missing}"));
     }
     // A key that xl does not know is far more likely a typo than a key of a later Xen.
-    let is_new = |warning: &SyntaxError| before.domain.warnings.iter().all(|old| old.cause != warning.cause);
-    if let Some(SyntaxError { cause, .. }) =
-        domain.warnings.into_iter().filter(is_new).find(|it| it.cause.contains("does not know"))
-    {
-        let cause = cause.split(';').next().unwrap_or_default();
-        return Err(No(format!("{name}: not changed: {cause}; see xen-domain.cfg(5)")).into());
+    if let Some(key) = domain.unknown_keys.iter().find(|key| !before.domain.unknown_keys.contains(key)) {
+        return Err(No(format!("{name}: not changed: xl 4.20 does not know `{key}'; see xen-domain.cfg(5)")).into());
     }
     let whole = changes.with_removals(&added)?;
     let is_own = |vdev: &&String| before.domain.disks.iter().any(|it| it.vdev == **vdev && it.access == Access::Write);
