@@ -1,5 +1,5 @@
 //! The backups in a repository. Names and clocks prove nothing, so tags say whose each backup is and in which order
-//! they were made. Those of version 0.3.0 have only the cluster's name and a time.
+//! they were made. Those in the format of 0.3.0 have only the cluster's name and a time.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -11,7 +11,7 @@ use crate::contents::is_plain;
 use crate::restic::Restic;
 
 const ALL: &str = "domu-backup";
-/// The tag of nightly backups. Version 0.3.0 has `nightly`, and removes such backups of any cluster with its name.
+/// The tag of nightly backups. Those in the format of 0.3.0 have the tag `nightly`.
 pub const SCHEDULED: &str = "scheduled";
 
 /// A snapshot of restic.
@@ -76,7 +76,8 @@ impl Stored {
 
     #[must_use]
     pub fn seconds(&self) -> u64 {
-        self.time.parse().ok().and_then(|time: jiff::Timestamp| time.as_second().try_into().ok()).unwrap_or(0)
+        let Ok(time) = self.time.parse::<jiff::Timestamp>() else { return 0 };
+        time.as_second().try_into().unwrap_or(0)
     }
 
     /// The serial numbers of this guest's earlier backups that may be wrong.
@@ -140,7 +141,8 @@ impl Catalog {
     pub fn hidden_by_name<'a>(&'a self, name: &str, guest: &'a str) -> Option<&'a Stored> {
         let newest = self.of_guest(guest).next_back()?;
         let is_rival = |it: &&Stored| it.name() == Some(name) && it.cluster() == newest.cluster();
-        (self.all.iter().rfind(is_rival) != Some(newest)).then_some(newest)
+        let found_by_name = self.all.iter().rfind(is_rival);
+        if found_by_name == Some(newest) { None } else { Some(newest) }
     }
 
     #[must_use]
@@ -152,7 +154,9 @@ impl Catalog {
     #[must_use]
     pub fn arguments(&self, owner: &Owner, is_nightly: bool) -> Vec<String> {
         let mut tags = format!("{ALL},cluster={},serial={}", owner.id, self.next_serial());
-        tags.extend(is_nightly.then_some([",", SCHEDULED]).into_iter().flatten());
+        if is_nightly {
+            tags += &format!(",{SCHEDULED}");
+        }
         ["backup", "--quiet", "--host", &owner.name, "--tag", &tags].map(String::from).into()
     }
 

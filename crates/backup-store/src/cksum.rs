@@ -31,8 +31,10 @@ impl Cksum {
     }
 
     pub fn finish(mut self) -> u32 {
+        // The length follows the data, without its leading zero bytes.
         let length = self.length;
-        self.add(&length.to_le_bytes()[..8 - length.leading_zeros() as usize / 8]);
+        let significant_bytes = 8 - length.leading_zeros() as usize / 8;
+        self.add(&length.to_le_bytes()[..significant_bytes]);
         self.crc.finalize().reverse_bits()
     }
 }

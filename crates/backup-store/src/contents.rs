@@ -86,11 +86,13 @@ impl Contents {
             _ => bail!(No("is not a backup of domu-backup; if it is compressed, unpack it through a pipe".into())),
         };
         let (length, sum) = length_and_sum(numbers).ok_or_else(|| not_whole("its first line is damaged"))?;
+
         let mut json = vec![0; length];
         fill(input, &mut json, &"its table of contents")?;
         ensure!(Cksum::of(&json) == sum, not_whole("its table of contents is damaged"));
         let contents = serde_json::from_slice(&json).ok().filter(Self::is_sound);
-        Ok((contents.ok_or_else(|| not_whole("its table of contents is invalid"))?, (FIRST_LINE + length) as u64))
+        let contents = contents.ok_or_else(|| not_whole("its table of contents is invalid"))?;
+        Ok((contents, (FIRST_LINE + length) as u64))
     }
 
     /// The UUIDs of each volume and its group. Files of version 0.4.0 and older have none.
@@ -125,8 +127,11 @@ impl Contents {
 }
 
 fn length_and_sum(numbers: &[u8]) -> Option<(usize, u32)> {
-    let (length, sum) = str::from_utf8(numbers).ok()?.strip_suffix('\n')?.trim_start().split_once(' ')?;
-    Some((length.parse().ok().filter(|length| *length <= MAX_LENGTH)?, sum.trim_start().parse().ok()?))
+    let line = str::from_utf8(numbers).ok()?.strip_suffix('\n')?;
+    let (length, sum) = line.trim_start().split_once(' ')?;
+    let length = length.parse().ok().filter(|length| *length <= MAX_LENGTH)?;
+    let sum = sum.trim_start().parse().ok()?;
+    Some((length, sum))
 }
 
 /// Whether a name is safe in a path, a message and a command line.

@@ -18,11 +18,11 @@ use crate::restic::Restic;
 use crate::{Take, length_at, offset_of};
 
 /// restic keeps each folder that it has shown in its memory, so it is started again after this many.
-const FOLDERS: usize = 256;
+const MAX_FOLDERS: usize = 256;
 /// After this many failures in a row, a salvage checks that the repository can still be reached.
-const IN_A_ROW: usize = 64;
+const MAX_FAILURES_IN_A_ROW: usize = 64;
 /// Time between two tries to reach a repository that has gone away.
-const AGAIN: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The pieces of one volume.
 #[derive(Debug)]
@@ -58,17 +58,19 @@ impl Fetch<'_> {
     /// # Errors
     /// [`NoMount`], the repository stays away, or a piece is lost and this is no salvage.
     pub fn run(&self, numbers: &[usize], take: Take<'_>) -> anyhow::Result<BTreeSet<usize>> {
-        let (mut pieces, mut moved) = (Pieces { left: numbers.to_vec().into(), ..Pieces::default() }, Instant::now());
-        while let left @ 1.. = pieces.left.len() {
-            let is_there = match Mount::new(self.restic, self.stored, self.folder) {
+        let (mut pieces, mut last_progress) =
+            (Pieces { left: numbers.to_vec().into(), ..Pieces::default() }, Instant::now());
+        while !pieces.left.is_empty() {
+            let left = pieces.left.len();
+            let is_reachable = match Mount::new(self.restic, self.stored, self.folder) {
                 Ok(mut mount) => self.fetch_and_judge(&mut mount, &mut pieces, take)?,
                 Err(error) if !self.has_mounted.get() => return Err(NoMount::explain(error)),
                 Err(_) => false,
             };
-            if is_there || pieces.left.len() < left {
-                moved = Instant::now();
+            if is_reachable || pieces.left.len() < left {
+                last_progress = Instant::now();
             } else {
-                self.restic.await_next_try(moved, AGAIN)?;
+                self.restic.await_next_try(last_progress, RETRY_DELAY)?;
             }
         }
         Ok(pieces.lost)
@@ -78,24 +80,36 @@ impl Fetch<'_> {
     fn fetch_and_judge(&self, mount: &mut Mount<'_>, pieces: &mut Pieces, take: Take<'_>) -> anyhow::Result<bool> {
         self.has_mounted.set(true);
         let failures = self.fetch_some(mount, pieces, take)?;
-        let is_there = failures.is_empty() || self.is_there(mount)?;
-        if is_there && !failures.is_empty() {
+        let is_reachable = failures.is_empty() || self.is_reachable(mount)?;
+        if is_reachable && !failures.is_empty() {
             self.restic.skips_cache.set(true);
         }
+
         for (number, error) in failures {
+            // Only a failure while the repository is reachable counts, and only the second one is final.
+            let is_first_failure = is_reachable && !pieces.failed_once.contains(&number);
+            if is_first_failure {
+                pieces.failed_once.insert(number);
+            }
+            if !is_reachable || is_first_failure {
+                pieces.left.push_front(number);
+                continue;
+            }
+            if self.salvages {
+                pieces.lost.insert(number);
+                continue;
+            }
             let name = &self.index.contents.volumes[self.volume].copies[0];
             match error {
-                _ if !is_there || pieces.failed_once.insert(number) => pieces.left.push_front(number),
-                _ if self.salvages => drop(pieces.lost.insert(number)),
                 None => return Err(self.index.wrong_piece(self.volume, number)),
                 Some(error) => return Err(error).context(format!("restic cannot read MiB {number} of {name}")),
             }
         }
-        Ok(is_there)
+        Ok(is_reachable)
     }
 
     /// This restic has not read the file `contents` yet. If that is damaged, a new restic tries to open the repository.
-    fn is_there(&self, mount: &mut Mount<'_>) -> anyhow::Result<bool> {
+    fn is_reachable(&self, mount: &mut Mount<'_>) -> anyhow::Result<bool> {
         if self.has_gap {
             return Ok(!mount.job.has_lost_ssh() && self.restic.run(&["cat", "--no-lock", "config"]).is_ok());
         }
@@ -109,19 +123,24 @@ impl Fetch<'_> {
         let (mut failures, mut in_a_row) = (Vec::new(), 0);
         loop {
             // The patience grows with the damage, so that a lost terabyte takes only a few starts.
-            while (failures.is_empty() || self.salvages && in_a_row < IN_A_ROW + pieces.failed_once.len())
-                && folders.len() <= FOLDERS
-                && !buffers.is_empty()
-                && let Some(number) = pieces.left.pop_front()
-            {
+            let tolerates_failures = self.salvages && in_a_row < MAX_FAILURES_IN_A_ROW + pieces.failed_once.len();
+            let goes_on = failures.is_empty() || tolerates_failures;
+            while goes_on && folders.len() <= MAX_FOLDERS && !buffers.is_empty() {
+                let Some(number) = pieces.left.pop_front() else { break };
                 folders.insert(number / PER_FOLDER);
-                let (read, tell, mut piece) =
-                    (self.reader(&mount.top, number), tell.clone(), buffers.pop().unwrap_or_default());
-                thread::Builder::new().spawn(move || drop(tell.send((number, read(&mut piece), piece))))?;
+                let read = self.reader(&mount.top, number);
+                let tell = tell.clone();
+                let mut piece = buffers.pop().unwrap_or_default();
+                thread::Builder::new().spawn(move || {
+                    let is_right = read(&mut piece);
+                    let _ = tell.send((number, is_right, piece));
+                })?;
             }
+            // Each read that is under way has a buffer.
             if buffers.len() == PARALLEL {
                 return Ok(failures);
             }
+
             let (number, is_right, piece) = mount.next(&results)?;
             if matches!(is_right, Ok(true)) {
                 take(offset_of(number), &piece)?;
@@ -144,7 +163,10 @@ impl Fetch<'_> {
             let path = if hash == UNKNOWN { find(&folder, number) } else { Ok(folder.join(file_name(number, &hash))) };
             match path.and_then(|path| open(&path)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-                opened => opened?.read_exact(piece).map(|()| matches(piece, &hash)),
+                opened => {
+                    opened?.read_exact(piece)?;
+                    Ok(matches(piece, &hash))
+                }
             }
         }
     }

@@ -25,13 +25,18 @@ impl Keep {
             return Ok(keep);
         }
         while let Some(word) = words.next() {
-            if word.starts_with("--repack-") || ["--prune", "--compact", "--quiet"].contains(&word) {
-                keep.pruning.extend(word.starts_with("--repack-").then(|| word.into()));
+            if word.starts_with("--repack-") {
+                keep.pruning.push(word.into());
                 continue;
             }
-            let joined = || word.split_at_checked(2).filter(|(option, value)| *option != "--" && !value.is_empty());
-            let assigned = word.split_once('=').filter(|(option, _)| option.starts_with("--") || option.len() == 2);
-            let (option, value) = assigned.or_else(joined).unwrap_or_else(|| (word, words.next().unwrap_or_default()));
+            if ["--prune", "--compact", "--quiet"].contains(&word) {
+                continue;
+            }
+
+            let (option, value) = match split_option(word) {
+                Some(split) => split,
+                None => (word, words.next().unwrap_or_default()),
+            };
             if option.starts_with("--keep-") || ["-l", "-H", "-d", "-w", "-m", "-y"].contains(&option) {
                 // restic 0.14 takes a negative number as 0, and later versions take -1 as no limit.
                 let value = if ["-1", "unlimited"].contains(&value) { "1000000" } else { value };
@@ -42,9 +47,8 @@ impl Keep {
                 keep.pruning.push(format!("{option}={value}"));
             } else if ["-o", "--option"].contains(&option) {
                 ensure!(!value.is_empty() && !value.starts_with('-'), "{option} needs a value");
-                for list in [&mut keep.policy, &mut keep.pruning] {
-                    list.push(format!("--option={value}"));
-                }
+                keep.policy.push(format!("--option={value}"));
+                keep.pruning.push(format!("--option={value}"));
             } else {
                 // Each guest is judged by itself in any case. With another grouping, one guest's backups would replace another's.
                 let is_grouping = ["-g", "--group-by"].contains(&option) && !value.starts_with('-');
@@ -84,22 +88,23 @@ impl Keep {
         let tags = format!("--tag={SCHEDULED},cluster={cluster}");
         let arguments = ["forget", "--dry-run", "--no-lock", "--json", "--group-by=paths", &tags].map(String::from);
         let answer = restic.run(&[&arguments[..], &self.policy].concat())?;
-        let groups = serde_json::Deserializer::from_slice(&answer).into_iter::<Option<Vec<Group>>>().next();
-        let groups = groups
-            .transpose()
-            .context("cannot parse the output of restic forget --dry-run")?
-            .flatten()
-            .unwrap_or_default();
+        let first_value = serde_json::Deserializer::from_slice(&answer).into_iter::<Option<Vec<Group>>>().next();
+        let groups = first_value.transpose().context("cannot parse the output of restic forget --dry-run")?;
+        let groups = groups.flatten().unwrap_or_default();
+
         let is_ours = |it: &Stored| it.cluster() == Some(cluster) && it.is_nightly();
         let is_replaced = |old: &Stored| {
             let mut later = catalog.all.iter().filter(|it| it.paths == old.paths && it.serial() > old.serial());
             later.any(|it| is_ours(it) && (!catalog.is_suspect(it) || catalog.is_suspect(old)))
         };
-        Ok(groups
-            .into_iter()
-            .filter_map(|group| group.remove)
-            .flatten()
-            .filter(|it| is_ours(it) && is_replaced(it))
-            .collect())
+        let given_up = groups.into_iter().filter_map(|group| group.remove).flatten();
+        Ok(given_up.filter(|backup| is_ours(backup) && is_replaced(backup)).collect())
     }
+}
+
+/// Splits `--keep-daily=7`, `-d=7` or `-d7`. `None`: the value is the next word.
+fn split_option(word: &str) -> Option<(&str, &str)> {
+    let assigned = word.split_once('=').filter(|(option, _)| option.starts_with("--") || option.len() == 2);
+    let joined = word.split_at_checked(2).filter(|(option, value)| *option != "--" && !value.is_empty());
+    assigned.or(joined)
 }

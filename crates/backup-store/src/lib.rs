@@ -46,7 +46,7 @@ use nines_cli::No;
 /// Data is read, hashed and written in pieces of this many bytes.
 pub const PIECE: usize = 1 << 20;
 /// How long anything waits before it asks its [`Watch`] again.
-pub const TICK: Duration = Duration::from_millis(100);
+pub const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns an error if the work is to end early.
 pub type Watch<'a> = &'a dyn Fn() -> anyhow::Result<()>;

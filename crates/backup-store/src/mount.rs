@@ -16,7 +16,7 @@ use nines_sys::poll::poll_until;
 use nix::fcntl::OFlag;
 use nix::poll::{PollFd, PollFlags};
 
-use crate::TICK;
+use crate::WATCH_INTERVAL;
 use crate::catalog::Stored;
 use crate::restic::{Failed, Job, Restic};
 use crate::view::unmount;
@@ -49,18 +49,17 @@ pub(crate) struct Mount<'a> {
 impl<'a> Mount<'a> {
     /// The name of `folder` must be unique, and have no blank.
     pub fn new(restic: &'a Restic<'a>, stored: &Stored, folder: &'a Path) -> anyhow::Result<Self> {
-        match Self::start(restic, stored, folder) {
-            Err(error)
-                if Failed::of(&error).is_some_and(|failed| failed.has_option_twice)
-                    && !restic.has_own_connections.replace(true) =>
-            {
-                log(format_args!(
-                    "restic refuses an option that is set twice; trying again with restic's own number of connections"
-                ));
-                Self::start(restic, stored, folder)
-            }
-            mount => mount,
+        let started = Self::start(restic, stored, folder);
+        let has_option_twice =
+            started.as_ref().err().and_then(Failed::of).is_some_and(|failed| failed.has_option_twice);
+        if !has_option_twice || restic.has_own_connections.get() {
+            return started;
         }
+        restic.has_own_connections.set(true);
+        log(format_args!(
+            "restic refuses an option that is set twice; trying again with restic's own number of connections"
+        ));
+        Self::start(restic, stored, folder)
     }
 
     fn start(restic: &'a Restic<'a>, stored: &Stored, folder: &'a Path) -> anyhow::Result<Self> {
@@ -73,6 +72,8 @@ impl<'a> Mount<'a> {
         }
         let job = restic.start(command.arg(folder).stdout(Stdio::null()))?;
         let mut mount = Self { job, folder, top: folder.join(format!("ids/{:.8}", stored.id)) };
+
+        // Wait until the table of mounts has the folder.
         let name = format!("/{} ", folder.file_name().unwrap_or_default().display());
         loop {
             let (mut table, mut text) = (File::open("/proc/self/mounts")?, Vec::new());
@@ -81,14 +82,18 @@ impl<'a> Mount<'a> {
                 return Ok(mount);
             }
             ensure!(!mount.job.is_done()?, "restic mount has ended unexpectedly");
-            poll_until(&mut [PollFd::new(table.as_fd(), PollFlags::POLLPRI)], Some(Instant::now() + TICK))?;
+            poll_until(&mut [PollFd::new(table.as_fd(), PollFlags::POLLPRI)], Some(Instant::now() + WATCH_INTERVAL))?;
         }
     }
 
     /// Runs `read` with the backup's folder.
     pub fn ask<T: Send + 'static>(&mut self, read: impl FnOnce(&Path) -> T + Send + 'static) -> anyhow::Result<T> {
-        let (top, (tell, result)) = (self.top.clone(), mpsc::channel());
-        thread::Builder::new().spawn(move || drop(tell.send(read(&top))))?;
+        let top = self.top.clone();
+        let (tell, result) = mpsc::channel();
+        thread::Builder::new().spawn(move || {
+            let answer = read(&top);
+            let _ = tell.send(answer);
+        })?;
         self.next(&result)
     }
 
@@ -101,7 +106,7 @@ impl<'a> Mount<'a> {
             } else {
                 ensure!(!self.job.is_done()?, "restic mount has ended unexpectedly");
             }
-            if let Ok(result) = results.recv_timeout(TICK) {
+            if let Ok(result) = results.recv_timeout(WATCH_INTERVAL) {
                 return Ok(result);
             }
         }

@@ -68,9 +68,10 @@ impl Catalog {
     /// cluster's `record` has too. An empty record objects to nothing.
     #[must_use]
     pub fn objections(&self, wanted: &str, (last, began): (&Stored, u64), record: &Backup) -> Vec<Objection<'_>> {
-        let is_meant =
-            |name: Option<&str>, guest: Option<&str>| name == Some(wanted) || guest.is_some() && guest == last.guest();
-        // Backups of version 0.3.0 have no cluster's id, and the serial number 0.
+        let is_meant = |name: Option<&str>, guest: Option<&str>| {
+            name == Some(wanted) || (guest.is_some() && guest == last.guest())
+        };
+        // Backups in the format of 0.3.0 have no cluster's id, and the serial number 0.
         let is_rival = |it: &&Stored| {
             it.cluster().map_or(it.hostname == last.hostname, |own| Some(own) == last.cluster())
                 && is_meant(it.name(), it.guest())
@@ -86,23 +87,31 @@ impl Catalog {
                 clean(&it.short_time())
             ));
         }
-        // Without the record, the host's backup tells which one was the last. Or one rotten snapshot would stop all guests.
+
+        // Without the record, a host's backup tells which one was the last. Otherwise one rotten snapshot would stop the
+        // restores of all guests.
         let is_vouched = record.time.is_none() && last.id.get(..8).is_some_and(|id| self.witnessed(id).is_some());
         // The record lacks a backup that ended without a majority, so it decides only about unknown snapshots.
-        let may_be_later = |id: &&String| match self.witnessed(id) {
-            Some((serial, guest, name)) => serial >= last.serial() && is_meant(Some(name), Some(guest)),
-            None if is_vouched => {
-                log(format_args!(
-                    "restic cannot read the snapshot {id}; it is ignored, because a backup of a host names {} as the newest",
-                    last.label()
-                ));
-                false
+        let mut unreadable = Vec::new();
+        for id in &self.unreadable {
+            let may_be_later = match self.witnessed(id) {
+                Some((serial, guest, name)) => serial >= last.serial() && is_meant(Some(name), Some(guest)),
+                None if is_vouched => {
+                    log(format_args!(
+                        "restic cannot read the snapshot {id}; it is ignored, because a backup of a host names {} as the newest",
+                        last.label()
+                    ));
+                    false
+                }
+                None => record.time != Some(began),
+            };
+            if may_be_later {
+                unreadable.push(Objection::Unreadable(id));
             }
-            None => record.time != Some(began),
-        };
+        }
+
         let later = later.into_iter().max_by_key(|it| it.seconds()).map(Objection::Later);
         let recorded = record.last_in_restic().filter(|time| *time > began).map(Objection::Recorded);
-        let unreadable = self.unreadable.iter().filter(may_be_later).map(|id| Objection::Unreadable(id));
         later.into_iter().chain(recorded).chain(unreadable).collect()
     }
 

@@ -33,6 +33,7 @@ pub fn unhashed(serial: u32) -> Hash {
     hash
 }
 
+/// Any bytes match a hash that is [`UNKNOWN`] or [`unhashed`].
 #[must_use]
 pub fn matches(piece: &[u8], wanted: &Hash) -> bool {
     wanted[..16] == [0; 16] || hash(piece) == *wanted
@@ -57,9 +58,13 @@ pub(crate) fn file_name(number: usize, hash: &Hash) -> String {
 /// The piece with this number in its `folder`, whatever its hash is.
 pub(crate) fn find(folder: &Path, number: usize) -> io::Result<PathBuf> {
     let any = folder.join(file_name(number, &UNKNOWN));
-    let mut paths = std::fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.path()));
-    let found = paths.find(|path| path.as_ref().map_or(true, |path| path.file_stem() == any.file_stem()));
-    found.ok_or(io::ErrorKind::NotFound)?
+    for entry in std::fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.file_stem() == any.file_stem() {
+            return Ok(path);
+        }
+    }
+    Err(io::ErrorKind::NotFound.into())
 }
 
 /// The hash in the name of a piece.
@@ -87,12 +92,17 @@ impl Index {
     pub fn read(input: &mut dyn Read) -> anyhow::Result<Self> {
         let mut input = io::BufReader::new(input);
         let (contents, _) = Contents::read(&mut input, VERSION)?;
-        let mut next = |_| {
-            let mut hash = Hash::default();
-            fill(&mut input, &mut hash, &"its list of checksums").map(|()| hash)
-        };
-        let hashes = contents.volumes.iter().map(|saved| spans(saved.bytes).map(&mut next).collect());
-        Ok(Self { hashes: hashes.collect::<anyhow::Result<_>>()?, contents })
+        let mut hashes = Vec::new();
+        for saved in &contents.volumes {
+            let mut of_volume = Vec::new();
+            for _ in spans(saved.bytes) {
+                let mut hash = Hash::default();
+                fill(&mut input, &mut hash, &"its list of checksums")?;
+                of_volume.push(hash);
+            }
+            hashes.push(of_volume);
+        }
+        Ok(Self { contents, hashes })
     }
 
     pub(crate) fn wrong_piece(&self, volume: usize, number: usize) -> anyhow::Error {
@@ -111,7 +121,8 @@ impl Index {
         let mut files = archive.entries()?.raw(true).filter(|entry| entry.as_ref().map_or(true, is_file));
         for ((offset, length), wanted) in spans(saved.bytes).zip(&self.hashes[volume]) {
             let wrong = || self.wrong_piece(volume, number_at(offset));
-            fill(&mut files.next().ok_or_else(wrong)??, &mut piece[..length], &saved.copies[0])?;
+            let mut file = files.next().ok_or_else(wrong)??;
+            fill(&mut file, &mut piece[..length], &saved.copies[0])?;
             ensure!(matches(&piece[..length], wanted), wrong());
             take(offset, &piece[..length])?;
         }

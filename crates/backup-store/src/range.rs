@@ -34,7 +34,8 @@ pub fn read(folder: &Path, bytes: u64, range: Range<u64>) -> anyhow::Result<Vec<
 fn checked_piece(volume: &Path, number: usize, length: usize) -> io::Result<Option<Vec<u8>>> {
     let (path, mut piece) = (find(&volume.join(folder_name(number / PER_FOLDER)), number)?, Vec::with_capacity(PIECE));
     File::open(&path)?.take(PIECE as u64 + 1).read_to_end(&mut piece)?;
-    Ok((piece.len() == length && hash_in(&path).is_some_and(|hash| matches(&piece, &hash))).then_some(piece))
+    let is_right = piece.len() == length && hash_in(&path).is_some_and(|hash| matches(&piece, &hash));
+    Ok(is_right.then_some(piece))
 }
 
 #[test]

@@ -37,15 +37,16 @@ pub enum Gap {
 pub fn read(restic: &Restic<'_>, stored: &Stored, folder: &Path) -> anyhow::Result<(Index, Option<Gap>)> {
     let (mut mount, own) = (Mount::new(restic, stored, folder).map_err(NoMount::explain)?, stored.clone());
     let remains = mount.ask(move |top| match with_table(top) {
-        Err(error) if error.is::<No>() || error.is::<io::Error>() => Ok((
-            without_table(top, &own)
-                .context("neither the backup's table of contents nor its directories can be read")?,
-            Some(Gap::Table),
-        )),
+        Err(error) if error.is::<No>() || error.is::<io::Error>() => {
+            let index = without_table(top, &own)
+                .context("neither the backup's table of contents nor its directories can be read")?;
+            Ok((index, Some(Gap::Table)))
+        }
         read => read,
     })?;
     ensure!(!mount.job.has_lost_ssh(), "the connection to the repository has broken: try again");
     drop(mount);
+
     let (mut index, mut gap) = remains?;
     if gap == Some(Gap::Table) {
         let sizes = |contents: &Contents| Vec::from_iter(contents.volumes.iter().map(|saved| saved.bytes));
@@ -56,7 +57,8 @@ pub fn read(restic: &Restic<'_>, stored: &Stored, folder: &Path) -> anyhow::Resu
             table = first_parts(restic, stored);
         }
         if let Some(contents) = table.ok().filter(|table| sizes(table) == sizes(&index.contents)) {
-            (index.contents, gap) = (contents, Some(Gap::Hashes));
+            index.contents = contents;
+            gap = Some(Gap::Hashes);
         }
     }
     Ok((index, gap))
@@ -103,7 +105,8 @@ fn without_table(top: &Path, stored: &Stored) -> io::Result<Index> {
     let mut index =
         Index { contents: Contents { name, time: stored.seconds(), ..Contents::default() }, hashes: vec![] };
     // Each entry but `contents` is a volume.
-    for lv in (0..last_entry(top)?.1).map(volume_name) {
+    let (_, volumes) = last_entry(top)?;
+    for lv in (0..volumes).map(volume_name) {
         let (folder, folders) = last_entry(&top.join(&lv))?;
         let (file, files) = last_entry(&folder)?;
         let last = folders * PER_FOLDER + files;

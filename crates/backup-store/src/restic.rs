@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Read};
 use std::os::fd::AsFd;
-use std::process::{Command, Stdio};
+use std::process::{ChildStderr, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{self, Receiver};
@@ -23,16 +23,16 @@ use nix::sys::statvfs::statvfs;
 pub use crate::failed::Failed;
 use crate::settings::{FILE, Settings};
 use crate::terminal::Terminal;
-use crate::{TICK, Watch};
+use crate::{WATCH_INTERVAL, Watch};
 
 /// restic makes progress if it reads or writes this many bytes. Renewing its lock takes fewer.
-const PROGRESS: u64 = 1 << 20;
+const PROGRESS_BYTES: u64 = 1 << 20;
 /// How long restic has to remove its lock.
-const GRACE: Duration = Duration::from_secs(3);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Go collects its garbage early from here on. Domain 0 is small.
-const MEMORY: &str = "600MiB";
+const MEMORY_LIMIT: &str = "600MiB";
 /// Version 0.14 tries each read of such a file for a minute, so a salvage would take days.
-const MISSING: &str =
+const MISSING_FILE_ADVICE: &str =
     "the repository lacks a file: if that is gone for good, stop this, and first run: restic rebuild-index";
 
 pub struct Restic<'a> {
@@ -62,7 +62,7 @@ impl<'a> Restic<'a> {
             ["", "_FILE", "_COMMAND"].iter().any(|it| settings.get(&format!("RESTIC_PASSWORD{it}")).is_some());
         ensure!(has_password, "set RESTIC_PASSWORD_FILE beside RESTIC_REPOSITORY: see domu-backup(8)");
         let mut environment = settings.for_restic()?;
-        environment.entry("GOMEMLIMIT".into()).or_insert(MEMORY.into());
+        environment.entry("GOMEMLIMIT".into()).or_insert(MEMORY_LIMIT.into());
         Ok(Self {
             environment,
             skips_cache: false.into(),
@@ -84,7 +84,7 @@ impl<'a> Restic<'a> {
         (self.watch)()?;
         let left = self.stall.checked_sub(since.elapsed()).context("the repository stays out of reach")?;
         log(format_args!("the repository is out of reach; waiting for it, for {} s more", left.as_secs()));
-        let polling = Polling::new(pause, TICK);
+        let polling = Polling::new(pause, WATCH_INTERVAL);
         while polling.again() {
             (self.watch)()?;
         }
@@ -96,19 +96,25 @@ impl<'a> Restic<'a> {
     /// # Errors
     /// Those of `read`.
     pub fn retry_uncached<T>(&self, mut read: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-        read().or_else(|error| {
-            let has_opened = Failed::of(&error).is_some_and(|it| !it.is_away && !it.has_wrong_password);
-            if !has_opened || (self.watch)().is_err() || self.skips_cache.replace(true) {
-                return Err(error);
-            }
-            log(format_args!("trying again without restic's cache"));
-            read()
-        })
+        let error = match read() {
+            Ok(value) => return Ok(value),
+            Err(error) => error,
+        };
+        let has_opened = Failed::of(&error).is_some_and(|failed| !failed.is_away && !failed.has_wrong_password);
+        if !has_opened || (self.watch)().is_err() || self.skips_cache.get() {
+            return Err(error);
+        }
+        self.skips_cache.set(true);
+        log(format_args!("trying again without restic's cache"));
+        read()
     }
 
     pub fn command(&self, arguments: &[impl AsRef<OsStr>]) -> Command {
         let mut command = Command::new("restic");
-        command.args(arguments).args(self.skips_cache.get().then_some("--no-cache"));
+        command.args(arguments);
+        if self.skips_cache.get() {
+            command.arg("--no-cache");
+        }
         command.envs(&self.environment).stdin(Stdio::null()).stdout(Stdio::piped());
         command
     }
@@ -122,25 +128,17 @@ impl<'a> Restic<'a> {
         let terminal = Terminal::find();
         let started = Group::start(die_with_parent(command.stderr(Stdio::piped()), signal));
         let mut group = started.context("cannot run restic (apt-get install restic)")?;
-        let (messages, (tell, causes)) = (group.leader.stderr.take().context("restic")?, mpsc::channel());
+
+        let messages = group.leader.stderr.take().context("restic")?;
+        let (tell, causes) = mpsc::channel();
         let has_lost_ssh = Arc::new(AtomicBool::new(false));
         let lost = Arc::clone(&has_lost_ssh);
         std::thread::spawn(move || {
-            let (mut failed, mut has_advised) = (Failed::default(), false);
-            each_line(messages, |line| {
-                log(format_args!("restic: {}", clean(line)));
-                let line = line.to_lowercase();
-                lost.fetch_or(line.contains("connection lost") || line.contains("ssh command exited"), Relaxed);
-                let is_missing =
-                    ["no such file", "does not exist", "no such object"].iter().any(|it| line.contains(it));
-                if line.contains("load(<data/") && is_missing && !std::mem::replace(&mut has_advised, true) {
-                    log(format_args!("{MISSING}"));
-                }
-                failed.note(&line);
-            });
-            tell.send(failed)
+            let failed = follow_messages(messages, &lost);
+            let _ = tell.send(failed);
         });
-        let looked = Instant::now();
+
+        let last_check = Instant::now();
         Ok(Job {
             restic: self,
             verb,
@@ -148,8 +146,9 @@ impl<'a> Restic<'a> {
             terminal,
             causes,
             has_lost_ssh,
-            moved: (0, looked),
-            looked,
+            traffic: 0,
+            last_progress: last_check,
+            last_check,
             unreadable: Vec::new(),
         })
     }
@@ -171,6 +170,26 @@ impl<'a> Restic<'a> {
     }
 }
 
+/// Logs restic's messages until they end, and returns what they say about a failure.
+fn follow_messages(messages: ChildStderr, has_lost_ssh: &AtomicBool) -> Failed {
+    let mut failed = Failed::default();
+    let mut has_advised = false;
+    each_line(messages, |line| {
+        log(format_args!("restic: {}", clean(line)));
+        let line = line.to_lowercase();
+        if line.contains("connection lost") || line.contains("ssh command exited") {
+            has_lost_ssh.store(true, Relaxed);
+        }
+        let is_missing = ["no such file", "does not exist", "no such object"].iter().any(|text| line.contains(text));
+        if line.contains("load(<data/") && is_missing && !has_advised {
+            has_advised = true;
+            log(format_args!("{MISSING_FILE_ADVICE}"));
+        }
+        failed.note(&line);
+    });
+    failed
+}
+
 /// A restic that runs. Dropping the value ends it.
 #[derive(Debug)]
 pub struct Job<'a> {
@@ -180,9 +199,10 @@ pub struct Job<'a> {
     terminal: Option<Terminal>,
     causes: Receiver<Failed>,
     has_lost_ssh: Arc<AtomicBool>,
-    /// How many bytes it had read and written at its last progress, and when that was.
-    moved: (u64, Instant),
-    looked: Instant,
+    /// How many bytes it had read and written at its last progress.
+    traffic: u64,
+    last_progress: Instant,
+    last_check: Instant,
     /// The short ids of the snapshots that it has skipped, once it has ended well. Its exit status does not tell of them.
     pub(crate) unreadable: Vec<String>,
 }
@@ -203,24 +223,23 @@ impl Job<'_> {
     /// # Errors
     /// [`Failed`], or it makes no progress, or the watch has ended the work.
     pub fn is_done(&mut self) -> anyhow::Result<bool> {
-        match self.group.leader.try_wait()? {
-            Some(status) => {
-                let failed = self.causes.recv_timeout(GRACE).unwrap_or_default();
-                if status.success() && !failed.is_blind {
-                    self.unreadable.extend(failed.unreadable);
-                    return Ok(true);
-                }
-                bail!(Failed { verb: self.verb.clone(), is_partial: status.code() == Some(3), ..failed })
-            }
-            None => self.check().map(|()| false),
+        let Some(status) = self.group.leader.try_wait()? else {
+            self.check()?;
+            return Ok(false);
+        };
+        let failed = self.causes.recv_timeout(EXIT_TIMEOUT).unwrap_or_default();
+        if status.success() && !failed.is_blind {
+            self.unreadable.extend(failed.unreadable);
+            return Ok(true);
         }
+        bail!(Failed { verb: self.verb.clone(), is_partial: status.code() == Some(3), ..failed })
     }
 
     /// # Errors
     /// As [`Self::is_done`].
     pub fn finish(&mut self) -> anyhow::Result<()> {
         while !self.is_done()? {
-            is_readable(&self.group, TICK)?;
+            is_readable(&self.group, WATCH_INTERVAL)?;
         }
         Ok(())
     }
@@ -241,39 +260,51 @@ impl Job<'_> {
         // Only SIGINT makes version 0.14 remove its lock, and it needs its ssh for that. A reader has no lock.
         if !["dump", "mount"].contains(&self.verb.as_str()) {
             let _ = nix::sys::signal::kill(nix::unistd::Pid::from_raw(self.id().cast_signed()), Signal::SIGINT);
-            let _ = is_readable(&self.group, GRACE);
+            let _ = is_readable(&self.group, EXIT_TIMEOUT);
         }
         self.group.signal(Signal::SIGKILL);
     }
 
     fn check(&mut self) -> anyhow::Result<()> {
         (self.restic.watch)()?;
-        if self.looked.elapsed() < TICK {
+        if self.last_check.elapsed() < WATCH_INTERVAL {
             return Ok(());
         }
-        self.looked = Instant::now();
+        self.last_check = Instant::now();
         self.take_terminal();
+
         let moved = traffic(&self.id().to_string());
-        if moved.is_none_or(|moved| moved.abs_diff(self.moved.0) >= PROGRESS) {
-            self.moved = (moved.unwrap_or(0), self.looked);
+        if moved.is_none_or(|moved| moved.abs_diff(self.traffic) >= PROGRESS_BYTES) {
+            self.traffic = moved.unwrap_or(0);
+            self.last_progress = self.last_check;
         }
         let stall = self.restic.stall;
-        ensure!(self.moved.1.elapsed() < stall, "restic {} has made no progress for {} s", self.verb, stall.as_secs());
+        ensure!(
+            self.last_progress.elapsed() < stall,
+            "restic {} has made no progress for {} s",
+            self.verb,
+            stall.as_secs()
+        );
         Ok(())
     }
 
     fn take_terminal(&self) {
-        self.terminal.iter().for_each(|terminal| terminal.take_from(self.id()));
+        if let Some(terminal) = &self.terminal {
+            terminal.take_from(self.id());
+        }
     }
 
     fn next_output(&mut self, buffer: &mut [u8]) -> anyhow::Result<usize> {
         loop {
             let output = self.group.leader.stdout.as_mut().context("restic")?;
-            if is_readable(output, TICK)? {
+            if is_readable(output, WATCH_INTERVAL)? {
                 let length = output.read(buffer)?;
-                self.moved.1 = Instant::now();
+                self.last_progress = Instant::now();
                 self.take_terminal();
-                return if length == 0 && !buffer.is_empty() { self.finish().map(|()| 0) } else { Ok(length) };
+                if length == 0 && !buffer.is_empty() {
+                    self.finish()?;
+                }
+                return Ok(length);
             }
             self.check()?;
         }
@@ -292,7 +323,9 @@ impl Drop for Job<'_> {
     fn drop(&mut self) {
         self.stop();
         // It may wait in the kernel for a dead NFS server.
-        let _ = is_readable(&self.group, GRACE).and_then(|_| self.group.leader.try_wait());
+        if is_readable(&self.group, EXIT_TIMEOUT).is_ok() {
+            let _ = self.group.leader.try_wait();
+        }
         self.take_terminal();
     }
 }

@@ -22,6 +22,8 @@ const RULES: [&str; 9] = ["AT", "HOOK", "KEEP", "LEAVE_OUT", "RATE", "SKIP", "SN
 const PATHS: [&str; 5] = ["REPOSITORY", "REPOSITORY_FILE", "PASSWORD_FILE", "CACHE_DIR", "CACERT"];
 const COMMAND: &str = "RESTIC_PASSWORD_COMMAND";
 
+const SHELL_TIMEOUT: Duration = Duration::from_secs(120);
+
 type Variables = BTreeMap<OsString, OsString>;
 
 #[derive(Default)]
@@ -56,6 +58,7 @@ impl Settings {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(settings),
             read => decode(&read.context(FILE)?).replace("\r\n", "\n").replace('\r', "\n"),
         };
+
         let mut set = evaluate(&text, domain).context(FILE)?;
         let mut assigned =
             set.keys().filter_map(|name| name.to_str()).filter(|name| text.contains(&format!("{name}=")));
@@ -171,9 +174,10 @@ fn evaluate(text: &str, domain: &str) -> anyhow::Result<Variables> {
     command.env("DOMAIN", domain).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut shell = Running::start(&mut command, script.into_bytes(), 4 << 20)?;
     let status = shell
-        .wait(Instant::now() + Duration::from_secs(120))?
+        .wait(Instant::now() + SHELL_TIMEOUT)?
         .context("the shell needs more than two minutes to read this file")?;
     ensure!(status.success(), "the shell cannot read this file: {}", shell.last_line());
+
     let (output, is_cut) = shell.into_output();
     ensure!(
         !output.is_empty() && !is_cut,
@@ -188,7 +192,8 @@ fn evaluate(text: &str, domain: &str) -> anyhow::Result<Variables> {
 
 fn resembles_keep(name: &str) -> bool {
     let name = name.to_ascii_uppercase();
-    name.contains("KEEP") || name.len() > 2 && name.chars().all(|letter| "KEP".contains(letter))
+    let has_only_its_letters = name.len() > 2 && name.chars().all(|letter| "KEP".contains(letter));
+    name.contains("KEEP") || has_only_its_letters
 }
 
 fn time_of_day(text: &str) -> Result<Time, &'static str> {
@@ -198,7 +203,9 @@ fn time_of_day(text: &str) -> Result<Time, &'static str> {
 /// When the clock has last shown `time`. A time that summer time skips counts as an hour later.
 pub(crate) fn last_time(now: &Zoned, time: Time) -> anyhow::Result<u64> {
     let before = |days: i32| now.date().checked_sub(days.days())?.to_datetime(time).to_zoned(now.time_zone().clone());
-    Ok(before(i32::from(before(0)? > *now))?.timestamp().as_second().try_into()?)
+    let today = before(0)?;
+    let last = if today > *now { before(1)? } else { today };
+    Ok(last.timestamp().as_second().try_into()?)
 }
 
 /// As for lvcreate, a number without a unit is MiB.
@@ -209,7 +216,8 @@ pub fn mebibytes(text: &str) -> Result<u64, &'static str> {
     let text = text.to_ascii_uppercase();
     let units = [("T", 20), ("G", 10), ("M", 0), ("", 0)];
     let size = units.iter().find_map(|(unit, shift)| {
-        Some(text.strip_suffix(unit)?.parse::<u64>().ok().filter(|it| (1..10_000_000).contains(it))? << shift)
+        let number: u64 = text.strip_suffix(unit)?.parse().ok()?;
+        (1..10_000_000).contains(&number).then(|| number << shift)
     });
     size.ok_or("not a size, such as 512M, 4G or 1T")
 }

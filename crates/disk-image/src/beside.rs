@@ -37,10 +37,10 @@ pub(crate) fn check(image: &Path) -> anyhow::Result<()> {
     let is_delta = |it: fs::DirEntry| {
         it.file_name().to_string_lossy().starts_with('{') && it.path().extension() == image.extension()
     };
-    ensure!(
-        !fs::read_dir(image.with_file_name("Snapshots")).into_iter().flatten().flatten().any(is_delta),
-        Refusal::Snapshot
-    );
+    let has_delta =
+        fs::read_dir(image.with_file_name("Snapshots")).is_ok_and(|entries| entries.flatten().any(is_delta));
+    ensure!(!has_delta, Refusal::Snapshot);
+
     for entry in fs::read_dir(image.parent().unwrap_or(image))? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         let other = name.to_lowercase();
@@ -103,8 +103,12 @@ fn is_in_use(own: &str, other: &str) -> bool {
 /// Whether `other` has the disk's name, but for its ending or VMware's number, and names `image` as its parent. So libvirt
 /// writes to `shop.snap1`. An overlay of another name is another machine, for which `image` is a template.
 fn is_overlay(image: &Path, own: &str, other: &str) -> bool {
-    let (stem, path) = (own.rsplit_once('.').map_or(own, |it| it.0), image.with_file_name(other));
-    let disk = stem.rsplit_once('-').filter(|it| is_number(it.1, 6)).map_or(stem, |it| it.0);
+    let path = image.with_file_name(other);
+    let stem = own.rsplit_once('.').map_or(own, |(stem, _)| stem);
+    let disk = match stem.rsplit_once('-') {
+        Some((disk, number)) if is_number(number, 6) => disk,
+        _ => stem,
+    };
     let is_akin =
         other.to_lowercase().strip_prefix(disk).is_some_and(|rest| rest.starts_with('.') || rest.starts_with("-00"));
     let parent = || parent_in(&Span::whole(&path).ok()?.read(0, vmdk::HEAD).ok()?);

@@ -12,7 +12,8 @@ const CODE: usize = 440;
 /// returns the start of a file from the first file system that has it.
 pub fn choose(first: &[u8], find: impl Fn(&str) -> Option<String>) -> Option<&'static str> {
     let config = MENUS.into_iter().find_map(&find).and_then(|menu| find(&kernel_config(&menu)?));
-    let code = first.get(..CODE).filter(|_| first.ends_with(&[0x55, 0xaa])).unwrap_or_default();
+    let has_signature = first.ends_with(&[0x55, 0xaa]);
+    let code = if has_signature { first.get(..CODE).unwrap_or_default() } else { &[] };
     if config.is_some_and(|config| runs_as_pvh(&config)) {
         Some("pvh")
     } else if code.windows(4).any(|word| word == b"GRUB") {
@@ -28,7 +29,7 @@ pub fn choose(first: &[u8], find: impl Fn(&str) -> Option<String>) -> Option<&'s
 /// The path of the build configuration of the first kernel in GRUB's menu.
 fn kernel_config(menu: &str) -> Option<String> {
     let mut lines = menu.lines().map(str::split_whitespace);
-    let kernel = lines.find_map(|mut words| words.next().filter(|word| *word == "linux").and(words.next()))?;
+    let kernel = lines.find_map(|mut words| if words.next() == Some("linux") { words.next() } else { None })?;
     let (folder, version) = kernel.rsplit_once("/vmlinuz-")?;
     kernel.starts_with('/').then(|| format!("{folder}/config-{version}"))
 }

@@ -106,12 +106,11 @@ impl Disk {
             }
             (format, source)
         };
+
         let reader = Reader::open(&source, work)?;
         // QEMU rounds the length of a file up.
-        partitions::check(
-            &reader.read(0, partitions::HEAD)?,
-            if format == "raw" { image.length } else { reader.size },
-        )?;
+        let size = if format == "raw" { image.length } else { reader.size };
+        partitions::check(&reader.read(0, partitions::HEAD)?, size)?;
         Ok(Self { name: clean(name).into(), format, bytes: reader.size, source: Some(source) })
     }
 }
@@ -119,7 +118,7 @@ impl Disk {
 /// Any file can be a raw disk, so its name has to tell whether it should have been more.
 fn check_raw(name: &str, image: &Span) -> anyhow::Result<()> {
     let (own, name) = (image.path.file_name().unwrap_or_default().to_string_lossy(), name.to_lowercase());
-    if let Some((disk, _)) = own.rsplit_once('-').filter(|it| matches!(it.1, "flat.vmdk" | "f001.vmdk")) {
+    if let Some((disk, "flat.vmdk" | "f001.vmdk")) = own.rsplit_once('-') {
         let extents = || vmdk::parse(&Span::whole(&image.path.with_file_name(format!("{disk}.vmdk")))?.text()?);
         let stated: u64 = extents().unwrap_or_default().iter().map(|extent| extent.sectors).sum();
         ensure!(stated * SECTOR as u64 <= image.length, Refusal::Incomplete);

@@ -1,7 +1,7 @@
 //! Disk images and OVAs that people bring along. Their bytes are not trusted, and all is checked before the copy.
 //!
 //! ```text
-//! machine     what is imported: disks, memory, processors and cards
+//! machine     what is imported: disks, memory, CPUs and NICs
 //! ova, ovf    the archive of a virtual machine, and the description in it; `manifest` has its checksums
 //! disk        one disk, checked and ready for qemu-img
 //! format      the format of a file; `vmdk` reads the list of a split disk's files
@@ -28,11 +28,17 @@ pub mod system;
 mod view;
 pub mod vmdk;
 
-/// The address of one card as xl takes it, from any usual spelling.
+/// The address of one NIC as xl takes it, from any usual spelling.
 #[must_use]
 pub fn ethernet_address(text: &str) -> Option<String> {
     let digits = text.replace([':', '-', '.'], "");
-    let number = u64::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 12 && !digits.starts_with('+'))?;
-    let is_one_card = number != 0 && number >> 40 & 1 == 0;
-    is_one_card.then(|| number.to_be_bytes().map(|byte| format!("{byte:02x}"))[2..].join(":"))
+    if digits.len() != 12 || digits.starts_with('+') {
+        return None;
+    }
+    let number = u64::from_str_radix(&digits, 16).ok()?;
+    let is_multicast = number >> 40 & 1 == 1;
+    if number == 0 || is_multicast {
+        return None;
+    }
+    Some(number.to_be_bytes().map(|byte| format!("{byte:02x}"))[2..].join(":"))
 }

@@ -60,10 +60,12 @@ impl Machine {
         ensure!(self.disks.is_empty(), "describes a whole VM, so it must be the first image");
         let (hardware, drives) = ovf::parse(&ovf.text()?)?;
         self.hardware = Some(hardware);
+
         // The OVF's own checksum is not compared, because people edit that file.
         let stem = name.file_stem().unwrap_or_default().to_string_lossy();
         let manifest = ["mf", "MF"].iter().find_map(|ending| find(&format!("{stem}.{ending}")).ok());
         let manifest = manifest.map(|file| file.text()).transpose()?.unwrap_or_default();
+
         for Drive { file, capacity } in drives {
             let open = |name: &str, length: Option<u64>| {
                 let has_chunks = || find(&format!("{name}.000000000")).is_ok();
@@ -71,7 +73,9 @@ impl Machine {
                 ensure!(length.is_none_or(|length| length <= image.length), Refusal::Incomplete);
                 let disk = self.open(name, &image, work)?;
                 ensure!(disk.format != "raw" || image.length >= capacity, Refusal::Incomplete);
-                Checksum::of(name, &manifest)?.map_or(Ok(()), |checksum| checksum.compare(&image))?;
+                if let Some(checksum) = Checksum::of(name, &manifest)? {
+                    checksum.compare(&image)?;
+                }
                 anyhow::Ok(Disk { bytes: disk.bytes.max(capacity), ..disk })
             };
             let disk = match file {

@@ -9,7 +9,7 @@ use std::process::{Child, Stdio};
 use anyhow::{Context, ensure};
 
 use crate::format::Refusal;
-use crate::qemu::{LIMIT, limited};
+use crate::qemu::{READ_TIMEOUT, limited};
 
 /// The flags "fixed newstyle" and "no zeroes", and the option that chooses the export without a name.
 const CHOICE: &[u8] = b"\0\0\0\x03IHAVEOPT\0\0\0\x01\0\0\0\0";
@@ -28,22 +28,25 @@ impl Reader {
         let socket = work.join("nbd");
         let (listener, stream) = (UnixListener::bind(&socket)?, UnixStream::connect(&socket)?);
         std::fs::remove_file(socket)?;
-        stream.set_read_timeout(Some(LIMIT))?;
+        stream.set_read_timeout(Some(READ_TIMEOUT))?;
         let server = limited("env LISTEN_PID=$$ LISTEN_FDS=1 qemu-nbd --read-only 3<&0")
             .arg(source)
             .stdin(OwnedFd::from(listener))
             .stderr(Stdio::null())
             .spawn()?;
         let mut reader = Self { stream, server, size: 0 };
-        reader.receive::<18>()?;
+
+        let _greeting = reader.receive::<18>()?;
         reader.stream.write_all(CHOICE)?;
         reader.size = u64::from_be_bytes(reader.receive()?);
-        reader.receive::<2>().map(|_| reader)
+        let _flags = reader.receive::<2>()?;
+        Ok(reader)
     }
 
     fn receive<const N: usize>(&self) -> anyhow::Result<[u8; N]> {
         let mut bytes = [0; N];
-        (&self.stream).read_exact(&mut bytes).context("qemu-nbd").map(|()| bytes)
+        (&self.stream).read_exact(&mut bytes).context("qemu-nbd")?;
+        Ok(bytes)
     }
 
     /// Fewer bytes come at the end of the disk.
@@ -52,7 +55,9 @@ impl Reader {
         let mut bytes = vec![0; length as usize];
         if length > 0 {
             (&self.stream).write_all(&[READ, &offset.to_be_bytes(), &length.to_be_bytes()].concat())?;
-            ensure!(self.receive::<16>()?[4..8] == [0; 4], Refusal::Incomplete);
+            let reply = self.receive::<16>()?;
+            let error = &reply[4..8];
+            ensure!(error == [0; 4], Refusal::Incomplete);
             (&self.stream).read_exact(&mut bytes).context("qemu-nbd")?;
         }
         Ok(bytes)
@@ -61,6 +66,7 @@ impl Reader {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        let _ = (self.server.kill(), self.server.wait());
+        let _ = self.server.kill();
+        let _ = self.server.wait();
     }
 }

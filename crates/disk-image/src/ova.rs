@@ -42,11 +42,8 @@ pub fn members(archive: impl Read + Seek, length: u64) -> anyhow::Result<BTreeMa
             let (start, size) = (entry.raw_file_position(), entry.size());
             ensure!(start.saturating_add(size) <= length, Refusal::Incomplete);
             let name = nines_cli::decode(&entry.path_bytes()).trim_start_matches("./").to_owned();
-            ensure!(
-                members.insert(name.clone(), (start, size)).is_none(),
-                "contains the file {:.200} twice",
-                clean(&name)
-            );
+            ensure!(!members.contains_key(&name), "contains the file {:.200} twice", clean(&name));
+            members.insert(name, (start, size));
         }
     }
     Ok(members)

@@ -82,6 +82,7 @@ pub fn parse(text: &str) -> anyhow::Result<(Hardware, Vec<Drive>)> {
     let [system] = all(root, "VirtualSystem").collect::<Vec<_>>()[..] else {
         bail!("describes no VM, or several: export each one by itself");
     };
+
     let (items, mut hardware, mut drives) = (items(root, system)?, platform(system), Vec::new());
     let mut adapters = all(system, "Adapter").filter(|it| attribute(*it, "enabled") == Some("true"));
     for &item in &items {
@@ -90,13 +91,14 @@ pub fn parse(text: &str) -> anyhow::Result<(Hardware, Vec<Drive>)> {
             ensure!(!number.is_empty(), "its description gives no number of CPUs, or no memory: {BY_HAND}");
             amount(number, unit)
         };
+        // The numbers are those of CIM_ResourceAllocationSettingData: 3 is CPUs, 4 memory, 10 a NIC, 17 and 31 a disk.
         match field(item, "ResourceType") {
             "3" => hardware.vcpus = Some(amount("")?),
             "4" => {
                 let unit = Some(field(item, "AllocationUnits")).filter(|unit| !unit.is_empty());
                 hardware.memory = Some(amount(unit.unwrap_or("MB"))?.div_ceil(1 << 20));
             }
-            "10" => hardware.cards.push(card(item, adapters.next())?),
+            "10" => hardware.cards.push(nic(item, adapters.next())?),
             "17" | "31" => drives.push(item),
             // XenCenter and XCP-ng Center call a disk a storage extent.
             "19" if !field(item, "HostResource").is_empty() => drives.push(item),
@@ -121,7 +123,7 @@ pub fn parse(text: &str) -> anyhow::Result<(Hardware, Vec<Drive>)> {
 }
 
 /// `adapter` is from VirtualBox's own section. In the `item` it names only the kind of network, such as `Bridged`.
-fn card<'a>(item: Node<'a, 'a>, adapter: Option<Node<'a, 'a>>) -> anyhow::Result<Card> {
+fn nic<'a>(item: Node<'a, 'a>, adapter: Option<Node<'a, 'a>>) -> anyhow::Result<Card> {
     let of_adapter = |name| attribute(adapter?, name);
     let own = ["Address", "MACAddress"].into_iter().map(|name| field(item, name)).find(|mac| !mac.is_empty());
     let mac = own.or(of_adapter("MACAddress"));
@@ -197,12 +199,16 @@ fn platform<'a>(system: Node<'a, 'a>) -> Hardware {
         ),
         ("the properties that an appliance reads at its first boot", all(system, "Property").next().is_some()),
     ];
+    let is_stated = |word| is_set("firmware", word) || says("Firmware", "type", word);
+    let firmware = if is_stated("bios") {
+        Some(Firmware::Bios)
+    } else if is_stated("efi") || is_xen_uefi || ["2", "3"].contains(&bios_type) {
+        Some(Firmware::Uefi)
+    } else {
+        None
+    };
     Hardware {
-        firmware: [("bios", Firmware::Bios), ("efi", Firmware::Uefi)]
-            .into_iter()
-            .find(|(word, _)| is_set("firmware", word) || says("Firmware", "type", word))
-            .map(|(_, firmware)| firmware)
-            .or((is_xen_uefi || ["2", "3"].contains(&bios_type)).then_some(Firmware::Uefi)),
+        firmware,
         is_windows: says("OperatingSystemSection", "osType", "win") || says("Machine", "OSType", "win"),
         left_out: lacks.iter().filter(|(_, is_wanted)| *is_wanted).map(|(what, _)| (*what).into()).collect(),
         ..Hardware::default()
@@ -243,7 +249,7 @@ fn image<'a>(file: Node<'a, 'a>) -> anyhow::Result<(String, Option<u64>)> {
     );
     let name = attribute(file, "href").unwrap_or_default().trim_start_matches("./");
     // For a vhd, XenCenter states the room that the disk took on its host. That format shows by itself where it was cut.
-    let size = attribute(file, "size").filter(|_| !name.to_lowercase().ends_with(".vhd"));
+    let size = if name.to_lowercase().ends_with(".vhd") { None } else { attribute(file, "size") };
     Ok((name.into(), size.and_then(|size| size.parse().ok())))
 }
 

@@ -23,15 +23,22 @@ fn number(bytes: &[u8]) -> u64 {
 pub fn check(length: u64, read: impl Fn(u64, u64) -> anyhow::Result<Vec<u8>>) -> anyhow::Result<()> {
     let header = read(0, 80)?;
     ensure!(header.len() == 80, Refusal::Incomplete);
-    let (bits, step) =
-        (number(&header[20..24]).clamp(9, 21), if header[7] > 2 && header[79] & EXTENDED != 0 { 16 } else { 8 });
-    let (first, mut end) = (read(number(&header[40..]), 8 * number(&header[36..40]))?, 0);
-    for table in first.chunks(8).map(|entry| number(entry) & OFFSET).filter(|table| *table != 0) {
-        for entry in read(table, 1 << bits)?.chunks(step).map(number).filter(|entry| entry & COMPRESSED != 0) {
-            let (offset, more_sectors) = (entry % (1 << (70 - bits)), (entry % COMPRESSED) >> (70 - bits));
+    let cluster_bits = number(&header[20..24]).clamp(9, 21);
+    let is_extended = header[7] > 2 && header[79] & EXTENDED != 0;
+    let entry_size = if is_extended { 16 } else { 8 };
+    let first_table = read(number(&header[40..]), 8 * number(&header[36..40]))?;
+
+    let offset_bits = 70 - cluster_bits;
+    let mut end = 0;
+    for table_offset in first_table.chunks(8).map(|entry| number(entry) & OFFSET).filter(|offset| *offset != 0) {
+        let table = read(table_offset, 1 << cluster_bits)?;
+        for entry in table.chunks(entry_size).map(number).filter(|entry| entry & COMPRESSED != 0) {
+            let offset = entry % (1 << offset_bits);
+            let more_sectors = (entry % COMPRESSED) >> offset_bits;
             end = end.max((offset / 512 + 1 + more_sectors) * 512);
         }
     }
+
     ensure!(end <= length.next_multiple_of(512), Refusal::Incomplete);
     ensure!(end <= length, "may be damaged or incomplete. If its checksum is right: truncate -s %512 FILE");
     Ok(())

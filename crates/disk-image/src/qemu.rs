@@ -11,15 +11,15 @@ use serde::Deserialize;
 
 use crate::format::Refusal;
 
-/// How long one look at an image may take.
-pub const LIMIT: Duration = Duration::from_secs(300);
+/// How long one inspection of an image may take.
+pub const READ_TIMEOUT: Duration = Duration::from_secs(300);
 /// How much of a program's output is read. A kernel's configuration has about 300 KB.
-const MOST: usize = 1 << 20;
+const MAX_OUTPUT_BYTES: usize = 1 << 20;
 
 /// A shell line that gets at most 1 GiB of memory, whatever sizes the image claims, and can open all files of a split disk.
 pub fn limited(line: &str) -> Command {
     let mut command = Command::new("sh");
-    let limits = format!("ulimit -d 1048576; ulimit -t {}; ulimit -n $(ulimit -Hn)", LIMIT.as_secs());
+    let limits = format!("ulimit -d 1048576; ulimit -t {}; ulimit -n $(ulimit -Hn)", READ_TIMEOUT.as_secs());
     command.args(["-c", &format!(r#"{limits}; exec {line} "$@""#), "sh"]);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
@@ -27,8 +27,10 @@ pub fn limited(line: &str) -> Command {
 
 /// Waits for the command, and returns its exit status.
 fn run(command: &mut Command, until: Instant) -> anyhow::Result<(Option<i32>, Running)> {
-    let mut running = Running::start(command, Vec::new(), MOST)?;
-    let Some(status) = running.wait(until)? else { bail!("reading the image takes more than {} s", LIMIT.as_secs()) };
+    let mut running = Running::start(command, Vec::new(), MAX_OUTPUT_BYTES)?;
+    let Some(status) = running.wait(until)? else {
+        bail!("reading the image takes more than {} s", READ_TIMEOUT.as_secs())
+    };
     Ok((status.code(), running))
 }
 
@@ -47,7 +49,7 @@ pub fn info(source: &str) -> anyhow::Result<(u64, bool)> {
         virtual_size: u64,
         backing_filename: Option<String>,
     }
-    let text = output(limited("qemu-img info --output=json").arg(source), Instant::now() + LIMIT);
+    let text = output(limited("qemu-img info --output=json").arg(source), Instant::now() + READ_TIMEOUT);
     let info: Info = serde_json::from_str(&text.context("is damaged or incomplete")?)
         .context("cannot parse the output of qemu-img info")?;
     Ok((info.virtual_size, info.backing_filename.is_some()))
@@ -64,8 +66,9 @@ pub fn check(source: &str, length: u64) -> anyhow::Result<u64> {
         offset: Option<u64>,
     }
     // Status 3 only means wasted space. A cut within the last cluster passes.
-    let (status, _) = run(limited("qemu-img check -q").arg(source), Instant::now() + LIMIT)?;
+    let (status, _) = run(limited("qemu-img check -q").arg(source), Instant::now() + READ_TIMEOUT)?;
     ensure!(matches!(status, Some(0 | 3)), Refusal::Incomplete);
+
     let mut map = limited("qemu-img map --output=json").arg(source).stderr(Stdio::null()).spawn()?;
     // The list can have millions of runs, one on each line.
     let end = BufReader::new(map.stdout.take().context("qemu-img")?).lines().try_fold(0, |end, line| {
@@ -73,6 +76,7 @@ pub fn check(source: &str, length: u64) -> anyhow::Result<u64> {
         ensure!(!run.data || run.offset.is_none_or(|at| at.saturating_add(run.length) <= length), Refusal::Incomplete);
         Ok(if run.data { run.start.saturating_add(run.length) } else { end })
     });
-    ensure!(map.wait()?.success(), Refusal::Incomplete);
+    let status = map.wait()?;
+    ensure!(status.success(), Refusal::Incomplete);
     end
 }

@@ -10,7 +10,7 @@ use serde::Serialize;
 use crate::disk::Disk;
 use crate::nbd::Reader;
 use crate::ovf::Firmware;
-use crate::qemu::{LIMIT, limited, output};
+use crate::qemu::{READ_TIMEOUT, limited, output};
 use crate::{boot, view};
 
 /// Debian never assigns this id to a user or a group.
@@ -46,7 +46,8 @@ impl System {
         // The boot sector of a machine with UEFI may be left over, or do nothing.
         let first = if firmware == Some(Firmware::Uefi) { Vec::new() } else { reader.read(0, 512)? };
         view::mount(reader).context("cannot inspect the disk's file systems")?;
-        let until = Instant::now() + LIMIT;
+
+        let until = Instant::now() + READ_TIMEOUT;
         let grub = |words: &[&str]| {
             output(limited("grub-fstest").uid(NOBODY).gid(NOBODY).current_dir("/").arg(view::PATH).args(words), until)
         };
@@ -55,11 +56,17 @@ impl System {
         let is_guests = |device: &&str| ["(loop0", "(lvm/"].iter().any(|start| device.starts_with(start));
         let devices: Vec<_> = listed.split_whitespace().filter(is_guests).collect();
         let find = |path: &str| devices.iter().find_map(|device| grub(&["cat", &format!("{device}{path}")]).ok());
+
         let is_seen = |path: &str| firmware != Some(Firmware::Bios) || path != boot::UEFI_LOADER;
-        let boot = boot::choose(&first, |path| find(path).filter(|_| is_seen(path)));
-        let has_cloud_init = find("/etc/passwd")
-            .map(|_| SEED_READERS.into_iter().find_map(find).is_some() && find(SWITCHED_OFF).is_none());
-        ensure!(Instant::now() < until, "reading the disk's file systems takes more than {} s", LIMIT.as_secs());
+        let boot = boot::choose(&first, |path| if is_seen(path) { find(path) } else { None });
+        let is_unix = find("/etc/passwd").is_some();
+        let has_cloud_init = if is_unix {
+            Some(SEED_READERS.into_iter().find_map(find).is_some() && find(SWITCHED_OFF).is_none())
+        } else {
+            None
+        };
+        ensure!(Instant::now() < until, "reading the disk's file systems takes more than {} s", READ_TIMEOUT.as_secs());
+
         let needs_uefi = boot.is_none() && find(boot::UEFI_LOADER).is_some();
         ensure!(!needs_uefi, "the VM is described with a BIOS, but its disk boots only with UEFI");
         ensure!(

@@ -30,7 +30,8 @@ pub fn is_delta(descriptor: &str) -> bool {
 #[must_use]
 pub fn value<'a>(descriptor: &'a str, key: &str) -> Option<&'a str> {
     let mut settings = descriptor.split(['\n', '\0']).filter_map(|line| line.split_once('='));
-    settings.find(|it| it.0.trim().eq_ignore_ascii_case(key)).map(|it| it.1.trim().trim_matches('"'))
+    let (_, value) = settings.find(|(name, _)| name.trim().eq_ignore_ascii_case(key))?;
+    Some(value.trim().trim_matches('"'))
 }
 
 /// # Errors

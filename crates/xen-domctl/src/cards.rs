@@ -1,4 +1,4 @@
-//! Lets the network find a guest after a start on another host. Its cards keep their Ethernet addresses, so the ARP
+//! Lets the network find a guest after a start on another host. Its NICs keep their Ethernet addresses, so the ARP
 //! caches of its neighbours stay right, and the switches are told the new port.
 
 use std::time::Duration;
@@ -11,9 +11,9 @@ use xen_host::needs::{self, bridge_of, vif_value};
 use xen_host::program::Program;
 
 const RARP: u16 = 0x8035;
-const LIMIT: Duration = Duration::from_secs(10);
+const BRIDGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Prepares this host's bridges for these cards, and warns of an MTU that they do not carry.
+/// Prepares this host's bridges for these NICs, and warns of an MTU that they do not carry.
 pub fn prepare(name: &str, vifs: &[String]) -> anyhow::Result<()> {
     let needs = needs::of_cards(vifs);
     needs::provide(&needs).map_err(|error| No(format!("{name}: {error:#}")))?;
@@ -36,8 +36,8 @@ pub fn prepare_named(name: &str, vifs: &[String]) -> anyhow::Result<Option<Strin
     }))
 }
 
-/// Gives each card without `mac=` an address that is the same at every start. xl would choose a random one. Cards are
-/// numbered for each bridge, so that adding or removing a card changes no address in other networks.
+/// Gives each NIC without `mac=` an address that is the same at every start. xl would choose a random one. NICs are
+/// numbered for each bridge, so that adding or removing a NIC changes no address in other networks.
 pub fn fix_addresses(domain: &mut Domain, uuid: &str) {
     let (mut vifs, mut bridges) = (domain.vifs(), Vec::new());
     for vif in vifs.iter_mut().filter(|vif| vif_value(vif, "mac").is_none()) {
@@ -53,21 +53,27 @@ pub fn fix_addresses(domain: &mut Domain, uuid: &str) {
     }
 }
 
-/// Broadcasts a frame from the address of each card. Until the guest itself sends one, switches would otherwise deliver
-/// its traffic to its former host. A card with `vlan=` is left out, because the frame would be in the wrong VLAN.
+/// Broadcasts a frame from the address of each NIC. Until the guest itself sends one, switches would otherwise deliver
+/// its traffic to its former host. A NIC with `vlan=` is left out, because the frame would be in the wrong VLAN.
 pub fn announce(domain: &Domain) {
     for vif in domain.vifs().iter().filter(|vif| vif_value(vif, "vlan").is_none()) {
         let (Some(mac), Some(bridge)) = (vif_value(vif, "mac"), bridge_of(vif)) else { continue };
         let (Some(frame), Ok(link)) = (announcement(mac), Link::named(&bridge)) else { continue };
-        let sent = PacketSocket::open(RARP, &[Instruction::Refuse])
-            .and_then(|socket| socket.bind(link.index).and_then(|()| socket.send(&frame)));
-        if let Err(error) = sent.map_err(anyhow::Error::from).and_then(|()| forget_port(&bridge, mac)) {
+        let announced = broadcast(&link, &frame).and_then(|()| forget_port(&bridge, mac));
+        if let Err(error) = announced {
             log(format_args!(
                 "{}: its MAC address {mac} is not announced on {bridge}, so the guest may be unreachable until it sends: {error:#}",
                 domain.name
             ));
         }
     }
+}
+
+fn broadcast(link: &Link, frame: &[u8]) -> anyhow::Result<()> {
+    let socket = PacketSocket::open(RARP, &[Instruction::Refuse])?;
+    socket.bind(link.index)?;
+    socket.send(frame)?;
+    Ok(())
 }
 
 /// A reverse ARP request (RFC 903), which needs no IP address. QEMU announces its guests with the same kind of frame.
@@ -85,11 +91,13 @@ fn announcement(mac: &str) -> Option<Vec<u8>> {
 fn forget_port(bridge: &str, mac: &str) -> anyhow::Result<()> {
     let program = Program::from_env("IPROUTE_BRIDGE", "bridge");
     // This fails if the bridge has no such entry.
-    let Ok(entry) = program.ask(&["-json", "fdb", "get", mac, "br", bridge], LIMIT) else { return Ok(()) };
+    let Ok(entry) = program.ask(&["-json", "fdb", "get", mac, "br", bridge], BRIDGE_TIMEOUT) else { return Ok(()) };
     let entry: serde_json::Value = serde_json::from_str(&entry)?;
     // An entry that an administrator has added has the state `static` or `permanent`.
     match (entry[0]["ifname"].as_str(), entry[0]["state"].as_str()) {
-        (Some(port), Some("" | "stale")) => program.ask(&["fdb", "del", mac, "dev", port, "master"], LIMIT).map(drop),
+        (Some(port), Some("" | "stale")) => {
+            program.ask(&["fdb", "del", mac, "dev", port, "master"], BRIDGE_TIMEOUT).map(drop)
+        }
         _ => Ok(()),
     }
 }

@@ -19,7 +19,7 @@ use crate::cluster::Cluster;
 use crate::volume::VgTool;
 use crate::whereabouts;
 
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct Context {
     pub socket: Option<PathBuf>,
@@ -72,7 +72,7 @@ impl Context {
         {
             log(format_args!("{name}: waiting until {} has arrived; {ONE_AT_A_TIME}", arrival.domain));
             while !self.is_interrupted() && !arrivals::under_way(run)?.is_empty() {
-                std::thread::sleep(LOOK);
+                std::thread::sleep(POLL_INTERVAL);
             }
         }
         arrivals::check_room(run, memory).with_context(|| name.to_owned())

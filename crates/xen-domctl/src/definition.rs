@@ -49,7 +49,8 @@ impl Definition {
     /// The domain with its volumes under the names that its note has. A volume that is gone keeps its name.
     pub fn as_started(&self, context: &Context) -> anyhow::Result<Domain> {
         let mut domain = self.domain.clone();
-        use_own_names(&mut domain, &context.vg_tool.look_up(&self.domain)?.0);
+        let (surveyed, ..) = context.vg_tool.look_up(&self.domain)?;
+        use_own_names(&mut domain, &surveyed);
         Ok(domain)
     }
 
@@ -84,7 +85,9 @@ pub fn tell_pending(context: &Context, name: &str) -> anyhow::Result<Option<Vec<
     };
     let pending = enrolled.differences(context, &mut cluster)?;
     if let Some(pending) = pending.as_ref().filter(|all| !all.is_empty()) {
-        pending.iter().for_each(|difference| log(format_args!("{name}: {}", clean(&difference.to_string()))));
+        for difference in pending {
+            log(format_args!("{name}: {}", clean(&difference.to_string())));
+        }
         log(format_args!("{name}: these changes apply at its next start: xen-domctl restart {name}"));
     }
     Ok(pending)

@@ -21,8 +21,8 @@ use crate::running::Running;
 use crate::unfinished::{Work, conclude};
 
 /// The cluster lock that is held while a finished file is renamed, and how long to wait for this lock.
-const TURN: &str = "xen-domctl-files";
-const TURN_MS: u64 = 60_000;
+const RENAME_LOCK: &str = "xen-domctl-files";
+const RENAME_LOCK_WAIT_MS: u64 = 60_000;
 
 /// A file to which a domain's memory is written.
 #[derive(Debug)]
@@ -38,10 +38,13 @@ impl Image {
     pub fn new(running: &Running, typed: &Path) -> anyhow::Result<Self> {
         let named = || typed.display().to_string();
         let refuse = |why: &str| Err(No(format!("{}: {why}", typed.display())).into());
-        let name = typed.file_name().filter(|_| !typed.as_os_str().as_encoded_bytes().ends_with(b"/"));
-        let Some(name) = name.filter(|_| fs::symlink_metadata(typed).ok().is_none_or(|file| file.is_file())) else {
-            return refuse("is not a regular file");
+        let ends_with_slash = typed.as_os_str().as_encoded_bytes().ends_with(b"/");
+        let is_something_else = fs::symlink_metadata(typed).is_ok_and(|file| !file.is_file());
+        let name = match typed.file_name() {
+            Some(name) if !ends_with_slash && !is_something_else => name,
+            _ => return refuse("is not a regular file"),
         };
+
         let folder = typed.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let folder = folder.canonicalize().with_context(named)?;
         let space = statvfs(&folder).with_context(named)?;
@@ -63,9 +66,11 @@ impl Image {
         let file = OpenOptions::new().read(true).append(true).create_new(true).mode(0o600).open(&self.part);
         let file = file.with_context(|| self.part.display().to_string())?;
         let (name, id) = (&running.name, running.id());
+
         let mut is_told = false;
         let written = || {
-            if context.is_interrupted() && !std::mem::replace(&mut is_told, true) {
+            if context.is_interrupted() && !is_told {
+                is_told = true;
                 log(format_args!(
                     "{name}: the command is called off as soon as xl has ended; until then the guest stays suspended"
                 ));
@@ -94,7 +99,7 @@ impl Image {
         // Without quorum the lock is skipped: no save can finish then, and a dump should still work.
         let has_turn = cluster.client.status()?.quorate;
         if has_turn {
-            cluster.client.lock(TURN, Mode::Ex, Some(TURN_MS), &named()).context(TURN)?;
+            cluster.client.lock(RENAME_LOCK, Mode::Ex, Some(RENAME_LOCK_WAIT_MS), &named()).context(RENAME_LOCK)?;
         }
         let announced = cluster.refuse_to_overwrite(&self.file).and_then(|()| {
             fs::rename(&self.part, &self.file).with_context(named)?;
@@ -103,7 +108,7 @@ impl Image {
         });
         if has_turn {
             // A failed unlock is harmless, because the lock also ends with the connection.
-            let _ = cluster.client.unlock(TURN);
+            let _ = cluster.client.unlock(RENAME_LOCK);
         }
         announced
     }

@@ -17,8 +17,11 @@ fn main() -> ExitCode {
         Some(backup::GUARDIAN) => Ok(nines_cli::run(backup::GUARDIAN, backup::guardian)),
         name => {
             let is_step = std::env::args_os().nth(1).is_some_and(|verb| verb == "new-domain" || verb == "new-machine");
-            let program =
-                if is_step { "domu-new" } else { name.filter(|name| *name == "xm").map_or("xen-domctl", |_| "xm") };
+            let program = match name {
+                _ if is_step => "domu-new",
+                Some("xm") => "xm",
+                _ => "xen-domctl",
+            };
             nines_cli::parse().map(|args| nines_cli::run(program, || xen_domctl::main(args)))
         }
     };

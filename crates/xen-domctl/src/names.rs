@@ -17,7 +17,7 @@ use crate::unfinished;
 /// Where a domain file is looked up by its name. xm's users keep their domain files there.
 const DIRECTORIES: [&str; 2] = ["/etc/xen/auto", "/etc/xen"];
 /// How long a command may wait while another `xen-domctl` is at work on the same domain.
-const BUSY: Duration = Duration::from_secs(60);
+const GUARD_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Context {
     /// Finds the domain that the user has named as `typed`, and locks it against other `xen-domctl` processes on this
@@ -38,7 +38,7 @@ impl Context {
         unfinished::take_over_rename_to(self, &run, typed)?;
         let name = called(&run, &self.xl, typed)?;
         unfinished::take_over_rename_to(self, &run, &name)?;
-        let limit = if self.kept || self.is_lasting { BUSY } else { Duration::ZERO };
+        let limit = if self.kept || self.is_lasting { GUARD_TIMEOUT } else { Duration::ZERO };
         let polling = Polling::new(limit, Duration::from_millis(250));
         loop {
             match run.guard(&name) {
@@ -86,8 +86,8 @@ pub fn is_host(typed: &str) -> bool {
 #[must_use]
 pub fn node<'a>(nodes: &[&'a str], typed: &'a str) -> &'a str {
     let is_short_for = |short: &str, long: &str| {
-        let first = long.split_once('.').filter(|_| long.parse::<IpAddr>().is_err());
-        first.is_some_and(|(first, _)| first.eq_ignore_ascii_case(short))
+        let is_address = long.parse::<IpAddr>().is_ok();
+        !is_address && long.split_once('.').is_some_and(|(first, _)| first.eq_ignore_ascii_case(short))
     };
     let fits = |node: &&str| node.eq_ignore_ascii_case(typed) || is_short_for(node, typed) || is_short_for(typed, node);
     match nodes.iter().copied().filter(fits).collect::<Vec<_>>()[..] {

@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::running::Running;
 
 /// Xen counts pauses, and each `xl unpause` undoes one of them. At most this many are undone.
-const PAUSES: usize = 8;
+const MAX_PAUSES: usize = 8;
 
 pub fn pause(context: &Context, typed: &str) -> anyhow::Result<Exit> {
     hold(context, &context.running(typed)?)?;
@@ -35,7 +35,11 @@ pub fn unpause(context: &Context, typed: &str) -> anyhow::Result<Exit> {
 pub fn hold(context: &Context, running: &Running) -> anyhow::Result<()> {
     let Running { run, name, row, .. } = running;
     run.mark(name, Mark::Paused, "")?;
-    if !row.is_paused() && !context.xl.pause(row.id)? {
+    if row.is_paused() {
+        return Ok(());
+    }
+    let is_paused = context.xl.pause(row.id)?;
+    if !is_paused {
         run.unmark(name, Mark::Paused)?;
         bail!("{name}: xl pause {} has had no effect", row.id);
     }
@@ -47,7 +51,7 @@ pub fn resume(context: &Context, run: &RunDir, identity: &Identity) -> anyhow::R
     let name = &identity.name;
     // Remove our mark first. If vg-keeper still has its mark below, vg-keeper unpauses the domain later.
     run.unmark(name, Mark::Paused)?;
-    for _ in 0..PAUSES {
+    for _ in 0..MAX_PAUSES {
         match context.xl.find(identity)?.iter().find(|row| row.is_paused()) {
             Some(row) if !is_held_by_keeper(name) => context.xl.unpause(row.id)?,
             _ => return Ok(()),

@@ -7,7 +7,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const TICK: Duration = Duration::from_millis(500);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs `work`. On a terminal, shows the progress twice a second: `done` returns bytes, and `total` is in MiB.
 pub fn during<T>(what: &str, total: u64, mut done: impl FnMut() -> Option<u64> + Send, work: impl FnOnce() -> T) -> T {
@@ -19,7 +19,7 @@ pub fn during<T>(what: &str, total: u64, mut done: impl FnMut() -> Option<u64> +
     let (working, ended) = mpsc::channel::<()>();
     thread::scope(|scope| {
         scope.spawn(move || {
-            while ended.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
+            while ended.recv_timeout(REDRAW_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 if let Some(bytes) = done() {
                     let done = (bytes >> 20).min(total);
                     show(&format!("{what}: {done} of {total} MiB, {}%", done * 100 / total.max(1)));
@@ -39,7 +39,9 @@ pub fn position(path: &Path) -> Option<u64> {
     let processes = fs::read_dir("/proc").ok()?.flatten().map(|process| process.path());
     let descriptors = processes.flat_map(|process| fs::read_dir(process.join("fd")).into_iter().flatten().flatten());
     let position = |descriptor: fs::DirEntry| {
-        fs::read_link(descriptor.path()).ok().filter(|target| target == path)?;
+        if fs::read_link(descriptor.path()).ok()? != path {
+            return None;
+        }
         let info = descriptor.path().parent()?.with_file_name("fdinfo").join(descriptor.file_name());
         fs::read_to_string(info).ok()?.lines().next()?.strip_prefix("pos:")?.trim().parse().ok()
     };
@@ -60,7 +62,7 @@ impl Progress {
     }
 
     pub fn show(&mut self, bytes: u64, round: usize) {
-        if self.terminal && bytes > 0 && self.shown.is_none_or(|shown| shown.elapsed() >= TICK) {
+        if self.terminal && bytes > 0 && self.shown.is_none_or(|shown| shown.elapsed() >= REDRAW_INTERVAL) {
             self.shown = Some(Instant::now());
             let seconds = self.started.elapsed().as_secs();
             // Nothing depends on this line, so a closed terminal does not matter.

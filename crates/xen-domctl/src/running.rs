@@ -9,7 +9,7 @@ use xen_host::row::Row;
 use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::migrate::source::drain::await_bare_disks;
-use crate::volume::CLOSE;
+use crate::volume::CLOSE_TIMEOUT;
 use crate::whereabouts;
 
 /// A domain that runs here. This host holds its lock, and this process holds its guard.
@@ -102,9 +102,13 @@ impl Running {
 
 /// Deactivates the volumes of a domain that is not on this host any more, and removes its note.
 pub fn free_volumes(context: &Context, run: &RunDir, name: &str) -> anyhow::Result<()> {
-    let domain = run.read(name)?;
-    domain.iter().try_for_each(|domain| await_bare_disks(domain, CLOSE))?;
-    let volumes = domain.map(|domain| context.vg_tool.uses(&domain)).transpose()?.unwrap_or_default();
-    context.vg_tool.deactivate(run, name, &volumes, CLOSE)?;
+    let volumes = match run.read(name)? {
+        Some(domain) => {
+            await_bare_disks(&domain, CLOSE_TIMEOUT)?;
+            context.vg_tool.uses(&domain)?
+        }
+        None => Vec::new(),
+    };
+    context.vg_tool.deactivate(run, name, &volumes, CLOSE_TIMEOUT)?;
     run.forget(name)
 }

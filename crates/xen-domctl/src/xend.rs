@@ -18,10 +18,10 @@ use xen_host::presence::{BY_XEND, Byte, Daemon, stop_file};
 
 const DAEMONS: [Daemon; 2] = [Daemon::Receive, Daemon::Keeper];
 /// How long a daemon may take to end. `receive` first finishes the migrations that have got the source's "go".
-const END: Duration = Duration::from_secs(120);
+const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long init may take to start a daemon again, and how long a new daemon may take to get ready.
-const START: Duration = Duration::from_secs(15);
-const LOOK: Duration = Duration::from_millis(50);
+const START_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The exit status of `status` for a service that does not run, as in the Linux Standard Base.
 const NOT_RUNNING: u8 = 3;
 
@@ -102,8 +102,9 @@ fn stop(run: &RunDir) -> anyhow::Result<()> {
         while let Some(pid) = file.holder(Byte::Works)? {
             // Errors are ignored, because the process may just have ended.
             let _ = kill(pid, Signal::SIGTERM);
-            if !within(END, || Ok(file.holder(Byte::Works)? != Some(pid)))? {
-                bail!("{}: process {pid} has not ended after {} s", daemon.name(), END.as_secs());
+            let has_ended = within(STOP_TIMEOUT, || Ok(file.holder(Byte::Works)? != Some(pid)))?;
+            if !has_ended {
+                bail!("{}: process {pid} has not ended after {} s", daemon.name(), STOP_TIMEOUT.as_secs());
             }
         }
     }
@@ -116,7 +117,9 @@ fn start(run: &RunDir) -> anyhow::Result<()> {
     for daemon in DAEMONS {
         let file = daemon.file(run)?;
         let is_expected = supervised.lines().any(|name| name == daemon.name()) || file.holder(Byte::Present)?.is_some();
-        if !within(if is_expected { START } else { Duration::ZERO }, || Ok(file.holder(Byte::Works)?.is_some()))? {
+        let limit = if is_expected { START_TIMEOUT } else { Duration::ZERO };
+        let runs = within(limit, || Ok(file.holder(Byte::Works)?.is_some()))?;
+        if !runs {
             spawn(run, daemon).context(daemon.name())?;
         }
     }
@@ -131,12 +134,14 @@ fn spawn(run: &RunDir, daemon: Daemon) -> anyhow::Result<()> {
     // The ready notification goes to a file, not a pipe: the daemon may get ready long after this command has ended.
     let ready = File::create(run.hidden("xend.ready"))?;
     remove(&run.hidden("xend.ready"))?;
+
     let mut words = daemon.name().split(' ');
     let mut command = Command::new(std::env::current_exe()?.with_file_name(words.next().unwrap_or_default()));
     command.args(words).args(["--ready-fd", "1"]).env(BY_XEND, "1").current_dir("/");
     let mut child =
         command.env(nines_cli::LOG, "time").stdin(Stdio::null()).stdout(ready.try_clone()?).stderr(messages).spawn()?;
-    let is_ready = within(START, || Ok(ready.metadata()?.len() > 0 || child.try_wait()?.is_some()))?;
+
+    let is_ready = within(START_TIMEOUT, || Ok(ready.metadata()?.len() > 0 || child.try_wait()?.is_some()))?;
     if let Some(status) = child.try_wait()? {
         bail!("has ended at once with {status}; see {}", path.display());
     }
@@ -148,5 +153,5 @@ fn spawn(run: &RunDir, daemon: Daemon) -> anyhow::Result<()> {
 
 /// Polls `is_done`, and returns whether it became true within `limit`.
 fn within(limit: Duration, is_done: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<bool> {
-    Polling::new(limit, LOOK).try_until(is_done)
+    Polling::new(limit, POLL_INTERVAL).try_until(is_done)
 }

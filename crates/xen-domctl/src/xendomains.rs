@@ -18,12 +18,9 @@ pub fn warn() {
 
 /// Whether some runlevel starts the script. systemd uses the same links.
 fn is_on(etc: &Path) -> bool {
-    ["rc2.d", "rc3.d", "rc4.d", "rc5.d"].iter().filter_map(|level| fs::read_dir(etc.join(level)).ok()).flatten().any(
-        |entry| {
-            let name = entry.map(|entry| entry.file_name()).unwrap_or_default();
-            name.to_str().is_some_and(|name| name.starts_with('S') && name.ends_with("xendomains"))
-        },
-    )
+    let runlevels = ["rc2.d", "rc3.d", "rc4.d", "rc5.d"].iter().filter_map(|level| fs::read_dir(etc.join(level)).ok());
+    let mut links = runlevels.flatten().flatten().map(|entry| entry.file_name());
+    links.any(|link| link.to_str().is_some_and(|name| name.starts_with('S') && name.ends_with("xendomains")))
 }
 
 #[cfg(test)]

@@ -36,7 +36,9 @@ impl Cipher {
         let nonce = self.next_nonce();
         let tag = self.key.seal_in_place_separate_tag(nonce, Aad::empty(), bytes);
         let tag = tag.map_err(|_| io::ErrorKind::InvalidInput)?;
-        let mut parts = &mut [&length[..], bytes, tag.as_ref()].map(IoSlice::new)[..];
+
+        let mut slices = [&length[..], bytes, tag.as_ref()].map(IoSlice::new);
+        let mut parts = &mut slices[..];
         while !parts.is_empty() {
             match to.write_vectored(parts) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
@@ -59,11 +61,13 @@ impl Cipher {
         if length > limit + MAX_TAG_LEN {
             return Err(Refusal::Record.into());
         }
+
         super::set_length(bytes, length);
         from.read_exact(bytes)?;
         let nonce = self.next_nonce();
-        let plain = self.key.open_in_place(nonce, Aad::empty(), bytes).map_err(|_| Refusal::Record)?.len();
-        bytes.truncate(plain);
+        let plain = self.key.open_in_place(nonce, Aad::empty(), bytes).map_err(|_| Refusal::Record)?;
+        let plain_length = plain.len();
+        bytes.truncate(plain_length);
         Ok(true)
     }
 }

@@ -122,27 +122,26 @@ impl Inlet {
     /// The next message. `None`: the source has closed the connection.
     pub fn receive(&mut self) -> io::Result<Option<Received>> {
         let mut bytes = self.spare.try_recv().unwrap_or_else(|_| new_buffer());
-        if let Some(cipher) = &mut self.cipher {
-            if !cipher.read(self.session.stream(), &mut bytes, MAX_MESSAGE + 1)? {
-                return Ok(None);
-            }
-            match bytes.pop() {
-                Some(ORDINARY) => {}
-                Some(PACKED) => {
-                    let piece = self.packer.unpack(bytes).ok_or_else(|| {
-                        unreadable("the guest's memory that the other host has sent cannot be unpacked")
-                    })?;
-                    return Ok(Some(Received::Piece(piece)));
-                }
-                _ => {
-                    return Err(unreadable(
-                        "protocol error: the other host has sent neither a message nor the guest's memory",
-                    ));
-                }
-            }
-        } else if !self.session.receive_into(&mut bytes, MAX_MESSAGE)? {
+        let Some(cipher) = &mut self.cipher else { return self.receive_in_session(bytes) };
+        if !cipher.read(self.session.stream(), &mut bytes, MAX_MESSAGE + 1)? {
             return Ok(None);
-        } else if let Some(key) = bytes.strip_prefix(&[KEY]).and_then(|key| key.try_into().ok()) {
+        }
+        match bytes.pop() {
+            Some(ORDINARY) => Ok(Some(Received::Message(bytes))),
+            Some(PACKED) => match self.packer.unpack(bytes) {
+                Some(piece) => Ok(Some(Received::Piece(piece))),
+                None => Err(unreadable("the guest's memory that the other host has sent cannot be unpacked")),
+            },
+            _ => Err(unreadable("protocol error: the other host has sent neither a message nor the guest's memory")),
+        }
+    }
+
+    /// Until the key has come, messages travel in the Noise session.
+    fn receive_in_session(&mut self, mut bytes: Vec<u8>) -> io::Result<Option<Received>> {
+        if !self.session.receive_into(&mut bytes, MAX_MESSAGE)? {
+            return Ok(None);
+        }
+        if let Some(key) = bytes.strip_prefix(&[KEY]).and_then(|key| key.try_into().ok()) {
             self.cipher = Some(Cipher::new(key));
             return self.receive();
         }

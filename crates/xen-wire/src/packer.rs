@@ -17,18 +17,18 @@ use crate::{PIECE, set_length};
 
 /// Smaller than a page, because the pages in xl's stream are not aligned.
 const BLOCK: usize = 1024;
-const MAP: usize = PIECE / BLOCK / 8;
+const MAP_BYTES: usize = PIECE / BLOCK / 8;
 /// After a piece that did not shrink, up to this many pieces are sent without a try.
-const LONGEST_REST: u32 = 32;
+const MAX_SKIPS: u32 = 32;
 
 /// Packs or unpacks the pieces of one stream.
 #[derive(Debug, Default)]
 pub struct Packer {
     scratch: Vec<u8>,
     /// How many pieces are skipped after the next failure to compress.
-    rest: u32,
+    skips_after_failure: u32,
     /// How many pieces are still to be skipped.
-    resting: u32,
+    skips_left: u32,
 }
 
 fn blocks(length: usize) -> impl DoubleEndedIterator<Item = (usize, Range<usize>)> + Clone {
@@ -39,7 +39,7 @@ impl Packer {
     /// Packs a piece of at most 256 KiB.
     pub fn pack(&mut self, piece: &mut Vec<u8>, may_compress: bool) {
         let length = u32::try_from(piece.len()).expect("a piece is small");
-        let (mut zeros, mut kept) = ([0u8; MAP], 0);
+        let (mut zeros, mut kept) = ([0u8; MAP_BYTES], 0);
         for (index, block) in blocks(piece.len()) {
             if piece[block.clone()] == [0; BLOCK][..] {
                 zeros[index / 8] |= 1 << (index % 8);
@@ -51,6 +51,7 @@ impl Packer {
             kept += block.len();
         }
         piece.truncate(kept);
+
         let is_compressed = may_compress && kept >= BLOCK && self.compress(piece);
         piece.extend(zeros);
         piece.extend(length.to_be_bytes());
@@ -58,8 +59,8 @@ impl Packer {
     }
 
     fn compress(&mut self, bytes: &mut Vec<u8>) -> bool {
-        if self.resting > 0 {
-            self.resting -= 1;
+        if self.skips_left > 0 {
+            self.skips_left -= 1;
             return false;
         }
         set_length(&mut self.scratch, get_maximum_output_size(PIECE));
@@ -67,11 +68,12 @@ impl Packer {
             Ok(length) if length < bytes.len() - bytes.len() / 16 => {
                 bytes.clear();
                 bytes.extend_from_slice(&self.scratch[..length]);
-                self.rest = 0;
+                self.skips_after_failure = 0;
                 true
             }
             _ => {
-                (self.resting, self.rest) = (self.rest, LONGEST_REST.min(self.rest + 1));
+                self.skips_left = self.skips_after_failure;
+                self.skips_after_failure = MAX_SKIPS.min(self.skips_after_failure + 1);
                 false
             }
         }
@@ -81,8 +83,12 @@ impl Packer {
     pub fn unpack(&mut self, mut piece: Vec<u8>) -> Option<Vec<u8>> {
         let form = piece.pop()?;
         let (rest, &length) = piece.split_last_chunk()?;
-        let (body, &zeros) = rest.split_last_chunk::<MAP>()?;
-        let length = Some(u32::from_be_bytes(length) as usize).filter(|length| *length <= PIECE)?;
+        let (body, &zeros) = rest.split_last_chunk::<MAP_BYTES>()?;
+        let length = u32::from_be_bytes(length) as usize;
+        if length > PIECE {
+            return None;
+        }
+
         let mut kept = body.len();
         match form {
             0 => {}
@@ -93,10 +99,13 @@ impl Packer {
             }
             _ => return None,
         }
+
         let blocks = blocks(length).map(|(index, block)| (zeros[index / 8] >> (index % 8) & 1 == 1, block));
-        if kept != blocks.clone().filter(|(is_zero, _)| !is_zero).map(|(_, block)| block.len()).sum::<usize>() {
+        let expected: usize = blocks.clone().filter(|(is_zero, _)| !is_zero).map(|(_, block)| block.len()).sum();
+        if kept != expected {
             return None;
         }
+
         set_length(&mut piece, length);
         // From the end, so that no block is overwritten before it has been moved.
         for (is_zero, block) in blocks.rev() {

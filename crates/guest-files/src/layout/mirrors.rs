@@ -32,7 +32,7 @@ fn mirror(members: &[Member]) -> Assembled {
     }
     let is_current = |own: &Superblock| {
         let is_outvoted_by =
-            |other: &Superblock| other.is_ahead_of(own) || other.events > own.events && !other.counts(own);
+            |other: &Superblock| other.is_ahead_of(own) || (other.events > own.events && !other.counts(own));
         own.counts(own) && !own.lacks_data() && !members.iter().any(|(_, other)| is_outvoted_by(&other.superblock))
     };
     let current = members.iter().filter(|(_, member)| is_current(&member.superblock));

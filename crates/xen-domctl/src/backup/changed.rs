@@ -39,31 +39,41 @@ pub struct Tracker {
 impl Tracker {
     /// Call this before the snapshot is made. `None`: the volume's writes cannot be counted.
     pub fn start(client: &mut Client, part: &Part, mark: &str) -> Option<Self> {
-        let control = part.saved.raid1.then(Control::open)?.ok()?;
-        control.status(By::Uuid(&format!("LVM-{}{LEGS}", part.id))).ok()??;
-        let (valid, next) = (Map::get(client, &part.id, false), Map::new(mark, part.saved.bytes / 512));
+        if !part.saved.raid1 {
+            return None;
+        }
+        let control = Control::open().ok()?;
+        let has_legs_device = matches!(control.status(By::Uuid(&format!("LVM-{}{LEGS}", part.id))), Ok(Some(_)));
+        if !has_legs_device {
+            return None;
+        }
+
+        let valid = Map::get(client, &part.id, false);
+        let next = Map::new(mark, part.saved.bytes / 512);
         let tracker = Self { control, id: part.id.clone(), name: part.saved.copies[0].clone(), valid, next };
         let started = tracker.counters().start(&tracker.next);
-        started
-            .inspect_err(|error| {
-                log(format_args!("{}: cannot track its writes for the next backup: {error}", part.saved.copies[0]));
-            })
-            .ok()?;
+        if let Err(error) = started {
+            log(format_args!("{}: cannot track its writes for the next backup: {error}", tracker.name));
+            return None;
+        }
         Some(tracker)
     }
 
     /// Call this after the snapshot is made. `None`: the writes since the backup with this mark are not all known.
     pub fn since(&self, mark: &str) -> Option<Map> {
-        self.counters().add_to(self.valid.clone().filter(|map| map.mark == mark && map.sectors == self.next.sectors)?)
+        let map = self.valid.clone().filter(|map| map.mark == mark && map.sectors == self.next.sectors)?;
+        self.counters().add_to(map)
     }
 
     /// The backup is complete. If this fails, the next one reads everything.
     pub fn commit(mut self, client: &mut Client) {
-        let stored = Map::put(client, &self.id, Some(&self.next));
-        let stored = stored.inspect_err(|error| {
-            log(format_args!("{}: the next backup will read the whole volume: {error}", self.name));
-        });
-        self.valid = stored.ok().map(|()| self.next.clone());
+        self.valid = match Map::put(client, &self.id, Some(&self.next)) {
+            Ok(()) => Some(self.next.clone()),
+            Err(error) => {
+                log(format_args!("{}: the next backup will read the whole volume: {error}", self.name));
+                None
+            }
+        };
     }
 
     fn counters(&self) -> Counters<impl Fn(&str) -> io::Result<String>> {
@@ -84,7 +94,9 @@ fn counters<'a>(control: &'a Control, id: &'a str) -> Counters<impl Fn(&str) -> 
 
 /// Where the volume with this id was written since its last backup. `None`: not all writes are known.
 pub fn written(context: &Context, id: &str) -> Option<Map> {
-    counters(&Control::open().ok()?, id).add_to(Map::get(&mut context.cluster().ok()?.client, id, false)?)
+    let control = Control::open().ok()?;
+    let map = Map::get(&mut context.cluster().ok()?.client, id, false)?;
+    counters(&control, id).add_to(map)
 }
 
 /// Which of the pieces are read that the map calls unchanged.
@@ -93,6 +105,15 @@ pub enum Sample {
     Turn(u8),
     /// The map is in doubt. A piece that differs is new, unless another leg still has it as it was.
     All,
+}
+
+impl Sample {
+    fn includes(self, number: usize) -> bool {
+        match self {
+            Self::Turn(turn) => number % usize::from(TURNS) == usize::from(turn),
+            Self::All => true,
+        }
+    }
 }
 
 /// Brings the `hashes` of the volume's last backup up to date. Returns how many pieces have new data other than zeros.
@@ -112,18 +133,26 @@ pub fn update(
     hashes.resize(spans(bytes).count(), Hash::default());
     for (number, ((offset, length), known)) in spans(bytes).zip(hashes.iter_mut()).enumerate() {
         let is_clean = map.is_some_and(|map| !map.has(offset));
-        if is_clean && matches!(sample, Sample::Turn(turn) if number % usize::from(TURNS) != usize::from(turn)) {
-            work::show(name, offset, bytes);
+        if is_clean && !sample.includes(number) {
+            work::show_progress(name, offset, bytes);
             continue;
         }
+
         let found = hash(&frozen.read(volume, offset, length)?);
         read += 1;
-        let piece = Changed { id: &part.id, span: (offset, length), former: *known, found, is_clean };
-        ensure!(!is_clean || found == *known || sample == Sample::All, Unexplained(name.clone(), number));
-        if found != *known && rot.explains(frozen.work.context, &piece) {
+        if found == *known {
             continue;
         }
-        new += u64::from(found != *known && found != zeros);
+        ensure!(!is_clean || sample == Sample::All, Unexplained(name.clone(), number));
+
+        let piece = Changed { id: &part.id, span: (offset, length), former: *known, found, is_clean };
+        let is_rot = rot.explains(frozen.work.context, &piece);
+        if is_rot {
+            continue;
+        }
+        if found != zeros {
+            new += 1;
+        }
         *known = found;
     }
     log(format_args!("{name}: {} MiB, {read} read, {new} new", hashes.len()));

@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail, ensure};
 use backup_store::contents::{Chain, Contents, Saved};
 use backup_store::restic::is_readable;
 use backup_store::settings::Settings;
-use backup_store::{PIECE, TICK};
+use backup_store::{PIECE, WATCH_INTERVAL};
 use nines_cli::{No, log, now};
 use nines_proto::records::Volume;
 use nines_proto::records::copies::Entry;
@@ -27,10 +27,10 @@ use crate::making::hosts::Pv;
 use crate::pause;
 
 /// How long the administrator's hook may take.
-const HOOK: Duration = Duration::from_secs(600);
+const HOOK_TIMEOUT: Duration = Duration::from_secs(600);
 /// The kernel cuts each write to a snapshot's origin into chunks, by default of 4 KiB. But a scattered write takes a whole one
 /// in the store. fivenines-speed(7) has both sides.
-const CHUNK: &str = "16k";
+const SNAPSHOT_CHUNK: &str = "16k";
 
 /// A domain whose volumes are active here.
 pub struct Held {
@@ -42,30 +42,38 @@ pub struct Held {
 impl Held {
     /// `work` must have the lock of the backup.
     pub fn new(work: &Work<'_>, Order { name, file, .. }: Order<'_>, settings: &Settings) -> anyhow::Result<Self> {
-        let (guard, mut plan) = match plan(work.context, name, file)? {
-            plan if plan.is_running => (None, plan),
-            _ => hold_stopped(work.context, name, file).map(|(guard, plan)| (Some(guard), plan))?,
-        };
+        let mut plan = plan(work.context, name, file)?;
+        let mut guard = None;
+        if !plan.is_running {
+            let (taken, checked) = hold_stopped(work.context, name, file)?;
+            guard = Some(taken);
+            plan = checked;
+        }
         if let Some(volume) = plan.unfinished.first() {
             bail!(No(format!("{name}: a rollback or restore of {volume} is unfinished: repeat that command")));
         }
         if !plan.shared.is_empty() {
             log(format_args!("not in the backup, because it is read-only or shared: {}", plan.shared.join(" ")));
         }
+
         let is_left_out =
             |part: &mut Part| part.saved.copies.iter().any(|it| settings.lists("LEAVE_OUT", &it.to_string()));
         let left_out = Vec::from_iter(plan.parts.extract_if(.., is_left_out).map(|part| part.saved));
-        left_out
-            .iter()
-            .for_each(|saved| log(format_args!("not in the backup, because of LEAVE_OUT: {}", saved.copies[0])));
+        for saved in &left_out {
+            log(format_args!("not in the backup, because of LEAVE_OUT: {}", saved.copies[0]));
+        }
         ensure!(
             !plan.parts.is_empty(),
             "{name}: the setting LEAVE_OUT leaves no volume to back up: name the domain in SKIP instead"
         );
-        plan.inactive.iter().try_for_each(|volume| work.activate(volume))?;
+
+        for volume in &plan.inactive {
+            work.activate(volume)?;
+        }
         if plan.has_leftovers {
             lock::remove_leftovers(work.context, name)?;
         }
+
         let (file, volumes) = (plan.file.clone(), plan.parts.iter().map(|part| part.saved.clone()).collect());
         let chain = Some(Chain { ids: plan.parts.iter().map(|part| part.id.clone()).collect(), ..Chain::default() });
         let contents = Contents { name: name.into(), time: now(), file, volumes, left_out, chain };
@@ -79,51 +87,70 @@ impl Held {
         settings: &Settings,
     ) -> anyhow::Result<Frozen<'a>> {
         let (name, rate) = (order.name, settings.mebibytes("RATE")?);
-        let mut sources = Vec::from_iter(self.contents.volumes.iter().map(|saved| saved.copies[0].clone()));
-        if self.plan.is_running {
-            let commands = self.snapshots(order.snapshot_size.or(settings.mebibytes("SNAPSHOT_SIZE")?))?;
-            let hook = settings.get("HOOK");
-            if let Some(hook) = &hook {
-                work.undo.later(Step::HookAfter(hook.clone(), name.into()))?;
-                run_hook(hook, "before", name, Some(work))?;
-            }
-            let taken = work.undo.after(Step::RemoveTagged(lock::tag(name)), || at_one_moment(work, name, &commands));
-            taken.and(hook.map_or(Ok(()), |hook| work.undo.now(&Step::HookAfter(hook, name.into()))))?;
-            sources = commands.into_iter().map(|it| Volume { lv: it.lv, ..it.origin }).collect();
-        }
+        let sources: Vec<Volume> = if self.plan.is_running {
+            self.take_snapshots(work, order, settings)?
+        } else {
+            self.contents.volumes.iter().map(|saved| saved.copies[0].clone()).collect()
+        };
+
         // A copy may have failed after the plan was made and before its snapshot.
         for half in self.plan.parts.iter().filter_map(|part| part.half.as_ref()) {
             let entry = Entry::get(&mut work.context.cluster()?.client, name).map_err(anyhow::Error::msg)?;
-            let is_same = entry
-                .is_some_and(|it| it.record.copy(&half.id).is_some_and(|it| it.is_in_sync() && it.since == half.since));
+            let present = entry.as_ref().and_then(|entry| entry.record.copy(&half.id));
+            let is_same = present.is_some_and(|copy| copy.is_in_sync() && copy.since == half.since);
             ensure!(is_same, "{name}: a copy of its data has just become stale: try again");
         }
+
         let disks = sources.iter().map(|volume| work::open(volume, false)).collect::<anyhow::Result<_>>()?;
         Ok(Frozen { work, held: self, disks, rate, next: Instant::now().into(), piece: Aligned::new(0, PIECE).into() })
     }
 
-    /// The commands for the snapshots. Refuses before the guest is paused if they do not fit.
-    fn snapshots(&self, size: Option<u64>) -> anyhow::Result<Vec<Snapshot>> {
-        let (name, mut needed) = (&self.contents.name, BTreeMap::<_, u64>::new());
-        let snapshot = |Part { saved, snapshot, .. }: &Part| {
-            let (origin, size) = (saved.copies[0].clone(), size.unwrap_or(((saved.bytes / 10) >> 20).max(16)));
-            let needed = needed.entry(origin.vg.clone()).or_default();
+    /// Takes the snapshots between the two runs of the administrator's hook, and returns them.
+    fn take_snapshots(&self, work: &Work<'_>, order: Order<'_>, settings: &Settings) -> anyhow::Result<Vec<Volume>> {
+        let name = order.name;
+        let snapshots = self.plan_snapshots(order.snapshot_size.or(settings.mebibytes("SNAPSHOT_SIZE")?))?;
+        let hook = settings.get("HOOK");
+        if let Some(hook) = &hook {
+            work.undo.later(Step::HookAfter(hook.clone(), name.into()))?;
+            run_hook(hook, "before", name, Some(work))?;
+        }
+
+        let taken = work.undo.after(Step::RemoveTagged(lock::tag(name)), || at_one_moment(work, name, &snapshots));
+        let hooked = match hook {
+            Some(hook) => work.undo.now(&Step::HookAfter(hook, name.into())),
+            None => Ok(()),
+        };
+        taken.and(hooked)?;
+        Ok(snapshots.into_iter().map(|snapshot| Volume { lv: snapshot.lv, ..snapshot.origin }).collect())
+    }
+
+    /// Chooses the size and the disks of each snapshot. Refuses before the guest is paused if they do not fit.
+    fn plan_snapshots(&self, size: Option<u64>) -> anyhow::Result<Vec<Snapshot>> {
+        let name = &self.contents.name;
+        let mut needed_by_group = BTreeMap::<String, u64>::new();
+        let mut snapshots = Vec::new();
+        for Part { saved, snapshot, .. } in &self.plan.parts {
+            let origin = saved.copies[0].clone();
+            let size = size.unwrap_or(((saved.bytes / 10) >> 20).max(16));
+            let needed = needed_by_group.entry(origin.vg.clone()).or_default();
             // lvcreate makes no snapshot much larger than its origin.
             *needed += size.min(saved.bytes >> 20);
-            let disks = || self.plan.disks.iter().filter(|disk| disk.vg_name == origin.vg && disk.free() > 0);
-            let free = disks().map(Pv::free).sum::<u64>() >> 20;
+
+            let disks = self.plan.disks.iter().filter(|disk| disk.vg_name == origin.vg && disk.free() > 0);
+            let free = disks.clone().map(Pv::free).sum::<u64>() >> 20;
             ensure!(
                 *needed <= free,
                 "{name}: its snapshots need {needed} MiB, and the volume group {} has {free} MiB free: lower --snapshot-size",
                 origin.vg
             );
+
             // The guest's writes wait for the snapshot's disk. So another host's disk is used only if there is no room here.
-            let near = || disks().filter(|disk| disk.pv_host.is_empty());
-            let fits = *needed <= near().map(Pv::free).sum::<u64>() >> 20;
-            let near = near().filter(|_| fits).map(|disk| disk.pv_name.clone()).collect();
-            Ok(Snapshot { origin, lv: snapshot.clone(), size, near })
-        };
-        self.plan.parts.iter().map(snapshot).collect()
+            let local = disks.filter(|disk| disk.pv_host.is_empty());
+            let fits_here = *needed <= local.clone().map(Pv::free).sum::<u64>() >> 20;
+            let local_disks = if fits_here { local.map(|disk| disk.pv_name.clone()).collect() } else { Vec::new() };
+            snapshots.push(Snapshot { origin, lv: snapshot.clone(), size, local_disks });
+        }
+        Ok(snapshots)
     }
 }
 
@@ -132,18 +159,34 @@ struct Snapshot {
     lv: String,
     /// In MiB.
     size: u64,
-    near: Vec<String>,
+    /// The disks to try first. Empty: lvcreate chooses.
+    local_disks: Vec<String>,
 }
 
 impl Snapshot {
     fn take(&self, work: &Work<'_>, name: &str) -> anyhow::Result<()> {
         let (size, tag) = (format!("{}m", self.size), lock::tag(name));
-        let options =
-            ["-q", "-s", "-c", CHUNK, "-L", &size, "--addtag", &tag, "--addtag", "vg-tool.transient", "-n", &self.lv];
-        let on = |disks: &[String]| {
+        let options = [
+            "-q",
+            "-s",
+            "-c",
+            SNAPSHOT_CHUNK,
+            "-L",
+            &size,
+            "--addtag",
+            &tag,
+            "--addtag",
+            "vg-tool.transient",
+            "-n",
+            &self.lv,
+        ];
+        let create_on = |disks: &[String]| {
             work.context.vg_tool.change("lvcreate", &options, &[&[self.origin.to_string()], disks].concat())
         };
-        on(&self.near).or_else(|error| if self.near.is_empty() { Err(error) } else { on(&[]) })
+        match create_on(&self.local_disks) {
+            Err(_) if !self.local_disks.is_empty() => create_on(&[]),
+            created => created,
+        }
     }
 }
 
@@ -154,6 +197,7 @@ fn at_one_moment(work: &Work<'_>, name: &str, snapshots: &[Snapshot]) -> anyhow:
     if snapshots.len() == 1 {
         return take();
     }
+
     let (context, unpause) = (work.context, Step::Unpause(name.into()));
     let running = context.running(name)?;
     if !running.row.is_paused() {
@@ -174,15 +218,22 @@ fn at_one_moment(work: &Work<'_>, name: &str, snapshots: &[Snapshot]) -> anyhow:
 pub fn run_hook(hook: &str, when: &str, name: &str, work: Option<&Work<'_>>) -> anyhow::Result<()> {
     let mut command = Command::new("/bin/sh");
     command.args(["-c", r#"eval "$HOOK" '"$@"'"#, "HOOK", when, name]).env("HOOK", hook);
-    let (mut group, began) = (Group::start(command.stdin(Stdio::null()).stdout(std::io::stderr()))?, Instant::now());
+    let mut group = Group::start(command.stdin(Stdio::null()).stdout(std::io::stderr()))?;
+    let began = Instant::now();
     let kill = Step::KillGroup(group.leader.id());
-    work.map(|work| work.undo.later(kill.clone())).transpose()?;
-    while !is_readable(&group, TICK)? {
-        if began.elapsed() > HOOK || work.is_some_and(|work| work.check().is_err()) {
+    if let Some(work) = work {
+        work.undo.later(kill.clone())?;
+    }
+
+    while !is_readable(&group, WATCH_INTERVAL)? {
+        if began.elapsed() > HOOK_TIMEOUT || work.is_some_and(|work| work.check().is_err()) {
             group.signal(Signal::SIGKILL);
         }
     }
-    work.inspect(|work| work.undo.keep(|step| *step == kill));
+    if let Some(work) = work {
+        work.undo.keep(|step| *step == kill);
+    }
+
     let status = group.leader.wait()?;
     ensure!(status.success(), "{name}: HOOK {when}: {status}");
     Ok(())
@@ -209,7 +260,7 @@ impl Frozen<'_> {
             self.next.set(Instant::now() + Duration::from_nanos(1_000_000_000 / rate));
         }
         let Saved { copies, bytes, .. } = &self.held.contents.volumes[volume];
-        work::show(&copies[0], offset, *bytes);
+        work::show_progress(&copies[0], offset, *bytes);
         let hint = if self.held.plan.is_running {
             " (if its snapshot has run full, give a larger --snapshot-size)"
         } else {

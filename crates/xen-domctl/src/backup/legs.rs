@@ -19,7 +19,9 @@ impl WholeMirror {
     pub fn of(context: &Context, id: &str) -> Option<Self> {
         let stored = Stored::get(&mut context.cluster().ok()?.client, id).ok()?;
         let legs = Vec::from_iter(stored.mirror.legs.into_iter().map(|leg| leg.copy));
-        (legs.len() > 1 && legs.iter().all(Copy::is_in_sync)).then_some(())?;
+        if legs.len() < 2 || !legs.iter().all(Copy::is_in_sync) {
+            return None;
+        }
         Some(Self { control: Control::open().ok()?, id: id.into(), legs })
     }
 

@@ -23,14 +23,14 @@ use crate::names::called;
 const PREFIX: &str = "B_";
 /// The lock's note for a backup of `domu-backup --all`.
 pub const NIGHTLY: &str = "nightly backup";
-/// How often a backup looks whether a command waits for its lock.
-pub const LOOK: Duration = Duration::from_millis(500);
+/// How often a backup checks whether a command waits for its lock.
+pub const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a command waits for a backup to clean up, in milliseconds.
-const CLEAN_UP_MS: u64 = 60_000;
-/// A request that waits for so many milliseconds is seen by the lock's holder.
-const SEEN_MS: u64 = 1500;
+const CLEAN_UP_TIMEOUT_MS: u64 = 60_000;
+/// How long a request waits, in milliseconds, so that the lock's holder sees it at one of its checks.
+const VISIBLE_WAIT_MS: u64 = 1500;
 /// How long a finished backup waits until its lock is free.
-const RELEASE: Duration = Duration::from_secs(5);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// restic prunes and checks only while no host writes to the repository, and version 0.14 cannot wait for that.
 const REPOSITORY: &str = "domu-backup";
@@ -66,10 +66,15 @@ impl Lock {
         thread::scope(|scope| {
             let (_undoing, undone) = mpsc::channel::<()>();
             scope.spawn(move || {
-                while undone.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout) && client.locks().is_ok() {}
+                while undone.recv_timeout(LOCK_POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                    let is_broken = client.locks().is_err();
+                    if is_broken {
+                        break;
+                    }
+                }
                 // Closing also frees the lock, but later: the user's next command would call a finished backup off.
                 if undone.try_recv() == Err(TryRecvError::Disconnected) {
-                    let _ = client.unlock_as(Whose::Connection, &resource, None, Some(RELEASE));
+                    let _ = client.unlock_as(Whose::Connection, &resource, None, Some(RELEASE_TIMEOUT));
                 }
             });
             undo()
@@ -81,7 +86,8 @@ impl Lock {
         let why = match self.cluster.client.locks() {
             Err(error) => error.with_causes(),
             Ok(locks) => {
-                let waiter = locks.iter().find(|lock| lock.resource == resource(&self.name))?.waiting.first()?;
+                let own = locks.iter().find(|lock| lock.resource == resource(&self.name))?;
+                let waiter = own.waiting.first()?;
                 format!("{} is waiting on the host {}", waiter.note, waiter.node)
             }
         };
@@ -124,21 +130,25 @@ impl RepositoryLock {
                 error.with_causes()
             }
             Ok(locks) => {
-                let mut waiting = locks.iter().find(|lock| lock.resource == REPOSITORY)?.waiting.iter();
-                let waiter = waiting.find(|it| self.purpose == Purpose::Care || it.note == RESTORE)?;
+                let own = locks.iter().find(|lock| lock.resource == REPOSITORY)?;
+                let waiter =
+                    own.waiting.iter().find(|waiter| self.purpose == Purpose::Care || waiter.note == RESTORE)?;
                 format!("a backup or a restore is waiting on the host {}", waiter.node)
             }
         };
-        self.purpose.is_care().then(|| format!("pruning and verifying the repository is postponed: {}", clean(&why)))
+        if !self.purpose.is_care() {
+            return None;
+        }
+        Some(format!("pruning and verifying the repository is postponed: {}", clean(&why)))
     }
 }
 
 /// Takes the repository's lock for the returned connection. `None`: it was not free within `limit`. Only a request for the
 /// shared lock waits where the holder can see it.
 pub fn repository(work: &Work<'_>, purpose: Purpose, limit: Duration) -> anyhow::Result<Option<Cluster>> {
-    let (mode, wait_ms) = if purpose.is_care() { (Mode::Ex, 0) } else { (Mode::Pr, SEEN_MS) };
+    let (mode, wait_ms) = if purpose.is_care() { (Mode::Ex, 0) } else { (Mode::Pr, VISIBLE_WAIT_MS) };
     let note = if purpose == Purpose::Restore { RESTORE } else { "domu-backup" };
-    let (mut cluster, polling) = (work.context.cluster()?, Polling::new(limit, LOOK));
+    let (mut cluster, polling) = (work.context.cluster()?, Polling::new(limit, LOCK_POLL_INTERVAL));
     while !try_lock(&mut cluster, REPOSITORY, mode, wait_ms, note)? {
         work.check()?;
         if !polling.again() {
@@ -153,7 +163,8 @@ fn try_lock(cluster: &mut Cluster, resource: &str, mode: Mode, wait_ms: u64, not
         Err(error) if error.refusal().is_some_and(|it| matches!(it.kind, ErrorKind::Busy | ErrorKind::Timeout)) => {
             Ok(false)
         }
-        taken => Ok(taken.map(|_| true)?),
+        Err(error) => Err(error.into()),
+        Ok(_) => Ok(true),
     }
 }
 
@@ -163,11 +174,12 @@ fn take(cluster: &mut Cluster, name: &str, is_nightly: bool) -> anyhow::Result<(
         return Ok(());
     }
     // A killed backup's lock outlives it for a moment. A request that waits would call a backup off.
+    let note = if is_nightly { NIGHTLY } else { "backup" };
     for _ in 0..4 {
-        if try_lock(cluster, &resource(name), Mode::Ex, 0, if is_nightly { NIGHTLY } else { "backup" })? {
+        if try_lock(cluster, &resource(name), Mode::Ex, 0, note)? {
             return Ok(());
         }
-        sleep(LOOK);
+        sleep(LOCK_POLL_INTERVAL);
     }
     Err(is_busy(name).into())
 }
@@ -194,7 +206,7 @@ pub fn call_off_if(context: &Context, verb: &str, is_in_the_way: impl Fn(&str, &
         if lock.granted.iter().any(|holder| holder.mode == Mode::Ex && is_in_the_way(name, holder)) {
             log(format_args!("{}: calling its backup off, because it would hold up xen-domctl {verb}", clean(name)));
             let note = format!("xen-domctl {verb}");
-            if let Err(error) = cluster.client.lock(&lock.resource, Mode::Pr, Some(CLEAN_UP_MS), &note) {
+            if let Err(error) = cluster.client.lock(&lock.resource, Mode::Pr, Some(CLEAN_UP_TIMEOUT_MS), &note) {
                 log(format_args!("{}: cannot call its backup off: {}", clean(name), error.with_causes()));
             }
         }

@@ -76,43 +76,56 @@ pub fn back_up(args: &args::Backup) -> anyhow::Result<Exit> {
         return work::exit(&context, nightly::run(&context, snapshot_size).map(|()| Exit::Ok));
     };
     let order = Order { name, file: args.file.as_deref(), snapshot_size, night: None };
-    work::exit(&context, anywhere(&context, order, args.output.as_deref(), false))
+    work::exit(&context, back_up_anywhere(&context, order, args.output.as_deref(), false))
 }
 
 /// `xen-domctl backup`, which is how a backup reaches its domain's host.
 pub(crate) fn as_verb(context: &Context, name: &str, options: &Options, is_here: bool) -> anyhow::Result<Exit> {
     let order = Order { name, snapshot_size: options.snapshot_size, ..Order::default() };
-    work::exit(context, anywhere(context, order, (!options.restic).then_some(Path::new("-")), is_here))
+    let output = if options.restic { None } else { Some(Path::new("-")) };
+    work::exit(context, back_up_anywhere(context, order, output, is_here))
 }
 
 /// Without `output` the backup goes to restic.
-fn anywhere(context: &Context, order: Order<'_>, output: Option<&Path>, is_here: bool) -> anyhow::Result<Exit> {
+fn back_up_anywhere(context: &Context, order: Order<'_>, output: Option<&Path>, is_here: bool) -> anyhow::Result<Exit> {
     let name = order.name;
     check_name(name).map_err(|_| anyhow!("`{}' is not the name of a domain", nines_cli::clean(name)))?;
     if let Some(file) = order.file {
         ensure!(file.is_file(), "{}: no such file", file.display());
     }
     needs_root()?;
-    Work::run(context, |work| match ((!is_here).then(|| Host::of(context, name)).flatten(), output) {
-        (Some(host), _) => on_host(work, &host, order, output),
-        (None, Some(path)) => to_file::back_up(work, order, Output::open(work, path)?).map(|()| Exit::Ok),
-        (None, None) => to_restic::back_up(work, order).map(|()| Exit::Ok),
+
+    Work::run(context, |work| {
+        if !is_here && let Some(host) = Host::of(context, name) {
+            return back_up_on_host(work, &host, order, output);
+        }
+        match output {
+            Some(path) => to_file::back_up(work, order, Output::open(work, path)?)?,
+            None => to_restic::back_up(work, order)?,
+        }
+        Ok(Exit::Ok)
     })
 }
 
-fn on_host(work: &Work<'_>, host: &Host, order: Order<'_>, output: Option<&Path>) -> anyhow::Result<Exit> {
+fn back_up_on_host(work: &Work<'_>, host: &Host, order: Order<'_>, output: Option<&Path>) -> anyhow::Result<Exit> {
     let (name, signals, time) = (order.name, &work.context.signals, now());
-    let stays = |what| {
+    let only_there = |what| {
         No(format!(
             "{name}: is on {}, and {what} cannot be used from another host: make the backup there",
             host.member.name
         ))
     };
-    ensure!(order.file.is_none(), stays("--file"));
-    ensure!(output.is_some() || !Settings::of_environment().has_repository(), stays("this shell's repository"));
+    ensure!(order.file.is_none(), only_there("--file"));
+    ensure!(output.is_some() || !Settings::of_environment().has_repository(), only_there("this shell's repository"));
+
     let mut words = vec!["backup".to_owned(), name.to_owned()];
-    words.extend(order.snapshot_size.map(|size| format!("--snapshot-size={size}")));
-    words.extend(output.is_none().then(|| "--restic".into()));
+    if let Some(size) = order.snapshot_size {
+        words.push(format!("--snapshot-size={size}"));
+    }
+    if output.is_none() {
+        words.push("--restic".into());
+    }
+
     let output = output.map(|path| Output::open(work, path)).transpose()?;
     let session = host.connect(&migrate::Options::default())?;
     let Some(mut output) = output else { return host.run(session, words, false, signals) };

@@ -39,9 +39,17 @@ pub struct Lv {
 impl Lv {
     /// A placeholder for a stale copy whose volume was removed, so that a restore still creates the whole mirror.
     fn removed(copy: &Copy) -> Option<Self> {
-        let [size, tags, vg_uuid, origin, segtype, devices] = Default::default();
-        let (name, uuid, attr) = (copy.volume.parse().ok()?, copy.id.clone(), "-wi-----p-".into());
-        Some(Self { name, uuid, attr, size, tags, vg_uuid, origin, segtype, devices })
+        Some(Self {
+            name: copy.volume.parse().ok()?,
+            uuid: copy.id.clone(),
+            attr: "-wi-----p-".into(),
+            size: String::new(),
+            tags: String::new(),
+            vg_uuid: String::new(),
+            origin: String::new(),
+            segtype: String::new(),
+            devices: String::new(),
+        })
     }
 
     fn id(&self) -> String {
@@ -154,28 +162,16 @@ impl Survey<'_> {
                 lv.name
             ));
         }
+
         let hosts: BTreeSet<_> = own.iter().map(|own| own.host).collect();
         // All volumes of a stopped domain are activated, which keeps other hosts from starting it.
         let held = if is_running { sources.clone() } else { own.iter().collect() };
-        let part = |part: &Vec<&Own<'_>>| Part {
-            saved: Saved {
-                copies: names(part.iter().map(|own| own.lv)),
-                bytes: self.bytes(part[0].lv),
-                raid1: part[0].lv.segtype == "raid1",
-                host: hosts.range(..part[0].host).count().try_into().unwrap_or_default(),
-            },
-            id: part[0].lv.id(),
-            ids: part.iter().map(|own| own.lv.id()).collect(),
-            half: part[0].copy.cloned(),
-            has_legs: ["raid1", "mirror"].contains(&part[0].lv.segtype.as_str()),
-            snapshot: self.snapshot_name(part[0].lv),
-        };
         let tag = super::lock::tag(self.name);
         Ok(Plan {
             is_running,
             file,
             unfinished: names(own.iter().map(|own| own.lv).filter(|lv| lv.has_tag(UNFINISHED))),
-            parts: parts.iter().map(part).collect(),
+            parts: parts.iter().map(|copies| self.part(copies, &hosts)).collect(),
             ids: own.iter().map(|own| own.lv.id()).collect(),
             inactive: names(held.iter().map(|own| own.lv).filter(|lv| !lv.is_active() && lv.is_readable())),
             open: names(own.iter().map(|own| own.lv).filter(|lv| lv.is_open())),
@@ -183,6 +179,24 @@ impl Survey<'_> {
             has_leftovers: self.volumes.iter().any(|lv| lv.has_tag(&tag)),
             disks: self.disks.clone(),
         })
+    }
+
+    /// The first of the `copies` is read. `hosts` are those of all the domain's volumes.
+    fn part(&self, copies: &[&Own<'_>], hosts: &BTreeSet<&str>) -> Part {
+        let source = copies[0];
+        Part {
+            saved: Saved {
+                copies: names(copies.iter().map(|own| own.lv)),
+                bytes: self.bytes(source.lv),
+                raid1: source.lv.segtype == "raid1",
+                host: hosts.iter().filter(|host| **host < source.host).count().try_into().unwrap_or_default(),
+            },
+            id: source.lv.id(),
+            ids: copies.iter().map(|own| own.lv.id()).collect(),
+            half: source.copy.cloned(),
+            has_legs: ["raid1", "mirror"].contains(&source.lv.segtype.as_str()),
+            snapshot: self.snapshot_name(source.lv),
+        }
     }
 
     /// The volumes to save, and a domain file that names them all. A running domain may have more disks than its file,
@@ -193,11 +207,13 @@ impl Survey<'_> {
             let lv = self.volume_of(disk)?;
             volumes.insert(&lv.name, lv);
         }
+
         let mut file = self.file.clone();
         let recorded = self.copies.iter().filter_map(|copy| Disk::parse(&copy.disk).ok());
         for disk in self.attached.iter().cloned().chain(recorded).filter(|disk| self.is_running && is_own(disk)) {
             let lv = self.volume_of(&disk)?;
-            if volumes.insert(&lv.name, lv).is_none() {
+            let is_missing_in_file = volumes.insert(&lv.name, lv).is_none();
+            if is_missing_in_file {
                 file = format!("{}\ndisk += [ {} ]\n", file.trim_end_matches('\n'), Value::Text(disk.specification));
             }
         }
@@ -237,7 +253,8 @@ impl Survey<'_> {
 fn parts<'a>(own: &'a [Own<'a>]) -> Result<Vec<Vec<&'a Own<'a>>>, String> {
     let mut parts: BTreeMap<String, Vec<&Own<'_>>> = BTreeMap::new();
     for own in own {
-        parts.entry(own.copy.map_or_else(|| own.lv.name.to_string(), |copy| copy.array.clone())).or_default().push(own);
+        let key = own.copy.map_or_else(|| own.lv.name.to_string(), |copy| copy.array.clone());
+        parts.entry(key).or_default().push(own);
     }
     for part in parts.values_mut() {
         part.sort_by_key(|own| (!own.can_be_source(), !own.host.is_empty()));
@@ -259,7 +276,9 @@ fn disks_in(text: &str) -> Result<Vec<Disk>, String> {
     }
     let mut disks = Vec::new();
     file::edit_strings(text, |key, text| {
-        disks.extend((key == "disk").then(|| Disk::parse(text)));
+        if key == "disk" {
+            disks.push(Disk::parse(text));
+        }
         None
     });
     disks.into_iter().collect()

@@ -18,8 +18,9 @@ pub fn all(cluster: &mut Cluster) -> anyhow::Result<BTreeMap<String, Backup>> {
 
 /// The record as this host has last seen it. It is empty on a machine without a cluster.
 pub fn last_seen<T: DeserializeOwned + Default>(context: &Context, key: &str) -> T {
-    let read = || serde_json::from_str(&context.cluster().ok()?.client.get(key, true).ok()?.1?.value).ok();
-    read().unwrap_or_default()
+    let Ok(mut cluster) = context.cluster() else { return T::default() };
+    let Ok((_, Some(entry))) = cluster.client.get(key, true) else { return T::default() };
+    serde_json::from_str(&entry.value).unwrap_or_default()
 }
 
 /// Edits a record, and returns the result. An empty record is deleted.
@@ -32,8 +33,12 @@ where
         let former: T = entry.as_ref().and_then(|entry| serde_json::from_str(&entry.value).ok()).unwrap_or_default();
         let mut record = former.clone();
         edit(&mut record);
-        let value = (record != T::default()).then(|| serde_json::to_string(&record)).transpose()?;
-        if record == former || cluster.replace(key.into(), value, entry.map_or(0, |it| it.revision))? {
+        if record == former {
+            return Ok(record);
+        }
+
+        let value = if record == T::default() { None } else { Some(serde_json::to_string(&record)?) };
+        if cluster.replace(key.into(), value, entry.map_or(0, |entry| entry.revision))? {
             return Ok(record);
         }
     }
@@ -69,7 +74,10 @@ pub fn identify(context: &Context, name: &str, volumes: &[String]) -> anyhow::Re
     let new = random_id()?;
     change_if_quorate(context, &keys::backup(name), |record: &mut Backup| {
         if record.guest.is_empty() || !volumes.iter().any(|id| record.volumes.contains(id)) {
-            (record.guest, record.since, record.verified, record.suspect) = (new.clone(), Some(now()), None, None);
+            record.guest.clone_from(&new);
+            record.since = Some(now());
+            record.verified = None;
+            record.suspect = None;
         }
         record.volumes = volumes.into();
     })
@@ -78,12 +86,17 @@ pub fn identify(context: &Context, name: &str, volumes: &[String]) -> anyhow::Re
 /// Records a complete backup that began at `time`. One in restic has a `serial` number.
 pub fn note_backup(context: &Context, name: &str, time: u64, serial: Option<u32>, is_nightly: bool) {
     let note = |record: &mut Backup| {
-        (record.time, record.nightly) = (Some(time), is_nightly.then_some(time).or(record.nightly));
-        record.restic = serial.map(|serial| LastBackup { time, serial }).or(record.restic);
+        record.time = Some(time);
+        if is_nightly {
+            record.nightly = Some(time);
+        }
+        if let Some(serial) = serial {
+            record.restic = Some(LastBackup { time, serial });
+        }
     };
-    if let Err(error) =
-        context.cluster().map_err(Into::into).and_then(|mut it| change(&mut it, &keys::backup(name), note))
-    {
+    let cluster = context.cluster().map_err(Into::into);
+    let noted = cluster.and_then(|mut cluster| change(&mut cluster, &keys::backup(name), note));
+    if let Err(error) = noted {
         log(format_args!("{name}: is backed up, but the cluster has no record of that: {error:#}"));
     }
 }

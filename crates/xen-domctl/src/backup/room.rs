@@ -25,16 +25,17 @@ impl Room {
     pub fn of(file: &File, contents: &Contents) -> anyhow::Result<Self> {
         let bytes: u64 = contents.volumes.iter().map(|saved| saved.bytes).sum();
         let mut room = match space(file) {
-            Some((_, false)) => Self::Needed(bytes),
-            Some((free, true)) if free <= bytes => Self::Tight,
+            Some(space) if !space.may_compress => Self::Needed(bytes),
+            Some(space) if space.free <= bytes => Self::Tight,
             _ => Self::Enough,
         };
-        room.check(file, &[]).map(|()| room)
+        room.check(file, &[])?;
+        Ok(room)
     }
 
     /// Call this before the next `bytes` are written.
     pub fn check(&mut self, file: &File, bytes: &[u8]) -> anyhow::Result<()> {
-        let free = || space(file).map_or(u64::MAX, |(free, _)| free);
+        let free = || space(file).map_or(u64::MAX, |space| space.free);
         match self {
             Self::Unknown(head) => {
                 head.extend(bytes);
@@ -62,10 +63,17 @@ impl Room {
     }
 }
 
-/// The free bytes, and whether the file system may compress. `None`: it does not tell its size.
-fn space(file: &File) -> Option<(u64, bool)> {
+struct Space {
+    /// In bytes.
+    free: u64,
+    may_compress: bool,
+}
+
+/// `None`: the file system does not tell its size.
+fn space(file: &File) -> Option<Space> {
     let system = fstatfs(file).ok().filter(|system| system.blocks() > 0)?;
     let is_plain =
         [EXT4_SUPER_MAGIC, MSDOS_SUPER_MAGIC, TMPFS_MAGIC, XFS_SUPER_MAGIC].contains(&system.filesystem_type());
-    Some((system.blocks_free().saturating_mul(system.block_size().try_into().ok()?), !is_plain))
+    let free = system.blocks_free().saturating_mul(system.block_size().try_into().ok()?);
+    Some(Space { free, may_compress: !is_plain })
 }

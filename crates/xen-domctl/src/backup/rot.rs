@@ -22,11 +22,12 @@ use super::records;
 use crate::context::Context;
 
 /// A backup names at most this many ranges for each leg.
-const LISTED: usize = 32;
-/// And remembers this many pieces, in a table of contents that may have a megabyte.
-const REMEMBERED: usize = 4096;
+const MAX_LISTED_RANGES: usize = 32;
+/// A backup remembers at most this many rotten pieces, in a table of contents that may have a megabyte.
+const MAX_REMEMBERED_PIECES: usize = 4096;
 /// Of one place of a scrub, at most this many pieces are judged, in at most this many runs. A place can cover terabytes.
-const JUDGED: (usize, usize) = (256, 4);
+const MAX_JUDGED_PIECES: usize = 256;
+const MAX_JUDGED_RUNS: usize = 4;
 
 /// The command that overwrites these `ranges` of the other legs.
 pub fn repair(volume: &str, leg: &str, ranges: &[Range<u64>]) -> String {
@@ -65,11 +66,16 @@ impl Rot {
     /// is on all legs, so it is never taken for rot.
     pub fn explains(&mut self, context: &Context, piece: &Changed<'_>) -> bool {
         let bytes = hash(&[piece.id.as_bytes(), &piece.span.0.to_le_bytes(), &piece.found].concat());
-        let print = String::from_iter(bytes[..10].iter().map(|byte| format!("{byte:02x}")));
-        let is_known = self.former.contains(&print);
-        let is_rot =
-            (piece.is_clean || is_known) && self.compare_legs(context, piece).unwrap_or(piece.is_clean && is_known);
-        self.found.extend((is_rot && self.found.len() < REMEMBERED).then_some(print));
+        let fingerprint = String::from_iter(bytes[..10].iter().map(|byte| format!("{byte:02x}")));
+        let is_known = self.former.contains(&fingerprint);
+        if !piece.is_clean && !is_known {
+            return false;
+        }
+
+        let is_rot = self.compare_legs(context, piece).unwrap_or(piece.is_clean && is_known);
+        if is_rot && self.found.len() < MAX_REMEMBERED_PIECES {
+            self.found.insert(fingerprint);
+        }
         is_rot
     }
 
@@ -81,13 +87,15 @@ impl Rot {
     ) -> Option<bool> {
         let mirror = WholeMirror::of(context, id)?;
         let hashes = Vec::from_iter(mirror.read(*span)?.iter().map(|piece| hash(piece)));
-        let Some(leg) = hashes.iter().position(|it| it == former).filter(|_| hashes.contains(found)) else {
+        let Some(leg) = hashes.iter().position(|hash| hash == former) else { return Some(false) };
+        if !hashes.contains(found) {
             return Some(false);
-        };
+        }
+
         let (ranges, end) = (self.ranges.entry(mirror.legs[leg].volume.clone()).or_default(), span.0 + span.1 as u64);
         if let Some(last) = ranges.last_mut().filter(|last| last.end == span.0) {
             last.end = end;
-        } else if ranges.len() <= LISTED {
+        } else if ranges.len() <= MAX_LISTED_RANGES {
             ranges.push(span.0..end);
         }
         Some(true)
@@ -99,7 +107,7 @@ impl Rot {
             log(format_args!(
                 "{volume}: its legs differ where nothing was written; the leg {leg} agrees with the last backup, and is backed up"
             ));
-            if ranges.len() > LISTED {
+            if ranges.len() > MAX_LISTED_RANGES {
                 log(format_args!(
                     "{volume}: to see where its legs differ, and how to repair them: xen-domctl scrub {domain}"
                 ));
@@ -122,6 +130,7 @@ pub fn judge(context: &Context, domain: &str, id: &str, found: &mut Differences)
     let Index { contents, hashes } = Index::read(&mut restic.dump(&last.id, INDEX)?)?;
     let mut volumes = contents.ids().iter().zip(contents.volumes.iter().zip(&hashes));
     let Some((_, (saved, hashes))) = volumes.find(|(own, _)| *own == id) else { return Ok(()) };
+
     let agreeing = |number: usize| {
         let (former, offset) = (hashes.get(number)?, offset_of(number));
         let pieces = mirror.read((offset, length_at(saved.bytes, offset)))?;
@@ -131,6 +140,7 @@ pub fn judge(context: &Context, domain: &str, id: &str, found: &mut Differences)
         (legs.len() < found.legs.len()).then_some((number, legs))
     };
     let mut verdicts = BTreeMap::from_iter(found.places.iter().flat_map(judged).filter_map(agreeing));
+
     // The map is read after the legs, so it has each write that they have shown.
     let map = written(context, id).filter(|map| contents.chain.as_ref().is_some_and(|chain| chain.mark == map.mark));
     verdicts.retain(|number, _| map.as_ref().is_some_and(|map| !map.has(offset_of(*number))));
@@ -139,18 +149,20 @@ pub fn judge(context: &Context, domain: &str, id: &str, found: &mut Differences)
 }
 
 fn judged(place: &Place) -> impl Iterator<Item = usize> + use<> {
-    (number_at(place.offset)..=number_at(place.offset + place.length - 1)).take(JUDGED.0)
+    (number_at(place.offset)..=number_at(place.offset + place.length - 1)).take(MAX_JUDGED_PIECES)
 }
 
 /// Cuts a place where the verdict on its pieces changes.
 fn split(place: &Place, verdicts: &BTreeMap<usize, Vec<usize>>) -> Vec<Place> {
     let (numbers, end) = (Vec::from_iter(judged(place)), place.offset + place.length);
     let verdict = |number: &usize| verdicts.get(number).cloned().unwrap_or_default();
-    let runs = numbers.chunk_by(|one, next| verdict(one) == verdict(next)).take(JUDGED.1);
-    let (mut parts, mut offset) = (Vec::<Place>::new(), place.offset);
-    for (until, agree) in
-        runs.map(|run| (offset_of(run[0] + run.len()).min(end), verdict(&run[0]))).chain([(end, Vec::new())])
-    {
+    let runs = numbers.chunk_by(|one, next| verdict(one) == verdict(next)).take(MAX_JUDGED_RUNS);
+    let judged_ends = runs.map(|run| (offset_of(run[0] + run.len()).min(end), verdict(&run[0])));
+    let unjudged_rest = (end, Vec::new());
+
+    let mut parts = Vec::<Place>::new();
+    let mut offset = place.offset;
+    for (until, agree) in judged_ends.chain([unjudged_rest]) {
         match parts.last_mut() {
             Some(last) if last.agree == agree || until == offset => last.length += until - offset,
             _ => parts.push(Place { offset, length: until - offset, agree, ..place.clone() }),

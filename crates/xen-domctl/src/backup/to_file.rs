@@ -7,10 +7,10 @@ use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use backup_store::contents::Contents;
 use backup_store::settings::Settings;
-use backup_store::{TICK, stream};
+use backup_store::{WATCH_INTERVAL, stream};
 use nines_cli::log;
 
 use super::frozen::Held;
@@ -22,7 +22,7 @@ use super::{Order, random_id, records};
 use crate::context::Context;
 
 /// How many pieces may wait for the thread.
-const AHEAD: usize = 4;
+const MAX_QUEUED_PIECES: usize = 4;
 
 pub(super) fn back_up(work: &Work<'_>, order: Order<'_>, mut output: Output<'_>) -> anyhow::Result<()> {
     Lock::take(work, order.name, false)?;
@@ -43,12 +43,17 @@ pub(super) fn back_up(work: &Work<'_>, order: Order<'_>, mut output: Output<'_>)
 /// For `xen-domctl snapshot`.
 pub fn to_device(context: &Context, name: &str, device: File) -> anyhow::Result<()> {
     Work::run(context, |work| {
-        back_up(
-            work,
-            Order { name, ..Order::default() },
-            Output::start(work, Path::new("its volume"), true, || Ok(device))?,
-        )
+        let output = Output::start(work, Path::new("its volume"), Finish::Sync, || Ok(device))?;
+        back_up(work, Order { name, ..Order::default() }, output)
     })
+}
+
+/// What is done with the output after its last byte.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Finish {
+    Sync,
+    /// For pipes, which cannot be synced.
+    Close,
 }
 
 pub struct Output<'a> {
@@ -58,7 +63,9 @@ pub struct Output<'a> {
     part: Option<PathBuf>,
     /// `None` ends the output.
     pieces: Sender<Option<Vec<u8>>>,
+    /// The thread answers when the output is open, and after each item of `pieces`.
     written: Receiver<io::Result<()>>,
+    /// How many of those answers have not come yet.
     waiting: usize,
 }
 
@@ -67,10 +74,10 @@ impl<'a> Output<'a> {
         let path = typed.to_owned();
         match fs::metadata(typed).map(|it| it.file_type()) {
             _ if typed == Path::new("-") => {
-                Self::start(work, typed, false, || Ok(io::stdout().as_fd().try_clone_to_owned()?.into()))
+                Self::start(work, typed, Finish::Close, || Ok(io::stdout().as_fd().try_clone_to_owned()?.into()))
             }
             Ok(kind) if kind.is_fifo() || kind.is_char_device() => {
-                Self::start(work, typed, false, || File::create(path))
+                Self::start(work, typed, Finish::Close, || File::create(path))
             }
             Ok(kind) if !kind.is_file() => bail!("{}: is neither a file nor a pipe", typed.display()),
             _ => {
@@ -80,7 +87,7 @@ impl<'a> Output<'a> {
                 part.push(format!(".part.{:.6}", random_id()?));
                 work.undo.later(Step::RemoveFile(part.clone()))?;
                 let file = File::options().write(true).create_new(true).mode(0o600).open(&part);
-                Ok(Self { part: Some(part.into()), ..Self::start(work, &path, true, || file)? })
+                Ok(Self { part: Some(part.into()), ..Self::start(work, &path, Finish::Sync, || file)? })
             }
         }
     }
@@ -88,28 +95,18 @@ impl<'a> Output<'a> {
     fn start(
         work: &'a Work<'a>,
         path: &Path,
-        syncs: bool,
+        finish: Finish,
         open: impl FnOnce() -> io::Result<File> + Send + 'static,
     ) -> anyhow::Result<Self> {
-        let ((pieces, queue), (tell, written)) = (mpsc::channel::<Option<Vec<u8>>>(), mpsc::channel());
+        let (pieces, queue) = mpsc::channel();
+        let (answers, written) = mpsc::channel();
         std::thread::spawn(move || {
-            let write_all = || {
-                let mut file = Some(open()?)
-                    .filter(|file| !file.is_terminal())
-                    .ok_or(io::Error::other("the output is a terminal: name a file"))?;
-                let is_new_file = file.metadata().is_ok_and(|it| it.is_file() && it.len() == 0);
-                let mut room = if is_new_file { Room::Unknown(Vec::new()) } else { Room::Enough };
-                while let (Ok(()), Some(piece)) = (tell.send(Ok(())), queue.recv().map_err(io::Error::other)?) {
-                    room.check(&file, &piece).map_err(io::Error::other)?;
-                    file.write_all(&piece)?;
-                }
-                if syncs { file.sync_all() } else { Ok(()) }
-            };
-            let result = write_all();
-            tell.send(result).is_ok()
+            let result = open().and_then(|file| write_pieces(file, &queue, &answers, finish));
+            let _ = answers.send(result);
         });
         let mut output = Self { work, path: path.into(), part: None, pieces, written, waiting: 1 };
-        output.wait_until(0).map(|()| output)
+        output.wait_until(0)?;
+        Ok(output)
     }
 
     /// No guest is paused for a backup that cannot fit.
@@ -119,14 +116,15 @@ impl<'a> Output<'a> {
     }
 
     pub fn write(&mut self, bytes: Vec<u8>) -> anyhow::Result<()> {
-        self.send(Some(bytes), AHEAD)
+        self.send(Some(bytes), MAX_QUEUED_PIECES)
     }
 
     /// Only a file counts as the domain's last backup: nobody knows whether the reader of a pipe keeps it.
     pub fn finish(mut self, name: &str, time: u64) -> anyhow::Result<()> {
         self.send(None, 0)?;
         let Some((part, folder)) = self.part.as_ref().zip(self.path.parent()) else { return Ok(()) };
-        fs::rename(part, &self.path).and_then(|()| File::open(folder)?.sync_all()).with_context(|| self.failure())?;
+        fs::rename(part, &self.path).with_context(|| self.failure())?;
+        File::open(folder).and_then(|folder| folder.sync_all()).with_context(|| self.failure())?;
         records::note_backup(self.work.context, name, time, None, false);
         Ok(())
     }
@@ -140,12 +138,13 @@ impl<'a> Output<'a> {
 
     fn wait_until(&mut self, left: usize) -> anyhow::Result<()> {
         while self.waiting > left {
-            match self.written.recv_timeout(TICK) {
-                Ok(written) => self.waiting -= written.map(|()| 1).with_context(|| self.failure())?,
-                Err(error) => {
-                    ensure!(error == RecvTimeoutError::Timeout, self.failure());
-                    self.work.check()?;
+            match self.written.recv_timeout(WATCH_INTERVAL) {
+                Ok(written) => {
+                    written.with_context(|| self.failure())?;
+                    self.waiting -= 1;
                 }
+                Err(RecvTimeoutError::Timeout) => self.work.check()?,
+                Err(RecvTimeoutError::Disconnected) => bail!(self.failure()),
             }
         }
         Ok(())
@@ -154,4 +153,29 @@ impl<'a> Output<'a> {
     fn failure(&self) -> String {
         format!("{}: the backup cannot be written", self.path.display())
     }
+}
+
+/// The work of the thread. Its result is the last answer.
+fn write_pieces(
+    mut file: File,
+    queue: &Receiver<Option<Vec<u8>>>,
+    answers: &Sender<io::Result<()>>,
+    finish: Finish,
+) -> io::Result<()> {
+    if file.is_terminal() {
+        return Err(io::Error::other("the output is a terminal: name a file"));
+    }
+    let is_new_file = file.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() == 0);
+    let mut room = if is_new_file { Room::Unknown(Vec::new()) } else { Room::Enough };
+
+    loop {
+        answers.send(Ok(())).map_err(io::Error::other)?;
+        let Some(piece) = queue.recv().map_err(io::Error::other)? else { break };
+        room.check(&file, &piece).map_err(io::Error::other)?;
+        file.write_all(&piece)?;
+    }
+    if finish == Finish::Sync {
+        file.sync_all()?;
+    }
+    Ok(())
 }

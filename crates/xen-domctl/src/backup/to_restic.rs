@@ -4,16 +4,17 @@ use std::collections::VecDeque;
 use std::os::fd::AsFd;
 use std::process::Stdio;
 use std::sync::Arc;
+use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use backup_store::catalog::{Catalog, Owner, Stored};
 use backup_store::contents::{Chain, Contents};
 use backup_store::pieces::{INDEX, Index, matches, unhashed};
-use backup_store::restic::{Failed, Restic};
+use backup_store::restic::{Failed, Job, Restic};
 use backup_store::settings::Settings;
 use backup_store::view::{self, Wanted};
-use backup_store::{TICK, length_at, offset_of, spans};
+use backup_store::{WATCH_INTERVAL, length_at, offset_of, spans};
 use nines_cli::{No, log, now, saying_what_for};
 use nines_proto::records::{Backup, Suspect, keys};
 use replica::changes::Map;
@@ -29,34 +30,38 @@ use super::work::Work;
 use super::{Order, nightly, random_id, records};
 use crate::cluster::Cluster;
 
-/// restic reads a few files at a time, each in several parts. So many pieces are kept for that.
-const CACHED: usize = 16;
+/// restic reads a few files at a time, each in several parts. This many pieces are kept for that.
+const CACHED_PIECES: usize = 16;
+/// How long another host may prune or verify the repository while a backup or a restore waits.
+const REPOSITORY_LOCK_TIMEOUT: Duration = Duration::from_secs(86_400);
 
 pub(super) fn back_up(work: &Work<'_>, order: Order<'_>) -> anyhow::Result<()> {
     let (context, name, watch) = (work.context, order.name, || work.check());
-    let settings = Settings::read(name).or_else(|error| {
-        ensure!(Settings::of_environment().has_repository(), error);
-        log(format_args!("{error:#}"));
-        Ok(Settings::of_environment())
-    })?;
-    let (restic, mut cluster) = (Restic::new(&settings, &watch)?, share(work, Purpose::Backup)?);
+    let settings = read_settings(name)?;
+    let restic = Restic::new(&settings, &watch)?;
+    let mut cluster = lock_repository(work, Purpose::Backup)?;
     // The care of the repository may have taken the rest of the night.
     if order.night.is_some() && !Settings::read("")?.is_in_window()? {
         return Ok(());
     }
     // No guest is paused for a backup that cannot work.
     view::device()?;
+
     let locked = Lock::take(work, name, order.night.is_some());
-    if let Some(night) = order.night
-        && (locked.as_ref().is_err_and(anyhow::Error::is::<No>)
-            || !nightly::due(&mut cluster, night)?.iter().any(|it| it == name))
-    {
-        return Ok(());
+    if let Some(night) = order.night {
+        // Another host may be making this backup, or may have made it meanwhile.
+        let is_busy = locked.as_ref().is_err_and(anyhow::Error::is::<No>);
+        if is_busy || !nightly::due(&mut cluster, night)?.iter().any(|due| due == name) {
+            return Ok(());
+        }
     }
     locked?;
-    let (mut catalog, held) = (Catalog::read(&restic)?, Held::new(work, order, &settings)?);
-    let (owner, record) = (records::owner(context)?, records::identify(context, name, &held.plan.ids)?);
-    catalog.last_serial = catalog.last_serial.max(record.restic.map_or(0, |it| it.serial));
+
+    let mut catalog = Catalog::read(&restic)?;
+    let held = Held::new(work, order, &settings)?;
+    let owner = records::owner(context)?;
+    let record = records::identify(context, name, &held.plan.ids)?;
+    catalog.last_serial = catalog.last_serial.max(record.restic.map_or(0, |last| last.serial));
     let guest = record.guest.clone();
     let parent = catalog.of_guest(&guest).next_back().and_then(|parent| Some((parent, index_of(&restic, parent)?)));
     let (parent, former) = parent.unzip();
@@ -66,31 +71,45 @@ pub(super) fn back_up(work: &Work<'_>, order: Order<'_>) -> anyhow::Result<()> {
     let frozen = held.freeze(work, order, &settings)?;
     let mut run = Run { work, restic: &restic, frozen: &frozen, catalog: &catalog, parent, owner, record, order, mark };
     run.save(&mut cluster, former.unwrap_or_default(), &trackers)?;
-    trackers.into_iter().flatten().for_each(|tracker| tracker.commit(&mut cluster.client));
+
+    for tracker in trackers.into_iter().flatten() {
+        tracker.commit(&mut cluster.client);
+    }
     records::note_backup(context, name, held.contents.time, Some(catalog.next_serial()), order.night.is_some());
     Ok(())
 }
 
-/// A connection that keeps the other hosts from pruning.
-pub fn share(work: &Work<'_>, purpose: Purpose) -> anyhow::Result<Cluster> {
+/// If the environment names a repository, a mistake in the file is only logged.
+fn read_settings(name: &str) -> anyhow::Result<Settings> {
+    match Settings::read(name) {
+        Err(error) if Settings::of_environment().has_repository() => {
+            log(format_args!("{error:#}"));
+            Ok(Settings::of_environment())
+        }
+        read => read,
+    }
+}
+
+/// Waits until no host prunes or verifies the repository. The returned connection keeps them from beginning.
+pub fn lock_repository(work: &Work<'_>, purpose: Purpose) -> anyhow::Result<Cluster> {
     let mut cluster = work.context.cluster()?;
     if !cluster.client.status()?.quorate {
         return Ok(cluster);
     }
-    let wait = || lock::repository(work, purpose, Duration::from_secs(86_400));
+    let wait = || lock::repository(work, purpose, REPOSITORY_LOCK_TIMEOUT);
     saying_what_for(|| "the host that prunes or verifies the repository".into(), wait)?
         .context("the repository stays locked")
 }
 
 fn index_of(restic: &Restic<'_>, parent: &Stored) -> Option<Index> {
     let read = restic.dump(&parent.id, INDEX).and_then(|mut job| Index::read(&mut job));
-    read.inspect_err(|error| {
+    if let Err(error) = &read {
         log(format_args!(
             "reading all data, because the index of the last backup cannot be read: {}: {error:#}",
             parent.label()
         ));
-    })
-    .ok()
+    }
+    read.ok()
 }
 
 struct Run<'a> {
@@ -111,6 +130,7 @@ impl Run<'_> {
         // The run that found a wrong map may have been interrupted.
         let is_trusted = chain.rotten.is_empty() && self.record.suspect.is_none_or(|suspect| suspect.last != last);
         let maps = Vec::from_iter(trackers.iter().map(|it| it.as_ref()?.since(&chain.mark)));
+
         let mut stored = self.hash_and_store(cluster, former, &maps, is_trusted);
         if let Err(error) = &stored
             && error.is::<Unexplained>()
@@ -125,6 +145,7 @@ impl Run<'_> {
             let former = self.parent.and_then(|parent| index_of(self.restic, parent)).unwrap_or_default();
             stored = self.hash_and_store(cluster, former, &maps, false);
         }
+
         match stored {
             // md may answer from either leg, and legs can differ where the guest has no data.
             Err(error) if error.is::<Unexplained>() => {
@@ -150,15 +171,17 @@ impl Run<'_> {
         maps: &[Option<Map>],
         is_trusted: bool,
     ) -> anyhow::Result<()> {
-        let (Held { plan, contents, .. }, last) = (self.frozen.held, former.contents.chain.unwrap_or_default());
+        let Held { plan, contents, .. } = self.frozen.held;
+        let last = former.contents.chain.unwrap_or_default();
         let (serial, turn) = (self.catalog.next_serial(), last.turn.wrapping_add(1) % TURNS);
         let whole = if is_trusted && maps.iter().any(Option::is_some) { last.whole } else { serial };
         let sample = if is_trusted { Sample::Turn(turn) } else { Sample::All };
+
         let (mut hashes, mut new, mut rot) = (Vec::new(), 0, Rot::after(last.rotten));
         for (volume, part) in plan.parts.iter().enumerate() {
             let known = last.ids.iter().zip(&mut former.hashes).find(|(id, _)| **id == part.id);
             let mut own = known.map(|(_, hashes)| std::mem::take(hashes)).unwrap_or_default();
-            let map = maps.get(volume).and_then(Option::as_ref).filter(|_| !own.is_empty());
+            let map = if own.is_empty() { None } else { maps.get(volume).and_then(Option::as_ref) };
             new += changed::update(self.frozen, volume, &mut own, map, sample, &mut rot)?;
             hashes.push(own);
         }
@@ -168,6 +191,7 @@ impl Run<'_> {
                 contents.name
             ));
         }
+
         let has_rot = !rot.found.is_empty();
         let chain = Some(Chain { mark: self.mark.clone(), ids: contents.ids().into(), turn, whole, rotten: rot.found });
         // The guest sees other bytes than this backup has, and only a person can say which are right.
@@ -188,13 +212,11 @@ impl Run<'_> {
         if !stored.as_ref().is_err_and(|error| error.downcast_ref().is_some_and(|failed: &Failed| failed.is_partial)) {
             return stored;
         }
-        let made = || {
-            let catalog = Catalog::read(self.restic)?;
-            anyhow::Ok(Vec::from_iter(catalog.of_guest(&self.record.guest).filter(|it| it.serial() == serial).cloned()))
-        };
-        let first = made()?;
+
+        let first = self.snapshots_with(serial)?;
         let stored = self.show_to_restic(&index, first.last());
-        for partial in if stored.is_ok() { first } else { made()? } {
+        let partials = if stored.is_ok() { first } else { self.snapshots_with(serial)? };
+        for partial in partials {
             if self.restic.run(&["forget", &partial.id]).is_err() {
                 log(format_args!(
                     "the backup {} may not be whole; remove it with: restic forget {:.8}",
@@ -204,6 +226,12 @@ impl Run<'_> {
             }
         }
         stored
+    }
+
+    /// The guest's snapshots that have this serial number.
+    fn snapshots_with(&self, serial: u32) -> anyhow::Result<Vec<Stored>> {
+        let catalog = Catalog::read(self.restic)?;
+        Ok(catalog.of_guest(&self.record.guest).filter(|stored| stored.serial() == serial).cloned().collect())
     }
 
     fn show_to_restic(&self, index: &Arc<Index>, parent: Option<&Stored>) -> anyhow::Result<()> {
@@ -222,28 +250,44 @@ impl Run<'_> {
             self.restic.start(command.args(["--ignore-inode", "."]).current_dir(&folder).stdout(Stdio::null()))?;
         let kill = Step::KillGroup(job.id());
         undo.later(kill.clone())?;
-        let (mut cache, mut open) = (VecDeque::new(), None::<Wanted>);
-        let mut serve = || {
-            while !job.is_done()? {
-                let Ok(wanted) = reads.recv_timeout(TICK) else { continue };
-                let place = (wanted.volume, wanted.number);
-                open = Some(wanted);
-                if cache.iter().all(|(own, _)| *own != place) {
-                    let (_, mut piece) =
-                        (cache.len() == CACHED).then(|| cache.pop_back()).flatten().unwrap_or_default();
-                    self.read(index, place, &mut piece)?;
-                    cache.push_front((place, piece));
-                }
-                if let Some((wanted, (_, piece))) = open.take().zip(cache.iter().find(|(own, _)| *own == place)) {
-                    wanted.answer(piece);
-                }
-            }
-            anyhow::Ok(())
-        };
-        let served = serve();
+
+        // A read that has failed stays unanswered until restic is dead, or restic would save a snapshot without it.
+        let mut unanswered = None;
+        let served = self.serve(index, &mut job, &reads, &mut unanswered);
         job.stop();
         undo.keep(|step| *step == kill);
-        served.and(undo.now(&Step::Unmount(folder)))
+        let unmounted = undo.now(&Step::Unmount(folder));
+        served.and(unmounted)
+    }
+
+    /// Answers restic's reads until it ends. After an error, `unanswered` may have the read that has failed.
+    fn serve(
+        &self,
+        index: &Index,
+        job: &mut Job<'_>,
+        reads: &Receiver<Wanted>,
+        unanswered: &mut Option<Wanted>,
+    ) -> anyhow::Result<()> {
+        let mut cache: VecDeque<((usize, usize), Vec<u8>)> = VecDeque::new();
+        while !job.is_done()? {
+            let Ok(wanted) = reads.recv_timeout(WATCH_INTERVAL) else { continue };
+            let place = (wanted.volume, wanted.number);
+            if let Some((_, piece)) = cache.iter().find(|(cached, _)| *cached == place) {
+                wanted.answer(piece);
+                continue;
+            }
+
+            // The oldest piece gives its memory to the new one.
+            let oldest = if cache.len() == CACHED_PIECES { cache.pop_back() } else { None };
+            let (_, mut piece) = oldest.unwrap_or_default();
+            if let Err(error) = self.read(index, place, &mut piece) {
+                *unanswered = Some(wanted);
+                return Err(error);
+            }
+            wanted.answer(&piece);
+            cache.push_front((place, piece));
+        }
+        Ok(())
     }
 
     /// restic also asks for unchanged pieces, if the repository has lost them.

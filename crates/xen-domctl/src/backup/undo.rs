@@ -22,7 +22,7 @@ use xen_host::notes::RunDir;
 use crate::context::Context;
 use crate::making::{Making, remove_when_closed};
 use crate::pause;
-use crate::volume::{Active, CLOSE};
+use crate::volume::{Active, CLOSE_TIMEOUT};
 
 /// The name under which this program is the guardian.
 pub const GUARDIAN: &str = "domu-undo";
@@ -49,7 +49,9 @@ impl Step {
                 let run = RunDir::open()?;
                 pause::resume(context, &run, &Identity::of(&run, name)?)?;
             }
-            Self::Deactivate(volume) => context.vg_tool.set_all(&[Use::alone(volume.clone())], Active::No, CLOSE)?,
+            Self::Deactivate(volume) => {
+                context.vg_tool.set_all(&[Use::alone(volume.clone())], Active::No, CLOSE_TIMEOUT)?;
+            }
             Self::RemoveTagged(tag) => remove_when_closed(context, tag)?,
             Self::RemoveFile(path) => nines_sys::file::remove(Path::new(path))?,
             Self::RemoveFolder(path) if path.exists() => std::fs::remove_dir_all(path)?,
@@ -73,7 +75,9 @@ struct Guardian {
 
 impl Drop for Guardian {
     fn drop(&mut self) {
-        let _ = self.process.kill().and_then(|()| self.process.wait());
+        if self.process.kill().is_ok() {
+            let _ = self.process.wait();
+        }
     }
 }
 
@@ -88,10 +92,11 @@ impl<'a> Undo<'a> {
         Self { context, steps: RefCell::default(), guardian: OnceCell::new() }
     }
 
+    /// Notes a step for the end of the work.
     pub fn later(&self, step: Step) -> io::Result<()> {
         self.guardian()?;
         self.steps.borrow_mut().push(step);
-        self.tell();
+        self.tell_guardian();
         Ok(())
     }
 
@@ -110,7 +115,7 @@ impl<'a> Undo<'a> {
     /// Drops the steps for which `is_kept` holds: what they would undo stays.
     pub fn keep(&self, is_kept: impl Fn(&Step) -> bool) {
         self.steps.borrow_mut().retain(|step| !is_kept(step));
-        self.tell();
+        self.tell_guardian();
     }
 
     /// Runs a step now, and not again.
@@ -123,16 +128,20 @@ impl<'a> Undo<'a> {
     /// Runs all steps, the last one first. Returns whether all have worked.
     pub fn all(&self) -> bool {
         let steps = self.steps.borrow().clone();
-        let failed = steps.iter().rev().filter_map(|step| self.now(step).err());
-        failed
-            .inspect(|error| log(format_args!("the cleanup is incomplete: a step could not be undone: {error:#}")))
-            .count()
-            == 0
+        let mut have_all_worked = true;
+        for step in steps.iter().rev() {
+            if let Err(error) = self.now(step) {
+                log(format_args!("the cleanup is incomplete: a step could not be undone: {error:#}"));
+                have_all_worked = false;
+            }
+        }
+        have_all_worked
     }
 
     /// If the guardian was killed, this process still undoes its steps.
-    fn tell(&self) {
-        if let (Some(guardian), Ok(line)) = (self.guardian.get(), serde_json::to_string(&*self.steps.borrow())) {
+    fn tell_guardian(&self) {
+        let Some(guardian) = self.guardian.get() else { return };
+        if let Ok(line) = serde_json::to_string(&*self.steps.borrow()) {
             let _ = (&guardian.steps).write_all((line + "\n").as_bytes());
         }
     }
@@ -141,9 +150,13 @@ impl<'a> Undo<'a> {
         if let Some(guardian) = self.guardian.get() {
             return Ok(guardian);
         }
-        let ((input, steps), (held, theirs)) = (io::pipe()?, UnixStream::pair()?);
+        let (input, steps) = io::pipe()?;
+        let (held, theirs) = UnixStream::pair()?;
         let mut command = Command::new("/proc/self/exe");
-        command.arg0(GUARDIAN).envs(self.context.socket.iter().map(|socket| ("CLUSTER_SOCKET", socket)));
+        command.arg0(GUARDIAN);
+        if let Some(socket) = &self.context.socket {
+            command.env("CLUSTER_SOCKET", socket);
+        }
         let process = in_new_session(command.stdin(input).stdout(OwnedFd::from(theirs))).spawn()?;
         Ok(self.guardian.get_or_init(|| Guardian { process, steps, held }))
     }

@@ -10,7 +10,7 @@ use nines_cli::{Exit, No, log};
 use nines_proto::records::{Use, Volume};
 use nines_sys::blk::Disk;
 
-use super::lock::{LOOK, Lock, RepositoryLock};
+use super::lock::{LOCK_POLL_INTERVAL, Lock, RepositoryLock};
 use super::undo::{Step, Undo};
 use crate::context::Context;
 use crate::volume::Active;
@@ -25,25 +25,27 @@ pub struct Work<'a> {
     pub undo: Undo<'a>,
     pub lock: RefCell<Option<Lock>>,
     pub repository: RefCell<Option<RepositoryLock>>,
-    looked: Cell<Instant>,
+    last_poll: Cell<Instant>,
     is_called_off: Cell<bool>,
 }
 
 impl<'a> Work<'a> {
     pub fn run<T>(context: &'a Context, job: impl FnOnce(&Self) -> anyhow::Result<T>) -> anyhow::Result<T> {
-        let (looked, is_called_off) = (Instant::now().into(), false.into());
         let work = Self {
             context,
             undo: Undo::new(context),
-            lock: None.into(),
-            repository: None.into(),
-            looked,
-            is_called_off,
+            lock: RefCell::new(None),
+            repository: RefCell::new(None),
+            last_poll: Cell::new(Instant::now()),
+            is_called_off: Cell::new(false),
         };
         let done = job(&work);
-        work.repository.take();
-        let undo = || work.undo.all();
-        let is_undone = work.lock.take().map_or_else(undo, |lock| lock.release_after(undo));
+
+        drop(work.repository.take());
+        let is_undone = match work.lock.take() {
+            Some(lock) => lock.release_after(|| work.undo.all()),
+            None => work.undo.all(),
+        };
         match (done, is_undone) {
             (Err(_), true) if work.is_called_off.get() || context.is_interrupted() => Err(CalledOff.into()),
             (done, true) => done,
@@ -55,25 +57,33 @@ impl<'a> Work<'a> {
     /// Anything that takes long calls this several times a second.
     pub fn check(&self) -> anyhow::Result<()> {
         ensure!(!self.is_called_off.get() && !self.context.is_interrupted(), CalledOff);
-        if self.looked.get().elapsed() >= LOOK {
-            self.looked.set(Instant::now());
-            let why = self.lock.borrow_mut().as_mut().and_then(Lock::reason_to_end);
-            if let Some(why) = why.or_else(|| self.repository.borrow_mut().as_mut()?.reason_to_end()) {
-                log(format_args!("{why}"));
-                self.is_called_off.set(true);
-                return Err(CalledOff.into());
-            }
+        if self.last_poll.get().elapsed() < LOCK_POLL_INTERVAL {
+            return Ok(());
         }
-        Ok(())
+        self.last_poll.set(Instant::now());
+        let Some(why) = self.reason_to_end() else { return Ok(()) };
+        log(format_args!("{why}"));
+        self.is_called_off.set(true);
+        Err(CalledOff.into())
+    }
+
+    /// A message, if another command waits for one of this work's locks.
+    fn reason_to_end(&self) -> Option<String> {
+        if let Some(why) = self.lock.borrow_mut().as_mut().and_then(Lock::reason_to_end) {
+            return Some(why);
+        }
+        self.repository.borrow_mut().as_mut()?.reason_to_end()
     }
 
     /// Activates a volume on this host alone, until the work ends.
     pub fn activate(&self, volume: &Volume) -> anyhow::Result<()> {
         let (step, used) = (Step::Deactivate(volume.clone()), Use::alone(volume.clone()));
-        self.undo.after(step.clone(), || self.context.vg_tool.set(&used, Active::Exclusive, None)).map_err(|_| {
-            self.undo.keep(|it| *it == step);
-            No(format!("{volume}: cannot be activated on this host")).into()
-        })
+        let activated = self.undo.after(step.clone(), || self.context.vg_tool.set(&used, Active::Exclusive, None));
+        if activated.is_err() {
+            self.undo.keep(|open| *open == step);
+            return Err(No(format!("{volume}: cannot be activated on this host")).into());
+        }
+        Ok(())
     }
 }
 
@@ -82,7 +92,7 @@ pub fn exit(context: &Context, done: anyhow::Result<Exit>) -> anyhow::Result<Exi
     if !done.as_ref().is_err_and(anyhow::Error::is::<CalledOff>) {
         return done;
     }
-    let signal = context.is_interrupted().then(|| context.signals.read_signal()).transpose()?.flatten();
+    let signal = if context.is_interrupted() { context.signals.read_signal()? } else { None };
     Ok(Exit::Code(signal.and_then(|signal| u8::try_from(128 + signal.ssi_signo).ok()).unwrap_or(143)))
 }
 
@@ -95,10 +105,14 @@ pub fn open(volume: &Volume, write: bool) -> anyhow::Result<Disk> {
 }
 
 /// On a terminal, shows how far the work has come in a volume. The next message replaces the line.
-pub fn show(volume: &Volume, offset: u64, bytes: u64) {
+pub fn show_progress(volume: &Volume, offset: u64, bytes: u64) {
     let (done, total) = ((offset >> 20) + 1, bytes.div_ceil(1 << 20));
     if (done % 16 == 0 || done == total) && stderr().is_terminal() {
-        let text = (done < total).then(|| format!("{volume}: {done} of {total} MiB, {}%", done * 100 / total));
-        let _ = write!(stderr(), "{}\x1b[K\r", text.unwrap_or_default());
+        let text = if done < total {
+            format!("{volume}: {done} of {total} MiB, {}%", done * 100 / total)
+        } else {
+            String::new()
+        };
+        let _ = write!(stderr(), "{text}\x1b[K\r");
     }
 }

@@ -13,20 +13,26 @@ use nines_proto::records::{Use, denials, keys};
 use crate::cluster::Cluster;
 
 /// How long a storage host may take to deny a fenced host access. The time is enough for a restart of its vg-keeper.
-const DENIED: Duration = Duration::from_secs(10);
+const DENIAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits until the hosts that export the domain's volumes have denied access to all fenced hosts. Returns the volumes
 /// whose hosts have not done so in time, by id, each with the reason.
 pub fn wait_for_denials(cluster: &mut Cluster, record: &Record) -> Result<HashMap<String, String>, ClientError> {
-    let until = Instant::now() + DENIED;
+    let until = Instant::now() + DENIAL_TIMEOUT;
     let mut mirrors = Vec::new();
     for single in &record.singles {
         let (_, entry) = cluster.client.get(&format!("{}{}", keys::MIRRORS, single.id), true)?;
-        mirrors.extend(entry.and_then(|entry| Stored::read(&entry)?.ok()));
+        if let Some(Ok(mirror)) = entry.as_ref().and_then(Stored::read) {
+            mirrors.push(mirror);
+        }
     }
     let (own, record) = (record, record.with_legs(&mirrors));
     // A leg of a host-mirrored volume is reported under the id of that volume.
-    let volume = |id: &str| record.copy(id).filter(|_| !own.has(id)).map_or(id, |leg| &leg.array).to_owned();
+    let volume = |id: &str| match record.copy(id) {
+        Some(leg) if !own.has(id) => leg.array.clone(),
+        _ => id.to_owned(),
+    };
+
     loop {
         let (revision, entries) = cluster.client.keys(keys::DENIALS, true)?;
         let status = cluster.client.status()?;

@@ -16,9 +16,9 @@ use nines_proto::records::domain_lock::{held, resource};
 use xen_plan::{Exposure, Situation};
 
 /// How long cluster-join may take to change a lock. If the change is possible at all, it takes milliseconds.
-const ANSWER: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a start waits for a domain's lock that is held by a process and not by a host, in milliseconds.
-const PROGRAM_MS: u64 = 10_000;
+const PROGRAM_WAIT_MS: u64 = 10_000;
 
 /// A domain, and the host that has its lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -91,37 +91,42 @@ impl Cluster {
     /// As [`Self::take`], but waits up to `wait_ms` for another host to release the lock.
     pub fn take_within(&mut self, domain: &str, wait_ms: u64) -> anyhow::Result<()> {
         let note = format!("domain {domain}");
-        match self.client.lock_sticky(&resource(domain), Mode::Ex, Some(wait_ms), &note) {
-            Ok(_) => Ok(()),
+        let holders = match self.client.lock_sticky(&resource(domain), Mode::Ex, Some(wait_ms), &note) {
+            Ok(_) => return Ok(()),
             Err(ClientError::Refused(failure))
                 if matches!(failure.kind, ErrorKind::Busy | ErrorKind::Timeout) && !failure.holders.is_empty() =>
             {
-                let holder = &failure.holders[0];
-                // The lock is not sticky, so no host runs the domain. Keepers request the lock to trigger the fencing
-                // of a lost host, and so they hold it for a moment just when the domain should start.
-                if failure.holders.iter().all(|holder| !holder.sticky) {
-                    return if wait_ms < PROGRAM_MS {
-                        self.take_within(domain, PROGRAM_MS)
-                    } else {
-                        let (lock, node) = (resource(domain), &holder.node);
-                        Err(No(format!(
-                            "{domain}: a program on {node} holds the domain's lock {lock}; see clvm-lock list"
-                        ))
-                        .into())
-                    };
-                }
-                // A killed migration may have left its offer open. No other migration is under way, because this
-                // process has the domain's guard.
-                if let Some((_, offer)) = holder.offered_to
-                    && holder.node == self.client.status()?.node
-                    && self.retract(domain, offer) == Ownership::Ours
-                {
-                    return Ok(());
-                }
-                Err(elsewhere(domain, holder).into())
+                failure.holders
             }
-            Err(error) => Err(about(resource(domain), error)),
+            Err(error) => return Err(about(resource(domain), error)),
+        };
+        let holder = &holders[0];
+
+        // The lock is not sticky, so no host runs the domain. Keepers request the lock to trigger the fencing
+        // of a lost host, and so they hold it for a moment just when the domain should start.
+        if holders.iter().all(|holder| !holder.sticky) {
+            if wait_ms < PROGRAM_WAIT_MS {
+                return self.take_within(domain, PROGRAM_WAIT_MS);
+            }
+            let lock = resource(domain);
+            let node = &holder.node;
+            return Err(No(format!(
+                "{domain}: a program on {node} holds the domain's lock {lock}; see clvm-lock list"
+            ))
+            .into());
         }
+
+        // A killed migration may have left its offer open. No other migration is under way, because this
+        // process has the domain's guard.
+        if let Some((_, offer)) = holder.offered_to
+            && holder.node == self.client.status()?.node
+        {
+            let ownership = self.retract(domain, offer);
+            if ownership == Ownership::Ours {
+                return Ok(());
+            }
+        }
+        Err(elsewhere(domain, holder).into())
     }
 
     /// # Errors
@@ -226,7 +231,7 @@ impl Cluster {
     }
 
     fn change(&mut self, request: Request) -> Result<Value, ClientError> {
-        self.ask(|client| client.call(request, Some(ANSWER)))
+        self.ask(|client| client.call(request, Some(REPLY_TIMEOUT)))
     }
 
     /// Makes a call with `ask`, over a new connection if the last one broke.

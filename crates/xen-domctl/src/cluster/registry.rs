@@ -22,7 +22,7 @@ pub const AOE: &str = "/dev/etherd/";
 pub fn entry_of(domain: &Domain, volumes: Vec<Use>) -> Registration {
     let disk =
         |disk: &Disk| Some((disk.path().filter(|path| path.starts_with(AOE))?.display().to_string(), disk.access));
-    let card = |vif: &String| {
+    let nic = |vif: &String| {
         let value = |key| vif.split(',').find_map(|part| part.trim().strip_prefix(key)).map(str::trim);
         Some((value("mac=")?.to_ascii_lowercase(), value("bridge=").unwrap_or_default().to_owned()))
     };
@@ -30,7 +30,7 @@ pub fn entry_of(domain: &Domain, volumes: Vec<Use>) -> Registration {
         uuid: domain.uuid().unwrap_or_default(),
         volumes,
         disks: domain.disks.iter().filter_map(disk).collect(),
-        cards: domain.vifs().iter().filter_map(card).collect(),
+        cards: domain.vifs().iter().filter_map(nic).collect(),
         memory: domain.number("memory"),
     }
 }

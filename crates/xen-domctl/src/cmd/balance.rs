@@ -15,9 +15,9 @@ use crate::history;
 use crate::volume::disks::Disks;
 
 /// How long to wait for a migration to begin. The domain's keeper tries several times within this time.
-const BEGINS: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often the progress of a migration is polled, because the handover of a lock changes no key.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub fn balance(context: &Context, data: bool, dry_run: bool, json: bool) -> anyhow::Result<Exit> {
     let mut cluster = context.cluster()?;
@@ -32,12 +32,16 @@ pub fn balance(context: &Context, data: bool, dry_run: bool, json: bool) -> anyh
     if !data && !json && !situation.spread().is_empty() {
         log(format_args!("the hosts' disks are not equally full; --data moves copies too"));
     }
-    if !dry_run {
-        transfers.iter().try_for_each(|transfer| move_copy(context, &situation, transfer))?;
-        for proposal in &proposals {
-            history::typed(context, &proposal.domain);
-            move_domain(&mut cluster, proposal)?;
-        }
+    if dry_run {
+        return Ok(Exit::Ok);
+    }
+
+    for transfer in &transfers {
+        move_copy(context, &situation, transfer)?;
+    }
+    for proposal in &proposals {
+        history::typed(context, &proposal.domain);
+        move_domain(&mut cluster, proposal)?;
     }
     Ok(Exit::Ok)
 }
@@ -53,11 +57,6 @@ fn show(transfers: Option<&Vec<Transfer>>, proposals: &[Proposal], json: bool) -
         }
         return Ok(());
     }
-    let table = |head: [&str; 4], rows: Vec<[&str; 4]>, none: &str| {
-        let lines = std::iter::once(head).chain(rows).map(|row| row.map(|cell| clean(cell).into_owned()).to_vec());
-        let lines: Vec<_> = lines.collect();
-        if lines.len() == 1 { format!("{none}\n") } else { aligned(&lines, &[0, 1, 2, 3]) }
-    };
     if let Some(transfers) = transfers {
         let sizes: Vec<_> = transfers.iter().map(|one| (one.size >> 20).to_string()).collect();
         let rows = transfers.iter().zip(&sizes).map(|(one, size)| [&*one.volume, &one.from, &one.to, size]).collect();
@@ -68,6 +67,15 @@ fn show(transfers: Option<&Vec<Transfer>>, proposals: &[Proposal], json: bool) -
     let none = "no enrolled domain would be better placed on another host";
     out.write_all(table(["Domain", "From", "To", "Why"], rows, none).as_bytes())?;
     Ok(out.flush()?)
+}
+
+/// Without rows, the line `none` takes the table's place.
+fn table(head: [&str; 4], rows: Vec<[&str; 4]>, none: &str) -> String {
+    if rows.is_empty() {
+        return format!("{none}\n");
+    }
+    let lines = std::iter::once(head).chain(rows).map(|row| row.map(|cell| clean(cell).into_owned()).to_vec());
+    aligned(&lines.collect::<Vec<_>>(), &[0, 1, 2, 3])
 }
 
 /// Moves one copy to another host's disks with pvmove.
@@ -81,14 +89,14 @@ fn move_copy(
     if destinations.is_empty() {
         return Err(No(format!("{volume}: is not moved, because {to} has no disk for it any more")).into());
     }
-    let is_its = |name: &String| {
+    let is_part_of_volume = |name: &String| {
         let rest = name.strip_prefix(volume);
         rest.is_some_and(|rest| {
             ["_rimage_", "_rmeta_", "_mimage_"].iter().any(|it| rest.starts_with(it)) || rest.is_empty()
         })
     };
     log(format_args!("{}: moves to {}", clean(volume), clean(to)));
-    for disk in disks.of_host(from).filter(|disk| disk.volumes.iter().any(is_its)) {
+    for disk in disks.of_host(from).filter(|disk| disk.volumes.iter().any(is_part_of_volume)) {
         context.vg_tool.run_shown(&[&["pvmove", "--name", volume, "--", disk.path], &destinations[..]].concat())?;
     }
     Ok(())
@@ -99,14 +107,14 @@ fn move_domain(cluster: &mut Cluster, Proposal { domain, from, to, .. }: &Propos
     log(format_args!("{}: moves to {}", clean(domain), clean(to)));
     order(cluster, domain, to, Some(from))?;
     let mut since = Instant::now();
-    while since.elapsed() < BEGINS {
+    while since.elapsed() < START_TIMEOUT {
         let (revision, _) = cluster.client.get(&keys::registry(domain), true)?;
         match cluster.holder(domain)? {
             Some(holder) if holder.node == *to => return Ok(()),
             Some(holder) if holder.offered_to.is_some() => since = Instant::now(),
             _ => {}
         }
-        match cluster.client.watch(&keys::registry(domain), revision, Some(LOOK)) {
+        match cluster.client.watch(&keys::registry(domain), revision, Some(POLL_INTERVAL)) {
             Ok(_) | Err(ClientError::Slow { .. }) => {}
             Err(error) => return Err(error.into()),
         }
@@ -125,9 +133,16 @@ fn order(cluster: &mut Cluster, domain: &str, to: &str, from: Option<&String>) -
             return Err(No(format!("{domain}: is not moved, because {to} is in maintenance now")).into());
         }
         value.moves.remove(domain);
-        value.moves.extend(from.map(|from| (domain.to_owned(), Moved { to: from.clone(), failed: String::new() })));
-        let text = (!value.moves.is_empty()).then(|| serde_json::to_string(&value)).transpose()?;
-        if text.is_none() && revision == 0 || cluster.replace(keys::maintenance(to), text, revision)? {
+        if let Some(from) = from {
+            value.moves.insert(domain.to_owned(), Moved { to: from.clone(), failed: String::new() });
+        }
+
+        let text = if value.moves.is_empty() { None } else { Some(serde_json::to_string(&value)?) };
+        let stays_absent = text.is_none() && revision == 0;
+        if stays_absent {
+            return Ok(());
+        }
+        if cluster.replace(keys::maintenance(to), text, revision)? {
             return Ok(());
         }
     }

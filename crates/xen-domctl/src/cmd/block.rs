@@ -30,7 +30,8 @@ pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Resul
     }
     let others = running.domain.disks.iter().map(|own| &*own.vdev);
     xen_host::disk::vdev::check_beside(&disk.vdev, others).map_err(|why| No(format!("{name}: {why}")))?;
-    let mut new = alone(&running.domain, disk);
+
+    let mut new = with_only(&running.domain, disk);
     let surveyed = context.vg_tool.survey(&new)?;
     use_own_names(&mut new, &surveyed);
     let volume = uses(&new, &surveyed).pop().zip(surveyed.first());
@@ -44,6 +45,7 @@ pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Resul
             return Err(No(format!("{name}: {} is in use on this host", used.volume)).into());
         }
     }
+
     let disk = new.disks.remove(0);
     Work::Disk { specification: disk.specification.clone() }.begin(&running.run, &name)?;
     let volume = volume.map(|(used, surveyed)| (used, surveyed.on.clustered));
@@ -85,16 +87,18 @@ fn give(context: &Context, running: &mut Running, disk: Disk, volume: Option<(Us
 pub fn detach(context: &Context, typed: &str, vdev: &str, force: bool) -> anyhow::Result<Exit> {
     let mut running = if force { context.running(typed)? } else { context.answering(typed)? };
     let disk = disk_of(&running.domain, vdev)?;
-    let (id, Running { run, name, guard, cluster, domain, .. }) = (running.id(), &mut running);
+    let id = running.id();
+    let Running { run, name, guard, cluster, domain, .. } = &mut running;
     let entry = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)?;
     let is_copy = |used: &&Use| entry.as_ref().is_some_and(|entry| entry.record.copy(&used.id).is_some());
-    if let Some(Use { volume, .. }) = context.vg_tool.uses(&alone(domain, disk.clone()))?.iter().find(is_copy) {
+    if let Some(Use { volume, .. }) = context.vg_tool.uses(&with_only(domain, disk.clone()))?.iter().find(is_copy) {
         return Err(No(format!(
             "{name}: {volume} is a copy in the guest's mirror, which vg-keeper keeps attached; take it out of the domain \
              file, and start the domain again"
         ))
         .into());
     }
+
     Work::Disk { specification: disk.specification.clone() }.begin(run, name)?;
     let verb = if force { &["block-detach", "--force"][..] } else { &["block-detach"] };
     let detached = context.xl.change(&[verb, &[&id, &disk.vdev]].concat(), guard);
@@ -120,8 +124,11 @@ pub fn change_cd(context: &Context, typed: &str, vdev: &str, medium: Option<&Pat
     if let Some(Surveyed { on, .. }) = context.vg_tool.survey(&both)?.first() {
         return Err(No(format!("{name}: {} is a volume: use block-attach and block-detach", on.volume)).into());
     }
-    let arguments =
-        target.map_or_else(|| vec!["cd-eject", &id, &former.vdev], |path| vec!["cd-insert", &id, &former.vdev, path]);
+
+    let arguments = match target {
+        Some(path) => vec!["cd-insert", &id, &former.vdev, path],
+        None => vec!["cd-eject", &id, &former.vdev],
+    };
     context.xl.change(&arguments, &running.guard).with_context(|| format!("{name}: {vdev} is not changed"))?;
     running.domain.remove_disk(&former.specification);
     running.domain.push_disk(disk);
@@ -131,7 +138,7 @@ pub fn change_cd(context: &Context, typed: &str, vdev: &str, medium: Option<&Pat
 }
 
 /// A copy of the domain's configuration with only this disk.
-fn alone(domain: &Domain, disk: Disk) -> Domain {
+fn with_only(domain: &Domain, disk: Disk) -> Domain {
     Domain { disks: vec![disk], ..domain.clone() }
 }
 

@@ -14,7 +14,7 @@ use xen_host::notes::RunDir;
 use crate::context::Context;
 
 /// How long xenstored may take to answer.
-const LIMIT: Duration = Duration::from_secs(60);
+const XENSTORE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The kinds of consoles and their folders in xenstore, in the order in which `xl console` tries them.
 const KINDS: [(&str, &str); 2] = [("serial", "serial/0"), ("pv", "console")];
 
@@ -40,10 +40,12 @@ pub fn list(context: &Context, json: bool) -> anyhow::Result<Exit> {
     let mut consoles = Vec::new();
     for row in context.xl.list()?.into_iter().filter(|row| row.id != 0) {
         for (kind, folder) in KINDS {
-            let tty = read(&format!("/local/domain/{}/{folder}/tty", row.id))?;
-            consoles.extend(tty.map(|tty| Console { name: row.name.clone(), id: row.id, kind, tty }));
+            if let Some(tty) = read(&format!("/local/domain/{}/{folder}/tty", row.id))? {
+                consoles.push(Console { name: row.name.clone(), id: row.id, kind, tty });
+            }
         }
     }
+
     let mut out = nines_cli::stdout();
     if json {
         for console in &consoles {
@@ -62,10 +64,11 @@ pub fn list(context: &Context, json: bool) -> anyhow::Result<Exit> {
 /// A value in xenstore. `None`: it is not there, or empty.
 fn read(key: &str) -> anyhow::Result<Option<String>> {
     let mut command = Command::new("xenstore-read");
-    let ended =
-        child::output(command.arg(key).stderr(Stdio::null()), 4096, LIMIT).context("cannot run xenstore-read")?;
+    let ended = child::output(command.arg(key).stderr(Stdio::null()), 4096, XENSTORE_TIMEOUT)
+        .context("cannot run xenstore-read")?;
     let Some((status, output)) = ended else {
-        bail!("cannot read {key} with xenstore-read: not done after {} s", LIMIT.as_secs())
+        bail!("cannot read {key} with xenstore-read: not done after {} s", XENSTORE_TIMEOUT.as_secs())
     };
-    Ok(Some(String::from_utf8_lossy(&output).trim().to_owned()).filter(|value| status.success() && !value.is_empty()))
+    let value = String::from_utf8_lossy(&output).trim().to_owned();
+    Ok(if status.success() && !value.is_empty() { Some(value) } else { None })
 }

@@ -1,4 +1,4 @@
-//! `xen-domctl cpuid`: compares the hosts' processors, and prints a `cpuid` line that hides the differences.
+//! `xen-domctl cpuid`: compares the hosts' CPUs, and prints a `cpuid` line that hides the differences.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -18,6 +18,7 @@ pub fn cpuid(context: &Context, json: bool) -> anyhow::Result<Exit> {
     // with the fewest features, but not after a boot on another host.
     let unlevelled = situation.domains.iter().filter(|(_, enrolled)| line.is_some() && !has_cpuid(&enrolled.value));
     let domains: BTreeSet<_> = unlevelled.map(|(name, _)| name).chain(&level.tied).map(String::as_str).collect();
+
     let mut out = nines_cli::stdout();
     if json {
         let lacks: BTreeMap<_, _> = level.lacks.iter().map(|(node, features)| (node, features.names())).collect();

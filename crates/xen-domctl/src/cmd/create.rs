@@ -26,7 +26,7 @@ use crate::context::Context;
 use crate::enrolled::strangers::Arrival;
 use crate::migrate::source::drain::await_bare_disks;
 use crate::names::look_up;
-use crate::volume::{Active, CLOSE, Surveyed, UNFINISHED, use_own_names, uses};
+use crate::volume::{Active, CLOSE_TIMEOUT, Surveyed, UNFINISHED, use_own_names, uses};
 use crate::{cards, enrolled, guest_md, unfinished, whereabouts, xendomains};
 
 /// Time between two checks whether volumes are open.
@@ -95,7 +95,7 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
         refuse_open(context, &domain, "was the domain renamed? See xl list, and end it with xl destroy")?;
     } else if identity.has_zombie(&table) {
         refuse_open(context, &domain, "Xen cannot remove the domain's last run; see fivenines-trouble(7)")?;
-        await_bare_disks(&domain, CLOSE)?;
+        await_bare_disks(&domain, CLOSE_TIMEOUT)?;
     }
     let identity = identity.with(Some(uuid));
     refuse_running(&table, &identity)?;
@@ -174,7 +174,7 @@ pub fn refuse_running(table: &[Row], identity: &Identity) -> anyhow::Result<()> 
 /// Refuses a domain whose volumes are open on this host. For a domain that was started without a UUID and renamed
 /// since, open volumes are the only sign that it still runs. For a zombie they mean that writes may be under way.
 fn refuse_open(context: &Context, domain: &Domain, why: &str) -> anyhow::Result<()> {
-    let polling = Polling::new(CLOSE, LOOK);
+    let polling = Polling::new(CLOSE_TIMEOUT, LOOK);
     loop {
         let surveyed = context.vg_tool.survey(domain)?;
         let written = |surveyed: &&Surveyed| surveyed.on.open && domain.disks[surveyed.disk].access == Access::Write;
@@ -310,7 +310,7 @@ impl Started<'_> {
             if missing.contains_key(&used.id) {
                 // The volume may still be active after a crash. Deactivate it, or vg-keeper assumes the guest uses it.
                 if on.active {
-                    context.vg_tool.set_all(std::slice::from_ref(used), Active::No, CLOSE)?;
+                    context.vg_tool.set_all(std::slice::from_ref(used), Active::No, CLOSE_TIMEOUT)?;
                 }
                 continue;
             }
@@ -342,7 +342,7 @@ impl Started<'_> {
         let volumes = context.vg_tool.uses(&former)?.into_iter();
         let (kept, gone): (Vec<_>, Vec<_>) = volumes.partition(|used| now.iter().any(|now| now.volume == used.volume));
         self.active = kept;
-        context.vg_tool.deactivate(run, name, &gone, CLOSE)
+        context.vg_tool.deactivate(run, name, &gone, CLOSE_TIMEOUT)
     }
 
     /// Undoes the start in reverse order, and goes on if a step fails. A domain that may be alive keeps its volumes
@@ -355,7 +355,7 @@ impl Started<'_> {
             // xl removes a domain that it could not build. So this listed domain is one that xl has rebooted.
             bail!("{name} keeps its volumes and its lock: {}", whereabouts::here(name, row));
         }
-        let volumes = context.vg_tool.deactivate(run, name, &self.active, CLOSE);
+        let volumes = context.vg_tool.deactivate(run, name, &self.active, CLOSE_TIMEOUT);
         let forgotten = run.forget(name);
         let released = cluster.release(name);
         volumes.and(forgotten).and(released)

@@ -30,7 +30,10 @@ pub enum Size {
 /// `text` is not a size.
 pub fn size(text: &str) -> Result<Size, String> {
     let bytes = |text| mebibytes(text).map(|size| u64::from(size) << 20);
-    text.strip_prefix('+').map_or_else(|| bytes(text).map(Size::To), |more| bytes(more).map(Size::By))
+    match text.strip_prefix('+') {
+        Some(more) => bytes(more).map(Size::By),
+        None => bytes(text).map(Size::To),
+    }
 }
 
 /// One disk as the guest's administrator sees it: a volume, or the halves of a mirror.
@@ -52,6 +55,7 @@ pub fn grow(context: &Context, name: &str, vdev: Option<&str>, size: Size, json:
         Some(domain) => domain,
         None => Definition::find(&mut cluster, name)?.ok_or_else(|| Definition::unknown(name))?.domain,
     };
+
     let halves = copies(&mut cluster, name)?;
     let Target { vdev, volumes } =
         choose(targets(context, &domain, &halves)?, vdev).map_err(|why| No(format!("{name}: {why}")))?;
@@ -67,27 +71,38 @@ pub fn grow(context: &Context, name: &str, vdev: Option<&str>, size: Size, json:
     if !small.is_empty() {
         clear_away(context, "grow", name)?;
     }
+
     let disks = Disks::read(&context.vg_tool, &cluster.situation()?)?;
     // A half stays on its host. Both are checked first, so that the mirror is not degraded in vain.
-    let place = |(volume, size): &(&String, u64)| match disks.room_beside(volume) {
-        _ if !is_mirror => Ok(Vec::new()),
-        (disks, free) if free >= wanted - size => Ok(disks),
-        (_, free) => Err(No(format!("{name}: the host of {volume} has only {} MiB free", free >> 20))),
-    };
-    let places = small.iter().map(place).collect::<Result<Vec<_>, _>>()?;
+    let mut places = Vec::new();
+    for (volume, size) in &small {
+        if !is_mirror {
+            places.push(Vec::new());
+            continue;
+        }
+        let (beside, free) = disks.room_beside(volume);
+        if free < wanted - size {
+            return Err(No(format!("{name}: the host of {volume} has only {} MiB free", free >> 20)).into());
+        }
+        places.push(beside);
+    }
+
     for ((volume, size), disks) in small.iter().zip(places) {
         log(format_args!("{name}: erasing {} MiB for {volume}", (wanted - size) >> 20));
         let extend = || context.vg_tool.extend(volume, wanted, &disks, context.signals.as_fd());
         let grown =
             if runs && is_mirror { grow_half(context, &mut cluster, (name, volume), wanted, extend) } else { extend() };
-        grown.inspect_err(|_| {
+        if let Err(error) = grown {
             log(format_args!(
                 "{name}: {vdev} has not finished growing; to go on later: xen-domctl grow {name} {vdev} {}",
                 wanted >> 20
             ));
-        })?;
+            return Err(error);
+        }
     }
-    let (changed, size) = (present < wanted, self::sizes(context, &volumes)?.into_iter().min().unwrap_or(0));
+
+    let changed = present < wanted;
+    let size = self::sizes(context, &volumes)?.into_iter().min().unwrap_or(0);
     if changed {
         crate::history::typed(context, name);
     }
@@ -129,10 +144,13 @@ fn choose(mut targets: Vec<Target>, vdev: Option<&str>) -> Result<Target, String
         None => {
             // Nobody wants to grow the seed for cloud-init that domu-new(8) has made.
             targets.retain(|target| !target.volumes.iter().all(|volume| volume.ends_with("_seed")));
-            targets.first().filter(|first| targets.iter().all(|target| target.volumes == first.volumes)).map(|_| 0)
+            let is_one_disk =
+                targets.first().is_some_and(|first| targets.iter().all(|target| target.volumes == first.volumes));
+            is_one_disk.then_some(0)
         }
     };
-    at.map(|at| targets.remove(at)).ok_or_else(|| format!("name one of its disks before the size: {all}"))
+    let at = at.ok_or_else(|| format!("name one of its disks before the size: {all}"))?;
+    Ok(targets.remove(at))
 }
 
 /// The sizes of these volumes in bytes.
@@ -153,10 +171,13 @@ fn sizes(context: &Context, volumes: &[String]) -> anyhow::Result<Vec<u64>> {
 /// The commands that make an ext4 in the guest use the new space.
 fn left_to_type(vdev: &str, is_mirror: bool) -> String {
     let disk = format!("/dev/xvd{}", ["xvd", "sd", "hd"].iter().find_map(|it| vdev.strip_prefix(it)).unwrap_or(vdev));
-    match vdev.ends_with(|c: char| c.is_ascii_digit()) {
-        _ if is_mirror => "mdadm --grow --size=max /dev/md0 && resize2fs /dev/md0".into(),
-        true => format!("resize2fs {disk}"),
-        false => format!("resize2fs {disk}, or with partitions: growpart {disk} N && resize2fs {disk}N"),
+    let is_partition = vdev.ends_with(|c: char| c.is_ascii_digit());
+    if is_mirror {
+        "mdadm --grow --size=max /dev/md0 && resize2fs /dev/md0".into()
+    } else if is_partition {
+        format!("resize2fs {disk}")
+    } else {
+        format!("resize2fs {disk}, or with partitions: growpart {disk} N && resize2fs {disk}N")
     }
 }
 

@@ -16,28 +16,29 @@ use crate::context::Context;
 use crate::making::hosts::{Pv, groups, hosts};
 use crate::making::{Making, New, check_name_is_free};
 
-/// Checks the images, and prints the machine that they make. With `look`, also the system on its first disk.
-pub fn print_machine(work: &Path, images: &[PathBuf], look: bool) -> anyhow::Result<Exit> {
+/// Checks the images, and prints the machine that they make. With `inspects`, also the system on its first disk.
+pub fn print_machine(work: &Path, images: &[PathBuf], inspects: bool) -> anyhow::Result<Exit> {
     let mut machine = Machine::default();
-    images.iter().try_for_each(|image| machine.add(image, work).with_context(|| image.display().to_string()))?;
+    for image in images {
+        machine.add(image, work).with_context(|| image.display().to_string())?;
+    }
     let Machine { disks, hardware } = machine;
-    let system = disks.first().filter(|_| look).map(|disk| {
-        let system = System::on(disk, hardware.as_ref().and_then(|it| it.firmware), work);
-        system.map_err(|error| anyhow!("{}: {error:#}; --boot imports it all the same", disk.name))
-    });
-    writeln!(
-        nines_cli::stdout(),
-        "{}",
-        json!({ "disks": disks, "hardware": hardware, "system": system.transpose()? })
-    )?;
+
+    let mut system = None;
+    if inspects && let Some(disk) = disks.first() {
+        let found = System::on(disk, hardware.as_ref().and_then(|hardware| hardware.firmware), work);
+        system = Some(found.map_err(|error| anyhow!("{}: {error:#}; --boot imports it all the same", disk.name))?);
+    }
+    writeln!(nines_cli::stdout(), "{}", json!({ "disks": disks, "hardware": hardware, "system": system }))?;
     Ok(Exit::Ok)
 }
 
-/// Checks a card, prepares its bridge, and prints its specification. `values` are those of [`card::KEYS`], or empty.
+/// Checks a NIC, prepares its bridge, and prints its specification. `values` are those of [`card::KEYS`], or empty.
 pub fn print_card(name: &str, values: &[String]) -> anyhow::Result<Exit> {
     let mut vif = String::new();
     for (key, value) in card::KEYS.iter().zip(values).filter(|(_, value)| !value.is_empty()) {
-        vif = card::with(&vif, key, Some(&card::checked(key, value).map_err(|why| anyhow!("--{key} {value}: {why}"))?));
+        let value = card::checked(key, value).map_err(|why| anyhow!("--{key} {value}: {why}"))?;
+        vif = card::with(&vif, key, Some(&value));
     }
     if let Some(missing) = cards::prepare_named(name, std::slice::from_ref(&vif))? {
         // A plain bridge may be made later, or exist only on other hosts.
@@ -74,33 +75,14 @@ pub fn make(context: &Context, making: &Making, step: &Step) -> anyhow::Result<E
     match step {
         Step::Prepare { group } => {
             check_name_is_free(context, &making.name)?;
-            match &groups(&Pv::all(context)?, |it| it.is_clustered() && (group.is_empty() || it.vg_name == *group))[..]
-            {
+            let is_candidate = |disk: &Pv| disk.is_clustered() && (group.is_empty() || disk.vg_name == *group);
+            match &groups(&Pv::all(context)?, is_candidate)[..] {
                 [] => bail!("there is no clustered volume {}: see vg-tool vgs", format!("group {group}").trim_end()),
                 [only] => writeln!(nines_cli::stdout(), "{only}")?,
                 all => bail!("there are several volume groups; name one with --vg: {}", all.join(" ")),
             }
         }
-        Step::Mirror { disks, bytes, volumes } => {
-            let (group, named) = (&volumes[0].vg, Vec::from_iter(disks.split_terminator(',').map(String::from)));
-            let (hosts, is_raid1) = (hosts(&Pv::all(context)?, group, &named), volumes.len() == 1);
-            let (count, cure) = (hosts.len(), "see vg-tool pvs, or name them with --disks");
-            ensure!(count > 0, "{group}: has no disk for new volumes: see vg-tool pvs");
-            // The volume gets its second leg from the second host, because of what `enroll` stores.
-            let awaits_leg = is_raid1 && count == 1 && context.cluster()?.situation()?.is_alone();
-            ensure!(
-                count > 1 || awaits_leg,
-                No(format!("{group}: a mirror needs the disks of 2 hosts, but only 1 host has one: {cure}"))
-            );
-            let disks = hosts.into_iter().map(|host| if is_raid1 { named.clone() } else { host.disks });
-            let all = volumes.iter().cloned().zip(disks).map(|(volume, disks)| New {
-                volume,
-                bytes: *bytes,
-                is_raid1: is_raid1 && !awaits_leg,
-                disks,
-            });
-            making.create(context, &Vec::from_iter(all))?;
-        }
+        Step::Mirror { disks, bytes, volumes } => create_mirror(context, making, disks, *bytes, volumes)?,
         Step::Install { file } => {
             making.deactivate(context)?;
             making.install(context, &std::fs::read_to_string(file)?)?;
@@ -109,4 +91,34 @@ pub fn make(context: &Context, making: &Making, step: &Step) -> anyhow::Result<E
         Step::Undo => making.undo(context)?,
     }
     Ok(Exit::Ok)
+}
+
+/// One of `volumes` is a raid1, and several are the halves of a guest's mirror. `disks` is the value of `--disks`.
+fn create_mirror(
+    context: &Context,
+    making: &Making,
+    disks: &str,
+    bytes: u64,
+    volumes: &[Volume],
+) -> anyhow::Result<()> {
+    let group = &volumes[0].vg;
+    let is_raid1 = volumes.len() == 1;
+    let named: Vec<_> = disks.split_terminator(',').map(String::from).collect();
+    let hosts = hosts(&Pv::all(context)?, group, &named);
+    ensure!(!hosts.is_empty(), "{group}: has no disk for new volumes: see vg-tool pvs");
+
+    // The volume gets its second leg from the second host, because of what `enroll` stores.
+    let awaits_leg = is_raid1 && hosts.len() == 1 && context.cluster()?.situation()?.is_alone();
+    let cure = "see vg-tool pvs, or name them with --disks";
+    ensure!(
+        hosts.len() > 1 || awaits_leg,
+        No(format!("{group}: a mirror needs the disks of 2 hosts, but only 1 host has one: {cure}"))
+    );
+
+    let mut all = Vec::new();
+    for (volume, host) in volumes.iter().zip(hosts) {
+        let disks = if is_raid1 { named.clone() } else { host.disks };
+        all.push(New { volume: volume.clone(), bytes, is_raid1: is_raid1 && !awaits_leg, disks });
+    }
+    making.create(context, &all)
 }

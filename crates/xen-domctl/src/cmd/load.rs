@@ -1,4 +1,4 @@
-//! `xen-domctl load`: what each guest takes of the disks, the network and the processors just now.
+//! `xen-domctl load`: what each guest takes of the disks, the network and the CPUs just now.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,9 +15,9 @@ use crate::context::Context;
 use crate::migrate::Options;
 use crate::remote::client::Host;
 
-const SAMPLE: Duration = Duration::from_secs(1);
+const SAMPLE_PERIOD: Duration = Duration::from_secs(1);
 /// The longest answer of another host.
-const ANSWER: usize = 1 << 20;
+const MAX_ANSWER_BYTES: usize = 1 << 20;
 
 /// All numbers are for one second.
 #[derive(Debug, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ struct Load {
     disk_bytes: u64,
     disk_requests: u64,
     network_bytes: u64,
-    /// 100 is one processor.
+    /// 100 is one CPU.
     cpu_percent: u64,
 }
 
@@ -41,7 +41,8 @@ pub fn load(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Resu
     let hosts = BTreeMap::from_iter(situation.held.iter().map(|(domain, holder)| (&holder.node, domain)));
     let (mut loads, mut exit) = (Vec::new(), Exit::Ok);
     for (host, own) in hosts.into_iter().filter(|(host, _)| domain.is_none() || **host == situation.node) {
-        match if *host == situation.node { measure(context, host) } else { ask(context, own) } {
+        let found = if *host == situation.node { measure(context, host) } else { ask(context, own) };
+        match found {
             Ok(found) => loads.extend(found),
             Err(error) => {
                 log(format_args!("{host}: its guests are not listed: {error:#}"));
@@ -50,12 +51,17 @@ pub fn load(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Resu
         }
     }
     loads.sort_by_key(|load| Reverse((load.disk_bytes, load.network_bytes, load.cpu_percent)));
+
     let mut out = nines_cli::stdout();
     if json {
-        loads.iter().try_for_each(|load| writeln!(out, "{}", serde_json::to_string(load)?))?;
+        for load in &loads {
+            writeln!(out, "{}", serde_json::to_string(load)?)?;
+        }
     } else {
-        let heading = ["Name", "Host", "Disk MiB/s", "Requests/s", "Network MiB/s", "CPU %"].map(String::from).to_vec();
-        write!(out, "{}", aligned(&Vec::from_iter([heading].into_iter().chain(loads.iter().map(Load::row))), &[0, 1]))?;
+        let heading = ["Name", "Host", "Disk MiB/s", "Requests/s", "Network MiB/s", "CPU %"];
+        let mut rows = vec![heading.map(String::from).to_vec()];
+        rows.extend(loads.iter().map(Load::row));
+        write!(out, "{}", aligned(&rows, &[0, 1]))?;
     }
     Ok(exit)
 }
@@ -72,9 +78,10 @@ impl Load {
 fn ask(context: &Context, domain: &str) -> anyhow::Result<Vec<Load>> {
     let host = Host::of(context, domain).ok_or_else(|| No("the host is not a member of the cluster".into()))?;
     let (words, mut answer) = (["load", "--json", domain].map(String::from).to_vec(), Vec::new());
-    let exit = host.run_into(host.connect(&Options::default())?, words, false, &context.signals, &mut |bytes| {
+    let session = host.connect(&Options::default())?;
+    let exit = host.run_into(session, words, false, &context.signals, &mut |bytes| {
         answer.extend(bytes);
-        ensure!(answer.len() <= ANSWER, "the host's answer is too long");
+        ensure!(answer.len() <= MAX_ANSWER_BYTES, "the host's answer is too long");
         Ok(())
     })?;
     ensure!(exit == Exit::Code(0), "xen-domctl load has failed on the host");
@@ -83,20 +90,38 @@ fn ask(context: &Context, domain: &str) -> anyhow::Result<Vec<Load>> {
 
 fn measure(context: &Context, host: &str) -> anyhow::Result<Vec<Load>> {
     let (before, began) = (counts(context)?, Instant::now());
-    thread::sleep(SAMPLE);
+    thread::sleep(SAMPLE_PERIOD);
     let (after, took) = (counts(context)?, began.elapsed().as_millis());
-    let load = |(guest, after): (&(u32, String), &[u64; 4])| {
-        let before = before.get(guest)?;
-        let rate = |at: usize| (u128::from(after[at].saturating_sub(before[at])) * 1000 / took).try_into().unwrap_or(0);
-        let [disk_bytes, disk_requests, network_bytes, cpu_percent] = [0, 1, 2, 3].map(rate);
-        Some(Load { name: guest.1.clone(), host: host.into(), disk_bytes, disk_requests, network_bytes, cpu_percent })
-    };
-    Ok(after.iter().filter_map(load).collect())
+    let rate =
+        |before: u64, after: u64| (u128::from(after.saturating_sub(before)) * 1000 / took).try_into().unwrap_or(0);
+
+    let mut loads = Vec::new();
+    for (guest, after) in &after {
+        let Some(before) = before.get(guest) else { continue };
+        let (_, name) = guest;
+        loads.push(Load {
+            name: name.clone(),
+            host: host.into(),
+            disk_bytes: rate(before.disk_bytes, after.disk_bytes),
+            disk_requests: rate(before.disk_requests, after.disk_requests),
+            network_bytes: rate(before.network_bytes, after.network_bytes),
+            cpu_percent: rate(before.cpu_centiseconds, after.cpu_centiseconds),
+        });
+    }
+    Ok(loads)
 }
 
-/// The counters behind the numbers of [`Load`], by each guest's id and name.
-fn counts(context: &Context) -> anyhow::Result<BTreeMap<(u32, String), [u64; 4]>> {
-    let (rows, disks, cards) = (context.xl.list()?, Device::disks(), Device::cards());
+/// The counters behind the numbers of [`Load`].
+struct Counts {
+    disk_bytes: u64,
+    disk_requests: u64,
+    network_bytes: u64,
+    cpu_centiseconds: u64,
+}
+
+/// By each guest's id and name.
+fn counts(context: &Context) -> anyhow::Result<BTreeMap<(u32, String), Counts>> {
+    let (rows, disks, nics) = (context.xl.list()?, Device::disks(), Device::cards());
     let guests = rows.into_iter().filter(|row| row.id != 0).map(|row| {
         let sum = |devices: &[Device], counters: &[Counter]| {
             let own = devices.iter().filter(|device| device.id == row.id);
@@ -104,12 +129,12 @@ fn counts(context: &Context) -> anyhow::Result<BTreeMap<(u32, String), [u64; 4]>
                 .fold(0, u64::saturating_add)
         };
         let hundredths = Duration::try_from_secs_f64(row.time).map_or(0, |time| time.as_millis() / 10);
-        let counts = [
-            sum(&disks, &DISK[..2]),
-            sum(&disks, &DISK[2..]),
-            sum(&cards, &CARD[..2]),
-            hundredths.try_into().unwrap_or(0),
-        ];
+        let counts = Counts {
+            disk_bytes: sum(&disks, &DISK[..2]),
+            disk_requests: sum(&disks, &DISK[2..]),
+            network_bytes: sum(&nics, &CARD[..2]),
+            cpu_centiseconds: hundredths.try_into().unwrap_or(0),
+        };
         ((row.id, row.name), counts)
     });
     Ok(guests.collect())

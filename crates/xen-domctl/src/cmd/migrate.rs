@@ -1,5 +1,6 @@
 //! `xen-domctl migrate`: checks everything before it changes anything, runs the migration, and reports its result.
 
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
@@ -15,6 +16,7 @@ use xen_host::needs::{self, Need};
 use xen_host::notes::RunDir;
 use xen_host::pause::throttle;
 use xen_host::processor;
+use xen_host::row::Row;
 use xen_wire::Outlet;
 
 use crate::backup::lock::remove_leftovers;
@@ -39,7 +41,8 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: &Options) ->
     loop {
         let moved = try_once(context, &run, &name, node, options, tried)?;
         account_for_pause(context, &name, &moved);
-        if !moved.mid_flush || !matches!(moved.end, End::Failed(_)) || tried == TRIES || context.is_interrupted() {
+        let deserves_retry = moved.mid_flush && matches!(moved.end, End::Failed(_));
+        if !deserves_retry || tried == TRIES || context.is_interrupted() {
             return report(context, &run, &name, node, moved, started);
         }
         tell_retry(&name, tried);
@@ -55,7 +58,8 @@ fn try_once(
     options: &Options,
     tried: u32,
 ) -> anyhow::Result<Moved> {
-    let memory = run.read(name).ok().flatten().and_then(|domain| domain.number("memory")).unwrap_or(0);
+    let note = run.read(name).ok().flatten();
+    let memory = note.and_then(|domain| domain.number("memory")).unwrap_or(0);
     let mut underway = Underway::begin(run, name, node, xen_host::memory::allowance(memory))?;
     let mut cluster = context.cluster()?;
     let status = cluster.client.status()?;
@@ -70,22 +74,8 @@ fn try_once(
     if cluster.situation()?.is_asked_to_end(name) {
         return Err(No(format!("{name}: is asked to shut down: wait for that, or use xen-domctl destroy")).into());
     }
-    let identity = Identity::of(run, name)?;
-    let row = match context.xl.find(&identity)?.as_slice() {
-        [row] if row.state.contains(['s', 'p']) => {
-            return Err(No(format!("{name}: cannot be moved: {}", whereabouts::here(name, row))).into());
-        }
-        [row] if row.name == name => row.clone(),
-        // xl and both hosts use the domain's name in a migration, so all must use the same one.
-        [row] if !row.is_half_moved() => {
-            context.xl.rename(row.id, name).with_context(|| {
-                format!("{name}: xl lists the domain as {}, and cannot rename it to {name}", row.name)
-            })?;
-            log(format_args!("{name}: xl listed the domain as {}; it is renamed to {name}", row.name));
-            row.clone()
-        }
-        _ => return Err(No(format!("{name}: cannot be moved: {}", context.seen(run, name))).into()),
-    };
+
+    let row = movable_row(context, run, name)?;
     let id = row.id;
     // The cap of a killed migration would travel with the domain.
     throttle::lift(&context.xl, run, name)?;
@@ -96,8 +86,10 @@ fn try_once(
     detach_failed(context, run, (id, name), &record).with_context(|| format!("{name}: cannot be moved"))?;
     let (mut start, volumes, needs) = describe(context, run, name, &record)?;
     let watch = Watch::begin(&run.require(name)?, &row, tried).with_context(|| format!("{name}: cannot be moved"))?;
-    (start.queues, start.memory) = (watch.queues(), Some(row.memory));
+    start.queues = watch.queues();
+    start.memory = Some(row.memory);
     check_gates(&gates(&volumes)).map_err(|why| No(format!("{name}: cannot be moved now: {why}")))?;
+
     let key = conf::key(options.key.clone(), options.conf.clone())?;
     let address = conf::with_port(&member.address, options.port)?;
     let cpu = processor::to_travel_with(name, id);
@@ -109,15 +101,7 @@ fn try_once(
     let mut session = link::connect(address)
         .and_then(|stream| Session::connect(stream, &key, PURPOSE, &link::encode_hello(&hello)))
         .map_err(|error| No(format!("{node}: {address}: its xen-domctl receive does not answer: {error}")))?;
-    let welcome: Welcome = link::decode_hello(&session.hello)
-        .with_context(|| format!("{node}: cannot read the greeting of its xen-domctl receive"))?;
-    if welcome.version != VERSION || welcome.node != node {
-        bail!(
-            "{address}: the host at this address is {} with version {} of the migration protocol, not {node} with version {VERSION}",
-            welcome.node,
-            welcome.version
-        );
-    }
+    let welcome = read_welcome(&session, address, node)?;
     let has_copies = !start.gated.is_empty() || !start.mirrored.is_empty();
     if has_copies && !welcome.keeps_copies {
         return Err(No(format!(
@@ -125,14 +109,8 @@ fn try_once(
         ))
         .into());
     }
-    link::awaiting_admission(session.receiver.stream())?;
-    let admission = session.receiver.receive(MAX_MESSAGE).with_context(|| node.to_owned())?;
-    match ToSource::decode(&admission.unwrap_or_default()) {
-        Ok(ToSource::Admitted) => {}
-        Ok(ToSource::Outcome(Outcome::Failed { reason, .. })) => return Err(No(format!("{node}: {reason}")).into()),
-        Ok(other) => bail!("{node}: protocol error at the start of the migration: unexpected message: {other:?}"),
-        Err(why) => bail!("{node}: {why}"),
-    }
+    await_admission(&mut session, node)?;
+
     link::established(session.sender.stream())?;
     xen_wire::give_way(session.sender.stream());
     let mut outlet = Outlet::new(session.sender);
@@ -148,6 +126,51 @@ fn try_once(
     )?;
     let driven = driver.drive(Source::new(start), &mut underway);
     driven.with_context(|| format!("{name}: the migration was broken off: {}", context.seen(run, name)))
+}
+
+/// The domain's row in xl's table, if the domain runs and can be moved. Gives it the cluster's name in xl.
+fn movable_row(context: &Context, run: &RunDir, name: &str) -> anyhow::Result<Row> {
+    let identity = Identity::of(run, name)?;
+    match context.xl.find(&identity)?.as_slice() {
+        [row] if row.state.contains(['s', 'p']) => {
+            Err(No(format!("{name}: cannot be moved: {}", whereabouts::here(name, row))).into())
+        }
+        [row] if row.name == name => Ok(row.clone()),
+        // xl and both hosts use the domain's name in a migration, so all must use the same one.
+        [row] if !row.is_half_moved() => {
+            context.xl.rename(row.id, name).with_context(|| {
+                format!("{name}: xl lists the domain as {}, and cannot rename it to {name}", row.name)
+            })?;
+            log(format_args!("{name}: xl listed the domain as {}; it is renamed to {name}", row.name));
+            Ok(row.clone())
+        }
+        _ => Err(No(format!("{name}: cannot be moved: {}", context.seen(run, name))).into()),
+    }
+}
+
+/// Reads the destination's greeting, and checks that it is from `node`.
+fn read_welcome(session: &Session, address: SocketAddr, node: &str) -> anyhow::Result<Welcome> {
+    let welcome: Welcome = link::decode_hello(&session.hello)
+        .with_context(|| format!("{node}: cannot read the greeting of its xen-domctl receive"))?;
+    if welcome.version != VERSION || welcome.node != node {
+        bail!(
+            "{address}: the host at this address is {} with version {} of the migration protocol, not {node} with version {VERSION}",
+            welcome.node,
+            welcome.version
+        );
+    }
+    Ok(welcome)
+}
+
+fn await_admission(session: &mut Session, node: &str) -> anyhow::Result<()> {
+    link::awaiting_admission(session.receiver.stream())?;
+    let admission = session.receiver.receive(MAX_MESSAGE).with_context(|| node.to_owned())?;
+    match ToSource::decode(&admission.unwrap_or_default()) {
+        Ok(ToSource::Admitted) => Ok(()),
+        Ok(ToSource::Outcome(Outcome::Failed { reason, .. })) => Err(No(format!("{node}: {reason}")).into()),
+        Ok(other) => bail!("{node}: protocol error at the start of the migration: unexpected message: {other:?}"),
+        Err(why) => bail!("{node}: {why}"),
+    }
 }
 
 /// Prints and books the pause, also that of a migration that has failed.
@@ -222,13 +245,16 @@ fn describe(
     let domain = domain
         .ok_or_else(|| anyhow!("{}: is missing; was {name} started by xen-domctl?", run.config(name).display()))?;
     let mut surveyed = context.vg_tool.survey(&domain)?;
-    if !surveyed.is_empty() && remove_leftovers(context, name).with_context(|| format!("{name}: cannot be moved"))? {
-        // Its volumes have no snapshot any more.
-        surveyed = context.vg_tool.survey(&domain)?;
+    if !surveyed.is_empty() {
+        let had_snapshots = remove_leftovers(context, name).with_context(|| format!("{name}: cannot be moved"))?;
+        if had_snapshots {
+            surveyed = context.vg_tool.survey(&domain)?;
+        }
     }
     if let Some(local) = surveyed.iter().find(|surveyed| !surveyed.on.clustered) {
         return Err(No(format!("{name}: its volume {} is in a group that is not clustered", local.on.volume)).into());
     }
+
     let volumes = uses(&domain, &surveyed);
     let mut paths = Vec::new();
     for (index, disk) in domain.disks.iter().enumerate() {
@@ -244,6 +270,7 @@ fn describe(
             Backing::Nothing => {}
         }
     }
+
     let name = |used: &Use| used.volume.to_string();
     let start = Start {
         config: domain.to_xl(),

@@ -1,5 +1,5 @@
 //! The commands, each in a file or folder of its name. `block` has those for disks and CDs, `sizes` those for memory
-//! and processors, `stop` has `shutdown`, `destroy` and `release`, and `heal` is in `rebuild` and [`crate::guest_md`].
+//! and CPUs, `stop` has `shutdown`, `destroy` and `release`, and `heal` is in `rebuild` and [`crate::guest_md`].
 //! `pause` is in [`crate::pause`], `history` in [`crate::history`], and `wanted` has `start`, `stop` and `restart`.
 //!
 //! A change of a running domain is also made in the domain's note, because a migration and a save use the note. As with

@@ -89,7 +89,8 @@ pub fn help() -> String {
         let mut line = format!("  {:<11}", format!("{subject}:"));
         for verb in verbs.split(' ') {
             if line.len() + verb.len() >= WIDTH {
-                text.extend(["\n", &std::mem::replace(&mut line, " ".repeat(13))]);
+                text.extend(["\n", &line]);
+                line = " ".repeat(13);
             }
             line.extend([" ", verb]);
         }

@@ -17,7 +17,7 @@ use crate::running::Running;
 use crate::unfinished::{Work, conclude};
 
 /// How long xl may take to build the domain again.
-const BUILT: Duration = Duration::from_secs(300);
+const REBUILD_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Asks the guest to reboot, and waits until the domain is built again. Its lock and its volumes stay.
 pub fn reboot(context: &Context, typed: &str, limit: Duration) -> anyhow::Result<Exit> {
@@ -27,12 +27,15 @@ pub fn reboot(context: &Context, typed: &str, limit: Duration) -> anyhow::Result
     let failed = |why: &str| format!("{name}: {why}: {}", context.seen(&run, &name));
     let asked = context.xl.ask_guest("reboot", id, limit, context.signals.as_fd());
     asked.with_context(|| failed("has not rebooted"))?;
+
     let identity = running.identity.clone();
-    if let Some(row) = await_removal(context, &identity, &running.row, || context.is_interrupted())?.pop() {
+    let mut left = await_removal(context, &identity, &running.row, || context.is_interrupted())?;
+    if let Some(row) = left.pop() {
         tend::see_to(context, &mut Running { row, ..running })?;
     }
+
     let is_new = |row: &Row| row.id != id && !row.has_ended();
-    let rows = context.xl.wait(&identity, BUILT + allowance, |rows| {
+    let rows = context.xl.wait(&identity, REBUILD_TIMEOUT + allowance, |rows| {
         let is_coming = match rows.iter().find(|row| is_new(row)) {
             // xl lists a domain as paused while it builds it.
             Some(row) => row.is_paused(),
@@ -47,9 +50,9 @@ pub fn reboot(context: &Context, typed: &str, limit: Duration) -> anyhow::Result
     Ok(Exit::Ok)
 }
 
-/// Rebuilds a domain that has shut down, with the disks and the network cards that it has now.
+/// Rebuilds a domain that has shut down, with the disks and the NICs that it has now.
 pub fn rebuild(context: &Context, running: &mut Running) -> anyhow::Result<()> {
-    // Keep the Ethernet addresses that xl has chosen for cards without `mac=`, as a normal reboot does.
+    // Keep the Ethernet addresses that xl has chosen for NICs without `mac=`, as a normal reboot does.
     let nics = context.xl.devices(running.row.id).map(|devices| devices.nics).unwrap_or_default();
     let mut vifs = running.domain.vifs();
     if !vifs.is_empty() && vifs.len() == nics.len() {

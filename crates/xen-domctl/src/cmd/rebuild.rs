@@ -22,17 +22,19 @@ pub fn rebuild(context: &Context, typed: &str, is_ordered: bool) -> anyhow::Resu
         cluster.require_ours(&name)?;
         (run, name, Some(guard))
     };
+
     let mut situation = cluster.situation()?;
     let disks = Disks::read(&context.vg_tool, &situation)?;
     // The keys may still list a disk that has failed since the group's last change.
     disks.update(&mut situation);
+
     let (mut begun, mut has_half, mut obstacles) = (0, false, Vec::new());
     let rebuilds = situation.rebuilds(now(), is_ordered.then_some(&name));
     for Rebuild { volume, lost, outlook, .. } in rebuilds.into_iter().filter(|rebuild| rebuild.domain == name) {
         let mut copies = situation.loose.get(&name).or_else(|| situation.copies.get(&name)).into_iter().flatten();
         let lost = copies.find(|copy| Some(&copy.id) == lost.as_ref());
         let host = match outlook {
-            Outlook::Due(_) if lost.is_some_and(|copy| !disks.miss(&copy.volume)) => {
+            Outlook::Due(_) if lost.is_some_and(|copy| !disks.lacks_disk(&copy.volume)) => {
                 let starts = format!("; the resync begins when the volume is active: vg-tool lvchange -aey {name}");
                 Err(format!(
                     "the copy's disk is present, so the copy needs a resync at most{}",
@@ -50,24 +52,31 @@ pub fn rebuild(context: &Context, typed: &str, is_ordered: bool) -> anyhow::Resu
             if half.is_some() || lost.is_none() {
                 clear_away(context, "heal", &name)?;
             }
-            half.map_or(Ok(()), |half| take_away(context, &run, &name, half))?;
-            context.vg_tool.convert(how, &volume, &disks.free_on(&volume, &host)).map(|()| host)
+            if let Some(half) = half {
+                take_away(context, &run, &name, half)?;
+            }
+            context.vg_tool.convert(how, &volume, &disks.free_on(&volume, &host))?;
+            Ok(host)
         });
         match result {
             Ok(host) => {
                 log(format_args!("{name}: a copy of {volume} is being rebuilt on {}", clean(&host)));
-                (begun, has_half) = (begun + 1, has_half || half.is_some());
+                begun += 1;
+                has_half |= half.is_some();
             }
             Err(error) => obstacles.push(format!("{volume}: {error:#}")),
         }
     }
+
     // If attaching the rebuilt half fails, vg-keeper tries again.
     if has_half && let Err(error) = attach_stale(context, &run, &name, None, true) {
         log(format_args!("{error:#}"));
     }
-    match (obstacles.is_empty(), begun) {
-        (true, 0) => Err(No(format!("{name}: lacks no copy, so there is nothing to rebuild")).into()),
-        (true, _) => Ok(Exit::Ok),
-        (false, _) => Err(No(format!("{name}: {}", clean(&obstacles.join("; ")))).into()),
+    if !obstacles.is_empty() {
+        return Err(No(format!("{name}: {}", clean(&obstacles.join("; ")))).into());
     }
+    if begun == 0 {
+        return Err(No(format!("{name}: lacks no copy, so there is nothing to rebuild")).into());
+    }
+    Ok(Exit::Ok)
 }

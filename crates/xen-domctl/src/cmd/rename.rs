@@ -18,11 +18,15 @@ pub fn rename(context: &Context, typed: &str, to: &str) -> anyhow::Result<Exit> 
     let name = running.name.clone();
     if name == to {
         // The cluster has this name already. But after a plain `xl rename`, xl's name may differ.
-        return if running.row.name == to { Ok(()) } else { context.xl.rename(running.row.id, to) }.map(|()| Exit::Ok);
+        if running.row.name != to {
+            context.xl.rename(running.row.id, to)?;
+        }
+        return Ok(Exit::Ok);
     }
     if let Some(why) = hindrance(context, &mut running, to)? {
         return Err(No(format!("{name}: not renamed: {why}")).into());
     }
+
     let enrolled = running.cluster.enrolment(&name, false)?;
     let was_up = enrolled.is_some_and(|enrolled| enrolled.value.state == Wanted::Up);
     running.domain.set_uuid(&running.row.uuid);
@@ -42,7 +46,7 @@ fn hindrance(context: &Context, running: &mut Running, to: &str) -> anyhow::Resu
     let Running { name, cluster, row, .. } = running;
     cluster.catch_up()?;
     let situation = cluster.situation()?;
-    Ok(Some(if let Some(holder) = situation.held.get(to) {
+    let why = if let Some(holder) = situation.held.get(to) {
         format!("a domain {to} is on {}", holder.node)
     } else if situation.domains.contains_key(to) || situation.saved.contains_key(to) {
         format!("a domain {to} is enrolled or saved")
@@ -61,5 +65,6 @@ fn hindrance(context: &Context, running: &mut Running, to: &str) -> anyhow::Resu
             .to_owned()
     } else {
         return Ok(None);
-    }))
+    };
+    Ok(Some(why))
 }

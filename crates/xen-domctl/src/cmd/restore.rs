@@ -1,6 +1,7 @@
 //! `xen-domctl restore`. xl builds the domain paused, and the guest runs only after the key `xen/saved/NAME` is
 //! deleted. So after any earlier failure the domain is still saved.
 
+use std::collections::HashMap;
 use std::fs::{self, File};
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -40,6 +41,7 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
     let run = RunDir::open()?;
     let guard = run.guard(name)?;
     unfinished::take_over(context, &run, name, &guard)?;
+
     let mut cluster = context.cluster()?;
     let saved = admit(&mut cluster, &trailer, file)?;
     let identity = Identity::of(&run, name)?.with(domain.uuid());
@@ -54,13 +56,14 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
     let crowding = Arrival { name, host: None, memory: domain.memory() }.admit(context, &mut cluster)?;
     write_cache::check(&trailer.caches).map_err(|why| No(format!("{name}: {why}")))?;
     crate::cards::prepare(name, &domain.vifs())?;
+
     cluster.take_saved(name)?;
     // Check again under the lock: another host may have restored the domain before it released the lock.
-    let saved = admit(&mut cluster, &trailer, file).inspect_err(|_| {
-        if cluster.last_seen_saved(name).is_none() {
-            let _ = cluster.release(name);
-        }
-    })?;
+    let admitted = admit(&mut cluster, &trailer, file);
+    if admitted.is_err() && cluster.last_seen_saved(name).is_none() {
+        let _ = cluster.release(name);
+    }
+    let saved = admitted?;
 
     Work::Restore { resume: !paused }.begin(&run, name)?;
     let mut steps = || {
@@ -84,7 +87,9 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
         keep_running(&mut cluster, name)?;
         cluster.discard_saved(name)
     };
-    conclude(context, &run, name, &guard, steps().with_context(|| format!("{name}: not restored")))?;
+    let done = steps().with_context(|| format!("{name}: not restored"));
+    conclude(context, &run, name, &guard, done)?;
+
     if let Some(crowding) = crowding {
         crowding.publish(&mut cluster);
     }
@@ -150,12 +155,19 @@ fn prepare_disks(
     }
     refuse_merges(&surveyed, &format!("xen-domctl create --discard-saved {name} boots the domain"))?;
     cluster.refuse_conflicts(name, &record, |_| None)?;
-    let denials = copies.as_ref().map(|entry| wait_for_denials(cluster, &entry.record));
-    let undenied = denials.transpose()?.unwrap_or_default();
+
+    let undenied = match &copies {
+        Some(entry) => wait_for_denials(cluster, &entry.record)?,
+        None => HashMap::new(),
+    };
     for used in &volumes {
         let lacks_disk = surveyed.iter().any(|disk| disk.on.id == used.id && disk.on.lacks_disk);
-        let why = undenied.get(&used.id).filter(|_| used.access == Access::Write).map(String::as_str);
-        if let Some(why) = why.or(lacks_disk.then_some("one of its disks is missing on this host")) {
+        let why = match undenied.get(&used.id) {
+            Some(why) if used.access == Access::Write => Some(why.as_str()),
+            _ if lacks_disk => Some("one of its disks is missing on this host"),
+            _ => None,
+        };
+        if let Some(why) = why {
             return Err(No(format!(
                 "{}: {why}, and a saved guest needs all its disks; otherwise, xen-domctl create --discard-saved {name} \
                  boots the domain",
@@ -164,6 +176,7 @@ fn prepare_disks(
             .into());
         }
     }
+
     run.write(name, &domain.to_xl())?;
     for used in &volumes {
         context.vg_tool.set(used, Active::Exclusive, Some(context.signals.as_fd()))?;
@@ -178,6 +191,7 @@ fn prepare_disks(
         ))
         .into());
     }
+
     let Some(Entry { record, .. }) = copies else { return Ok(()) };
     cluster.adopt_copies(name)?;
     let gated = volumes.iter().filter(|used| record.has(&used.id)).map(|used: &Use| used.volume.to_string());

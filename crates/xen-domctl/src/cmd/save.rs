@@ -31,7 +31,7 @@ use crate::unfinished::{Work, conclude};
 use crate::volume::{Surveyed, uses, write_cache};
 
 /// How long the last writes of the guest may take.
-const LAST_WRITES: Duration = Duration::from_secs(60);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn save(context: &Context, typed: &str, file: &Path) -> anyhow::Result<Exit> {
     let mut running = context.answering(typed)?;
@@ -95,11 +95,12 @@ fn write(
     let _lifted = disk_limit::lift(running.row.id)?;
     running.run.mark(&running.name, Mark::Paused, "")?;
     let file = image.write(context, running, &["save", "-p"])?;
+
     let written = running.domain.disks.iter().filter(|disk| disk.access != Access::Read);
     let paths: Vec<PathBuf> = written.filter_map(|disk| disk.path().map(Into::into)).collect();
-    drain::drain(&paths, &uses(&running.domain, surveyed), LAST_WRITES).map_err(anyhow::Error::msg)?;
+    drain::drain(&paths, &uses(&running.domain, surveyed), DRAIN_TIMEOUT).map_err(anyhow::Error::msg)?;
     let queues = watch.queues();
-    Ok(watch.can_resume()?.then_some((file, queues)))
+    Ok(if watch.can_resume()? { Some((file, queues)) } else { None })
 }
 
 fn complete_and_destroy(
@@ -144,6 +145,7 @@ fn complete_and_destroy(
         }
         announce(cluster, &saved)
     })?;
+
     cluster.keep_saved(name)?;
     context.xl.change(&["destroy", &row.id.to_string()], guard)?;
     context.xl.destroy(identity)?;

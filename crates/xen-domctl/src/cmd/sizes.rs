@@ -11,12 +11,13 @@ use crate::context::Context;
 use crate::enrolled::strangers::Arrival;
 use crate::enrolled::{check_growth, note_growth};
 use crate::names::is_host;
+use crate::running::Running;
 
 /// If a guest's memory has not changed for this long, the guest has finished resizing it.
-const STEADY: Duration = Duration::from_secs(5);
-const LOOK: Duration = Duration::from_millis(500);
+const STEADY_PERIOD: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// xl's table may differ from a guest's target by this many MiB, because Xen needs some pages too.
-const SLACK: u64 = 2;
+const SLACK_MIB: u64 = 2;
 
 /// Reads a size in MiB. A number without a unit is in MiB, as in xm and in xl's code; xl's manual says KiB.
 ///
@@ -46,16 +47,17 @@ pub fn mem_set(context: &Context, typed: &str, size: u32) -> anyhow::Result<Exit
     // xl has only sent the request to the guest. The guest may be slow, or may refuse.
     let (mut last, mut changed) = (None, Instant::now());
     while let Some(row) = context.xl.list()?.into_iter().find(|row| row.id == id) {
-        if row.memory.abs_diff(size.into()) <= SLACK || context.is_interrupted() {
+        if row.memory.abs_diff(size.into()) <= SLACK_MIB || context.is_interrupted() {
             return Ok(Exit::Ok);
         }
-        if last.replace(row.memory) != Some(row.memory) {
+        if last != Some(row.memory) {
+            last = Some(row.memory);
             changed = Instant::now();
-        } else if changed.elapsed() >= STEADY {
+        } else if changed.elapsed() >= STEADY_PERIOD {
             log(format_args!("{name}: is asked to have {size} MiB, and has {} MiB so far", row.memory));
             return Ok(Exit::Ok);
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
     log(format_args!("{name}: has ended or rebooted; {size} MiB may be too little for it"));
     Ok(Exit::Ok)
@@ -106,15 +108,18 @@ fn set(
         arrival.admit(context, &mut running.cluster)?;
         context.check_room(&running.run, &running.name, more)?;
     }
+
     let changed = context.xl.change(&[verb, &[&running.id(), value]].concat(), &running.guard);
     changed.with_context(|| format!("{}: not changed", running.name))?;
     note(&mut running.domain);
     running.write_note()?;
-    let registered = memory.map_or(Ok(()), |size| {
-        let record = running.cluster.registered(&running.name)?.value;
-        running.cluster.register(&running.name, &Registration { memory: Some(size.into()), ..record })
-    });
-    if let Err(error) = registered.and(note_growth(&mut running.cluster, more)) {
+
+    let registered = match memory {
+        Some(size) => register_memory(&mut running, size),
+        None => Ok(()),
+    };
+    let reported = note_growth(&mut running.cluster, more);
+    if let Err(error) = registered.and(reported) {
         log(format_args!(
             "{}: cannot record its new memory size, so the other hosts learn of it later: {error:#}",
             running.name
@@ -122,6 +127,11 @@ fn set(
     }
     running.warn_if_enrolled(context);
     Ok((running.name, running.row.id))
+}
+
+fn register_memory(running: &mut Running, size: u32) -> anyhow::Result<()> {
+    let record = running.cluster.registered(&running.name)?.value;
+    running.cluster.register(&running.name, &Registration { memory: Some(size.into()), ..record })
 }
 
 #[cfg(test)]

@@ -21,12 +21,12 @@ use super::remove::erase::erase_volume;
 use crate::backup;
 use crate::backup::lock::{NIGHTLY, call_off_if};
 use crate::context::Context;
-use crate::volume::{Active, CLOSE};
+use crate::volume::{Active, CLOSE_TIMEOUT};
 
 /// A snapshot gets this tag when it is complete, with the time at which it was begun.
-const TAKEN: &str = "xen-domctl.taken.";
+const TAKEN_TAG: &str = "xen-domctl.taken.";
 /// How long the first resync of a snapshot's volume may stay at the same percentage.
-const STUCK: Duration = Duration::from_secs(120);
+const RESYNC_STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The tag of all snapshots of the domain `name`.
 pub fn tag(name: &str) -> String {
@@ -37,9 +37,10 @@ pub fn tag(name: &str) -> String {
 /// `text` could not be part of a volume's name.
 pub fn label(text: &str) -> Result<String, &'static str> {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
-    (is_plain && (1..=32).contains(&text.len()))
-        .then(|| text.into())
-        .ok_or("a label has 1 to 32 letters, digits and _ . -")
+    if !is_plain || !(1..=32).contains(&text.len()) {
+        return Err("a label has 1 to 32 letters, digits and _ . -");
+    }
+    Ok(text.into())
 }
 
 #[derive(Debug, Serialize)]
@@ -61,9 +62,11 @@ fn all(context: &Context, name: &str) -> anyhow::Result<Vec<Snapshot>> {
     }
     check_name(name).map_err(anyhow::Error::msg)?;
     let snapshot = |Row { lv_full_name: volume, lv_size, lv_tags }| {
-        lv_tags.split(',').find(|own| *own == tag(name))?;
+        if !lv_tags.split(',').any(|own| own == tag(name)) {
+            return None;
+        }
         let label = volume.lv.strip_prefix(&format!("{name}_snap_")).unwrap_or(&volume.lv).to_owned();
-        let time = lv_tags.split(',').find_map(|tag| tag.strip_prefix(TAKEN)?.parse().ok());
+        let time = lv_tags.split(',').find_map(|tag| tag.strip_prefix(TAKEN_TAG)?.parse().ok());
         Some(Snapshot { label, time, size: lv_size.parse().ok()?, volume })
     };
     let rows: Vec<Row> = context.vg_tool.report("lvs", "lv_full_name,lv_size,lv_tags")?;
@@ -101,7 +104,9 @@ pub fn list(context: &Context, name: &str, json: bool) -> anyhow::Result<Exit> {
 pub fn snapshot(context: &Context, name: &str, label: &str, remove: bool, json: bool) -> anyhow::Result<Exit> {
     let former = find(context, name, label)?;
     let changed = if remove { former.is_some() } else { former.as_ref().is_none_or(|former| former.time.is_none()) };
-    if let Some(former) = former.filter(|_| changed) {
+    if let Some(former) = former
+        && changed
+    {
         erase_volume(context, &former.volume.to_string()).with_context(|| format!("{name}: {}", former.volume))?;
     }
     if changed && !remove {
@@ -123,6 +128,7 @@ fn take(context: &Context, name: &str, label: &str) -> anyhow::Result<()> {
     let bytes = parts.iter().map(|part| part.saved.bytes).sum::<u64>() + (1 << 20);
     let (volume, time) = (Volume { vg: group, lv: format!("{name}_snap_{label}") }, now());
     create_volume(context, name, &volume, bytes)?;
+
     let written = with_device(context, &volume, |path| {
         let device = OpenOptions::new().write(true).open(&path).with_context(|| path.display().to_string())?;
         backup::to_device(context, name, device)?;
@@ -130,7 +136,7 @@ fn take(context: &Context, name: &str, label: &str) -> anyhow::Result<()> {
     });
     written
         .with_context(|| format!("{name}: the snapshot {label} is unfinished; repeat the command, or add --remove"))?;
-    context.vg_tool.change("lvchange", &["--addtag", &format!("{TAKEN}{time}")], &[volume.to_string()])
+    context.vg_tool.change("lvchange", &["--addtag", &format!("{TAKEN_TAG}{time}")], &[volume.to_string()])
 }
 
 /// Mirrors the volume if possible, so that a rollback works after the loss of a host.
@@ -157,14 +163,15 @@ fn await_legs(context: &Context, volume: &Volume) -> anyhow::Result<()> {
         copy_state: String,
     }
     let (mut former, mut changed, leg) = (Vec::new(), Instant::now(), format!("[{}_rimage_", volume.lv));
-    while changed.elapsed() < STUCK && !context.is_interrupted() {
+    while changed.elapsed() < RESYNC_STALL_TIMEOUT && !context.is_interrupted() {
         let mut rows: Vec<Row> = context.vg_tool.report("lvs --all", "vg_name,lv_name,copy_percent,copy_state")?;
         rows.retain(|row| row.vg_name == volume.vg && (row.lv_name == volume.lv || row.lv_name.starts_with(&leg)));
         if rows.iter().all(|row| row.lv_name == volume.lv || row.copy_state == "current") {
             return Ok(());
         }
         if rows != former {
-            (former, changed) = (rows, Instant::now());
+            former = rows;
+            changed = Instant::now();
         }
         sleep(Duration::from_secs(1));
     }
@@ -202,5 +209,6 @@ fn with_device(
     let used = Use::alone(volume.clone());
     context.vg_tool.set(&used, Active::Exclusive, None)?;
     let done = work(Path::new("/dev").join(volume.to_string()));
-    done.and(context.vg_tool.set_all(&[used], Active::No, CLOSE))
+    let deactivated = context.vg_tool.set_all(&[used], Active::No, CLOSE_TIMEOUT);
+    done.and(deactivated)
 }

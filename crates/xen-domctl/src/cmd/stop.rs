@@ -19,7 +19,7 @@ use crate::running::free_volumes;
 use crate::{enrolled, unfinished, whereabouts};
 
 /// How long xl's monitor process may take to remove a domain that has shut down. libxl gives a device 10 s to close,
-/// and 40 s to each of its scripts, of which an HVM guest's card has two.
+/// and 40 s to each of its scripts, of which an HVM guest's NIC has two.
 const TEAR_DOWN: Duration = Duration::from_secs(100);
 
 /// Shuts a domain down. With `again`, an enrolled domain is not marked as stopped; [`destroy`] does the same.

@@ -33,10 +33,11 @@ pub enum Due {
 #[must_use]
 pub fn due(run: &RunDir, name: &str, row: &Row, is_enrolled: bool) -> Option<Due> {
     if !row.has_ended() {
-        return (row.name != name && run.marked(name, Mark::FormerName)? == row.name).then_some(Due::Name);
+        let has_former_name = row.name != name && run.marked(name, Mark::FormerName)? == row.name;
+        return has_former_name.then_some(Due::Name);
     }
     let reason = *row.state.as_bytes().get(4)?;
-    if is_enrolled && reason != b'r' || monitor::of(name).ok()?.is_some() {
+    if (is_enrolled && reason != b'r') || monitor::of(name).ok()?.is_some() {
         return None;
     }
     after_end(&run.read(name).ok()??, reason)
@@ -53,8 +54,11 @@ fn after_end(domain: &Domain, reason: u8) -> Option<Due> {
         _ => return None,
     };
     let action = domain.text(key).unwrap_or(default);
+    if action == "preserve" {
+        return None;
+    }
     let restarts = action.ends_with("restart") || action == "soft-reset";
-    (action != "preserve").then_some(Due::End { dumps: action.starts_with("coredump-"), restarts })
+    Some(Due::End { dumps: action.starts_with("coredump-"), restarts })
 }
 
 /// Cleans up after a killed command, or does the work that [`due`] finds.
@@ -62,11 +66,14 @@ pub fn tend(context: &Context, typed: &str) -> anyhow::Result<Exit> {
     let (run, name, guard) = context.guard_as_it_is(typed)?;
     guard.mark_brief()?;
     if run.marked(&name, Mark::Work).is_some() {
-        return crate::unfinished::take_over(context, &run, &name, &guard).map(|()| Exit::Ok);
+        crate::unfinished::take_over(context, &run, &name, &guard)?;
+        return Ok(Exit::Ok);
     }
     if run.marked(&name, Mark::Moving).is_some() {
-        return killed::clear_up(context, &run, &name).map(|()| Exit::Ok);
+        killed::clear_up(context, &run, &name)?;
+        return Ok(Exit::Ok);
     }
+
     let mut running = context.listed_with(run, name, guard)?;
     // A killed migration leaves its lock offer open. The destination would then never count as empty for a maintenance.
     if running.cluster.require_ours(&running.name)?.offered_to.is_some() && has_stayed(&running.row) {

@@ -206,7 +206,7 @@ fn watch(
             log(format_args!("{name}: {}", clean(&state)));
             told = state;
         }
-        // Looking must not take a busy host's processor from the start.
+        // Looking must not take a busy host's CPU from the start.
         sleep(LOOK.max(3 * look.elapsed()));
     }
 }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use xen_host::domain::Domain;
 use xen_host::file::Value;
 
-/// One setting, disk or network card that differs. `None`: that side does not have it.
+/// One setting, disk or NIC that differs. `None`: that side does not have it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Difference {
     pub key: String,
@@ -30,14 +30,18 @@ const ADDED: [&str; 4] = ["uuid", "tsc_mode", "maxmem", "maxvcpus"];
 pub fn differences(enrolled: &Domain, running: &Domain, stale: &[String]) -> Vec<Difference> {
     let mut found = Vec::new();
     let mut note = |key: &str, enrolled: Option<String>, running: Option<String>| {
-        found.extend((enrolled != running).then(|| Difference { key: key.into(), enrolled, running }));
+        if enrolled != running {
+            found.push(Difference { key: key.into(), enrolled, running });
+        }
     };
+
     let keys: BTreeSet<_> = enrolled.settings.iter().chain(&running.settings).map(|(key, _)| key.as_str()).collect();
     for key in keys.into_iter().filter(|key| !["disk", "vif"].contains(key)) {
         if enrolled.get(key).is_some() || !ADDED.contains(&key) {
             note(key, enrolled.get(key).map(plain), running.get(key).map(plain));
         }
     }
+
     for vdev in enrolled.disks.iter().chain(&running.disks).map(|disk| &disk.vdev).collect::<BTreeSet<_>>() {
         let [wanted, present] = [enrolled, running]
             .map(|domain| domain.disks.iter().find(|disk| disk.vdev == *vdev).map(|disk| disk.specification.clone()));
@@ -45,14 +49,19 @@ pub fn differences(enrolled: &Domain, running: &Domain, stale: &[String]) -> Vec
             note("disk", wanted, present);
         }
     }
-    let mut cards = running.vifs();
+
+    let mut unmatched = running.vifs();
     for vif in enrolled.vifs() {
-        match cards.iter().position(|card| has_parts(card, &vif)) {
-            Some(at) => drop(cards.remove(at)),
+        match unmatched.iter().position(|nic| has_parts(nic, &vif)) {
+            Some(at) => {
+                unmatched.remove(at);
+            }
             None => note("vif", Some(vif), None),
         }
     }
-    cards.into_iter().for_each(|card| note("vif", None, Some(card)));
+    for nic in unmatched {
+        note("vif", None, Some(nic));
+    }
     found
 }
 
@@ -61,15 +70,15 @@ pub fn plain(value: &Value) -> String {
     if let Value::Text(text) = value { text.clone() } else { value.to_string() }
 }
 
-/// The parts of a network card's specification, such as `bridge=xenbr0`. Ethernet addresses are in lowercase.
+/// The parts of a NIC's specification, such as `bridge=xenbr0`. Ethernet addresses are in lowercase.
 pub fn parts(vif: &str) -> impl Iterator<Item = String> {
     let parts = vif.split(',').map(str::trim).filter(|part| !part.is_empty());
     parts.map(|part| if part.starts_with("mac=") { part.to_ascii_lowercase() } else { part.to_owned() })
 }
 
-/// Whether the network card `card` has every part of the specification `wanted`.
-pub fn has_parts(card: &str, wanted: &str) -> bool {
-    parts(wanted).all(|part| parts(card).any(|own| own == part))
+/// Whether the specification `nic` has every part of the specification `wanted`.
+pub fn has_parts(nic: &str, wanted: &str) -> bool {
+    parts(wanted).all(|part| parts(nic).any(|own| own == part))
 }
 
 #[cfg(test)]

@@ -46,9 +46,10 @@ pub fn warn(domain: &Domain, text: &str) {
     // PVH has none of these.
     if domain.is_pv() && !["pci", "vnc", "sdl", "vfb"].into_iter().any(has) {
         let builder = if has("builder") { " builder=" } else { "" };
-        let (kernel, needs) = match domain.text("kernel").is_some_and(is_pv_grub) {
-            true => (format!(" kernel={GRUB_FOR_PVH}"), "Linux 4.20 or later and a grub.cfg"),
-            false => (String::new(), "Linux 4.20 or later"),
+        let (kernel, needs) = if domain.text("kernel").is_some_and(is_pv_grub) {
+            (format!(" kernel={GRUB_FOR_PVH}"), "Linux 4.20 or later and a grub.cfg")
+        } else {
+            (String::new(), "Linux 4.20 or later")
         };
         log(format_args!(
             "{name}: is a PV guest, which fails over, but cannot migrate on Debian's Xen; if it has {needs}, \

@@ -33,8 +33,9 @@ impl Cluster {
 
 /// Refuses to take a volume away from a domain that stays protected. Nothing would guard that volume afterwards.
 pub fn keep_disk(name: &str, former: Option<&Enrolment>, rules: &Rules, disk: Option<&String>) -> Result<(), No> {
-    match (former.filter(|former| former.protect && rules.applied_to(Some(former)).protect), disk) {
-        (Some(_), Some(disk)) => Err(refusal(name, &format!("losing {disk}"))),
+    let stays_protected = former.is_some_and(|former| former.protect && rules.applied_to(Some(former)).protect);
+    match disk {
+        Some(disk) if stays_protected => Err(refusal(name, &format!("losing {disk}"))),
         _ => Ok(()),
     }
 }

@@ -9,7 +9,7 @@ use crate::cluster::Cluster;
 use crate::context::Context;
 
 /// A message names at most this many domains.
-const NAMED: usize = 5;
+const MAX_NAMED_DOMAINS: usize = 5;
 
 /// Refuses to enroll a domain if it or other domains would fit on no host after the loss of a host.
 pub fn check_place(situation: &Situation, name: &str, enrolment: &Enrolment) -> Result<(), No> {
@@ -43,7 +43,7 @@ fn named<'a>(victims: impl IntoIterator<Item = &'a Exposure>) -> Option<String> 
         Some(lost) => format!("{} would fit on no host if {lost} were lost", victim.domain),
         None => format!("{} fits on no host", victim.domain),
     };
-    let told: Vec<_> = victims.into_iter().take(NAMED).map(told).collect();
+    let told: Vec<_> = victims.into_iter().take(MAX_NAMED_DOMAINS).map(told).collect();
     (!told.is_empty()).then(|| told.join(", "))
 }
 
@@ -56,10 +56,9 @@ pub fn check_growth(cluster: &mut Cluster, name: &str, size: u64) -> anyhow::Res
     let now = cluster.situation()?;
     let mut next = now.clone();
     next.domains.entry(name.to_owned()).and_modify(|enrolled| enrolled.value.memory = size);
-    displaced(&now, next).map_or(Ok(()), |victims| {
-        Err(No(format!("{name}: not changed: {victims}; enroll --best-effort reserves no failover memory for {name}"))
-            .into())
-    })
+    let Some(victims) = displaced(&now, next) else { return Ok(()) };
+    Err(No(format!("{name}: not changed: {victims}; enroll --best-effort reserves no failover memory for {name}"))
+        .into())
 }
 
 /// Subtracts `more` MiB from the room in this host's report. The keeper would measure the change only after a while,
@@ -68,7 +67,10 @@ pub fn note_growth(cluster: &mut Cluster, more: u64) -> anyhow::Result<()> {
     loop {
         let mut situation = cluster.situation()?;
         let own = situation.nodes.remove(&situation.node).and_then(|own| own.report);
-        let Some(Keyed { revision, mut value }) = own.filter(|_| more > 0) else { return Ok(()) };
+        let Some(Keyed { revision, mut value }) = own else { return Ok(()) };
+        if more == 0 {
+            return Ok(());
+        }
         value.room = value.room.saturating_sub(more);
         if cluster.replace(keys::host(&situation.node), Some(serde_json::to_string(&value)?), revision)? {
             return Ok(());

@@ -30,7 +30,10 @@ pub fn file(context: &Context, typed: &Path) -> anyhow::Result<Option<(PathBuf, 
 /// The enrolled text of the domain `name`, if `enroll` has made it from these bytes by adding lines.
 pub fn completed(context: &Context, name: &str, bytes: &[u8]) -> Option<String> {
     let text = decode(bytes);
-    let completed = Some(as_enrolled(&text)).filter(|completed| *completed != text)?;
+    let completed = as_enrolled(&text);
+    if completed == text {
+        return None;
+    }
     let enrolled = context.cluster().ok()?.enrolment(name, true).ok()??;
     (enrolled.value.file == completed).then_some(completed)
 }

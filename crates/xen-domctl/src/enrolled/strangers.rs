@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::context::Context;
 
 /// A report lists at most this many domains that are not enrolled.
-const LISTED: usize = 32;
+const MAX_LISTED_DOMAINS: usize = 32;
 
 /// A domain that is about to run on a host with some memory, instead of where and how it runs now.
 pub struct Arrival<'a> {
@@ -38,8 +38,9 @@ impl Arrival<'_> {
         }
         let (host, records) = (self.host.unwrap_or(&now.node).to_owned(), cluster.records()?);
         bring_up_to_date(&mut now, &records);
+
         let mut next = now.clone();
-        let holder = now.held.get(name).filter(|_| !now.saved.contains_key(name));
+        let holder = if now.saved.contains_key(name) { None } else { now.held.get(name) };
         if let Some(report) = holder.and_then(|holder| report_of(&mut next, &holder.node)) {
             report.room = report.room.saturating_add(registered(&records, name));
         }
@@ -47,6 +48,7 @@ impl Arrival<'_> {
             report.room = report.room.saturating_sub(takes(self.memory));
         }
         let Some(victims) = displaced(&now, next) else { return Ok(None) };
+
         let makes_way = self.host.is_some() && now.is_in_maintenance(&now.node);
         // While N+1 does not hold anyway, as with a host down, a refusal would only add to the outage.
         let has_held = now.exposures().iter().all(|exposure| exposure.gap != Gap::Host || exposure.lost.is_none());
@@ -88,7 +90,7 @@ fn bring_up_to_date(situation: &mut Situation, records: &BTreeMap<String, Keyed<
     for (host, node) in &mut situation.nodes {
         let Some(Keyed { value: report, .. }) = &mut node.report else { continue };
         // A full list may lack domains that the room allows for.
-        if report.strangers.len() >= LISTED {
+        if report.strangers.len() >= MAX_LISTED_DOMAINS {
             continue;
         }
         let is_there = |name: &String| situation.held.get(name).is_some_and(|holder| holder.node == *host);
@@ -99,7 +101,8 @@ fn bring_up_to_date(situation: &mut Situation, records: &BTreeMap<String, Keyed<
             report.room = report.room.saturating_add(registered(records, name));
         }
         for name in situation.held.keys().filter(|name| has_memory(name) && !situation.domains.contains_key(*name)) {
-            if report.strangers.len() < LISTED && report.strangers.insert(name.clone()) {
+            if report.strangers.len() < MAX_LISTED_DOMAINS && !report.strangers.contains(name) {
+                report.strangers.insert(name.clone());
                 report.room = report.room.saturating_sub(registered(records, name));
             }
         }

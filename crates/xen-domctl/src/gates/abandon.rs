@@ -14,26 +14,28 @@ use xen_host::notes::RunDir;
 
 use crate::context::Context;
 
-const LOOK: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Calls `end`, which ends the domain. Its requests are failed before that, and again and again meanwhile: a disk that is
 /// silent now fails later, and each part of a leg has a gate of its own.
 pub fn abandoning<T>(context: &Context, identity: &Identity, end: impl FnOnce() -> T) -> T {
-    let mut told = String::new();
+    let mut last_logged = String::new();
     let mut abandon = move || {
-        let why = abandon(context, identity).err().map(|error| format!("{error:#}")).unwrap_or_default();
-        if !why.is_empty() && why != std::mem::replace(&mut told, why.clone()) {
+        let Err(error) = abandon(context, identity) else { return };
+        let why = format!("{error:#}");
+        if why != last_logged {
             log(format_args!(
                 "{}: cannot cancel the I/O that waits for a missing or full disk, so the domain may not end: {why}",
                 identity.name
             ));
+            last_logged = why;
         }
     };
     abandon();
     thread::scope(|scope| {
         let (_ending, ended) = mpsc::channel::<()>();
         scope.spawn(move || {
-            while ended.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout) {
+            while ended.recv_timeout(RETRY_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 abandon();
             }
         });
@@ -53,6 +55,7 @@ fn abandon(context: &Context, identity: &Identity) -> anyhow::Result<()> {
     if gates.is_empty() && below.is_empty() {
         return Ok(());
     }
+
     let (run, name) = (RunDir::open()?, &identity.name);
     let Some(domain) = run.read(name)? else { return Ok(()) };
     let volumes = context.vg_tool.uses(&domain)?;
@@ -69,14 +72,23 @@ fn abandon(context: &Context, identity: &Identity) -> anyhow::Result<()> {
             });
         }
     }
-    // Requests may still be waiting after xl has removed the domain. They keep its volumes open.
-    if !waiting.is_empty() && context.xl.find(identity)?.first().map_or(Ok(true), |row| context.xl.pause(row.id))? {
+
+    if !waiting.is_empty() && pause_if_listed(context, identity)? {
         for (used, gate) in waiting {
             let failed = if gate.is_waiting() { gate.fail(&control) } else { gate.fail_in_pool(&control) };
             failed.with_context(|| used.volume.to_string())?;
         }
     }
     name_sharers(context, &run, name, &volumes, &below)
+}
+
+/// Returns whether the guest stands still now. It does if xl has removed the domain, whose requests may still wait and
+/// keep its volumes open.
+fn pause_if_listed(context: &Context, identity: &Identity) -> anyhow::Result<bool> {
+    match context.xl.find(identity)?.first() {
+        Some(row) => context.xl.pause(row.id),
+        None => Ok(true),
+    }
 }
 
 /// Fails with the names of the other domains that wait at one of the gates `below` these `volumes`. A gate cannot fail

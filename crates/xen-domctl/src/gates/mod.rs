@@ -6,14 +6,14 @@ use nines_proto::records::{Access, Use};
 use nines_sys::dm::{By, Control};
 use replica::gate::{BEHIND, Gate};
 
-use crate::volume::{Active, CLOSE, VgTool};
+use crate::volume::{Active, CLOSE_TIMEOUT, VgTool};
 
 /// Deactivates the volumes whose gates are still closed from the domain's last run, because a closed gate blocks reads.
 /// A shared volume keeps a gate that holds requests, because these requests may belong to other domains.
 pub fn remove_closed_gates(vg_tool: &VgTool, volumes: &[Use]) -> anyhow::Result<()> {
-    let is_closed = |(used, gate): &(&Use, Gate)| !gate.holds || gate.failed && used.access == Access::Write;
+    let is_closed = |(used, gate): &(&Use, Gate)| !gate.holds || (gate.failed && used.access == Access::Write);
     let volumes: Vec<_> = gates(volumes).into_iter().filter(is_closed).map(|(used, _)| used.clone()).collect();
-    vg_tool.set_all(&volumes, Active::No, CLOSE)
+    vg_tool.set_all(&volumes, Active::No, CLOSE_TIMEOUT)
 }
 
 /// One of these volumes whose requests a gate holds: the volume's own gate, or that of one of its legs.

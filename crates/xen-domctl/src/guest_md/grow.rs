@@ -25,10 +25,10 @@ use crate::gates::all_gates;
 /// such a half, so it must not be reworded.
 const GROWING: &str = "it is being extended";
 /// How long a stale half may show no resync. An idle guest notices its loss only at its next write.
-const BEGINS: Duration = Duration::from_secs(180);
+const RESYNC_START_TIMEOUT: Duration = Duration::from_secs(180);
 /// How long a resync may stay at the same percentage.
-const STUCK: Duration = Duration::from_secs(3600);
-const LOOK: Duration = Duration::from_millis(250);
+const RESYNC_STALL_TIMEOUT: Duration = Duration::from_secs(3600);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Has `extend` make one half of a running guest's mirror `size` bytes long, and returns when the mirror is whole.
 pub fn grow_half(
@@ -44,17 +44,19 @@ pub fn grow_half(
     let refusal = |why: &str| No(format!("{name}: {volume} cannot leave the guest's mirror: {why}"));
     let gates = all_gates();
     let open_gate = |half: &Copy| gates.iter().find(|gate| gate.id == half.id && gate.holds && !gate.failed);
-    let gate = open_gate(&half).filter(|_| KeeperLock::is_running());
+    let gate = if KeeperLock::is_running() { open_gate(&half) } else { None };
     let gate = gate.ok_or_else(|| {
         refusal("vg-keeper does not watch this copy: the copy's disk has failed, or vg-keeper does not run")
     })?;
-    if Disk::open(&gate.device(), false, false).and_then(|disk| Superblock::for_new_end(&disk, size))?.is_none() {
+    let moved_superblock = Superblock::for_new_end(&Disk::open(&gate.device(), false, false)?, size)?;
+    if moved_superblock.is_none() {
         drop(guard);
         return extend();
     }
     if half.taken_back == Some(false) {
         return Err(refusal(NO_POLICY).into());
     }
+
     // The record may not know yet that the other half has failed. Reading its superblock shows that its disk works.
     let own = superblock(&gate.device())?;
     let works = |other: &Copy| {
@@ -64,6 +66,7 @@ pub fn grow_half(
     let others = copies(cluster, name)?.into_iter().filter(|other| other.array == half.array && other.id != half.id);
     let partner = others.into_iter().find(works).ok_or_else(|| refusal("no other copy works"))?;
     anyhow::ensure!(!context.is_interrupted(), "{name}: interrupted");
+
     // vg-keeper never takes a half that needs a full resync for in sync, although the guest still writes to it.
     cluster.change_copies(name, |record| {
         if record.copy(&partner.id).is_some_and(|partner| partner.is_in_sync()) {
@@ -75,12 +78,14 @@ pub fn grow_half(
     if half.is_in_sync() {
         return Err(refusal("the other copy has just become stale").into());
     }
+
     log(format_args!("{name}: {volume} is out of the guest's mirror until it is extended"));
     gate.fail(&Control::open()?)?;
     // From now on md gets an error for each write that the half misses, so its bitmap is enough for the resync.
     cluster.change_copies(name, |record| {
-        let own = record.copies.iter_mut().filter(|own| own.id == half.id && is_growing(own));
-        own.for_each(|own| own.overwrite = false);
+        for own in record.copies.iter_mut().filter(|own| own.id == half.id && is_growing(own)) {
+            own.overwrite = false;
+        }
     })?;
     take_away(context, &run, name, &half).with_context(|| format!("{name}: {volume}"))?;
     extend()?;
@@ -110,20 +115,22 @@ fn wait_until_whole(context: &Context, cluster: &mut Cluster, name: &str, volume
         else {
             return Ok(half);
         };
+
         let progress = stale.progress();
         if progress != told {
             idle_since = Instant::now();
+            if let Some(progress) = &progress {
+                log(format_args!("{name}: {} is {progress}", stale.volume));
+            }
+            told = progress;
         }
-        if let Some(progress) = progress.as_ref().filter(|_| progress != told) {
-            log(format_args!("{name}: {} is {progress}", stale.volume));
-        }
-        told = progress;
+
         let is_ours = is_growing(&stale);
-        let limit = if stale.fill.is_some() { STUCK } else { BEGINS };
-        if context.is_interrupted() || !is_ours && stale.fill.is_none() || idle_since.elapsed() >= limit {
+        let limit = if stale.fill.is_some() { RESYNC_STALL_TIMEOUT } else { RESYNC_START_TIMEOUT };
+        if context.is_interrupted() || (!is_ours && stale.fill.is_none()) || idle_since.elapsed() >= limit {
             let why = if is_ours && stale.taken_back == Some(false) { NO_POLICY } else { "see xen-domctl copies" };
             return Err(No(format!("{name}: {} is not in sync; {why}", stale.volume)).into());
         }
-        sleep(LOOK);
+        sleep(POLL_INTERVAL);
     }
 }

@@ -19,7 +19,7 @@ use crate::cluster::late_writes::wait_for_late_writes;
 use crate::context::Context;
 use crate::gates::all_gates;
 use crate::guest_md::superblock;
-use crate::volume::{Active, CLOSE};
+use crate::volume::{Active, CLOSE_TIMEOUT};
 
 /// Attaches the stale copies of the domain named `typed`. `overwrite` names a copy that may be overwritten although it
 /// has writes that no other copy has. With `only_one` a single copy is attached, because vg-keeper limits how many are
@@ -50,6 +50,7 @@ pub fn attach_stale(
     let rows = context.xl.find(&Identity::of(run, name)?)?;
     let [row] = &rows[..] else { return Err(No(format!("{name}: does not run")).into()) };
     let mut domain = run.require(name)?;
+
     // A disk may be back before its driver notices.
     transport::discover();
     let gates = Gate::all(&Control::open()?)?;
@@ -62,8 +63,11 @@ pub fn attach_stale(
         if only_one && (attached > 0 || gate(copy).is_some_and(|gate| gate.holds)) {
             continue;
         }
-        let newest = entry.record.partners(copy).filter_map(gate).find(|gate| !gate.failed && gate.holds);
-        let newest = newest.map(|gate| Newest::read(gate.device())).transpose()?.flatten();
+        let source = entry.record.partners(copy).filter_map(gate).find(|gate| !gate.failed && gate.holds);
+        let newest = match source {
+            Some(gate) => Newest::read(gate.device())?,
+            None => None,
+        };
         let newest =
             newest.ok_or_else(|| No(format!("{name}: has no working copy that another one could be resynced from")))?;
         // The guest has this copy already, and is resyncing it.
@@ -113,6 +117,7 @@ fn follow_name(
     if let Some(other) = owner(&Entry::all(&mut cluster.client)?, &id) {
         return Err(No(format!("is a copy in the mirror of the domain {} now", other.domain)).into());
     }
+
     let mut registered = cluster.registered(name)?.value;
     registered.volumes.retain(|used| used.id != copy.id && used.id != id);
     registered.volumes.push(Use { id: id.clone(), ..Use::alone(volume) });
@@ -120,7 +125,9 @@ fn follow_name(
     let (state, why) = (State::Incomplete, "it is a new volume".into());
     let new = Copy { id, state, home: String::new(), exports: BTreeSet::new(), overwrite: true, why, ..copy.clone() };
     cluster.change_copies(name, |record| {
-        record.copies.iter_mut().filter(|own| own.id == copy.id).for_each(|own| own.clone_from(&new));
+        for own in record.copies.iter_mut().filter(|own| own.id == copy.id) {
+            own.clone_from(&new);
+        }
     })?;
     Ok(new)
 }
@@ -139,21 +146,11 @@ fn attach(
     // no more flushes.
     detach(context, run, (id, domain), copy)?;
     context.vg_tool.set(&used, Active::Exclusive, None)?;
-    let mut prepare = || {
-        wait_for_late_writes(std::slice::from_ref(&used))?;
-        newest.prepare(&domain.name, copy, overwrite)?;
-        if !copy.overwrite {
-            return Ok(());
-        }
-        // Clear `overwrite` in the record. Otherwise vg-keeper would fail the copy again.
-        cluster.change_copies(&domain.name, |record| {
-            record.copies.iter_mut().filter(|own| own.id == copy.id).for_each(|own| own.overwrite = false);
-        })
-    };
-    if let Err(error) = prepare() {
+    if let Err(error) = prepare_resync(cluster, &domain.name, &used, copy, newest, overwrite) {
         context.vg_tool.set(&used, Active::No, None)?;
         return Err(error);
     }
+
     context.vg_tool.gate(std::slice::from_ref(&copy.volume))?;
     domain.add_disk(&copy.disk).map_err(anyhow::Error::msg)?;
     run.write(&domain.name, &domain.to_xl())?;
@@ -164,6 +161,28 @@ fn attach(
         detach(context, run, (id, domain), copy)?;
     }
     attached
+}
+
+/// Prepares the copy, whose volume `used` is active, so that the guest resyncs all that it lacks.
+fn prepare_resync(
+    cluster: &mut Cluster,
+    name: &str,
+    used: &Use,
+    copy: &Copy,
+    newest: &Newest,
+    overwrite: bool,
+) -> anyhow::Result<()> {
+    wait_for_late_writes(std::slice::from_ref(used))?;
+    newest.prepare(name, copy, overwrite)?;
+    if !copy.overwrite {
+        return Ok(());
+    }
+    // Clear `overwrite` in the record. Otherwise vg-keeper would fail the copy again.
+    cluster.change_copies(name, |record| {
+        for own in record.copies.iter_mut().filter(|own| own.id == copy.id) {
+            own.overwrite = false;
+        }
+    })
 }
 
 /// Detaches the failed copies from domain `id` before it migrates. The destination may not have their disks. Also, the
@@ -190,7 +209,7 @@ fn detach(context: &Context, run: &RunDir, (id, domain): (u32, &mut Domain), cop
     }
     let used = Use::alone(copy.volume.parse().map_err(anyhow::Error::msg)?);
     let hint = "is still in use; a guest before Linux 5.14 releases it after mdadm ARRAY --remove failed";
-    context.vg_tool.set_all(&[used], Active::No, CLOSE).context(hint)?;
+    context.vg_tool.set_all(&[used], Active::No, CLOSE_TIMEOUT).context(hint)?;
     domain.remove_disk(&copy.disk);
     run.write(&domain.name, &domain.to_xl()).map(drop)
 }

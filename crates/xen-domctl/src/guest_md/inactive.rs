@@ -13,7 +13,7 @@ use xen_host::program::Program;
 use crate::volume::Surveyed;
 
 /// How long a report of vg-tool may take.
-const LIMIT: Duration = Duration::from_secs(120);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Describes these volumes of the domain, each with its md superblock if it has one.
 pub fn volumes(domain: &Domain, surveyed: &[&Surveyed]) -> anyhow::Result<Vec<Volume>> {
@@ -44,7 +44,7 @@ impl Layout {
         let report = |command: &[&str], columns| {
             let format = ["--units", "b", "--nosuffix", "--noheadings", "--separator", "|", "-o", columns];
             let arguments = [command, &format].concat();
-            let output = Program::from_env("VG_TOOL", "vg-tool").run(&arguments, LIMIT, None)?;
+            let output = Program::from_env("VG_TOOL", "vg-tool").run(&arguments, REPORT_TIMEOUT, None)?;
             anyhow::Ok(String::from_utf8_lossy(&output).into_owned())
         };
         let segments = report(&["lvs", "-a"], "vg_name,lv_name,segtype,vg_extent_size,seg_size,devices")?;

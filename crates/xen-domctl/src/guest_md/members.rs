@@ -1,4 +1,4 @@
-//! `xen-domctl restored-mirror`: turns equal copies of one half of a guest's mirror into a whole mirror.
+//! For a restore: turns equal copies of one half of a guest's mirror into a whole mirror.
 //!
 //! md could do that, but then this host's kernel would parse superblocks that a guest has written. The copies have
 //! equal data already. So each one only needs its own number, and a table that lists all of them as in sync.
@@ -22,7 +22,9 @@ pub fn number(copies: &[PathBuf]) -> anyhow::Result<()> {
     for (own, path) in (0..count).zip(copies) {
         let write = || {
             let disk = Disk::open(path, true, false)?;
-            patches(&disk, own, count)?.iter().try_for_each(|patch| disk.write(patch.place, &patch.bytes))?;
+            for patch in patches(&disk, own, count)? {
+                disk.write(patch.place, &patch.bytes)?;
+            }
             anyhow::Ok(disk.sync()?)
         };
         write().with_context(|| path.display().to_string())?;
@@ -65,7 +67,8 @@ fn version_1(mut bytes: Box<[u8; LENGTH]>, own: u8, count: u8) -> Option<Vec<u8>
     let end = 256 + 2 * old.roles.len();
     for (number, role) in (0..).zip(bytes[256..end].chunks_exact_mut(2)) {
         let is_active = number < u16::from(count) && u32::from(number) < old.members;
-        role.copy_from_slice(&if is_active { number } else { u16::MAX }.to_le_bytes());
+        let value = if is_active { number } else { u16::MAX };
+        role.copy_from_slice(&value.to_le_bytes());
     }
     bytes[160..164].copy_from_slice(&u32::from(own).to_le_bytes());
     // Each member has a UUID of its own, and only the first one stays write-mostly.
@@ -101,8 +104,12 @@ fn version_0(mut bytes: Box<[u8; LENGTH]>, old: &Superblock, own: u8, count: u8)
             (false, true) => (number, REMOVED),
             (false, false) => (0, 0),
         };
-        [(0, listed), (12, listed), (16, state)].into_iter().for_each(|(at, word)| put(entry(number) + at, word));
+        // The member's number, its role and its state.
+        put(entry(number), listed);
+        put(entry(number) + 12, listed);
+        put(entry(number) + 16, state);
     }
+    // The superblock ends with a copy of its own entry.
     bytes.copy_within(entry(own.into())..entry(u32::from(own) + 1), 3968);
     let sum = v0::checksum(&bytes[..]);
     bytes[152..156].copy_from_slice(&sum.to_le_bytes());

@@ -113,6 +113,7 @@ pub fn settle(
     }));
     let mut gated = uses(domain, surveyed);
     let timeouts: Vec<_> = domain.disks.iter().map(|disk| domain.timeouts.get(&disk.vdev).copied()).collect();
+
     let start =
         choose(known, &volumes, stale, now()).map_err(|refusal| No(refused(&name, &refusal, known, &volumes)))?;
     for (id, why) in &start.without {
@@ -123,6 +124,7 @@ pub fn settle(
         }
         domain.remove_disk(&volume.disk);
     }
+
     let is_attached = |id: &str| start.without.iter().all(|(without, _)| without != id);
     gated
         .retain(|used| is_attached(&used.id) && surveyed.iter().any(|disk| disk.on.id == used.id && disk.on.clustered));
@@ -135,15 +137,19 @@ pub fn settle(
     let singles = gated.iter().filter(|used| start.copies.iter().all(|copy| copy.id != used.id)).map(single).collect();
     if gated.is_empty() {
         // The domain has no clustered volume. If it had some at its last start, their record is deleted.
-        let delete = |revision| cluster.client.delete(&keys::copies(&name), Some(revision)).map(drop);
-        return Some(entry.revision).filter(|revision| *revision > 0).map_or(Ok(()), delete).context(name.clone());
+        if entry.revision > 0 {
+            cluster.client.delete(&keys::copies(&name), Some(entry.revision)).context(name.clone())?;
+        }
+        return Ok(());
     }
+
     let generation = cluster.require_ours(&name)?.generation;
     let attached = volumes.iter().filter(|volume| is_attached(&volume.id));
     // If the guest has a disk that is not among these volumes, that disk may be a member of its mirror as well.
     let knows_all = attached.clone().count() == domain.disks.iter().filter(|disk| disk.access == Access::Write).count();
     let absent = if knows_all { start.absent } else { BTreeMap::new() };
     let record = Record { generation, copies: start.copies, singles, absent, other: entry.record.other.clone() };
+
     // After a crash the gates of the last run are still there, and vg-keeper may have noted a copy's progress
     // meanwhile. The choice above stays valid unless the set of in-sync copies has changed.
     let current = |entry: &Entry| {
@@ -157,6 +163,7 @@ pub fn settle(
     entry
         .put(&mut cluster.client, record)
         .with_context(|| format!("{name}: cannot update the record of its copies"))?;
+
     if !entry.record.copies.is_empty() && knows_all {
         expect_only(attached, surveyed)?;
     }
@@ -215,6 +222,7 @@ fn refused(name: &str, refusal: &Refusal, record: Option<&Record>, volumes: &[Vo
              disk that {volume} had before its rebuild is back: vg-tool lvconvert --repair {volume}"
         );
     }
+
     let hint = match refusal {
         Refusal::Missing { .. } if !is_mirrored => return format!("{name}: {refusal}"),
         Refusal::Blank { .. } => {

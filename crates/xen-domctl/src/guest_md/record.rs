@@ -31,6 +31,7 @@ pub fn record(context: &Context, typed: &str) -> anyhow::Result<Exit> {
     if let Some(holder) = cluster.holder(&name)? {
         return Err(No(format!("{name}: is on {}: stop it first", holder.node)).into());
     }
+
     let mut surveyed = context.vg_tool.survey(&domain)?;
     use_own_names(&mut domain, &surveyed);
     crate::guest_md::admit(&mut cluster, &domain, &surveyed, Some(&mut entry))?;

@@ -15,11 +15,11 @@ use crate::guest_md::superblock;
 
 /// How long to wait for the guest's md to notice the loss of a copy. A guest that writes notices it sooner. Other
 /// commands for the domain wait meanwhile.
-const NOTED: Duration = Duration::from_secs(3);
+const LOSS_NOTICE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often the md superblock of the in-sync copy is polled.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// lvcreate zeroes this many bytes of a new volume. File systems and partition tables have their signatures there.
-const START: u64 = 4096;
+const ZEROED_START_BYTES: u64 = 4096;
 
 /// The in-sync copy that is the source of a resync.
 pub struct Newest {
@@ -49,6 +49,7 @@ impl Newest {
             Some(own) if copy.overwrite || !own.counts(&own) => return self.make_spare(&path),
             Some(own) => own,
         };
+
         // Read the newest copy's superblock again. Compared with an outdated one, the stale copy could seem newer.
         let present = superblock(&self.device)?;
         if !own.counts(&self.superblock) || present.is_some_and(|newest| own.is_ahead_of(&newest)) {
@@ -74,24 +75,25 @@ impl Newest {
 
     /// Makes the copy an md spare. If that is impossible, erases its superblock; a person then adds it in the guest.
     fn make_spare(&self, path: &Path) -> anyhow::Result<()> {
-        let make = || {
-            let disk = Disk::open(path, true, false)?;
-            let spare = Superblock::spare(&Disk::open(&self.device, false, false)?, disk.size())?;
-            Superblock::erase(&disk)?;
-            spare.map_or(Ok(()), |spare| disk.write(spare.place, &spare.bytes).and_then(|()| disk.sync()))
-        };
-        Ok(make()?)
+        let disk = Disk::open(path, true, false)?;
+        let spare = Superblock::spare(&Disk::open(&self.device, false, false)?, disk.size())?;
+        Superblock::erase(&disk)?;
+        if let Some(spare) = spare {
+            disk.write(spare.place, &spare.bytes)?;
+            disk.sync()?;
+        }
+        Ok(())
     }
 
     /// Waits briefly until the guest's md has dropped the copy `own`. md does that at the first write after the disk is
     /// gone.
     fn await_loss_of(&self, own: &Superblock) -> anyhow::Result<bool> {
-        Polling::new(NOTED, LOOK)
+        Polling::new(LOSS_NOTICE_TIMEOUT, POLL_INTERVAL)
             .try_until(|| Ok(superblock(&self.device)?.is_some_and(|newest| newest.has_dropped(own))))
     }
 }
 
 fn is_empty(path: &Path) -> anyhow::Result<bool> {
-    let start = Disk::open(path, false, false).and_then(|disk| disk.read(0, START));
+    let start = Disk::open(path, false, false).and_then(|disk| disk.read(0, ZEROED_START_BYTES));
     Ok(start.with_context(|| path.display().to_string())?.iter().all(|byte| *byte == 0))
 }

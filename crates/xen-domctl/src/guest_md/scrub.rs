@@ -21,7 +21,7 @@ use crate::progress;
 pub const MOST_BAD: usize = 64;
 pub const INTERRUPTED: &str = "a copy has failed, or the domain has moved";
 /// How long vg-keeper may take to notice bad sectors in their record, and to write them again.
-pub const MENDS: Duration = Duration::from_secs(120);
+pub const MEND_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A copy, and its pages that cannot be read.
 pub type Bad<'a> = (&'a Copy, Searched);
@@ -32,13 +32,14 @@ pub fn add_bad<'a>(bad: &mut Vec<Bad<'a>>, copy: &'a Copy, found: Searched) {
             searched.ranges.extend(found.ranges);
             searched.pages.extend(found.pages);
         }
-        None => bad.extend((!found.pages.is_empty()).then_some((copy, found))),
+        None if found.pages.is_empty() => {}
+        None => bad.push((copy, found)),
     }
 }
 
-/// Waits up to `patience` until the recorded bad sectors are written again. Returns the copies for which they are not.
-pub fn unmended<'a>(cluster: &mut Cluster, bad: &[Bad<'a>], patience: Duration) -> anyhow::Result<Vec<&'a Copy>> {
-    let (client, until, mut unmended) = (&mut cluster.client, Instant::now() + patience, Vec::new());
+/// Waits up to `timeout` until the recorded bad sectors are written again. Returns the copies for which they are not.
+pub fn unmended<'a>(cluster: &mut Cluster, bad: &[Bad<'a>], timeout: Duration) -> anyhow::Result<Vec<&'a Copy>> {
+    let (client, until, mut unmended) = (&mut cluster.client, Instant::now() + timeout, Vec::new());
     for (half, _) in bad {
         let key = format!("{}{}", keys::UNREADABLE, half.id);
         while let (revision, Some(_)) = client.get(&key, false)? {
@@ -87,9 +88,16 @@ pub fn compare_halves<'a, M: Medium>(
             done.fetch_add(piece.length, Relaxed);
             nines_cli::rest_after(began);
         }
+
         // Retry the unreadable pieces, because the cause may have been the network.
         for piece in &unread {
-            let fails = read(piece)?.map(|bytes| different += bytes).err().unwrap_or_default();
+            let fails = match read(piece)? {
+                Ok(bytes) => {
+                    different += bytes;
+                    [false; 2]
+                }
+                Err(fails) => fails,
+            };
             for (index, disk) in open()?.iter().enumerate().filter(|(index, _)| fails[*index]) {
                 add_bad(bad, halves[index], search(disk, &[piece.on(index)], |_| true));
             }

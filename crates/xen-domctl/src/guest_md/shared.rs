@@ -70,7 +70,9 @@ fn from_others(entries: &[Entry], name: &str, volumes: &[Use]) -> Result<Vec<Cop
                  xen-domctl copies --forget {theirs} the whole mirror"
             )));
         }
-        taken.extend(others().any(is_written).then(|| copy.clone()));
+        if others().any(is_written) {
+            taken.push(copy.clone());
+        }
     }
     Ok(taken)
 }

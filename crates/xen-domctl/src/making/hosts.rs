@@ -30,7 +30,7 @@ impl Pv {
 
     /// The bytes that new volumes can get.
     pub fn free(&self) -> u64 {
-        self.pv_free.parse().ok().filter(|_| self.pv_attr == "a--").unwrap_or(0)
+        if self.pv_attr == "a--" { self.pv_free.parse().unwrap_or(0) } else { 0 }
     }
 }
 
@@ -41,8 +41,8 @@ pub struct Host {
 }
 
 /// The names of the groups that have such a disk.
-pub fn groups(all: &[Pv], is_it: impl Fn(&Pv) -> bool) -> Vec<String> {
-    Vec::from_iter(BTreeSet::from_iter(all.iter().filter(|it| is_it(it)).map(|it| it.vg_name.clone())))
+pub fn groups(all: &[Pv], is_wanted: impl Fn(&Pv) -> bool) -> Vec<String> {
+    Vec::from_iter(BTreeSet::from_iter(all.iter().filter(|it| is_wanted(it)).map(|it| it.vg_name.clone())))
 }
 
 /// The hosts and their disks, each with the most free space first. Each disk of --disks counts as a host.

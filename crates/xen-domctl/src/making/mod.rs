@@ -23,12 +23,12 @@ use crate::cluster::registry::new_uuid;
 use crate::context::Context;
 use crate::guest_md::{forget, record};
 use crate::names::file_of;
-use crate::volume::{Active, CLOSE};
+use crate::volume::{Active, CLOSE_TIMEOUT};
 
 /// How long the removal of volumes is tried. It needs cluster-join, whose restart on a busy host must fit into this.
-const REMOVAL: Duration = Duration::from_secs(50);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(50);
 /// Device-mapper's names have 127 characters, and the hidden parts of a volume add their endings.
-const LONGEST: usize = 110;
+const MAX_NAME_LENGTH: usize = 110;
 
 /// A volume to create.
 #[derive(Debug)]
@@ -66,20 +66,25 @@ impl Making {
             };
             bail!(No(format!("{volume}: there is a volume of that name: {next}")));
         }
-        all.iter().try_for_each(|New { volume, bytes, is_raid1, disks }| {
+
+        for New { volume, bytes, is_raid1, disks } in all {
             log(format_args!("creating {volume}{}{}", if disks.is_empty() { "" } else { " on " }, disks.join(" ")));
             let size = format!("{bytes}b");
             let mut arguments = vec!["lvcreate", "-y", "--erase", "--addtag", &self.tag, "-n", &volume.lv, "-L", &size];
-            arguments.extend(["--type", "raid1", "-m", "1"].into_iter().filter(|_| *is_raid1));
-            arguments.extend(["--", &volume.vg].into_iter().chain(disks.iter().map(String::as_str)));
-            context.vg_tool.run_long(&arguments, context.signals.as_fd())
-        })
+            if *is_raid1 {
+                arguments.extend(["--type", "raid1", "-m", "1"]);
+            }
+            arguments.extend(["--", &volume.vg]);
+            arguments.extend(disks.iter().map(String::as_str));
+            context.vg_tool.run_long(&arguments, context.signals.as_fd())?;
+        }
+        Ok(())
     }
 
     /// Lets any host use the volumes.
     pub fn deactivate(&self, context: &Context) -> anyhow::Result<()> {
         let volumes = context.vg_tool.tagged(&self.tag)?.into_iter().flat_map(|name| name.parse().map(Use::alone));
-        context.vg_tool.set_all(&Vec::from_iter(volumes), Active::No, CLOSE)
+        context.vg_tool.set_all(&Vec::from_iter(volumes), Active::No, CLOSE_TIMEOUT)
     }
 
     /// The domain's file, and a second link to it that marks it as ours.
@@ -95,35 +100,55 @@ impl Making {
         let write = || {
             fs::create_dir_all("/etc/xen")?;
             let mut file = File::options().write(true).create_new(true).mode(0o600).open(&own)?;
-            file.write_all(text.as_bytes()).and_then(|()| file.sync_all())?;
+            file.write_all(text.as_bytes())?;
+            file.sync_all()?;
             fs::hard_link(&own, &path)?;
             File::open("/etc/xen")?.sync_all()
         };
         write().with_context(|| path.clone())?;
         // With the record, vg-tool protects the copies from changes to one half. The domain's first start makes it too.
-        if let Some(error) = record::record(context, &path).err().filter(|error| !error.is::<No>()) {
+        if let Err(error) = record::record(context, &path)
+            && !error.is::<No>()
+        {
             log(format_args!("{error:#}"));
         }
         Ok(path)
     }
 
     fn forget_copies(&self, context: &Context) -> anyhow::Result<()> {
-        forget::forget(context, &self.name).err().filter(|error| !error.is::<No>()).map_or(Ok(()), Err)
+        match forget::forget(context, &self.name) {
+            Err(error) if !error.is::<No>() => Err(error),
+            _ => Ok(()),
+        }
     }
 
     pub fn keep(&self, context: &Context) {
-        let tagged = remove(Path::new(&self.paths()[1])).and_then(|()| context.vg_tool.tagged(&self.tag));
-        if tagged.and_then(|all| context.vg_tool.change("lvchange", &["--deltag", &self.tag], &all)).is_err() {
+        if self.remove_marks(context).is_err() {
             log(format_args!("cannot remove the temporary tag {} from the new volumes; it does no harm", self.tag));
         }
     }
 
-    /// Goes on after a failure.
+    fn remove_marks(&self, context: &Context) -> anyhow::Result<()> {
+        let [_, own] = self.paths();
+        remove(Path::new(&own))?;
+        let tagged = context.vg_tool.tagged(&self.tag)?;
+        context.vg_tool.change("lvchange", &["--deltag", &self.tag], &tagged)
+    }
+
+    /// Goes on after a failure, and returns the first one.
     pub fn undo(&self, context: &Context) -> anyhow::Result<()> {
-        let (inode, [path, own]) = (|path| fs::metadata(path).map(|it| it.ino()).ok(), self.paths());
+        let [path, own] = self.paths();
+        let inode = |path: &str| fs::metadata(path).map(|file| file.ino()).ok();
         let is_ours = inode(&own).is_some_and(|own| inode(&path) == Some(own));
-        let undone = if is_ours { self.forget_copies(context).and(remove(Path::new(&path))) } else { Ok(()) };
-        undone.and(remove(Path::new(&own))).and(remove_when_closed(context, &self.tag))
+
+        let mut results = Vec::new();
+        if is_ours {
+            results.push(self.forget_copies(context));
+            results.push(remove(Path::new(&path)));
+        }
+        results.push(remove(Path::new(&own)));
+        results.push(remove_when_closed(context, &self.tag));
+        results.into_iter().collect()
     }
 }
 
@@ -140,7 +165,7 @@ fn rows(context: &Context) -> anyhow::Result<Vec<Row>> {
 
 /// Whether a new volume of any kind can have this name.
 pub fn is_fit_name(volume: &Volume) -> bool {
-    check_new_lv(&volume.lv).is_ok() && volume.to_string().replace('-', "--").len() <= LONGEST
+    check_new_lv(&volume.lv).is_ok() && volume.to_string().replace('-', "--").len() <= MAX_NAME_LENGTH
 }
 
 pub fn check_name_is_free(context: &Context, name: &str) -> anyhow::Result<()> {
@@ -152,6 +177,7 @@ pub fn check_name_is_free(context: &Context, name: &str) -> anyhow::Result<()> {
     let is_known =
         cluster.holder(name)?.is_some() || cluster.enrolment(name, false)?.is_some() || cluster.saved(name)?.is_some();
     ensure!(!is_known, No(format!("{name}: the cluster has a domain of that name: see xen-domctl list --cluster")));
+
     let existing = rows(context)?;
     let exists = |id: &str| existing.iter().any(|row| id.ends_with(&row.lv_uuid.replace('-', "")));
     match copies.iter().flatten().find(|copy| exists(&copy.id)) {
@@ -172,9 +198,9 @@ pub fn remove_tagged(context: &Context, tag: &str) -> anyhow::Result<bool> {
     Ok(!tagged.is_empty())
 }
 
-/// udev looks at a volume that was written, and a killed process closes its files one after the other.
+/// udev reads a volume that was written, and a killed process closes its files one after the other.
 pub fn remove_when_closed(context: &Context, tag: &str) -> anyhow::Result<()> {
-    let polling = Polling::new(REMOVAL, Duration::from_millis(500));
+    let polling = Polling::new(REMOVAL_TIMEOUT, Duration::from_millis(500));
     while let Err(error) = remove_tagged(context, tag) {
         ensure!(polling.again(), error);
     }

@@ -15,12 +15,12 @@ use xen_wire::Outlet;
 
 use super::link;
 use super::message::WINDOW;
-use super::waits::named;
+use super::waits::spawn_named;
 use crate::cluster::{Cluster, Ownership};
-use crate::volume::{Active, CLOSE, VgTool};
+use crate::volume::{Active, CLOSE_TIMEOUT, VgTool};
 
 /// How many events may be queued for the main thread. Most events are pieces of the domain's memory.
-const QUEUE: usize = 2 * WINDOW;
+const EVENT_QUEUE_LENGTH: usize = 2 * WINDOW;
 
 /// The migrating domain, and the tools that change it on this host.
 #[derive(Debug)]
@@ -38,28 +38,35 @@ pub struct Moving {
 
 impl Moving {
     /// Activates the volumes exclusively. Retries until `limit` has passed.
-    pub fn keep(&self, limit: Duration) -> Result<(), String> {
-        told(self.vg_tool.set_all(&self.volumes, Active::Exclusive, limit))
+    pub fn make_exclusive(&self, limit: Duration) -> Result<(), String> {
+        error_as_text(self.vg_tool.set_all(&self.volumes, Active::Exclusive, limit))
     }
 
     /// Activates the volumes shared, except the host-mirrored ones. Tries again until `limit` has passed.
     pub fn share(&self, limit: Duration) -> anyhow::Result<()> {
-        self.vg_tool.set_all(&self.volumes_of_kind(false), Active::Shared, limit)
+        self.vg_tool.set_all(&self.other_volumes(), Active::Shared, limit)
     }
 
     /// Parks or activates the volumes that the host mirrors.
     pub fn set_mirrored(&self, active: Active) -> anyhow::Result<()> {
-        self.vg_tool.set_all(&self.volumes_of_kind(true), active, Duration::ZERO)
+        self.vg_tool.set_all(&self.mirrored_volumes(), active, Duration::ZERO)
     }
 
-    fn volumes_of_kind(&self, mirrored: bool) -> Vec<Use> {
-        let is_wanted = |used: &&Use| self.mirrored.contains(&used.volume.to_string()) == mirrored;
-        self.volumes.iter().filter(is_wanted).cloned().collect()
+    fn is_mirrored(&self, used: &Use) -> bool {
+        self.mirrored.contains(&used.volume.to_string())
+    }
+
+    fn mirrored_volumes(&self) -> Vec<Use> {
+        self.volumes.iter().filter(|used| self.is_mirrored(used)).cloned().collect()
+    }
+
+    fn other_volumes(&self) -> Vec<Use> {
+        self.volumes.iter().filter(|used| !self.is_mirrored(used)).cloned().collect()
     }
 
     /// Deactivates the volumes that no other domain of this host uses.
     pub fn deactivate(&self) -> anyhow::Result<()> {
-        self.vg_tool.deactivate(&self.run, &self.name, &self.volumes, CLOSE)
+        self.vg_tool.deactivate(&self.run, &self.name, &self.volumes, CLOSE_TIMEOUT)
     }
 
     pub fn identity(&self) -> anyhow::Result<Identity> {
@@ -68,7 +75,7 @@ impl Moving {
 
     /// Destroys the domain's copies on this host.
     pub fn destroy(&self) -> Result<(), String> {
-        told(self.identity().and_then(|identity| self.xl.clear_away(identity)))
+        error_as_text(self.identity().and_then(|identity| self.xl.clear_away(identity)))
     }
 }
 
@@ -89,7 +96,7 @@ pub fn accept(cluster: &mut Cluster, domain: &Moving, offer: u64) -> Ownership {
 }
 
 /// Turns an error into text, because the state machines' events contain only text.
-pub fn told<T>(result: anyhow::Result<T>) -> Result<T, String> {
+pub fn error_as_text<T>(result: anyhow::Result<T>) -> Result<T, String> {
     result.map_err(|error| format!("{error:#}"))
 }
 
@@ -100,7 +107,7 @@ pub struct Driver<E> {
     pub domain: Arc<Moving>,
     outlet: Outlet,
     /// Why the connection cannot be used any more.
-    broke: Option<String>,
+    send_error: Option<String>,
     inputs: Receiver<E>,
     events: SyncSender<E>,
     questions: Sender<Question<E>>,
@@ -118,22 +125,27 @@ impl<E: Send + 'static> Driver<E> {
         event: fn(Result<M, String>) -> E,
     ) -> io::Result<Self> {
         let domain = Arc::new(domain);
-        let (events, inputs) = mpsc::sync_channel(QUEUE);
-        let (asking, out) = (Arc::clone(&domain), events.clone());
-        named("peer", move || {
-            link::pump(receive, &asking.peer, |message| out.send(event(message)).is_ok());
+        let (events, inputs) = mpsc::sync_channel(EVENT_QUEUE_LENGTH);
+
+        let peer = domain.peer.clone();
+        let out = events.clone();
+        spawn_named("peer", move || {
+            link::pump(receive, &peer, |message| out.send(event(message)).is_ok());
         })?;
+
         let (questions, asked) = mpsc::channel::<Question<E>>();
-        let (asking, out) = (Arc::clone(&domain), events.clone());
+        let shared = Arc::clone(&domain);
+        let out = events.clone();
         // This thread sends the requests to the cluster one at a time, over one connection.
-        named("cluster", move || {
+        spawn_named("cluster", move || {
             for question in asked {
-                if out.send(question(&mut cluster, &asking)).is_err() {
+                let answer = question(&mut cluster, &shared);
+                if out.send(answer).is_err() {
                     break;
                 }
             }
         })?;
-        Ok(Self { domain, outlet, broke: None, inputs, events, questions, timer: None })
+        Ok(Self { domain, outlet, send_error: None, inputs, events, questions, timer: None })
     }
 
     /// Waits for the next event. `None`: the timer of [`wake_after`](Self::wake_after) has expired.
@@ -165,9 +177,12 @@ impl<E: Send + 'static> Driver<E> {
     }
 
     /// Runs `work`, which may block, in a thread. Its result is an event.
-    pub fn later<R: Into<E>>(&self, work: impl FnOnce(&Moving) -> R + Send + 'static) -> io::Result<()> {
+    pub fn spawn<R: Into<E>>(&self, work: impl FnOnce(&Moving) -> R + Send + 'static) -> io::Result<()> {
         let (domain, events) = (Arc::clone(&self.domain), self.events());
-        named("work", move || drop(events.send(work(&domain).into())))
+        spawn_named("work", move || {
+            let result = work(&domain);
+            let _ = events.send(result.into());
+        })
     }
 
     /// Queues a request to the cluster. The answer arrives as an event.
@@ -187,18 +202,24 @@ impl<E: Send + 'static> Driver<E> {
     pub fn send_piece(&mut self, piece: &mut Vec<u8>, is_backed_up: bool) -> usize {
         // On a slow link the socket's buffer may be full long before the window is.
         let may_compress = is_backed_up || self.outlet.is_full();
-        self.outlet.send_piece(piece, may_compress).inspect_err(|error| self.break_off(error)).unwrap_or(0)
+        match self.outlet.send_piece(piece, may_compress) {
+            Ok(sent) => sent,
+            Err(error) => {
+                self.break_off(&error);
+                0
+            }
+        }
     }
 
     fn break_off(&mut self, error: &io::Error) {
         // Keep the real error, because the receiving thread only reports that this host has closed the connection.
-        self.broke.get_or_insert_with(|| format!("{}: the connection broke: {error}", self.domain.peer));
+        self.send_error.get_or_insert_with(|| format!("{}: the connection broke: {error}", self.domain.peer));
         self.close();
     }
 
     /// Why the connection has ended: the error of a failed send if there was one, else `why` from the receiving thread.
-    pub fn gone(&mut self, why: String) -> String {
-        self.broke.take().unwrap_or(why)
+    pub fn disconnect_reason(&mut self, why: String) -> String {
+        self.send_error.take().unwrap_or(why)
     }
 
     pub fn close(&self) {

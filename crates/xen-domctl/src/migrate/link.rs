@@ -11,17 +11,17 @@ use serde::de::DeserializeOwned;
 use super::message::{PIECE, WINDOW};
 
 /// Time limit for connecting, and for the authentication.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for the destination to admit or refuse the domain. It asks xl and the lock table first.
-const ADMISSION: Duration = Duration::from_secs(90);
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(90);
 /// A peer that acknowledges nothing for these seconds counts as dead. The cluster detects a dead host ten times faster.
-const SILENCE: u32 = 15;
+const MAX_SILENCE_SECONDS: u32 = 15;
 /// How long a peer that is alive may take nothing. It is long because the peer may be swapping.
-pub const STALL: Duration = Duration::from_secs(300);
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Connects to `xen-domctl receive`, with the time limits of the handshake.
 pub fn connect(address: SocketAddr) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&address, HANDSHAKE)?;
+    let stream = TcpStream::connect_timeout(&address, HANDSHAKE_TIMEOUT)?;
     prepare(&stream)?;
     Ok(stream)
 }
@@ -29,24 +29,24 @@ pub fn connect(address: SocketAddr) -> io::Result<TcpStream> {
 /// Sets the time limits of the handshake, and switches the detection of a dead host on.
 pub fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(HANDSHAKE))?;
-    stream.set_write_timeout(Some(HANDSHAKE))?;
-    nines_sys::tcp::end_after_silence(stream, SILENCE)
+    stream.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;
+    stream.set_write_timeout(Some(HANDSHAKE_TIMEOUT))?;
+    nines_sys::tcp::end_after_silence(stream, MAX_SILENCE_SECONDS)
 }
 
 /// Sets the time limit for the destination's answer.
 pub fn awaiting_admission(stream: &TcpStream) -> io::Result<()> {
-    stream.set_read_timeout(Some(ADMISSION))
+    stream.set_read_timeout(Some(ADMISSION_TIMEOUT))
 }
 
 /// Sets the timeouts for the migration itself. Reads have no timeout; TCP keepalive detects a dead host.
 pub fn established(stream: &TcpStream) -> io::Result<()> {
     stream.set_read_timeout(None)?;
-    stream.set_write_timeout(Some(STALL))
+    stream.set_write_timeout(Some(STALL_TIMEOUT))
 }
 
 /// Has the kernel take a whole window of pieces even while this process does not run. The source's kernel would end a
-/// connection that is full for the time [`SILENCE`].
+/// connection that is full for the time [`MAX_SILENCE_SECONDS`].
 pub fn make_room(listener: &TcpListener) {
     // Only root may do this. The kernel doubles the number, for its bookkeeping.
     let _ = setsockopt(listener, sockopt::RcvBufForce, &(2 * WINDOW * PIECE));

@@ -20,7 +20,7 @@ pub const PURPOSE: &str = "fivenines migration";
 /// The version of the protocol in this file.
 pub const VERSION: u32 = 1;
 /// How many pieces one [`ToSource::Taken`] stands for.
-pub const TAKEN: usize = 4;
+pub const PIECES_PER_ACK: usize = 4;
 
 /// The source's greeting.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ pub struct Hello {
     /// What the domain's next boot needs of the destination.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<Need>,
-    /// The processor features that the guest has booted with.
+    /// The CPU features that the guest has booted with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu: Option<GuestCpu>,
 }
@@ -128,7 +128,7 @@ pub enum ToSource {
     Admitted,
     /// The volumes are active and xl is ready for the memory.
     Banner,
-    /// xl has taken [`TAKEN`] more pieces.
+    /// xl has taken [`PIECES_PER_ACK`] more pieces.
     Taken,
     /// The domain is built, and paused.
     Ready,

@@ -42,12 +42,21 @@ impl Host {
     pub fn of(context: &Context, typed: &str) -> Option<Self> {
         check_name(typed).ok()?;
         let mut cluster = context.cluster().ok()?;
-        let (holder, status) = (cluster.holder(typed).ok()??, cluster.client.status().ok()?);
-        let is_it = |member: &Member| member.name == holder.node && member.state == MemberState::Member;
-        let member = status.members.into_iter().find(is_it).filter(|member| member.name != status.node)?;
+        let holder = cluster.holder(typed).ok()??;
+        let status = cluster.client.status().ok()?;
+        let is_holder = |member: &Member| member.name == holder.node && member.state == MemberState::Member;
+        let member = status.members.into_iter().find(is_holder)?;
+        if member.name == status.node {
+            return None;
+        }
+
         let run = RunDir::open().ok()?;
-        let is_listed = context.xl.find(&Identity::of(&run, typed).ok()?).is_ok_and(|rows| !rows.is_empty());
-        (!is_listed && !run.config(typed).exists()).then(|| Self { member, from: status.node, domain: typed.into() })
+        let identity = Identity::of(&run, typed).ok()?;
+        let is_listed = context.xl.find(&identity).is_ok_and(|rows| !rows.is_empty());
+        if is_listed || run.config(typed).exists() {
+            return None;
+        }
+        Some(Self { member, from: status.node, domain: typed.into() })
     }
 
     /// # Errors
@@ -85,7 +94,8 @@ impl Host {
     ) -> anyhow::Result<Exit> {
         let mut out = nines_cli::stdout();
         self.run_into(session, words, is_console, signals, &mut |bytes| {
-            Ok(out.write_all(&bytes).and_then(|()| out.flush())?)
+            out.write_all(&bytes)?;
+            Ok(out.flush()?)
         })
     }
 
@@ -98,11 +108,12 @@ impl Host {
         signals: &SignalFd,
         output: Output<'_>,
     ) -> anyhow::Result<Exit> {
-        let raw =
-            (is_console && io::stdin().is_terminal() && io::stdout().is_terminal()).then(Raw::begin).transpose()?;
+        let has_terminal = is_console && io::stdin().is_terminal() && io::stdout().is_terminal();
+        let raw = if has_terminal { Some(RawTerminal::begin()?) } else { None };
         let order = ToServer::Order(Order { words, terminal: raw.is_some(), user: Some(crate::history::login_user()) });
-        let relayed = session.sender.send(&order.encode()).map_err(Into::into);
-        relayed.and_then(|()| relay(&mut session, raw.is_some(), signals, output)).map_err(|error| {
+        let sent = session.sender.send(&order.encode()).map_err(Into::into);
+        let relayed = sent.and_then(|()| relay(&mut session, raw.is_some(), signals, output));
+        relayed.map_err(|error| {
             if nines_cli::is_stdout_closed(&error) {
                 return error;
             }
@@ -123,6 +134,7 @@ fn relay(session: &mut Session, mut has_keys: bool, signals: &SignalFd, output: 
         let watched = if is_interrupted { 1 } else { 2 + usize::from(has_keys) };
         poll_until(&mut fds[..watched], None)?;
         let [has_message, has_signal, has_input] = fds.map(|fd| fd.any() == Some(true));
+
         if has_message {
             let message = session.receiver.receive(MAX_MESSAGE)?.ok_or_else(|| anyhow!("the connection was closed"))?;
             match ToClient::decode(&message).map_err(anyhow::Error::msg)? {
@@ -138,7 +150,8 @@ fn relay(session: &mut Session, mut has_keys: bool, signals: &SignalFd, output: 
             has_keys = length > 0;
             drop(session.sender.send(&ToServer::Input(keys[..length].to_vec()).encode()));
         }
-        if has_signal || has_input && !has_keys {
+        let has_input_ended = has_input && !has_keys;
+        if has_signal || has_input_ended {
             is_interrupted = true;
             drop(session.sender.send(&ToServer::Interrupt.encode()));
         }
@@ -163,18 +176,19 @@ fn without_local_options(mut words: impl Iterator<Item = String>) -> Vec<String>
 }
 
 /// While this value lives, the terminal passes on every key unchanged, Ctrl-C too.
-struct Raw(Termios);
+struct RawTerminal(Termios);
 
-impl Raw {
+impl RawTerminal {
     fn begin() -> nix::Result<Self> {
         let former = tcgetattr(io::stdin())?;
         let mut raw = former.clone();
         cfmakeraw(&mut raw);
-        tcsetattr(io::stdin(), SetArg::TCSANOW, &raw).map(|()| Self(former))
+        tcsetattr(io::stdin(), SetArg::TCSANOW, &raw)?;
+        Ok(Self(former))
     }
 }
 
-impl Drop for Raw {
+impl Drop for RawTerminal {
     fn drop(&mut self) {
         // This fails only if the terminal is gone.
         let _ = tcsetattr(io::stdin(), SetArg::TCSANOW, &self.0);

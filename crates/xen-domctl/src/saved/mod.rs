@@ -22,7 +22,7 @@ use trailer::Trailer;
 /// The `why` that a save writes into the domain's enrolment.
 pub const WHY: &str = "xen-domctl save";
 /// How long another host may take to give back the lock of a saved domain, in milliseconds.
-const RELEASED: u64 = 30_000;
+const RELEASE_WAIT_MS: u64 = 30_000;
 
 fn read(entry: &KeyEntry) -> anyhow::Result<Saved> {
     serde_json::from_str(&entry.value).with_context(|| format!("{}: cannot be read", entry.key))
@@ -48,12 +48,14 @@ impl Cluster {
         if value.start == self.registered(name)?.revision {
             return Ok(Some(Keyed { revision: entry.revision, value }));
         }
-        self.replace(key, None, entry.revision).map(|_| None)
+        self.replace(key, None, entry.revision)?;
+        Ok(None)
     }
 
     /// The key of a saved domain as this host last saw it. This needs no majority.
     pub fn last_seen_saved(&mut self, name: &str) -> Option<Saved> {
-        read(&self.client.get(&keys::saved(name), true).ok()?.1?).ok()
+        let (_, entry) = self.client.get(&keys::saved(name), true).ok()?;
+        read(&entry?).ok()
     }
 
     /// As [`Self::last_seen_saved`], for all saved domains, with their names.
@@ -74,11 +76,12 @@ impl Cluster {
     /// Refuses to overwrite the file of a saved domain.
     pub fn refuse_to_overwrite(&mut self, file: &Path) -> anyhow::Result<()> {
         let Some(Trailer { name, token, .. }) = Trailer::at(file) else { return Ok(()) };
-        let newest = self.client.status()?.quorate.then(|| self.saved(&name)).transpose()?;
-        if newest
-            .map_or_else(|| self.last_seen_saved(&name), |saved| saved.map(|it| it.value))
-            .is_none_or(|saved| saved.token != token)
-        {
+        let saved = if self.client.status()?.quorate {
+            self.saved(&name)?.map(|saved| saved.value)
+        } else {
+            self.last_seen_saved(&name)
+        };
+        if saved.is_none_or(|saved| saved.token != token) {
             return Ok(());
         }
         Err(No(format!("{}: has the memory of the saved domain {name}; choose another file", file.display())).into())
@@ -109,6 +112,7 @@ impl Cluster {
             }
         };
         let Some(node) = holder.map(|holder| holder.node) else { return self.take(name) };
+
         log(format_args!("{name}: asking {node} for the domain's lock"));
         let is_lost = status.members.iter().any(|member| member.name == node && member.state != MemberState::Member);
         let hint = if is_lost {
@@ -118,7 +122,7 @@ impl Cluster {
                 "{node} has not given up the lock; if no xen-keeper runs there, type xen-domctl release {name} there"
             )
         };
-        self.take_within(name, RELEASED).context(hint)
+        self.take_within(name, RELEASE_WAIT_MS).context(hint)
     }
 }
 

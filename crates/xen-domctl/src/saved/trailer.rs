@@ -36,7 +36,7 @@ pub struct Trailer {
     /// What the domain's next boot needs.
     #[serde(default)]
     pub needs: Vec<Need>,
-    /// The processor features that the guest has booted with.
+    /// The CPU features that the guest has booted with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu: Option<GuestCpu>,
     #[serde(default, skip_serializing_if = "Queues::is_empty")]
@@ -87,8 +87,12 @@ impl Trailer {
         if length > MAX_JSON || image.checked_add(length.into()) != Some(end) {
             return Err(Unfit::Damaged);
         }
+
         let json = read(image, length.into())?;
-        let trailer = serde_json::from_slice::<Self>(&json).ok().filter(|_| crc32fast::hash(&json) == crc);
+        if crc32fast::hash(&json) != crc {
+            return Err(Unfit::Damaged);
+        }
+        let trailer = serde_json::from_slice::<Self>(&json).ok();
         trailer.filter(|trailer| check_name(&trailer.name).is_ok()).ok_or(Unfit::Damaged)
     }
 }

@@ -19,7 +19,7 @@ use xen_host::xl::BlockDevice;
 
 use crate::context::Context;
 use crate::pause;
-use crate::volume::CLOSE;
+use crate::volume::CLOSE_TIMEOUT;
 
 /// The work that a command has begun.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -89,7 +89,8 @@ pub fn finish(context: &Context, run: &RunDir, name: &str, guard: &Guard) -> any
     let finished = match &work {
         Work::Write { part, resume } => {
             let resumed = if *resume { pause::resume(context, run, &identity) } else { Ok(()) };
-            resumed.and(remove(part))
+            let removed = remove(part);
+            resumed.and(removed)
         }
         Work::Save { part, file, token } => save::finish_save(context, run, &identity, (part, file), token),
         Work::Restore { resume } => save::finish_restore(context, run, &identity, *resume),
@@ -114,7 +115,8 @@ pub fn conclude(
     guard: &Guard,
     done: anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    match (done, finish(context, run, name, guard)) {
+    let finished = finish(context, run, name, guard);
+    match (done, finished) {
         (Ok(()), Ok(())) => Ok(()),
         (Err(error), Ok(())) => {
             let text = format!("{error:#}; {}", context.seen(run, name));
@@ -162,6 +164,7 @@ fn finish_disk(context: &Context, run: &RunDir, identity: &Identity, specificati
             return Ok(());
         }
     }
+
     let Some(mut domain) = run.read(name)? else { return Ok(()) };
     let was_noted = domain.disks.iter().any(|own| own.specification == specification);
     domain.remove_disk(specification);
@@ -173,7 +176,7 @@ fn finish_disk(context: &Context, run: &RunDir, identity: &Identity, specificati
     if let [used] = &volumes[..] {
         // Only a volume from the domain's note is deactivated. Any other volume may belong to another domain.
         if was_noted {
-            context.vg_tool.deactivate(run, name, &volumes, CLOSE)?;
+            context.vg_tool.deactivate(run, name, &volumes, CLOSE_TIMEOUT)?;
         }
         let mut cluster = context.cluster()?;
         cluster.change_copies(name, |record| record.singles.retain(|single| single.id != used.id))?;

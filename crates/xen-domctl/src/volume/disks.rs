@@ -81,7 +81,9 @@ impl Disks {
 
     /// Replaces each host's disk space in `situation`, which comes from the cluster's keys, by the current values.
     pub fn update(&self, situation: &mut Situation) {
-        situation.groups.values_mut().for_each(|group| group.hosts.clear());
+        for group in situation.groups.values_mut() {
+            group.hosts.clear();
+        }
         for disk in self.allocatable() {
             let [size, free] = [&disk.pv_size, &disk.pv_free].map(|bytes| bytes.parse().unwrap_or(0));
             let group = situation.groups.entry(disk.vg_uuid.replace('-', "")).or_default();
@@ -90,7 +92,7 @@ impl Disks {
     }
 
     /// Whether a half or a leg lies on a disk that is missing, or can only be read.
-    pub fn miss(&self, volume: &str) -> bool {
+    pub fn lacks_disk(&self, volume: &str) -> bool {
         let unwritable = || self.rows.iter().filter(|disk| self.unwritable.contains(&disk.pv_uuid));
         let mut segments = self.segments.iter().filter(|segment| segment.volume() == volume);
         segments.any(|it| it.lv_attr.get(8..9) == Some("p") || unwritable().any(|disk| it.is_on(&disk.pv_name)))

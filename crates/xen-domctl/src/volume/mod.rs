@@ -23,13 +23,13 @@ use xen_host::program::Program;
 use paths::Listed;
 
 /// How long vg-tool may take. It waits up to a minute for a group's lock.
-const LIMIT: Duration = Duration::from_secs(120);
+const VG_TOOL_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the back end of an ended domain may keep its volumes open.
-pub const CLOSE: Duration = Duration::from_secs(15);
+pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The tag of a volume while `domu-restore --in-place` overwrites it.
 pub const UNFINISHED: &str = "domu-restore.unfinished";
 /// Time between two tries while another host, or the back end of an ended domain, still uses a volume.
-const RETRY: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Where a volume is to be active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -181,7 +181,7 @@ impl VgTool {
 
     fn lvs(&self, options: &[&str]) -> anyhow::Result<Vec<Listed>> {
         let arguments = [&["lvs", "--noheadings", "--separator", "|", "-o", COLUMNS], options].concat();
-        let output = self.program.run(&arguments, LIMIT, None)?;
+        let output = self.program.run(&arguments, VG_TOOL_TIMEOUT, None)?;
         parse_lvs(&String::from_utf8_lossy(&output)).context("cannot parse the output of vg-tool lvs")
     }
 
@@ -193,31 +193,36 @@ impl VgTool {
         }
         let options = ["--reportformat", "json", "--units", "b", "--nosuffix", "-o", columns];
         let arguments: Vec<_> = command.split(' ').chain(options).collect();
-        let answer = serde_json::from_slice::<Answer<Row>>(&self.program.run(&arguments, LIMIT, None)?);
+        let answer = serde_json::from_slice::<Answer<Row>>(&self.program.run(&arguments, VG_TOOL_TIMEOUT, None)?);
         let tables = answer.with_context(|| format!("cannot parse the output of vg-tool {command}"))?.report;
         Ok(tables.into_iter().flat_map(BTreeMap::into_values).flatten().collect())
     }
 
     pub fn set(&self, used: &Use, active: Active, stop: Option<BorrowedFd<'_>>) -> anyhow::Result<()> {
         let name = used.volume.to_string();
-        self.program.run(&["lvchange", active.option(used), &name], LIMIT, stop).map(drop).context(name)
+        self.program.run(&["lvchange", active.option(used), &name], VG_TOOL_TIMEOUT, stop).map(drop).context(name)
     }
 
     /// Activates a host-mirrored volume, from a stale leg if no in-sync leg is reachable.
     pub fn accept_stale(&self, used: &Use, reason: &str, stop: Option<BorrowedFd<'_>>) -> anyhow::Result<()> {
         let name = used.volume.to_string();
-        self.program.run(&["lvchange", "-aey", "--accept-stale", reason, &name], LIMIT, stop).map(drop).context(name)
+        self.program
+            .run(&["lvchange", "-aey", "--accept-stale", reason, &name], VG_TOOL_TIMEOUT, stop)
+            .map(drop)
+            .context(name)
     }
 
     /// Runs `lvconvert` with the options `how`, for a volume that is to get extents on these disks.
     pub fn convert(&self, how: &[&str], volume: &str, disks: &[&str]) -> anyhow::Result<()> {
-        self.program.run(&[&["lvconvert", "--yes"], how, &["--", volume], disks].concat(), LIMIT, None).map(drop)
+        self.program
+            .run(&[&["lvconvert", "--yes"], how, &["--", volume], disks].concat(), VG_TOOL_TIMEOUT, None)
+            .map(drop)
     }
 
     /// Runs `command` with `options` for these volumes.
     pub fn change(&self, command: &str, options: &[&str], volumes: &[String]) -> anyhow::Result<()> {
         let volumes: Vec<_> = volumes.iter().map(String::as_str).collect();
-        self.program.run(&[&[command], options, &["--"], &volumes].concat(), LIMIT, None).map(drop)
+        self.program.run(&[&[command], options, &["--"], &volumes].concat(), VG_TOOL_TIMEOUT, None).map(drop)
     }
 
     /// Extends a volume to at least `size` bytes, on these disks or else on any. Erasing the new part can take hours.
@@ -243,10 +248,9 @@ impl VgTool {
         let what = || format!("vg-tool {}", arguments.join(" "));
         let output = self.program.command(&arguments).output().with_context(what)?;
         let messages = String::from_utf8_lossy(&output.stderr);
-        messages
-            .lines()
-            .filter(|line| !line.contains("TEST MODE"))
-            .for_each(|line| log(format_args!("{}", line.trim_start())));
+        for line in messages.lines().filter(|line| !line.contains("TEST MODE")) {
+            log(format_args!("{}", line.trim_start()));
+        }
         if output.status.success() { Ok(()) } else { Err(anyhow!("{}: {}", what(), output.status)) }
     }
 
@@ -256,7 +260,7 @@ impl VgTool {
             return Ok(());
         }
         let arguments: Vec<_> = ["lvchange", "--gate"].into_iter().chain(volumes.iter().map(String::as_str)).collect();
-        self.program.run(&arguments, LIMIT, None).map(drop).with_context(|| volumes.join(", "))
+        self.program.run(&arguments, VG_TOOL_TIMEOUT, None).map(drop).with_context(|| volumes.join(", "))
     }
 
     /// Checks that each volume has its device here. lvchange also exits with 0 if lvm.conf(5) excludes a volume from
@@ -285,7 +289,7 @@ impl VgTool {
     /// Activates or deactivates several volumes. Tries again until `limit` has passed, because another host or the
     /// back end of an ended domain may still use a volume.
     pub fn set_all(&self, volumes: &[Use], active: Active, limit: Duration) -> anyhow::Result<()> {
-        let polling = Polling::new(limit, RETRY);
+        let polling = Polling::new(limit, RETRY_DELAY);
         let mut failures = Vec::new();
         for volume in volumes {
             while let Err(error) = self.set(volume, active, None) {
@@ -305,7 +309,9 @@ impl VgTool {
         // A damaged note is skipped. That is safe: its domain has the volumes open, so lvchange leaves them active.
         let mut others = Vec::new();
         for other in run.domains()?.into_iter().filter(|other| other != name) {
-            others.extend(run.read(&other).ok().flatten().into_iter().flat_map(|domain| domain.disks));
+            if let Ok(Some(domain)) = run.read(&other) {
+                others.extend(domain.disks);
+            }
         }
         if volumes.is_empty() || others.is_empty() {
             return self.set_all(volumes, Active::No, limit);
@@ -338,19 +344,26 @@ const COLUMNS: &str =
 
 /// Parses the output of `vg-tool lvs`. Rows without a path are parts of other volumes, and are skipped.
 fn parse_lvs(text: &str) -> anyhow::Result<Vec<Listed>> {
-    let row = |line: &str| {
+    let mut rows = Vec::new();
+    for line in text.lines().filter(|line| !line.trim().is_empty()) {
+        let unexpected = || anyhow!("unexpected line of output: `{line}'");
         let cells: Vec<_> = line.trim().split('|').collect();
-        let [vg, lv, group, volume, vg_id, lv_id, path, mapper, major, minor, tags] = cells[..] else { return None };
+        let [vg, lv, group, volume, vg_id, lv_id, path, mapper, major, minor, tags] = cells[..] else {
+            return Err(unexpected());
+        };
         if path.is_empty() {
-            return Some(None);
+            continue;
         }
+
         // The sixth character of vg_attr, as in wz--nc, marks a clustered group. The fifth and sixth of lv_attr, as in
         // -wi-ao----, mark an active volume and an open device, and the ninth a missing disk. A parked volume is
         // suspended.
-        let known = group.len() == 6 && volume.len() >= 6 && group.is_ascii() && volume.is_ascii();
-        known.then_some(())?;
-        Some(Some(Listed {
-            volume: format!("{vg}/{lv}").parse().ok()?,
+        let has_attributes = group.len() == 6 && volume.len() >= 6 && group.is_ascii() && volume.is_ascii();
+        if !has_attributes {
+            return Err(unexpected());
+        }
+        rows.push(Listed {
+            volume: format!("{vg}/{lv}").parse().map_err(|_| unexpected())?,
             id: format!("{vg_id}{lv_id}").replace('-', ""),
             clustered: group.ends_with('c'),
             active: matches!(volume.as_bytes()[4], b'a' | b's'),
@@ -363,11 +376,9 @@ fn parse_lvs(text: &str) -> anyhow::Result<Vec<Listed>> {
             tags: tags.split_terminator(',').map(String::from).collect(),
             names: [path.to_owned(), mapper.to_owned()],
             device: major.parse().ok().zip(minor.parse().ok()),
-        }))
-    };
-    let lines = text.lines().filter(|line| !line.trim().is_empty());
-    let rows = lines.map(|line| row(line).ok_or_else(|| anyhow!("unexpected line of output: `{line}'")));
-    Ok(rows.collect::<anyhow::Result<Vec<_>>>()?.into_iter().flatten().collect())
+        });
+    }
+    Ok(rows)
 }
 
 /// Replaces each path of a volume by the volume's canonical path. Another path, such as a link, could lead to a

@@ -87,7 +87,10 @@ pub fn missing_volume(path: &Path, table: &[Listed]) -> Option<String> {
             // Device-mapper doubles the dashes in both names and puts a single one between them.
             let group = mapper.to_str()?.strip_suffix(&row.volume.lv.replace('-', "--"))?;
             let rest = place.to_str()?.strip_prefix(group)?;
-            (!rest.starts_with('-')).then(|| rest.replace("--", "-"))?
+            if rest.starts_with('-') {
+                return None;
+            }
+            rest.replace("--", "-")
         };
         Some(format!("{}/{name}", row.volume.vg))
     })
@@ -124,7 +127,9 @@ fn follow(path: &Path) -> PathBuf {
     let mut links = 0;
     while let Some(part) = left.pop_front() {
         match Path::new(&part).components().next() {
-            Some(Component::ParentDir) => drop(place.pop()),
+            Some(Component::ParentDir) => {
+                place.pop();
+            }
             Some(Component::Normal(name)) => {
                 let next = place.join(name);
                 match fs::read_link(&next) {

@@ -13,7 +13,7 @@ use nines_cli::{log, now};
 use nines_proto::records::{Backup, Repository, keys};
 
 use super::due::is_since;
-use super::{MEMORY, Outcome};
+use super::{Outcome, STATE_FOLDER};
 use crate::backup::lock::{Purpose, RepositoryLock};
 use crate::backup::work::{CalledOff, Work};
 use crate::backup::{lock, records};
@@ -23,9 +23,9 @@ use crate::cluster::Cluster;
 const PARTS: usize = 28;
 /// If check and prune have not finished for this many seconds, they no longer give way to backups. Otherwise a backup that is
 /// retried each hour would interrupt every check that takes longer, and the repository would fill up.
-const OVERDUE: u64 = 3 * 86_400;
+const OVERDUE_SECONDS: u64 = 3 * 86_400;
 /// This host's own shared lock outlives its connection for a moment.
-const RELEASE: Duration = Duration::from_secs(2);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Removes the locks of restic processes that have died.
 pub fn unlock(restic: &Restic<'_>) -> anyhow::Result<()> {
@@ -39,35 +39,53 @@ pub(super) fn run(
     night: u64,
     outcome: &mut Outcome,
 ) -> anyhow::Result<()> {
-    let is_checked = |it: &Repository| it.checked.iter().chain(&it.damaged).any(|time| is_since(*time, night));
     let seen: Repository = records::last_seen(work.context, keys::REPOSITORY);
-    if is_checked(&seen) && is_since(seen.pruned, night) && !outcome.has_saved && outcome.failed.is_empty() {
+    if is_checked(&seen, night) && is_since(seen.pruned, night) && !outcome.has_saved && outcome.failed.is_empty() {
         return Ok(());
     }
-    let record = change(&mut work.context.cluster()?, |it| it.since = it.since.or(Some(now())))?;
+
+    let record = change(&mut work.context.cluster()?, |record| record.since = record.since.or(Some(now())))?;
     let last = record.damaged.max(record.since).unwrap_or(0).max(record.pruned);
-    let purpose = if now().saturating_sub(last) < OVERDUE { Purpose::Care } else { Purpose::OverdueCare };
-    let Some(locked) = lock::repository(work, purpose, RELEASE)? else { return Ok(()) };
+    let purpose = if now().saturating_sub(last) < OVERDUE_SECONDS { Purpose::Care } else { Purpose::OverdueCare };
+    let Some(locked) = lock::repository(work, purpose, LOCK_TIMEOUT)? else { return Ok(()) };
     unlock(restic)?;
+
     let cared = Work::run(work.context, |work| {
         work.repository.replace(Some(RepositoryLock::new(locked, purpose)));
         let watch = || work.check();
         let own = Restic::new(settings, &watch)?;
         let mut care = Care { restic: &own, catalog: Catalog::read(&own)?, cluster: work.context.cluster()?, record };
-        // An error that comes of giving way is no failure. A restic that was killed for it has left its lock behind.
-        let gives_way = || work.check().inspect_err(|_| drop(unlock(restic)));
-        if !is_checked(&care.record) {
+        if !is_checked(&care.record, night) {
             let verified = care.verify();
-            outcome.add("the verification", gives_way().map(|()| verified)?);
+            end_if_called_off(work, restic)?;
+            outcome.add("the verification", verified);
         }
         // Do not prune a damaged repository: that could remove its only intact backup.
         if care.record.damaged.is_none() {
             let pruned = care.prune(outcome);
-            outcome.add("the removal of old backups", gives_way().map(|()| pruned)?);
+            end_if_called_off(work, restic)?;
+            outcome.add("the removal of old backups", pruned);
         }
         Ok(())
     });
-    cared.or_else(|error| if error.is::<CalledOff>() { work.check() } else { Err(error) })
+    match cared {
+        Err(error) if error.is::<CalledOff>() => work.check(),
+        cared => cared,
+    }
+}
+
+/// Whether a part of the repository was read back in this night, with any result.
+fn is_checked(record: &Repository, night: u64) -> bool {
+    record.checked.iter().chain(&record.damaged).any(|time| is_since(*time, night))
+}
+
+/// An error that comes of giving way is no failure. A restic that was killed for it has left its lock behind.
+fn end_if_called_off(work: &Work<'_>, restic: &Restic<'_>) -> anyhow::Result<()> {
+    let checked = work.check();
+    if checked.is_err() {
+        let _ = unlock(restic);
+    }
+    checked
 }
 
 fn change(cluster: &mut Cluster, edit: impl Fn(&mut Repository)) -> anyhow::Result<Repository> {
@@ -86,11 +104,15 @@ impl Care<'_> {
     fn verify(&mut self) -> anyhow::Result<()> {
         let (began, mut checked) = (now(), self.record.checked.clone());
         checked.resize(PARTS, 0);
-        checked.iter_mut().filter(|time| **time > began).for_each(|time| *time = 0);
+        // A time in the future comes from a wrong clock.
+        for time in checked.iter_mut().filter(|time| **time > began) {
+            *time = 0;
+        }
         let part = (0..PARTS).min_by_key(|part| checked[*part]).unwrap_or(0);
+
         // restic makes itself an empty cache for this, by default in /tmp, which may be domain 0's memory.
         let subset = format!("--read-data-subset={}/{PARTS}", part + 1);
-        if let Err(error) = self.restic.run(&["check", "--quiet", "--cache-dir", MEMORY, &subset]) {
+        if let Err(error) = self.restic.run(&["check", "--quiet", "--cache-dir", STATE_FOLDER, &subset]) {
             if !error.downcast_ref().is_some_and(|failed: &Failed| failed.is_damaged) {
                 return Err(error);
             }
@@ -98,7 +120,11 @@ impl Care<'_> {
             return Err(error.context("the repository is damaged: see domu-backup(8)"));
         }
         checked[part] = began;
-        self.record = change(&mut self.cluster, |it| (it.checked, it.damaged) = (checked.clone(), None))?;
+        self.record = change(&mut self.cluster, |record| {
+            record.checked.clone_from(&checked);
+            record.damaged = None;
+        })?;
+
         let all_since = checked.iter().copied().min().unwrap_or(0);
         for (name, backup) in records::all(&mut self.cluster)? {
             if backup.since.is_some_and(|since| since <= all_since)
@@ -120,13 +146,16 @@ impl Care<'_> {
         let mut policies = BTreeMap::<Keep, _>::from([(common.clone(), BTreeSet::from([None]))]);
         for (name, backup) in guests {
             match Settings::read(&name).and_then(|settings| settings.keep()) {
-                Ok(keep) => drop(policies.entry(keep).or_default().insert(Some((backup.guest, name)))),
+                Ok(keep) => {
+                    policies.entry(keep).or_default().insert(Some((backup.guest, name)));
+                }
                 Err(error) => outcome.add(&format!("the removal of old backups of {name}"), Err(error)),
             }
         }
         if outcome.is_full && self.catalog.all.iter().any(|it| it.cluster().is_none()) {
             log(format_args!("backups of version 0.3.0 take room, and do not expire: see domu-backup(8)"));
         }
+
         let mut expired = Vec::new();
         for (keep, guests) in &policies {
             let all = keep.expired(self.restic, &self.catalog, &self.record.cluster)?;
@@ -137,7 +166,8 @@ impl Care<'_> {
         for ids in expired.chunks(1000) {
             self.restic.run(&[&["forget".into(), "--quiet".into()], ids].concat())?;
         }
-        if !expired.is_empty() || outcome.is_full && !common.is_all() {
+
+        if !expired.is_empty() || (outcome.is_full && !common.is_all()) {
             // A full disk has no room to repack in, until the packs that nothing needs are gone.
             if !outcome.failed.is_empty() {
                 self.restic.run(&["prune", "--quiet", "--max-repack-size=0"])?;

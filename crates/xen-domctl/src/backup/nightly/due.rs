@@ -11,7 +11,7 @@ use crate::backup::records;
 use crate::cluster::Cluster;
 
 /// A backup that is this many seconds after the start of the night was recorded with a wrong clock, and does not count.
-const FUTURE: u64 = 2 * 86_400;
+const MAX_FUTURE_SECONDS: u64 = 2 * 86_400;
 
 /// Marks the domains of all hosts as expected or skipped, so that cluster-stat notices a host that makes no backups.
 pub fn expect(cluster: &mut Cluster, is_skipped: impl Fn(&str) -> bool) -> anyhow::Result<()> {
@@ -33,7 +33,7 @@ pub fn expect(cluster: &mut Cluster, is_skipped: impl Fn(&str) -> bool) -> anyho
 
 /// Whether `time` is in the night that began at `night`, or after it.
 pub fn is_since(time: u64, night: u64) -> bool {
-    time >= night && time - night < FUTURE
+    time >= night && time - night < MAX_FUTURE_SECONDS
 }
 
 /// The domains that this host has to back up for the night that began at `night`.
@@ -81,7 +81,7 @@ mod tests {
             ("new", Some("a"), Wanted::Up, None),
             ("skipped", Some("a"), Wanted::Up, None),
             ("stopped", None, Wanted::Stopped, Some(5)),
-            ("wrong-clock", Some("a"), Wanted::Up, Some(100 + FUTURE)),
+            ("wrong-clock", Some("a"), Wanted::Up, Some(100 + MAX_FUTURE_SECONDS)),
         ] {
             let holder = host.map(|node| Holder { node: node.into(), since: 0, moving: name == "moving" });
             situation.held.extend(holder.map(|holder| (name.into(), holder)));

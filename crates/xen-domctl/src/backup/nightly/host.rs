@@ -1,7 +1,7 @@
 //! Saves what a new host needs in order to take the place of this one: each night, and when the domains or the settings
 //! have changed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -10,10 +10,11 @@ use anyhow::{Context as _, ensure};
 use backup_store::catalog::{Catalog, Stored};
 use backup_store::restic::Restic;
 use backup_store::settings::{FILE, Settings};
-use nines_proto::records::{Enrolment, Wanted};
+use nines_proto::records::{Backup, Enrolment, Wanted};
 use xen_host::boot_files::{needed, table};
+use xen_plan::Situation;
 
-use super::MEMORY;
+use super::STATE_FOLDER;
 use crate::backup::lock::Purpose;
 use crate::backup::undo::Step;
 use crate::backup::work::Work;
@@ -22,46 +23,34 @@ use crate::enrolled::rules::typed;
 
 const FILES: &str = "/etc/cluster /etc/hosts /etc/lvm/lvm.conf /etc/lvm/backup /etc/network /etc/xen";
 /// The beginning of the script `restore-all`. domu-restore refuses a name that is taken.
-const TAKEN: &str =
+const REFUSE_TAKEN_NAMES: &str =
     r#"do [ ! -e "/etc/xen/$name.cfg" ] || { echo "$name: exists, and is not restored" >&2; status=1; }; done"#;
 /// The end of that script, which goes on after a domain that is refused.
-const VERDICT: &str =
+const REPORT_MISSING: &str =
     r#"do [ -e "/etc/xen/$name.cfg" ] || { echo "$name: is not restored" >&2; status=1; }; done; exit $status"#;
 
 pub fn save(work: &Work<'_>, restic: &Restic<'_>, settings: &Settings) -> anyhow::Result<()> {
     let (mut cluster, owner) = (work.context.cluster()?, records::owner(work.context)?);
     let (recorded, situation) = (records::all(&mut cluster)?, cluster.situation()?);
-    let enrolment = |name: &str| situation.domains.get(name).map(|enrolled| &enrolled.value);
     let mut expected = Vec::from_iter(recorded.iter().filter(|(_, it)| it.expected.is_some()).map(|(name, _)| name));
-    expected.sort_by_key(|name| enrolment(name).map_or(u32::MAX, |it| it.class));
-    let script = |catalog: &Catalog| {
-        let line = |name: &&String| {
-            let newest = catalog.of_guest(&recorded[*name].guest).next_back();
-            let renamed = catalog.hidden_by_name(name, &recorded[*name].guest).and_then(Stored::guest);
-            // A guest that had this name before must not be restored twice.
-            let by_name = catalog.all.iter().rfind(|it| it.name() == Some(name)).and_then(Stored::guest);
-            let is_another = newest.is_none() && expected.iter().any(|other| by_name == Some(&recorded[*other].guest));
-            let remark = if is_another { "# it had no backup yet: " } else { "" };
-            format!("{remark}{}\n", restore_line(&owner.id, (name, renamed), enrolment(name)))
-        };
-        let names = String::from_iter(expected.iter().map(|name| format!(" {}", quoted(name))));
-        format!(
-            "status=0; for name in{names}; {TAKEN}\n{}for name in{names}; {VERDICT}\n",
-            String::from_iter(expected.iter().map(line))
-        )
-    };
+    expected.sort_by_key(|name| situation.domains.get(*name).map_or(u32::MAX, |enrolled| enrolled.value.class));
+    let script =
+        RestoreScript { cluster_id: &owner.id, domains: &expected, recorded: &recorded, situation: &situation };
+
     let [script_file, rules_file, stamp_file, archive] =
-        ["restore-all", "settings", "saved", "host.tar"].map(|name| Path::new(MEMORY).join(name));
+        ["restore-all", "settings", "saved", "host.tar"].map(|name| Path::new(STATE_FOLDER).join(name));
     let (repository, text) = (settings.get("RESTIC_REPOSITORY"), fs::read(FILE).ok());
     let guests = Vec::from_iter(expected.iter().map(|name| (&recorded[*name].guest, recorded[*name].time.is_some())));
-    let state = format!("{} {repository:?} {text:?} {guests:?} {}", settings.night()?, script(&Catalog::default()));
+    let state =
+        format!("{} {repository:?} {text:?} {guests:?} {}", settings.night()?, script.text(&Catalog::default()));
     let stamp = crc32fast::hash(state.as_bytes()).to_string();
     if fs::read_to_string(&stamp_file).is_ok_and(|saved| saved == stamp) {
         return Ok(());
     }
-    let _shared = to_restic::share(work, Purpose::Backup)?;
+
+    let _shared = to_restic::lock_repository(work, Purpose::Backup)?;
     let catalog = Catalog::read(restic)?;
-    fs::write(&script_file, script(&catalog))?;
+    fs::write(&script_file, script.text(&catalog))?;
     fs::write(&rules_file, rules(settings, &expected))?;
 
     let boot_files = table(&needed(&situation.domains))?;
@@ -84,6 +73,37 @@ pub fn save(work: &Work<'_>, restic: &Restic<'_>, settings: &Settings) -> anyhow
     Ok(fs::write(stamp_file, stamp)?)
 }
 
+/// The script `restore-all`, which restores and enrolls all domains.
+struct RestoreScript<'a> {
+    cluster_id: &'a str,
+    /// In the order of their start.
+    domains: &'a [&'a String],
+    recorded: &'a BTreeMap<String, Backup>,
+    situation: &'a Situation,
+}
+
+impl RestoreScript<'_> {
+    fn text(&self, catalog: &Catalog) -> String {
+        let names: String = self.domains.iter().map(|name| format!(" {}", quoted(name))).collect();
+        let lines: String = self.domains.iter().map(|name| self.line(catalog, name)).collect();
+        format!("status=0; for name in{names}; {REFUSE_TAKEN_NAMES}\n{lines}for name in{names}; {REPORT_MISSING}\n")
+    }
+
+    fn line(&self, catalog: &Catalog, name: &str) -> String {
+        let guest = &self.recorded[name].guest;
+        let has_backup = catalog.of_guest(guest).next_back().is_some();
+        let renamed = catalog.hidden_by_name(name, guest).and_then(Stored::guest);
+
+        // A guest that had this name before must not be restored twice.
+        let by_name = catalog.all.iter().rfind(|backup| backup.name() == Some(name)).and_then(Stored::guest);
+        let is_another = !has_backup && self.domains.iter().any(|other| by_name == Some(&self.recorded[*other].guest));
+        let remark = if is_another { "# it had no backup yet: " } else { "" };
+
+        let enrolment = self.situation.domains.get(name).map(|enrolled| &enrolled.value);
+        format!("{remark}{}\n", restore_line(self.cluster_id, (name, renamed), enrolment))
+    }
+}
+
 /// The settings in the syntax of their file, but without anything that may be a secret.
 fn rules(settings: &Settings, domains: &[&String]) -> String {
     let common = settings.public_rules();
@@ -95,14 +115,14 @@ fn rules(settings: &Settings, domains: &[&String]) -> String {
         // The default removes nothing, as a mistake in the file does.
         let settings = Settings::read(name).unwrap_or_default();
         let own = settings.public_rules();
-        for rule in BTreeSet::from_iter(common.keys().chain(own.keys()))
-            .into_iter()
-            .filter(|it| own.get(*it) != common.get(*it))
-        {
+        let all_rules: BTreeSet<_> = common.keys().chain(own.keys()).collect();
+        for rule in all_rules.into_iter().filter(|rule| own.get(*rule) != common.get(*rule)) {
             let assignment = assign(rule, own.get(rule).map_or("", String::as_str));
             lines.push(format!("case $DOMAIN in ({}) {assignment} ;; esac", quoted(name)));
         }
-        lines.extend(settings.get("HOOK").map(|_| format!("# {} had a HOOK, which is not saved.", quoted(name))));
+        if settings.get("HOOK").is_some() {
+            lines.push(format!("# {} had a HOOK, which is not saved.", quoted(name)));
+        }
     }
     lines.join("\n") + "\n"
 }

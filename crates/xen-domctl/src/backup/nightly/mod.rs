@@ -16,15 +16,15 @@ use nines_cli::log;
 use nines_sys::poll::Polling;
 use nix::fcntl::{Flock, FlockArg};
 
-use super::lock::LOOK;
+use super::lock::LOCK_POLL_INTERVAL;
 use super::work::{CalledOff, Work};
 use super::{Order, records, to_restic};
 use crate::cluster::Cluster;
 use crate::context::Context;
 pub use due::due;
 
-const MEMORY: &str = "/var/lib/domu-backup";
-const RESTART: Duration = Duration::from_secs(30);
+const STATE_FOLDER: &str = "/var/lib/domu-backup";
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What has become of a run so far.
 #[derive(Debug, Default)]
@@ -47,10 +47,11 @@ impl Outcome {
 
 /// Connects to cluster-join, which may just be restarting: this unit has no order to it.
 fn connect(context: &Context) -> anyhow::Result<Cluster> {
-    let polling = Polling::new(RESTART, LOOK);
+    let polling = Polling::new(RECONNECT_TIMEOUT, LOCK_POLL_INTERVAL);
     loop {
         let mut cluster = context.cluster();
-        if cluster.as_mut().is_ok_and(|it| it.client.status().is_ok_and(|status| status.quorate)) || !polling.again() {
+        let is_quorate = cluster.as_mut().is_ok_and(|it| it.client.status().is_ok_and(|status| status.quorate));
+        if is_quorate || !polling.again() {
             return Ok(cluster?);
         }
         ensure!(!context.is_interrupted(), CalledOff);
@@ -58,7 +59,8 @@ fn connect(context: &Context) -> anyhow::Result<Cluster> {
 }
 
 pub fn run(context: &Context, snapshot_size: Option<u64>) -> anyhow::Result<()> {
-    let (settings, mut cluster) = (Settings::read(""), connect(context)?);
+    let settings = Settings::read("");
+    let mut cluster = connect(context)?;
     // This comes first, so that cluster-stat warns whatever else is wrong.
     match &settings {
         Ok(settings) if settings.are_meant() => due::expect(&mut cluster, |name| settings.lists("SKIP", name))?,
@@ -68,23 +70,29 @@ pub fn run(context: &Context, snapshot_size: Option<u64>) -> anyhow::Result<()> 
         }
         _ => {}
     }
-    let (settings, mut outcome) = (settings?, Outcome::default());
+    let settings = settings?;
+
     // That is how an administrator who makes backups in another way tells cluster-stat.
     if !settings.has_repository() && settings.lists("SKIP", "*") {
         return Ok(());
     }
-    DirBuilder::new().recursive(true).mode(0o700).create(MEMORY).context(MEMORY)?;
-    let Ok(_alone) = Flock::lock(File::create(format!("{MEMORY}/lock"))?, FlockArg::LockExclusiveNonblock) else {
+    DirBuilder::new().recursive(true).mode(0o700).create(STATE_FOLDER).context(STATE_FOLDER)?;
+    let Ok(_alone) = Flock::lock(File::create(format!("{STATE_FOLDER}/lock"))?, FlockArg::LockExclusiveNonblock) else {
         log(format_args!("an earlier domu-backup --all is still at work"));
         return Ok(());
     };
+
     Work::run(context, |work| {
-        let (night, watch, mut tried) = (settings.night()?, || work.check(), Vec::new());
+        let night = settings.night()?;
+        let watch = || work.check();
         let restic = Restic::new(&settings, &watch)?;
+        let mut outcome = Outcome::default();
+        let mut tried = Vec::new();
+
         // Domains come and go meanwhile.
-        while settings.is_in_window()?
-            && let Some(name) = due(&mut connect(context)?, night)?.into_iter().find(|name| !tried.contains(name))
-        {
+        while settings.is_in_window()? {
+            let due_now = due(&mut connect(context)?, night)?;
+            let Some(name) = due_now.into_iter().find(|name| !tried.contains(name)) else { break };
             if tried.is_empty() {
                 care::unlock(&restic)?;
             }
@@ -95,6 +103,7 @@ pub fn run(context: &Context, snapshot_size: Option<u64>) -> anyhow::Result<()> 
             tried.push(name);
             work.check()?;
         }
+
         if !tried.is_empty() || settings.is_in_window()? {
             outcome.add("the backup of this host's files", host::save(work, &restic, &settings));
             work.check()?;

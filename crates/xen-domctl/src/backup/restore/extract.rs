@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, bail, ensure};
 use backup_store::restic::is_readable;
-use backup_store::{TICK, range, stream};
+use backup_store::{WATCH_INTERVAL, range, stream};
 use nines_cli::{Exit, No};
 use nines_sys::group::Group;
 
@@ -71,11 +71,13 @@ pub fn print(work: &Work<'_>, source: Source<'_>, path: &Path) -> anyhow::Result
         ranges.push(format!("{end}:{}", saved.bytes));
         end += saved.bytes + stream::TRAILER as u64;
     }
-    let (folder, mut command) = (super::new_folder()?, Command::new("unshare"));
+
+    let folder = super::new_folder()?;
+    let mut command = Command::new("unshare");
     command.args(["--mount-proc", "--pid", "--kill-child"]).args([&script()?, path, &folder]);
     match source.place {
         Place::Restic(restic, stored) => {
-            let file = stored.guest().map_or_else(|| stream_name(stored), |_| String::new());
+            let file = if stored.guest().is_some() { String::new() } else { stream_name(stored) };
             command.arg(format!("restic:{:.8}/{file}", stored.id)).envs(&restic.environment);
         }
         Place::File(file) => {
@@ -86,19 +88,24 @@ pub fn print(work: &Work<'_>, source: Source<'_>, path: &Path) -> anyhow::Result
     }
     // restic checks what it reads of a stream. A file has only one checksum for each volume.
     let unchecked = matches!(source.place, Place::File(_)).then_some(source);
+
     work.undo.later(Step::RemoveFolder(folder.clone()))?;
     std::fs::DirBuilder::new().mode(0o700).create(&folder)?;
     std::os::unix::fs::symlink(std::env::current_exe()?, folder.join(READER))?;
     let mut group = Group::start(command.args(ranges).stdin(Stdio::null())).context("unshare")?;
     let kill = Step::KillGroup(group.leader.id());
     work.undo.later(kill.clone())?;
-    while !is_readable(&group, TICK)? {
+    while !is_readable(&group, WATCH_INTERVAL)? {
         work.check()?;
     }
     work.undo.now(&kill)?;
-    let code = group.leader.wait()?.code().and_then(|code| code.try_into().ok()).unwrap_or(2);
+    let status = group.leader.wait()?;
+    let code = status.code().and_then(|code| code.try_into().ok()).unwrap_or(2);
+
     // This takes long, so the user has the answer first. Damage may also be why a file was not found.
-    if let Some(mut source) = unchecked.filter(|_| code < 2) {
+    if let Some(mut source) = unchecked
+        && code < 2
+    {
         let checked = (0..source.contents().volumes.len()).try_for_each(|volume| source.check(volume, &None));
         checked.with_context(|| {
             format!("{}: this backup has failed its check, so the extracted data may be wrong", path.display())

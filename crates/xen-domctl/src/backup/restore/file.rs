@@ -18,13 +18,13 @@ pub struct Changes {
 impl Changes {
     /// Edits the domain file. A renamed domain may run beside its original, so it gets a new UUID and MAC addresses.
     pub fn apply(&self, file: &str, uuid: &str) -> String {
-        let mut cards = 0..;
+        let mut nics = 0..;
         edit_strings(file, |key, text| match key {
             "name" => Some(self.name.clone()),
             "disk" => self.disk(text),
             _ if self.name == self.old_name => None,
             "uuid" => Some(uuid.into()),
-            "vif" => self.vif(text, cards.next()?),
+            "vif" => self.vif(text, nics.next()?),
             _ => None,
         })
     }
@@ -35,9 +35,9 @@ impl Changes {
         })
     }
 
-    fn vif(&self, text: &str, card: usize) -> Option<String> {
+    fn vif(&self, text: &str, nic: usize) -> Option<String> {
         let (before, rest) = text.split_once("mac=")?;
         let after = rest.trim_start_matches(|c: char| c.is_ascii_hexdigit() || c == ':');
-        Some(format!("{before}mac={}:{:02}{after}", self.mac.as_ref()?, card % 100))
+        Some(format!("{before}mac={}:{:02}{after}", self.mac.as_ref()?, nic % 100))
     }
 }

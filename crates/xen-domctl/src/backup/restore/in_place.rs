@@ -1,7 +1,7 @@
 //! Overwrites a stopped domain's volumes. Nothing can be undone here. So all that they lack is checked first, and a tag keeps
 //! the domain from starting on volumes that are only half written.
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use backup_store::contents::Saved;
 use backup_store::remains::Gap;
 use nines_cli::{No, log};
@@ -13,9 +13,18 @@ use crate::backup::lock::clear_away;
 use crate::backup::plan::Part;
 use crate::backup::survey::{hold_stopped, plan};
 use crate::backup::work::Work;
+use crate::cluster::Cluster;
 use crate::cluster::registry::other_user;
 use crate::question::Loss;
 use crate::volume::UNFINISHED;
+
+/// A disk of the domain that is overwritten.
+struct Target<'a> {
+    /// The index of its volume in the backup.
+    index: usize,
+    part: &'a Part,
+    lacking: Lacking,
+}
 
 /// `chosen` has indexes of the backup's volumes. Returns the message for the user.
 pub fn restore(work: &Work<'_>, source: &mut Source<'_>, name: &str, chosen: &[usize]) -> anyhow::Result<String> {
@@ -29,54 +38,45 @@ pub fn restore(work: &Work<'_>, source: &mut Source<'_>, name: &str, chosen: &[u
         contents.name == name || is_renamed(),
         No(format!("{}: is a backup of {}, and not of {name}", source.label, contents.name))
     );
-    let refusal = |why: &str| No(format!("{name}: {why}"));
     let mut cluster = context.cluster()?;
-    cluster.catch_up()?;
-    if cluster.saved(name)?.is_some() {
-        return Err(refusal("is saved: resume it with xen-domctl restore, and shut it down first").into());
-    }
-    cluster.refuse_protected(name, "being overwritten")?;
-    let is_kept = cluster.enrolment(name, false)?.is_some_and(|enrolled| enrolled.value.state == Wanted::Up);
-    if is_kept || cluster.holder(name)?.is_some() {
-        return Err(refusal("is not stopped: shut it down first").into());
-    }
+    check_stopped(&mut cluster, name)?;
     clear_away(context, "rollback", name)?;
-    let ((_guard, plan), mut targets) = (hold_stopped(context, name, None)?, Vec::new());
-    for index in chosen {
-        let part = target(&plan.parts, &contents.volumes[*index], contents.ids().get(*index), contents.ids())
-            .map_err(|why| refusal(&format!("{why}: restore the backup under another name")))?;
+    let (_guard, plan) = hold_stopped(context, name, None)?;
+
+    let mut targets = Vec::new();
+    for &index in chosen {
+        let part = target(&plan.parts, &contents.volumes[index], contents.ids().get(index), contents.ids())
+            .map_err(|why| No(format!("{name}: {why}: restore the backup under another name")))?;
         let volume = &part.saved.copies[0];
         // The domain's file may be an old one of this host.
         if let Some(other) = other_user(&mut cluster, name, &volume.to_string(), &part.id)? {
-            return Err(
-                refusal(&format!("the domain {other} has {volume} too, and the restore would overwrite it")).into()
-            );
+            bail!(No(format!("{name}: the domain {other} has {volume} too, and the restore would overwrite it")));
         }
         work.activate(volume)?;
-        targets.push((*index, part, Lacking::default()));
+        targets.push(Target { index, part, lacking: Lacking::default() });
     }
-    let names: Vec<_> = targets.iter().map(|(_, part, _)| part.saved.copies[0].to_string()).collect();
+
+    let names: Vec<_> = targets.iter().map(|target| target.part.saved.copies[0].to_string()).collect();
     let action = format!("{} replaces the data on", contents.summary());
     Loss { domain: name, action: &action, items: &names }.confirm_intended(context)?;
-    for (index, part, lacking) in &mut targets {
+    for Target { index, part, lacking } in &mut targets {
         *lacking = Lacking::find(work, part, (contents.volumes[*index].bytes, source.hashes(*index)))?;
         source.check(*index, &lacking.wanted)?;
     }
+
     // A half becomes its mirror's only current copy. The guest resyncs the other halves when it runs again.
-    for (_, half, _) in targets.iter().filter(|(_, part, _)| part.half.is_some()) {
-        context.vg_tool.accept_stale(
-            &Use::alone(half.saved.copies[0].clone()),
-            &format!("restored: {}", contents.summary()),
-            None,
-        )?;
+    for target in targets.iter().filter(|target| target.part.half.is_some()) {
+        let half = Use::alone(target.part.saved.copies[0].clone());
+        context.vg_tool.accept_stale(&half, &format!("restored: {}", contents.summary()), None)?;
     }
     context.vg_tool.change("lvchange", &["--addtag", UNFINISHED], &names)?;
     source.rewind()?;
-    for (index, part, mut lacking) in targets {
+    for Target { index, part, mut lacking } in targets {
         lacking.spread(work, part, (contents.volumes[index].bytes, source.hashes(index)))?;
         source.write(index, &lacking.wanted, &part.saved.copies[..1], |_| true)?;
     }
     context.vg_tool.change("lvchange", &["--deltag", UNFINISHED], &names)?;
+
     // With --only, the user knows that the other disks stay.
     if chosen.len() == contents.volumes.len() {
         for volume in plan.parts.iter().map(|part| part.saved.copies[0].to_string()).filter(|it| !names.contains(it)) {
@@ -86,13 +86,28 @@ pub fn restore(work: &Work<'_>, source: &mut Source<'_>, name: &str, chosen: &[u
     Ok(format!("{name}: has the data of {} again: xen-domctl create {name}", contents.summary()))
 }
 
+/// Refuses a domain that runs, is to run, is saved or is protected.
+fn check_stopped(cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
+    cluster.catch_up()?;
+    if cluster.saved(name)?.is_some() {
+        bail!(No(format!("{name}: is saved: resume it with xen-domctl restore, and shut it down first")));
+    }
+    cluster.refuse_protected(name, "being overwritten")?;
+    let is_kept = cluster.enrolment(name, false)?.is_some_and(|enrolled| enrolled.value.state == Wanted::Up);
+    if is_kept || cluster.holder(name)?.is_some() {
+        bail!(No(format!("{name}: is not stopped: shut it down first")));
+    }
+    Ok(())
+}
+
 /// The domain's present disk that a volume of the backup belongs to. Any half of a mirror can take the data of another one.
 /// Volumes may have got other names, so its `id` goes first. `ids` are those of the whole backup.
 fn target<'a>(parts: &'a [Part], saved: &Saved, id: Option<&String>, ids: &[String]) -> Result<&'a Part, String> {
     let names = Vec::from_iter(saved.copies.iter().map(ToString::to_string)).join(" and ");
     let is_known = |it: &Part| it.ids.iter().any(|own| ids.contains(own));
     let has_name = |it: &&Part| !is_known(it) && it.saved.copies.iter().any(|own| saved.copies.contains(own));
-    match parts.iter().find(|part| id.is_some_and(|id| part.ids.contains(id))).or_else(|| parts.iter().find(has_name)) {
+    let by_id = parts.iter().find(|part| id.is_some_and(|id| part.ids.contains(id)));
+    match by_id.or_else(|| parts.iter().find(has_name)) {
         None => Err(format!("the backup has {names}, which is no longer a volume of the domain")),
         // Without a record, nothing would make the guest resync the half that is not overwritten.
         Some(part) if part.half.is_some() != (saved.copies.len() > 1) => {

@@ -31,12 +31,14 @@ impl Lacking {
         let (disk, mut wanted) = (work::open(name, false)?, Vec::new());
         for (span, known) in spans(bytes).zip(hashes) {
             work.check()?;
-            work::show(name, span.0, bytes);
+            work::show_progress(name, span.0, bytes);
             let has_it = match &mirror {
                 Some(mirror) => mirror.read(span).is_some_and(|legs| legs.iter().all(|leg| hash(leg) == *known)),
                 None => read_if_right(&disk, span, known).is_some(),
             };
-            wanted.extend((!has_it).then_some(number_at(span.0)));
+            if !has_it {
+                wanted.push(number_at(span.0));
+            }
         }
         log(format_args!("{name}: {} of {} MiB differ from the backup", wanted.len(), hashes.len()));
         Ok(Self { wanted: Some(wanted), has_unseen_leg: part.has_legs && mirror.is_none() })
@@ -44,14 +46,19 @@ impl Lacking {
 
     /// Writes the pieces that the volume has to it again, if only that can bring them to all its legs.
     pub fn spread(&mut self, work: &Work<'_>, part: &Part, (bytes, hashes): Backed<'_>) -> anyhow::Result<()> {
-        let (true, Some(hashes), Some(wanted)) = (self.has_unseen_leg, hashes, &mut self.wanted) else { return Ok(()) };
+        if !self.has_unseen_leg {
+            return Ok(());
+        }
+        let (Some(hashes), Some(wanted)) = (hashes, &mut self.wanted) else { return Ok(()) };
         let (name, mut more) = (&part.saved.copies[0], Vec::new());
         log(format_args!("{name}: the whole volume is written, because its copies cannot be compared"));
         let disk = work::open(name, true)?;
-        for (span, known) in spans(bytes).zip(hashes).filter(|(it, _)| wanted.binary_search(&number_at(it.0)).is_err())
-        {
+        for (span, known) in spans(bytes).zip(hashes) {
+            if wanted.binary_search(&number_at(span.0)).is_ok() {
+                continue;
+            }
             work.check()?;
-            work::show(name, span.0, bytes);
+            work::show_progress(name, span.0, bytes);
             match read_if_right(&disk, span, known) {
                 Some(piece) => disk.write(span.0, &piece).with_context(|| format!("{name}: cannot be written"))?,
                 None => more.push(number_at(span.0)),

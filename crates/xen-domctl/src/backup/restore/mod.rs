@@ -34,26 +34,36 @@ use source::{Place, Source};
 /// # Errors
 /// [`No`]: the backup is damaged or missing, or a name is in use.
 pub fn restore(args: &Restore) -> anyhow::Result<Exit> {
-    args.extract.as_deref().map_or(Ok(()), extract::check)?;
+    if let Some(path) = &args.extract {
+        extract::check(path)?;
+    }
     if let Some(name) = &args.name {
-        check_name(name).map_err(anyhow::Error::msg).and_then(|()| needs_root())?;
+        check_name(name).map_err(anyhow::Error::msg)?;
+        needs_root()?;
     }
     let context = Context { is_confirmed: args.yes, ..super::context()? };
     let input = args.input.clone().unwrap_or_default();
-    let job = |work: &Work<'_>| {
+    let done = Work::run(&context, |work| {
         if args.restic || args.list {
-            return from_restic(work, args, &input.to_string_lossy());
+            from_restic(work, args, &input.to_string_lossy())
+        } else {
+            from_file(work, args, &input)
         }
-        ensure!(args.cluster.is_none(), "--cluster needs --restic");
-        let is_standard = input == Path::new("-");
-        let is_pipe =
-            is_standard || input.metadata().is_ok_and(|it| it.file_type().is_fifo() || it.file_type().is_char_device());
-        ensure!(!is_pipe || !args.in_place, "--in-place reads the backup twice: name a file");
-        ensure!(!is_pipe || args.extract.is_none(), "--extract cannot read a pipe: name a file");
-        let label = if is_standard { "standard input".into() } else { input.to_string_lossy() };
-        act(work, args, Source::open(work, Place::File(&input), &label, args.salvage)?)
-    };
-    work::exit(&context, Work::run(&context, job))
+    });
+    work::exit(&context, done)
+}
+
+fn from_file(work: &Work<'_>, args: &Restore, input: &Path) -> anyhow::Result<Exit> {
+    ensure!(args.cluster.is_none(), "--cluster needs --restic");
+    let is_standard = input == Path::new("-");
+    let is_pipe =
+        is_standard || input.metadata().is_ok_and(|it| it.file_type().is_fifo() || it.file_type().is_char_device());
+    ensure!(!is_pipe || !args.in_place, "--in-place reads the backup twice: name a file");
+    ensure!(!is_pipe || args.extract.is_none(), "--extract cannot read a pipe: name a file");
+
+    let label = if is_standard { "standard input".into() } else { input.to_string_lossy() };
+    let source = Source::open(work, Place::File(input), &label, args.salvage)?;
+    act(work, args, source)
 }
 
 /// For `xen-domctl rollback`.
@@ -61,7 +71,9 @@ pub fn roll_back(context: &Context, name: &str, device: &Path) -> anyhow::Result
     Work::run(context, |work| {
         let mut source = Source::open(work, Place::File(device), &device.to_string_lossy(), false)?;
         let all = Vec::from_iter(0..source.contents().volumes.len());
-        in_place::restore(work, &mut source, name, &all).map(|message| log(format_args!("{message}")))
+        let message = in_place::restore(work, &mut source, name, &all)?;
+        log(format_args!("{message}"));
+        Ok(())
     })
 }
 
@@ -72,20 +84,22 @@ fn new_folder() -> anyhow::Result<PathBuf> {
 
 fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<Exit> {
     let (context, watch) = (work.context, || work.check());
-    let settings =
-        Some(Settings::of_environment()).filter(Settings::has_repository).map_or_else(|| Settings::read(""), Ok)?;
+    let environment = Settings::of_environment();
+    let settings = if environment.has_repository() { environment } else { Settings::read("")? };
     let restic = Restic::new(&settings, &watch)?;
     restic.skips_cache.set(args.check || args.salvage);
     // A prune would remove packs that restic has already looked up. But a restore needs neither a cluster nor its locks.
     if !args.list {
-        let shared = to_restic::share(work, Purpose::Restore).ok();
+        let shared = to_restic::lock_repository(work, Purpose::Restore).ok();
         work.repository.replace(shared.map(|shared| RepositoryLock::new(shared, Purpose::Restore)));
     }
+
     // The cluster knows a guest by its id, also after a rename. The record is read first, because it is written last.
     let record_of = |name: &str| records::last_seen::<Backup>(context, &keys::backup(name));
     let record = record_of(wanted);
     let mut catalog = restic.retry_uncached(|| Catalog::read(&restic))?;
-    if !catalog.unreadable.is_empty() && !restic.skips_cache.replace(true) {
+    if !catalog.unreadable.is_empty() && !restic.skips_cache.get() {
+        restic.skips_cache.set(true);
         log(format_args!("trying again without restic's cache"));
         catalog = Catalog::read(&restic)?;
     }
@@ -93,12 +107,14 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
         catalog.narrow(cluster);
     }
     if args.list {
-        return list(&catalog, (wanted, &record.guest), args.json);
+        return list(&catalog, wanted, &record.guest, args.json);
     }
+
     let own: Repository = records::last_seen(context, keys::REPOSITORY);
-    let renamed = catalog.hidden_by_name(wanted, &record.guest);
-    let stored =
-        renamed.map_or_else(|| catalog.find(wanted, Some(&own.cluster)), Ok).with_context(|| wanted.to_owned())?;
+    let stored = match catalog.hidden_by_name(wanted, &record.guest) {
+        Some(renamed) => renamed,
+        None => catalog.find(wanted, Some(&own.cluster)).with_context(|| wanted.to_owned())?,
+    };
     let (label, name) = (stored.label(), args.name.as_deref().unwrap_or(wanted));
     let own_record = record_of(name);
     let is_its_own = stored.guest() == Some(&own_record.guest);
@@ -110,6 +126,7 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
             "{wanted}: its newest backup is of another guest of that name: to restore it all the same, name the backup {label}"
         ))
     );
+
     let source = Source::open(work, Place::Restic(&restic, stored), wanted, args.salvage)?;
     if wanted != label {
         let is_ours = args.cluster.as_ref().is_none_or(|cluster| *cluster == own.cluster);
@@ -121,6 +138,7 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
     if catalog.is_suspect(stored) {
         log(format_args!("{label}: is suspect, and may lack writes: see domu-backup(8)"));
     }
+
     // An older backup says nothing about the pieces that only later ones have.
     let is_last = catalog.of_guest(stored.guest().unwrap_or_default()).next_back() == Some(stored)
         && own_record.last_in_restic().is_none_or(|time| time <= source.contents().time);
@@ -142,27 +160,37 @@ fn act<'a>(work: &'a Work<'a>, args: &Restore, mut source: Source<'a>) -> anyhow
         !chosen.is_empty(),
         No(format!("{}: does not have the volume of --only; it has only {}", source.label, names()))
     );
+
     let message = match (&args.extract, &args.name) {
         (Some(path), _) => return extract::print(work, source, path),
         (None, Some(name)) if args.in_place => in_place::restore(work, &mut source, name, &chosen)?,
         (None, Some(name)) => new_domain::restore(work, &mut source, name, &chosen, args)?,
         (None, None) => {
-            chosen.iter().try_for_each(|index| source.check(*index, &source.all(*index)))?;
+            for &index in &chosen {
+                source.check(index, &source.all(index))?;
+            }
             let verdict = if source.is_whole() { "is whole" } else { "is damaged" };
             format!("{}: {verdict}: {}", source.label, source.contents().summary())
         }
     };
-    args.name.iter().for_each(|name| crate::history::typed(work.context, name));
+    if let Some(name) = &args.name {
+        crate::history::typed(work.context, name);
+    }
+
     let lost = source.lost.iter().flat_map(|(index, lost)| lost.lines(&source.contents().volumes[*index]));
     let gap = source.gap.map(|gap| format!("{}: {}", source.label, lost::text_of(gap)));
-    gap.into_iter().chain(lost).chain([message]).try_for_each(|line| writeln!(nines_cli::stdout(), "{line}"))?;
-    if let Some(name) = args.name.as_ref().filter(|_| !source.lost.is_empty()) {
+    for line in gap.into_iter().chain(lost).chain([message]) {
+        writeln!(nines_cli::stdout(), "{line}")?;
+    }
+    if let Some(name) = &args.name
+        && !source.lost.is_empty()
+    {
         log(format_args!("{name}: may have wrong data in the listed ranges: check its file systems and databases"));
     }
     Ok(if source.is_whole() { Exit::Ok } else { Exit::No })
 }
 
-fn list(catalog: &Catalog, (wanted, guest): (&str, &str), json: bool) -> anyhow::Result<Exit> {
+fn list(catalog: &Catalog, wanted: &str, guest: &str, json: bool) -> anyhow::Result<Exit> {
     #[derive(Serialize)]
     struct Line<'a> {
         name: Option<&'a str>,

@@ -26,11 +26,12 @@ pub fn restore(
 ) -> anyhow::Result<String> {
     let (context, contents) = (work.context, source.contents().clone());
     let is_whole = args.only.is_none() && source.gap != Some(Gap::Table);
-    let empty = contents.left_out.iter().filter(|_| is_whole);
+    let empty = if is_whole { &contents.left_out[..] } else { &[] };
     let saved = Vec::from_iter(chosen.iter().map(|index| &contents.volumes[*index]).chain(empty));
     if is_whole {
         check_name_is_free(context, name)?;
     }
+
     let (group, named, disks) = (args.vg.as_deref(), &args.disks[..], Pv::all(context)?);
     let mut places = Places { old_name: &contents.name, name, group, named, disks, ..Places::default() };
     let placed = saved.iter().map(|saved| places.place(saved)).collect::<anyhow::Result<Vec<_>>>()?;
@@ -38,19 +39,23 @@ pub fn restore(
         Vec::from_iter(placed.iter().map(|copies| Vec::from_iter(copies.iter().map(|new| new.volume.clone()))));
     let (making, all) = (Making::of(name)?, Vec::from_iter(placed.into_iter().flatten()));
     work.undo.after(Step::Unmake(making.clone()), || making.create(context, &all))?;
+
     for (index, copies) in chosen.iter().zip(&targets) {
         source.fill(*index, copies)?;
-        match (copies.len() > 1).then(|| members::number(&Vec::from_iter(copies.iter().map(path_of)))) {
-            Some(Err(error)) if source.lost.contains_key(index) => {
+        if copies.len() < 2 {
+            continue;
+        }
+        let paths: Vec<_> = copies.iter().map(path_of).collect();
+        match members::number(&paths) {
+            Err(error) if source.lost.contains_key(index) => {
                 log(format_args!("{error:#}: the data is restored, but the guest has to create its md array again"));
             }
-            numbered => numbered.unwrap_or(Ok(()))?,
+            numbered => numbered?,
         }
     }
-    targets[chosen.len()..]
-        .iter()
-        .flatten()
-        .for_each(|it| log(format_args!("{it}: is empty, because the backup has left it out")));
+    for volume in targets[chosen.len()..].iter().flatten() {
+        log(format_args!("{volume}: is empty, because the backup has left it out"));
+    }
     let volumes = targets.concat();
     let names = Vec::from_iter(volumes.iter().map(Volume::to_string));
     making.deactivate(context)?;

@@ -33,8 +33,11 @@ impl Places<'_> {
             let (volume, mut hosts) = (self.rename(copy, &group), hosts(&self.disks, &group, self.named));
             hosts.retain(|host| host.free > 0);
             ensure!(!hosts.is_empty(), "{group}: has no room for {volume}: see vg-tool pvs");
-            let turn = (saved.host as usize + number) % hosts.len();
-            hosts.rotate_left(if saved.raid1 { 0 } else { turn });
+            if !saved.raid1 {
+                let turn = (saved.host as usize + number) % hosts.len();
+                hosts.rotate_left(turn);
+            }
+
             let taken = |host: &Host| self.taken.get(&(group.clone(), host.name.clone())).copied().unwrap_or(0);
             let free: u64 = hosts.iter().map(|host| host.free.saturating_sub(taken(host))).fold(0, u64::saturating_add);
             ensure!(
@@ -45,7 +48,8 @@ impl Places<'_> {
             );
             hosts.retain(|host| host.free.saturating_sub(taken(host)) >= saved.bytes);
             hosts.sort_by_key(|host| used.contains(&host.name));
-            hosts.truncate(1 + usize::from(saved.raid1));
+            hosts.truncate(if saved.raid1 { 2 } else { 1 });
+
             let is_raid1 = hosts.len() == 2;
             if saved.raid1 && !is_raid1 {
                 log(format_args!(
@@ -57,6 +61,7 @@ impl Places<'_> {
                     volume.lv
                 ));
             }
+
             for host in &hosts {
                 *self.taken.entry((group.clone(), host.name.clone())).or_default() += saved.bytes;
                 used.push(host.name.clone());
@@ -84,13 +89,13 @@ impl Places<'_> {
         })
     }
 
-    /// Not each name of a domain can begin that of a volume, and two groups may have had volumes of one name.
+    /// The usual new name may be invalid for a volume, or taken, because two groups had volumes of the same name.
     fn rename(&mut self, old: &Volume, group: &str) -> Volume {
         let name = self.name;
-        let usual = old
-            .lv
-            .strip_prefix(self.old_name)
-            .map_or_else(|| format!("{name}_{}", old.lv), |end| format!("{name}{end}"));
+        let usual = match old.lv.strip_prefix(self.old_name) {
+            Some(end) => format!("{name}{end}"),
+            None => format!("{name}_{}", old.lv),
+        };
         let is_fit = |it: &Volume| is_fit_name(it) && !self.volumes.contains(it);
         let mut choices =
             [usual.clone(), format!("{usual}_{}", old.vg)].map(|lv| Volume { vg: group.into(), lv }).into_iter();

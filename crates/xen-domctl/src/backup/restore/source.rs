@@ -16,7 +16,7 @@ use backup_store::mount::NoMount;
 use backup_store::pieces::{Hash, INDEX, Index, hash, volume_name};
 use backup_store::remains::{self, Gap};
 use backup_store::restic::{Restic, is_readable};
-use backup_store::{PIECE, TICK, Take, number_at, offset_of, stream};
+use backup_store::{PIECE, Take, WATCH_INTERVAL, number_at, offset_of, stream};
 use nines_cli::{No, log};
 use nines_proto::records::Volume;
 use nix::fcntl::OFlag;
@@ -25,7 +25,7 @@ use super::lost::Lost;
 use crate::backup::undo::Step;
 use crate::backup::work::{self, Work};
 
-const SALVAGE: &str = "domu-restore --salvage goes on after damage, and lists what is lost";
+const SALVAGE_HINT: &str = "domu-restore --salvage goes on after damage, and lists what is lost";
 
 /// The rising numbers of the pieces to read. `None`: the backup is a stream, which is read whole.
 pub type Wanted = Option<Vec<usize>>;
@@ -65,8 +65,8 @@ impl<'a> Source<'a> {
         let mut open = || {
             let mut input: Box<dyn Read> = match place {
                 Place::Restic(restic, stored) if stored.guest().is_some() => {
-                    let index;
-                    (index, gap) = read_index(work, (restic, stored), salvages)?;
+                    let (index, found_gap) = read_index(work, restic, stored, salvages)?;
+                    gap = found_gap;
                     return Ok((index, 0, Data::Pieces(restic, stored)));
                 }
                 Place::Restic(restic, stored) => Box::new(restic.dump(&stored.id, &stream_name(stored))?),
@@ -143,49 +143,67 @@ impl<'a> Source<'a> {
     ) -> anyhow::Result<()> {
         log(format_args!("{}: {} MiB", targets[0], self.contents().volumes[volume].bytes >> 20));
         let disks = targets.iter().map(|target| work::open(target, true)).collect::<anyhow::Result<Vec<_>>>()?;
-        let on_each = |act: &dyn Fn(usize) -> io::Result<()>| {
-            (0..disks.len()).try_for_each(|at| act(at).with_context(|| format!("{}: cannot be written", targets[at])))
-        };
         self.read(volume, wanted, &mut |offset, piece| {
-            if is_needed(piece) { on_each(&|at| disks[at].write(offset, piece)) } else { Ok(()) }
+            if is_needed(piece) {
+                for (disk, target) in disks.iter().zip(targets) {
+                    disk.write(offset, piece).with_context(|| format!("{target}: cannot be written"))?;
+                }
+            }
+            Ok(())
         })?;
-        on_each(&|at| disks[at].sync())
+        for (disk, target) in disks.iter().zip(targets) {
+            disk.sync().with_context(|| format!("{target}: cannot be written"))?;
+        }
+        Ok(())
     }
 
     /// Volumes must be read in their order.
     fn read(&mut self, volume: usize, wanted: &Wanted, take: Take<'_>) -> anyhow::Result<()> {
-        let mut is_taken = true;
-        let take: Take<'_> = &mut |offset, piece| take(offset, piece).inspect_err(|_| is_taken = false);
+        let mut has_taker_failed = false;
+        let take: Take<'_> = &mut |offset, piece| {
+            let taken = take(offset, piece);
+            has_taker_failed |= taken.is_err();
+            taken
+        };
         let read = match self.data {
             Data::Stream(..) => self.read_stream(volume, take),
             Data::Pieces(restic, stored) => {
-                self.fetch((restic, stored), volume, wanted.as_deref().unwrap_or_default(), take)
+                self.fetch(restic, stored, volume, wanted.as_deref().unwrap_or_default(), take)
             }
         };
-        if read.is_err() && is_taken && !self.salvages && self.work.check().is_ok() {
-            log(format_args!("{SALVAGE}"));
+        if read.is_err() && !has_taker_failed && !self.salvages && self.work.check().is_ok() {
+            log(format_args!("{SALVAGE_HINT}"));
         }
         read.with_context(|| self.label.clone())
     }
 
     fn read_stream(&mut self, volume: usize, take: Take<'_>) -> anyhow::Result<()> {
         let Data::Stream(input, next) = &mut self.data else { return Ok(()) };
-        for at in std::mem::replace(next, volume + 1)..=volume {
-            let (saved, mut reached, mut is_taken) = (&self.index.contents.volumes[at], 0, true);
+        let first = *next;
+        *next = volume + 1;
+        // The volumes in front of the wanted one are read and dropped.
+        for at in first..=volume {
+            let saved = &self.index.contents.volumes[at];
+            let mut reached = 0;
+            let mut has_taker_failed = false;
             let read = stream::read_volume(input, saved, &mut |offset, piece| {
-                work::show(&saved.copies[0], offset, saved.bytes);
+                work::show_progress(&saved.copies[0], offset, saved.bytes);
                 reached = offset + piece.len() as u64;
                 self.work.check()?;
-                if at == volume { take(offset, piece).inspect_err(|_| is_taken = false) } else { Ok(()) }
+                let taken = if at == volume { take(offset, piece) } else { Ok(()) };
+                has_taker_failed |= taken.is_err();
+                taken
             });
             match read {
-                Err(error) if self.salvages && is_taken && self.work.check().is_ok() => {
+                Err(error) if self.salvages && !has_taker_failed && self.work.check().is_ok() => {
                     log(format_args!("{}: {error:#}", self.label));
                     // After a failed read, nothing tells where the next volume begins.
                     if !error.is::<No>() {
                         *input = Box::new(io::empty());
                     }
-                    self.lost.extend((at == volume).then_some((at, Lost::Stream { reached })));
+                    if at == volume {
+                        self.lost.insert(at, Lost::Stream { reached });
+                    }
                 }
                 read => read?,
             }
@@ -195,7 +213,8 @@ impl<'a> Source<'a> {
 
     fn fetch(
         &mut self,
-        (restic, stored): (&Restic<'_>, &Stored),
+        restic: &Restic<'_>,
+        stored: &Stored,
         volume: usize,
         numbers: &[usize],
         take: Take<'_>,
@@ -206,10 +225,11 @@ impl<'a> Source<'a> {
             if numbers.binary_search(&number_at(offset)).is_err() {
                 return Ok(());
             }
-            work::show(&index.contents.volumes[volume].copies[0], offset_of(done), offset_of(numbers.len()));
+            work::show_progress(&index.contents.volumes[volume].copies[0], offset_of(done), offset_of(numbers.len()));
             done += 1;
             take(offset, piece)
         };
+
         let (folder, has_gap, has_mounted) = (&mount_point(work)?, self.gap.is_some(), &self.has_mounted);
         self.lost.remove(&volume);
         let fetch = Fetch { restic, stored, index, volume, folder, salvages, has_gap, has_mounted };
@@ -220,14 +240,21 @@ impl<'a> Source<'a> {
                     index.read_volume(volume, &mut restic.dump(&stored.id, &volume_name(volume))?, &mut watched)
                 })
             }
-            lost => lost.map(|lost| self.lost.extend((!lost.is_empty()).then_some((volume, Lost::Pieces(lost))))),
+            Err(error) => Err(error),
+            Ok(lost) => {
+                if !lost.is_empty() {
+                    self.lost.insert(volume, Lost::Pieces(lost));
+                }
+                Ok(())
+            }
         }
     }
 }
 
 fn read_index(
     work: &Work<'_>,
-    (restic, stored): (&Restic<'_>, &Stored),
+    restic: &Restic<'_>,
+    stored: &Stored,
     salvages: bool,
 ) -> anyhow::Result<(Index, Option<Gap>)> {
     match restic.retry_uncached(|| Index::read(&mut restic.dump(&stored.id, INDEX)?)) {
@@ -235,7 +262,7 @@ fn read_index(
         Err(error) if work.check().is_err() => Err(error),
         Err(_) if salvages => remains::read(restic, stored, &mount_point(work)?),
         Err(error) => {
-            log(format_args!("{SALVAGE}"));
+            log(format_args!("{SALVAGE_HINT}"));
             Err(error)
         }
     }
@@ -247,13 +274,16 @@ fn mount_point(work: &Work<'_>) -> anyhow::Result<PathBuf> {
     Ok(folder)
 }
 
-/// The file in which version 0.3.0 has stored a backup.
+/// The only file of a snapshot that has a whole stream, as those of 0.3.0 have.
 pub fn stream_name(stored: &Stored) -> String {
     format!("{}.backup", stored.name().unwrap_or_default())
 }
 
 /// A file or a pipe whose reader notices a signal.
-struct Watched<'a>(&'a Work<'a>, File);
+struct Watched<'a> {
+    work: &'a Work<'a>,
+    file: File,
+}
 
 impl<'a> Watched<'a> {
     fn open(work: &'a Work<'a>, path: &Path) -> anyhow::Result<Self> {
@@ -266,15 +296,15 @@ impl<'a> Watched<'a> {
             File::options().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(path)?
         };
         ensure!(!file.is_terminal(), "a backup is not read from a terminal: name a file");
-        Ok(Self(work, file))
+        Ok(Self { work, file })
     }
 }
 
 impl Read for Watched<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while !is_readable(&self.1, TICK)? {
-            self.0.check().map_err(io::Error::other)?;
+        while !is_readable(&self.file, WATCH_INTERVAL)? {
+            self.work.check().map_err(io::Error::other)?;
         }
-        self.1.read(buffer)
+        self.file.read(buffer)
     }
 }

@@ -53,12 +53,17 @@ fn write(out: &mut impl Write, domain: &str, record: &Record, volumes: &[Volume]
             State::Missing(why) => writeln!(out, "{domain}: {name} cannot be read now: {why}")?,
             State::Member(member) if has_partner(volume) => {
                 mirrored.push(name);
-                partly.extend((member.unmirrored > 0).then_some(name));
-                no_bitmap.extend(member.parts().any(|part| !part.has_bitmap).then_some(name));
+                if member.unmirrored > 0 {
+                    partly.push(name);
+                }
+                if member.parts().any(|part| !part.has_bitmap) {
+                    no_bitmap.push(name);
+                }
             }
             _ => singles.push(name),
         }
     }
+
     if !singles.is_empty() && gets_copies {
         writeln!(out, "{domain}: its host is to mirror {} while it runs: see xen-domctl copies", singles.join(", "))?;
     } else if !singles.is_empty() {
@@ -69,8 +74,9 @@ fn write(out: &mut impl Write, domain: &str, record: &Record, volumes: &[Volume]
     if mirrored.is_empty() {
         return Ok(());
     }
+
     writeln!(out, "{domain}: is mirrored on {}", mirrored.join(", "))?;
-    let is_unrecorded = |id: &str| record.is_single(id) || !record.has(id) && noted_at(domain).is_some();
+    let is_unrecorded = |id: &str| record.is_single(id) || (!record.has(id) && noted_at(domain).is_some());
     if volumes.iter().any(|volume| has_partner(volume) && is_unrecorded(&volume.id)) {
         writeln!(out, "{domain}: has made a mirror after its start, or has started without vg-keeper")?;
         writeln!(out, "  Shut it down and create it again, so that its copies are recorded.")?;
@@ -87,6 +93,7 @@ fn write(out: &mut impl Write, domain: &str, record: &Record, volumes: &[Volume]
     if !no_bitmap.is_empty() {
         writeln!(out, "{domain}: needs a bitmap on {} to take a disk back\n{BITMAP}", no_bitmap.join(", "))?;
     }
+
     let latest = record.copies.iter().filter_map(|copy| Some((copy.since, copy.taken_back?))).max();
     match latest {
         Some((_, true)) => writeln!(out, "{domain}: heals by itself: it has taken a returned disk back"),

@@ -52,6 +52,7 @@ pub fn are_wanted(
     if !homes.any(|home| situation.nodes.contains_key(home)) {
         return Ok(false);
     }
+
     let record = Entry::get(&mut cluster.client, &domain.name).map_err(anyhow::Error::msg)?.map(|entry| entry.record);
     let is_half = |id: &str| record.as_ref().is_some_and(|record| record.copy(id).is_some());
     let mut volumes = inactive::volumes(domain, &plain)?;
@@ -59,17 +60,18 @@ pub fn are_wanted(
     if volumes.is_empty() {
         return Ok(false);
     }
+
     let disks = Disks::read(&context.vg_tool, situation)?;
     let sizes: Vec<Size> = context.vg_tool.report("lvs", "lv_full_name,lv_size")?;
     let hosts = || situation.nodes.keys().map(String::as_str);
     let mut singles = Vec::new();
-    for Size { lv_full_name, lv_size } in
-        sizes.iter().filter(|row| volumes.iter().any(|it| it.name == row.lv_full_name))
-    {
+    let is_single = |row: &&Size| volumes.iter().any(|volume| volume.name == row.lv_full_name);
+    for Size { lv_full_name, lv_size } in sizes.iter().filter(is_single) {
         let homes = hosts().filter(|host| disks.of_host(host).any(|disk| disk.volumes.contains(lv_full_name)));
         let group = lv_full_name.split('/').next().unwrap_or_default();
         singles.push(Single { group, bytes: lv_size.parse()?, homes: homes.collect() });
     }
+
     let places = singles.iter().flat_map(|single| hosts().map(|host| (single.group, host)));
     let free = places.map(|(group, host)| ((group, host), disks.free_bytes(group, host))).collect();
     let has_room = all_fit(singles, free);
@@ -104,7 +106,10 @@ fn shared<'a>(domain: &Domain, surveyed: &'a [Surveyed]) -> Option<&'a Surveyed>
 
 /// Refuses `--copies` for a domain that shares a volume. A volume that its host mirrors is active on one host only.
 pub fn check(domain: &Domain, surveyed: &[Surveyed], enrolment: &Enrolment) -> Result<(), No> {
-    match shared(domain, surveyed).filter(|_| enrolment.copies.is_some_and(|copies| copies > 1)) {
+    if enrolment.copies.is_none_or(|copies| copies <= 1) {
+        return Ok(());
+    }
+    match shared(domain, surveyed) {
         None => Ok(()),
         Some(Surveyed { on, .. }) => Err(No(format!(
             "{}: --copies would mirror {}, which other hosts may use too; use vg-tool lvconvert -m for the other volumes",

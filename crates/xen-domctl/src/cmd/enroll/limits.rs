@@ -17,9 +17,8 @@ pub fn check(client: &mut Client, situation: &Situation, name: &str, disks: &[Su
         return Err(No(format!("{name}: is not enrolled: {why}; remove a guest or a volume first")).into());
     }
     for (host, known) in situation.nodes.iter().filter(|(host, _)| situation.is_member(host)) {
-        if let Some(defect) =
-            known.report.iter().flat_map(|it| &it.value.defects).find(|defect| defect.cause == DefectCause::HostFull)
-        {
+        let mut defects = known.report.iter().flat_map(|report| &report.value.defects);
+        if let Some(defect) = defects.find(|defect| defect.cause == DefectCause::HostFull) {
             let why =
                 format!("on {host}, {}, and a failover must find room there; see {}", defect.what, defect.command);
             return Err(No(format!("{name}: is not enrolled: {}", clean(&why))).into());

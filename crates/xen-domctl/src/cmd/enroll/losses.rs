@@ -35,13 +35,16 @@ pub fn confirm_replacement(
     let bare_disks = paths.filter(|path| path.starts_with(AOE)).map(|path| path.display().to_string());
     let disks: Vec<_> = volumes.into_iter().chain(bare_disks).collect();
     let mut items: Vec<_> = disks.iter().map(|disk| format!("its disk {disk}")).collect();
+
     let mut advice = String::new();
     if former.edited {
         // Nobody knows which of the differences are due to `set`, and which to an edit of the file.
         let changes = enrolled.map(|enrolled| differences(&enrolled, domain, &[]));
         let told = changes.map(|all| all.iter().map(undone).collect::<Vec<_>>().join(", "));
         let told = told.unwrap_or_else(|| "all".into());
-        items.extend((!told.is_empty()).then(|| format!("what was changed with xen-domctl set: {told}")));
+        if !told.is_empty() {
+            items.push(format!("what was changed with xen-domctl set: {told}"));
+        }
         advice = format!(", or keep those changes: `xen-domctl show --file {name} >{path}' updates that file");
     }
     Loss { domain: name, action: &format!("{path} takes away"), items: &items }.confirm_incidental(context, &advice)
@@ -62,7 +65,12 @@ fn parse(text: &str) -> Option<Domain> {
 pub fn settings(name: &str, enrolment: &Enrolment) -> Vec<String> {
     let own_file = file_of(name).and_then(|path| xen_host::notes::read_bounded(&path).ok());
     let is_on_file = own_file.is_some_and(|bytes| as_enrolled(&nines_cli::decode(&bytes)) == enrolment.file);
-    let changes = format!("what was changed with xen-domctl set, which `xen-domctl show --file {name}' prints");
-    let options = typed(&Enrolment { copies: enrolment.copies.filter(|copies| *copies != 2), ..enrolment.clone() });
-    (enrolment.edited && !is_on_file).then_some(changes).into_iter().chain(options).collect()
+    let mut items = Vec::new();
+    if enrolment.edited && !is_on_file {
+        items.push(format!("what was changed with xen-domctl set, which `xen-domctl show --file {name}' prints"));
+    }
+    // Two copies are the default.
+    let without_default = Enrolment { copies: enrolment.copies.filter(|copies| *copies != 2), ..enrolment.clone() };
+    items.extend(typed(&without_default));
+    items
 }

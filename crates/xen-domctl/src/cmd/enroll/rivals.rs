@@ -27,6 +27,7 @@ pub fn refuse(
         Some(why) => Err(No(format!("{name}: not enrolled: {why} {told}"))),
         None => Ok(()),
     };
+
     let started = cluster.records()?;
     for (other, record) in started.iter().filter(|(other, _)| *other != name) {
         if let Some(holder) = situation.held.get(other) {
@@ -35,13 +36,16 @@ pub fn refuse(
             refuse(&record.value, format!("{other}, which is {}", saved.told()))?;
         }
     }
+
     // Enrolled files that cannot be parsed here are skipped, because they cannot start a domain either.
     let others = situation.domains.iter().filter(|(other, _)| *other != name);
     let read = |file: &str| notes::parse(file.as_bytes(), Path::new(""), |_| true).ok();
     let others: Vec<_> = others.filter_map(|(_, enrolled)| read(&enrolled.value.file)).collect();
     for (other, volumes) in others.iter().zip(context.vg_tool.uses_of_each(&others)?) {
         let mut record = entry_of(other, volumes);
-        if let Some(last) = started.get(&other.name).filter(|_| record.uuid.is_empty()) {
+        if record.uuid.is_empty()
+            && let Some(last) = started.get(&other.name)
+        {
             record.uuid.clone_from(&last.value.uuid);
         }
         refuse(&record, format!("{}, which is enrolled; change the file, or unenroll that one", other.name))?;
@@ -57,7 +61,7 @@ fn shared(own: &Registration, other: &Registration) -> Option<String> {
     if let Some((path, _)) = own.disks.iter().find(is_taken) {
         return Some(format!("its disk {path} belongs to"));
     }
-    // Cards on different bridges may have the same address. A card without a bridge may be on any bridge.
+    // NICs on different bridges may have the same address. A NIC without a bridge may be on any bridge.
     let is_near = |one: &str, other: &str| one == other || one.is_empty() || other.is_empty();
     let (mac, _) =
         own.cards.iter().find(|(mac, bridge)| other.cards.get(*mac).is_some_and(|taken| is_near(bridge, taken)))?;

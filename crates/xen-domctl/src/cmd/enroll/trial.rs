@@ -13,16 +13,16 @@ use xen_host::domain::Domain;
 
 use crate::context::Context;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const XL_TIMEOUT: Duration = Duration::from_secs(60);
 /// If xl refuses this too, the fault is the host's.
-const SOUND: &str = "name = \"trial\"\nkernel = \"/dev/null\"\n";
+const VALID_FILE: &str = "name = \"trial\"\nkernel = \"/dev/null\"\n";
 
 pub fn check(context: &Context, domain: &Domain) -> anyhow::Result<()> {
     let name = &domain.name;
     domain.check_buildable().map_err(|why| No(format!("{name}: {}", clean(&why))))?;
     match objection(context, &domain.to_xl()) {
         Ok(None) => {}
-        Ok(Some(why)) if matches!(objection(context, SOUND), Ok(None)) => {
+        Ok(Some(why)) if matches!(objection(context, VALID_FILE), Ok(None)) => {
             bail!(No(format!(
                 "{name}: could not start with these settings, so nothing is changed: xl says: {}",
                 clean(&why)
@@ -39,6 +39,6 @@ fn objection(context: &Context, text: &str) -> anyhow::Result<Option<String>> {
     file.write_all(text.as_bytes())?;
     let mut command = context.xl.program.command(&["-N", "create", "/proc/self/fd/0"]);
     let mut xl = Running::start(command.stdin(file).stdout(Stdio::null()).stderr(Stdio::piped()), Vec::new(), 0)?;
-    let status = xl.wait(Instant::now() + LIMIT)?.context("xl does not answer")?;
-    Ok((!status.success()).then(|| xl.last_line()))
+    let status = xl.wait(Instant::now() + XL_TIMEOUT)?.context("xl does not answer")?;
+    Ok(if status.success() { None } else { Some(xl.last_line()) })
 }

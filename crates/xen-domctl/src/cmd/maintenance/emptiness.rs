@@ -67,22 +67,25 @@ pub fn show(cluster: &mut Cluster, node: &str, json: bool) -> anyhow::Result<Exi
     if json {
         writeln!(out, "{}", serde_json::to_string(&answer)?)?;
     } else {
-        answer.lines().iter().try_for_each(|line| writeln!(out, "{}", clean(line)))?;
+        for line in answer.lines() {
+            writeln!(out, "{}", clean(&line))?;
+        }
     }
     Ok(if answer.empty { Exit::Ok } else { Exit::No })
 }
 
 impl Emptiness {
     pub fn of(cluster: &mut Cluster, node: &str) -> anyhow::Result<Self> {
-        let mut answer = look(cluster, node)?.0;
-        if answer.on && answer.domains.iter().all(|domain| domain.state == State::Arrives) {
-            // Remaining domains can be listed without quorum. But to report an empty host, the locks must be up to date.
-            cluster.catch_up()?;
-            let situation;
-            (answer, situation) = look(cluster, node)?;
-            answer.needed = needed(cluster, &situation, node)?;
-            answer.empty = answer.on && answer.domains.is_empty() && answer.needed.is_empty();
+        let (answer, _) = read_domains(cluster, node)?;
+        if !answer.on || answer.domains.iter().any(|domain| domain.state != State::Arrives) {
+            return Ok(answer);
         }
+
+        // Remaining domains can be listed without quorum. But to report an empty host, the locks must be up to date.
+        cluster.catch_up()?;
+        let (mut answer, situation) = read_domains(cluster, node)?;
+        answer.needed = needed(cluster, &situation, node)?;
+        answer.empty = answer.on && answer.domains.is_empty() && answer.needed.is_empty();
         Ok(answer)
     }
 
@@ -110,7 +113,8 @@ impl Emptiness {
     }
 }
 
-fn look(cluster: &mut Cluster, node: &str) -> anyhow::Result<(Emptiness, Situation)> {
+/// The answer without `needed` and `empty`, and the situation that it comes from.
+fn read_domains(cluster: &mut Cluster, node: &str) -> anyhow::Result<(Emptiness, Situation)> {
     // An accepted offer becomes a lock. Reading offers before locks cannot miss a domain that arrives in between.
     let offers = cluster.domains()?;
     let situation = cluster.with_fencing()?;
@@ -136,8 +140,9 @@ fn look(cluster: &mut Cluster, node: &str) -> anyhow::Result<(Emptiness, Situati
             Listed { name: name.clone(), state, why }
         }));
     }
+
     // Only root can read the folder. Other users get the answer without the migrations.
-    let run = (situation.node == node).then(RunDir::open).and_then(Result::ok);
+    let run = if situation.node == node { RunDir::open().ok() } else { None };
     let migrations = run.and_then(|run| migrations(&run).ok()).unwrap_or_default();
     let (on, lasting) = (maintenance.on, maintenance.on && maintenance.lasting);
     Ok((Emptiness { node: node.into(), on, lasting, empty: false, domains, needed: Vec::new(), migrations }, situation))
@@ -179,6 +184,7 @@ pub fn last_copy(situation: &Situation, domain: &str, volume: &str) -> Option<St
 fn needed(cluster: &mut Cluster, situation: &Situation, node: &str) -> anyhow::Result<Vec<Needed>> {
     let unknown = |why| Needed { why: format!("{why}; its volumes may be on this host's disks"), ..Needed::default() };
     let mut needed: Vec<_> = copies::entries(&mut cluster.client)?.1.into_iter().map(unknown).collect();
+
     let stops = situation.stops_without(node);
     let advice = match situation.going_before(node).first() {
         Some(first) => format!("{first} is in maintenance too, and goes first"),
@@ -198,6 +204,7 @@ fn needed(cluster: &mut Cluster, situation: &Situation, node: &str) -> anyhow::R
         let (vote, unknown) = (*gap == Gap::Stall, matches!(gap, Gap::UnknownHome(_)));
         needed.push(Needed { why: format!("{domain}: {why}"), passing: false, vote, unknown });
     }
+
     for (domain, copies) in situation.copies.iter().filter(|(domain, _)| situation.held.contains_key(*domain)) {
         let is_last = |copy: &Copy| stops.iter().any(|it| it.gap == Gap::Data(copy.volume.clone()));
         for copy in copies.iter().filter(|copy| copy.is_in_sync() && copy.home == node && !is_last(copy)) {

@@ -19,6 +19,7 @@ pub fn evacuate(context: &Context, node: &str, dry_run: bool) -> anyhow::Result<
     if host.report.is_none() && node != situation.node {
         return Err(No(format!("{node}: xen-keeper has not run there, so its disks are unknown")).into());
     }
+
     let (vg_tool, disks) = (&context.vg_tool, Disks::read(&context.vg_tool, &situation)?);
     let stays = |other: &str| other != node && !situation.is_in_maintenance(other);
     let (own, mut moves, mut out) = (disks.of_host(node).collect::<Vec<_>>(), Vec::new(), nines_cli::stdout());
@@ -34,11 +35,15 @@ pub fn evacuate(context: &Context, node: &str, dry_run: bool) -> anyhow::Result<
         writeln!(out, "{}: moves afterwards", clean(domain))?;
     }
     out.flush()?;
+
     // Do a test run of all moves first, so that nothing changes unless all data fits.
-    moves.iter().try_for_each(|disks| vg_tool.try_out("pvmove", disks))?;
+    for arguments in &moves {
+        vg_tool.try_out("pvmove", arguments)?;
+    }
     if dry_run {
         return Ok(());
     }
+
     for disk in own.iter().filter(|disk| disks.free(disk.group, |_| true).contains(&disk.path)) {
         vg_tool.run_shown(&["pvchange", "--quiet", "--allocatable", "n", "--", disk.path])?;
         log(format_args!(
@@ -46,7 +51,9 @@ pub fn evacuate(context: &Context, node: &str, dry_run: bool) -> anyhow::Result<
             disk.path
         ));
     }
-    moves.iter().try_for_each(|disks| vg_tool.run_shown(&[&["pvmove"], &disks[..]].concat()))?;
+    for arguments in &moves {
+        vg_tool.run_shown(&[&["pvmove"], &arguments[..]].concat())?;
+    }
     let steps: String = own.iter().map(|disk| format!("vg-tool vgreduce {} {}; ", disk.group, disk.path)).collect();
     log(format_args!(
         "{node}: its disks are empty; when its domains have left: {steps}then on {node}: cluster-leave --remove"

@@ -70,6 +70,7 @@ pub fn maintenance(context: &Context, order: &Order) -> anyhow::Result<Exit> {
             return reboot::check(&mut cluster, &situation, node);
         }
         let Some(switch) = order.switch else { return show(&mut cluster, node, order.json) };
+
         let former = host.maintenance.clone().unwrap_or_default();
         let mut now = former.value.clone();
         // node-drain never ends a maintenance that a person has begun; only a person can end it.
@@ -81,12 +82,14 @@ pub fn maintenance(context: &Context, order: &Order) -> anyhow::Result<Exit> {
         }
         if switch == Switch::On {
             // Remove failed moves from the list, so that the keeper tries them again.
-            now.moves.retain(|domain, moved| situation.is_on(domain, &moved.to) || !begins && moved.failed.is_empty());
+            now.moves
+                .retain(|domain, moved| situation.is_on(domain, &moved.to) || (!begins && moved.failed.is_empty()));
         }
         if now == former.value {
             return Ok(Exit::Ok);
         }
-        let value = (now.on || !now.moves.is_empty()).then(|| serde_json::to_string(&now)).transpose()?;
+
+        let value = if now.on || !now.moves.is_empty() { Some(serde_json::to_string(&now)?) } else { None };
         if cluster.replace(keys::maintenance(node), value, former.revision)? {
             if begins {
                 // The backups of other hosts may read this host's disks, or have their snapshots there.
@@ -136,8 +139,9 @@ impl Cluster {
             else {
                 return Ok(());
             };
-            let moved = value.moves.remove(name);
-            value.moves.extend(moved.map(|moved| (to.to_owned(), moved)));
+            if let Some(moved) = value.moves.remove(name) {
+                value.moves.insert(to.to_owned(), moved);
+            }
             self.replace(keys::maintenance(&node), Some(serde_json::to_string(&value)?), revision)?;
         }
     }
@@ -151,7 +155,9 @@ fn tell_forecast(situation: &Situation, node: &str) {
     vacated.copies.clear();
     let stalls = vacated.stops_without(node);
     forecast.stops.retain(|stop| stop.gap != Gap::Stall || stalls.contains(stop));
-    forecast.lines().iter().for_each(|line| log(format_args!("without {node}: {}", clean(line))));
+    for line in forecast.lines() {
+        log(format_args!("without {node}: {}", clean(&line)));
+    }
 }
 
 /// Refuses the maintenance of a host that has the only in-sync copy of a running domain's data.

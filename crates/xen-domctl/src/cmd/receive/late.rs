@@ -13,7 +13,7 @@ use crate::cluster::conf;
 use crate::context::Context;
 
 /// Time between two tries, in milliseconds.
-const AGAIN: u16 = 1000;
+const RETRY_DELAY_MS: u16 = 1000;
 
 /// Repeats `attempt` while it fails with [`NotYet`]. `None`: a signal asks this program to end.
 ///
@@ -22,7 +22,7 @@ const AGAIN: u16 = 1000;
 pub fn wait_for<T>(context: &Context, attempt: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<Option<T>> {
     wait_until_there(attempt, || {
         let signals = &mut [PollFd::new(context.signals.as_fd(), PollFlags::POLLIN)];
-        Ok(poll(signals, PollTimeout::from(AGAIN)).context("poll")? == 0)
+        Ok(poll(signals, PollTimeout::from(RETRY_DELAY_MS)).context("poll")? == 0)
     })
 }
 

@@ -34,7 +34,7 @@ const MAX_MIGRATIONS: usize = 4;
 /// At most this many commands of other hosts run at a time. A console may stay open for days.
 const MAX_COMMANDS: usize = 64;
 /// Delay after a failed accept(2).
-const REST: Duration = Duration::from_millis(200);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 #[derive(Debug, clap::Args)]
 pub struct Options {
@@ -63,6 +63,7 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
     xendomains::warn();
     let run = RunDir::open()?;
     let swept = sweep(context, &run);
+
     let address = SocketAddr::new(options.listen.unwrap_or(own_address), options.port);
     let Some(listener) = late::wait_for(context, || late::listen(address))? else { return Ok(Exit::Ok) };
     let mut listeners = vec![listener];
@@ -76,7 +77,9 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
     }
     Ready::new(options.ready_fd).announce().context("ready-fd")?;
 
-    let (lobby, [migrations, commands]) = (Lobby::default(), [const { AtomicUsize::new(0) }; 2]);
+    let lobby = Lobby::default();
+    let migrations = AtomicUsize::new(0);
+    let commands = AtomicUsize::new(0);
     // Every migration watches the read end of this pipe. Closing the write end tells them that the daemon is ending.
     let (stopped, stop) = io::pipe()?;
     let server = Server { socket: context.socket.as_deref(), files: &options.session, stopped: stopped.as_fd() };
@@ -86,6 +89,7 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
             let later = || sweep_later(context, &run, &stopped);
             thread::Builder::new().name("sweep".into()).spawn_scoped(scope, later)?;
         }
+
         let mut pulse = Pulse::start("xen-receive", context.socket.as_deref());
         while let Some(listener) = next_caller(context, &mut listeners, &mut pulse) {
             let (stream, peer) = match listener.accept() {
@@ -95,7 +99,7 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
                     if error.kind() != io::ErrorKind::WouldBlock {
                         warn_of_stranger(format_args!("{address}: {error}"));
                         // Sleep to avoid a busy loop: the connection stays queued until a descriptor is free.
-                        thread::sleep(REST);
+                        thread::sleep(ACCEPT_RETRY_DELAY);
                     }
                     continue;
                 }
@@ -104,16 +108,19 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
                 warn_of_stranger(format_args!("{peer}: refused: no file descriptor is left"));
                 continue;
             };
-            let (keys, migrations, commands, server, stopped) = (keys(), &migrations, &commands, &server, &stopped);
+
+            let keys = keys();
+            let (migrations, commands, server, stopped) = (&migrations, &commands, &server, &stopped);
             let node = node.clone();
             let handler = move || {
-                let greeted = match keys.and_then(|keys| greet((stream, seat), peer, &keys, node)) {
+                let greeted = match keys.and_then(|keys| greet(stream, seat, peer, &keys, node)) {
                     Ok(Some(greeted)) => greeted,
                     Ok(None) => return,
                     Err(error) => return warn_of_stranger(format_args!("{error:#}")),
                 };
                 let served = if greeted.hello.version == remote::VERSION {
-                    let (slot, Greeted { session, hello, .. }) = (Slot::take(commands, MAX_COMMANDS), greeted);
+                    let slot = Slot::take(commands, MAX_COMMANDS);
+                    let Greeted { session, hello, .. } = greeted;
                     let served = server.serve(session, &hello, slot.is_some());
                     served.with_context(|| format!("{}: cannot serve a command from {peer}", hello.domain))
                 } else {
@@ -127,6 +134,7 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
                 warn_of_stranger(format_args!("{peer}: refused: {error}"));
             }
         }
+
         pulse.end();
         lobby.clear();
         drop(stop);
@@ -145,7 +153,10 @@ fn next_caller<'a>(context: &Context, listeners: &'a mut [TcpListener], pulse: &
     while !poll_until(&mut fds, Some(Instant::now() + Pulse::LONGEST_WAIT)).ok()? {
         pulse.beat();
     }
-    listeners.get(fds.iter().position(|fd| fd.any().unwrap_or(false))?.checked_sub(1)?)
+    match fds.iter().position(|fd| fd.any().unwrap_or(false))? {
+        0 => None,
+        ready => listeners.get(ready - 1),
+    }
 }
 
 /// One slot of a counting semaphore. Dropping the value frees the slot.
@@ -174,7 +185,8 @@ struct Greeted {
 /// Authenticates a connection, and exchanges the greetings. Until then, nothing is asked of cluster-join for the caller.
 /// `None`: the caller has only tried the port.
 fn greet(
-    (stream, _seat): (TcpStream, Seat),
+    stream: TcpStream,
+    _seat: Seat,
     peer: SocketAddr,
     keys: &Keyring,
     node: String,

@@ -44,14 +44,20 @@ impl Server<'_> {
             bail!("protocol error: the session does not begin with a command");
         };
         link::established(session.sender.stream())?;
+
         let started =
             if has_room { self.start(&order, hello) } else { Err(anyhow!("too many commands at once: try again")) };
-        let mut job = started.inspect_err(|error| {
-            let message = format!("xen-domctl: {}: its host refuses the command: {error:#}\n", hello.domain);
-            for message in [ToClient::Stderr(message.into_bytes()), ToClient::Exit(2)] {
-                drop(session.sender.send(&message.encode()));
+        let mut job = match started {
+            Ok(job) => job,
+            Err(error) => {
+                let message = format!("xen-domctl: {}: its host refuses the command: {error:#}\n", hello.domain);
+                for message in [ToClient::Stderr(message.into_bytes()), ToClient::Exit(2)] {
+                    let _ = session.sender.send(&message.encode());
+                }
+                return Err(error);
             }
-        })?;
+        };
+
         let relayed = job.relay(&mut session, self.stopped);
         if relayed.is_err() {
             // As when a terminal is closed: the command undoes or finishes its step, and ends.
@@ -60,21 +66,25 @@ impl Server<'_> {
         }
         let status = job.child.wait()?;
         relayed?;
-        let status = status.code().or(status.signal().map(|signal| 128 + signal));
-        Ok(session.sender.send(&ToClient::Exit(status.and_then(|it| it.try_into().ok()).unwrap_or(2)).encode())?)
+
+        let code = status.code().or(status.signal().map(|signal| 128 + signal));
+        let code = code.and_then(|code| u8::try_from(code).ok()).unwrap_or(2);
+        Ok(session.sender.send(&ToClient::Exit(code).encode())?)
     }
 
     fn start(&self, order: &Order, hello: &Hello) -> anyhow::Result<Job> {
         let arguments = self.arguments(&order.words, &hello.domain)?;
         let words = Vec::from_iter(order.words.iter().map(|word| crate::history::without_password(word)));
         log(format_args!("for {}: {}", clean(&hello.from), clean(&words.join(" "))));
+
         // After an upgrade the daemon's own file is deleted, and the new program has its name.
         let own = std::env::current_exe()?.to_string_lossy().trim_end_matches(" (deleted)").to_owned();
         let mut command = process::Command::new(&own);
         let (errors, stderr) = io::pipe()?;
         let output = if order.terminal {
             let master = posix_openpt(OFlag::O_RDWR | OFlag::O_NOCTTY | OFlag::O_CLOEXEC)?;
-            grantpt(&master).and_then(|()| unlockpt(&master))?;
+            grantpt(&master)?;
+            unlockpt(&master)?;
             let flags = OFlag::O_RDWR | OFlag::O_NOCTTY | OFlag::O_CLOEXEC;
             let slave = nix::fcntl::open(ptsname_r(&master)?.as_str(), flags, nix::sys::stat::Mode::empty())?;
             command.stdin(slave.try_clone()?).stdout(slave);
@@ -85,7 +95,10 @@ impl Server<'_> {
             output.into()
         };
         let outputs = [output, errors.into()];
-        outputs.iter().try_for_each(|fd| fcntl(fd, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map(drop))?;
+        for fd in &outputs {
+            fcntl(fd, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
+        }
+
         command.args(arguments).stderr(stderr).env_remove(nines_cli::LOG);
         command.env(crate::history::TYPED_BY, format!("{} {}", hello.from, order.user.as_deref().unwrap_or("-")));
         let child = in_new_session(unblock_signals(&mut command)).spawn().context(own)?;
@@ -98,18 +111,23 @@ impl Server<'_> {
         let args = args.map_err(|error| anyhow!("{}", error.to_string().lines().next().unwrap_or_default()))?;
         let files = if let Command::Migrate { session, .. } = &args.command { Some(session) } else { None };
         let names_files = args.socket.is_some() || files.is_some_and(|it| it.conf.is_some() || it.key.is_some());
-        let (Some((verb, rest)), false) = (words.split_first(), names_files || args.here) else {
-            bail!("the command has options that cannot be sent to another host");
+        let (verb, rest) = match words.split_first() {
+            Some(split) if !names_files && !args.here => split,
+            _ => bail!("the command has options that cannot be sent to another host"),
         };
         anyhow::ensure!(
             args.command.domain_for_its_host() == Some(domain),
             "`{}' cannot be sent to another host",
             clean(verb)
         );
+
         let (conf, key) = (files.and(self.files.conf.as_deref()), files.and(self.files.key.as_deref()));
         let mut arguments = vec![verb.into(), "--here".into()];
         for (option, path) in [("--socket", self.socket), ("--conf", conf), ("--key", key)] {
-            arguments.extend(path.into_iter().flat_map(|path| [option.into(), path.into()]));
+            if let Some(path) = path {
+                arguments.push(option.into());
+                arguments.push(path.into());
+            }
         }
         arguments.extend(rest.iter().map(Into::into));
         Ok(arguments)
@@ -137,17 +155,21 @@ impl Job {
             poll_until(&mut fds, None)?;
             let is_ready = |at: usize| fds[at].any() == Some(true);
             let (has_ended, has_message) = (is_ready(0), is_ready(1));
-            if stopped.take_if(|_| is_ready(2)).is_some() {
+            let is_stopping = stopped.is_some() && is_ready(2);
+
+            if is_stopping {
+                stopped = None;
                 self.signal(Signal::SIGTERM);
             }
-            while self.send_output(session)? && has_ended {}
             if has_ended {
+                // Send all that is left.
+                while self.send_output(session)? {}
                 return Ok(());
             }
+            self.send_output(session)?;
             if has_message {
-                self.obey(
-                    &session.receiver.receive(MAX_MESSAGE)?.ok_or_else(|| anyhow!("the connection was closed"))?,
-                )?;
+                let message = session.receiver.receive(MAX_MESSAGE)?;
+                self.obey(&message.ok_or_else(|| anyhow!("the connection was closed"))?)?;
             }
         }
     }
@@ -172,7 +194,11 @@ impl Job {
     fn obey(&mut self, message: &[u8]) -> anyhow::Result<()> {
         match ToServer::decode(message).map_err(anyhow::Error::msg)? {
             // Keys that the terminal has no room for are lost, as on a serial line.
-            ToServer::Input(keys) if self.is_terminal => drop(self.outputs[0].as_mut().map(|pty| pty.write(&keys))),
+            ToServer::Input(keys) if self.is_terminal => {
+                if let Some(terminal) = &mut self.outputs[0] {
+                    let _ = terminal.write(&keys);
+                }
+            }
             ToServer::Interrupt => self.signal(Signal::SIGTERM),
             ToServer::Input(_) | ToServer::Order(_) => {
                 bail!("protocol error: unexpected message while the command runs");

@@ -16,7 +16,7 @@ use crate::cmd::snapshot;
 use crate::context::Context;
 use crate::definition::{Definition, copies};
 use crate::progress;
-use crate::volume::{Active, CLOSE};
+use crate::volume::{Active, CLOSE_TIMEOUT};
 
 /// The length of one write.
 const BLOCK: usize = 4 << 20;
@@ -63,10 +63,9 @@ impl Row {
     /// Whether another domain has this volume too. Says so, if yes.
     fn is_of_another(&self, cluster: &mut Cluster, name: &str) -> anyhow::Result<bool> {
         let volume = &self.lv_full_name;
-        let other = other_user(cluster, name, volume, &self.id())?;
-        Ok(other
-            .inspect(|other| log(format_args!("{name}: {volume} stays, because the domain {other} has it too")))
-            .is_some())
+        let Some(other) = other_user(cluster, name, volume, &self.id())? else { return Ok(false) };
+        log(format_args!("{name}: {volume} stays, because the domain {other} has it too"));
+        Ok(true)
     }
 }
 
@@ -92,19 +91,28 @@ pub fn own_volumes(context: &Context, cluster: &mut Cluster, name: &str) -> anyh
             halves.chain(cluster.registered(name)?.value.volumes.into_iter().map(access)).collect()
         }
     };
-    let (rows, mut own) = (rows(context)?, Vec::new());
-    let access = |row: &Row| used.get(&row.id()).or(row.has_tag(&snapshot::tag(name)).then_some(&Access::Write));
-    for (row, access) in rows.iter().filter_map(|row| Some((row, access(row)?))) {
+
+    let rows = rows(context)?;
+    let mut own = Vec::new();
+    for row in &rows {
+        let access = match used.get(&row.id()) {
+            Some(access) => *access,
+            None if row.has_tag(&snapshot::tag(name)) => Access::Write,
+            None => continue,
+        };
         let volume = &row.lv_full_name;
-        if *access != Access::Write {
+        if access != Access::Write {
             log(format_args!("{name}: {volume} stays, because it is read-only or shared"));
-        } else if !row.is_of_another(cluster, name)? {
-            if let Some(why) = row.obstacle(&rows) {
-                let hint = "remove the domain without --volumes, and its volumes with vg-tool lvremove";
-                return Err(No(format!("{name}: {volume} {why}, so its data cannot be erased; {hint}")).into());
-            }
-            own.push(volume.clone());
+            continue;
         }
+        if row.is_of_another(cluster, name)? {
+            continue;
+        }
+        if let Some(why) = row.obstacle(&rows) {
+            let hint = "remove the domain without --volumes, and its volumes with vg-tool lvremove";
+            return Err(No(format!("{name}: {volume} {why}, so its data cannot be erased; {hint}")).into());
+        }
+        own.push(volume.clone());
     }
     Ok(own)
 }
@@ -145,7 +153,8 @@ fn erase(context: &Context, row: &Row, all: &[Row]) -> anyhow::Result<()> {
         let used = Use::alone(volume.parse().map_err(anyhow::Error::msg)?);
         context.vg_tool.set(&used, Active::Exclusive, None)?;
         let zeroed = zero(context, volume);
-        context.vg_tool.set_all(&[used], Active::No, CLOSE).and(zeroed)?;
+        let deactivated = context.vg_tool.set_all(&[used], Active::No, CLOSE_TIMEOUT);
+        deactivated.and(zeroed)?;
     }
     context.vg_tool.change("lvremove", &["--yes"], std::slice::from_ref(volume))
 }

@@ -48,19 +48,24 @@ pub fn remove(context: &Context, removal: &Removal) -> anyhow::Result<Exit> {
     if removal.force || cluster.holder(name)?.is_none() {
         clear_away(context, "remove", name)?;
     }
+
     // Everything that can refuse is checked before the domain is destroyed.
     let doomed = if removal.volumes {
         erase::own_volumes(context, &mut cluster, name)?
     } else {
-        refuse_stale(context, &mut cluster, name).map(|()| Vec::new())?
+        refuse_stale(context, &mut cluster, name)?;
+        Vec::new()
     };
     let state = state(&mut cluster, name)?;
-    if let Some(state) = state.as_ref().filter(|_| !removal.force) {
+    if let Some(state) = &state
+        && !removal.force
+    {
         return Err(No(format!("{name}: {state}: shut it down first, or use --force")).into());
     }
     let mut items: Vec<_> = doomed.iter().map(|volume| format!("all data on {volume}")).collect();
     items.extend(cluster.enrolment(name, false)?.iter().flat_map(|enrolled| losses::settings(name, &enrolled.value)));
     Loss { domain: name, action: "this removes", items: &items }.confirm_intended(context)?;
+
     let mut changed = state.is_some();
     if changed {
         destroy(context, name)?;
@@ -73,11 +78,11 @@ pub fn remove(context: &Context, removal: &Removal) -> anyhow::Result<Exit> {
         return Err(No(format!("{name}: has just been started on {}: try again", holder.node)).into());
     }
     anyhow::ensure!(!context.is_interrupted(), "{name}: interrupted; it is stopped, and not removed");
+
     erase::mark(context, name, &doomed)?;
     // A repeated command takes the volumes from the enrolment as long as that exists, so it outlives the other lists.
-    for key in
-        [keys::registry, keys::copies, keys::scrub, keys::backup, keys::domain, keys::outages].map(|key| key(name))
-    {
+    let records = [keys::registry, keys::copies, keys::scrub, keys::backup, keys::domain, keys::outages];
+    for key in records.map(|key_of| key_of(name)) {
         while let (_, Some(entry)) = cluster.client.get(&key, false)? {
             changed |= cluster.replace(key.clone(), None, entry.revision)?;
         }
@@ -85,6 +90,7 @@ pub fn remove(context: &Context, removal: &Removal) -> anyhow::Result<Exit> {
     if changed {
         crate::history::typed(context, name);
     }
+
     let mut erased = Vec::new();
     if removal.volumes {
         erased = erase::erase_marked(context, &mut cluster, name)?;

@@ -16,7 +16,7 @@ use crate::progress;
 /// A sector differs if each leg reads the same each time. Otherwise the guest was writing it.
 const READS: usize = 4;
 /// A volume's list has at most this many places.
-const LISTED: usize = 32;
+const MAX_LISTED_PLACES: usize = 32;
 
 /// Compares the `legs` of a volume of `size` bytes. `volume` is its name, VG/LV. `read` returns these bytes of each leg, and
 /// `counts` says whether the legs must be equal at an offset.
@@ -34,7 +34,9 @@ pub fn locate(
         for start in (0..size.div_ceil(PIECE)).map(|number| number * PIECE) {
             let (piece, began) = (start..size.min(start + PIECE), Instant::now());
             let sectors = compare(start, legs.len(), || read(&piece))?;
-            sectors.into_iter().filter(|sector| counts(sector.offset)).for_each(|sector| add(&mut found, sector));
+            for sector in sectors.into_iter().filter(|sector| counts(sector.offset)) {
+                add(&mut found, sector);
+            }
             done.store(piece.end, Relaxed);
             nines_cli::rest_after(began);
         }
@@ -78,13 +80,15 @@ fn is_blank(sector: &[u8]) -> bool {
 
 fn add(found: &mut Differences, new: Place) {
     found.different += new.length;
-    new.blank.iter().for_each(|leg| found.legs[*leg].blank += new.length);
+    for leg in &new.blank {
+        found.legs[*leg].blank += new.length;
+    }
     if let Some(last) = found.places.last_mut()
         && last.offset + last.length == new.offset
         && last.blank == new.blank
     {
         last.length += new.length;
-    } else if found.places.len() < LISTED {
+    } else if found.places.len() < MAX_LISTED_PLACES {
         found.places.push(new);
     }
 }
@@ -131,6 +135,6 @@ mod tests {
     #[test]
     fn many_places_are_all_counted_and_the_first_ones_listed() {
         let found = scrub(&[&[0, 1].repeat(500), &[1; 1000]]);
-        assert_eq!((found.different, found.places.len()), (500 * 512, LISTED));
+        assert_eq!((found.different, found.places.len()), (500 * 512, MAX_LISTED_PLACES));
     }
 }

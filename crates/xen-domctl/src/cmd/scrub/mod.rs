@@ -24,11 +24,11 @@ use replica::legs::Legs;
 use crate::backup::rot;
 use crate::cluster::Cluster;
 use crate::context::Context;
-use crate::guest_md::scrub::{Bad, INTERRUPTED, MENDS, compare_halves, open_active, unmended};
+use crate::guest_md::scrub::{Bad, INTERRUPTED, MEND_TIMEOUT, compare_halves, open_active, unmended};
 use crate::progress;
 
 /// How often the progress of the kernel's scrub is polled.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the comparison of a domain's copies has found.
 #[derive(Default)]
@@ -87,6 +87,7 @@ fn scrub_one(context: &Context, name: &str, json: bool) -> anyhow::Result<Exit> 
     if let Some(stale) = copies.iter().find(|copy| !copy.is_in_sync()) {
         return Err(No(format!("{name}: not scrubbed: {} is not in sync", stale.volume)).into());
     }
+
     // Allow only one scrub at a time on each host's disks. The locks end with this connection.
     for host in copies.iter().map(|copy| &copy.home).collect::<BTreeSet<_>>() {
         cluster.client.lock(&format!("{SCRUB_LOCK}{host}"), Mode::Ex, None, &format!("scrub of {name}"))?;
@@ -100,6 +101,7 @@ fn scrub_one(context: &Context, name: &str, json: bool) -> anyhow::Result<Exit> 
         return Err(No(format!("{name}: not scrubbed: {INTERRUPTED}")).into());
     }
     let unmended = mend(context, &mut cluster, &bad, generation.is_some())?;
+
     let former = situation.scrubs.get(name);
     let (time, in_legs) = (now(), volumes.iter().map(|found| found.different).sum::<u64>());
     let scrub = Scrub {
@@ -112,14 +114,18 @@ fn scrub_one(context: &Context, name: &str, json: bool) -> anyhow::Result<Exit> 
     };
     let (_, entry) = cluster.client.get(&keys::scrub(name), false)?;
     cluster.replace(keys::scrub(name), Some(serde_json::to_string(&scrub)?), entry.map_or(0, |it| it.revision))?;
-    report::print(name, generation.map(|_| situation.node.as_str()), &scrub, &volumes, json)?;
+
+    let host = generation.is_some().then_some(situation.node.as_str());
+    report::print(name, host, &scrub, &volumes, json)?;
     let mut out: Box<dyn Write> = if json { Box::new(std::io::stderr()) } else { Box::new(nines_cli::stdout()) };
     for (half, searched) in bad.iter().filter(|(half, _)| !unmended.contains(half)) {
         let (volume, kib) = (clean(&half.volume), searched.pages.len() as u64 * PAGE / 1024);
         writeln!(out, "{name}: {volume} had bad sectors in {kib} KiB, which are written again from another copy")?;
     }
     // If several halves have bad sectors, none may be overwritten: each may have the only good copy of a sector.
-    if let ([Copy { id, volume, .. }], Some(_)) = (&unmended[..], generation) {
+    if let [Copy { id, volume, .. }] = &unmended[..]
+        && generation.is_some()
+    {
         cluster.change_copies(name, |record| {
             if record.without(id, State::Stale, now(), "") != Err(Last) {
                 *record = record.with_spoiled(id, now(), "a scrub could not read it");
@@ -139,7 +145,7 @@ fn mend<'a>(context: &Context, cluster: &mut Cluster, bad: &[Bad<'a>], runs: boo
     }
     if runs {
         // vg-keeper follows the record.
-        return unmended(cluster, bad, MENDS);
+        return unmended(cluster, bad, MEND_TIMEOUT);
     }
     for volume in bad.iter().map(|(copy, _)| whole_name(&copy.volume)).collect::<BTreeSet<_>>() {
         if let Err(error) = context.vg_tool.change("lvchange", &["--mend-unreadable"], &[volume.to_owned()]) {
@@ -152,7 +158,9 @@ fn mend<'a>(context: &Context, cluster: &mut Cluster, bad: &[Bad<'a>], runs: boo
 /// The copies of each mirror.
 fn arrays<'a>(copies: &[&'a Copy]) -> impl Iterator<Item = Vec<&'a Copy>> + use<'a> {
     let mut arrays = BTreeMap::<_, Vec<_>>::new();
-    copies.iter().for_each(|copy| arrays.entry(&copy.array).or_default().push(*copy));
+    for copy in copies {
+        arrays.entry(&copy.array).or_default().push(*copy);
+    }
     arrays.into_values()
 }
 
@@ -190,10 +198,11 @@ fn compare_legs(
     let top =
         || Top::of(&control, id).filter(|top| top.is_raid).ok_or_else(|| anyhow!("{volume}: is not an active raid1"));
     let sectors = top()?.synced.1;
+
     context.vg_tool.run_shown(&["lvchange", "--syncaction", "check", "--", volume])?;
     let wait = || {
         loop {
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
             match top()? {
                 top if top.action == SyncAction::Check => {}
                 top => return anyhow::Ok(top.mismatches),
@@ -201,6 +210,7 @@ fn compare_legs(
         }
     };
     let mismatches = progress::during(volume, sectors >> 11, || Some(top().ok()?.synced.0 * 512), wait)?;
+
     let mut found = None;
     if mismatches > 0 {
         log(format_args!("{volume}: is read once more, to find where its legs differ"));
@@ -209,10 +219,15 @@ fn compare_legs(
             let legs = Legs::find(&control, id, &ids).context(INTERRUPTED)?;
             legs.read(piece).with_context(|| format!("{volume}: cannot read all legs after byte {}", piece.start))
         };
-        found = Some(locate::locate(volume, legs, sectors * 512, read, |_| true)?).filter(|it| it.different > 0);
+        let located = locate::locate(volume, legs, sectors * 512, read, |_| true)?;
+        if located.different > 0 {
+            found = Some(located);
+        }
     }
     anyhow::ensure!(revision()? == before, INTERRUPTED);
-    if let Some(Err(error)) = found.as_mut().map(|found| rot::judge(context, name, id, found)) {
+    if let Some(found) = &mut found
+        && let Err(error) = rot::judge(context, name, id, found)
+    {
         log(format_args!("{volume}: is not compared with its last backup: {error:#}"));
     }
     Ok(found)

@@ -55,6 +55,7 @@ fn describe(found: &Differences) -> Vec<String> {
             lines.push(format!("{volume}: in all, {} KiB are blank on {}", leg.blank.div_ceil(1024), leg_name(leg)));
         }
     }
+
     let mut with_data = found.legs.iter().filter(|leg| leg.blank < found.different);
     if let (Some(leg), None) = (with_data.next(), with_data.next())
         && leg.blank == 0
@@ -69,8 +70,10 @@ fn verdict(found: &Differences, place: &Place) -> Option<String> {
         let legs = found.legs.iter().enumerate().filter(|(index, _)| place.agree.contains(index) == agrees);
         Vec::from_iter(legs.map(|(_, leg)| leg_name(leg))).join(" and ")
     };
-    (!place.agree.is_empty())
-        .then(|| format!("; the last backup agrees with {}, and not with {}", names(true), names(false)))
+    if place.agree.is_empty() {
+        return None;
+    }
+    Some(format!("; the last backup agrees with {}, and not with {}", names(true), names(false)))
 }
 
 fn advise_by_backup(found: &Differences, on: &str) -> impl Iterator<Item = String> {

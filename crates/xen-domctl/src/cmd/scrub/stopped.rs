@@ -26,11 +26,12 @@ use crate::guest_md::scrub::{Bad, MOST_BAD, add_bad, compare_halves};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub fn compare<'a>(context: &Context, name: &str, copies: &[&'a Copy]) -> anyhow::Result<Compared<'a>> {
-    let watch = Watch { cluster: RefCell::new(context.cluster()?), name, looked: Cell::new(None) };
+    let watch = Watch { cluster: RefCell::new(context.cluster()?), name, last_poll: Cell::new(None) };
     let before = watch.revisions(copies)?;
     // This scrub may have waited hours for its turn.
     let situation = watch.cluster.borrow_mut().situation()?;
     ensure!(situation.copies_to_scrub(name) == copies, "its copies have changed");
+
     let layout = Layout::read()?;
     let mut compared = Compared::default();
     for array in arrays(copies) {
@@ -46,6 +47,7 @@ pub fn compare<'a>(context: &Context, name: &str, copies: &[&'a Copy]) -> anyhow
             compared.in_halves += compare_halves([array[0], other], &open, &mut compared.bad)?;
         }
     }
+
     let now = Layout::read()?;
     let has_moved = copies.iter().any(|copy| layout.volume(&copy.volume) != now.volume(&copy.volume));
     ensure!(!has_moved, "a volume has moved or changed its size");
@@ -58,13 +60,13 @@ pub fn compare<'a>(context: &Context, name: &str, copies: &[&'a Copy]) -> anyhow
 struct Watch<'a> {
     cluster: RefCell<Cluster>,
     name: &'a str,
-    looked: Cell<Option<Instant>>,
+    last_poll: Cell<Option<Instant>>,
 }
 
 impl Watch<'_> {
     fn check_stopped(&self) -> anyhow::Result<()> {
-        if self.looked.get().is_none_or(|looked| looked.elapsed() >= POLL_INTERVAL) {
-            self.looked.set(Some(Instant::now()));
+        if self.last_poll.get().is_none_or(|last_poll| last_poll.elapsed() >= POLL_INTERVAL) {
+            self.last_poll.set(Some(Instant::now()));
             ensure!(self.cluster.borrow_mut().holder(self.name)?.is_none(), "it has started");
         }
         Ok(())
@@ -103,6 +105,7 @@ fn compare_legs<'a>(
     }
     // After a crash the legs may differ where a bitmap says so. The next activation resyncs those regions.
     let counts = |offset: u64| bitmaps.iter().all(|bitmap| Meta::is_clean_at(bitmap, size / 512, offset));
+
     let mut unreadable = 0;
     let read = |piece: &Range<u64>| {
         watch.check_stopped()?;
@@ -119,7 +122,8 @@ fn compare_legs<'a>(
         }
         Ok(pieces)
     };
-    Ok(Some(locate(volume, legs, size, read, counts)?).filter(|found| found.different > 0))
+    let found = locate(volume, legs, size, read, counts)?;
+    Ok(if found.different > 0 { Some(found) } else { None })
 }
 
 /// The bytes of a piece, or its bad sectors. The outer error: the whole disk fails, or is out of reach.

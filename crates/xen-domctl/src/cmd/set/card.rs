@@ -1,4 +1,4 @@
-//! The settings of `xen-domctl set` that change the domain's network card, such as `vlan=30`.
+//! The settings of `xen-domctl set` that change the domain's NIC, such as `vlan=30`.
 
 use xen_host::bridges::{self, vlan_of};
 use xen_host::needs::bridge_of;
@@ -30,18 +30,21 @@ pub fn checked(key: &str, value: &str) -> Result<String, &'static str> {
     }
 }
 
-/// The card with this setting, or without it. It keeps its VLAN on another bridge.
+/// The NIC with this setting, or without it. It keeps its VLAN on another bridge.
 pub fn with(vif: &str, key: &str, value: Option<&str>) -> String {
     let bridge = bridge_of(vif).unwrap_or_else(|| "xenbr0".into());
     let (base, id) = split(&bridge);
-    let named = match key {
+    let new_bridge = match key {
         "vlan" => Some(value.map_or_else(|| base.into(), |id| format!("{base}v{id}"))),
         "bridge" if split(value.unwrap_or_default()).1.is_none() => {
             id.map(|id| format!("{}v{id}", value.unwrap_or("xenbr0")))
         }
         _ => None,
     };
-    let (key, value) = named.as_deref().map_or((key, value), |bridge| ("bridge", Some(bridge)));
+    let (key, value) = match new_bridge.as_deref() {
+        Some(bridge) => ("bridge", Some(bridge)),
+        None => (key, value),
+    };
     let others = parts(vif).filter(|part| part.split('=').next() != Some(key));
     let new = others.chain(value.map(|value| format!("{key}={value}"))).collect::<Vec<_>>().join(",");
     if has_parts(vif, &new) && has_parts(&new, vif) { vif.into() } else { new }

@@ -25,10 +25,10 @@ pub struct Changes {
     #[arg(long, value_name = "VDEV")]
     pub remove_disk: Vec<String>,
     /// Add a NIC, unless the domain has one with these settings: bridge=xenbr1
-    #[arg(long, value_name = "VIF", value_parser = card)]
+    #[arg(long, value_name = "VIF", value_parser = nic)]
     pub add_vif: Vec<String>,
     /// Take away the NICs that have these settings: bridge=xenbr1, or mac=00:16:3e:00:00:01
-    #[arg(long, value_name = "VIF", value_parser = card)]
+    #[arg(long, value_name = "VIF", value_parser = nic)]
     pub remove_vif: Vec<String>,
     #[command(flatten)]
     pub rules: Rules,
@@ -54,20 +54,20 @@ fn setting(text: &str) -> Result<(String, Option<Value>), String> {
             return Err("a guest needs at least 32 MiB; GiB are written as in memory=4g".into());
         }
         "memory" | "maxmem" => Value::Number(mebibytes(value)?.into()),
-        "vcpus" | "maxvcpus" => Value::Number(
-            value.parse::<u16>().ok().filter(|count| *count > 0).ok_or("must be a number from 1 on")?.into(),
-        ),
+        "vcpus" | "maxvcpus" => match value.parse::<u16>() {
+            Ok(count @ 1..) => Value::Number(count.into()),
+            _ => return Err("must be a number from 1 on".into()),
+        },
         _ if value.starts_with(['[', '"', '\'']) => {
             match file::parse(format!("key = {value}").as_bytes()).map_err(|error| error.cause)?.as_slice() {
                 [one] => one.value.clone(),
                 _ => return Err("only one value is allowed".into()),
             }
         }
-        _ => value
-            .parse()
-            .ok()
-            .filter(|it: &i64| it.to_string() == value)
-            .map_or(Value::Text(value.into()), Value::Number),
+        _ => match value.parse::<i64>() {
+            Ok(number) if number.to_string() == value => Value::Number(number),
+            _ => Value::Text(value.into()),
+        },
     };
     Ok((key.into(), Some(value)))
 }
@@ -81,19 +81,30 @@ fn disk(text: &str) -> Result<(String, Disk), String> {
     Ok((text.to_owned(), Disk::parse(text)?))
 }
 
-/// An empty specification would match every card.
-fn card(text: &str) -> Result<String, &'static str> {
+/// An empty specification would match every NIC.
+fn nic(text: &str) -> Result<String, &'static str> {
     let parts: Vec<_> = parts(text).collect();
     let is_valid = !parts.is_empty() && parts.iter().all(|part| part.contains('='));
     is_valid.then(|| parts.join(",")).ok_or("a NIC is described by settings such as bridge=xenbr0 or mac=ADDRESS")
 }
 
 impl Changes {
-    /// The file with the settings and the new devices. `new_mac` supplies an Ethernet address for a card without one.
+    /// The file with the settings and the new devices. `new_mac` supplies an Ethernet address for a NIC without one.
     ///
     /// # Errors
     /// The changes contradict the file or each other.
-    pub fn with_additions(&self, text: &str, mut new_mac: impl FnMut() -> String) -> anyhow::Result<String> {
+    pub fn with_additions(&self, text: &str, new_mac: impl FnMut() -> String) -> anyhow::Result<String> {
+        let text = self.with_settings(text)?;
+        let mut disks = items(&text, "disk")?;
+        let mut vifs = items(&text, "vif")?;
+        self.change_nic(&mut vifs)?;
+        self.add_disks(&mut disks)?;
+        self.add_nics(&mut vifs, new_mac)?;
+        with_items(with_items(text, "disk", &disks)?, "vif", &vifs)
+    }
+
+    /// The file with the settings that are not those of a NIC. A limit grows with its size, unless it is set too.
+    fn with_settings(&self, text: &str) -> anyhow::Result<String> {
         let mut text = text.to_owned();
         for (key, value) in self.settings.iter().filter(|(key, _)| !card::KEYS.contains(&&**key)) {
             text = with(text, key, value.as_ref())?;
@@ -108,9 +119,12 @@ impl Changes {
                 _ => {}
             }
         }
-        let (mut disks, mut vifs) = (items(&text, "disk")?, items(&text, "vif")?);
+        Ok(text)
+    }
+
+    fn change_nic(&self, vifs: &mut [String]) -> anyhow::Result<()> {
         for (key, value) in card::KEYS.iter().flat_map(|key| self.settings.iter().filter(move |it| it.0 == *key)) {
-            let ([vif], []) = (&mut vifs[..], &self.add_vif[..]) else {
+            let ([vif], []) = (&mut *vifs, &self.add_vif[..]) else {
                 bail!("{key}= is for a domain with one NIC: use --remove-vif, and --add-vif bridge=xenbr0v30,mtu=1400");
             };
             let keeps_address = !["bridge", "vlan"].contains(&&**key) || self.sets("mac") || vif.contains("mac=");
@@ -120,6 +134,10 @@ impl Changes {
             );
             *vif = card::with(vif, key, value.as_ref().map(plain).as_deref());
         }
+        Ok(())
+    }
+
+    fn add_disks(&self, disks: &mut Vec<String>) -> anyhow::Result<()> {
         for (typed, new) in &self.add_disk {
             let vdev = &new.vdev;
             anyhow::ensure!(
@@ -137,6 +155,10 @@ impl Changes {
                 }
             }
         }
+        Ok(())
+    }
+
+    fn add_nics(&self, vifs: &mut Vec<String>, mut new_mac: impl FnMut() -> String) -> anyhow::Result<()> {
         for new in &self.add_vif {
             let mac = parts(new).find(|part| part.starts_with("mac="));
             if self.remove_vif.iter().any(|removed| has_parts(new, removed)) {
@@ -148,7 +170,7 @@ impl Changes {
             }
             vifs.push(if mac.is_some() { new.clone() } else { format!("mac={},{new}", new_mac()) });
         }
-        with_items(with_items(text, "disk", &disks)?, "vif", &vifs)
+        Ok(())
     }
 
     /// The file without the devices that are to go.

@@ -32,13 +32,19 @@ use crate::volume::uses;
 use edit::{Changes, without_disks};
 
 pub fn set(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
-    changes.new_disk.as_ref().map_or_else(|| change(context, changes), |disk| new_disk::add(context, changes, disk))
+    match &changes.new_disk {
+        Some(disk) => new_disk::add(context, changes, disk),
+        None => change(context, changes),
+    }
 }
 
 /// A person who types `memory=64` for a guest of 32 GiB has left out the unit.
 pub fn refuse_slip(context: &Context, changes: &Changes) -> anyhow::Result<()> {
     let bare = own_words().iter().rev().find_map(|word| word.strip_prefix("memory=")?.parse::<u64>().ok());
-    let Some(new) = bare.filter(|_| stdin().is_terminal() && stderr().is_terminal()) else { return Ok(()) };
+    let Some(new) = bare else { return Ok(()) };
+    if !stdin().is_terminal() || !stderr().is_terminal() {
+        return Ok(());
+    }
     let name = &changes.domain;
     let old = context.cluster()?.enrolment(name, true)?.map_or(0, |enrolled| enrolled.value.memory);
     anyhow::ensure!(
@@ -55,12 +61,14 @@ fn change(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
     cluster.catch_up()?;
     let before = enrolled(&mut cluster, name)?;
     let random = new_uuid()?;
-    let mut cards = 0..;
-    let added = changes.with_additions(&before.text, || new_mac(&random, cards.next().unwrap_or(0)));
+    let mut nic_numbers = 0..;
+    let added = changes.with_additions(&before.text, || new_mac(&random, nic_numbers.next().unwrap_or(0)));
     let added = added.map_err(|error| No(format!("{name}: not changed: {error}")))?;
     let domain = notes::parse(added.as_bytes(), &before.path, Path::exists)?;
     if changes.sets("bridge") || changes.sets("vlan") {
-        crate::cards::prepare_named(name, &domain.vifs())?.map_or(Ok(()), |missing| Err(No(missing)))?;
+        if let Some(missing) = crate::cards::prepare_named(name, &domain.vifs())? {
+            return Err(No(missing).into());
+        }
     } else if let Some(missing) = crate::cards::prepare_named(name, &changes.add_vif)? {
         log(format_args!("{missing}"));
     }
@@ -68,6 +76,7 @@ fn change(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
     if let Some(key) = domain.unknown_keys.iter().find(|key| !before.domain.unknown_keys.contains(key)) {
         return Err(No(format!("{name}: not changed: xl 4.20 does not know `{key}'; see xen-domain.cfg(5)")).into());
     }
+
     let whole = changes.with_removals(&added)?;
     let is_own = |vdev: &&String| before.domain.disks.iter().any(|it| it.vdev == **vdev && it.access == Access::Write);
     keep_disk(name, before.enrolment.as_ref(), &changes.rules, changes.remove_disk.iter().find(is_own))?;
@@ -78,16 +87,19 @@ fn change(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
             No(format!("{name}: not changed: only {host} can take a device away from the running guest")).into()
         );
     }
+
     let enroll =
         |from: &str, text: &str| enroll_text(context, &before.path, text, &changes.rules, Source::Set { from });
-    let mut changed =
-        whole == before.text && cluster.switch_protection(name, &changes.rules)? || enroll(&before.text, &added)?;
+    let has_only_switched = if whole == before.text { cluster.switch_protection(name, &changes.rules)? } else { false };
+    let mut changed = if has_only_switched { true } else { enroll(&before.text, &added)? };
+
     // A start that is under way may have read the former file. Its note counts when it has ended.
     cluster.catch_up()?;
     // The backup of a stopped domain has the guard too.
     if cluster.holder(name)?.is_none() {
         call_off_if(context, "set", |domain, holder| domain == name && holder.node == situation.node);
     }
+    // Wait until no other command is at work on the domain.
     drop(context.guard(name)?);
     if let Some(running) = running_here(&mut cluster, name)? {
         let wanted = enrolled(&mut cluster, name)?.as_started(context)?;
@@ -105,6 +117,7 @@ fn change(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
     if whole != added {
         changed |= enroll(&added, &whole)?;
     }
+
     warn_if_unprotected(&mut cluster, name);
     if changed {
         crate::history::typed(context, name);
@@ -137,49 +150,61 @@ fn enrolled(cluster: &mut Cluster, name: &str) -> anyhow::Result<Definition> {
 }
 
 /// A locally administered Ethernet address, with four random bytes from the start of `uuid`.
-fn new_mac(uuid: &str, card: u8) -> String {
+fn new_mac(uuid: &str, nic: u8) -> String {
     let bytes: Vec<_> = (0..4).filter_map(|at| uuid.get(2 * at..2 * at + 2)).collect();
-    format!("aa:{}:{card:02x}", bytes.join(":"))
+    format!("aa:{}:{nic:02x}", bytes.join(":"))
 }
 
 /// Gives the running domain what the command line names, as far as it lacks that. Returns whether it lacked anything.
 fn apply(context: &Context, changes: &Changes, wanted: &Domain, running: &Domain) -> anyhow::Result<bool> {
     let (name, mut changed) = (&wanted.name, false);
-    let mut count = |done: anyhow::Result<Exit>| done.map(|_| changed = true);
     let has_disk = |vdev: &str| running.disks.iter().any(|disk| disk.vdev == vdev);
     for vdev in changes.remove_disk.iter().filter(|vdev| has_disk(vdev)) {
         call_off(context, "set", name);
-        count(block::detach(context, name, vdev, false))?;
+        block::detach(context, name, vdev, false)?;
+        changed = true;
     }
-    // The last card goes first, so that the places of the others in the note stay the same.
+    // The last NIC goes first, so that the places of the others in the note stay the same.
     for (at, _) in running.vifs().iter().enumerate().rev().filter(|(_, vif)| changes.removes(vif)) {
-        count(network::detach_noted(context, name, at))?;
+        network::detach_noted(context, name, at)?;
+        changed = true;
     }
+
     if let Some(size) = within_limit(changes, wanted, running, ("memory", "maxmem")) {
-        count(sizes::mem_set(context, name, size))?;
+        sizes::mem_set(context, name, size)?;
+        changed = true;
     }
     if let Some(vcpus) = within_limit(changes, wanted, running, ("vcpus", "maxvcpus")) {
-        count(sizes::vcpu_set(context, name, vcpus, false))?;
+        sizes::vcpu_set(context, name, vcpus, false)?;
+        changed = true;
     }
     if changes.sets(SYSTEM) && wanted.get(SYSTEM) != running.get(SYSTEM) {
         let mut running = context.running(name)?;
         running.domain.set_system_of(wanted);
-        count(running.write_note().map(|()| Exit::Ok))?;
+        running.write_note()?;
+        changed = true;
     }
+
     for (typed, _) in changes.add_disk.iter().filter(|(_, disk)| !has_disk(&disk.vdev)) {
-        count(block::attach(context, name, std::slice::from_ref(typed)))?;
+        block::attach(context, name, std::slice::from_ref(typed))?;
+        changed = true;
     }
     let is_named = |vif: &String| changes.add_vif.iter().any(|new| has_parts(vif, new)) && !changes.removes(vif);
     for vif in wanted.vifs().iter().filter(|vif| is_named(vif)) {
-        if !running.vifs().iter().any(|card| has_parts(card, vif)) {
-            count(network::attach(context, name, &parts(vif).collect::<Vec<_>>()))?;
+        if !running.vifs().iter().any(|nic| has_parts(nic, vif)) {
+            network::attach(context, name, &parts(vif).collect::<Vec<_>>())?;
+            changed = true;
         }
     }
     Ok(changed)
 }
 
-/// The new memory or number of processors, if it differs and the domain was built with room for it.
+/// The new memory or number of CPUs, if it differs and the domain was built with room for it.
 fn within_limit(changes: &Changes, wanted: &Domain, running: &Domain, (key, limit): (&str, &str)) -> Option<u32> {
     let (new, now) = (wanted.number(key)?, running.number(key)?);
-    (changes.sets(key) && new != now && new <= running.number(limit).unwrap_or(now)).then_some(new)?.try_into().ok()
+    let most = running.number(limit).unwrap_or(now);
+    if !changes.sets(key) || new == now || new > most {
+        return None;
+    }
+    new.try_into().ok()
 }

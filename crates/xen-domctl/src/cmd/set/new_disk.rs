@@ -33,6 +33,7 @@ pub fn add(context: &Context, changes: &Changes, NewDisk { vdev, bytes }: &NewDi
     let awaits_leg =
         before.enrolment.iter().any(|it| it.copies.is_some() && !it.best_effort) && cluster.situation()?.is_alone();
     drop(cluster);
+
     let own = before.enrolment.iter().flat_map(|it| &it.volumes).find_map(|volume| Some(volume.split_once('/')?.0));
     let vg = match (own, &groups(&Pv::all(context)?, Pv::is_clustered)[..]) {
         (Some(own), _) => own.into(),
@@ -44,18 +45,22 @@ pub fn add(context: &Context, changes: &Changes, NewDisk { vdev, bytes }: &NewDi
     changes.add_disk.push((typed.clone(), Disk::parse(&typed).map_err(anyhow::Error::msg)?));
     // Either the command is repeated, or it is refused because that is another disk.
     if before.domain.disks.iter().any(|disk| disk.vdev == *vdev) {
-        return change(context, &changes)
-            .inspect(|_| log(format_args!("{name}: has {vdev} already; xen-domctl grow changes its size")));
+        let exit = change(context, &changes)?;
+        log(format_args!("{name}: has {vdev} already; xen-domctl grow changes its size"));
+        return Ok(exit);
     }
     let others = before.domain.disks.iter().map(|disk| &*disk.vdev);
     xen_host::disk::vdev::check_beside(vdev, others).map_err(|why| No(format!("{name}: {why}")))?;
+
     let (making, full_name) = (Making::of(name)?, volume.to_string());
     let made = making.create(context, &[New { volume, bytes: *bytes, is_raid1: !awaits_leg, disks: Vec::new() }]);
     let done = made.and_then(|()| making.deactivate(context)).and_then(|()| change(context, &changes));
     // In doubt the volume stays.
     let enrolment = context.cluster().ok().and_then(|mut cluster| cluster.enrolment(name, false).ok()?);
     if done.is_err() && enrolment.is_some_and(|it| !it.value.volumes.contains(&full_name)) {
-        making.undo(context).unwrap_or_else(|error| report(&error));
+        if let Err(error) = making.undo(context) {
+            report(&error);
+        }
     } else {
         making.keep(context);
     }

@@ -33,7 +33,10 @@ pub fn prepare(domain: &Moving, start: &Start) -> anyhow::Result<()> {
     domain.vg_tool.gate(&[&start.gated[..], singles].concat())?;
     // qemu reads each disk's first sector when it starts, to guess a geometry. It does without that sector, but it would
     // wait for it for ever: the volume becomes active only after qemu is ready.
-    if has_qemu(domain)? { set_parked(domain, Requests::Fail) } else { Ok(()) }
+    if has_qemu(domain)? {
+        set_parked(domain, Requests::Fail)?;
+    }
+    Ok(())
 }
 
 /// The last steps before the new, still paused domain may run. Returns its id if it has disks to connect.
@@ -59,8 +62,10 @@ fn has_qemu(domain: &Moving) -> anyhow::Result<bool> {
 }
 
 fn set_parked(domain: &Moving, requests: Requests) -> anyhow::Result<()> {
-    let mut volumes = domain.mirrored.iter().filter_map(|name| name.split_once('/'));
-    volumes.try_for_each(|(vg, lv)| parked::set(vg, lv, requests).with_context(|| format!("{vg}/{lv}")))
+    for (vg, lv) in domain.mirrored.iter().filter_map(|name| name.split_once('/')) {
+        parked::set(vg, lv, requests).with_context(|| format!("{vg}/{lv}"))?;
+    }
+    Ok(())
 }
 
 fn check_and_note(run: &RunDir, name: &str, start: &Start) -> anyhow::Result<()> {
@@ -98,21 +103,20 @@ fn keep_queues(domain: &Moving, queues: &Queues) -> anyhow::Result<Option<u32>> 
 pub fn inspect(domain: &Moving) -> anyhow::Result<Found> {
     let (xl, identity) = (&domain.xl, domain.identity()?.by_uuid());
     let rows = xl.find(&identity)?;
-    Ok(if let Some(row) = rows.iter().find(|row| !row.is_half_moved()) {
-        // xl renames the domain before it unpauses it, and may have been killed in between.
-        if row.state.contains('p') {
-            xl.unpause(row.id)?;
-            // xl's exit status is 0 even if the domain stays paused.
-            if xl.find(&identity)?.iter().any(|now| now.id == row.id && now.state.contains('p')) {
-                bail!("{}: is still paused after xl unpause {}", identity.name, row.id);
-            }
+    if rows.is_empty() {
+        return Ok(Found::Nothing);
+    }
+    let Some(row) = rows.iter().find(|row| !row.is_half_moved()) else { return Ok(Found::Incoming) };
+
+    // xl renames the domain before it unpauses it, and may have been killed in between.
+    if row.state.contains('p') {
+        xl.unpause(row.id)?;
+        // xl's exit status is 0 even if the domain stays paused.
+        if xl.find(&identity)?.iter().any(|now| now.id == row.id && now.state.contains('p')) {
+            bail!("{}: is still paused after xl unpause {}", identity.name, row.id);
         }
-        Found::Named
-    } else if !rows.is_empty() {
-        Found::Incoming
-    } else {
-        Found::Nothing
-    })
+    }
+    Ok(Found::Named)
 }
 
 #[cfg(test)]

@@ -27,19 +27,19 @@ use super::feed::Feed;
 use super::{Action, Destination, End, Event, watch};
 use crate::cluster::Cluster;
 use crate::context::Context;
-use crate::migrate::driver::{Driver, Moving, accept, told};
-use crate::migrate::message::{Start, TAKEN, ToDestination, ToSource, WINDOW};
-use crate::migrate::waits::{named, readable};
+use crate::migrate::driver::{Driver, Moving, accept, error_as_text};
+use crate::migrate::message::{PIECES_PER_ACK, Start, ToDestination, ToSource, WINDOW};
+use crate::migrate::waits::{await_only_first, spawn_named};
 use crate::whereabouts;
 
 /// How long the source may take to deactivate the volumes, after this host has reported success.
-const RELEASE: Duration = Duration::from_secs(60);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long xl may take to destroy a small copy and exit, once its input is closed.
-const XL_ENDS: Duration = Duration::from_secs(60);
+const XL_EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long xl's output may stay open after its exit.
-const LAST_WORDS: Duration = Duration::from_secs(10);
+const XL_OUTPUT_TIMEOUT: Duration = Duration::from_secs(10);
 /// An xl that reads nothing of a small domain for this long is stuck.
-const XL_STUCK: Duration = Duration::from_secs(180);
+const XL_STALL_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A migration that this host has agreed to.
 pub struct Admitted<'a> {
@@ -74,19 +74,22 @@ impl Admitted<'_> {
             xl: self.context.xl.clone(),
             vg_tool: self.context.vg_tool.clone(),
         };
+
         let outlet = Outlet::new(self.session.sender);
         let receive = move || ToDestination::receive(&mut inlet);
         let driver = Driver::new(domain, self.cluster, outlet, receive, |message| {
             message.map_or_else(Event::PeerGone, Event::Peer)
         })?;
+
         let (stopped, events) = (self.stopped.try_clone()?, driver.events());
         let (over, ending) = io::pipe()?;
-        named("stop", move || {
+        spawn_named("stop", move || {
             let fds = [&stopped, &over].map(|pipe| PollFd::new(pipe.as_fd(), PollFlags::POLLIN));
-            if readable(&fds) {
+            if await_only_first(&fds) {
                 let _ = events.send(Event::Stop);
             }
         })?;
+
         let socket = self.context.socket.clone();
         DestinationDriver {
             driver,
@@ -119,7 +122,7 @@ struct DestinationDriver {
     used: SyncSender<Vec<u8>>,
     /// How many pieces xl has got.
     taken: usize,
-    /// Once this pipe is closed, xl has to exit within [`XL_ENDS`].
+    /// Once this pipe is closed, xl has to exit within [`XL_EXIT_TIMEOUT`].
     hurry: Option<PipeWriter>,
     /// Dropping this pipe ends the thread that waits for the daemon to stop.
     _ending: PipeWriter,
@@ -136,26 +139,29 @@ impl DestinationDriver {
             for action in std::mem::take(&mut actions) {
                 if let Action::Finish(end) = action {
                     self.driver.close();
-                    return match end {
-                        End::Running => {
-                            log(format_args!("{}: arrived: {}", self.driver.domain.name, self.seen()));
-                            Ok(())
-                        }
-                        End::Failed(reason) => Err(anyhow!("the migrating domain was not taken over: {reason}")),
-                        End::Lost(reason) => Err(anyhow!(
-                            "the migrating domain was taken over, but the guest does not run: {reason}; {}",
-                            self.seen()
-                        )),
-                    };
+                    return self.report(end);
                 }
                 self.act(action)?;
             }
             let event = match self.next() {
                 None => Event::Retry,
-                Some(Event::PeerGone(why)) => Event::PeerGone(self.driver.gone(why)),
+                Some(Event::PeerGone(why)) => Event::PeerGone(self.driver.disconnect_reason(why)),
                 Some(event) => event,
             };
             machine.step(event, &mut actions);
+        }
+    }
+
+    fn report(&self, end: End) -> anyhow::Result<()> {
+        match end {
+            End::Running => {
+                log(format_args!("{}: arrived: {}", self.driver.domain.name, self.seen()));
+                Ok(())
+            }
+            End::Failed(reason) => bail!("the migrating domain was not taken over: {reason}"),
+            End::Lost(reason) => {
+                bail!("the migrating domain was taken over, but the guest does not run: {reason}; {}", self.seen())
+            }
         }
     }
 
@@ -166,7 +172,7 @@ impl DestinationDriver {
                 Ok(Some(piece)) => {
                     let _ = self.used.try_send(piece);
                     self.taken += 1;
-                    if self.taken.is_multiple_of(TAKEN) {
+                    if self.taken.is_multiple_of(PIECES_PER_ACK) {
                         self.driver.send(&ToSource::Taken.encode());
                     }
                 }
@@ -201,37 +207,14 @@ impl DestinationDriver {
         }
         let driver = &mut self.driver;
         match action {
-            Action::Activate => {
-                let (start, socket) = (self.start.clone(), self.socket.clone());
-                let reserved = Reservation::make(&driver.domain.run, &driver.domain.name, start.memory.unwrap_or(0));
-                let reserved = reserved.map(|reservation| self.reservation = Some(reservation));
-                driver.later(move |domain| {
-                    Event::Activated(told(
-                        refuse_maintenance(domain, socket).and(reserved).and_then(|()| prepare(domain, &start)),
-                    ))
-                })?;
-            }
+            Action::Activate => self.start_activation()?,
             Action::StartXl => {
                 if let Err(error) = self.start_xl() {
                     log(format_args!("{}: {error:#}", self.driver.domain.name));
-                    self.driver.later(|_| Event::XlExited)?;
+                    self.driver.spawn(|_| Event::XlExited)?;
                 }
             }
-            Action::ToXl(bytes) => {
-                // The lock is ours by now, so the domain must start even if nobody can watch it.
-                if bytes == handshake::GO
-                    && let Err(error) = self.watch().and_then(|()| self.account_for_reconnection())
-                {
-                    log(format_args!(
-                        "{}: cannot be watched for a crash after its arrival: {error}",
-                        self.driver.domain.name
-                    ));
-                }
-                if let Some(feed) = &mut self.feed {
-                    let with_private_console = |config: &[u8]| vnc::json_with_socket(&self.driver.domain.run, config);
-                    feed.push(self.header.pass(bytes, with_private_console));
-                }
-            }
+            Action::ToXl(bytes) => self.tell_xl(bytes),
             Action::CloseXl => self.close_xl(),
             Action::Send(ToSource::Ready) => match finish(&driver.domain, &self.start) {
                 Ok(id) => {
@@ -261,11 +244,15 @@ impl DestinationDriver {
             Action::RetractBack(offer) => {
                 driver.ask(move |cluster, domain| Event::RetractedBack(cluster.retract(&domain.name, offer)));
             }
-            Action::Unlock => driver.ask(|cluster, domain| Event::Unlocked(told(cluster.release(&domain.name)))),
-            Action::Destroy => driver.later(|domain| Event::Destroyed(domain.destroy()))?,
-            Action::Inspect => driver.later(|domain| Event::Inspected(told(inspect(domain))))?,
-            Action::VolumesExclusive => driver.later(|domain| Event::VolumesExclusive(domain.keep(RELEASE)))?,
-            Action::VolumesOff => driver.later(|domain| Event::VolumesOff(told(undo(domain))))?,
+            Action::Unlock => {
+                driver.ask(|cluster, domain| Event::Unlocked(error_as_text(cluster.release(&domain.name))));
+            }
+            Action::Destroy => driver.spawn(|domain| Event::Destroyed(domain.destroy()))?,
+            Action::Inspect => driver.spawn(|domain| Event::Inspected(error_as_text(inspect(domain))))?,
+            Action::VolumesExclusive => {
+                driver.spawn(|domain| Event::VolumesExclusive(domain.make_exclusive(RELEASE_TIMEOUT)))?;
+            }
+            Action::VolumesOff => driver.spawn(|domain| Event::VolumesOff(error_as_text(undo(domain))))?,
             Action::Later(delay) => driver.wake_after(delay),
             Action::Log(text) => log(format_args!("{}: {text}", driver.domain.name)),
             Action::Finish(_) => {}
@@ -273,9 +260,44 @@ impl DestinationDriver {
         Ok(())
     }
 
+    fn start_activation(&mut self) -> io::Result<()> {
+        let domain = &self.driver.domain;
+        let reserved = match Reservation::make(&domain.run, &domain.name, self.start.memory.unwrap_or(0)) {
+            Ok(reservation) => {
+                self.reservation = Some(reservation);
+                Ok(())
+            }
+            Err(error) => Err(error),
+        };
+
+        let start = self.start.clone();
+        let socket = self.socket.clone();
+        self.driver.spawn(move |domain| {
+            // A maintenance is the better reason for a refusal than a lack of memory.
+            let admitted = refuse_maintenance(domain, socket).and(reserved);
+            let prepared = admitted.and_then(|()| prepare(domain, &start));
+            Event::Activated(error_as_text(prepared))
+        })
+    }
+
+    fn tell_xl(&mut self, bytes: Vec<u8>) {
+        let domain = &self.driver.domain;
+        if bytes == handshake::GO {
+            let watched = self.watch().and_then(|()| self.account_for_reconnection());
+            // The lock is ours by now, so the domain must start even if nobody can watch it.
+            if let Err(error) = watched {
+                log(format_args!("{}: cannot be watched for a crash after its arrival: {error}", domain.name));
+            }
+        }
+        if let Some(feed) = &mut self.feed {
+            let with_private_console = |config: &[u8]| vnc::json_with_socket(&domain.run, config);
+            feed.push(self.header.pass(bytes, with_private_console));
+        }
+    }
+
     fn watch(&self) -> io::Result<()> {
         let (domain, socket) = (Arc::clone(&self.driver.domain), self.socket.clone());
-        named("watch", move || {
+        spawn_named("watch", move || {
             if let Err(error) = watch::watch(&domain.xl, socket.as_deref(), &domain.run, &domain.name) {
                 log(format_args!("{}: cannot be watched for a crash after its arrival: {error:#}", domain.name));
             }
@@ -286,7 +308,7 @@ impl DestinationDriver {
     fn account_for_reconnection(&self) -> io::Result<()> {
         let Some(id) = self.reconnecting else { return Ok(()) };
         let (name, socket) = (self.driver.domain.name.clone(), self.socket.clone());
-        named("reconnect", move || {
+        spawn_named("reconnect", move || {
             let Some(pause) = reconnect::measure(id) else { return };
             log(format_args!(
                 "{name}: was without its devices for {:.2} s after the migration",
@@ -301,7 +323,8 @@ impl DestinationDriver {
 
     fn start_xl(&mut self) -> anyhow::Result<()> {
         let Moving { xl, run, name, .. } = &*self.driver.domain;
-        self.no_search = run.read(name).ok().flatten().as_ref().map(NoSearch::of).unwrap_or_default();
+        let note = run.read(name).ok().flatten();
+        self.no_search = note.as_ref().map(NoSearch::of).unwrap_or_default();
         let mut command = self.no_search.applied_to(&xl.for_running(name).program).command(&["migrate-receive"]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut running = Process::start(command, "xl")?;
@@ -310,13 +333,15 @@ impl DestinationDriver {
         let (Some(input), Some(mut output)) = (input, output) else {
             bail!("xl migrate-receive: cannot open its input and output")
         };
+
         let allowance = self.start.allowance();
-        self.feed = Some(Feed::new(input, XL_STUCK + allowance)?);
+        self.feed = Some(Feed::new(input, XL_STALL_TIMEOUT + allowance)?);
         let (hurried, hurry) = io::pipe()?;
         self.hurry = Some(hurry);
+
         let events = self.driver.events();
         let (reading, read) = mpsc::channel::<()>();
-        named("xl", move || {
+        spawn_named("xl", move || {
             let _reading = reading;
             let mut buffer = [0; 512];
             while let Ok(length @ 1..) = output.read(&mut buffer) {
@@ -326,14 +351,15 @@ impl DestinationDriver {
             }
             let _ = events.send(Event::XlClosed);
         })?;
+
         let events = self.driver.events();
-        named("work", move || {
-            if let Err(error) = running.wait_unless(hurried.as_fd(), XL_ENDS + allowance) {
+        spawn_named("work", move || {
+            if let Err(error) = running.wait_unless(hurried.as_fd(), XL_EXIT_TIMEOUT + allowance) {
                 log(format_args!("cannot receive the domain with xl migrate-receive: {error:#}"));
             }
             let _ = events.send(Event::XlExited);
             // Do not wait for the end of the output for ever: a process that xl left behind may keep it open.
-            if read.recv_timeout(LAST_WORDS) == Err(RecvTimeoutError::Timeout) {
+            if read.recv_timeout(XL_OUTPUT_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
                 let _ = events.send(Event::XlClosed);
             }
         })?;

@@ -11,10 +11,10 @@ use nines_sys::poll::poll_until;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags};
 
-use crate::migrate::waits::lengthen;
+use crate::migrate::waits::enlarge_pipe;
 
 /// How long one call waits for xl.
-const MOMENT: Duration = Duration::from_millis(50);
+const WRITE_WAIT: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub struct Feed {
@@ -22,16 +22,16 @@ pub struct Feed {
     backlog: VecDeque<Vec<u8>>,
     /// How much of the oldest piece is written.
     written: usize,
-    patience: Duration,
+    stall_timeout: Duration,
     full_since: Option<Instant>,
 }
 
 impl Feed {
-    /// An xl that reads nothing for the time `patience` counts as stuck.
-    pub fn new(pipe: OwnedFd, patience: Duration) -> io::Result<Self> {
+    /// An xl that reads nothing for the time `stall_timeout` counts as stuck.
+    pub fn new(pipe: OwnedFd, stall_timeout: Duration) -> io::Result<Self> {
         fcntl(&pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
-        lengthen(&pipe);
-        Ok(Self { pipe: pipe.into(), backlog: VecDeque::new(), written: 0, patience, full_since: None })
+        enlarge_pipe(&pipe);
+        Ok(Self { pipe: pipe.into(), backlog: VecDeque::new(), written: 0, stall_timeout, full_since: None })
     }
 
     pub fn push(&mut self, piece: Vec<u8>) {
@@ -47,17 +47,20 @@ impl Feed {
     pub fn write_next(&mut self) -> io::Result<Option<Vec<u8>>> {
         let Some(piece) = self.backlog.front() else { return Ok(None) };
         while self.written < piece.len() {
-            let is_late = self.full_since.is_some_and(|since| since.elapsed() > self.patience);
+            let is_late = self.full_since.is_some_and(|since| since.elapsed() > self.stall_timeout);
             match self.pipe.write(&piece[self.written..]) {
-                Ok(length) => (self.written, self.full_since) = (self.written + length, None),
+                Ok(length) => {
+                    self.written += length;
+                    self.full_since = None;
+                }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.full_since.get_or_insert_with(Instant::now);
                     if is_late {
-                        let why = format!("has read nothing for {} s", self.patience.as_secs());
+                        let why = format!("has read nothing for {} s", self.stall_timeout.as_secs());
                         return Err(io::Error::new(io::ErrorKind::TimedOut, why));
                     }
                     let mut pipe = [PollFd::new(self.pipe.as_fd(), PollFlags::POLLOUT)];
-                    if !poll_until(&mut pipe, Some(Instant::now() + MOMENT))? {
+                    if !poll_until(&mut pipe, Some(Instant::now() + WRITE_WAIT))? {
                         return Ok(None);
                     }
                 }
@@ -76,7 +79,7 @@ mod tests {
     #[test]
     fn a_reader_that_takes_nothing_is_given_up() {
         let (_reader, writer) = io::pipe().unwrap();
-        let mut feed = Feed::new(writer.into(), 2 * MOMENT).unwrap();
+        let mut feed = Feed::new(writer.into(), 2 * WRITE_WAIT).unwrap();
         feed.push(vec![1]);
         feed.push(vec![0; 2 << 20]);
         assert_eq!(feed.write_next().unwrap(), Some(vec![1]));

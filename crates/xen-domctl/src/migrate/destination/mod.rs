@@ -19,11 +19,11 @@ use crate::cluster::Ownership;
 /// How often the destination tries to offer the lock back.
 const OFFER_TRIES: u32 = 30;
 /// Time between two requests to a cluster or a hypervisor that does not answer.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long the source may take to accept the returned lock.
-const TAKE_BACK: Duration = Duration::from_secs(30);
+const TAKE_BACK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the source may take to destroy a small copy and to deactivate the volumes.
-const RELEASE: Duration = Duration::from_secs(60);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
@@ -103,12 +103,12 @@ enum State {
     WantGo,
     Accepting {
         /// Whether the message that the cluster does not answer was logged already.
-        said: bool,
+        has_logged: bool,
     },
     WantReport,
     Inspecting,
     /// The migration has failed: xl exits, and its copy of the domain is destroyed.
-    Unwinding(Known),
+    Unwinding(LockOwner),
     OfferingBack {
         tries: u32,
     },
@@ -123,7 +123,7 @@ enum State {
 
 /// Whether this host has the domain's lock while a failed migration is undone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Known {
+enum LockOwner {
     /// The source never sent "go", or the cluster refused to hand over the lock.
     NotOurs,
     Ours,
@@ -135,15 +135,16 @@ pub struct Destination {
     state: State,
     offer: u64,
     allowance: Duration,
-    peer: bool,
+    is_connected: bool,
     xl_runs: bool,
     /// All of xl's output has been read.
     xl_closed: bool,
     /// The source has deactivated the volumes.
     source_released: bool,
+    /// What xl has written, and is not parsed yet.
     output: Vec<u8>,
     /// The first attempt to deactivate the volumes here has failed.
-    stuck: bool,
+    has_deactivation_failed: bool,
     stopping: bool,
     end: End,
 }
@@ -155,12 +156,12 @@ impl Destination {
             state: State::Activating,
             offer: start.offer,
             allowance: start.allowance(),
-            peer: true,
+            is_connected: true,
             xl_runs: false,
             xl_closed: false,
             source_released: false,
             output: Vec::new(),
-            stuck: false,
+            has_deactivation_failed: false,
             stopping: false,
             end: End::Running,
         }
@@ -175,7 +176,7 @@ impl Destination {
             Event::XlExited => self.xl_runs = false,
             Event::XlClosed => self.xl_closed = true,
             Event::Stop => self.stopping = true,
-            Event::PeerGone(_) => self.peer = false,
+            Event::PeerGone(_) => self.is_connected = false,
             Event::Peer(ToDestination::Released) => self.source_released = true,
             Event::XlOut(bytes) => self.output.extend_from_slice(bytes),
             _ => {}
@@ -188,10 +189,10 @@ impl Destination {
                     self.xl_runs = true;
                     out.push(Action::StartXl);
                 }
-                Ok(()) => self.unwound(Known::NotOurs, out),
+                Ok(()) => self.unwound(LockOwner::NotOurs, out),
                 Err(reason) => {
                     self.end = End::Failed(reason);
-                    self.unwound(Known::NotOurs, out);
+                    self.unwound(LockOwner::NotOurs, out);
                 }
             },
             // Only remember the failure. The running activation must finish before it can be undone.
@@ -201,31 +202,31 @@ impl Destination {
             }
             (State::Activating, Event::Stop) => self.end = End::Failed("the receiving daemon is stopping".into()),
 
-            (State::WantBanner | State::Streaming | State::WantReport, Event::XlOut(_)) => self.heard(out),
+            (State::WantBanner | State::Streaming | State::WantReport, Event::XlOut(_)) => self.parse_output(out),
             (State::Streaming, Event::Peer(ToDestination::Data(bytes))) => out.push(Action::ToXl(bytes)),
             (State::WantGo, Event::Peer(ToDestination::Go)) => {
-                self.state = State::Accepting { said: false };
+                self.state = State::Accepting { has_logged: false };
                 out.push(Action::Accept(self.offer));
             }
             (State::WantBanner | State::Streaming | State::WantGo, Event::PeerGone(reason)) => {
-                self.unwind(reason, Known::NotOurs, out);
+                self.unwind(reason, LockOwner::NotOurs, out);
             }
             (State::WantBanner | State::Streaming | State::WantGo, Event::Peer(ToDestination::Cancel)) => {
-                self.unwind("cancelled by the source".into(), Known::NotOurs, out);
+                self.unwind("cancelled by the source".into(), LockOwner::NotOurs, out);
             }
             (State::WantBanner | State::Streaming | State::WantGo, Event::Stop) => {
-                self.unwind("the receiving daemon is stopping".into(), Known::NotOurs, out);
+                self.unwind("the receiving daemon is stopping".into(), LockOwner::NotOurs, out);
             }
             (State::WantBanner | State::Streaming | State::WantGo, Event::XlClosed | Event::XlExited) => {
-                self.unwind("xl gave up; its reason is in the destination's log".into(), Known::NotOurs, out);
+                self.unwind("xl gave up; its reason is in the destination's log".into(), LockOwner::NotOurs, out);
             }
             (State::WantBanner | State::Streaming | State::WantGo, Event::Peer(other)) => {
-                self.unwind(format!("unexpected message from the source: {}", kind(&other)), Known::NotOurs, out);
+                self.unwind(format!("unexpected message from the source: {}", kind(&other)), LockOwner::NotOurs, out);
             }
 
             // After "go", the destination no longer needs the source: the cluster's log decides who has the lock.
-            (State::Accepting { said }, Event::Accepted(ownership)) => match ownership {
-                Ownership::Ours if !self.xl_runs => self.unwind("xl ended early".into(), Known::Ours, out),
+            (State::Accepting { has_logged }, Event::Accepted(ownership)) => match ownership {
+                Ownership::Ours if !self.xl_runs => self.unwind("xl ended early".into(), LockOwner::Ours, out),
                 Ownership::Ours => {
                     self.state = State::WantReport;
                     out.push(Action::ToXl(handshake::GO.to_vec()));
@@ -233,18 +234,18 @@ impl Destination {
                 Ownership::NotOurs => {
                     self.unwind(
                         "the source has withdrawn the handover of the domain's lock".into(),
-                        Known::NotOurs,
+                        LockOwner::NotOurs,
                         out,
                     );
                 }
                 // Retry without a time limit. The source's copy also stays suspended until the cluster answers.
                 Ownership::Unknown(why) => {
-                    if !said {
+                    if !has_logged {
                         let text = "the domain stays paused until the cluster can say which host has its lock";
                         out.push(Action::Log(format!("{why}; {text}")));
                     }
-                    self.state = State::Accepting { said: true };
-                    out.push(Action::Later(AGAIN));
+                    self.state = State::Accepting { has_logged: true };
+                    out.push(Action::Later(RETRY_DELAY));
                 }
             },
             (State::Accepting { .. }, Event::Retry) => out.push(Action::Accept(self.offer)),
@@ -255,7 +256,9 @@ impl Destination {
             }
             (State::Inspecting, Event::Inspected(found)) => match found {
                 Ok(Found::Named) => self.runs(out),
-                Ok(Found::Incoming) => self.unwind("xl ended before it started the domain".into(), Known::Ours, out),
+                Ok(Found::Incoming) => {
+                    self.unwind("xl ended before it started the domain".into(), LockOwner::Ours, out);
+                }
                 // The domain may have written to its disks, so the source's copy must not run any more.
                 Ok(Found::Nothing) => {
                     self.send(ToSource::Outcome(Outcome::Running), out);
@@ -265,7 +268,7 @@ impl Destination {
                 }
                 Err(error) => {
                     out.push(Action::Log(error));
-                    out.push(Action::Later(AGAIN));
+                    out.push(Action::Later(RETRY_DELAY));
                 }
             },
             (State::Inspecting, Event::Retry) => out.push(Action::Inspect),
@@ -276,23 +279,23 @@ impl Destination {
                 // Retry: a copy that may still exist is never reported as gone.
                 Err(error) => {
                     out.push(Action::Log(format!("the arriving copy cannot be destroyed: {error}")));
-                    out.push(Action::Later(AGAIN));
+                    out.push(Action::Later(RETRY_DELAY));
                 }
             },
             (State::Unwinding(_), Event::Retry) => out.push(Action::Destroy),
             (State::OfferingBack { .. }, Event::OfferedBack(Ok(offer))) => {
                 self.state = State::Returning(offer);
-                if self.peer {
+                if self.is_connected {
                     self.send(ToSource::Outcome(self.failed(Lock::Returned(offer))), out);
-                    out.push(Action::Later(TAKE_BACK));
+                    out.push(Action::Later(TAKE_BACK_TIMEOUT));
                 } else {
                     out.push(Action::RetractBack(offer));
                 }
             }
             (State::OfferingBack { tries }, Event::OfferedBack(Err(why))) => {
-                if tries < OFFER_TRIES && self.peer {
+                if tries < OFFER_TRIES && self.is_connected {
                     self.state = State::OfferingBack { tries: tries + 1 };
-                    out.push(Action::Later(AGAIN));
+                    out.push(Action::Later(RETRY_DELAY));
                 } else {
                     self.lost(why, out);
                 }
@@ -303,7 +306,7 @@ impl Destination {
             (State::Returning(_), Event::RetractedBack(ownership)) => match ownership {
                 Ownership::Ours => self.lost("the source did not take its lock back".into(), out),
                 Ownership::NotOurs => self.volumes_off(out),
-                Ownership::Unknown(_) => out.push(Action::Later(AGAIN)),
+                Ownership::Unknown(_) => out.push(Action::Later(RETRY_DELAY)),
             },
             (State::Unlocking, Event::Unlocked(result)) => {
                 if let Err(error) = result {
@@ -319,20 +322,25 @@ impl Destination {
                     }
                     // Retry: without quorum the volumes' locks cannot be freed, and nothing else would free them later.
                     Err(error) => {
-                        if !std::mem::replace(&mut self.stuck, true) {
+                        if !self.has_deactivation_failed {
+                            self.has_deactivation_failed = true;
                             out.push(Action::Log(format!(
                                 "volumes are still active here; deactivating them is tried again: {error}"
                             )));
                         }
                         // If this daemon is stopping, the next one finds the domain's note and tries again.
-                        if self.stopping { self.finish(out) } else { out.push(Action::Later(AGAIN)) }
+                        if self.stopping {
+                            self.finish(out);
+                        } else {
+                            out.push(Action::Later(RETRY_DELAY));
+                        }
                     }
                 }
             }
             // Retry only after a failed attempt. Otherwise the timer of an earlier step could start a second,
             // concurrent attempt, which could still be running when this migration has ended.
-            (State::VolumesOff, Event::Retry) if self.stuck => out.push(Action::VolumesOff),
-            (State::VolumesOff, Event::Stop) if self.stuck => self.finish(out),
+            (State::VolumesOff, Event::Retry) if self.has_deactivation_failed => out.push(Action::VolumesOff),
+            (State::VolumesOff, Event::Stop) if self.has_deactivation_failed => self.finish(out),
             (State::Settling, Event::Peer(ToDestination::Released) | Event::PeerGone(_) | Event::Retry) => {
                 self.make_exclusive(out);
             }
@@ -349,38 +357,39 @@ impl Destination {
     }
 
     fn send(&self, message: ToSource, out: &mut Vec<Action>) {
-        if self.peer {
+        if self.is_connected {
             out.push(Action::Send(message));
         }
     }
 
     /// Parses xl's output so far, and moves to the next state when a handshake message is complete.
-    fn heard(&mut self, out: &mut Vec<Action>) {
-        let (expected, more) = match self.state {
+    fn parse_output(&mut self, out: &mut Vec<Action>) {
+        let (expected, verdict_length) = match self.state {
             State::WantBanner => (handshake::BANNER, 0),
             State::Streaming => (handshake::READY, 0),
             _ => (handshake::REPORT, 1),
         };
         match handshake::seen(&self.output, expected) {
             Seen::Part => return,
-            Seen::Whole if self.output.len() < expected.len() + more => return,
+            Seen::Whole if self.output.len() < expected.len() + verdict_length => return,
             Seen::Whole => {}
             Seen::SomethingElse if self.state == State::WantReport => {
                 self.state = State::Inspecting;
                 return out.push(Action::Inspect);
             }
             Seen::SomethingElse => {
-                return self.unwind("xl at the destination gave unexpected output".into(), Known::NotOurs, out);
+                return self.unwind("xl at the destination gave unexpected output".into(), LockOwner::NotOurs, out);
             }
         }
+
         let verdict = self.output.get(expected.len()).copied();
-        self.output.drain(..expected.len() + more);
+        self.output.drain(..expected.len() + verdict_length);
         match self.state {
             State::WantBanner => {
                 self.state = State::Streaming;
                 self.send(ToSource::Banner, out);
                 if !self.output.is_empty() {
-                    self.heard(out);
+                    self.parse_output(out);
                 }
             }
             State::Streaming => {
@@ -389,15 +398,15 @@ impl Destination {
             }
             _ if verdict == Some(0) => self.runs(out),
             // xl has not started the domain, and destroys it.
-            _ => self.unwind("xl could not start the domain there".into(), Known::Ours, out),
+            _ => self.unwind("xl could not start the domain there".into(), LockOwner::Ours, out),
         }
     }
 
     fn runs(&mut self, out: &mut Vec<Action>) {
         self.send(ToSource::Outcome(Outcome::Running), out);
-        if self.peer && !self.source_released {
+        if self.is_connected && !self.source_released {
             self.state = State::Settling;
-            out.push(Action::Later(RELEASE + self.allowance));
+            out.push(Action::Later(RELEASE_TIMEOUT + self.allowance));
         } else {
             self.make_exclusive(out);
         }
@@ -408,20 +417,20 @@ impl Destination {
         out.push(Action::VolumesExclusive);
     }
 
-    fn unwind(&mut self, reason: String, lock: Known, out: &mut Vec<Action>) {
+    fn unwind(&mut self, reason: String, lock: LockOwner, out: &mut Vec<Action>) {
         self.end = End::Failed(reason);
         self.state = State::Unwinding(lock);
         out.push(if self.xl_runs { Action::CloseXl } else { Action::Destroy });
     }
 
     /// After this host's copy is destroyed: reports the failure, and gives back the lock and the volumes.
-    fn unwound(&mut self, lock: Known, out: &mut Vec<Action>) {
+    fn unwound(&mut self, lock: LockOwner, out: &mut Vec<Action>) {
         match lock {
-            Known::NotOurs => {
+            LockOwner::NotOurs => {
                 self.send(ToSource::Outcome(self.failed(Lock::Untouched)), out);
                 self.volumes_off(out);
             }
-            Known::Ours => {
+            LockOwner::Ours => {
                 self.state = State::OfferingBack { tries: 0 };
                 out.push(Action::OfferBack);
             }

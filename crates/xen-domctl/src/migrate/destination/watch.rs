@@ -18,11 +18,11 @@ use xen_host::xl::Xl;
 use crate::whereabouts;
 
 /// If a domain ends later than this after its arrival, the migration is not the cause.
-const SOON: Duration = Duration::from_secs(600);
+const WATCH_PERIOD: Duration = Duration::from_secs(600);
 /// How many lines from the end of xl's log are logged. The reason for the end is not in the very last line.
-const LINES: usize = 4;
+const LOGGED_LINES: usize = 4;
 
-/// Waits until the domain ends, but no longer than [`SOON`].
+/// Waits until the domain ends, but no longer than [`WATCH_PERIOD`].
 ///
 /// # Errors
 /// The domain cannot be watched.
@@ -32,7 +32,7 @@ pub fn watch(xl: &Xl, socket: Option<&Path>, run: &RunDir, name: &str) -> anyhow
     let process = open_process(monitor)?;
     let arrived = Instant::now();
     // xl's monitor process ends with the domain, but also when the domain migrates again.
-    let ended = poll_until(&mut [PollFd::new(process.as_fd(), PollFlags::POLLIN)], Some(arrived + SOON))?;
+    let ended = poll_until(&mut [PollFd::new(process.as_fd(), PollFlags::POLLIN)], Some(arrived + WATCH_PERIOD))?;
     if ended && xl.find(&Identity::of(run, name)?.by_uuid())?.is_empty() && whereabouts::is_ours(socket, name) {
         let seconds = arrived.elapsed().as_secs();
         log(format_args!("{name}: ended {seconds} s after its arrival; {}", last_lines(&xl_log)));
@@ -44,5 +44,5 @@ fn last_lines(file: &Path) -> String {
     let text = fs::read(file).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
     let lines: Vec<_> = text.lines().collect();
-    format!("{} ends with: {}", file.display(), lines[lines.len().saturating_sub(LINES)..].join("; "))
+    format!("{} ends with: {}", file.display(), lines[lines.len().saturating_sub(LOGGED_LINES)..].join("; "))
 }

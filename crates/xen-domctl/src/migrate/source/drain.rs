@@ -5,7 +5,7 @@
 //! next flush goes to the destination, so it does not reach the write cache of this host's disk.
 
 use std::fs::{self, File};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
@@ -20,12 +20,12 @@ use xen_host::domain::Domain;
 
 use crate::cluster::registry::AOE;
 use crate::gates::gates;
-use crate::migrate::waits::named;
+use crate::migrate::waits::spawn_named;
 
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How many polls in a row must find no request in flight. One is not enough: the back end may still take requests from
 /// its ring, and the kernel does not report when it has finished.
-const QUIET: u32 = 5;
+const QUIET_POLLS: u32 = 5;
 
 /// Waits until no request to any of `disks` is under way, and flushes them. Files are only flushed.
 ///
@@ -43,31 +43,40 @@ pub fn await_bare_disks(domain: &Domain, limit: Duration) -> Result<(), No> {
     let own = domain.disks.iter().filter(|disk| disk.access == Access::Write).filter_map(|disk| disk.path());
     let bare: Vec<_> = own.filter(|path| path.starts_with(AOE)).map(Path::to_path_buf).collect();
     let counters: Vec<_> = bare.iter().filter_map(|disk| Some((disk, counter(disk)?))).collect();
-    if counters.is_empty() { Ok(()) } else { settle(&counters, limit, || Ok(())).map_err(No) }
+    if counters.is_empty() {
+        return Ok(());
+    }
+    settle(&counters, limit, || Ok(())).map_err(No)
 }
 
 /// Flushes all disks in parallel. A flush cannot be interrupted, so its thread is abandoned after `limit`.
 fn flush(disks: &[PathBuf], limit: Duration) -> Result<(), String> {
     let until = Instant::now() + limit;
-    let begin = |disk: &PathBuf| {
-        let ((done, result), path) = (mpsc::channel(), disk.clone());
-        named("flush", move || drop(done.send(File::open(path).and_then(|file| file.sync_data())))).map(|()| result)
-    };
-    let results = disks
-        .iter()
-        .map(begin)
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(|error| format!("cannot flush its disks: {error}"))?;
-    disks.iter().zip(results).try_for_each(|(disk, result)| {
+    let mut results = Vec::new();
+    for disk in disks {
+        results.push(start_flush(disk.clone()).map_err(|error| format!("cannot flush its disks: {error}"))?);
+    }
+
+    for (disk, result) in disks.iter().zip(results) {
         match result.recv_timeout(until.saturating_duration_since(Instant::now())) {
+            Ok(Ok(())) => {}
             // A missing disk needs no flush, because the guest has written nothing to it.
-            Ok(Err(error)) if error.kind() != ErrorKind::NotFound => {
-                Err(format!("{}: cannot flush: {error}", disk.display()))
-            }
-            Ok(_) => Ok(()),
-            Err(_) => Err(format!("{}: is not flushed after {} s", disk.display(), limit.as_secs())),
+            Ok(Err(error)) if error.kind() == ErrorKind::NotFound => {}
+            Ok(Err(error)) => return Err(format!("{}: cannot flush: {error}", disk.display())),
+            Err(_) => return Err(format!("{}: is not flushed after {} s", disk.display(), limit.as_secs())),
         }
-    })
+    }
+    Ok(())
+}
+
+/// Flushes a disk in a thread. The channel gets the result.
+fn start_flush(disk: PathBuf) -> io::Result<mpsc::Receiver<io::Result<()>>> {
+    let (done, result) = mpsc::channel();
+    spawn_named("flush", move || {
+        let flushed = File::open(disk).and_then(|file| file.sync_data());
+        let _ = done.send(flushed);
+    })?;
+    Ok(result)
 }
 
 /// Refuses a migration while a gate holds requests or was failed. A held request would be sent when the disk is back,
@@ -91,7 +100,7 @@ fn settle(
 ) -> Result<(), String> {
     let until = Instant::now() + limit;
     let mut quiet = 0;
-    while quiet < QUIET {
+    while quiet < QUIET_POLLS {
         let is_late = Instant::now() >= until;
         match counters.iter().find(|(_, counter)| is_busy(counter)) {
             Some((disk, _)) if is_late => {
@@ -104,7 +113,7 @@ fn settle(
             }
             None => quiet += 1,
         }
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
     check()
 }

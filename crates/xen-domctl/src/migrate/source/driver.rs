@@ -32,17 +32,17 @@ use super::window::Window;
 use super::{Action, End, Event, Source};
 use crate::cluster::Cluster;
 use crate::context::Context;
-use crate::migrate::driver::{Driver, Moving, accept, told};
-use crate::migrate::link::STALL;
+use crate::migrate::driver::{Driver, Moving, accept, error_as_text};
+use crate::migrate::link::STALL_TIMEOUT;
 use crate::migrate::message::{Outcome, Start, ToDestination, ToSource};
-use crate::migrate::waits::{lengthen, named, readable};
+use crate::migrate::waits::{await_only_first, enlarge_pipe, spawn_named};
 use crate::progress::Progress;
-use crate::volume::{Active, CLOSE};
+use crate::volume::{Active, CLOSE_TIMEOUT};
 
 /// How long the destination may take to deactivate the volumes after a failed migration.
-const RELEASE: Duration = Duration::from_secs(60);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the last writes of the suspended domain may take.
-const WRITTEN: Duration = Duration::from_secs(20);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What the main thread receives.
 enum Input {
@@ -73,11 +73,20 @@ pub struct Moved {
     pub handover: Option<Duration>,
 }
 
+/// Our ends of xl's stream. Dropping the value closes the stream.
+struct XlStream {
+    to_xl: File,
+    /// `migrate-pipe` exits when this is closed.
+    _command: UnixStream,
+    /// The thread that reads xl's output ends when this is closed.
+    _cancel: PipeWriter,
+}
+
 pub struct SourceDriver {
     driver: Driver<Input>,
     window: Arc<Window>,
     /// How long the destination may take no memory.
-    patience: Duration,
+    stall_timeout: Duration,
     /// All disks that the domain may write to.
     disks: Vec<PathBuf>,
     /// xl's id of the domain.
@@ -88,7 +97,7 @@ pub struct SourceDriver {
     mid_flush: bool,
     transport: Option<Transport>,
     /// xl's stream, once `migrate-pipe` has connected.
-    stream: Option<(File, UnixStream, PipeWriter)>,
+    stream: Option<XlStream>,
     /// xl's stream must be closed as soon as it connects.
     closed: bool,
     /// Bytes for xl that wait until its stream is connected.
@@ -123,29 +132,31 @@ impl SourceDriver {
             xl: context.xl.clone(),
             vg_tool: context.vg_tool.clone(),
         };
+
         let window = Arc::new(Window::default());
         let shared = Arc::clone(&window);
         let receive = move || receive(&mut receiver, &shared);
         let driver = Driver::new(domain, cluster, outlet, receive, |message| {
             Input::Event(message.map_or_else(Event::PeerGone, Event::Peer))
         })?;
+
         let (signals, events) = (context.signals.as_fd().try_clone_to_owned()?, driver.events());
-        named("signals", move || {
+        spawn_named("signals", move || {
             // Only the first signal is reported. A second Ctrl-C would change nothing.
-            if readable(&[PollFd::new(signals.as_fd(), PollFlags::POLLIN)]) {
+            if await_only_first(&[PollFd::new(signals.as_fd(), PollFlags::POLLIN)]) {
                 let _ = events.send(Event::Signal.into());
             }
         })?;
-        let pacer = Pacer::new(max_pause, Throttle::new(context.xl.clone(), run.clone(), name.into(), row)?);
+
+        let throttle = Throttle::new(context.xl.clone(), run.clone(), name.into(), row)?;
+        let pacer = Pacer::new(max_pause, throttle);
+        let volume_paths = volumes.iter().map(|used| PathBuf::from(format!("/dev/{}", used.volume)));
+        let disks = volume_paths.chain(start.caches.keys().map(PathBuf::from)).collect();
         Ok(Self {
             driver,
             window,
-            patience: STALL + start.allowance(),
-            disks: volumes
-                .iter()
-                .map(|used| format!("/dev/{}", used.volume).into())
-                .chain(start.caches.keys().map(Into::into))
-                .collect(),
+            stall_timeout: STALL_TIMEOUT + start.allowance(),
+            disks,
             id: row.id,
             lifted: None,
             watch: Some(watch),
@@ -181,9 +192,10 @@ impl SourceDriver {
             }
             progress.show(self.bytes, self.pacer.rounds());
             underway.has_sent(self.bytes);
+
             let event = match self.next() {
                 None => Event::Retry,
-                Some(Input::Event(Event::PeerGone(why))) => Event::PeerGone(self.driver.gone(why)),
+                Some(Input::Event(Event::PeerGone(why))) => Event::PeerGone(self.driver.disconnect_reason(why)),
                 Some(Input::Event(event)) => event,
                 Some(Input::MidFlush) => {
                     self.mid_flush = true;
@@ -208,31 +220,21 @@ impl SourceDriver {
             return Some(Event::CallOff(reason).into());
         }
         let Some(deadline) = self.pacer.deadline() else { return self.driver.next() };
-        let input = if Instant::now() < deadline { self.driver.next_before(deadline) } else { None };
-        input.or_else(|| Some(Event::CallOff(self.pacer.overdue()).into()))
+        if Instant::now() < deadline
+            && let Some(input) = self.driver.next_before(deadline)
+        {
+            return Some(input);
+        }
+        Some(Event::CallOff(self.pacer.overdue()).into())
     }
 
     fn act(&mut self, action: Action) -> anyhow::Result<()> {
         let driver = &mut self.driver;
         match action {
-            Action::Share => driver.later(|domain| Event::Shared(told(domain.share(CLOSE))))?,
-            Action::VolumesOff => driver.later(|domain| Event::VolumesOff(told(domain.deactivate())))?,
-            Action::VolumesBack => driver.later(|domain| Event::VolumesBack(domain.keep(RELEASE)))?,
-            Action::Drain => {
-                let (disks, Some(watch)) = (self.disks.clone(), self.watch.take()) else {
-                    bail!("internal error in the migration: the domain's disks are drained twice")
-                };
-                if let Err(why) = self.lift_disk_limit() {
-                    return Ok(self.driver.later(|_| Event::Drained(Err(why)))?);
-                }
-                self.driver.later(move |domain| {
-                    match drain(&disks, &domain.volumes, WRITTEN).and_then(|()| told(watch.can_resume())) {
-                        Ok(true) => Event::Drained(told(domain.set_mirrored(Active::Parked))).into(),
-                        Ok(false) => Input::MidFlush,
-                        Err(why) => Input::from(Event::Drained(Err(why))),
-                    }
-                })?;
-            }
+            Action::Share => driver.spawn(|domain| Event::Shared(error_as_text(domain.share(CLOSE_TIMEOUT))))?,
+            Action::VolumesOff => driver.spawn(|domain| Event::VolumesOff(error_as_text(domain.deactivate())))?,
+            Action::VolumesBack => driver.spawn(|domain| Event::VolumesBack(domain.make_exclusive(RELEASE_TIMEOUT)))?,
+            Action::Drain => self.start_drain()?,
             Action::Forget => {
                 if let Err(error) = driver.domain.run.forget(&driver.domain.name) {
                     log(format_args!("{error:#}"));
@@ -245,23 +247,12 @@ impl SourceDriver {
             Action::AcceptBack(offer) => {
                 driver.ask(move |cluster, domain| Event::TookBack(accept(cluster, domain, offer)));
             }
-            Action::Send(ToDestination::Data(mut piece)) => {
-                self.bytes += piece.len() as u64;
-                self.objection = self.pacer.follow(&piece).err();
-                self.sent += driver.send_piece(&mut piece, self.window.is_backed_up()) as u64;
-                self.window.note_sent(piece, self.pacer.is_suspended());
-                if self.pacer.may_be_suspended()
-                    && !self.closed
-                    && let Err(why) = self.lift_disk_limit()
-                {
-                    self.objection = Some(why);
-                }
-            }
+            Action::Send(ToDestination::Data(piece)) => self.send_piece(piece),
             Action::Send(message) => driver.send(&message.encode()),
             Action::StartXl => {
                 if let Err(error) = self.start_xl() {
                     log(format_args!("{error:#}"));
-                    self.driver.later(|_| Event::XlExited)?;
+                    self.driver.spawn(|_| Event::XlExited)?;
                 }
             }
             Action::ToXl(bytes) => {
@@ -282,11 +273,48 @@ impl SourceDriver {
                 self.pacer.end_copy();
             }
             Action::Later(delay) => driver.wake_after(delay),
-            Action::DestroyAway => driver.later(|domain| Event::AwayDestroyed(domain.destroy()))?,
+            Action::DestroyAway => driver.spawn(|domain| Event::AwayDestroyed(domain.destroy()))?,
             Action::Log(text) => log(format_args!("{}: {text}", driver.domain.name)),
             Action::Finish(_) => {}
         }
         Ok(())
+    }
+
+    fn start_drain(&mut self) -> anyhow::Result<()> {
+        let Some(watch) = self.watch.take() else {
+            bail!("internal error in the migration: the domain's disks are drained twice")
+        };
+        if let Err(why) = self.lift_disk_limit() {
+            self.driver.spawn(|_| Event::Drained(Err(why)))?;
+            return Ok(());
+        }
+
+        let disks = self.disks.clone();
+        self.driver.spawn(move |domain| {
+            let drained = drain(&disks, &domain.volumes, DRAIN_TIMEOUT);
+            let can_resume = drained.and_then(|()| error_as_text(watch.can_resume()));
+            match can_resume {
+                Ok(true) => Input::Event(Event::Drained(error_as_text(domain.set_mirrored(Active::Parked)))),
+                Ok(false) => Input::MidFlush,
+                Err(why) => Input::Event(Event::Drained(Err(why))),
+            }
+        })?;
+        Ok(())
+    }
+
+    fn send_piece(&mut self, mut piece: Vec<u8>) {
+        self.bytes += piece.len() as u64;
+        self.objection = self.pacer.follow(&piece).err();
+        let sent = self.driver.send_piece(&mut piece, self.window.is_backed_up());
+        self.sent += sent as u64;
+        self.window.note_sent(piece, self.pacer.is_suspended());
+
+        if self.pacer.may_be_suspended()
+            && !self.closed
+            && let Err(why) = self.lift_disk_limit()
+        {
+            self.objection = Some(why);
+        }
     }
 
     /// The limit would delay the guest's suspension, and hide its requests from the drain. While the memory is copied, the
@@ -308,15 +336,16 @@ impl SourceDriver {
         let mut command = domain.xl.program.command(&["migrate", "-s", "", &domain.name, &rune]);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut running = Process::start(command, "xl")?;
-        self.driver.later(move |_| {
+        self.driver.spawn(move |_| {
             // xl is never killed, because it would leave its domain suspended.
             if let Err(error) = running.wait() {
                 log(format_args!("cannot send the domain with xl migrate: {error}"));
             }
             Event::XlExited
         })?;
+
         let events = self.driver.events();
-        named("work", move || match transport.accept() {
+        spawn_named("work", move || match transport.accept() {
             Ok(stream) => drop(events.send(Input::Transport(stream))),
             Err(error) => log(format_args!("cannot open xl migrate's stream: {error:#}")),
         })?;
@@ -329,19 +358,19 @@ impl SourceDriver {
         }
         let Stream { from_xl, to_xl, command } = stream;
         let (cancelled, cancel) = io::pipe()?;
-        let (events, window, patience) = (self.driver.events(), Arc::clone(&self.window), self.patience);
-        lengthen(&from_xl);
+        let (events, window, stall_timeout) = (self.driver.events(), Arc::clone(&self.window), self.stall_timeout);
+        enlarge_pipe(&from_xl);
         // The end of this thread closes the pipe, so that xl notices.
-        named("xl", move || {
+        spawn_named("xl", move || {
             loop {
-                let event = read_piece(&from_xl, &cancelled, &window, patience);
+                let event = read_piece(&from_xl, &cancelled, &window, stall_timeout);
                 let is_last = !matches!(event, Event::XlData(_));
                 if events.send(event.into()).is_err() || is_last {
                     break;
                 }
             }
         })?;
-        self.stream = Some((to_xl, command, cancel));
+        self.stream = Some(XlStream { to_xl, _command: command, _cancel: cancel });
         let unsent = std::mem::take(&mut self.unsent);
         self.tell_xl(&unsent);
         Ok(())
@@ -350,7 +379,7 @@ impl SourceDriver {
     fn tell_xl(&mut self, bytes: &[u8]) {
         match &mut self.stream {
             // A pipe always has room for these few bytes. If xl is gone, its exit is reported separately.
-            Some((to_xl, ..)) => drop(to_xl.write_all(bytes)),
+            Some(stream) => drop(stream.to_xl.write_all(bytes)),
             None => self.unsent.extend_from_slice(bytes),
         }
     }

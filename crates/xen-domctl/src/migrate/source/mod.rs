@@ -21,13 +21,13 @@ use crate::cluster::Ownership;
 
 /// How often the source tries to withdraw its lock offer after it has cancelled the migration. If all tries fail, the
 /// open offer does no harm, because the destination accepts the lock only after "go".
-const IDLE_RETRACTS: u32 = 30;
+const MAX_RETRACT_TRIES: u32 = 30;
 /// Time between two requests to a cluster that does not answer.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long the destination may take to accept the lock and start the domain, before the source withdraws its offer.
-const PATIENCE: Duration = Duration::from_secs(45);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long the destination may take to destroy a small copy and to deactivate the volumes.
-const RELEASE: Duration = Duration::from_secs(30);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
@@ -109,7 +109,7 @@ enum State {
     /// xl has written "go". The source waits until the domain's last writes are on disk.
     Draining,
     /// The source has sent "go" to the destination.
-    Gone,
+    GoSent,
     /// The source asks the cluster whether the destination has accepted the lock.
     Retracting,
     /// The destination had accepted the lock, and gives it back.
@@ -139,20 +139,21 @@ pub struct Source {
     state: State,
     start: Start,
     xl: Xl,
-    peer: bool,
+    is_connected: bool,
     /// The destination knows of the migration, so it has something to undo.
     started: bool,
     offer: Option<u64>,
     /// The destination has deactivated the volumes.
     destination_released: bool,
     /// What xl wrote after the destination was ready.
-    last_words: Vec<u8>,
+    xl_output: Vec<u8>,
     go_sent: bool,
     /// The destination has reported a failure after "go".
     destination_failed: bool,
     /// Whether the message that the cluster does not answer was logged already.
-    waits: bool,
+    has_logged_wait: bool,
     end: End,
+    /// Why the migration is to fail, once the present step allows that.
     trouble: Option<String>,
 }
 
@@ -164,14 +165,14 @@ impl Source {
             state: State::Sharing,
             start,
             xl: Xl::NotStarted,
-            peer: true,
+            is_connected: true,
             started: false,
             offer: None,
             destination_released: false,
-            last_words: Vec::new(),
+            xl_output: Vec::new(),
             go_sent: false,
             destination_failed: false,
-            waits: false,
+            has_logged_wait: false,
             end: End::Moved,
             trouble: None,
         }
@@ -184,7 +185,7 @@ impl Source {
     pub fn step(&mut self, event: Event, out: &mut Vec<Action>) {
         match event {
             Event::XlExited => self.xl = Xl::Exited,
-            Event::PeerGone(_) => self.peer = false,
+            Event::PeerGone(_) => self.is_connected = false,
             Event::Peer(ToSource::Released) => self.destination_released = true,
             _ => {}
         }
@@ -245,21 +246,23 @@ impl Source {
             (State::WantGo | State::Draining, Event::Peer(ToSource::Outcome(Outcome::Failed { reason, .. }))) => {
                 self.trouble = Some(reason);
             }
-            (State::WantGo, Event::XlData(bytes)) => self.last_words(&bytes, out),
+            (State::WantGo, Event::XlData(bytes)) => self.parse_go(&bytes, out),
             (State::Draining, Event::PeerGone(reason)) => self.trouble = Some(reason),
             (State::Draining, Event::Drained(result)) => {
-                self.trouble = self.trouble.take().or(result.err());
+                if let Err(reason) = result {
+                    self.trouble.get_or_insert(reason);
+                }
                 if self.trouble.is_some() {
                     return self.never_go(out);
                 }
-                self.state = State::Gone;
+                self.state = State::GoSent;
                 self.go_sent = true;
                 self.send(ToDestination::Go, out);
-                out.push(Action::Later(PATIENCE));
+                out.push(Action::Later(HANDOVER_TIMEOUT));
             }
 
-            (State::Gone, Event::Peer(ToSource::Outcome(Outcome::Running))) => self.tell(End::Moved, out),
-            (State::Gone | State::Retracting, Event::Peer(ToSource::Outcome(Outcome::Failed { reason, lock }))) => {
+            (State::GoSent, Event::Peer(ToSource::Outcome(Outcome::Running))) => self.tell(End::Moved, out),
+            (State::GoSent | State::Retracting, Event::Peer(ToSource::Outcome(Outcome::Failed { reason, lock }))) => {
                 // If the source has cancelled the migration, keep the source's reason.
                 self.trouble.get_or_insert(reason);
                 self.destination_failed = true;
@@ -271,17 +274,17 @@ impl Source {
                     Lock::Untouched => self.retract(out),
                 }
             }
-            (State::Gone, Event::PeerGone(reason)) => {
+            (State::GoSent, Event::PeerGone(reason)) => {
                 out.push(Action::Log(format!("{reason}; asking the cluster whether the destination has taken over")));
                 self.trouble = Some(reason);
                 self.retract(out);
             }
             // The destination takes too long. If it has not accepted the lock yet, the domain stays at the source.
-            (State::Gone, Event::Retry) => {
+            (State::GoSent, Event::Retry) => {
                 out.extend(self.offer.map(Action::Retract));
-                out.push(Action::Later(PATIENCE));
+                out.push(Action::Later(HANDOVER_TIMEOUT));
             }
-            (State::Gone, Event::Retracted(Ownership::Ours)) => {
+            (State::GoSent, Event::Retracted(Ownership::Ours)) => {
                 self.trouble = Some("the destination took too long".into());
                 self.tell(End::Failed(self.reason()), out);
             }
@@ -304,7 +307,7 @@ impl Source {
             (
                 State::WantGo
                 | State::Draining
-                | State::Gone
+                | State::GoSent
                 | State::Retracting
                 | State::TakingBack(_)
                 | State::Telling,
@@ -313,9 +316,11 @@ impl Source {
                 let text = "too late to call the move off; waiting until the cluster knows which host has the domain";
                 out.push(Action::Log(text.into()));
             }
-            (State::Telling, Event::XlExited) => self.told(out),
+            (State::Telling, Event::XlExited) => self.clean_up(out),
 
-            (State::Abandoning { tries, .. }, Event::Retracted(ownership)) => self.abandoned(ownership, tries, out),
+            (State::Abandoning { tries, .. }, Event::Retracted(ownership)) => {
+                self.on_abandoned_retract(ownership, tries, out);
+            }
             (State::Abandoning { retracted: false, .. }, Event::Retry) => {
                 out.extend(self.offer.map(Action::Retract));
             }
@@ -355,7 +360,7 @@ impl Source {
     }
 
     fn send(&self, message: ToDestination, out: &mut Vec<Action>) {
-        if self.peer {
+        if self.is_connected {
             out.push(Action::Send(message));
         }
     }
@@ -381,12 +386,13 @@ impl Source {
         }
     }
 
-    fn abandoned(&mut self, ownership: Ownership, tries: u32, out: &mut Vec<Action>) {
+    /// Handles the cluster's answer to the withdrawal of a cancelled migration's offer.
+    fn on_abandoned_retract(&mut self, ownership: Ownership, tries: u32, out: &mut Vec<Action>) {
         match ownership {
             Ownership::Ours => {}
-            Ownership::Unknown(_) if tries < IDLE_RETRACTS => {
+            Ownership::Unknown(_) if tries < MAX_RETRACT_TRIES => {
                 self.state = State::Abandoning { retracted: false, tries: tries + 1 };
-                return out.push(Action::Later(AGAIN));
+                return out.push(Action::Later(RETRY_DELAY));
             }
             // An open offer is harmless: the destination accepts it only after "go", which is never sent.
             Ownership::Unknown(why) => {
@@ -404,9 +410,10 @@ impl Source {
         }
     }
 
-    fn last_words(&mut self, bytes: &[u8], out: &mut Vec<Action>) {
-        self.last_words.extend_from_slice(bytes);
-        match handshake::seen(&self.last_words, handshake::GO) {
+    /// Collects xl's output until it is "go", or something else.
+    fn parse_go(&mut self, bytes: &[u8], out: &mut Vec<Action>) {
+        self.xl_output.extend_from_slice(bytes);
+        match handshake::seen(&self.xl_output, handshake::GO) {
             Seen::Part => {}
             Seen::Whole if self.trouble.is_none() => {
                 self.state = State::Draining;
@@ -433,26 +440,28 @@ impl Source {
     }
 
     fn wait_for_cluster(&mut self, why: &str, out: &mut Vec<Action>) {
-        if !std::mem::replace(&mut self.waits, true) {
+        if !self.has_logged_wait {
+            self.has_logged_wait = true;
             out.push(Action::Log(format!(
                 "{why}; the domain stays suspended until the cluster can say which host has its lock"
             )));
         }
-        out.push(Action::Later(AGAIN));
+        out.push(Action::Later(RETRY_DELAY));
     }
 
     /// Tells xl to resume its copy if the migration has failed, and else to destroy the copy.
     fn tell(&mut self, end: End, out: &mut Vec<Action>) {
-        let ours = matches!(end, End::Failed(_));
+        let verdict = if matches!(end, End::Failed(_)) { handshake::failure() } else { handshake::success() };
         self.end = end;
         self.state = State::Telling;
         match self.xl {
-            Xl::Running => out.push(Action::ToXl(if ours { handshake::failure() } else { handshake::success() })),
-            Xl::NotStarted | Xl::Exited => self.told(out),
+            Xl::Running => out.push(Action::ToXl(verdict)),
+            Xl::NotStarted | Xl::Exited => self.clean_up(out),
         }
     }
 
-    fn told(&mut self, out: &mut Vec<Action>) {
+    /// xl has exited after the verdict.
+    fn clean_up(&mut self, out: &mut Vec<Action>) {
         if matches!(self.end, End::Failed(_)) {
             self.await_release(out);
         } else {
@@ -463,9 +472,9 @@ impl Source {
 
     /// Waits until the destination has deactivated the volumes, so that they can be exclusive here again.
     fn await_release(&mut self, out: &mut Vec<Action>) {
-        if self.peer && self.started && !self.destination_released {
+        if self.is_connected && self.started && !self.destination_released {
             self.state = State::AwaitRelease;
-            out.push(Action::Later(RELEASE + self.start.allowance()));
+            out.push(Action::Later(RELEASE_TIMEOUT + self.start.allowance()));
         } else {
             self.state = State::Ending;
             out.push(Action::VolumesBack);

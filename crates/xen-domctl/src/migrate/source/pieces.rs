@@ -12,7 +12,7 @@ use xen_wire::unreadable;
 use super::Event;
 use super::window::{Shut, Window};
 use crate::migrate::message::{MAX_MESSAGE, ToSource};
-use crate::migrate::waits::readable;
+use crate::migrate::waits::await_only_first;
 
 /// Receives the destination's next message. Its acknowledgements go straight to the window.
 pub fn receive(receiver: &mut Receiver, window: &Window) -> io::Result<Option<ToSource>> {
@@ -26,8 +26,8 @@ pub fn receive(receiver: &mut Receiver, window: &Window) -> io::Result<Option<To
 }
 
 /// Reads the next piece of xl's output. Any other event is the last one.
-pub fn read_piece(mut from_xl: &File, cancelled: &io::PipeReader, window: &Window, patience: Duration) -> Event {
-    let mut piece = match window.await_room(patience) {
+pub fn read_piece(mut from_xl: &File, cancelled: &io::PipeReader, window: &Window, stall_timeout: Duration) -> Event {
+    let mut piece = match window.await_room(stall_timeout) {
         Ok(piece) => piece,
         Err(Shut::Closed) => return Event::XlClosed,
         Err(Shut::Stalled(time)) => {
@@ -35,7 +35,10 @@ pub fn read_piece(mut from_xl: &File, cancelled: &io::PipeReader, window: &Windo
         }
     };
     let fds = [from_xl.as_fd(), cancelled.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
-    let Some(Ok(length @ 1..)) = readable(&fds).then(|| from_xl.read(&mut piece)) else { return Event::XlClosed };
+    if !await_only_first(&fds) {
+        return Event::XlClosed;
+    }
+    let Ok(length @ 1..) = from_xl.read(&mut piece) else { return Event::XlClosed };
     piece.truncate(length);
     Event::XlData(piece)
 }

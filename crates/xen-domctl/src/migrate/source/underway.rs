@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use xen_host::notes::{Mark, RunDir};
 
 /// The progress file is updated each time the migration has sent this many more bytes.
-const STEP: u64 = 64 << 10;
+const UPDATE_BYTES: u64 = 64 << 10;
 
 /// A migration that is under way.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ pub struct Migration {
 pub struct Underway {
     path: PathBuf,
     file: Flock<File>,
-    told: Migration,
+    migration: Migration,
 }
 
 impl Underway {
@@ -44,28 +44,28 @@ impl Underway {
             anyhow::Ok(Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?)
         };
         let file = open().with_context(|| path.display().to_string())?;
-        let told = Migration {
+        let migration = Migration {
             domain: domain.into(),
             to: to.into(),
             pid: std::process::id(),
             bytes: 0,
             allowance: allowance.as_secs(),
         };
-        let underway = Self { path, file, told };
+        let underway = Self { path, file, migration };
         underway.write();
         Ok(underway)
     }
 
     pub fn has_sent(&mut self, bytes: u64) {
-        if bytes >= self.told.bytes + STEP {
-            self.told.bytes = bytes;
+        if bytes >= self.migration.bytes + UPDATE_BYTES {
+            self.migration.bytes = bytes;
             self.write();
         }
     }
 
     /// Overwrites the file in place, as the text never shrinks. Ignores errors: a full /run must not fail a migration.
     fn write(&self) {
-        let _ = self.file.write_all_at(&serde_json::to_vec(&self.told).unwrap_or_default(), 0);
+        let _ = self.file.write_all_at(&serde_json::to_vec(&self.migration).unwrap_or_default(), 0);
     }
 }
 
@@ -79,7 +79,8 @@ impl Drop for Underway {
 pub fn migrations(run: &RunDir) -> anyhow::Result<Vec<Migration>> {
     let read = |domain: &String| {
         let file = File::open(run.path_of(domain, Mark::Moving)).ok()?;
-        let (file, _) = Flock::lock(file, FlockArg::LockSharedNonblock).err()?;
+        // If the lock can be taken, the file's process has ended.
+        let Err((file, _)) = Flock::lock(file, FlockArg::LockSharedNonblock) else { return None };
         serde_json::from_reader(std::io::BufReader::new(file)).ok()
     };
     Ok(run.with_mark(Mark::Moving)?.iter().filter_map(read).collect())

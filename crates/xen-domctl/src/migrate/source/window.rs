@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use xen_wire::{new_buffer, set_length};
 
-use crate::migrate::message::{PIECE, TAKEN, WINDOW};
+use crate::migrate::message::{PIECE, PIECES_PER_ACK, WINDOW};
 
 /// How many pieces may be read and not yet sent.
-const AHEAD: usize = 4;
+const READ_AHEAD: usize = 4;
 /// How long the destination may take nothing while the guest is suspended. The guest had better resume here.
-const URGENT: Duration = Duration::from_secs(30);
+const SUSPENDED_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Shared by the threads that read xl's stream, send it, and hear from the destination.
 #[derive(Debug, Default)]
@@ -29,7 +29,13 @@ struct Pieces {
     taken: usize,
     spare: Vec<Vec<u8>>,
     is_closed: bool,
-    is_urgent: bool,
+    is_suspended: bool,
+}
+
+impl Pieces {
+    fn is_full(&self) -> bool {
+        self.read >= self.sent + READ_AHEAD || self.read >= self.taken + WINDOW
+    }
 }
 
 /// Why no more is to be read.
@@ -51,17 +57,17 @@ impl Window {
     }
 
     /// Waits until another piece may be read, and returns memory for it.
-    pub fn await_room(&self, patience: Duration) -> Result<Vec<u8>, Shut> {
-        let is_full = |it: &Pieces| !it.is_closed && (it.read >= it.sent + AHEAD || it.read >= it.taken + WINDOW);
+    pub fn await_room(&self, stall_timeout: Duration) -> Result<Vec<u8>, Shut> {
         let (mut pieces, began) = (self.pieces(), Instant::now());
-        while is_full(&pieces) {
-            let limit = if pieces.is_urgent { URGENT } else { patience };
+        while !pieces.is_closed && pieces.is_full() {
+            let limit = if pieces.is_suspended { SUSPENDED_STALL_TIMEOUT } else { stall_timeout };
             let left = limit.checked_sub(began.elapsed()).ok_or(Shut::Stalled(limit))?;
             pieces = self.changed.wait_timeout(pieces, left).unwrap_or_else(PoisonError::into_inner).0;
         }
         if pieces.is_closed {
             return Err(Shut::Closed);
         }
+
         pieces.read += 1;
         let mut buffer = pieces.spare.pop().unwrap_or_else(new_buffer);
         drop(pieces);
@@ -71,14 +77,14 @@ impl Window {
 
     pub fn note_sent(&self, buffer: Vec<u8>, is_suspended: bool) {
         self.change(|pieces| {
-            pieces.is_urgent = is_suspended;
+            pieces.is_suspended = is_suspended;
             pieces.sent += 1;
             pieces.spare.push(buffer);
         });
     }
 
     pub fn note_taken(&self) {
-        self.change(|pieces| pieces.taken += TAKEN);
+        self.change(|pieces| pieces.taken += PIECES_PER_ACK);
     }
 
     /// Whether the network or the destination is slower than this host. Only then is there time to compress.
@@ -109,7 +115,7 @@ mod tests {
         assert_eq!(send_all(&window), WINDOW);
         assert!(window.is_backed_up());
         window.note_taken();
-        assert_eq!(send_all(&window), TAKEN);
+        assert_eq!(send_all(&window), PIECES_PER_ACK);
         assert_eq!(window.await_room(Duration::ZERO), Err(Shut::Stalled(Duration::ZERO)));
         window.close();
         assert_eq!(window.await_room(Duration::from_secs(60)), Err(Shut::Closed));

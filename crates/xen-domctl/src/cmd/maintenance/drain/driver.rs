@@ -63,52 +63,22 @@ impl Driver {
     }
 
     fn try_to(&self, action: Action) -> anyhow::Result<Event> {
-        let (context, stop) = (&self.context, self.limits.stop);
+        let context = &self.context;
         match action {
             Action::Say(text) => log(format_args!("{}", clean(&text))),
             Action::Pause => thread::sleep(Duration::from_secs(1)),
             Action::AskQuorum => return Ok(Event::Quorum(self.quorum())),
-            Action::Look => return Ok(Event::Looked(self.look().inspect_err(report).ok())),
+            Action::Look => return Ok(Event::Looked(self.read_emptiness().inspect_err(report).ok())),
             Action::Mark(true) => self.mark(),
             Action::Mark(false) => remove(&marker())?,
             Action::Order => self.order(Switch::On)?,
             Action::StartKeeper => xend::run(Verb::Start).map(drop)?,
             Action::StopKeeper => xend::run(Verb::Stop).map(drop)?,
-            Action::CallOff(only) => {
-                for it in migrations(&RunDir::open()?)? {
-                    if only.as_ref().is_none_or(|name| *name == it.domain) {
-                        log(format_args!("{}: calling its move to {} off", it.domain, it.to));
-                        // It may just have ended.
-                        let _ = kill(Pid::from_raw(it.pid.try_into()?), Signal::SIGTERM);
-                    }
-                }
-            }
+            Action::CallOff(only) => call_off_migrations(only.as_deref())?,
             Action::ListRunning => return Ok(Event::Running(self.running().inspect_err(report).ok())),
             Action::ListOwned => return Ok(Event::Owned(self.owned().inspect_err(report).ok())),
-            Action::Stop(mut guests) => {
-                let turns = Turns::new(self.halts.then(|| context.cluster().ok()?.situation().ok()).flatten(), stop);
-                guests.sort_by_key(|(name, _)| turns.of(name));
-                // Ctrl-C waits until this is done. A guest that powers off later would keep its lock and its volumes.
-                let interrupt = SigSet::from(Signal::SIGINT);
-                interrupt.thread_block()?;
-                thread::scope(|scope| {
-                    for (name, kind) in guests {
-                        let mut machine = Stop::new(name.clone(), kind, turns.wait_for(context, &name));
-                        scope.spawn(move || self.run(|now, event| machine.step(now, event)));
-                    }
-                });
-                interrupt.thread_unblock()?;
-            }
-            Action::AwaitCommands(only) => {
-                let run = RunDir::open()?;
-                let mut names = only.map_or_else(|| run.with_guard(), |name| Ok(vec![name]))?;
-                names.retain(|name| run.is_guarded(name));
-                names.iter().for_each(|name| {
-                    log(format_args!("{name}: waiting for xen-domctl to end its work on this domain"));
-                });
-                let polling = Polling::new(Duration::from_secs(stop), Duration::from_millis(100));
-                polling.until(|| !names.iter().any(|name| run.is_guarded(name)));
-            }
+            Action::Stop(guests) => self.stop_guests(guests)?,
+            Action::AwaitCommands(only) => self.await_commands(only)?,
             Action::Release(name) => return domctl(&["release", &name]),
             Action::Unpause(name) => return domctl(&["unpause", &name]),
             Action::Shutdown(name, limit) => {
@@ -117,7 +87,10 @@ impl Driver {
             Action::Destroy(name) => return domctl(&["destroy", "--again", &name]),
             Action::XlShutdown(id, seconds) => {
                 let id = id.map(|id| id.to_string());
-                let words = id.as_ref().map_or(["shutdown", "-a", "-w", "-F"], |id| ["shutdown", "-w", "-F", id]);
+                let words = match &id {
+                    Some(id) => ["shutdown", "-w", "-F", id.as_str()],
+                    None => ["shutdown", "-a", "-w", "-F"],
+                };
                 context.xl.program.run(&words, Duration::from_secs(seconds.max(1)), None)?;
             }
             Action::XlDestroy(id) => return status(context.xl.program.command(&["destroy", &id.to_string()])),
@@ -125,6 +98,42 @@ impl Driver {
             Action::End(_) => {}
         }
         Ok(Event::Done)
+    }
+
+    /// Stops the guests side by side, each in its turn.
+    fn stop_guests(&self, mut guests: Vec<(String, Kind)>) -> anyhow::Result<()> {
+        let context = &self.context;
+        let situation =
+            if self.halts { context.cluster().and_then(|mut cluster| cluster.situation()).ok() } else { None };
+        let turns = Turns::new(situation, self.limits.stop);
+        guests.sort_by_key(|(name, _)| turns.of(name));
+
+        // Ctrl-C waits until this is done. A guest that powers off later would keep its lock and its volumes.
+        let interrupt = SigSet::from(Signal::SIGINT);
+        interrupt.thread_block()?;
+        thread::scope(|scope| {
+            for (name, kind) in guests {
+                let seconds_left = turns.wait_for(context, &name);
+                let mut machine = Stop::new(name, kind, seconds_left);
+                scope.spawn(move || self.run(|now, event| machine.step(now, event)));
+            }
+        });
+        Ok(interrupt.thread_unblock()?)
+    }
+
+    fn await_commands(&self, only: Option<String>) -> anyhow::Result<()> {
+        let run = RunDir::open()?;
+        let mut names = match only {
+            Some(name) => vec![name],
+            None => run.with_guard()?,
+        };
+        names.retain(|name| run.is_guarded(name));
+        for name in &names {
+            log(format_args!("{name}: waiting for xen-domctl to end its work on this domain"));
+        }
+        let polling = Polling::new(Duration::from_secs(self.limits.stop), Duration::from_millis(100));
+        polling.until(|| !names.iter().any(|name| run.is_guarded(name)));
+        Ok(())
     }
 
     pub fn node(&self) -> &str {
@@ -136,7 +145,7 @@ impl Driver {
         Some((self.node.get_or_init(|| status.node).clone(), status.quorate))
     }
 
-    pub fn look(&self) -> anyhow::Result<Emptiness> {
+    pub fn read_emptiness(&self) -> anyhow::Result<Emptiness> {
         Emptiness::of(&mut self.context.cluster()?, self.node())
     }
 
@@ -187,10 +196,25 @@ impl Driver {
         }
         let groups: Vec<Group> = self.context.vg_tool.report("vgs", "vg_name,vg_attr")?;
         let clustered = groups.iter().filter(|group| group.vg_attr.ends_with('c'));
-        clustered
-            .map(|group| self.context.vg_tool.run_shown(&["vgchange", "-q", "-an", &group.vg_name]))
-            .fold(Ok(()), Result::and)
+        // All groups are tried, and the first error counts.
+        let mut result = Ok(());
+        for group in clustered {
+            let deactivated = self.context.vg_tool.run_shown(&["vgchange", "-q", "-an", &group.vg_name]);
+            result = result.and(deactivated);
+        }
+        result
     }
+}
+
+fn call_off_migrations(only: Option<&str>) -> anyhow::Result<()> {
+    for migration in migrations(&RunDir::open()?)? {
+        if only.is_none_or(|name| name == migration.domain) {
+            log(format_args!("{}: calling its move to {} off", migration.domain, migration.to));
+            // It may just have ended.
+            let _ = kill(Pid::from_raw(migration.pid.try_into()?), Signal::SIGTERM);
+        }
+    }
+    Ok(())
 }
 
 /// A host that was booted without Xen, or is itself a guest, has no guests. Without xenfs that is left to xl.
@@ -209,5 +233,6 @@ fn domctl(words: &[&str]) -> anyhow::Result<Event> {
 
 /// Runs a command where Ctrl-C does not reach it.
 fn status(mut command: process::Command) -> anyhow::Result<Event> {
-    Ok(if unblock_signals(&mut command).process_group(0).status()?.success() { Event::Done } else { Event::Failed })
+    let status = unblock_signals(&mut command).process_group(0).status()?;
+    Ok(if status.success() { Event::Done } else { Event::Failed })
 }

@@ -6,13 +6,13 @@ use super::steps::{Action, Event, Kind, Owned, Running};
 use crate::cmd::maintenance::emptiness::{Emptiness, State};
 
 /// How long to wait for quorum. An election or a restart of cluster-join may be under way.
-const QUORUM: u64 = 10;
+const QUORUM_WAIT_SECONDS: u64 = 10;
 /// How long to wait for a migration to begin. xen-keeper begins the next one at once.
-const QUEUED: u64 = 30;
+const QUEUED_WAIT_SECONDS: u64 = 30;
 /// How long to wait although no host has room. One may be just freeing memory.
-const NO_ROOM: u64 = 10;
+const NO_ROOM_WAIT_SECONDS: u64 = 10;
 /// How long the other hosts may take to go on without this host's disks.
-const DISKS: u64 = 60;
+const DISKS_WAIT_SECONDS: u64 = 60;
 
 /// The options of node-drain(8).
 #[derive(Debug, Clone, Copy)]
@@ -30,11 +30,11 @@ pub struct Drain {
     node: String,
     halts: bool,
     is_in_maintenance: bool,
-    /// The maintenance at the last look, and the lines that were printed for it.
+    /// The maintenance as it was last read, and the lines that were printed for it.
     seen: Emptiness,
     told: Vec<String>,
     /// When the last progress was seen.
-    changed: u64,
+    last_progress: u64,
     has_started_keeper: bool,
     has_called_off: bool,
     has_ordered_again: bool,
@@ -61,7 +61,9 @@ impl Drain {
         // systemd cuts the power after 30 minutes. The moves get what is left after three waits for guests, and four
         // minutes for the rest; but at least ten minutes.
         let left = 1560_u64.saturating_sub(3 * limits.stop).max(600);
-        limits.moves = limits.moves.or(limits.is_going_down.then_some(left));
+        if limits.is_going_down && limits.moves.is_none() {
+            limits.moves = Some(left);
+        }
         Self {
             limits,
             phase: Phase::Begin,
@@ -70,7 +72,7 @@ impl Drain {
             is_in_maintenance: false,
             seen: Emptiness::default(),
             told: Vec::new(),
-            changed: 0,
+            last_progress: 0,
             has_started_keeper: false,
             has_called_off: false,
             has_ordered_again: false,
@@ -96,7 +98,7 @@ impl Drain {
                 self.node = node;
                 self.go(Phase::Looking, [Action::Look])
             }
-            (Phase::Quorum, _) if may_move && now < QUORUM => vec![Action::Pause, Action::AskQuorum],
+            (Phase::Quorum, _) if may_move && now < QUORUM_WAIT_SECONDS => vec![Action::Pause, Action::AskQuorum],
             (Phase::Quorum, Event::Quorum(Some((node, false)))) => {
                 self.node = node;
                 saying("no domain can move, because the cluster has no majority", self.stop_domains())
@@ -104,12 +106,13 @@ impl Drain {
             (Phase::Quorum, _) => self.stop_all("cluster-join does not answer"),
 
             (Phase::Looking, Event::Looked(Some(seen))) => {
-                let mark = (!seen.on).then_some(Action::Mark(true));
+                let actions = if seen.on { vec![Action::Order] } else { vec![Action::Mark(true), Action::Order] };
                 self.seen = seen;
-                self.go(Phase::Ordering, mark.into_iter().chain([Action::Order]))
+                self.go(Phase::Ordering, actions)
             }
             (Phase::Ordering, Event::Done) => {
-                (self.is_in_maintenance, self.changed) = (true, now);
+                self.is_in_maintenance = true;
+                self.last_progress = now;
                 if may_move { self.go(Phase::Moving, [Action::Look]) } else { self.stop_domains() }
             }
             (Phase::Ordering, Event::Refused) if !self.limits.is_going_down => {
@@ -143,7 +146,7 @@ impl Drain {
             }
             (Phase::Checking, _) => end(Exit::Error, "whether domains still run is not known: see xl list"),
             (Phase::Deactivating, Event::Done) if self.is_in_maintenance => {
-                self.changed = now;
+                self.last_progress = now;
                 self.go(Phase::Disks { has_failed: false }, [Action::Look])
             }
             (Phase::Deactivating, Event::Done) => end(Exit::Ok, format!("{}: runs no domain", self.node)),
@@ -173,21 +176,26 @@ impl Drain {
             }
             actions = self.tell(&seen);
             // Nothing but the keeper moves the domains.
-            let is_first = !std::mem::replace(&mut self.has_started_keeper, true);
-            actions.extend(is_first.then_some(Action::StartKeeper));
+            let is_first = !self.has_started_keeper;
+            if is_first {
+                self.has_started_keeper = true;
+                actions.push(Action::StartKeeper);
+            }
             let states = |of: &Emptiness| Vec::from_iter(of.domains.iter().map(|it| (it.name.clone(), it.state)));
             if is_first || states(&seen) != states(&self.seen) || seen.migrations != self.seen.migrations {
-                (self.changed, self.has_called_off) = (now, false);
+                self.last_progress = now;
+                self.has_called_off = false;
             }
             self.seen = seen;
         }
+
         let has = |state| self.seen.domains.iter().any(|domain| domain.state == state);
-        let patience = match self.seen.migrations.iter().map(|migration| migration.allowance).max() {
+        let stall_limit = match self.seen.migrations.iter().map(|migration| migration.allowance).max() {
             Some(allowance) => self.limits.stall + allowance,
             None if has(State::Moves) => self.limits.stall,
-            None => self.limits.stall.min(if has(State::Queued) { QUEUED } else { NO_ROOM }),
+            None => self.limits.stall.min(if has(State::Queued) { QUEUED_WAIT_SECONDS } else { NO_ROOM_WAIT_SECONDS }),
         };
-        if now - self.changed >= patience {
+        if now - self.last_progress >= stall_limit {
             let is_moving = !self.seen.migrations.is_empty();
             if is_moving && !self.has_called_off {
                 self.has_called_off = true;
@@ -198,7 +206,7 @@ impl Drain {
             } else {
                 return actions.into_iter().chain(self.stop_domains()).collect();
             }
-            self.changed = now;
+            self.last_progress = now;
         }
         actions.into_iter().chain([Action::Pause, Action::Look]).collect()
     }
@@ -225,7 +233,7 @@ impl Drain {
 
     /// The other hosts stop using this host's disks only when no domain runs here.
     fn await_disks(&mut self, now: u64, seen: &Emptiness) -> Vec<Action> {
-        let next = if seen.needed.iter().any(|needed| needed.passing) && now - self.changed < DISKS {
+        let next = if seen.needed.iter().any(|needed| needed.passing) && now - self.last_progress < DISKS_WAIT_SECONDS {
             self.go(Phase::Disks { has_failed: false }, [Action::Pause, Action::Look])
         } else if seen.needs_only_vote() {
             end(Exit::No, "domains of other hosts will stop without its vote")

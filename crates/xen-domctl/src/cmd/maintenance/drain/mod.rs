@@ -79,13 +79,14 @@ pub fn main(args: &Args) -> anyhow::Result<Exit> {
         // ends the backup of its own domain.
         let _ = Program::named("systemctl").command(&["stop", "domu-backup.service"]).output();
     }
+
     let mut drain = Drain::new(limits);
     let halted = halted_file();
     if args.halt {
         std::fs::write(halted?, "")?;
         drain.halt();
     } else if halted.is_ok_and(|file| file.exists()) {
-        // The other hosts may be off by now, and a look at the volumes would wait for their disks.
+        // The other hosts may be off by now, and a report of the volumes would wait for their disks.
         if args.if_going_down && driver.running().is_ok_and(|guests| guests.is_empty()) {
             return Ok(Exit::Ok);
         }
@@ -116,11 +117,16 @@ fn end(driver: &Driver) -> anyhow::Result<()> {
     if !marker().exists() {
         return Ok(());
     }
+
     Polling::new(Duration::MAX, Duration::from_secs(1)).until(|| {
-        driver.quorum().is_some_and(|(_, quorate)| quorate) && driver.order(Switch::Off).inspect_err(report).is_ok()
+        let is_quorate = driver.quorum().is_some_and(|(_, quorate)| quorate);
+        if !is_quorate {
+            return false;
+        }
+        driver.order(Switch::Off).inspect_err(report).is_ok()
     });
     remove(&marker())?;
-    let stays = driver.look().is_ok_and(|seen| seen.on);
+    let stays = driver.read_emptiness().is_ok_and(|seen| seen.on);
     let what = if stays {
         "stays in maintenance, because that was begun with xen-domctl maintenance"
     } else {

@@ -18,13 +18,13 @@ const SSH: &str = "ssh -o BatchMode=yes -o ConnectTimeout=10 -o ServerAliveInter
 /// The exit status of ssh when it has no connection.
 const NO_CONNECTION: i32 = 255;
 /// How long a host may take for an order that stops no guest.
-const ANSWER: Duration = Duration::from_secs(20);
+const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long `poweroff` may take. A slow host on which it is ended earlier stays on.
-const POWEROFF: Duration = Duration::from_secs(120);
+const POWEROFF_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a host may take, after its guests have had their time, to destroy them and to deactivate their volumes.
-const CLEAN_UP: Duration = Duration::from_secs(60);
+const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for the watchdogs, and for the other hosts to go down. cluster-join disarms after ten idle seconds.
-const SETTLE: Duration = Duration::from_secs(30);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A host by its node's name. `None` is this host.
 type Host<'a> = Option<&'a str>;
@@ -43,13 +43,13 @@ pub fn power_off(stop: u64) -> anyhow::Result<Exit> {
     // A keeper that still runs would start the guests that the other hosts shut down.
     log(format_args!("stopping the keepers, the daemons that would restart the guests"));
     // A host that fails here gets the next order all the same, which stops its keeper too.
-    on_each(&all, &with_xen("timeout 15 xend stop"), ANSWER);
+    on_each(&all, &with_xen("timeout 15 xend stop"), ORDER_TIMEOUT);
 
     // All disks stay until the last guest has ended.
     log(format_args!("shutting all guests down"));
     let halt = with_xen(&format!("node-drain --halt --stop {stop}"));
     let mut answering = Vec::new();
-    for (host, status) in on_each(&all, &halt, Duration::from_secs(stop) + CLEAN_UP) {
+    for (host, status) in on_each(&all, &halt, Duration::from_secs(stop) + CLEAN_UP_TIMEOUT) {
         if host.is_some() && status == Some(NO_CONNECTION) {
             complain(host, "does not answer: if it is on, its guests are not shut down");
             continue;
@@ -69,11 +69,13 @@ pub fn power_off(stop: u64) -> anyhow::Result<Exit> {
         armed.retain(|host| nodes.iter().any(|it| it.armed && it.node == name(*host)));
         Some(armed.is_empty())
     });
-    armed.into_iter().for_each(|host| complain(host, "still holds locks, so its watchdog may reset it"));
+    for host in armed {
+        complain(host, "still holds locks, so its watchdog may reset it");
+    }
 
     // This host is the last one, because its shutdown may tell the UPS to cut the power.
     log(format_args!("switching the hosts off"));
-    for (host, status) in on_each(&all[..others.len()], "poweroff", POWEROFF) {
+    for (host, status) in on_each(&all[..others.len()], "poweroff", POWEROFF_TIMEOUT) {
         // A host that goes down may close the connection first.
         if answering.contains(&host) && !matches!(status, Some(0 | NO_CONNECTION)) {
             complain(host, "poweroff has failed");
@@ -83,7 +85,8 @@ pub fn power_off(stop: u64) -> anyhow::Result<Exit> {
         let status = client.status().ok()?;
         Some(status.members.iter().all(|it| it.name == status.node || it.state != MemberState::Member))
     });
-    anyhow::ensure!(run(None, "poweroff", POWEROFF) == Some(0), "{}: poweroff has failed", name(None));
+    let status = run(None, "poweroff", POWEROFF_TIMEOUT);
+    anyhow::ensure!(status == Some(0), "{}: poweroff has failed", name(None));
     Ok(if is_clean { Exit::Ok } else { Exit::No })
 }
 
@@ -108,7 +111,7 @@ fn with_xen(line: &str) -> String {
 /// Waits a limited time until `is_done`. Does not wait for a cluster-join that does not answer.
 fn settle(mut is_done: impl FnMut(&mut Client) -> Option<bool>) {
     let Ok(mut client) = Client::connect(None) else { return };
-    Polling::new(SETTLE, Duration::from_millis(200)).until(|| is_done(&mut client) != Some(false));
+    Polling::new(SETTLE_TIMEOUT, Duration::from_millis(200)).until(|| is_done(&mut client) != Some(false));
 }
 
 /// Runs a shell line on all these hosts at once.
@@ -131,5 +134,6 @@ fn run(host: Host<'_>, line: &str, limit: Duration) -> Option<i32> {
         }
         None => command.args(["-c", &line]),
     };
-    child::output(&mut command, 0, limit).ok()??.0.code()
+    let (status, _) = child::output(&mut command, 0, limit).ok()??;
+    status.code()
 }

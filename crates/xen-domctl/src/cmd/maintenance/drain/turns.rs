@@ -34,8 +34,12 @@ impl Turns {
 
     /// Waits for the guest's turn, and returns the seconds that are left for it.
     pub fn wait_for(&self, context: &Context, name: &str) -> u64 {
-        let (turn @ 1.., Some(last)) = (self.of(name), self.turns.values().max()) else { return self.seconds };
-        let latest = Duration::from_secs(self.seconds) / 2 / *last * turn;
+        let turn = self.of(name);
+        if turn == 0 {
+            return self.seconds;
+        }
+        let last = self.turns.values().copied().max().unwrap_or(turn);
+        let latest = Duration::from_secs(self.seconds) / 2 / last * turn;
         if let Some(left) = latest.checked_sub(self.began.elapsed()) {
             Polling::new(left, Duration::from_millis(250)).until(|| {
                 let held = context.cluster().and_then(|mut cluster| cluster.domains()).unwrap_or_default();
