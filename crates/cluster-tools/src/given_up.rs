@@ -125,7 +125,7 @@ fn given_up(enrolment: &str, node: &str) -> Option<String> {
         return None;
     }
     enrolment.insert("state".into(), "given-up".into());
-    enrolment.insert("why".into(), records::left_with(node).into());
+    enrolment.insert("why".into(), records::Reason::LeftWith { node: node.into() }.to_string().into());
     serde_json::to_string(&enrolment).ok()
 }
 
@@ -180,7 +180,7 @@ mod tests {
             serde_json::from_str(&given_up(r#"{"file":"x","memory":64,"alarm":1}"#, "n2").unwrap()).unwrap();
         assert_eq!(given["alarm"], 1);
         let known: Enrolment = serde_json::from_value(given).unwrap();
-        assert_eq!((known.state, known.why), (Wanted::GivenUp, records::left_with("n2")));
+        assert_eq!((known.state, known.why), (Wanted::GivenUp, records::Reason::LeftWith { node: "n2".into() }));
         for other in [r#"{"file":"x","memory":64,"state":"stopped"}"#, r#"{"state":"given-up"}"#, "[]", ""] {
             assert_eq!(given_up(other, "n2"), None, "{other}");
         }

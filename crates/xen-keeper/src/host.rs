@@ -6,7 +6,7 @@ use std::sync::mpsc::Sender;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use nines_proto::records::history::{Event, KEEPER};
+use nines_proto::records::history::{Event, Happening, KEEPER};
 use nines_proto::records::outages::{Hang, Why};
 use nines_proto::records::{Defect, DefectCause, Need};
 use xen_host::disk_limit::Limit;
@@ -268,10 +268,10 @@ impl Host {
                 symptom = symptom.or(Some(Symptom { hang: Hang::Boot, restartable: None }));
             }
             let has_got_stuck = former_phase == Some(Phase::Boots) && phase == Some(Phase::Stuck);
-            for what in life.look(sight).into_iter().chain(has_got_stuck.then_some("is stuck in its boot")) {
+            for what in life.look(sight).into_iter().chain(has_got_stuck.then_some(Happening::StuckInBoot)) {
                 nines_cli::log(format_args!("{name}: {what}"));
                 let (domain, host) = (name.clone(), situation.node.clone());
-                self.events.push(Event { time, domain, host, user: KEEPER.into(), what: what.into() });
+                self.events.push(Event { time, domain, host, user: KEEPER.into(), what });
             }
             if life.loops() {
                 symptom = Some(Symptom { hang: Hang::Loops, restartable: None });

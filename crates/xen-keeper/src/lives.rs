@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use nines_proto::records::history::Happening;
 use nines_proto::records::outages::{Stall, Why};
 use xen_plan::{Cause, Found};
 
@@ -66,14 +67,13 @@ struct Series {
 
 impl Life {
     /// Returns an event for the guest's history.
-    pub fn look(&mut self, sight: Sight) -> Option<&'static str> {
+    pub fn look(&mut self, sight: Sight) -> Option<Happening> {
         update(&mut self.cuts, sight.time, sight.is_cut_off.then_some(sight.time), Why::Network);
         let had_crashed = std::mem::replace(&mut self.has_crashed, sight.found == Some(Found::Ended(Cause::Crashed)));
         if sight.has_ended() {
             self.run = None;
             self.end_series(sight.time);
-            let what =
-                if sight.by_watchdog { "has crashed: it hung until its watchdog ended it" } else { "has crashed" };
+            let what = if sight.by_watchdog { Happening::EndedByWatchdog } else { Happening::Crashed };
             return (self.has_crashed && !had_crashed).then_some(what);
         }
         let run = *self.run.get_or_insert(sight.id.map(|_| sight)?);
@@ -100,7 +100,7 @@ impl Life {
         self.told.retain(|then| sight.uptime.saturating_sub(*then).as_secs() < 3600);
         let is_told = !was_looping && self.told.len() < TOLD;
         self.told.extend(is_told.then_some(sight.uptime));
-        is_told.then(|| if self.loops() { "reboots again and again" } else { "has rebooted" })
+        is_told.then(|| if self.loops() { Happening::RebootLoop } else { Happening::Rebooted })
     }
 
     fn end_series(&mut self, time: u64) {
@@ -132,7 +132,7 @@ mod tests {
         let told = Vec::from_iter(
             [0, 1000, 1010, 1020, 1030, 1040, 1050].into_iter().zip(1..).map(|(time, id)| life.look(at(time, id))),
         );
-        assert_eq!(told[4..], [Some("has rebooted"), Some("reboots again and again"), None]);
+        assert_eq!(told[4..], [Some(Happening::Rebooted), Some(Happening::RebootLoop), None]);
         life.look(at(1079, 7));
         assert!(life.loops());
         life.look(at(1080, 7));
@@ -158,7 +158,7 @@ mod tests {
             for id in 1..10 {
                 life.look(at(id.into(), id));
                 let told = [(); 2].map(|()| life.look(Sight { obeys, found, ..at(id.into(), id) }));
-                assert_eq!((told, life.stalls().count()), ([found.map(|_| "has crashed"), None], 0));
+                assert_eq!((told, life.stalls().count()), ([found.map(|_| Happening::Crashed), None], 0));
                 assert!(!life.loops());
             }
         }

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use nines_proto::records::{BEING_ENROLLED, Enrolment, MAX_ENROLMENT, Volume};
+use nines_proto::records::{Enrolment, MAX_ENROLMENT, Reason, Volume};
 use xen_host::{needs, notes};
 use xen_plan::{Change, Decision, Situation};
 
@@ -20,7 +20,7 @@ pub fn writes(situation: &Situation) -> impl Iterator<Item = Decision> {
 fn completed(old: &Enrolment) -> Option<Enrolment> {
     let has = |what: &str| old.needs.iter().any(|need| need.what.starts_with(what));
     // A running `xen-domctl enroll` gives up if its draft changes.
-    if !old.volumes.is_empty() && (has("device model") || !has("firmware")) || old.why == BEING_ENROLLED {
+    if !old.volumes.is_empty() && (has("device model") || !has("firmware")) || old.why == Reason::BeingEnrolled {
         return None;
     }
     let domain = notes::parse(old.file.as_bytes(), Path::new(""), |_| true).ok()?;
@@ -60,7 +60,7 @@ mod tests {
         let new = completed(&old).unwrap();
         assert_eq!(new, Enrolment { volumes: vec!["vg/a".into(), "my-vg/b-c".into()], devices: true, ..old.clone() });
         assert_eq!(completed(&new), None);
-        assert_eq!(completed(&Enrolment { why: BEING_ENROLLED.into(), ..old }), None);
+        assert_eq!(completed(&Enrolment { why: Reason::BeingEnrolled, ..old }), None);
         assert_eq!(completed(&enrolled("disk = [ '/dev/etherd/e1.0,,xvda' ]")), None);
     }
 }

@@ -11,7 +11,7 @@ use nines_cli::{Exit, Pulse, Ready, log};
 use nines_proto::ctl::{Client, ClientError, ErrorKind};
 use nines_proto::records;
 use nines_proto::records::Wanted;
-use nines_proto::records::history::{Event, KEEPER};
+use nines_proto::records::history::{Event, Happening, KEEPER};
 use nix::sys::signal::Signal;
 use xen_host::notes::interrupted;
 use xen_host::presence::Daemon;
@@ -306,7 +306,8 @@ fn write(
 fn note_give_up(client: &mut Client, situation: &Situation, change: &Change) {
     let Change::Enrolment { domain, now } = change else { return };
     if now.state == Wanted::GivenUp && situation.wanted(domain).is_some() {
-        let (host, what) = (situation.node.clone(), format!("is given up: {}", now.why));
+        let host = situation.node.clone();
+        let what = Happening::GivenUp { why: now.why.clone() };
         let event = Event { time: nines_cli::now(), domain: domain.clone(), host, user: KEEPER.into(), what };
         event.append(client).unwrap_or_else(|error| log(format_args!("{domain}: cannot write its history: {error}")));
     }

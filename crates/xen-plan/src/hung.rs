@@ -8,6 +8,13 @@ const DEAF: &str = "it was asked to shut down over five minutes ago; xen-domctl 
                     xen-domctl destroy cuts its power";
 const DYING: &str = "it has ended, but Xen cannot remove it, and its disks stay open; if that lasts, put the host into \
                      maintenance and reboot it";
+pub(crate) const PAUSED: &str = "it does not run until it is unpaused";
+
+/// How a domain hangs, and the command that helps.
+pub(crate) struct Diagnosis {
+    pub how: &'static str,
+    command: String,
+}
 
 impl Situation {
     /// Whether the guest ignores `stop` or `restart`.
@@ -29,7 +36,16 @@ impl Situation {
     /// If the domain hangs: where and how, and the command that helps. That never ends a guest which may still work.
     #[must_use]
     pub fn hang(&self, domain: &str) -> Option<(String, String)> {
-        let host = Some(&self.held.get(domain)?.node).filter(|host| self.is_member(host))?;
+        let host = &self.held.get(domain)?.node;
+        if !self.is_member(host) {
+            return None;
+        }
+        let Diagnosis { how, command } = self.diagnose(domain, host)?;
+        Some((format!("on {host}: {how}"), command))
+    }
+
+    /// What the report of `host` says about the domain. `None`: it does not hang there.
+    pub(crate) fn diagnose(&self, domain: &str, host: &str) -> Option<Diagnosis> {
         let restart = match self.wanted(domain) {
             Some(_) => format!("ssh {host} xen-domctl destroy --again {domain}"),
             None => format!("xen-domctl destroy {domain} && xen-domctl create {domain}"),
@@ -52,9 +68,9 @@ impl Situation {
             Hang::Dying => (DYING, format!("ssh {host} xl list")),
             Hang::Unseen => ("xl does not answer, so it may be down", format!("ssh {host} xl list")),
             Hang::Starting => ("its start stands still, perhaps for a slow disk", format!("ssh {host} dmesg")),
-            Hang::Paused => ("it does not run until it is unpaused", format!("ssh {host} xen-domctl unpause {domain}")),
+            Hang::Paused => (PAUSED, format!("ssh {host} xen-domctl unpause {domain}")),
             Hang::Other => ("a later version of xen-keeper knows why", format!("ssh {host} cluster-stat")),
         };
-        Some((format!("on {host}: {how}"), command))
+        Some(Diagnosis { how, command })
     }
 }

@@ -23,6 +23,7 @@ mod retries;
 mod scrubs;
 mod situation;
 mod spread;
+mod standing;
 mod twins;
 
 pub use balance::Proposal;
@@ -35,3 +36,4 @@ pub use readiness::Fencing;
 pub use rebuild::{Outlook, Rebuild};
 pub use situation::{Holder, Node, Situation};
 pub use spread::Transfer;
+pub use standing::{Off, Standing, Wait};

@@ -17,7 +17,7 @@ use nines_proto::records::{
 };
 use serde::de::DeserializeOwned;
 
-use crate::{COLD_START, Fencing};
+use crate::Fencing;
 
 /// A node of cluster.conf.
 #[derive(Debug, Clone, PartialEq)]
@@ -317,52 +317,6 @@ impl Situation {
     #[must_use]
     pub fn stays_saved(&self, domain: &str) -> Option<&Saved> {
         self.saved.get(domain).filter(|_| self.wanted(domain).is_none())
-    }
-
-    /// The state of an enrolled domain in one word, and the reason for it.
-    #[must_use]
-    pub fn standing(&self, name: &str) -> (&'static str, String) {
-        let Some(enrolled) = self.domains.get(name) else { return ("unknown", String::new()) };
-        if let Some(saved) = self.stays_saved(name) {
-            return ("stopped", saved.told());
-        }
-        let why = &enrolled.value.why;
-        let is_lost = |node: &str| self.nodes.get(node).is_some_and(|node| node.state != MemberState::Member);
-        match (self.held.get(name), enrolled.value.state) {
-            (Some(holder), Wanted::Up) if is_lost(&holder.node) => {
-                ("lost", format!("with {}; it starts elsewhere once that host is fenced", holder.node))
-            }
-            (Some(holder), Wanted::Up) => match self.hang(name) {
-                Some((how, _)) => (if self.is_paused(name) { "paused" } else { "hangs" }, how),
-                None => ("up", format!("on {}", holder.node)),
-            },
-            (Some(holder), _) if self.is_asked_to_end(name) => {
-                ("stopped", format!("{why}; it still shuts down on {}", holder.node))
-            }
-            (Some(holder), state) => {
-                let word = if state == Wanted::Stopped { "stopped" } else { "given-up" };
-                let has = format!("{} still has it, but it is not kept running", holder.node);
-                (word, format!("{has}; enroll it again to change that"))
-            }
-            (None, Wanted::Stopped) if why == nines_proto::records::BEING_ENROLLED => {
-                ("stopped", format!("{why}; xen-domctl enroll {name} finishes it"))
-            }
-            (None, Wanted::Stopped) => ("stopped", format!("{why}; xen-domctl start {name} starts it")),
-            (None, Wanted::GivenUp) => ("given-up", format!("{why}; xen-domctl start {name} tries again")),
-            (None, Wanted::Up) => match self.plan.value.starts.get(name) {
-                Some(node) => ("starts", format!("on {node}")),
-                None => match self.awaited(name) {
-                    Some(node) => {
-                        ("waits", format!("up to {COLD_START} s for {node} to boot, which has a copy of its data"))
-                    }
-                    None => {
-                        let refusal =
-                            self.refusal(name).map(|(host, why)| format!("; {host} could not start it: {why}"));
-                        ("waits", format!("no host can take it now{}", refusal.unwrap_or_default()))
-                    }
-                },
-            },
-        }
     }
 
     /// Whether `stop` or `restart` waits for the end of the domain's present run.

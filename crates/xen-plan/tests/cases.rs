@@ -94,7 +94,7 @@ fn command(world: &mut World, line: &str) {
         }
         // Simulates `xen-domctl enroll` of an enrolled domain, while that command waits for the other hosts.
         ["being-enrolled", name] => {
-            let why = records::BEING_ENROLLED.to_owned();
+            let why = records::Reason::BeingEnrolled;
             let draft = Enrolment { state: Wanted::Stopped, why, ..world.enrolment(name).unwrap() };
             world.enrol(name, &draft);
         }
@@ -268,7 +268,7 @@ fn check(world: &mut World, words: &[&str]) {
             assert!(world.keys[key].1.contains(&text.join(" ")), "{:?}", world.keys[key]);
         }
         // The domain's state as `xen-domctl list --cluster` shows it.
-        ["shown", name, word] => assert_eq!(world.situation("n2").standing(name).0, word, "{name}"),
+        ["shown", name, word] => assert_eq!(world.situation("n2").standing(name).word(), word, "{name}"),
         // What keeps a host from taking the domain, such as `NoRoom`.
         ["hindrance", name, "on", host, kind] => {
             let hindrance = Board::new(&world.situation(host)).hindrance(name, &world.enrolment(name).unwrap(), host);

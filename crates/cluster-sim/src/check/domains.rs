@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_engine::state::keys::Keys;
+use nines_proto::records::Reason;
 use nines_proto::records::copies::Record;
 use nines_proto::records::keys;
-use nines_proto::records::left_with;
 
 use super::{Verdict, must};
 
@@ -99,9 +99,9 @@ impl Domains {
     ///
     /// # Errors
     /// The enrolment names another reason.
-    pub fn d5_stops_have_a_cause(&self, domain: &str, why: &str) -> Verdict {
-        let has_left = self.left.iter().any(|host| why == left_with(&format!("n{host}")));
-        must("d5_stops_have_a_cause", has_left || why == "it was powered off inside", || {
+    pub fn d5_stops_have_a_cause(&self, domain: &str, why: &Reason) -> Verdict {
+        let has_left = self.left.iter().any(|host| *why == Reason::LeftWith { node: format!("n{host}") });
+        must("d5_stops_have_a_cause", has_left || *why == Reason::PoweredOff, || {
             format!("{domain} does not run: {why}")
         })
     }

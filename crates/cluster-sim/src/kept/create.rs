@@ -216,7 +216,7 @@ impl World {
                 let Some((revision, known)) = enrolment(outcome.as_ref()) else {
                     return self.command_ends(id, &domain, refused("it is not enrolled"));
                 };
-                let now = Enrolment { state, why, ..known };
+                let now = Enrolment { state, why: why.into(), ..known };
                 let request = write(keys::domain(&domain), serde_json::to_string(&now).ok(), revision);
                 self.ask_cluster(id, Next::Release(domain, Release::Marked), request);
             }

@@ -67,7 +67,7 @@ impl World {
                 Some(known) if known.state != Wanted::Up && self.has_ended(domain) => {
                     let verdict = self.check.domains.d5_stops_have_a_cause(domain, &known.why);
                     self.check.record(verdict);
-                    Enrolment { state: Wanted::Up, why: String::new(), ..known }
+                    Enrolment { state: Wanted::Up, why: records::Reason::None, ..known }
                 }
                 _ => continue,
             };
@@ -151,7 +151,7 @@ impl World {
         self.check.domains.note_left(id);
         for domain in self.locked_by(id) {
             let (revision, known) = value::<Enrolment>(&self.check.replay.state.keys, &keys::domain(&domain));
-            let now = Enrolment { state: Wanted::GivenUp, why: records::left_with(&name(id)), ..known };
+            let now = Enrolment { state: Wanted::GivenUp, why: records::Reason::LeftWith { node: name(id) }, ..known };
             let request = write(keys::domain(&domain), serde_json::to_string(&now).ok(), revision);
             self.ask_cluster(id, Next::Nothing, request);
         }

@@ -10,7 +10,7 @@ use clap::Parser;
 use nines_cli::{Exit, clean};
 use nines_proto::ctl::{Client, Member, Status, ctime};
 use nines_proto::records::keys;
-use xen_plan::Situation;
+use xen_plan::{Situation, Standing};
 
 use super::{is_present, print};
 use crate::stat::cman::cluster_id;
@@ -99,14 +99,14 @@ fn show(args: &Args) -> anyhow::Result<Exit> {
 
 fn service(situation: &Situation, domain: &str) -> Service {
     let holder = situation.held.get(domain);
-    let state = match situation.standing(domain).0 {
-        "up" if holder.is_some_and(|holder| holder.moving) => (120, "migrating"),
-        "up" => (112, "started"),
-        "starts" => (111, "starting"),
-        "lost" => (118, "recovering"),
-        "stopped" => (119, "disabled"),
-        "given-up" | "hangs" | "paused" => (114, "failed"),
-        _ => (110, "stopped"),
+    let state = match situation.standing(domain) {
+        Standing::Up { .. } if holder.is_some_and(|holder| holder.moving) => (120, "migrating"),
+        Standing::Up { .. } => (112, "started"),
+        Standing::Starts { .. } => (111, "starting"),
+        Standing::Lost { .. } => (118, "recovering"),
+        Standing::Stopped(_) => (119, "disabled"),
+        Standing::GivenUp(_) | Standing::Hangs { .. } | Standing::Paused { .. } => (114, "failed"),
+        Standing::Waits(_) | Standing::NotEnrolled => (110, "stopped"),
     };
     let owner = holder.map(|holder| &holder.node).or_else(|| situation.plan.value.starts.get(domain));
     Service { name: format!("vm:{domain}"), owner: owner.cloned(), state }

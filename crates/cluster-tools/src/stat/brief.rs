@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use nines_cli::{aligned, clean};
 use nines_proto::ctl::Note;
 use nines_proto::records::copies::Wording;
+use xen_plan::Standing;
 
 use super::causes::FEW;
 use super::survey::Survey;
@@ -24,10 +25,12 @@ pub fn tables(survey: &Survey) -> String {
     for domain in survey.domains() {
         let host = situation.held.get(domain).map_or("-", |holder| &holder.node);
         let copies = survey.current(domain).map_or_else(|| "-".into(), |(current, all)| format!("{current}/{all}"));
-        let state = match situation.standing(domain).0 {
-            _ if !situation.domains.contains_key(domain) => "not enrolled",
-            "up" if situation.wants_twin(domain) && !situation.twins.contains_key(domain) => "up, no twin",
-            state => state,
+        let state = match situation.standing(domain) {
+            Standing::NotEnrolled => "not enrolled",
+            Standing::Up { .. } if situation.wants_twin(domain) && !situation.twins.contains_key(domain) => {
+                "up, no twin"
+            }
+            standing => standing.word(),
         };
         alike.entry((host, copies, state)).or_default().push(clean(domain).to_string());
     }

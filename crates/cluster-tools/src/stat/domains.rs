@@ -3,6 +3,7 @@
 use nines_cli::{age, aligned, clean};
 use nines_proto::records::copies::Wording;
 use nines_proto::records::outages::Ledger;
+use xen_plan::Standing;
 
 use super::availability::percent;
 use super::changes::Facts;
@@ -34,14 +35,14 @@ pub fn text(survey: &Survey, is_terminal: bool) -> String {
             survey.current(domain).map_or_else(|| "-".into(), |(current, all)| format!("{current}/{all}")),
             situation.ledgers.get(domain).and_then(|ledger| account(&ledger.value)).unwrap_or_else(|| "-".into()),
             match situation.standing(domain) {
-                _ if !situation.domains.contains_key(domain) => "not enrolled".into(),
-                ("up", _) => match situation.twins.get(domain) {
+                Standing::NotEnrolled => "not enrolled".into(),
+                Standing::Up { .. } => match situation.twins.get(domain) {
                     Some(twin) if twin.id.is_empty() => format!("up, renews its twin on {}", clean(&twin.host)),
                     Some(twin) => format!("up, twin on {}, lag {} ms", clean(&twin.host), twin.lag_ms),
                     None if situation.wants_twin(domain) => "up, no twin".into(),
                     None => "up".into(),
                 },
-                (state, why) => format!("{state}: {why}"),
+                standing => standing.to_string(),
             },
         ]);
     }
@@ -79,8 +80,8 @@ pub fn backups(survey: &Survey) -> String {
 pub fn facts(survey: &Survey) -> Facts {
     let of = |domain: &String| {
         let copies = survey.current(domain).map(|(current, all)| format!(", {current} of {all} copies current"));
-        let (state, why) = survey.situation.standing(domain);
-        (format!("domain {domain}"), format!("{state} {why}{}", copies.unwrap_or_default()))
+        let standing = survey.situation.standing(domain);
+        (format!("domain {domain}"), format!("{} {}{}", standing.word(), standing.detail(), copies.unwrap_or_default()))
     };
     let resyncing = survey.old_copies().filter_map(|copy| Some((format!("copy {}", copy.volume), copy.progress()?)));
     survey.situation.domains.keys().map(of).chain(resyncing).collect()

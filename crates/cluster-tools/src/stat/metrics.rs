@@ -72,7 +72,7 @@ fn of_domains(out: &mut Metrics, survey: &Survey) {
     }
     out.family("domain_up", "Whether a member has the enrolled domain, and keeps it running.");
     for domain in situation.domains.keys() {
-        out.add("domain_up", &[("domain", domain)], u8::from(situation.standing(domain).0 == "up"));
+        out.add("domain_up", &[("domain", domain)], u8::from(situation.standing(domain).is_up()));
     }
     out.family("homeless_domains", "How many enrolled domains would find no host if this node were lost.");
     let exposures = situation.clone().exposures();

@@ -10,7 +10,7 @@ use nines_proto::records::copies::State;
 use nines_proto::records::history::Event;
 use nines_proto::records::{self, Backup, Keyed, Repository, Told, keys, room};
 use xen_host::presence::Daemon;
-use xen_plan::Situation;
+use xen_plan::{Off, Situation, Standing};
 
 use super::check::{self, Cause, Finding};
 use super::{screen, wrong_disks};
@@ -167,13 +167,15 @@ impl Survey {
         for domain in situation.domains.keys() {
             let explain = format!("xen-domctl explain {domain}");
             let note = |what: String| Note::new(NoteKind::Domain, format!("{domain} {what}"));
-            let note = match situation.standing(domain) {
-                ("waits", why) => note(format!("does not run: {why}")).with(explain),
+            let standing = situation.standing(domain);
+            let detail = standing.detail();
+            let note = match standing {
+                Standing::Waits(_) => note(format!("does not run: {detail}")).with(explain),
                 // The text already names the command.
-                ("given-up", why) if !situation.held.contains_key(domain) => note(format!("does not run: {why}")),
+                Standing::GivenUp(Off::Ended { .. }) => note(format!("does not run: {detail}")),
                 // A try is no recovery.
-                ("starts" | "up", place) if situation.keeps_failing(domain) => {
-                    note(format!("has failed to run, and is being tried again {place}")).with(explain)
+                Standing::Starts { .. } | Standing::Up { .. } if situation.keeps_failing(domain) => {
+                    note(format!("has failed to run, and is being tried again {detail}")).with(explain)
                 }
                 _ => continue,
             };

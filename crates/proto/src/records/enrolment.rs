@@ -5,11 +5,10 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::Reason;
+
 /// The longest enrolment, in bytes. A value may have 16 KiB, so there is room to add a state and a reason later.
 pub const MAX_ENROLMENT: usize = 15 << 10;
-/// The reason that `xen-domctl enroll` records for the stopped domain while it asks the other hosts whether they could
-/// run the domain. The text remains in the key only if that command is interrupted.
-pub const BEING_ENROLLED: &str = "its enrolment was interrupted";
 /// The default of [`Enrolment::rebuild_after`]. It is long, so that a reboot or a short repair starts no rebuild.
 pub const REBUILD_AFTER: u64 = 3600;
 /// The value of [`Enrolment::rebuild_after`] that turns automatic rebuilds off.
@@ -29,9 +28,9 @@ pub struct Enrolment {
     pub vcpus: u64,
     #[serde(default)]
     pub state: Wanted,
-    /// Why the domain is stopped or given up. Reports print this text.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub why: String,
+    /// Why the domain is stopped or given up.
+    #[serde(default, skip_serializing_if = "Reason::is_none")]
+    pub why: Reason,
     /// `stop` or `restart` asks the guest to shut down. This is when its host got the lock, so no later run is meant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub asked: Option<u64>,
@@ -106,13 +105,6 @@ impl Enrolment {
     pub fn bridges(&self) -> impl Iterator<Item = &str> {
         self.needs.iter().filter(|need| need.kind == "bridge").map(|need| need.name.as_str())
     }
-}
-
-/// The reason for giving up a domain when `node` has left the cluster while it had the domain. The domain's lock is
-/// free then, but nobody knows whether the domain has ended. So no keeper may start it.
-#[must_use]
-pub fn left_with(node: &str) -> String {
-    format!("{node} has left the cluster while it had the domain: make sure that it has ended there")
 }
 
 /// The wanted state of an enrolled domain.

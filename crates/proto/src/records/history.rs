@@ -4,6 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
+pub use super::happening::Happening;
 use super::keys::HISTORY;
 use crate::ctl::{Client, ClientError, ErrorKind, KeyEntry};
 
@@ -17,7 +18,8 @@ const TRIES: usize = 100;
 /// Stands in the place of a user for what nobody has typed.
 pub const KEEPER: &str = "xen-keeper";
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Line", into = "Line")]
 pub struct Event {
     /// In seconds since 1970.
     pub time: u64,
@@ -25,7 +27,30 @@ pub struct Event {
     /// Where it was typed, or has happened.
     pub host: String,
     pub user: String,
-    pub what: String,
+    pub what: Happening,
+}
+
+/// An event as it is stored.
+#[derive(Serialize, Deserialize)]
+struct Line {
+    time: u64,
+    domain: String,
+    host: String,
+    user: String,
+    what: String,
+}
+
+impl From<Line> for Event {
+    fn from(Line { time, domain, host, user, what }: Line) -> Self {
+        let what = if user == KEEPER { Happening::parse(what) } else { Happening::parse_typed(what) };
+        Self { time, domain, host, user, what }
+    }
+}
+
+impl From<Event> for Line {
+    fn from(Event { time, domain, host, user, what }: Event) -> Self {
+        Self { time, domain, host, user, what: what.to_string() }
+    }
 }
 
 impl Event {
@@ -40,11 +65,13 @@ impl Event {
 
     /// # Errors
     /// The cluster has no majority, or its keys are full.
-    pub fn append(mut self, client: &mut Client) -> Result<(), ClientError> {
-        for text in [&mut self.what, &mut self.user, &mut self.host] {
+    pub fn append(self, client: &mut Client) -> Result<(), ClientError> {
+        let mut stored = Line::from(self);
+        for text in [&mut stored.what, &mut stored.user, &mut stored.host] {
             *text = text.chars().take(LONGEST).collect();
         }
-        let (line, mut tries) = (serde_json::to_string(&self).unwrap_or_default(), 0);
+        let line = serde_json::to_string(&stored).unwrap_or_default();
+        let mut tries = 0;
         loop {
             let (_, pages) = client.keys(HISTORY, true)?;
             let (key, value, revision) = next_write(pages.last(), &line);

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use nines_cli::{Exit, No, clean, log};
 use nines_proto::records::copies::Record;
+use nines_proto::records::history::Happening;
 use nines_proto::records::outages::{Ledger, Why};
 use nines_proto::records::{Access, Use, keys};
 use nines_sys::poll::Polling;
@@ -133,11 +134,8 @@ fn is_emulated() -> bool {
 pub fn create_for_keeper(context: &Context, file: &Path) -> anyhow::Result<Exit> {
     match create(context, file, &Losses::default()) {
         Ok(name) => {
-            crate::history::happened(
-                context,
-                &name,
-                if was_lost(context, &name) { "has started after the loss of its host" } else { "has started" },
-            );
+            let what = if was_lost(context, &name) { Happening::FailedOver } else { Happening::Started };
+            crate::history::happened(context, &name, what);
             Ok(Exit::Ok)
         }
         Err(error) if error.downcast_ref::<NotBuilt>().is_some() => {

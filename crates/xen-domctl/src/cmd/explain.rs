@@ -5,7 +5,7 @@ use std::io::Write;
 use nines_cli::{Exit, No, clean, now};
 use nines_proto::ctl::utc;
 use nines_proto::records::outages::{CableMove, STORAGE};
-use xen_plan::Board;
+use xen_plan::{Board, Standing};
 
 use crate::context::Context;
 
@@ -16,9 +16,11 @@ pub fn explain(context: &Context, name: &str) -> anyhow::Result<Exit> {
         return Err(No(format!("{name}: is not enrolled: see xen-domctl enroll")).into());
     };
     let mut out = nines_cli::stdout();
-    let (state, why) = situation.standing(name);
-    writeln!(out, "{name}: {state}: {}", clean(&why))?;
-    if let Some((host, time)) = situation.next_try(name).filter(|_| state == "waits") {
+    let standing = situation.standing(name);
+    writeln!(out, "{name}: {}", clean(&standing.to_string()))?;
+    if let Standing::Waits(_) = standing
+        && let Some((host, time)) = situation.next_try(name)
+    {
         let left = time.saturating_sub(now());
         writeln!(out, "{name}: the next try is in {left} s, on {host}; xen-domctl start {name} tries now")?;
     }

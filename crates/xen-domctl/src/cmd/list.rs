@@ -10,7 +10,7 @@ use xen_host::identity::Identities;
 use xen_host::monitor;
 use xen_host::notes::RunDir;
 use xen_host::row::{Row, away};
-use xen_plan::{Board, Situation};
+use xen_plan::{Board, Situation, Standing};
 
 use crate::cluster::Held;
 use crate::cmd::tend;
@@ -214,16 +214,26 @@ fn merge(
 fn add_enrolled(entries: &mut Vec<Entry>, situation: &Situation) {
     let board = Board::new(situation);
     for (name, enrolled) in &situation.domains {
-        let (kept, why) = situation.standing(name);
+        let standing = situation.standing(name);
         if let Some(entry) = entries.iter_mut().find(|entry| entry.name == *name) {
-            entry.kept = Some(kept);
-            entry.why = (kept != "up").then_some(why);
+            entry.kept = Some(standing.word());
+            entry.why = if standing.is_up() { None } else { Some(standing.detail()) };
         } else {
             let place = situation.ledgers.get(name).and_then(|ledger| ledger.value.place.as_ref());
             let last_host = place.map(|place| place.host.clone());
-            let hindrances = if kept == "waits" { board.hindrances(name, &enrolled.value) } else { Vec::new() };
-            let (name, kept, why) = (name.clone(), Some(kept), Some(why));
-            entries.push(Entry { name, kept, why, last_host, hindrances, ..Entry::default() });
+            let hindrances = if matches!(standing, Standing::Waits(_)) {
+                board.hindrances(name, &enrolled.value)
+            } else {
+                Vec::new()
+            };
+            entries.push(Entry {
+                name: name.clone(),
+                kept: Some(standing.word()),
+                why: Some(standing.detail()),
+                last_host,
+                hindrances,
+                ..Entry::default()
+            });
         }
     }
 }

@@ -45,6 +45,7 @@ use clap::Parser;
 use nines_cli::{Exit, No, log};
 use nines_proto::ctl::ClientError;
 use nines_proto::records::Wanted;
+use nines_proto::records::history::Happening;
 use nix::sys::signal::Signal;
 use xen_host::notes::RunDir;
 use xen_host::presence::Daemon;
@@ -112,7 +113,11 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
     let done = run(&context, args.command, args.here);
     // A refusal has changed nothing, but a guest may still obey a command that has failed.
     if let Some(domain) = noted.filter(|_| !done.as_ref().is_err_and(|it| it.is::<No>() || it.is::<ClientError>())) {
-        history::typed_with(&context, &domain, if done.is_ok() { "" } else { " (has failed)" });
+        if done.is_ok() {
+            history::typed(&context, &domain);
+        } else {
+            history::typed_and_failed(&context, &domain);
+        }
     }
     done
 }
@@ -196,7 +201,7 @@ fn run(context: &Context, command: Command, is_here: bool) -> anyhow::Result<Exi
                 Some("stopped") => Wanted::Stopped,
                 Some(_) => Wanted::GivenUp,
             };
-            stop::release_ended(context, &domain, state, &why)
+            stop::release_ended(context, &domain, state, &why.into())
         }
         Command::Tend { domain } => tend::tend(context, &domain),
         Command::EndHung { domain, id, silent } => enrolled::hangs::end_hung(context, &domain, id, silent),
@@ -265,7 +270,7 @@ fn move_to(context: &Context, domain: &str, typed: &str, options: &Options) -> a
         crowding.publish(&mut context.cluster()?);
     }
     if context.kept {
-        history::happened(context, domain, &format!("has moved to {node}"));
+        history::happened(context, domain, Happening::Moved { to: node.into() });
     }
     Ok(exit)
 }

@@ -52,7 +52,7 @@ pub fn show(context: &Context, name: &str, only_file: bool, json: bool) -> anyho
     let shown = Shown {
         name,
         state: match (&definition.enrolment, host) {
-            (Some(_), _) => situation.standing(name).0,
+            (Some(_), _) => situation.standing(name).word(),
             (None, Some(_)) => "up",
             (None, None) => "stopped",
         },

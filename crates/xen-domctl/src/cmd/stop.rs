@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use nines_cli::{Exit, No, log};
-use nines_proto::records::Wanted;
+use nines_proto::records::history::Happening;
+use nines_proto::records::{Reason, Wanted};
 use xen_host::identity::Identity;
 use xen_host::memory::allowance;
 use xen_host::monitor;
@@ -102,7 +103,7 @@ pub fn destroy(context: &Context, name: &str, again: bool) -> anyhow::Result<Exi
 }
 
 /// Frees the volumes and the lock of a domain that has ended by itself or is saved, for a keeper.
-pub fn release_ended(context: &Context, name: &str, state: Wanted, why: &str) -> anyhow::Result<Exit> {
+pub fn release_ended(context: &Context, name: &str, state: Wanted, why: &Reason) -> anyhow::Result<Exit> {
     let (run, name, guard) = context.guard(name)?;
     let mut cluster = context.cluster()?;
     let is_saved = cluster.last_seen_saved(&name).is_some() && cluster.saved(&name)?.is_some();
@@ -112,7 +113,7 @@ pub fn release_ended(context: &Context, name: &str, state: Wanted, why: &str) ->
     stop(context, (&run, &name), None, is_saved, |cluster, identity| {
         enrolled::release_ended(context, cluster, identity, state, why)
     })
-    .inspect(|_| crate::history::happened(context, &name, &format!("is off: {why}")))
+    .inspect(|_| crate::history::happened(context, &name, Happening::Off { why: why.clone() }))
 }
 
 /// `xen-domctl release`: releases the lock of a saved domain. The domain stays saved.

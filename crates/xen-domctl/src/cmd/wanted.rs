@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use nines_cli::{Exit, No, clean, log};
 use nines_proto::records::outages::Why;
-use nines_proto::records::{BEING_ENROLLED, Enrolment, Keyed, Part, Wanted, keys};
+use nines_proto::records::{Enrolment, Keyed, Part, Reason, Wanted, keys};
 use serde_json::json;
-use xen_plan::{Board, Situation};
+use xen_plan::{Board, Situation, Standing};
 
 use crate::cluster::Cluster;
 use crate::context::Context;
@@ -57,7 +57,7 @@ pub fn want(context: &Context, order: &Order, wish: Wish) -> anyhow::Result<Exit
 }
 
 fn enrolled<'a>(situation: &'a Situation, name: &str) -> Result<&'a Keyed<Enrolment>, No> {
-    let found = situation.domains.get(name).filter(|it| it.value.why != BEING_ENROLLED);
+    let found = situation.domains.get(name).filter(|it| it.value.why != Reason::BeingEnrolled);
     found.ok_or_else(|| {
         No(format!("{name}: is not enrolled: see xen-domctl enroll, or use create, shutdown and reboot"))
     })
@@ -90,9 +90,10 @@ fn write(cluster: &mut Cluster, order: &Order, wish: Wish, began: Instant) -> an
         }
         let (state, why) = match wish {
             Wish::Stop => {
-                (Wanted::Stopped, format!("xen-domctl stop, by {} on {}", history::login_user(), situation.node))
+                let command = format!("stop, by {} on {}", history::login_user(), situation.node);
+                (Wanted::Stopped, Reason::Typed { command })
             }
-            Wish::Start | Wish::Restart => (Wanted::Up, String::new()),
+            Wish::Start | Wish::Restart => (Wanted::Up, Reason::None),
         };
         let asked = ending.map(|holder| holder.since);
         // A new revision of the enrolment ends the keepers' pauses between their tries.
@@ -163,12 +164,13 @@ fn watch(
         let (look, mut cluster) = (Instant::now(), context.cluster()?);
         let situation = cluster.situation()?;
         let (enrolment, holder) = (&enrolled(&situation, name)?.value, situation.held.get(name));
-        let ((word, why), is_planned) = (situation.standing(name), situation.plan.value.starts.contains_key(name));
+        let standing = situation.standing(name);
+        let is_planned = situation.plan.value.starts.contains_key(name);
         let is_overridden = enrolment.state != Wanted::GivenUp;
         let reason = if is_overridden { "another command or the guest has changed its state meanwhile: " } else { "" };
         ensure!(
             (enrolment.state == Wanted::Up) != (wish == Wish::Stop),
-            No(format!("{name}: {reason}{word}: {}", clean(&why)))
+            No(format!("{name}: {reason}{}", clean(&standing.to_string())))
         );
         refuse_paused(&situation, name)?;
         has_moved &= holder.is_some();
@@ -184,15 +186,15 @@ fn watch(
                 (asked, has_moved) = (write(&mut cluster, order, wish, began)?.1, false);
                 continue;
             }
-            Some(holder) if word == "up" && (is_planned || outage.is_some_and(|it| it.why == Why::Crash)) => {
+            Some(holder) if standing.is_up() && (is_planned || outage.is_some_and(|it| it.why == Why::Crash)) => {
                 format!("starts on {}", holder.node)
             }
-            Some(holder) if word == "up" => return Ok(Some(holder.node.clone())),
+            Some(holder) if standing.is_up() => return Ok(Some(holder.node.clone())),
             Some(_) => {
-                is_refused = word == "hangs" && !is_planned;
-                format!("{word} {why}")
+                is_refused = matches!(standing, Standing::Hangs { .. }) && !is_planned;
+                format!("{} {}", standing.word(), standing.detail())
             }
-            None if is_planned => format!("{word} {why}"),
+            None if is_planned => format!("{} {}", standing.word(), standing.detail()),
             None => refusal(&situation, name, enrolment)
                 .inspect(|_| is_refused = true)
                 .unwrap_or_else(|| "waits for its turn".into()),

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use nines_cli::{Exit, No, log};
+use nines_proto::records::history::Happening;
 use xen_host::identity::Identity;
 use xen_host::notes::Mark;
 use xen_host::{monitor, standby};
@@ -49,6 +50,6 @@ pub fn end_hung(context: &Context, typed: &str, id: u32, is_silent: bool) -> any
     log(format_args!("{name}: {why}; destroying it, so that it starts again"));
     run.mark(&name, Mark::Hung, "")?;
     context.xl.destroy(&identity)?;
-    crate::history::happened(context, &name, &format!("{why}, and is destroyed"));
+    crate::history::happened(context, &name, Happening::DestroyedForHang { how: why.into() });
     Ok(Exit::Ok)
 }

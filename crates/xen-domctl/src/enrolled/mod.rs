@@ -14,7 +14,7 @@ pub mod twin;
 
 use anyhow::Context as _;
 use nines_proto::ctl::{ClientError, ErrorKind};
-use nines_proto::records::{self, Enrolment, Keyed, Wanted, keys};
+use nines_proto::records::{Enrolment, Keyed, Reason, Wanted, keys};
 
 use crate::cluster::{Cluster, about};
 pub use room::{check_growth, note_growth};
@@ -64,16 +64,18 @@ impl Cluster {
     }
 
     /// Sets whether an enrolled domain should run. Returns whether the state has changed.
-    pub fn want(&mut self, domain: &str, state: Wanted, why: &str) -> anyhow::Result<bool> {
+    pub fn want(&mut self, domain: &str, state: Wanted, why: &Reason) -> anyhow::Result<bool> {
         loop {
             let Some(Keyed { revision, value: mut enrolment }) = self.enrolment(domain, false)? else {
                 return Ok(false);
             };
             // An `enroll` that is under way must notice that a person has stopped the domain meanwhile.
-            if enrolment.state == state && enrolment.why != records::BEING_ENROLLED {
+            if enrolment.state == state && enrolment.why != Reason::BeingEnrolled {
                 return Ok(false);
             }
-            (enrolment.state, enrolment.why, enrolment.asked) = (state, why.to_owned(), None);
+            enrolment.state = state;
+            enrolment.why = why.clone();
+            enrolment.asked = None;
             if self.replace(keys::domain(domain), Some(serde_json::to_string(&enrolment)?), revision)? {
                 return Ok(true);
             }

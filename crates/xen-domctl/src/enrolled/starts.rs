@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use nines_cli::{No, decode, log};
-use nines_proto::records::{Wanted, keys};
+use nines_proto::records::{Reason, Wanted, keys};
 use xen_host::{domain, memory, notes};
 
 use super::old_files::as_enrolled;
@@ -75,7 +75,7 @@ pub fn started(context: &Context, name: &str, typed: &Path) {
         // This lookup needs no quorum. For a domain that is not enrolled, no other request follows.
         let Some(enrolled) = cluster.enrolment(name, true)? else { return Ok(false) };
         compare(name, typed, enrolled.value.file.as_bytes());
-        if enrolled.value.state == Wanted::Up { Ok(false) } else { cluster.want(name, Wanted::Up, "") }
+        if enrolled.value.state == Wanted::Up { Ok(false) } else { cluster.want(name, Wanted::Up, &Reason::None) }
     });
     match resumed {
         Ok(true) => {

@@ -1,7 +1,7 @@
 //! `xen-domctl shutdown` and `destroy` for an enrolled domain, and the cleanup after such a domain ends by itself.
 
 use nines_cli::{No, log};
-use nines_proto::records::Wanted;
+use nines_proto::records::{Reason, Wanted};
 use xen_host::identity::Identity;
 use xen_host::monitor;
 
@@ -19,7 +19,7 @@ pub fn stopping(
 ) -> anyhow::Result<()> {
     let Some(command) = command else { return end() };
     let enrolled = cluster.enrolment(name, true).ok().flatten().is_some();
-    let why = format!("xen-domctl {command}");
+    let why = Reason::Typed { command: command.into() };
     let marked = enrolled
         && cluster.want(name, Wanted::Stopped, &why).unwrap_or_else(|error| {
             log(format_args!("{name}: could not be marked as stopped: {error:#}"));
@@ -28,7 +28,7 @@ pub fn stopping(
     let ended = end();
     if ended.is_err()
         && marked
-        && let Err(error) = cluster.want(name, Wanted::Up, "")
+        && let Err(error) = cluster.want(name, Wanted::Up, &Reason::None)
     {
         log(format_args!(
             "{name}: has not ended, but is marked as stopped, so the cluster will not restart it: {error:#}"
@@ -42,7 +42,7 @@ pub fn cancel(cluster: &mut Cluster, name: &str, command: &str) -> anyhow::Resul
     if cluster.holder(name)?.is_some() || cluster.enrolment(name, true)?.is_none() {
         return Ok(false);
     }
-    if !cluster.want(name, Wanted::Stopped, &format!("xen-domctl {command}"))? {
+    if !cluster.want(name, Wanted::Stopped, &Reason::Typed { command: command.into() })? {
         return Ok(false);
     }
     // A keeper may have begun to start the domain just before.
@@ -63,7 +63,7 @@ pub fn release_ended(
     cluster: &mut Cluster,
     identity: &Identity,
     state: Wanted,
-    why: &str,
+    why: &Reason,
 ) -> anyhow::Result<()> {
     clear_ended(context, identity)?;
     if state != Wanted::Up {

@@ -8,7 +8,7 @@ use std::{env, fs};
 
 use nines_cli::{Exit, No, aligned, clean, log, now};
 use nines_proto::ctl::utc;
-use nines_proto::records::history::{Event, KEEPER};
+use nines_proto::records::history::{Event, Happening, KEEPER};
 use nix::unistd::{Uid, User};
 
 use crate::context::Context;
@@ -36,27 +36,32 @@ pub fn without_password(word: &str) -> String {
 
 /// Notes that this program's command line has changed the domain.
 pub fn typed(context: &Context, domain: &str) {
-    typed_with(context, domain, "");
+    note_command(context, domain, false);
 }
 
-pub fn typed_with(context: &Context, domain: &str, remark: &str) {
+/// As [`typed`], for a command that has failed, but may have changed the domain.
+pub fn typed_and_failed(context: &Context, domain: &str) {
+    note_command(context, domain, true);
+}
+
+fn note_command(context: &Context, domain: &str, has_failed: bool) {
     let program = env::args_os().next().unwrap_or_default();
-    let mut what = Path::new(&program).file_name().unwrap_or_default().to_string_lossy().into_owned();
+    let mut command = Path::new(&program).file_name().unwrap_or_default().to_string_lossy().into_owned();
     for word in own_words().iter().filter(|word| *word != "--here") {
-        what = what + " " + &without_password(word);
+        command = command + " " + &without_password(word);
     }
     let by = env::var(TYPED_BY).unwrap_or_default();
     let (host, user) =
         by.split_once(' ').map_or_else(|| (None, login_user()), |(host, user)| (Some(host), user.into()));
-    note(context, domain, host, user, what + remark);
+    note(context, domain, host, user, Happening::Typed { command, has_failed });
 }
 
 /// Notes what was done for xen-keeper.
-pub fn happened(context: &Context, domain: &str, what: &str) {
-    note(context, domain, None, KEEPER.into(), what.into());
+pub fn happened(context: &Context, domain: &str, what: Happening) {
+    note(context, domain, None, KEEPER.into(), what);
 }
 
-fn note(context: &Context, domain: &str, host: Option<&str>, user: String, what: String) {
+fn note(context: &Context, domain: &str, host: Option<&str>, user: String, what: Happening) {
     let append = || {
         let mut client = context.cluster()?.client;
         let status = client.status()?;
@@ -87,7 +92,8 @@ pub fn show(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Resu
         events.iter().try_for_each(|event| writeln!(out, "{}", serde_json::to_string(event)?))?;
     } else {
         let or_dash = |host: String| if host.is_empty() { "-".into() } else { host };
-        let rows = events.into_iter().map(|it| [utc(it.time), it.domain, or_dash(it.host), it.user, it.what]);
+        let rows =
+            events.into_iter().map(|it| [utc(it.time), it.domain, or_dash(it.host), it.user, it.what.to_string()]);
         let rows = std::iter::once(["Time", "Domain", "Host", "User", "Event"].map(String::from)).chain(rows);
         let rows = Vec::from_iter(rows.map(|row| row.map(|cell| clean(&cell).into_owned()).to_vec()));
         write!(out, "{}", aligned(&rows, &[0, 1, 2, 3, 4]))?;

@@ -3,7 +3,7 @@
 
 use nines_cli::age;
 use nines_proto::records::copies::Copy;
-use nines_proto::records::history::{Event, KEEPER};
+use nines_proto::records::history::{Event, Happening, KEEPER};
 use nines_proto::records::outages::{Ledger, Why};
 use xen_plan::Situation;
 
@@ -28,7 +28,7 @@ pub fn all(situation: &Situation, only: Option<&str>) -> Vec<Event> {
 }
 
 fn event(time: u64, domain: &str, host: &str, what: String) -> Event {
-    Event { time, domain: domain.into(), host: host.into(), user: KEEPER.into(), what }
+    Event { time, domain: domain.into(), host: host.into(), user: KEEPER.into(), what: Happening::Other(what) }
 }
 
 /// A copy that is being filled for the first time was not lost.

@@ -13,14 +13,12 @@ use std::path::Path;
 use anyhow::Context as _;
 use nines_cli::{No, log};
 use nines_proto::ctl::{KeyEntry, MemberState};
-use nines_proto::records::{Keyed, Saved, Wanted, keys};
+use nines_proto::records::{Keyed, Reason, Saved, Wanted, keys};
 
 use crate::cluster::{Cluster, about};
 use crate::volume::Surveyed;
 use trailer::Trailer;
 
-/// The `why` that a save writes into the domain's enrolment.
-pub const WHY: &str = "xen-domctl save";
 /// How long another host may take to give back the lock of a saved domain, in milliseconds.
 const RELEASE_WAIT_MS: u64 = 30_000;
 
@@ -89,7 +87,7 @@ impl Cluster {
 
     /// Marks a saved domain as stopped, so that the keepers do not start it.
     pub fn keep_saved(&mut self, name: &str) -> anyhow::Result<()> {
-        self.want(name, Wanted::Stopped, WHY).map(drop)
+        self.want(name, Wanted::Stopped, &Reason::Saved).map(drop)
     }
 
     /// Deletes the domain's key, so that none of its files can be restored. This host must hold the domain's lock.

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use nines_cli::{No, log};
 use nines_proto::ctl::KeyOwner;
 use nines_proto::records::copies::{Entry, Record};
-use nines_proto::records::{Enrolment, Keyed, Wanted, keys};
+use nines_proto::records::{Enrolment, Keyed, Reason, Wanted, keys};
 use xen_host::identity::Identity;
 use xen_host::monitor;
 use xen_host::notes::{Mark, RunDir};
@@ -96,12 +96,13 @@ fn move_backups(cluster: &mut Cluster, name: &str, to: &str) -> anyhow::Result<(
 
 fn move_enrolment(cluster: &mut Cluster, name: &str, to: &str, was_up: bool) -> anyhow::Result<()> {
     // If this host fails now, the keepers must not start the domain under both names.
-    cluster.want(name, Wanted::Stopped, &format!("it was renamed to {to}"))?;
+    cluster.want(name, Wanted::Stopped, &Reason::Renamed { to: to.into() })?;
     while let Some(Keyed { revision, value: mut enrolment }) = cluster.enrolment(name, false)? {
         // Append the new name: in a domain file, the last assignment wins.
         enrolment.file = format!("{}\nname = \"{to}\"\n", enrolment.file.trim_end());
         if was_up {
-            (enrolment.state, enrolment.why) = (Wanted::Up, String::new());
+            enrolment.state = Wanted::Up;
+            enrolment.why = Reason::None;
         }
         cluster.replace(keys::domain(to), Some(serde_json::to_string(&enrolment)?), 0)?;
         if let (_, Some(outages)) = cluster.client.get(&keys::outages(name), false)? {

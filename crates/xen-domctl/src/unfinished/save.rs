@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use nines_proto::records::Wanted;
+use nines_proto::records::{Reason, Wanted};
 use xen_host::identity::Identity;
 use xen_host::notes::{RunDir, remove};
 
@@ -10,7 +10,6 @@ use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::pause;
 use crate::running::free_volumes;
-use crate::saved::WHY;
 use crate::saved::trailer::Trailer;
 
 /// Completes the save if the domain is gone. Otherwise undoes the save, because the guest may have run since.
@@ -56,8 +55,8 @@ pub fn finish_restore(context: &Context, run: &RunDir, identity: &Identity, resu
 
 /// Undoes [`Cluster::keep_saved`].
 pub fn keep_running(cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
-    if cluster.enrolment(name, false)?.is_some_and(|enrolled| enrolled.value.why == WHY) {
-        cluster.want(name, Wanted::Up, "")?;
+    if cluster.enrolment(name, false)?.is_some_and(|enrolled| enrolled.value.why == Reason::Saved) {
+        cluster.want(name, Wanted::Up, &Reason::None)?;
     }
     Ok(())
 }

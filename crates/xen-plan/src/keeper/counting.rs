@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nines_proto::ctl::MemberState;
 use nines_proto::records::outages::{CLOCKS, Hang, Ledger, Open, Place, Stall, Why};
-use nines_proto::records::{self, Enrolment, Wanted, keys};
+use nines_proto::records::{Enrolment, Reason, Wanted, keys};
 
 use super::hangs::Hangs;
 use super::signs;
@@ -145,7 +145,7 @@ impl Counting {
                     is_noted.then(|| hindered(domain, enrolment)).flatten().unwrap_or_else(left)
                 }
                 // `xen-domctl enroll` has set this state only temporarily. The outage keeps its recorded reason.
-                Enrolment { why, .. } if why == records::BEING_ENROLLED => return None,
+                Enrolment { why: Reason::BeingEnrolled, .. } => return None,
                 Enrolment { state: Wanted::Stopped, .. } => Seen::Down(time, Why::Planned),
                 Enrolment { state: Wanted::GivenUp, .. } if is_planned(situation, domain) => Seen::Stuck,
                 // `Unknown` does not replace a reason that was recorded when the domain ended.

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use nines_proto::ctl::MemberState;
-use nines_proto::records::left_with;
+use nines_proto::records::Reason;
 
 use super::{Decision, View, give_up};
 
@@ -28,7 +28,10 @@ impl Departed {
         let former = std::mem::replace(&mut self.holders, held);
         self.doubtful.extend(former.into_iter().filter(|(_, node)| has_left(node)));
         self.doubtful.retain(|domain, _| situation.wanted(domain).is_some() && !situation.held.contains_key(domain));
-        self.doubtful.iter().filter_map(|(domain, node)| give_up(situation, domain, left_with(node))).collect()
+        self.doubtful
+            .iter()
+            .filter_map(|(domain, node)| give_up(situation, domain, Reason::LeftWith { node: node.clone() }))
+            .collect()
     }
 
     /// Domains that must not be started, and the hosts where they may run.

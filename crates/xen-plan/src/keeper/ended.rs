@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use nines_proto::records::Wanted;
+use nines_proto::records::{Reason, Wanted};
 
 use super::{Cause, Decision, Found, Outcome, REST, View, longer};
 
@@ -83,15 +83,13 @@ impl Ended {
             let decision = match enrolled.value.state {
                 // For a restart the keepers choose a host again, because the domain may need more memory now.
                 _ if situation.is_asked_to_end(domain) && (cause != Cause::Unknown || age >= SETTLED) => {
-                    Some(release(domain, Wanted::Up, "it was asked to shut down"))
+                    Some(release(domain, "it was asked to shut down"))
                 }
                 Wanted::Up => {
                     let may_start = !is_refused(domain) && !view.is_in_maintenance();
                     self.decide(domain, cause, age, may_start)
                 }
-                Wanted::Stopped | Wanted::GivenUp => {
-                    (age >= SETTLED).then(|| release(domain, Wanted::Up, "it is not to run"))
-                }
+                Wanted::Stopped | Wanted::GivenUp => (age >= SETTLED).then(|| release(domain, "it is not to run")),
             };
             decisions.extend(decision);
         }
@@ -101,13 +99,13 @@ impl Ended {
     fn decide(&self, domain: &str, cause: Cause, age: Duration, may_start: bool) -> Option<Decision> {
         let start = || Decision::Start { domain: domain.to_owned() };
         match cause {
-            Cause::PoweredOff => return Some(release(domain, Wanted::Stopped, "it was powered off inside")),
-            Cause::Destroyed => return Some(release(domain, Wanted::Stopped, "it was ended or saved with xl")),
+            Cause::PoweredOff => return Some(stop(domain, &Reason::PoweredOff)),
+            Cause::Destroyed => return Some(stop(domain, &Reason::EndedWithXl)),
             Cause::Unknown if age < SETTLED => return None,
             Cause::Rebooted | Cause::Crashed | Cause::Unknown => {}
         }
         if !may_start {
-            return Some(release(domain, Wanted::Up, "it cannot start here now"));
+            return Some(release(domain, "it cannot start here now"));
         }
         if cause == Cause::Rebooted {
             return Some(start());
@@ -133,6 +131,12 @@ impl Ended {
     }
 }
 
-fn release(domain: &str, state: Wanted, why: &str) -> Decision {
-    Decision::Release { domain: domain.to_owned(), state, why: why.to_owned() }
+/// Frees the domain's lock and volumes, and leaves its enrolment as it is.
+fn release(domain: &str, why: &str) -> Decision {
+    Decision::Release { domain: domain.to_owned(), state: Wanted::Up, why: why.to_owned() }
+}
+
+/// As [`release`], and marks the domain as stopped.
+fn stop(domain: &str, why: &Reason) -> Decision {
+    Decision::Release { domain: domain.to_owned(), state: Wanted::Stopped, why: why.to_string() }
 }

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use nines_proto::records::outages::{Hang, Ledger, Stall};
 use nines_proto::records::processor::{GuestCpu, HostCpu};
-use nines_proto::records::{Enrolment, Maintenance, Need, Part, Plan, Report, Wanted, keys};
+use nines_proto::records::{Enrolment, Maintenance, Need, Part, Plan, Reason, Report, Wanted, keys};
 
 use crate::situation::Situation;
 use cables::Cables;
@@ -460,7 +460,7 @@ fn longer(first: Duration, number: u32) -> Duration {
 }
 
 /// Marks a domain as given up for the reason `why`. `None`: the domain is not to run anyway.
-fn give_up(situation: &Situation, domain: &str, why: String) -> Option<Decision> {
+fn give_up(situation: &Situation, domain: &str, why: Reason) -> Option<Decision> {
     let enrolled = situation.domains.get(domain).filter(|enrolled| enrolled.value.state == Wanted::Up)?;
     let now = Box::new(Enrolment { state: Wanted::GivenUp, why, ..enrolled.value.clone() });
     Some(Decision::Write { change: Change::Enrolment { domain: domain.to_owned(), now }, revision: enrolled.revision })

@@ -7,7 +7,7 @@ use nines_proto::records::copies::Wording;
 use nines_proto::records::groups::METADATA_WARNING;
 use nines_proto::records::{Level, room};
 use serde::Serialize;
-use xen_plan::{Outlook, Situation};
+use xen_plan::{Outlook, Situation, Standing};
 
 use super::Cause;
 use crate::stat::survey::Survey;
@@ -174,8 +174,8 @@ fn of_detours(survey: &Survey) -> impl Iterator<Item = Finding> {
 fn of_running_domains(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
     for domain in survey.domains() {
-        if let ("lost", why) = survey.situation.standing(domain) {
-            let note = Note::new(NoteKind::Domain, format!("{domain} is lost {why}"));
+        if let lost @ Standing::Lost { .. } = survey.situation.standing(domain) {
+            let note = Note::new(NoteKind::Domain, format!("{domain} is lost {}", lost.detail()));
             findings.push(of_down(&survey.situation, domain, note));
         }
         let situation = &survey.situation;
@@ -208,7 +208,7 @@ pub fn of_down(situation: &Situation, domain: &str, note: Note) -> Finding {
         None => None,
     };
     let absent_host = host.map(String::as_str).filter(|host| !situation.is_member(host));
-    let series = Series::Down { why: situation.standing(domain).1 };
+    let series = Series::Down { why: situation.standing(domain).detail() };
     Finding::critical(Cause::Down { domain: domain.to_string() }, note).due_to(absent_host).in_series(series, domain)
 }
 

@@ -101,7 +101,7 @@ impl Verdict {
 
     fn of(survey: &Survey) -> Self {
         let (status, situation) = (&survey.status, &survey.situation);
-        let up = situation.domains.keys().filter(|name| situation.standing(name).0 == "up").count();
+        let up = situation.domains.keys().filter(|name| situation.standing(name).is_up()).count();
         let (enrolled, stale) = (situation.domains.len(), survey.old_copies().count());
         let (votes, expected) = (status.votes, status.votes_expected);
         let verdict = Self {

@@ -1,7 +1,7 @@
 //! "What happened" on the HTML page: the hosts' events from the audit log, and the guests' from their history.
 
 use nines_proto::ctl::{AuditRecord, utc};
-use nines_proto::records::history::{Event, KEEPER};
+use nines_proto::records::history::{Event, Happening};
 
 use super::markup::Markup;
 use crate::stat::survey::Survey;
@@ -32,14 +32,15 @@ pub fn add(page: &mut Markup, survey: &Survey) {
 }
 
 fn of_guest(Event { time, domain, host, user, what }: &Event) -> Line<'_> {
-    let (class, what) = match user.as_str() {
-        KEEPER if what.starts_with("has moved") => ("off", format!("{what}, from {host}")),
-        KEEPER => ("warn", format!("on {host}: {what}")),
+    let (class, what) = match what {
         // Whoever may see the page need not see the settings that were typed.
-        _ => ("off", {
-            let (command, end) = (Vec::from_iter(what.split(' ').take(2)).join(" "), " (has failed)");
-            format!("{command}{}, by {user} on {host}", if what.ends_with(end) { end } else { "" })
-        }),
+        Happening::Typed { command, has_failed } => {
+            let words: Vec<_> = command.split(' ').take(2).collect();
+            let shortened = Happening::Typed { command: words.join(" "), has_failed: *has_failed };
+            ("off", format!("{shortened}, by {user} on {host}"))
+        }
+        Happening::Moved { .. } => ("off", format!("{what}, from {host}")),
+        _ => ("warn", format!("on {host}: {what}")),
     };
     Line { time: *time, class, subject: domain, what }
 }

@@ -7,7 +7,7 @@ pub mod markup;
 use nines_cli::age;
 use nines_proto::ctl::{Member, MemberState, Note, Status, utc};
 use nines_proto::records::copies::{State, Wording};
-use xen_plan::Board;
+use xen_plan::{Board, Standing};
 
 use super::availability::percent;
 use super::causes::{self, Account, Length, Problem};
@@ -145,14 +145,18 @@ fn domain(page: &mut Markup, survey: &Survey, name: &str) {
         (None, Some(holder)) => ("good", format!("on {}, not enrolled", holder.node)),
         (Some(_), Some(holder)) if holder.moving => ("good", format!("is moving away from {}", holder.node)),
         _ => {
-            let (state, why) = situation.standing(name);
-            let class = match state {
-                "up" => "good",
-                "stopped" => "off",
-                "starts" | "waits" => "warn",
-                _ => "bad",
+            let standing = situation.standing(name);
+            let class = match standing {
+                Standing::Up { .. } => "good",
+                Standing::Stopped(_) => "off",
+                Standing::Starts { .. } | Standing::Waits(_) => "warn",
+                Standing::Paused { .. }
+                | Standing::Hangs { .. }
+                | Standing::Lost { .. }
+                | Standing::GivenUp(_)
+                | Standing::NotEnrolled => "bad",
             };
-            (class, if state == "up" { why } else { format!("{state}: {why}") })
+            (class, if standing.is_up() { standing.detail() } else { standing.to_string() })
         }
     };
     let ledger = situation.ledgers.get(name);

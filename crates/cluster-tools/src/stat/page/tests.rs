@@ -1,7 +1,7 @@
 use nines_proto::ctl::{AuditRecord, KeyEntry};
 use nines_proto::records::copies::Entry;
 use nines_proto::records::copies::Resync;
-use nines_proto::records::history::{Event, KEEPER};
+use nines_proto::records::history::{Event, Happening, KEEPER};
 use nines_proto::records::outages::{Ledger, Why};
 use nines_testkit::locks::{held, holder};
 use serde_json::json;
@@ -59,15 +59,15 @@ fn survey() -> Survey {
             record(7, "joined", ""),
         ],
         history: [
-            ("web", "ada", "xen-domctl set web extra=secret"),
-            ("shop", KEEPER, "has started after the loss of its host"),
+            ("web", "ada", Happening::Typed { command: "xen-domctl set web extra=secret".into(), has_failed: false }),
+            ("shop", KEEPER, Happening::FailedOver),
         ]
         .map(|(domain, user, what)| Event {
             time: NOW - 9,
             domain: domain.into(),
             host: "xen2.san".into(),
             user: user.into(),
-            what: what.into(),
+            what,
         })
         .into(),
         status,

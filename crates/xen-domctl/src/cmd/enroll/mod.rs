@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use nines_cli::{Exit, No, clean, log};
 use nines_proto::records::copies::Entry;
-use nines_proto::records::{BEING_ENROLLED, Enrolment, Keyed, MAX_ENROLMENT, Need, Wanted, keys};
+use nines_proto::records::{Enrolment, Keyed, MAX_ENROLMENT, Need, Reason, Wanted, keys};
 use nines_sys::poll::Polling;
 use xen_host::disk::Backing;
 use xen_host::domain::Domain;
@@ -173,8 +173,9 @@ pub fn enroll_text(
     let dropped = replaced.map(|former| losses::dropped_volumes(context, former, &enrolment)).unwrap_or_default();
     keep_disk(name, replaced, rules, dropped.first())?;
     // A domain that a person has stopped stays stopped.
-    if situation.held.contains_key(name) && !is_set || enrolment.why == BEING_ENROLLED {
-        (enrolment.state, enrolment.why) = (Wanted::Up, String::new());
+    if situation.held.contains_key(name) && !is_set || enrolment.why == Reason::BeingEnrolled {
+        enrolment.state = Wanted::Up;
+        enrolment.why = Reason::None;
     }
     copies::check(&domain, &surveyed, &enrolment)?;
     if enrolment.standby {
@@ -201,7 +202,7 @@ pub fn enroll_text(
     let (answers, revision) = ask_others(&mut cluster, &situation, name, &asked, &enrolment.needs)?;
     // The only host that has one of the former needs may be away just now.
     let was_needed =
-        |need: &Need| former.is_some_and(|it| it.value.why != BEING_ENROLLED && it.value.needs.contains(need));
+        |need: &Need| former.is_some_and(|it| it.value.why != Reason::BeingEnrolled && it.value.needs.contains(need));
     unsure.retain(|need| was_needed(need) || another_has(&answers, need));
     enrolment.needs = needs::keeping(&domain, &[kept, unsure].concat());
     write(&mut cluster, name, Some(&enrolment), revision)?;
@@ -209,7 +210,7 @@ pub fn enroll_text(
         log(format_args!("{name}: is enrolled with {}; --reset OPTION takes an option back", clean(&all)));
     }
     warn_of_devices(&domain);
-    if former.is_none_or(|former| former.value.why == BEING_ENROLLED) {
+    if former.is_none_or(|former| former.value.why == Reason::BeingEnrolled) {
         old_files::warn(&domain, text);
     }
     Ok(former.is_none_or(|former| former.value != enrolment))
@@ -273,7 +274,7 @@ fn ask_others(
         return refuse_missing(situation, name, required).map(|()| (asked, revision));
     }
     let draft = match enrolment.state {
-        Wanted::Up => Enrolment { state: Wanted::Stopped, why: BEING_ENROLLED.to_owned(), ..enrolment.clone() },
+        Wanted::Up => Enrolment { state: Wanted::Stopped, why: Reason::BeingEnrolled, ..enrolment.clone() },
         // Keep the stopped state and its reason, so that they are not lost if this command is interrupted.
         Wanted::Stopped | Wanted::GivenUp => enrolment.clone(),
     };

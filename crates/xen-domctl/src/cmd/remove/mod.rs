@@ -10,7 +10,7 @@ use std::io::Write;
 use anyhow::{Context as _, bail};
 use nines_cli::{Exit, No, log};
 use nines_proto::records::copies::Copy;
-use nines_proto::records::{Access, Wanted, keys};
+use nines_proto::records::{Access, Reason, Wanted, keys};
 use serde_json::json;
 use xen_host::domain::check_name;
 use xen_host::notes::RunDir;
@@ -72,7 +72,7 @@ pub fn remove(context: &Context, removal: &Removal) -> anyhow::Result<Exit> {
     }
     let _guard = RunDir::open()?.guard(name)?;
     // A keeper may have begun to start the domain until it was marked as stopped.
-    changed |= cluster.want(name, Wanted::Stopped, "xen-domctl remove")?;
+    changed |= cluster.want(name, Wanted::Stopped, &Reason::Typed { command: "remove".into() })?;
     cluster.catch_up()?;
     if let Some(holder) = cluster.holder(name)? {
         return Err(No(format!("{name}: has just been started on {}: try again", holder.node)).into());

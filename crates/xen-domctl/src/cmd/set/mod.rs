@@ -105,7 +105,7 @@ fn change(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
         let wanted = enrolled(&mut cluster, name)?.as_started(context)?;
         let applied = apply(context, changes, &wanted, &running);
         if applied.is_err() {
-            crate::history::typed_with(context, name, " (has failed)");
+            crate::history::typed_and_failed(context, name);
             // A new disk that could not be attached might keep the domain from starting after a failover.
             let now = running_here(&mut cluster, name)?.unwrap_or(running);
             let is_new = |vdev: &String| now.disks.iter().chain(&before.domain.disks).all(|disk| disk.vdev != *vdev);
