@@ -9,7 +9,7 @@ use crate::situation::{Node, Situation};
 
 impl Node {
     /// The boot that the node's last report describes. The host may have rebooted since that report.
-    fn reported_boot(&self) -> Option<&Boot> {
+    pub(crate) fn reported_boot(&self) -> Option<&Boot> {
         self.report.as_ref()?.value.boot.as_ref()
     }
 

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use nines_proto::records::Plan;
+use nines_proto::records::{Enrolment, Plan};
 
 use crate::place::Board;
 use crate::situation::Situation;
@@ -43,7 +43,7 @@ impl Situation {
             let stays = if self.held.contains_key(domain) {
                 self.is_on(domain, node) && !insight.started.contains(domain)
             } else {
-                let able = board.hindrance(domain, enrolment, node).is_none();
+                let able = board.hindrance(domain, enrolment, node).is_none() && !self.starts_nothing(node);
                 if able {
                     board.put(domain, enrolment, node);
                 }
@@ -61,8 +61,7 @@ impl Situation {
         });
         let mut length: usize = starts.iter().map(|(domain, node)| domain.len() + node.len() + 6).sum();
         for (domain, enrolment) in waiting {
-            let twin = board.choose_except(domain, enrolment, |node| !self.has_twin_on(domain, node));
-            let Some(node) = twin.or_else(|| board.choose(domain, enrolment)) else { continue };
+            let Some(node) = self.host_for_start(&board, domain, enrolment) else { continue };
             length += domain.len() + node.len() + 6;
             if length > longest {
                 break;
@@ -71,5 +70,16 @@ impl Situation {
             starts.insert(domain.to_owned(), node.to_owned());
         }
         Plan { starts, silent, unknown: former.unknown.clone() }
+    }
+
+    /// The host of the domain's twin, or else the best host.
+    ///
+    /// A host that starts nothing is the last choice, but it is not ruled out. So the start begins as soon as its keeper
+    /// is back. And keepers of 0.6.0 would plan the domain for it again each time that this version took it off the plan.
+    fn host_for_start<'a>(&self, board: &Board<'a>, domain: &str, enrolment: &Enrolment) -> Option<&'a str> {
+        board
+            .choose_except(domain, enrolment, |node| !self.has_twin_on(domain, node) || self.starts_nothing(node))
+            .or_else(|| board.choose_except(domain, enrolment, |node| self.starts_nothing(node)))
+            .or_else(|| board.choose(domain, enrolment))
     }
 }

@@ -1,5 +1,5 @@
-//! Inputs of [`Situation::exposures`] that the planner does without: how hosts are fenced, whether their daemons run,
-//! and which disks have no known host.
+//! Whether the hosts are ready for a failover: how they are fenced, whether their daemons run, and which disks have no
+//! known host.
 
 use std::collections::BTreeSet;
 
@@ -24,6 +24,22 @@ impl Node {
     fn acute_trouble(&self, daemon: &str) -> Option<Trouble> {
         self.daemons.get(daemon).copied().filter(|trouble| trouble.is_acute())
     }
+
+    /// Whether no keeper has reported since the host has rebooted.
+    pub(crate) fn has_report_of_former_boot(&self) -> bool {
+        !self.boot.is_empty() && self.reported_boot().is_some_and(|boot| boot.id != self.boot)
+    }
+
+    /// Whether the host has reported in its present boot that it misses this part.
+    fn misses(&self, part: Part) -> bool {
+        let is_missing = self.report.as_ref().is_some_and(|report| report.value.missing.contains(&part));
+        is_missing && !self.has_report_of_former_boot()
+    }
+
+    /// Whether the host's keeper is known to have ended or to hang. A host that is still booting does not count.
+    pub(crate) fn has_lost_keeper(&self) -> bool {
+        self.acute_trouble("xen-keeper").is_some() || self.misses(Part::XenKeeper)
+    }
 }
 
 impl Situation {
@@ -41,12 +57,16 @@ impl Situation {
         };
     }
 
-    /// Why the member `host` would start no domain, although the planner would choose it.
+    /// Whether a start that is planned for `host` is known to wait for a repair. The planner chooses such a host last.
+    pub(crate) fn starts_nothing(&self, host: &str) -> bool {
+        self.nodes.get(host).is_some_and(|node| node.has_lost_keeper() || node.misses(Part::Watchdog))
+    }
+
+    /// Why the member `host` would start no domain, even if the plan gave it one.
     #[must_use]
     pub fn unready(&self, host: &str) -> Option<String> {
         let (node, report) = (self.nodes.get(host).filter(|_| self.is_member(host))?, self.report(host)?);
-        let is_of_former_boot = report.boot.as_ref().is_some_and(|boot| !node.boot.is_empty() && boot.id != node.boot);
-        if is_of_former_boot || report.missing.contains(&Part::XenKeeper) {
+        if node.has_report_of_former_boot() || report.missing.contains(&Part::XenKeeper) {
             return Some(format!("xen-keeper does not run on {host}"));
         }
         if let Some(trouble) = node.acute_trouble("xen-keeper") {

@@ -355,6 +355,7 @@ impl Situation {
             let reported = node.report.as_ref().map(|report| report.revision);
             node.state == MemberState::Member
                 && reported.is_some()
+                && !node.has_lost_keeper()
                 && self.plan.value.silent.get(*name).copied() != reported
         };
         let mut nodes: Vec<_> = self.nodes.iter().filter(works).map(|(name, node)| (node.id, name.as_str())).collect();

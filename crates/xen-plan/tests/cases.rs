@@ -171,6 +171,19 @@ fn command(world: &mut World, line: &str) {
         // The keeper ends and is started again.
         ["restart-keeper", host] => world.hosts.get_mut(host).unwrap().keeper = Some(xen_plan::Keeper::default()),
         ["no-keeper", host] => world.hosts.get_mut(host).unwrap().keeper = None,
+        // The keeper ends in an orderly way, and says so in its last report.
+        ["keeper-ends", host] => {
+            world.hosts.get_mut(host).unwrap().keeper = None;
+            let report = world.situation(host).report(host).unwrap().clone().ended();
+            world.put(&keys::host(host), Some(serde_json::to_string(&report).unwrap()), None);
+        }
+        // The keeper stops working, and the host's cluster-join reports why, such as `gone`.
+        ["keeper-is", trouble, "on", host] => {
+            world.hosts.get_mut(host).unwrap().keeper = None;
+            let boot = world.situation(host).nodes[host].boot.clone();
+            let record = json!({"boot": boot, "troubles": {"xen-keeper": {"state": trouble}}});
+            world.put(&keys::daemons(host), Some(record.to_string()), None);
+        }
         ["pause", host, seconds] => {
             let until = world.now + Duration::from_secs(seconds.parse().unwrap());
             world.hosts.get_mut(host).unwrap().paused = until;

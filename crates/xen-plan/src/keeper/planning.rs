@@ -8,6 +8,7 @@ use super::departed::Departed;
 use super::order::Order;
 use super::{Change, Decision, View};
 use crate::plan::Insight;
+use crate::situation::Node;
 
 /// If the first host does not write a new plan, the others do it in turn. Each one waits this much longer than the one
 /// before it.
@@ -86,7 +87,9 @@ impl Planning {
         }
         let late = self.idle.iter().filter(|(node, (_, since))| {
             let booted = self.joined.get(*node).map_or(view.now, |joined| *joined + BOOT);
-            view.now >= booted.max(*since + PATIENCE)
+            // A host that has had its time to boot, and whose keeper has not reported since, has no keeper.
+            let has_no_keeper = situation.nodes.get(*node).is_some_and(Node::has_report_of_former_boot);
+            view.now >= booted && (has_no_keeper || view.now >= *since + PATIENCE)
         });
         late.map(|(node, _)| node.clone()).collect()
     }
