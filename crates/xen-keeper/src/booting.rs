@@ -29,6 +29,8 @@ pub struct Evidence {
     pub is_writer: bool,
     /// The guest was stuck before it came here, or before this keeper started.
     pub was_stuck: bool,
+    /// An earlier keeper has found the guest silent, which it does only after the boot.
+    pub was_silent: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,7 +96,13 @@ impl Booting {
         if self.id() != Some(evidence.id) && self.phase().is_some() && !evidence.is_resumed && self.reboot.is_none() {
             self.reboot = former.map(|former| Stall { from: former.last_seen, until: None, why: Why::Unknown });
         }
-        let phase = if evidence.was_stuck { Phase::Stuck } else { Phase::Boots };
+        let phase = if evidence.was_stuck {
+            Phase::Stuck
+        } else if evidence.was_silent {
+            Phase::Booted
+        } else {
+            Phase::Boots
+        };
         let new = Run { id: evidence.id, since: evidence.uptime, phase, has_ended: false };
         let mut run = self.run.filter(|run| run.id == evidence.id).unwrap_or(new);
         // A guest cannot boot while xl builds its domain, or while it is paused.

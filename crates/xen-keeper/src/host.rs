@@ -25,6 +25,7 @@ use crate::news::News;
 use crate::ports::Ports;
 use crate::probes::{Answers, Probes};
 use crate::processors::Processors;
+use crate::reported::Reported;
 use crate::scarcity::Scarcity;
 use crate::shutdowns::Shutdowns;
 use crate::signs::{self, Facts};
@@ -33,9 +34,6 @@ use crate::stalls::Stalls;
 use crate::trials::Trials;
 use crate::vlans::Vlans;
 use crate::{cause, network, news, parts};
-
-/// After this many seconds, a guest that was asked to shut down hangs.
-const SHUTDOWN: u64 = 300;
 
 /// This host. Its domains and its free memory are cached between looks, because listing them runs other programs.
 #[derive(Debug)]
@@ -199,18 +197,22 @@ impl Host {
         here.domains.extend(self.domains.iter().filter_map(|it| Some((it.name.clone(), found(it, cause::of)?))));
         // A probe goes on through a reboot.
         let running = here.domains.iter().filter(|(_, it)| matches!(it, Found::Running { .. }));
-        let probes = self
-            .probes
-            .look(running.filter_map(|(name, _)| Some((name.clone(), situation.wanted(name)?.probe?))).collect());
+        let probes = self.probes.look(
+            running.filter_map(|(name, _)| Some((name.clone(), situation.wanted(name)?.probe?))).collect(),
+            situation,
+        );
         self.lives.retain(|name, _| situation.is_on(name, &situation.node));
         self.has_silent = false;
         let is_first_look = !std::mem::replace(&mut self.has_looked, true);
         for listed in &self.domains {
             let (name, time, mut symptom) = (&listed.name, here.time, listed.symptom());
-            let (life, mut is_cut_off) = (self.lives.entry(name.clone()).or_default(), self.stalls.is_sealed());
+            let reported = Reported::of(situation, name);
+            let inherited = if self.lives.contains_key(name) { None } else { reported.hang };
+            let life = self.lives.entry(name.clone()).or_insert_with(|| Life::begin(reported, time));
+            let mut is_cut_off = self.stalls.is_sealed();
             life.asked = situation.is_asked_to_end(name).then(|| life.asked.unwrap_or(time));
-            let is_deaf = life.asked.is_some_and(|asked| time >= asked + SHUTDOWN);
-            self.built.extend(listed.id.filter(|_| listed.is_built()));
+            let is_deaf = life.is_deaf(time);
+            self.built.extend(listed.id.filter(|_| listed.is_built() || inherited == Some(Hang::Paused)));
             let is_marked = RunDir::from_env().marked(name, Mark::Paused).is_some();
             // xl also lists a domain as paused while it builds it. A migration slows its guest by pauses, and a save pauses it.
             let has_run = is_marked || listed.id.is_some_and(|id| self.built.contains(&id));
@@ -255,8 +257,14 @@ impl Host {
             let sight =
                 Sight { uptime: now, time, id: listed.id, found, answers: is_up, obeys, is_cut_off, by_watchdog };
             let ledger = situation.ledgers.get(name).map(|ledger| &ledger.value);
-            let facts =
-                Facts { name, ledger, is_built: listed.is_built(), answers: answers.map(|_| is_up), is_first_look };
+            let facts = Facts {
+                name,
+                ledger,
+                is_built: listed.is_built(),
+                answers: answers.map(|_| is_up),
+                is_first_look,
+                was_silent: inherited == Some(Hang::Silent),
+            };
             let former_phase = life.booting.phase();
             here.signs.insert(name.clone(), signs::look(&mut life.booting, &self.activities, sight, facts));
             let phase = life.booting.phase();
@@ -289,7 +297,7 @@ impl Host {
     fn look_without_xl(&mut self, situation: &Situation, mut here: Here) -> Here {
         let own = || situation.held.keys().filter(|domain| situation.is_on(domain, &situation.node));
         let probe = |domain: &String| Some((domain.clone(), situation.wanted(domain)?.probe?));
-        let probes = self.probes.look(own().filter_map(probe).collect());
+        let probes = self.probes.look(own().filter_map(probe).collect(), situation);
         for domain in own() {
             if probes.get(domain).is_some_and(|answers| answers.is_up) {
                 here.domains.insert(domain.clone(), Found::Running { memory: 0 });

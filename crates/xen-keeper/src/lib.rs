@@ -22,6 +22,7 @@ mod parts;
 mod ports;
 mod probes;
 mod processors;
+mod reported;
 mod restarts;
 mod rings;
 mod room;

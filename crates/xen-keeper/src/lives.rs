@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use nines_proto::records::history::Happening;
-use nines_proto::records::outages::{Stall, Why};
+use nines_proto::records::outages::{Hang, Stall, Why};
 use xen_plan::{Cause, Found};
 
 use crate::booting::Booting;
+use crate::reported::Reported;
 use crate::stalls::update;
 
 /// This many short runs in a row are a loop. An HVM Linux reboots after a panic, so Xen reports no crash.
@@ -17,6 +18,8 @@ const SHORT: Duration = Duration::from_secs(180);
 const CALM: Duration = Duration::from_secs(30);
 /// The history gets this many reboots of a guest in an hour, because all guests share its room.
 const TOLD: usize = 6;
+/// A guest that was asked to shut down hangs after this many seconds.
+const SHUTDOWN_TIMEOUT: u64 = 300;
 
 /// What one look has shown of a guest.
 #[derive(Debug, Clone, Copy, Default)]
@@ -66,6 +69,27 @@ struct Series {
 }
 
 impl Life {
+    /// Begins to follow a guest at `time`. A reported hang goes on until the guest shows that it is over.
+    pub fn begin(reported: Reported, time: u64) -> Self {
+        let mut life = Self::default();
+        match reported.hang {
+            Some(Hang::Deaf) => life.asked = Some(time.saturating_sub(SHUTDOWN_TIMEOUT)),
+            Some(Hang::Loops) => {
+                let silent = reported.down_since.map(|since| (LOOP, since));
+                // Nothing says how long the runs were, so only a run that is not short ends the loop.
+                life.series = Some(Series { count: LOOP, silent, longest: SHORT });
+                update(&mut life.loops, time, reported.down_since, Why::Unknown);
+            }
+            _ => {}
+        }
+        life
+    }
+
+    /// Whether the guest has ignored the request to shut down for too long.
+    pub fn is_deaf(&self, time: u64) -> bool {
+        self.asked.is_some_and(|asked| time >= asked + SHUTDOWN_TIMEOUT)
+    }
+
     /// Returns an event for the guest's history.
     pub fn look(&mut self, sight: Sight) -> Option<Happening> {
         update(&mut self.cuts, sight.time, sight.is_cut_off.then_some(sight.time), Why::Network);
@@ -137,6 +161,18 @@ mod tests {
         assert!(life.loops());
         life.look(at(1080, 7));
         assert_eq!(Vec::from_iter(life.stalls().map(|it| (it.from, it.until))), [(1000, Some(1050))]);
+    }
+
+    #[test]
+    fn a_reported_loop_goes_on_until_a_run_lasts() {
+        let mut life = Life::begin(Reported { hang: Some(Hang::Loops), down_since: Some(400) }, 1000);
+        for (time, id) in [(1000, 7), (1100, 8), (1279, 8)] {
+            assert_eq!(life.look(at(time, id)), None, "the history has the loop already");
+            assert!(life.loops());
+        }
+        life.look(at(1280, 8));
+        assert!(!life.loops());
+        assert_eq!(life.stalls().map(|it| (it.from, it.until)).collect::<Vec<_>>(), [(400, Some(1100))]);
     }
 
     #[test]

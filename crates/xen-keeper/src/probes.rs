@@ -8,10 +8,12 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread;
 use std::time::Duration;
 
-use nines_proto::records::outages::{Stall, Why};
+use nines_proto::records::outages::{Hang, Stall, Why};
 use xen_host::standby;
+use xen_plan::Situation;
 
 use crate::news::{News, tell};
+use crate::reported::Reported;
 use crate::stalls;
 
 /// Time between two connection attempts, and the timeout of each.
@@ -28,6 +30,11 @@ pub struct Answers {
 }
 
 impl Answers {
+    /// The results for a guest that an earlier keeper has found silent since `from`. It stays so until it answers.
+    fn silent_since(from: u64) -> Self {
+        Self { is_up: false, failed: Some(from), stalls: vec![Stall { from, until: None, why: Why::Unknown }] }
+    }
+
     /// Whether the last two connection attempts have failed.
     pub fn is_down(&self) -> bool {
         self.stalls.last().is_some_and(|stall| stall.until.is_none())
@@ -55,11 +62,17 @@ impl Probes {
     }
 
     /// Probes only the `wanted` domains from now on. Returns the results so far for each of them.
-    pub fn look(&mut self, wanted: Vec<(String, SocketAddr)>) -> BTreeMap<String, Answers> {
+    pub fn look(&mut self, wanted: Vec<(String, SocketAddr)>, situation: &Situation) -> BTreeMap<String, Answers> {
         self.probes.retain(|probe, _| wanted.contains(probe));
         let look = |(domain, address): (String, SocketAddr)| {
             let answers = self.probes.entry((domain.clone(), address)).or_insert_with(|| {
-                let answers = Arc::default();
+                let answers = match Reported::of(situation, &domain) {
+                    Reported { hang: Some(Hang::Silent), down_since } => {
+                        Answers::silent_since(down_since.unwrap_or_else(nines_cli::now))
+                    }
+                    _ => Answers::default(),
+                };
+                let answers = Arc::new(Mutex::new(answers));
                 let (place, news) = (Arc::downgrade(&answers), self.news.clone());
                 let name = domain.clone();
                 thread::spawn(move || probe(&name, address, &place, &news));
@@ -94,5 +107,15 @@ mod tests {
             answers.note(time, is_up);
         }
         assert_eq!(answers.stalls, [Stall { from: 3, until: Some(6), why: Why::Unknown }]);
+    }
+
+    #[test]
+    fn a_silence_that_an_earlier_keeper_has_found_lasts_until_the_first_answer() {
+        let mut answers = Answers::silent_since(3);
+        assert!(answers.is_down());
+        answers.note(90, false);
+        assert!(answers.is_down());
+        answers.note(91, true);
+        assert_eq!(answers.stalls, [Stall { from: 3, until: Some(91), why: Why::Unknown }]);
     }
 }

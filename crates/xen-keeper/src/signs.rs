@@ -23,6 +23,8 @@ pub struct Facts<'a> {
     pub answers: Option<bool>,
     /// This keeper has not seen the host's domains before.
     pub is_first_look: bool,
+    /// See [`Evidence::was_silent`].
+    pub was_silent: bool,
 }
 
 /// Updates `booting`, and returns what the guest's account needs.
@@ -50,6 +52,7 @@ pub fn look(booting: &mut Booting, activities: &Activities, sight: Sight, facts:
         is_resumed,
         is_writer: facts.ledger.is_some_and(|ledger| matches!(ledger.boot, Some(Boot::Writes | Boot::Stuck))),
         was_stuck: (is_resumed || facts.is_first_look) && facts.ledger.is_some_and(Ledger::is_stuck_in_boot),
+        was_silent: facts.was_silent,
     };
     let booted = booting.look(evidence, former);
     let began = booting.reboots_since().or(activity.map(|activity| activity.first_seen));

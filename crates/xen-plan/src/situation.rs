@@ -256,6 +256,13 @@ impl Situation {
         Some(&self.nodes.get(node)?.report.as_ref()?.value)
     }
 
+    /// The last report of this host's keeper, or of the keeper before it, if that is from the host's present boot.
+    #[must_use]
+    pub fn own_report(&self) -> Option<&Report> {
+        let node = self.nodes.get(&self.node)?;
+        if node.has_report_of_former_boot() { None } else { self.report(&self.node) }
+    }
+
     /// Whether `node` has the lock of `domain`.
     #[must_use]
     pub fn is_on(&self, domain: &str, node: &str) -> bool {

@@ -41,18 +41,27 @@ struct Case {
 impl Case {
     /// A hang that this host has reported goes on, although the keeper was restarted or has had no quorum.
     fn begin(view: View<'_>, domain: &str, symptom: Symptom) -> Self {
-        let report = view.situation.report(&view.situation.node);
-        let is_reported = report.is_some_and(|report| report.hung.get(domain) == Some(&symptom.hang));
-        let since = if is_reported { view.now.saturating_sub(counts_after(symptom.hang)) } else { view.now };
+        let since = if is_reported(view, domain, symptom.hang) {
+            view.now.saturating_sub(counts_after(symptom.hang))
+        } else {
+            view.now
+        };
         Self { symptom, since, waits_since: view.now }
     }
 }
 
 #[derive(Debug, Clone)]
 struct SlowStart {
-    domain: String,
-    seconds: u64,
+    defect: Defect,
     ended: Duration,
+}
+
+impl SlowStart {
+    fn new(domain: &str, taken: Duration, ended: Duration) -> Self {
+        let seconds = taken.as_secs();
+        let what = format!("the start of {domain} has just taken {seconds} s; a slow disk may hold the guest up too");
+        Self { defect: Defect { cause: DefectCause::SlowStart, what, command: "dmesg".into() }, ended }
+    }
 }
 
 #[derive(Debug, Clone, Default)]
@@ -64,6 +73,7 @@ pub struct Hangs {
     /// The last start that stood still, while it is reported.
     slow_start: Option<SlowStart>,
     last_look: Duration,
+    has_adopted: bool,
 }
 
 impl Hangs {
@@ -76,6 +86,10 @@ impl Hangs {
 
     pub fn look(&mut self, view: View<'_>, ended: &Ended) -> Vec<Decision> {
         let now = view.now;
+        if !self.has_adopted {
+            self.adopt(view);
+            self.has_adopted = true;
+        }
         self.note_starts(view);
         self.xl_fails_since = view.here.xl_fails.then(|| self.xl_fails_since.unwrap_or(now));
         let symptom = |domain: &str| view.here.symptoms.get(domain).filter(|it| counts(view, ended, domain, it.hang));
@@ -95,6 +109,17 @@ impl Hangs {
         decisions
     }
 
+    /// Takes over the warnings about this host that its report has, so that they do not lapse when the keeper restarts.
+    fn adopt(&mut self, view: View<'_>) {
+        let Some(report) = view.situation.own_report() else { return };
+        if report.xl_fails {
+            self.xl_fails_since = Some(view.now.saturating_sub(LASTING));
+        }
+        if let Some(defect) = report.defects.iter().find(|defect| defect.cause == DefectCause::SlowStart) {
+            self.slow_start = Some(SlowStart { defect: defect.clone(), ended: view.now });
+        }
+    }
+
     /// Notes the commands that are under way, also those that this look has begun.
     pub fn note_starts(&mut self, view: View<'_>) {
         let commands = view.work.commands.iter().filter(|(domain, _)| view.situation.wanted(domain).is_some());
@@ -107,16 +132,14 @@ impl Hangs {
         for (domain, since) in std::mem::replace(&mut self.starting, starting) {
             let taken = last_look.saturating_sub(since);
             if taken >= START && !self.starting.contains_key(&domain) && view.runs_here(&domain) {
-                self.slow_start = Some(SlowStart { domain, seconds: taken.as_secs(), ended: view.now });
+                self.slow_start = Some(SlowStart::new(&domain, taken, view.now));
             }
         }
         self.slow_start.take_if(|start| view.now >= start.ended + AFTER_START);
     }
 
     pub fn defect(&self) -> Option<Defect> {
-        let SlowStart { domain, seconds, .. } = self.slow_start.as_ref()?;
-        let what = format!("the start of {domain} has just taken {seconds} s; a slow disk may hold the guest up too");
-        Some(Defect { cause: DefectCause::SlowStart, what, command: "dmesg".into() })
+        self.slow_start.as_ref().map(|start| start.defect.clone())
     }
 
     /// How the domain hangs, and for how long.
@@ -141,6 +164,11 @@ impl Hangs {
     }
 }
 
+/// Whether this host's report already has this hang of the domain.
+fn is_reported(view: View<'_>, domain: &str, hang: Hang) -> bool {
+    view.situation.own_report().is_some_and(|report| report.hung.get(domain) == Some(&hang))
+}
+
 /// How long a symptom must last before it counts as a hang.
 fn counts_after(hang: Hang) -> Duration {
     if matches!(hang, Hang::Silent | Hang::ShutDown) { REBOOT } else { LASTING }
@@ -157,7 +185,7 @@ fn counts(view: View<'_>, ended: &Ended, domain: &str, hang: Hang) -> bool {
                 || view.here.booting.contains(domain)
         }
         // A zombie does no harm unless it keeps the domain's disks open.
-        Hang::Dying => !ended.is_stuck(domain),
+        Hang::Dying => !ended.is_stuck(domain) && !is_reported(view, domain, hang),
         Hang::Suspended
         | Hang::ShutDown
         | Hang::Unseen
