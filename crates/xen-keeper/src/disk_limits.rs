@@ -9,6 +9,7 @@ use std::{fs, thread};
 
 use nines_proto::records::{Defect, DefectCause};
 use xen_host::disk_limit::{self, CGROUPS, Limit};
+use xen_host::notes::RunDir;
 use xen_host::program::Program;
 
 const LOOK: Duration = Duration::from_millis(500);
@@ -16,8 +17,18 @@ const LOOK: Duration = Duration::from_millis(500);
 const BUILT: u32 = 512;
 const XENSTORE: Duration = Duration::from_secs(5);
 
-/// The name and the limit of each domain that has one, by its id.
-pub type Wanted = BTreeMap<u32, (String, Limit)>;
+/// The cluster's domains that have a limit, by name. Those of other hosts can arrive here at any time.
+pub type Wanted = BTreeMap<String, Limited>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limited {
+    pub limit: Limit,
+    /// xl's id of the domain, if the keeper's last listing of this host had it.
+    pub id: Option<u32>,
+}
+
+/// The name and the limit of each such domain on this host, by its id.
+type Present = BTreeMap<u32, (String, Limit)>;
 
 #[derive(Debug)]
 pub struct DiskLimits {
@@ -63,16 +74,28 @@ fn keep(orders: &Receiver<Wanted>, report: impl Fn(Option<Defect>)) {
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
-        let by_domain = if wanted.is_empty() { BTreeMap::new() } else { servers.find(&wanted) };
+        let present = present(&wanted, &RunDir::from_env());
+        let by_domain = if present.is_empty() { BTreeMap::new() } else { servers.find(&present) };
         let apply = |(id, (name, limit)): (&u32, &(String, Limit))| {
             let applied = || by_domain.get(id).map_or(Ok(()), |pids| disk_limit::apply(*id, *limit, pids));
             Some((name.clone(), disk_limit::check().and_then(|()| applied()).err()?))
         };
-        report(defect(&Vec::from_iter(wanted.iter().filter_map(apply))));
+        report(defect(&Vec::from_iter(present.iter().filter_map(apply))));
         // A domain that ends waits for the requests that its limit holds.
         let has_leftovers = disk_limit::end_others(|id| by_domain.contains_key(&id));
         is_idle = wanted.is_empty() && !has_leftovers;
     }
+}
+
+/// The keeper lists a domain only seconds after a migration or a restore. But these note its id before the guest runs on.
+fn present(wanted: &Wanted, run: &RunDir) -> Present {
+    let mut present = Present::new();
+    for (name, limited) in wanted {
+        if let Some(id) = limited.id.or_else(|| run.resumed_id(name)) {
+            present.insert(id, (name.clone(), limited.limit));
+        }
+    }
+    present
 }
 
 fn defect(failures: &[(String, anyhow::Error)]) -> Option<Defect> {
@@ -101,7 +124,7 @@ struct Servers {
 
 impl Servers {
     /// Their pids, by domain.
-    fn find(&mut self, wanted: &Wanted) -> BTreeMap<u32, Vec<u32>> {
+    fn find(&mut self, wanted: &Present) -> BTreeMap<u32, Vec<u32>> {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let pids: BTreeSet<u32> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
         self.threads.retain(|pid, _| pids.contains(pid));
@@ -159,4 +182,17 @@ fn only_the_kernels_own_threads_serve_a_domain() {
         "9 (vif7.0-q0) S 2 0",
     ];
     assert_eq!(stats.map(served_domain), [Some(7), Some(12), None, None, None]);
+}
+
+#[test]
+fn a_domain_that_has_just_arrived_is_limited_before_the_keeper_lists_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let run = RunDir::at(folder.path().into()).unwrap();
+    let limit = Limit { bytes: Some(1 << 20), requests: None };
+    let domains = [("arrived", None), ("rebooted", Some(9)), ("elsewhere", None)];
+    let wanted = domains.map(|(name, id)| (name.to_owned(), Limited { limit, id })).into();
+    run.mark_resumed("arrived", 7);
+    run.mark_resumed("rebooted", 8);
+    let limited = Present::from([(7, ("arrived".into(), limit)), (9, ("rebooted".into(), limit))]);
+    assert_eq!(present(&wanted, &run), limited);
 }

@@ -18,7 +18,7 @@ use xen_plan::{Cause, Found, Here, Situation, Symptom};
 use crate::activity::Activities;
 use crate::booting::{self, Phase};
 use crate::commands::Domctl;
-use crate::disk_limits::DiskLimits;
+use crate::disk_limits::{self, DiskLimits, Limited};
 use crate::listing::{self, Listed, found};
 use crate::lives::{Life, Sight};
 use crate::news::News;
@@ -170,7 +170,7 @@ impl Host {
             return self.look_without_xl(situation, here);
         }
         self.look_at_guests(situation, now, &breaks.domains, &mut here);
-        self.disk_limits.want(self.domains.iter().filter_map(|listed| disk_limit(situation, listed)).collect());
+        self.disk_limits.want(limited_domains(situation, &self.domains));
         here
     }
 
@@ -309,11 +309,15 @@ impl Host {
     }
 }
 
-/// The id, the name and the limit of a domain that has one.
-fn disk_limit(situation: &Situation, listed: &Listed) -> Option<(u32, (String, Limit))> {
-    let enrolment = &situation.domains.get(&listed.name)?.value;
-    let limit = Limit { bytes: enrolment.disk_rate, requests: enrolment.disk_iops };
-    enrolment.has_disk_limit().then_some((listed.id?, (listed.name.clone(), limit)))
+/// The enrolled domains that have a disk limit. `listing` has the domains of this host.
+fn limited_domains(situation: &Situation, listing: &[Listed]) -> disk_limits::Wanted {
+    let mut limited = disk_limits::Wanted::new();
+    for (name, enrolled) in situation.domains.iter().filter(|(_, enrolled)| enrolled.value.has_disk_limit()) {
+        let limit = Limit { bytes: enrolled.value.disk_rate, requests: enrolled.value.disk_iops };
+        let id = listing.iter().find(|listed| listed.name == *name).and_then(|listed| listed.id);
+        limited.insert(name.clone(), Limited { limit, id });
+    }
+    limited
 }
 
 /// The free memory in MiB, as if the enrolled domains that are arriving had not begun to, and the others had arrived.
