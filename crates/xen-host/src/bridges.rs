@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 
-use crate::notes::RunDir;
+use crate::notes::{Guard, RunDir};
 use crate::program::Program;
 
 const INTERFACES: &str = "/sys/class/net";
@@ -47,8 +47,9 @@ fn ip(words: &[&str]) -> anyhow::Result<()> {
     Program::named("ip").ask(&[&["link"], words].concat(), LIMIT).map(drop)
 }
 
-fn lock(bridge: &str) -> anyhow::Result<impl Sized> {
-    RunDir::lock_sysfs("bridges.lock", &path(bridge))
+/// Keeps other processes from changing a bridge meanwhile.
+fn lock() -> anyhow::Result<Guard> {
+    RunDir::open()?.lock_hidden("bridges.lock")
 }
 
 /// The ports of a bridge that do not lead to guests.
@@ -74,7 +75,7 @@ pub fn is_unfinished(bridge: &str) -> bool {
 pub fn provide(bridge: &str) -> anyhow::Result<()> {
     let is_due = || !path(bridge).exists() || is_unfinished(bridge);
     let Some((base, id)) = vlan_of(bridge).filter(|(base, _)| exists(base) && is_due()) else { return Ok(()) };
-    let _turn = lock(base)?;
+    let _lock = lock()?;
     make(bridge, base, &id.to_string()).with_context(|| format!("cannot set up VLAN {id} of {base}"))
 }
 
@@ -139,8 +140,11 @@ fn mtu(bridge: &str) -> Option<u32> {
 /// Prepares for a card of this MTU. A bridge takes the least MTU of its ports until its own was changed once, so the card
 /// would lower that of the host, and of the guests that start later.
 pub fn keep_mtu(bridge: &str, of_card: u32) -> anyhow::Result<()> {
-    let _turn = exists(bridge).then(|| lock(bridge)).transpose()?;
-    let Some(own) = mtu(bridge).filter(|own| exists(bridge) && *own > of_card) else { return Ok(()) };
+    if !exists(bridge) {
+        return Ok(());
+    }
+    let _lock = lock()?;
+    let Some(own) = mtu(bridge).filter(|own| *own > of_card) else { return Ok(()) };
     // A step down would lower the host's VLANs on the bridge for good.
     [own + 1, own].into_iter().try_for_each(|size| ip(&["set", "dev", bridge, "mtu", &size.to_string()]))
 }

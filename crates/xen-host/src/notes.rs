@@ -22,9 +22,6 @@ const RUN: &str = "/run/xen-domctl";
 /// How long a command waits for a guard that is marked as brief: see [`Guard::mark_brief`].
 const BRIEF: Duration = Duration::from_secs(60);
 
-/// How long version 0.5.0 may keep a file in sysfs locked.
-const FORMER_HOLDER: Duration = Duration::from_secs(2);
-
 /// The folder of the notes. `$XEN_DOMCTL_RUN` replaces it.
 #[derive(Debug, Clone)]
 pub struct RunDir(PathBuf);
@@ -156,20 +153,7 @@ impl RunDir {
         self.lock_hidden("notes.lock")
     }
 
-    /// Takes the lock `name` for a change of `shared`, a file in sysfs. Version 0.5.0 locks that file itself, for a moment.
-    /// Any user can do so too, so this waits for it only briefly.
-    pub(crate) fn lock_sysfs(name: &str, shared: &Path) -> anyhow::Result<(Guard, Option<Flock<File>>)> {
-        let own = Self::open()?.lock_hidden(name)?;
-        let polling = Polling::new(FORMER_HOLDER, Duration::from_millis(20));
-        loop {
-            let file = File::open(shared).with_context(|| shared.display().to_string())?;
-            let lock = Flock::lock(file, FlockArg::LockExclusiveNonblock).ok();
-            if lock.is_some() || !polling.again() {
-                return Ok((own, lock));
-            }
-        }
-    }
-
+    /// Takes the lock `name`, which belongs to no domain. Waits until it is free.
     pub(crate) fn lock_hidden(&self, name: &str) -> anyhow::Result<Guard> {
         let path = self.hidden(name);
         let open = || -> io::Result<Guard> {

@@ -1,6 +1,6 @@
-//! Completes the enrolments that version 0.1 has written. They lack the fields `volumes` and `devices`, so nothing
-//! would warn when such a domain loses a volume, or cannot fail over without its host's devices. Those of versions
-//! up to 0.3 lack the files of an emulated PC among their needs.
+//! Completes stored enrolments of two earlier formats. One lacks the fields `volumes` and `devices`, so nothing would warn
+//! when such a domain loses a volume, or cannot fail over without its host's devices. The other lacks the files of an
+//! emulated PC among its needs.
 
 use std::path::Path;
 

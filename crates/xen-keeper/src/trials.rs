@@ -14,7 +14,7 @@ use nines_sys::child;
 
 use crate::news::{News, tell};
 
-/// The pause after a change. It grows while nothing changes, because hosts before 0.5.0 log each trial of a port.
+/// The pause after a change. It grows while nothing changes, because each run sends test packets to all hosts.
 const SHORTEST: Duration = Duration::from_secs(5);
 /// With the time of the trials themselves, this stays below ten minutes.
 const LONGEST: Duration = Duration::from_secs(480);

@@ -89,7 +89,7 @@ impl Situation {
         is_mirrored.then(|| trouble.describe("vg-keeper", host))
     }
 
-    /// Whether `host` has a disk of the group with this id. `None`: it has not said so, as a host of an older version.
+    /// Whether `host` has a disk of the group with this id. `None`: it has not reported its disks.
     pub(crate) fn has_disk(&self, host: &str, group: &str) -> Option<bool> {
         if self.witnesses.contains(host) { Some(false) } else { self.reach.get(group)?.has_disk(host) }
     }

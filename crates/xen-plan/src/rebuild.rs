@@ -336,8 +336,8 @@ impl Situation {
         Outlook::Due(host.to_owned())
     }
 
-    /// Whether the domain's keeper is likely to begin a rebuild that is due. A report without a time comes from an
-    /// older keeper, which cannot rebuild.
+    /// Whether the domain's keeper is likely to begin a rebuild that is due. A report without a time is the last one of
+    /// a keeper that has ended.
     fn will_rebuild(&self, domain: &str) -> bool {
         let host = self.rebuilder(domain).and_then(|host| self.nodes.get(host));
         let report = host.filter(|host| !host.is_in_maintenance()).and_then(|host| host.report.as_ref());

@@ -26,7 +26,7 @@ pub struct Node {
     pub state: MemberState,
     /// Since when the node is in this state, in seconds since 1970.
     pub since: Option<u64>,
-    /// The id of the host's boot. Empty if the host runs an old version, which does not report it.
+    /// The id of the host's boot. Empty if it is not known.
     pub boot: String,
     /// Whether this host has reached the node at some time since its cluster-join has started.
     pub met: bool,

@@ -22,7 +22,7 @@ pub fn offer(id: u32, queues: &Queues) -> anyhow::Result<()> {
         bail!("a disk cannot have {most} queues");
     }
     // The lock keeps a concurrent migration or restore from lowering the limit that this process has raised.
-    let _limit = RunDir::lock_sysfs("queues.lock", LIMIT.as_ref())?;
+    let _lock = RunDir::open()?.lock_hidden("queues.lock")?;
     if fs::read_to_string(LIMIT).context(LIMIT)?.trim().parse::<u32>().context(LIMIT)? < most {
         fs::write(LIMIT, most.to_string()).context(LIMIT)?;
     }

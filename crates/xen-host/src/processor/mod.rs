@@ -1,6 +1,5 @@
 //! Asks Xen for the processor features of this host and its guests. Xen remembers the features that a guest has booted
-//! with, after applying `cpuid`, across migrations and restores. So this also works for guests that an older xen-domctl
-//! has started.
+//! with, after applying `cpuid`, across migrations and restores.
 
 pub mod policy;
 
@@ -43,7 +42,8 @@ pub fn to_travel_with(name: &str, id: u32) -> Option<GuestCpu> {
     of_host().and_then(|host| of_guest(&host, name, id)).inspect_err(|error| warn(name, error)).ok()
 }
 
-/// Refuses a guest that cannot run on the processor of this host, `node`. An older version does not send `guest`.
+/// Refuses a guest that cannot run on the processor of this host, `node`. `guest` is `None` if its features
+/// could not be read where it ran before.
 pub fn admit(name: &str, guest: Option<&GuestCpu>, node: &str) -> Result<(), No> {
     let compare = |guest| of_host().inspect_err(|error| warn(name, error)).ok()?.mismatch(guest);
     let Some(mismatch) = guest.and_then(compare) else { return Ok(()) };
