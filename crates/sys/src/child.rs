@@ -1,5 +1,6 @@
 //! Runs a program with a timeout and a limit on its output, and kills it together with all processes that it started.
-//! This is for programs that may hang and must leave no process behind, such as fence agents.
+//! This is for programs that may hang and must leave no process behind, such as fence agents. A program that must
+//! outlive its caller, as xl must, uses [`Group`] alone.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -14,8 +15,7 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags};
 use nix::sys::signal::Signal;
 
-use crate::group::Group;
-use crate::poll::poll_until;
+use crate::group::{Group, Woken};
 use crate::proc::{die_with_parent, environment, kill_process, open_process, schedule_ordinarily};
 
 /// How many bytes are kept from the end of each output stream. A program usually prints its error message last.
@@ -27,7 +27,7 @@ const MAX_LINE: usize = 200;
 const REST: usize = 1 << 20;
 /// How long to wait for a killed process. If it has not exited by then, a background thread reaps it, so that the
 /// caller does not block.
-const PATIENCE: Duration = Duration::from_secs(1);
+const REAP_TIMEOUT: Duration = Duration::from_secs(1);
 /// This variable is in the environment of everything that the program starts. It shows which processes belong to the
 /// program, even if they have left its process group.
 const MARK: &str = "NINES_CALL";
@@ -118,14 +118,10 @@ impl Running {
     /// Waits for the process to end or a pipe to be ready, at most until `until`. Returns whether the process ended.
     fn poll(&self, until: Instant) -> io::Result<bool> {
         let group = self.group.as_ref().ok_or_else(reaped)?;
-        let mut fds = vec![PollFd::new(group.as_fd(), PollFlags::POLLIN)];
-        let open = self.streams.iter().filter_map(|stream| stream.fd.as_ref());
-        fds.extend(open.map(|fd| PollFd::new(fd.as_fd(), PollFlags::POLLIN)));
-        if let Some((stdin, _)) = &self.input {
-            fds.push(PollFd::new(stdin.as_fd(), PollFlags::POLLOUT));
-        }
-        poll_until(&mut fds, Some(until))?;
-        Ok(fds[0].any() == Some(true))
+        let outputs = self.streams.iter().filter_map(|stream| stream.fd.as_ref());
+        let readable = outputs.map(|fd| PollFd::new(fd.as_fd(), PollFlags::POLLIN));
+        let writable = self.input.iter().map(|(stdin, _)| PollFd::new(stdin.as_fd(), PollFlags::POLLOUT));
+        Ok(group.wait_until(readable.chain(writable), Some(until))? == Woken::Ended)
     }
 
     /// Writes as much of the input as the pipe accepts. The program need not read it.
@@ -156,8 +152,7 @@ impl Running {
         let Some(mut group) = self.group.take() else { return };
         group.signal(Signal::SIGKILL);
         kill_marked(&self.mark);
-        let mut fds = [PollFd::new(group.as_fd(), PollFlags::POLLIN)];
-        if matches!(poll_until(&mut fds, Some(Instant::now() + PATIENCE)), Ok(true)) {
+        if matches!(group.ends_within(REAP_TIMEOUT), Ok(true)) {
             let _ = group.leader.wait();
         } else {
             thread::spawn(move || group.leader.wait());

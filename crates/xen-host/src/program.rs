@@ -4,7 +4,7 @@
 
 use std::ffi::OsString;
 use std::io::{self, Read};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::BorrowedFd;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::sync::{Mutex, PoisonError};
@@ -14,10 +14,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail};
 use nines_cli::{each_line, log};
 use nines_sys::child;
-use nines_sys::group::Group;
-use nines_sys::poll::poll_until;
+use nines_sys::group::{Group, Woken};
 use nix::poll::{PollFd, PollFlags};
-use nix::sys::signal::Signal;
 
 /// Longest output that is kept, in bytes.
 const MAX_OUTPUT: u64 = 16 << 20;
@@ -165,7 +163,7 @@ impl Process {
     pub fn finish(&mut self, limit: Duration, stop: Option<BorrowedFd<'_>>) -> anyhow::Result<ExitStatus> {
         let refusal = match self.watch(stop, Some(Instant::now() + limit))? {
             Woken::Ended => return Ok(self.wait()?),
-            Woken::Stopped => CalledOff::Interrupted,
+            Woken::Ready => CalledOff::Interrupted,
             Woken::TimedOut => CalledOff::TimedOut(limit),
         };
         self.end()?;
@@ -179,7 +177,7 @@ impl Process {
     pub fn wait_unless(&mut self, hurry: BorrowedFd<'_>, grace: Duration) -> anyhow::Result<ExitStatus> {
         match self.watch(Some(hurry), None)? {
             Woken::Ended => Ok(self.wait()?),
-            Woken::Stopped | Woken::TimedOut => self.finish(grace, None),
+            Woken::Ready | Woken::TimedOut => self.finish(grace, None),
         }
     }
 
@@ -188,31 +186,13 @@ impl Process {
     /// # Errors
     /// The kernel refuses to wait for it.
     pub fn end(&mut self) -> anyhow::Result<ExitStatus> {
-        for (signal, grace) in [(Signal::SIGTERM, GRACE), (Signal::SIGKILL, Duration::from_secs(60))] {
-            self.group.signal(signal);
-            if matches!(self.watch(None, Some(Instant::now() + grace))?, Woken::Ended) {
-                break;
-            }
-        }
+        self.group.terminate(GRACE)?;
         Ok(self.wait()?)
     }
 
     fn watch(&self, stop: Option<BorrowedFd<'_>>, until: Option<Instant>) -> io::Result<Woken> {
-        let mut fds = vec![PollFd::new(self.group.as_fd(), PollFlags::POLLIN)];
-        fds.extend(stop.map(|stop| PollFd::new(stop, PollFlags::POLLIN)));
-        let woken = poll_until(&mut fds, until)?;
-        Ok(match fds[0].any() {
-            Some(true) => Woken::Ended,
-            _ if woken => Woken::Stopped,
-            _ => Woken::TimedOut,
-        })
+        self.group.wait_until(stop.map(|stop| PollFd::new(stop, PollFlags::POLLIN)), until)
     }
-}
-
-enum Woken {
-    Ended,
-    Stopped,
-    TimedOut,
 }
 
 fn collect(stdout: impl Read + Send + 'static) -> Receiver<io::Result<Vec<u8>>> {
@@ -255,6 +235,8 @@ fn relay(stderr: impl Read + Send + 'static, label: &'static str) -> Receiver<()
 
 #[cfg(test)]
 mod tests {
+    use std::os::fd::AsFd;
+
     use super::*;
 
     fn sh() -> Program {
