@@ -46,8 +46,10 @@ pub fn set_extent_size(old: Vg, size: u64) -> Result<Vg, Refusal> {
             if segment.kind.starts_with("vdo") || segment.reshape_count.is_some() || lv.status.has("PVMOVE") {
                 return Err(Refusal::unfit(&old, &lv.name, "is of a type whose extents vg-tool cannot convert"));
             }
+            // Each stripe must consist of whole extents too.
             convert(segment.area_length(), &lv.name)?;
-            (segment.start, segment.count) = (convert(segment.start, &lv.name)?, convert(segment.count, &lv.name)?);
+            segment.start = convert(segment.start, &lv.name)?;
+            segment.count = convert(segment.count, &lv.name)?;
             let Mapping::Striped { areas, stripe_size } = &mut segment.mapping else { continue };
             if stripe_size.is_some_and(|chunk| size.checked_rem(chunk) != Some(0)) {
                 return Err(Refusal::unfit(&old, &lv.name, "has a stripe size that does not divide the new extents"));

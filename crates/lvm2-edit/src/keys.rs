@@ -33,7 +33,11 @@ pub(crate) fn edit(lv: &mut Lv, mut change: impl FnMut(&mut Vec<Node<'static>>))
 
 /// Replaces the key `old` of the volume's segments.
 pub(crate) fn replace(lv: &mut Lv, old: &str, new: &Node<'static>) {
-    edit(lv, |keys| keys.iter_mut().filter(|node| node.key == old).for_each(|node| node.clone_from(new)));
+    edit(lv, |keys| {
+        for node in keys.iter_mut().filter(|node| node.key == old) {
+            node.clone_from(new);
+        }
+    });
 }
 
 /// Finds the volume `name`.
@@ -52,7 +56,8 @@ pub(crate) fn find_mut<'a>(vg: &'a mut Vg, name: &str) -> Result<&'a mut Lv, Ref
 /// Creates a hidden linear volume. It does not count for the group's maximum of volumes.
 pub(crate) fn create_hidden(vg: Vg, new: NewVolume, within: &[Run]) -> Result<Vg, Refusal> {
     let (max_lv, name) = (vg.max_lv, new.name.clone());
-    let mut vg = Vg { max_lv, ..create_volume(Vg { max_lv: 0, ..vg }, new, within)? };
+    let mut vg = create_volume(Vg { max_lv: 0, ..vg }, new, within)?;
+    vg.max_lv = max_lv;
     let lv = find_mut(&mut vg, &name)?;
     lv.status.set(LV_STATUS, "VISIBLE", false);
     // A hidden volume follows the allocation policy of the volume that it belongs to.

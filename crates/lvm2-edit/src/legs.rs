@@ -16,13 +16,15 @@ use crate::volume::NewVolume;
 pub(crate) fn check_plain(vg: &Vg, lv: &Lv) -> Result<(), Refusal> {
     let is_linear = lv.segments.iter().all(|segment| run_of(vg, segment).is_some());
     let is_raid = Mirrored::of(vg, lv).is_some_and(|mirrored| mirrored.kind == Kind::Raid1);
-    let why = match () {
-        () if !(is_linear || is_raid) || vg.root(lv).id != lv.id || !lv.is_visible() => "is neither linear nor raid1",
-        () if !vg.snapshots_of(lv).is_empty() => "has snapshots. Remove them first",
-        () if Move::all(vg).any(|going| going.volume.is_some_and(|part| vg.root(part).id == lv.id)) => {
-            "is being moved. Wait with pvmove, or use pvmove --abort"
-        }
-        () => return Ok(()),
+    let is_moving = || Move::all(vg).any(|pvmove| pvmove.volume.is_some_and(|part| vg.root(part).id == lv.id));
+    let why = if !(is_linear || is_raid) || vg.root(lv).id != lv.id || !lv.is_visible() {
+        "is neither linear nor raid1"
+    } else if !vg.snapshots_of(lv).is_empty() {
+        "has snapshots. Remove them first"
+    } else if is_moving() {
+        "is being moved. Wait with pvmove, or use pvmove --abort"
+    } else {
+        return Ok(());
     };
     Err(Refusal::unfit(vg, &lv.name, why))
 }
@@ -79,6 +81,7 @@ pub fn add_legs(
         legs: Vec::new(),
         log: None,
     });
+
     let mut legs = names(&like);
     if legs.is_empty() {
         let [meta, image] = unused(&vg);
@@ -92,6 +95,7 @@ pub fn add_legs(
         legs.push([meta, image]);
         vg = with_legs(vg, &lv.name, &like, &legs)?;
     }
+
     let wanted = legs.len() + count;
     while legs.len() < wanted {
         let (needed, [meta, image]) = (extents + bitmap, unused(&vg));

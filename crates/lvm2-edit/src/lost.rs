@@ -76,16 +76,19 @@ pub fn take_back(old: &Vg, name: &str) -> Result<Vg, Refusal> {
     if !lost.has_returned {
         find_mut(&mut vg, name)?.segments.clone_from(&lost.holder.segments);
         let holder = find_mut(&mut vg, &lost.holder.name)?;
-        (holder.segments, holder.tags) = (lv.segments.clone(), vec![format!("{RETURNED}{}", lv.id.compact())]);
+        holder.segments.clone_from(&lv.segments);
+        holder.tags = vec![format!("{RETURNED}{}", lv.id.compact())];
     }
     Ok(vg)
 }
 
 /// Notes that the former extents which `is_blank` selects have lost their data. Their holders stay reserved until they are removed.
 pub fn forget_lost(vg: &mut Vg, is_blank: impl Fn(&Vg, &Lv) -> bool) {
-    let has_none = |lost: &Lost<'_>| lost.successor.filter(|_| lost.has_returned).is_some_and(|lv| is_blank(vg, lv));
-    let kept = Lost::all(vg).filter(|lost| has_none(lost) || !lost.has_returned && is_blank(vg, lost.holder));
-    let blank: Vec<_> = kept.map(|lost| lost.holder.id).collect();
+    let has_lost_its_data = |lost: &Lost<'_>| {
+        let with_former_extents = if lost.has_returned { lost.successor } else { Some(lost.holder) };
+        with_former_extents.is_some_and(|lv| is_blank(vg, lv))
+    };
+    let blank: Vec<_> = Lost::all(vg).filter(has_lost_its_data).map(|lost| lost.holder.id).collect();
     vg.lvs.iter_mut().filter(|lv| blank.contains(&lv.id)).for_each(disown);
 }
 

@@ -72,7 +72,8 @@ pub fn resize_pv(mut vg: Vg, disk: Disk<'_>) -> Result<Vg, Refusal> {
     if vg.used().iter().any(|(pv, start, length)| *pv == at && start.saturating_add(*length) > count) {
         return Err(Refusal::LaterExtents { device, count });
     }
-    (vg.pvs[at].dev_size, vg.pvs[at].pe_count) = (dev_size, count);
+    vg.pvs[at].dev_size = dev_size;
+    vg.pvs[at].pe_count = count;
     Ok(vg)
 }
 

@@ -14,7 +14,7 @@ use crate::space::{Run, free, total};
 use crate::volume::{NewVolume, check_room};
 
 /// LVM2's default size of a mirror region, in sectors.
-const REGION: u64 = 4096;
+const DEFAULT_REGION: u64 = 4096;
 /// A clustered `raid1` volume gets about this many regions, of at most mdadm's 64 MiB. A write to a clean region first
 /// waits for a durable write to each leg's bitmap, over the network. Fewer regions stay dirty, but take longer to resync.
 const FEW_REGIONS: u64 = 1024;
@@ -22,7 +22,7 @@ const LARGE_REGION: u64 = 131_072;
 /// The bitmap of `raid1` has at most this many regions (Linux, `drivers/md/dm-raid.c`, `validate_region_size`).
 const MOST_REGIONS: u64 = 1 << 21;
 /// The size in sectors of the largest `raid1` bitmap with the superblocks before it. A `mirror` log gets the same size.
-const BITMAP: u64 = MOST_REGIONS / 8 / 512 + 16;
+const BITMAP_SECTORS: u64 = MOST_REGIONS / 8 / 512 + 16;
 
 /// How a new volume is mirrored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl Places<'_> {
     /// Returns the runs to use there. A copy that is being moved counts as being on its destination too.
     pub(crate) fn for_copy(self, vg: &Vg, others: &[&Lv], needed: u64) -> Option<Vec<Run>> {
         let is_other = |lv: &Lv| others.iter().any(|other| other.id == lv.id);
-        let reserves = Move::all(vg).filter(|going| going.volume.is_some_and(is_other)).map(|going| going.reserve);
+        let reserves = Move::all(vg).filter(|pvmove| pvmove.volume.is_some_and(is_other)).map(|pvmove| pvmove.reserve);
         let away = self.away_from(vg, others.iter().copied().chain(reserves));
         let hosts = Places { within: &away, ..self }.apart(1).into_iter().map(|runs| (total(&free(vg, &runs)), runs));
         let (_, runs) = hosts.rev().filter(|(room, _)| *room >= needed).max_by_key(|(room, _)| *room)?;
@@ -82,10 +82,15 @@ impl Places<'_> {
 /// In a clustered group, the runs of the emptiest disk that has `needed` free extents. A copy on two disks fails with
 /// either. A disk that has them in one piece comes first, because the policy `contiguous` needs that.
 pub(crate) fn one_disk(vg: &Vg, runs: &[Run], needed: u64) -> Option<Vec<Run>> {
-    let unused = if vg.is_clustered() { free(vg, runs) } else { return None };
-    let of = |pv: usize| unused.iter().filter(move |run| run.pv == pv).map(|run| u64::from(run.count));
-    let roomy = unused.chunk_by(|a, b| a.pv == b.pv).map(|runs| runs[0].pv).filter(|pv| of(*pv).sum::<u64>() >= needed);
-    let best = roomy.min_by_key(|pv| Reverse((of(*pv).any(|count| count >= needed), of(*pv).sum::<u64>())))?;
+    if !vg.is_clustered() {
+        return None;
+    }
+    let unused = free(vg, runs);
+    let lengths = |pv: usize| unused.iter().filter(move |run| run.pv == pv).map(|run| u64::from(run.count));
+    let room = |pv: usize| lengths(pv).sum::<u64>();
+    let has_one_piece = |pv: usize| lengths(pv).any(|count| count >= needed);
+    let disks = unused.chunk_by(|a, b| a.pv == b.pv).map(|runs| runs[0].pv);
+    let best = disks.filter(|pv| room(*pv) >= needed).min_by_key(|pv| Reverse((has_one_piece(*pv), room(*pv))))?;
     Some(runs.iter().filter(|run| run.pv == best).copied().collect())
 }
 
@@ -114,7 +119,7 @@ pub fn disks(vg: &Vg, lv: &Lv) -> Vec<usize> {
 }
 
 pub(crate) fn bitmap_extents(vg: &Vg) -> u64 {
-    BITMAP.div_ceil(vg.extent_size)
+    BITMAP_SECTORS.div_ceil(vg.extent_size)
 }
 
 /// The extents that one leg needs, with its bitmap, if the volume is `extents` long.
@@ -127,8 +132,10 @@ fn leg_extents(vg: &Vg, kind: Kind, extents: u64) -> u64 {
 pub fn longest_mirror(vg: &Vg, how: Mirroring, places: Places<'_>) -> u64 {
     let mut room: Vec<_> = places.apart(how.legs).iter().map(|runs| total(&free(vg, runs))).collect();
     room.sort_unstable_by(|a, b| b.cmp(a));
-    let shares = how.kind == Kind::Raid1 || how.has_log && room.len() == how.legs;
-    room.get(how.legs - 1).map_or(0, |room| room.saturating_sub(if shares { bitmap_extents(vg) } else { 0 }))
+    // A leg shares its host with its bitmap, or with the log if no further host is there.
+    let shares = how.kind == Kind::Raid1 || (how.has_log && room.len() == how.legs);
+    let overhead = if shares { bitmap_extents(vg) } else { 0 };
+    room.get(how.legs - 1).map_or(0, |room| room.saturating_sub(overhead))
 }
 
 /// Creates a mirrored volume. `ids` gives the ids of its parts.
@@ -156,6 +163,7 @@ pub fn create_mirror(
     if vg.is_clustered() && new.alloc.tags.is_empty() {
         sets = emptiest(&vg, &sets, places.hosts, how.legs, needed);
     }
+
     let (mut names, mut used) = (Vec::new(), Vec::new());
     let host = |runs: &[Run]| &places.hosts[runs[0].pv];
     for index in 0..how.legs {
@@ -177,21 +185,26 @@ pub fn create_mirror(
         vg = add(vg, &image, new.extents, &within)?;
         names.push((image, meta));
     }
+
     let log = format!("{}_mlog", new.name);
     if how.has_log {
         let own = places.away_from(&vg, names.iter().filter_map(|(image, _)| vg.lv(image)));
-        let within = match () {
-            () if total(&free(&vg, &own)) >= bitmap => own,
-            () if anywhere => places.within.to_vec(),
-            () => return Err(Refusal::NoRoomForLog(new.name)),
+        let within = if total(&free(&vg, &own)) >= bitmap {
+            own
+        } else if anywhere {
+            places.within.to_vec()
+        } else {
+            return Err(Refusal::NoRoomForLog(new.name));
         };
         vg = add(vg, &log, bitmap, &within)?;
     }
+
     let leg = |(image, meta): &(String, Option<String>)| {
         Ok(Leg { image: find(&vg, image)?, meta: meta.as_ref().and_then(|meta| vg.lv(meta)) })
     };
     let legs = names.iter().map(leg).collect::<Result<_, Refusal>>()?;
-    let (region_size, log) = (region_size(&vg, how.kind, new.extents), vg.lv(&log).filter(|_| how.has_log));
+    let region_size = region_size(&vg, how.kind, new.extents);
+    let log = if how.has_log { vg.lv(&log) } else { None };
     let segment = Mirrored { kind: how.kind, region_size, max_rate: 0, legs, log }.segment(count);
     vg.insert_lv(new.into_lv(vec![segment]));
     Ok(vg)
@@ -200,7 +213,7 @@ pub fn create_mirror(
 /// Chooses a region size in sectors. It suits the extent size, and lets a volume of `extents` grow to twice its size.
 pub(crate) fn region_size(vg: &Vg, kind: Kind, extents: u64) -> u64 {
     let one_of = |regions: u64| (extents.saturating_mul(vg.extent_size) / regions).next_power_of_two();
-    let usual = REGION.min(1 << vg.extent_size.trailing_zeros()).max(one_of(MOST_REGIONS / 2));
+    let usual = DEFAULT_REGION.min(1 << vg.extent_size.trailing_zeros()).max(one_of(MOST_REGIONS / 2));
     if vg.is_clustered() && kind == Kind::Raid1 { usual.max(one_of(FEW_REGIONS).min(LARGE_REGION)) } else { usual }
 }
 
@@ -229,8 +242,8 @@ pub fn resize_mirror(old: &Vg, name: &str, extents: u64, places: Places<'_>, all
         let grown = mirrored.legs.iter().filter_map(|other| vg.lv(&other.image.name));
         let taken: Vec<_> = grown.flat_map(|other| disks(&vg, other)).collect();
         let fits = |run: &&Run| {
-            own.contains(&run.pv)
-                || own.iter().any(|pv| places.hosts[*pv] == places.hosts[run.pv]) && !taken.contains(&run.pv)
+            let is_on_own_host = own.iter().any(|pv| places.hosts[*pv] == places.hosts[run.pv]);
+            own.contains(&run.pv) || (is_on_own_host && !taken.contains(&run.pv))
         };
         let within: Vec<_> = places.within.iter().filter(fits).copied().collect();
         vg = resize_linear(vg, &leg.image.name, extents, &within, alloc)?;
@@ -271,7 +284,9 @@ pub fn repair_mirror(
         let Some(runs) = places.for_copy(&vg, &images.iter().collect::<Vec<_>>(), needed) else {
             return Err(Refusal::NoRoomForLeg { lv: name.to_owned(), legs: mirrored.legs.len(), needed });
         };
-        vg = leg.parts().try_fold(vg, |vg, part| relocate(vg, part, &runs))?;
+        for part in leg.parts() {
+            vg = relocate(vg, part, &runs)?;
+        }
         images.push(find(&vg, &leg.image.name)?.clone());
     }
     if let Some(log) = mirrored.log.filter(|log| is_lost(log)) {

@@ -32,17 +32,26 @@ impl<'a> Move<'a> {
     /// Reads the move from its reserve. `None`: the volume is not the reserve of a move.
     #[must_use]
     pub fn of(vg: &'a Vg, reserve: &'a Lv) -> Option<Self> {
-        let tag = reserve.tags.iter().find_map(|tag| tag.strip_prefix(TAG)).filter(|_| !reserve.is_visible())?;
-        let going = || {
-            let (id, range) = tag.split_once('.')?;
-            let (start, end) = range.split_once('-')?;
-            let (start, end): (u32, u32) = (start.parse().ok()?, end.parse().ok()?);
-            let left = end.checked_sub(u32::try_from(reserve.extents()).ok()?).filter(|next| *next >= start)?..end;
-            let fits = |lv: &&Lv| lv.id.compact() == id && lv.id != reserve.id && lv.extents() >= u64::from(end);
-            let volume = vg.lvs.iter().find(fits).filter(|lv| runs(vg, lv).and(runs(vg, reserve)).is_some())?;
-            Some(Self { reserve, volume: Some(volume), left, total: end - start })
-        };
-        Some(going().unwrap_or(Self { reserve, volume: None, left: 0..0, total: 0 }))
+        let tag = reserve.tags.iter().find_map(|tag| tag.strip_prefix(TAG))?;
+        if reserve.is_visible() {
+            return None;
+        }
+        Some(Self::in_progress(vg, reserve, tag).unwrap_or(Self { reserve, volume: None, left: 0..0, total: 0 }))
+    }
+
+    /// `tag` is the reserve's tag without its prefix. `None`: the move cannot go on.
+    fn in_progress(vg: &'a Vg, reserve: &'a Lv, tag: &str) -> Option<Self> {
+        let (id, range) = tag.split_once('.')?;
+        let (start, end) = range.split_once('-')?;
+        let start: u32 = start.parse().ok()?;
+        let end: u32 = end.parse().ok()?;
+        let next = end.checked_sub(u32::try_from(reserve.extents()).ok()?)?;
+        let volume =
+            vg.lvs.iter().find(|lv| lv.id.compact() == id && lv.id != reserve.id && lv.extents() >= u64::from(end))?;
+        if next < start || runs(vg, volume).is_none() || runs(vg, reserve).is_none() {
+            return None;
+        }
+        Some(Self { reserve, volume: Some(volume), left: next..end, total: end - start })
     }
 
     pub fn all(vg: &'a Vg) -> impl Iterator<Item = Self> {
@@ -66,23 +75,28 @@ fn runs(vg: &Vg, lv: &Lv) -> Option<Vec<Run>> {
 /// Returns the physical runs of the logical extents `range`, for a volume that consists of `runs`.
 fn slice(runs: &[Run], range: Range<u32>) -> Vec<Run> {
     let mut at = 0;
-    let part = |run: &Run| {
-        let (start, end) = (range.start.max(at) - at, range.end.saturating_sub(at).min(run.count));
+    let mut parts = Vec::new();
+    for run in runs {
+        let start = range.start.max(at) - at;
+        let end = range.end.saturating_sub(at).min(run.count);
+        if start < end {
+            parts.push(Run { pv: run.pv, start: run.start + start, count: end - start });
+        }
         at += run.count;
-        (start < end).then(|| Run { pv: run.pv, start: run.start + start, count: end - start })
-    };
-    runs.iter().filter_map(part).collect()
+    }
+    parts
 }
 
 /// The fewest segments that map these runs.
 fn segments(vg: &Vg, runs: &[Run]) -> Vec<Segment> {
     let mut at = 0;
-    let segment = |joined: &[Run]| {
+    let mut segments = Vec::new();
+    for joined in runs.chunk_by(|a, b| (a.pv, a.end()) == (b.pv, b.start)) {
         let count = joined.iter().map(|run| run.count).sum();
+        segments.push(linear(vg, joined[0], at, count));
         at += count;
-        linear(vg, joined[0], at - count, count)
-    };
-    runs.chunk_by(|a, b| (a.pv, a.end()) == (b.pv, b.start)).map(segment).collect()
+    }
+    segments
 }
 
 /// The ranges of a volume's extents that lie in `within`.
@@ -131,7 +145,7 @@ pub fn begin_move(
         if runs(&vg, lv).is_none() || lv.status.has("LOCKED") {
             return Err(Refusal::unfit(&vg, &lv.name, "is not linear, so vg-tool does not move it"));
         }
-        if Move::all(&vg).any(|going| going.volume.is_some_and(|volume| volume.id == lv.id)) {
+        if Move::all(&vg).any(|pvmove| pvmove.volume.is_some_and(|volume| volume.id == lv.id)) {
             return Err(Refusal::unfit(
                 &vg,
                 &lv.name,
@@ -162,7 +176,7 @@ pub fn begin_move(
 fn destination(vg: &Vg, leaving: Leaving<'_>, places: Places<'_>, is_anywhere: bool, needed: u64) -> Option<Vec<Run>> {
     let is_left = |pv: usize| leaving.from.iter().any(|run| run.pv == pv);
     let is_copy = |lv: &Lv| leaving.copies.iter().any(|copy| copy.id == lv.id);
-    let reserves = Move::all(vg).filter(|going| going.volume.is_some_and(is_copy)).map(|going| going.reserve);
+    let reserves = Move::all(vg).filter(|pvmove| pvmove.volume.is_some_and(is_copy)).map(|pvmove| pvmove.reserve);
     let taken: Vec<_> = leaving.copies.iter().copied().chain(reserves).flat_map(|lv| disks(vg, lv)).collect();
     let own: Vec<_> = leaving.volumes.iter().flat_map(|lv| disks(vg, lv)).collect();
     let shares_host = |pv: usize, others: &[usize]| others.iter().any(|other| places.hosts[*other] == places.hosts[pv]);
@@ -173,11 +187,12 @@ fn destination(vg: &Vg, leaving: Leaving<'_>, places: Places<'_>, is_anywhere: b
     let hosts = Places { within: &within, ..places }.apart(1).into_iter().map(|runs| (total(&free(vg, &runs)), runs));
     let rank =
         |(room, runs): &(u64, Vec<Run>)| (shares_host(runs[0].pv, &staying), !shares_host(runs[0].pv, &taken), *room);
-    let best = hosts.rev().filter(|(room, _)| *room >= needed).max_by_key(rank).map(|(_, runs)| {
-        let beside: Vec<_> = runs.iter().filter(|run| staying.contains(&run.pv)).copied().collect();
-        one_disk(vg, &beside, needed).or_else(|| one_disk(vg, &runs, needed)).unwrap_or(runs)
-    });
-    best.or_else(|| (is_anywhere && total(&free(vg, &within)) >= needed).then_some(within))
+    let Some((_, runs)) = hosts.rev().filter(|(room, _)| *room >= needed).max_by_key(rank) else {
+        let fits_on_several_hosts = is_anywhere && total(&free(vg, &within)) >= needed;
+        return fits_on_several_hosts.then_some(within);
+    };
+    let beside: Vec<_> = runs.iter().filter(|run| staying.contains(&run.pv)).copied().collect();
+    Some(one_disk(vg, &beside, needed).or_else(|| one_disk(vg, &runs, needed)).unwrap_or(runs))
 }
 
 /// Switches the volume to the first `count` extents of the reserve. The caller must have copied the data there. The old
@@ -186,17 +201,19 @@ fn destination(vg: &Vg, leaving: Leaving<'_>, places: Places<'_>, is_anywhere: b
 /// # Errors
 /// The group has no such reserve.
 pub fn advance_move(old: &Vg, reserve: &str, count: u32) -> Result<Vg, Refusal> {
-    let going =
+    let pvmove =
         Move::of(old, find(old, reserve)?).ok_or_else(|| Refusal::unfit(old, reserve, "is not a volume of pvmove"))?;
-    let (mut vg, Range { start, end }) = (old.clone(), going.left);
+    let (mut vg, Range { start, end }) = (old.clone(), pvmove.left);
     let count = count.min(end - start);
-    let reserved = runs(old, going.reserve).unwrap_or_default();
-    if let Some((volume, own)) = going.volume.and_then(|volume| Some((volume, runs(old, volume)?))) {
+    let reserved = runs(old, pvmove.reserve).unwrap_or_default();
+    if let Some((volume, own)) = pvmove.volume.and_then(|volume| Some((volume, runs(old, volume)?))) {
         let new = [slice(&own, 0..start), slice(&reserved, 0..count), slice(&own, start + count..u32::MAX)];
         find_mut(&mut vg, &volume.name)?.segments = segments(old, &new.concat());
     }
     find_mut(&mut vg, reserve)?.segments = segments(old, &slice(&reserved, count..u32::MAX));
-    vg.lvs.retain(|lv| lv.name != reserve || start + count < end);
+    if start + count >= end {
+        vg.lvs.retain(|lv| lv.name != reserve);
+    }
     Ok(vg)
 }
 

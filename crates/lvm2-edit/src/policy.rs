@@ -105,8 +105,11 @@ impl Alloc {
         };
         choices.iter().find_map(|runs| take(vg, runs, count)).ok_or_else(|| {
             // With the policy `contiguous`, LVM2 counts a run that is too short as 0 free extents.
-            let most =
-                choices.iter().map(|runs| total(runs)).max().filter(|_| policy != Policy::Contiguous).unwrap_or(0);
+            let most = if policy == Policy::Contiguous {
+                0
+            } else {
+                choices.iter().map(|runs| total(runs)).max().unwrap_or(0)
+            };
             policy.too_few(name, u64::from(count) - most)
         })
     }

@@ -52,7 +52,9 @@ pub fn set_group(mut vg: Vg, property: GroupProperty, on: bool) -> Vg {
         GroupProperty::Resizeable => vg.status.set(VG_STATUS, "RESIZEABLE", on),
         GroupProperty::Exported => {
             vg.status.set(VG_STATUS, "EXPORTED", on);
-            vg.pvs.iter_mut().for_each(|pv| pv.status.set(PV_STATUS, "EXPORTED", on));
+            for pv in &mut vg.pvs {
+                pv.status.set(PV_STATUS, "EXPORTED", on);
+            }
         }
         GroupProperty::AutoActivation => vg.flags.set(VG_FLAGS, "NOAUTOACTIVATE", !on),
     }
@@ -64,7 +66,7 @@ pub fn set_group(mut vg: Vg, property: GroupProperty, on: bool) -> Vg {
 #[must_use]
 pub fn set_clustered(vg: Vg, on: bool, system_id: Option<String>) -> Vg {
     // Some versions of LVM2 also wrote the lock type `clvm` into clustered groups.
-    let vg = Vg { system_id: system_id.filter(|_| !on), lock_type: None, ..vg };
+    let vg = Vg { system_id: if on { None } else { system_id }, lock_type: None, ..vg };
     set_group(vg, GroupProperty::Clustered, on)
 }
 

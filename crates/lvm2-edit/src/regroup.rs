@@ -20,8 +20,8 @@ pub fn inseparable<'a>(vg: &'a Vg, names: &[String]) -> Vec<&'a Lv> {
             neighbours.entry(other).or_default().push(&lv.name);
         }
     }
-    let (mut found, mut next): (HashSet<&str>, Vec<&str>) =
-        (HashSet::new(), names.iter().map(String::as_str).collect());
+    let mut found: HashSet<&str> = HashSet::new();
+    let mut next: Vec<&str> = names.iter().map(String::as_str).collect();
     while let Some(name) = next.pop() {
         found.insert(name);
         next.extend(neighbours.remove(name).unwrap_or_default());
@@ -45,8 +45,8 @@ pub fn move_disks(mut from: Vg, mut to: Vg, ids: &[Id]) -> Result<(Vg, Vg), Refu
         keys.insert(pv.key.clone(), key.clone());
         to.pvs.push(Pv { key, ..pv });
     }
-    let (names, has_spare): (HashSet<String>, _) =
-        (to.lvs.iter().map(|lv| lv.name.clone()).collect(), spare(&to).is_some());
+    let names: HashSet<String> = to.lvs.iter().map(|lv| lv.name.clone()).collect();
+    let has_spare = spare(&to).is_some();
     // A group has only one spare for the metadata of its pools.
     for mut lv in lvs.into_iter().filter(|lv| !(has_spare && lv.name.ends_with("_pmspare"))) {
         if names.contains(&lv.name) {
@@ -69,12 +69,16 @@ pub fn move_disks(mut from: Vg, mut to: Vg, ids: &[Id]) -> Result<(Vg, Vg), Refu
 }
 
 fn check_fit(from: &Vg, to: &Vg) -> Result<(), Refusal> {
-    let why = match () {
-        () if from.extent_size != to.extent_size => "their extent sizes differ; see vgchange -s",
-        () if from.is_clustered() != to.is_clustered() => "only one of them is clustered; see vgchange -c",
-        () if from.historical.is_some() => "the first has a history of removed volumes, which only LVM2 can move",
-        () if from.lvs.iter().any(|lv| lv.status.has("PVMOVE")) => "LVM2's pvmove has not ended",
-        () => return Ok(()),
+    let why = if from.extent_size != to.extent_size {
+        "their extent sizes differ; see vgchange -s"
+    } else if from.is_clustered() != to.is_clustered() {
+        "only one of them is clustered; see vgchange -c"
+    } else if from.historical.is_some() {
+        "the first has a history of removed volumes, which only LVM2 can move"
+    } else if from.lvs.iter().any(|lv| lv.status.has("PVMOVE")) {
+        "LVM2's pvmove has not ended"
+    } else {
+        return Ok(());
     };
     Err(Refusal::Unlike { from: from.name.clone(), to: to.name.clone(), why })
 }

@@ -8,7 +8,7 @@ use crate::keys::{self, find, find_mut};
 use crate::refusal::Refusal;
 
 /// The keys whose values are names of volumes.
-const NAMING: &[&str] = &[
+const KEYS_WITH_NAMES: &[&str] = &[
     "origin",
     "cow_store",
     "merging_store",
@@ -32,7 +32,7 @@ const NAMING: &[&str] = &[
 /// The names of the volumes that `lv` refers to.
 pub(crate) fn names_in(lv: &Lv) -> impl Iterator<Item = &str> {
     let keys = lv.segments.iter().filter_map(Segment::keys);
-    keys.flat_map(|keys| NAMING.iter().filter_map(|key| keys.value(key)))
+    keys.flat_map(|keys| KEYS_WITH_NAMES.iter().filter_map(|key| keys.value(key)))
         .flat_map(Value::as_list)
         .filter_map(Value::as_text)
 }
@@ -51,7 +51,9 @@ pub fn rename_volume(mut vg: Vg, old: &str, new: &str) -> Result<Vg, Refusal> {
         }
         check_length(&vg.name, &new)?;
         new.clone_into(&mut find_mut(&mut vg, &old)?.name);
-        vg.lvs.iter_mut().for_each(|lv| keys::edit(lv, |keys| rename_in(keys, &old, &new)));
+        for lv in &mut vg.lvs {
+            keys::edit(lv, |keys| rename_in(keys, &old, &new));
+        }
     }
     Ok(vg)
 }
@@ -63,7 +65,7 @@ fn rename_in(nodes: &mut [Node<'static>], old: &str, new: &str) {
                 rename_in(&mut message.0, old, new);
                 continue;
             }
-            Content::Value(_) if !NAMING.contains(&node.key.as_ref()) => continue,
+            Content::Value(_) if !KEYS_WITH_NAMES.contains(&node.key.as_ref()) => continue,
             Content::Value(Value::List(list)) => list.as_mut_slice(),
             Content::Value(value) => std::slice::from_mut(value),
         };

@@ -49,7 +49,9 @@ pub fn reserve(old: &Vg, planned: &Vg, mut new: NewVolume) -> Result<Lv, Refusal
 #[must_use]
 pub fn hand_out(now: &Vg, reserve: &Lv, old: &Vg, planned: &Vg) -> Option<Vg> {
     let has_disks = old.pvs.iter().all(|pv| now.pvs.iter().any(|it| (&it.key, it.id) == (&pv.key, pv.id)));
-    now.lvs.with_id(reserve.id).filter(|it| has_disks && it.segments == reserve.segments)?;
+    if !has_disks || now.lvs.with_id(reserve.id)?.segments != reserve.segments {
+        return None;
+    }
     let mut vg = now.clone();
     vg.lvs.retain(|lv| lv.id != reserve.id);
     for lv in planned.lvs.iter().filter(|lv| old.lvs.with_id(lv.id) != Some(lv)) {

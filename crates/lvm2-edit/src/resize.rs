@@ -19,7 +19,8 @@ pub fn resize_volume(mut vg: Vg, name: &str, extents: u64, within: &[Run], alloc
     let lv = find(&vg, name)?;
     check_kind(&vg, lv, extents)?;
     let pool = if lv.is_pool() { Some(lv) } else { vg.whole(lv).filter(|whole| whole.is_pool()) };
-    let has_no_extents = match pool {
+    // A pool or a thin volume has no extents of its own, only a length.
+    let top = match pool {
         Some(pool) if pool.text("metadata") == Some(name) => {
             return resize_metadata(vg, name, extents, within, alloc);
         }
@@ -32,7 +33,7 @@ pub fn resize_volume(mut vg: Vg, name: &str, extents: u64, within: &[Run], alloc
         None => return resize_linear(vg, name, extents, within, alloc),
     };
     let count = u32::try_from(extents).map_err(|_| Refusal::TooLong(extents))?;
-    find_mut(&mut vg, &has_no_extents)?.segments[0].count = count;
+    find_mut(&mut vg, &top)?.segments[0].count = count;
     Ok(vg)
 }
 
@@ -46,12 +47,16 @@ pub fn longest_useful(vg: &Vg, lv: &Lv) -> Option<u64> {
 
 pub(crate) fn check_kind(vg: &Vg, lv: &Lv, extents: u64) -> Result<(), Refusal> {
     let (shrinks, snapshots) = (extents < lv.extents(), vg.snapshots_of(lv));
-    let why = match () {
-        () if snapshots.iter().any(|snapshot| snapshot.is_merging) => "cannot be resized until its snapshot is merged",
-        () if shrinks && !snapshots.is_empty() => "has snapshots, and cannot be reduced",
-        () if shrinks && vg.snapshot(lv).is_some() => "is a snapshot, and cannot be reduced",
-        () if shrinks && vg.whole(lv).unwrap_or(lv).is_pool() => "belongs to a thin pool, which cannot be reduced",
-        () => return Ok(()),
+    let why = if snapshots.iter().any(|snapshot| snapshot.is_merging) {
+        "cannot be resized until its snapshot is merged"
+    } else if shrinks && !snapshots.is_empty() {
+        "has snapshots, and cannot be reduced"
+    } else if shrinks && vg.snapshot(lv).is_some() {
+        "is a snapshot, and cannot be reduced"
+    } else if shrinks && vg.whole(lv).unwrap_or(lv).is_pool() {
+        "belongs to a thin pool, which cannot be reduced"
+    } else {
+        return Ok(());
     };
     Err(Refusal::unfit(vg, &lv.name, why))
 }
@@ -110,13 +115,17 @@ fn grow(vg: &Vg, lv: &mut Lv, length: u32, mut runs: Vec<Run>) {
     loop {
         let end = lv.segments.last().map_or(0, |last| last.start + last.count);
         let missing = length - end;
+        if missing == 0 {
+            return;
+        }
         let last = last_run(vg, lv);
         let is_same_pv = |run: &Run| last.is_some_and(|last| last.pv == run.pv);
         let follows = |run: &Run| is_same_pv(run) && last.is_some_and(|last| last.end() == run.start);
         // To keep segments few, a tie goes to the first run that is long enough, or else to the longest run.
         let best = (0..runs.len())
             .min_by_key(|at| (!follows(&runs[*at]), !is_same_pv(&runs[*at]), missing.saturating_sub(runs[*at].count)));
-        let Some(run) = best.filter(|_| missing > 0).map(|at| runs.remove(at)) else { return };
+        let Some(best) = best else { return };
+        let run = runs.remove(best);
         let count = run.count.min(missing);
         match lv.segments.last_mut() {
             Some(last) if follows(&run) => last.count += count,

@@ -108,10 +108,12 @@ impl Alloc {
             runs.sort_by_key(|run| Reverse(run.count));
             // Gives each stripe the longest run that suits it, on a disk that no other stripe has.
             let choose = |suits: &dyn Fn(usize, &Run) -> bool| {
-                (0..width).try_fold(Vec::<Run>::new(), |mut row, stripe| {
-                    row.push(*runs.iter().find(|run| suits(stripe, run) && row.iter().all(|it| it.pv != run.pv))?);
-                    Some(row)
-                })
+                let mut row: Vec<Run> = Vec::new();
+                for stripe in 0..width {
+                    let run = runs.iter().find(|run| suits(stripe, run) && row.iter().all(|it| it.pv != run.pv))?;
+                    row.push(*run);
+                }
+                Some(row)
             };
             let following = || choose(&|at, run| (last[at].pv, last[at].end()) == (run.pv, run.start));
             let clinging =
@@ -126,7 +128,8 @@ impl Alloc {
             let Some(row) = row else { break };
             let count = row.iter().map(|run| run.count).fold(length, u32::min);
             for run in runs.iter_mut().filter(|run| row.contains(run)) {
-                (run.start, run.count) = (run.start + count, run.count - count);
+                run.start += count;
+                run.count -= count;
             }
             last = row.into_iter().map(|run| Run { count, ..run }).collect();
             rows.push(last.clone());

@@ -47,14 +47,17 @@ pub fn create_snapshot(
 ) -> Result<Vg, Refusal> {
     let source = find(&vg, origin)?;
     let refuse = |what| Err(Refusal::NoSnapshotOf(what));
-    match () {
-        () if vg.snapshot(source).is_some() => return refuse("snapshots"),
-        () if source.is_pool() => return refuse("thin pools"),
-        () if !source.is_visible() => return refuse("hidden volumes"),
-        () if vg.snapshots_of(source).iter().any(|other| other.is_merging) => {
-            return refuse("an origin that has a merging snapshot");
-        }
-        () => {}
+    if vg.snapshot(source).is_some() {
+        return refuse("snapshots");
+    }
+    if source.is_pool() {
+        return refuse("thin pools");
+    }
+    if !source.is_visible() {
+        return refuse("hidden volumes");
+    }
+    if vg.snapshots_of(source).iter().any(|other| other.is_merging) {
+        return refuse("an origin that has a merging snapshot");
     }
     // The store needs at least three chunks: a header, an index and one chunk of data.
     if new.extents.saturating_mul(vg.extent_size) < chunk.saturating_mul(3) {

@@ -17,7 +17,7 @@ use crate::volume::{NewVolume, check_room, create_volume, remove_volumes, unused
 /// The largest size of a pool's metadata that the kernel uses, in sectors.
 pub const LONGEST_METADATA: u64 = 255 * ((1 << 14) - 64) * 8;
 /// The number of possible thin device ids, which have 24 bits.
-const IDS: u64 = 1 << 24;
+const DEVICE_IDS: u64 = 1 << 24;
 
 /// The properties that a new pool has in addition to those of every volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,7 +61,9 @@ pub fn create_pool(vg: Vg, new: NewVolume, pool: NewPool, within: &[Run]) -> Res
     let taken = if pool.is_apart { disks(&vg, find(&vg, &data_name)?) } else { Vec::new() };
     let others: Vec<Run> = within.iter().filter(|run| !taken.contains(&run.pv)).copied().collect();
     vg = create_hidden(vg, part(&metadata_name, pool.ids[1], metadata), &others)?;
-    if let Some(id) = pool.spare.filter(|_| spare(&vg).is_none()) {
+    if let Some(id) = pool.spare
+        && spare(&vg).is_none()
+    {
         let name = format!("{}_pmspare", unused_name(&vg));
         vg = create_hidden(vg, part(&name, id, metadata), within)?;
     }
@@ -72,7 +74,9 @@ pub fn create_pool(vg: Vg, new: NewVolume, pool: NewPool, within: &[Run]) -> Res
         number("chunk_size", chunk),
         text("discards", pool.discards),
     ];
-    keys.extend(pool.zeroes.then(|| number("zero_new_blocks", 1)));
+    if pool.zeroes {
+        keys.push(number("zero_new_blocks", 1));
+    }
     let segment = keys::segment("thin-pool", new.extents, keys)?;
     vg.insert_lv(new.into_lv(vec![segment]));
     Ok(vg)
@@ -127,7 +131,7 @@ pub fn create_thin(mut vg: Vg, new: NewVolume, pool: &str, origin: Option<&str>)
     }
     let used: Vec<u64> = vg.thin_volumes(found).iter().filter_map(|lv| lv.number("device_id")).collect();
     let next = used.iter().max().map_or(1, |last| last + 1);
-    let id = (next..IDS).chain(1..IDS).find(|id| !used.contains(id));
+    let id = (next..DEVICE_IDS).chain(1..DEVICE_IDS).find(|id| !used.contains(id));
     let id = id.ok_or_else(|| Refusal::unfit(&vg, pool, "has no room for another thin volume"))?;
     let transaction = found.number("transaction_id").unwrap_or_default();
     let mut keys = vec![text("thin_pool", pool), number("transaction_id", transaction), number("device_id", id)];

@@ -26,6 +26,7 @@ pub fn entries(text: &str) -> impl Iterator<Item = Entry<'_>> {
             value.filter(|value| !matches!(*value, "" | "."))
         };
         let [id_type, id_name, dev_name, pv_id, part] = ["IDTYPE=", "IDNAME=", "DEVNAME=", "PVID=", "PART="].map(field);
-        id_name.or(dev_name).or(pv_id).map(|_| Entry { id_type, id_name, dev_name, pv_id, part })
+        let names_a_device = id_name.is_some() || dev_name.is_some() || pv_id.is_some();
+        names_a_device.then_some(Entry { id_type, id_name, dev_name, pv_id, part })
     })
 }

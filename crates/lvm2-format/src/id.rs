@@ -22,10 +22,10 @@ impl Id {
     #[must_use]
     pub fn from_bytes(bytes: [u8; 32]) -> Option<Self> {
         // LVM2 accepts identifiers with `!` and `#`, but never makes any.
-        bytes
-            .iter()
-            .fold(true, |all, byte| all & (byte.is_ascii_alphanumeric() | (*byte == b'!') | (*byte == b'#')))
-            .then_some(Self(bytes))
+        let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() | (*byte == b'!') | (*byte == b'#');
+        // Without an early exit, the compiler can test many bytes at once.
+        let is_valid = bytes.iter().fold(true, |all, byte| all & is_allowed(byte));
+        is_valid.then_some(Self(bytes))
     }
 
     /// A shortcut for an identifier whose dashes are in the usual places.
@@ -35,7 +35,9 @@ impl Id {
         for (dashes, length) in GROUPS.into_iter().enumerate() {
             bytes[at..at + length].copy_from_slice(&text[at + dashes..][..length]);
             at += length;
-            text.get(at + dashes).is_none_or(|byte| *byte == b'-').then_some(())?;
+            if text.get(at + dashes).is_some_and(|byte| *byte != b'-') {
+                return None;
+            }
         }
         Self::from_bytes(bytes)
     }

@@ -35,7 +35,10 @@ impl Stamp {
     /// Reads a stamp. `None`: `bytes` are not eight letters and digits.
     #[must_use]
     pub fn parse(bytes: &[u8]) -> Option<Self> {
-        bytes.try_into().ok().filter(|_| bytes.iter().all(u8::is_ascii_alphanumeric)).map(Self)
+        if !bytes.iter().all(u8::is_ascii_alphanumeric) {
+            return None;
+        }
+        bytes.try_into().ok().map(Self)
     }
 
     /// Builds the stamp's sector for a disk with this label. `None`: metadata or extents occupy that place.

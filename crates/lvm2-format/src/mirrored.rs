@@ -67,7 +67,7 @@ impl<'a> Mirrored<'a> {
         let mirrored = Self {
             kind,
             region_size: keys.value("region_size")?.as_int()?.try_into().ok()?,
-            max_rate: lv.number("max_recovery_rate").filter(|_| kind == Kind::Raid1).unwrap_or(0),
+            max_rate: if kind == Kind::Raid1 { lv.number("max_recovery_rate").unwrap_or(0) } else { 0 },
             legs: keys.value(list)?.as_list().chunks(2).map(leg).collect::<Option<_>>()?,
             log: keys.value("mirror_log").and_then(part),
         };
@@ -97,9 +97,13 @@ impl<'a> Mirrored<'a> {
             }
         };
         let mut keys = vec![Node::new(counted, number(self.legs.len() as u64))];
-        keys.extend(self.log.map(|log| Node::new("mirror_log", name(log))));
+        if let Some(log) = self.log {
+            keys.push(Node::new("mirror_log", name(log)));
+        }
         keys.push(Node::new("region_size", number(self.region_size)));
-        keys.extend((self.max_rate > 0).then(|| Node::new("max_recovery_rate", number(self.max_rate))));
+        if self.max_rate > 0 {
+            keys.push(Node::new("max_recovery_rate", number(self.max_rate)));
+        }
         keys.push(Node::new(listed, Value::List(pairs)));
         let (kind, mapping) = (self.kind.name().into(), Mapping::Other(Section(keys)));
         Segment { start: 0, count, reshape_count: None, kind, tags: Vec::new(), mapping }

@@ -107,7 +107,9 @@ impl Parser<'_> {
     /// Skips white space, and consumes one of `signs` if it is next.
     fn take(&mut self, signs: &[&str]) -> bool {
         self.0 = self.0.trim_ascii_start();
-        signs.iter().find_map(|sign| self.0.strip_prefix(sign)).map(|rest| self.0 = rest).is_some()
+        let Some(rest) = signs.iter().find_map(|sign| self.0.strip_prefix(sign)) else { return false };
+        self.0 = rest;
+        true
     }
 
     fn close(&mut self, sign: &str) -> Result<(), SyntaxError> {
@@ -151,11 +153,14 @@ impl Parser<'_> {
         if self.0.trim_ascii().is_empty() {
             return Err(self.error("a value expected; the empty one is \"\""));
         }
-        let operand = match () {
-            () if operator.takes_regex() => Operand::Word(self.word(&QUOTES, ")")?),
-            () if self.take(&["["]) => self.list("]", Operand::Exactly)?,
-            () if self.take(&["{"]) => self.list("}", Operand::AllOf)?,
-            () => Operand::Word(self.word(&QUOTES[..2], ")")?),
+        let operand = if operator.takes_regex() {
+            Operand::Word(self.word(&QUOTES, ")")?)
+        } else if self.take(&["["]) {
+            self.list("]", Operand::Exactly)?
+        } else if self.take(&["{"]) {
+            self.list("}", Operand::AllOf)?
+        } else {
+            Operand::Word(self.word(&QUOTES[..2], ")")?)
         };
         Ok(Expression::Leaf(Comparison { field, operator, operand }))
     }

@@ -109,7 +109,7 @@ impl<'a> Lexer<'a> {
         for (length, byte) in rest.iter().enumerate() {
             match byte {
                 b'0'..=b'9' => number = number.checked_mul(10)?.checked_add((byte - b'0').into())?,
-                _ if *byte == b'.' || length == 0 || length > 1 && rest[0] == b'0' => break,
+                _ if *byte == b'.' || length == 0 || (length > 1 && rest[0] == b'0') => break,
                 _ => {
                     self.at += length;
                     return Some(Value::Int(number));

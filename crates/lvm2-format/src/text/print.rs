@@ -30,7 +30,8 @@ impl Piece for u64 {
         let (mut digits, mut at, mut rest) = ([0; 20], 20, *self);
         while rest > 0 || at == 20 {
             at -= 1;
-            (digits[at], rest) = (b'0' + (rest % 10) as u8, rest / 10);
+            digits[at] = b'0' + (rest % 10) as u8;
+            rest /= 10;
         }
         out.extend(digits[at..].iter().map(|digit| char::from(*digit)));
     }

@@ -55,8 +55,10 @@ pub(super) fn check(vg: &Vg) -> Result<(), Invalid> {
         }
     }
     let mut ids = HashSet::with_capacity(vg.pvs.len() + vg.lvs.len());
-    if let Some(id) = vg.pvs.iter().map(|pv| &pv.id).chain(vg.lvs.iter().map(|lv| &lv.id)).find(|id| !ids.insert(*id)) {
-        return Err(Invalid::SameId(*id));
+    for id in vg.pvs.iter().map(|pv| &pv.id).chain(vg.lvs.iter().map(|lv| &lv.id)) {
+        if !ids.insert(id) {
+            return Err(Invalid::SameId(*id));
+        }
     }
     for lv in &vg.lvs {
         let mut next = 0u32;
@@ -84,12 +86,14 @@ pub(super) fn check(vg: &Vg) -> Result<(), Invalid> {
             }
         }
     }
-    let mut end_of_last = (0, 0);
+    let mut last_pv = 0;
+    let mut last_end = 0;
     for (pv, start, count) in vg.used() {
-        if pv == end_of_last.0 && start < end_of_last.1 {
+        if pv == last_pv && start < last_end {
             return Err(Invalid::UsedTwice { pv: vg.pvs[pv].key.clone(), extent: start });
         }
-        end_of_last = (pv, start + count);
+        last_pv = pv;
+        last_end = start + count;
     }
     Ok(())
 }

@@ -129,11 +129,15 @@ impl<'t> Entry<'_, 't> {
     pub(super) fn flags(&self, known: &[&'static str], unknown: &mut Vec<String>) -> Result<Flags, ReadError> {
         let mut flags = Flags::default();
         for word in self.words() {
-            match word? {
-                word if flags.read(known, word) => {}
-                word if self.key == "status" => return Err(ReadError::Status(word.to_owned())),
-                word => unknown.push(format!("flag {word} of {}", self.place)),
+            let word = word?;
+            let is_known = flags.read(known, word);
+            if is_known {
+                continue;
             }
+            if self.key == "status" {
+                return Err(ReadError::Status(word.to_owned()));
+            }
+            unknown.push(format!("flag {word} of {}", self.place));
         }
         Ok(flags)
     }

@@ -57,8 +57,11 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vg, ReadError> {
     // Invalid UTF-8 elsewhere is detected below.
     let text = str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed);
     // A text with a syntax error, or of another kind, is better described as such than by the first key that it lacks.
-    let mut vg = outermost(&text)
-        .or_else(|error| Err(if has_header(&parse_text(&text)?) { error } else { ReadError::NotAGroup }))?;
+    let mut vg = match outermost(&text) {
+        Ok(vg) => vg,
+        Err(error) if has_header(&parse_text(&text)?) => return Err(error),
+        Err(_) => return Err(ReadError::NotAGroup),
+    };
     if matches!(text, Cow::Owned(_)) && vg.to_text().contains(char::REPLACEMENT_CHARACTER) {
         vg.unknown.push(format!("bytes of {} that are not UTF-8", vg.name));
     }
@@ -80,7 +83,10 @@ fn outermost(text: &str) -> Result<Vg, ReadError> {
             header.0.push(tree::node(&mut lexer, key, 0)?);
         }
     }
-    vg.filter(|_| has_header(&header)).ok_or(ReadError::NotAGroup)
+    if !has_header(&header) {
+        return Err(ReadError::NotAGroup);
+    }
+    vg.ok_or(ReadError::NotAGroup)
 }
 
 fn has_header(root: &Section<'_>) -> bool {
@@ -146,7 +152,10 @@ fn each<T>(
     mut read: impl FnMut(&mut Lexer<'_>, &str) -> Result<T, ReadError>,
 ) -> Result<Vec<T>, ReadError> {
     let mut all = Vec::new();
-    Entries::new(&"", &[]).read(lexer, |lexer, key| read(lexer, key).map(|one| all.push(one)).map(|()| true))?;
+    Entries::new(&"", &[]).read(lexer, |lexer, key| {
+        all.push(read(lexer, key)?);
+        Ok(true)
+    })?;
     Ok(all)
 }
 
@@ -255,7 +264,8 @@ fn without_flags(kind: &str) -> Option<&str> {
         flag.contains("RESHAPE") || matches!(flag, "METADATA_FORMAT" | "CROP_METADATA" | "CACHE_USES_CACHEVOL")
     };
     let mut words = kind.split('+');
-    words.next().filter(|_| words.all(is_known))
+    let base = words.next()?;
+    words.all(is_known).then_some(base)
 }
 
 /// Whether the type lies only on other volumes. Its many keys are written back unread: none of them names a disk.

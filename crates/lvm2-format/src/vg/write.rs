@@ -229,7 +229,9 @@ fn own_key(sheet: &mut Sheet, segment: &Segment, node: &Node<'_>) {
             sheet.number("chunk_size", sectors).note_size(sectors);
         }
         _ if node.key == "extents_moved" => sheet.number("extents_moved", sectors).note_size(sectors),
-        _ => _ = sheet.pair(&node.key, value),
+        _ => {
+            sheet.pair(&node.key, value);
+        }
     }
 }
 
