@@ -144,7 +144,9 @@ impl Shown {
             let fraction = (hundredths % 100) as u8;
             out.extend([b'.', b'0' + fraction / 10, b'0' + fraction % 10].map(char::from));
         }
-        out.extend(self.suffix.then_some(unit));
+        if self.suffix {
+            out.push(unit);
+        }
     }
 
     fn show(self, sectors: u64) -> String {
@@ -176,7 +178,8 @@ impl Shown {
         let base: u128 = if self.unit.is_ascii_uppercase() { 1000 } else { 1024 };
         let (mut at, mut divisor) = (0, base);
         while at + 1 < UNITS.len() && bytes >= divisor * base {
-            (at, divisor) = (at + 1, divisor * base);
+            at += 1;
+            divisor *= base;
         }
         let unit = if base == 1000 { UNITS[at].to_ascii_uppercase() } else { UNITS[at] };
         (if bytes == 0 { ' ' } else { unit }, divisor)

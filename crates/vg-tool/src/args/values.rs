@@ -24,7 +24,8 @@ pub const TAG_OPTIONS: &[Opt] = &[
 /// # Errors
 /// LVM2 does not know a value.
 pub fn settings(options: &Options) -> Result<impl Iterator<Item = &str>> {
-    let backup = options.yes_no("autobackup")?.filter(|on| !on).map(|_| "backup { backup = 0 archive = 0 }");
+    let is_backup_off = options.yes_no("autobackup")? == Some(false);
+    let backup = is_backup_off.then_some("backup { backup = 0 archive = 0 }");
     let mode = match options.value("activationmode").or(options.has("partial").then_some("partial")) {
         None => None,
         Some("complete") => Some("activation/activation_mode = \"complete\""),

@@ -15,7 +15,7 @@ use crate::changes::opened::Opened;
 use crate::changes::session::Session;
 
 /// The command holds the group's lock meanwhile.
-const PATIENCE: Duration = Duration::from_secs(5);
+const FORECAST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Before these volumes or legs lose their data, or leave their mirror. Returns whether a domain is concerned.
 pub fn before_losing<'v>(session: &Session, vg: &Vg, parts: impl IntoIterator<Item = &'v Lv>) -> bool {
@@ -34,8 +34,13 @@ pub fn before_moving(session: &Session, opened: &Opened, vg: &Vg, parts: &[&Lv])
 }
 
 fn tell(session: &Session, vg: &Vg, loss: &Loss) -> bool {
-    let answer = (vg.is_clustered() && *loss != Loss::default()).then(|| ask(loss)).flatten().unwrap_or_default();
-    answer.lines().for_each(|line| session.say.warning(format_args!("After this change, {line}.")));
+    if !vg.is_clustered() || *loss == Loss::default() {
+        return false;
+    }
+    let answer = ask(loss).unwrap_or_default();
+    for line in answer.lines() {
+        session.say.warning(format_args!("After this change, {line}."));
+    }
     !answer.is_empty()
 }
 
@@ -43,6 +48,6 @@ fn ask(loss: &Loss) -> Option<String> {
     let mut command = Command::new(std::env::current_exe().ok()?.with_file_name("cluster-stat"));
     command.arg("forecast").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut running = Running::start(&mut command, serde_json::to_vec(loss).ok()?, 64 << 10).ok()?;
-    running.wait(Instant::now() + PATIENCE).ok()??;
+    running.wait(Instant::now() + FORECAST_TIMEOUT).ok()??;
     String::from_utf8(running.into_output().0).ok()
 }

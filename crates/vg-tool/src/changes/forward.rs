@@ -14,10 +14,10 @@ use crate::changes::ranges;
 use crate::changes::session::Session;
 
 /// The timeouts for the other host to start and to finish the command. It may wait a minute for the group's lock.
-const BEGINS: Duration = Duration::from_secs(20);
-const ENDS: Duration = Duration::from_secs(180);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(180);
 /// The options that apply only to this host, and so are not forwarded.
-const LOCAL: &[&str] = &["config", "devices", "driverloaded", "nolocking"];
+const LOCAL_OPTIONS: &[&str] = &["config", "devices", "driverloaded", "nolocking"];
 
 /// Returns the locked group if this host can change the volume's devices. Otherwise forwards the command, with this
 /// volume and these `devices`, to the host that has the volume active, and returns `None`.
@@ -27,14 +27,14 @@ const LOCAL: &[&str] = &["config", "devices", "driverloaded", "nolocking"];
 pub fn unless_here(session: &Session, mut opened: Opened, lv: &Lv, devices: &[String]) -> Result<Option<Opened>> {
     let vg = opened.vg();
     let name = format!("{}/{}", vg.name, lv.name);
-    let others = opened.cluster.as_mut().map(|cluster| cluster.other_holders(&vg, lv)).transpose()?.unwrap_or_default();
+    let others = opened.other_holders(lv)?;
     let host = match &others[..] {
         [] => return Ok(Some(opened)),
         [host] if !session.has_devices(&vg, lv)? => host,
         _ => return Err(Stop::failed(format_args!("Logical volume {name} is active on {} too.", others.join(", ")))),
     };
     let mut args = vec![session.command.to_owned(), "--yes".into()];
-    args.extend(session.options.words(LOCAL).chain(["--".into(), name.clone()]));
+    args.extend(session.options.words(LOCAL_OPTIONS).chain(["--".into(), name.clone()]));
     for (path, extents) in devices.iter().map(|text| ranges::split(text)) {
         args.push(format!("{}:{extents}", vg.pvs[ranges::disk(&opened, path)?].id));
     }
@@ -61,14 +61,14 @@ pub fn unless_here(session: &Session, mut opened: Opened, lv: &Lv, devices: &[St
 /// cluster-join does not answer.
 pub fn ask(key: &str, order: &Order) -> std::result::Result<std::result::Result<Answer, &'static str>, ClientError> {
     let mut client = Client::connect(None)?;
-    let wait_ms = u64::try_from(ENDS.as_millis()).ok();
+    let wait_ms = u64::try_from(FINISH_TIMEOUT.as_millis()).ok();
     client.lock(key, Mode::Ex, wait_ms, &order.args.join(" ").chars().take(60).collect::<String>())?;
     client.put(key, &serde_json::to_string(order).unwrap_or_default(), None, KeyOwner::Cluster)?;
     let began = Instant::now();
     loop {
         let (revision, Some(entry)) = client.get(key, false)? else { return Ok(Err("has dropped the command")) };
         let now: Order = serde_json::from_str(&entry.value).unwrap_or_default();
-        let left = if now.taken { ENDS } else { BEGINS }.saturating_sub(began.elapsed());
+        let left = if now.taken { FINISH_TIMEOUT } else { START_TIMEOUT }.saturating_sub(began.elapsed());
         if now.answer.is_some() || left.is_zero() {
             // If the key has changed meanwhile, vg-keeper has just taken or answered the order.
             match client.replace(key, None, entry.revision) {

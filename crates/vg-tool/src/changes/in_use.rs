@@ -63,7 +63,9 @@ pub fn or_changeable<'a>(session: &Session, opened: &mut Opened, lvs: &[&'a Lv])
     for lv in lvs {
         if mappable(&vg, vg.root(lv)).is_err() {
             here(session, &vg, &[lv])?;
-        } else if let Some(info) = session.is_active(&vg, lv)?.filter(|_| vg.whole(lv).is_none()) {
+        } else if let Some(info) = session.is_active(&vg, lv)?
+            && vg.whole(lv).is_none()
+        {
             active.push((*lv, info));
         }
     }
@@ -92,7 +94,9 @@ pub fn check_no_gate(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
 /// A volume cannot be renamed now. The message says why, and what to do.
 pub fn or_unused(session: &Session, opened: &mut Opened, lvs: &[&Lv]) -> Result<Vec<Lv>> {
     let (vg, active) = (opened.vg(), or_changeable(session, opened, lvs)?);
-    active.iter().try_for_each(|(lv, _)| check_no_gate(session, &vg, lv))?;
+    for (lv, _) in &active {
+        check_no_gate(session, &vg, lv)?;
+    }
     if let Some((lv, _)) = active.iter().find(|(_, device)| device.open_count > 0) {
         return Err(Stop::failed(format_args!("Logical volume {}/{} in use.", vg.name, lv.name))
             .then("Unmount it, or shut down its domain, before you rename it."));

@@ -40,7 +40,10 @@ pub fn source(opened: &Opened, text: &str) -> Result<Vec<Run>> {
 /// Splits an argument into the device and its ranges. The name of a device can contain colons itself.
 #[must_use]
 pub fn split(text: &str) -> (&str, &str) {
-    text.split_once(':').filter(|_| !Path::new(text).exists()).unwrap_or((text, ""))
+    match text.split_once(':') {
+        Some(parts) if !Path::new(text).exists() => parts,
+        _ => (text, ""),
+    }
 }
 
 /// The index in the group of the disk with this path or UUID. Only the UUID names a missing disk, and the same disk on

@@ -130,18 +130,23 @@ impl Session {
         if self.conf.flag("global", "metadata_read_only", false) {
             return prohibited("global/metadata_read_only");
         }
-        match self.conf.flag("config", "abort_on_errors", false).then(|| self.conf.unknown()).flatten() {
-            Some(name) => prohibited("config/abort_on_errors")
-                .map_err(|stop| stop.then(format_args!("Configuration setting \"{name}\" unknown."))),
-            None => Ok(()),
+        if self.conf.flag("config", "abort_on_errors", false)
+            && let Some(name) = self.conf.unknown()
+        {
+            return prohibited("config/abort_on_errors")
+                .map_err(|stop| stop.then(format_args!("Configuration setting \"{name}\" unknown.")));
         }
+        Ok(())
     }
 
     /// The system id for a new local group. Warns if lvm.conf names a source for the id, and that source has none.
     #[must_use]
     pub fn id_for_new_group(&self) -> Option<String> {
         let id = self.conf.system_id();
-        if let Some(source) = self.conf.text("global", "system_id_source").filter(|it| id.is_none() && *it != "none") {
+        if let Some(source) = self.conf.text("global", "system_id_source")
+            && id.is_none()
+            && source != "none"
+        {
             self.say.warning(format_args!("No system ID found from system_id_source {source}."));
         }
         id
@@ -219,7 +224,7 @@ impl Session {
     ///
     /// # Errors
     /// A lock file cannot be made.
-    pub fn look(&self) -> Result<World> {
+    pub fn read_disks(&self) -> Result<World> {
         // xen-domctl asks for nothing that only a slow disk could tell.
         let scan = if std::env::var_os(replica::FOR_DOMAIN).is_some() { World::scan_quickly } else { World::scan };
         let world = scan(&self.conf, &self.filter);

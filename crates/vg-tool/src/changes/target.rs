@@ -62,9 +62,9 @@ impl Named {
     /// # Errors
     /// As [`Named::parse`].
     pub fn volume(conf: &Conf, text: &str) -> Result<Self> {
-        match default_group(conf).filter(|_| !text.contains('/')) {
-            Some(vg) => Ok(Self { vg, lv: Some(text.to_owned()) }),
-            None => Self::parse(conf, text),
+        match default_group(conf) {
+            Some(vg) if !text.contains('/') => Ok(Self { vg, lv: Some(text.to_owned()) }),
+            _ => Self::parse(conf, text),
         }
     }
 }
@@ -88,15 +88,20 @@ impl Selection {
         let mut seen = HashSet::new();
         for text in args {
             let Named { vg, lv } = Named::volume(conf, text).map_err(|stop| Stop::failed(stop.message))?;
-            let at = selections.iter().position(|other| other.vg == vg).unwrap_or_else(|| {
+            let at = selections.iter().position(|other| other.vg == vg).unwrap_or(selections.len());
+            if at == selections.len() {
                 selections.push(Self { vg, lvs: Some(Vec::new()) });
-                selections.len() - 1
-            });
+            }
             let lvs = &mut selections[at].lvs;
             match (lv, lvs.as_mut()) {
                 (None, _) => *lvs = None,
-                (Some(lv), Some(names)) if seen.insert((at, lv.clone())) => names.push(lv),
-                (Some(_), _) => {}
+                (Some(lv), Some(names)) => {
+                    let is_new = seen.insert((at, lv.clone()));
+                    if is_new {
+                        names.push(lv);
+                    }
+                }
+                (Some(_), None) => {}
             }
         }
         Ok(selections)
@@ -140,7 +145,7 @@ pub fn groups_or_all(session: &Session) -> Result<Vec<String>> {
     if !session.options.args.is_empty() {
         return groups(session);
     }
-    let world = session.look()?;
+    let world = session.read_disks()?;
     let usable = world.groups.iter().filter(|group| session.check_access(&group.vg).is_ok() && !group.vg.is_exported());
     Ok(usable.map(|group| group.vg.name.clone()).collect())
 }
@@ -222,7 +227,7 @@ pub fn pv(world: &World, path: &str) -> Result<usize> {
 /// # Errors
 /// The device belongs to no group.
 pub fn group_of(session: &Session, path: &str) -> Result<String> {
-    let world = session.look()?;
+    let world = session.read_disks()?;
     let group = world.group_of(pv(&world, path)?).map(|(group, _)| group.vg.name.clone());
     group.ok_or_else(|| Stop::failed(format_args!("Physical volume {path} not in a volume group.")))
 }

@@ -37,7 +37,10 @@ pub fn follow(opened: &mut Opened, old: &Vg) {
     let name_now = |id| new.lvs.with_id(id).map(|lv| format!("{}/{}", new.name, lv.name));
     let changed = old.lvs.iter().filter(|lv| name_now(lv.id) != Some(format!("{}/{}", old.name, lv.name)));
     let changed: Vec<_> = changed.collect();
-    let Some(cluster) = opened.cluster.as_mut().filter(|_| !changed.is_empty()) else { return };
+    if changed.is_empty() {
+        return;
+    }
+    let Some(cluster) = &mut opened.cluster else { return };
     for entry in cluster.client.keys(UNFLUSHED, true).map(|(_, entries)| entries).unwrap_or_default() {
         let Some(lv) = changed.iter().find(|lv| entry.key.ends_with(&old.id_of(lv))) else { continue };
         let record = Unflushed::read(&entry).unwrap_or_default();

@@ -33,14 +33,12 @@ impl<'a> Record<'a> {
     /// The cluster has no majority.
     pub fn read(vg: &Vg, lv: &Lv, mirrored: &'a Mirrored<'a>) -> Result<Self> {
         let (name, id) = (format!("{}/{}", vg.name, lv.name), vg.id_of(lv));
-        let read = || {
+        let read = || -> std::result::Result<_, String> {
             let mut client = Client::connect(None).map_err(|error| error.with_causes())?;
-            Stored::get(&mut client, &id).map(|stored| (client, stored))
+            let stored = Stored::get(&mut client, &id)?;
+            Ok((client, stored))
         };
-        let cluster = vg.is_clustered().then(read).transpose();
-        let cluster = cluster.map_err(|why: String| {
-            Stop::failed(format_args!("{name}: cannot access the cluster's record of its legs: {why}"))
-        })?;
+        let cluster = if vg.is_clustered() { Some(read().map_err(|why| inaccessible(&name, &why))?) } else { None };
         let mut mirror = cluster.as_ref().map(|(_, stored)| stored.mirror.clone()).unwrap_or_default();
         let leg = |parts: &lvm2_format::mirrored::Leg<'_>| {
             let image = vg.id_of(parts.image);
@@ -96,8 +94,10 @@ impl<'a> Record<'a> {
 
     /// Takes the sector of [`Self::note_pause`], if nothing has happened to the volume since.
     pub fn take_pause(&mut self) -> Option<u64> {
-        let is_degraded = !self.mirror.is_whole();
-        let (client, stored) = self.cluster.as_mut().filter(|_| is_degraded)?;
+        if self.mirror.is_whole() {
+            return None;
+        }
+        let (client, stored) = self.cluster.as_mut()?;
         let entry = client.get(&format!("{PAUSED}{}", stored.id), true).ok()?.1?;
         client.replace(&entry.key, None, entry.revision).ok()?;
         pause::sector(&entry.value, stored.revision)
@@ -111,9 +111,8 @@ impl<'a> Record<'a> {
 
     /// Calls `mend` for each recorded bad page of a leg, and takes those out of the record for which it returns true.
     pub fn mend_pages(&mut self, leg: usize, mend: impl Fn(u64) -> bool) {
-        let (Some((client, _)), Copy { id, volume, .. }) = (&mut self.cluster, &self.mirror.legs[leg].copy) else {
-            return;
-        };
+        let Some((client, _)) = &mut self.cluster else { return };
+        let Copy { id, volume, .. } = &self.mirror.legs[leg].copy;
         let Ok((record, _)) = Unreadable::get(client, id) else { return };
         let ranges = Vec::from_iter(record.ranges().into_iter().filter(|page| mend(page.start)));
         if !ranges.is_empty() {
@@ -169,10 +168,14 @@ impl<'a> Record<'a> {
         let is_source = before.legs[index].copy.is_in_sync();
         for (other, leg) in self.mirror.legs.iter_mut().enumerate() {
             let is_apart = other != index && !(leg.copy.is_in_sync() && in_reach[other]);
-            if is_source && is_apart || !is_source && other == index {
-                leaving.extend(in_table[other].then(|| leg.copy.id.clone()));
+            let needs_resync = if is_source { is_apart } else { other == index };
+            if needs_resync {
+                if in_table[other] {
+                    leaving.push(leg.copy.id.clone());
+                }
                 leg.mark(false, now(), "bad sectors of a leg were given up");
-                (leg.rebuild, self.mirror.log_is_old) = (true, true);
+                leg.rebuild = true;
+                self.mirror.log_is_old = true;
             }
         }
         if let Ok(next) = self.mirror.after_distrusting(&leaving, now()) {
@@ -197,7 +200,7 @@ impl<'a> Record<'a> {
         let name = &self.name;
         let mut order: Vec<_> = (0..usable.len()).filter(|leg| usable[*leg]).collect();
         let is_mirror = self.mirrored.kind == Kind::Mirror;
-        if order.is_empty() || self.cluster.is_none() && is_mirror && usable.contains(&false) {
+        if order.is_empty() || (self.cluster.is_none() && is_mirror && usable.contains(&false)) {
             return Err(Stop::failed(format_args!("Refusing activation of partial LV {name}.")));
         }
         if self.cluster.is_none() {
@@ -275,11 +278,9 @@ impl<'a> Record<'a> {
     /// The record was not written.
     pub fn put(&mut self) -> Result<()> {
         let Some((client, stored)) = &mut self.cluster else { return Ok(()) };
-        stored.put(client, Some(self.mirror.clone())).map_err(|error| {
-            self.is_overtaken = error.refusal().is_some_and(|failure| failure.kind == ErrorKind::Changed);
-            let (name, why) = (&self.name, error.with_causes());
-            Stop::failed(format_args!("{name}: cannot access the cluster's record of its legs: {why}"))
-        })
+        let Err(error) = stored.put(client, Some(self.mirror.clone())) else { return Ok(()) };
+        self.is_overtaken = error.refusal().is_some_and(|failure| failure.kind == ErrorKind::Changed);
+        Err(inaccessible(&self.name, &error.with_causes()))
     }
 
     /// Refuses a change of the volume unless all legs and the log are in sync.
@@ -293,6 +294,10 @@ impl<'a> Record<'a> {
         Err(Stop::failed(format_args!("Cannot {change} while a leg of {} is not in sync.", self.name))
             .then("vg-keeper resyncs the leg while the volume is active. See: vg-tool lvs -a -o +copy_state"))
     }
+}
+
+fn inaccessible(volume: &str, why: &str) -> Stop {
+    Stop::failed(format_args!("{volume}: cannot access the cluster's record of its legs: {why}"))
 }
 
 /// Updates the records of in-sync legs before the metadata `new` is written.
@@ -326,10 +331,14 @@ pub fn prepare(old: &Vg, new: &Vg) -> Result<()> {
                 let mut record = Record::read(new, lv, &mirrored)?;
                 // A new `raid1` writes to all legs from the start, so all are in sync. For an existing `raid1`,
                 // vg-keeper finds the in-sync legs from the superblocks.
-                let current = if mirrored.kind == Kind::Mirror { 1 } else { before.map_or(usize::MAX, |_| 0) };
+                let legs_in_sync = match (mirrored.kind, before) {
+                    (Kind::Mirror, _) => 1,
+                    (Kind::Raid1, None) => usize::MAX,
+                    (Kind::Raid1, Some(_)) => 0,
+                };
                 for (index, leg) in record.mirror.legs.iter_mut().enumerate() {
-                    let is_new = before.is_none() && index >= current;
-                    let state = if is_new { State::Incomplete } else { State::in_sync_if(index < current) };
+                    let is_new = before.is_none() && index >= legs_in_sync;
+                    let state = if is_new { State::Incomplete } else { State::in_sync_if(index < legs_in_sync) };
                     leg.copy = Copy { state, since: now(), ..leg.copy.clone() };
                 }
                 record.put()?;
@@ -352,7 +361,9 @@ pub fn replace(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, homes: &[(String, Stri
         record.choose(&stays, None)?;
         for leg in &mut record.mirror.legs {
             let Some(home) = home(leg) else { continue };
-            (leg.rebuild, leg.rests, leg.rest) = (true, false, None);
+            leg.rebuild = true;
+            leg.rests = false;
+            leg.rest = None;
             leg.copy.rebuild_on(home, now());
         }
         record.mirror.log_is_old = true;
@@ -414,7 +425,9 @@ fn shrink(old: &Vg, new: &Vg, lv: &Lv, mirrored: &Mirrored<'_>) -> Result<()> {
 pub fn forget(old: &Vg, new: &Vg) {
     let is_gone = |lv: &&Lv| !new.is_clustered() || new.lvs.with_id(lv.id).is_none_or(|it| it.kind() != lv.kind());
     let mirrored = old.lvs.iter().filter(|lv| old.is_clustered() && Mirrored::of(old, lv).is_some());
-    mirrored.filter(is_gone).for_each(|lv| delete(old, lv));
+    for lv in mirrored.filter(is_gone) {
+        delete(old, lv);
+    }
 }
 
 /// Deletes the record of a volume that is no longer mirrored. If that fails, vg-keeper retries with a refresh.

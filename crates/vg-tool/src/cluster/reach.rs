@@ -17,7 +17,7 @@ use crate::disks::dev::{Device, Disk};
 use crate::disks::groups::World;
 
 /// How long the hosts may take to report a disk that has just failed.
-const REPORTS: Duration = Duration::from_secs(5);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The disks of a group that this command has found.
 #[derive(Debug)]
@@ -44,7 +44,9 @@ impl Reached {
         let mut reached = Self { name: vg.name.clone(), group: vg.id, devices: BTreeMap::new(), missing: Vec::new() };
         for (pv, device) in vg.pvs.iter().zip(world.devices_of(vg)) {
             match device {
-                Some(at) => drop(reached.devices.insert(pv.id, world.pvs[at].device.clone())),
+                Some(at) => {
+                    reached.devices.insert(pv.id, world.pvs[at].device.clone());
+                }
                 None => reached.missing.push(pv.id),
             }
         }
@@ -94,8 +96,11 @@ impl Reached {
     /// # Errors
     /// The cluster has no majority.
     pub fn lost_vote(&self) -> Result<Option<Vote>> {
-        let vote = (!self.missing.is_empty()).then(|| self.vote()).transpose()?;
-        Ok(vote.filter(|vote| vote.side() != Side::Healthy))
+        if self.missing.is_empty() {
+            return Ok(None);
+        }
+        let vote = self.vote()?;
+        Ok(if vote.side() == Side::Healthy { None } else { Some(vote) })
     }
 
     /// Checks that this host may write the group's metadata.
@@ -109,11 +114,14 @@ impl Reached {
     /// Waits a few seconds for the vote to change: a missing disk may have failed so recently that its host still
     /// reports it. The caller must not hold the group's lock meanwhile.
     pub fn await_reports(&self) {
-        let until = Instant::now() + REPORTS;
-        while let Some(left) = until.checked_duration_since(Instant::now())
-            && let Ok(Some(vote)) = self.lost_vote()
-            && Client::connect(None).and_then(|mut client| client.watch(keys::REACH, vote.revision, Some(left))).is_ok()
-        {
+        let until = Instant::now() + REPORT_TIMEOUT;
+        while let Some(left) = until.checked_duration_since(Instant::now()) {
+            let Ok(Some(vote)) = self.lost_vote() else { return };
+            let watched =
+                Client::connect(None).and_then(|mut client| client.watch(keys::REACH, vote.revision, Some(left)));
+            if watched.is_err() {
+                return;
+            }
         }
     }
 }

@@ -38,9 +38,13 @@ fn has_tag(lv: &Lv, tag: &str) -> bool {
 
 fn limited<T>(entries: impl Iterator<Item = T>, length: impl Fn(&T) -> usize) -> Vec<T> {
     let mut bytes = 0;
-    let fits = |entry: &T| {
-        bytes += length(entry) + OVERHEAD;
-        bytes <= LONGEST_LIST
-    };
-    entries.take_while(fits).collect()
+    let mut fitting = Vec::new();
+    for entry in entries {
+        bytes += length(&entry) + OVERHEAD;
+        if bytes > LONGEST_LIST {
+            break;
+        }
+        fitting.push(entry);
+    }
+    fitting
 }

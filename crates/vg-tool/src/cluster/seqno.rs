@@ -126,7 +126,9 @@ impl Newest {
     /// # Errors
     /// The cluster has no majority. Nothing may be committed.
     pub fn begin(&mut self, old: Option<&Vg>, vg: &Vg, percent: u8) -> Result<()> {
-        (self.record.begun, self.record.name, self.record.metadata) = (vg.seqno, vg.name.clone(), percent);
+        self.record.begun = vg.seqno;
+        self.record.name.clone_from(&vg.name);
+        self.record.metadata = percent;
         if let Some(old) = old {
             self.record.note_moved(old.seqno, moved_volumes(vg, old).into_iter().map(|lv| lv.id.compact()));
         }
@@ -189,7 +191,7 @@ impl Newest {
         }
     }
 
-    /// A node's name outlasts its Ethernet address, which a bond or a new card changes.
+    /// A node's name outlasts its Ethernet address, which a bond or a new NIC changes.
     fn by_node(
         &mut self,
         owners: BTreeMap<String, Space>,
@@ -214,9 +216,10 @@ impl Newest {
     /// # Errors
     /// The cluster has no majority.
     pub fn set_lacks(mut self, lacks: Vec<String>) -> Result<()> {
-        if std::mem::replace(&mut self.record.lacks, lacks) == self.record.lacks {
+        if lacks == self.record.lacks {
             return Ok(());
         }
+        self.record.lacks = lacks;
         self.put().map_err(|error| failed(&self.record.name, &error))
     }
 

@@ -19,7 +19,8 @@ fn takes_writes(found: &Found) -> Option<bool> {
     let read = || open(false).and_then(|disk| disk.read(place, 512)).ok().filter(|bytes| !bytes.is_empty());
     for _ in 0..2 {
         let bytes = read()?;
-        if open(true).and_then(|disk| disk.write(place, &bytes).and_then(|()| disk.sync())).is_ok() {
+        let written = open(true).and_then(|disk| disk.write(place, &bytes).and_then(|()| disk.sync()));
+        if written.is_ok() {
             return Some(true);
         }
     }
@@ -36,16 +37,18 @@ pub fn find(world: &World, group: &Group, newest: &mut Newest, again: bool) -> V
         if is_due && let Some(works) = takes_writes(found) {
             newest.note_writable(id, works);
         }
-        unwritable.extend(newest.is_unwritable(id).then_some(id));
+        if newest.is_unwritable(id) {
+            unwritable.push(id);
+        }
     }
     unwritable
 }
 
-/// Tries a disk, and records it if it is unwritable.
-pub fn is_it(vg: &Vg, found: &Found) -> bool {
-    let is_it = takes_writes(found) == Some(false);
-    if is_it && let Ok(mut newest) = Newest::read(vg) {
+/// Tries a disk, and records it if it is unwritable. Returns whether it is.
+pub fn probe(vg: &Vg, found: &Found) -> bool {
+    let is_unwritable = takes_writes(found) == Some(false);
+    if is_unwritable && let Ok(mut newest) = Newest::read(vg) {
         newest.note_writable(found.label.id, false);
     }
-    is_it
+    is_unwritable
 }

@@ -57,7 +57,9 @@ fn run(session: &Session) -> Result<u8> {
     };
     let mut printer = Printer { session, kind, text: String::new() };
     if options.args.is_empty() {
-        tree.0.0.iter().for_each(|node| printer.node(node, &node.key, ""));
+        for node in &tree.0.0 {
+            printer.node(node, &node.key, "");
+        }
     }
     let complete = each(&options.args, |path| {
         match tree.find(path) {
@@ -98,9 +100,15 @@ impl Printer<'_> {
             Content::Value(value) => self.text += &format!("{start}{key}={}\n", text(value)),
             Content::Section(section) => {
                 let has_braces = self.kind != "list" && !options.has("valuesonly");
-                self.text.extend(has_braces.then(|| format!("{start}{key} {{\n")));
-                section.0.iter().for_each(|it| self.node(it, &format!("{path}/{}", it.key), &format!("{indent}\t")));
-                self.text.extend(has_braces.then(|| format!("{start}}}\n")));
+                if has_braces {
+                    self.text += &format!("{start}{key} {{\n");
+                }
+                for inner in &section.0 {
+                    self.node(inner, &format!("{path}/{}", inner.key), &format!("{indent}\t"));
+                }
+                if has_braces {
+                    self.text += &format!("{start}}}\n");
+                }
             }
         }
     }

@@ -65,8 +65,11 @@ pub fn run(command: &Command, mut session: Session) -> Result<u8> {
     let arguments = Arguments::parse(&session, base, args)?;
     let condition = Condition::parse(base, options.value("select").unwrap_or_default())?;
     let (mut names, mut groups) = (before.to_vec(), HashMap::<_, Vec<_>>::new());
-    let is_complete = Report::on(&session, &session.look()?, |report| {
-        within.as_ref().map(|name| report.world.group(name)).transpose()?;
+    let is_complete = Report::on(&session, &session.read_disks()?, |report| {
+        if let Some(name) = &within {
+            // Fail if there is no such group.
+            report.world.group(name)?;
+        }
         let mut found = arguments.find(report, false);
         condition.retain(base, &mut found.rows);
         for row in &found.rows {
@@ -76,7 +79,9 @@ pub fn run(command: &Command, mut session: Session) -> Result<u8> {
                     && (arguments.names_group(vg) || vg.is_exported() == (command.name == "vgimport"))
             });
             if is_usable || args.contains(&name) {
-                row.vg().inspect(|vg| groups.entry(vg.id).or_default().push(name.clone()));
+                if let Some(vg) = row.vg() {
+                    groups.entry(vg.id).or_default().push(name.clone());
+                }
                 names.push(name);
             }
         }

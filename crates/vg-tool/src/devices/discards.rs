@@ -19,10 +19,10 @@ use crate::args::say;
 
 /// Has a file for each disk that was tried, with its [`Effect`].
 const FOLDER: &str = "/run/lvm/discards";
-const LIMIT: &str = "discard_max_bytes";
+const DISCARD_LIMIT_FILE: &str = "discard_max_bytes";
 const PAGE: u64 = 4096;
 /// The trial takes the second half of this many bytes, or of a shorter metadata volume.
-const SPAN: u64 = 2 << 20;
+const TRIAL_SPAN: u64 = 2 << 20;
 
 /// What a disk reads after a discard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,8 +66,9 @@ fn stay_equal(effects: &[Option<Effect>]) -> bool {
 
 /// The bytes for the trial in a metadata volume of this size. `None`: md's bitmap may need them.
 fn scratch(size: u64) -> Option<Range<u64>> {
-    let end = size.min(SPAN);
-    Some(end / 2..end).filter(|range| range.start >= Meta::LENGTH)
+    let end = size.min(TRIAL_SPAN);
+    let start = end / 2;
+    (start >= Meta::LENGTH).then_some(start..end)
 }
 
 fn try_out(metadata: &Path) -> io::Result<Effect> {
@@ -82,41 +83,47 @@ fn try_out(metadata: &Path) -> io::Result<Effect> {
         disk.read(range.start, range.end - range.start)
     };
     let short = discard_and_read(&(long.start + PAGE..long.start + 2 * PAGE))?;
-    Ok(Effect::of(PATTERN, &short, &discard_and_read(&long)?))
+    let long = discard_and_read(&long)?;
+    Ok(Effect::of(PATTERN, &short, &long))
 }
 
 impl Activation<'_> {
     /// Makes the table of a raid1 drop discards, unless they leave its legs equal. Each new table takes them again.
     pub(super) fn limit_discards(&self, vg: &Vg, lv: &Lv) {
-        let Some(mirrored) = Mirrored::of(vg, lv).filter(|_| vg.is_clustered() && lv.kind() == "raid1") else { return };
+        if !vg.is_clustered() || lv.kind() != "raid1" {
+            return;
+        }
+        let Some(mirrored) = Mirrored::of(vg, lv) else { return };
         let Some((folder, _)) = self.in_kernel(&legs_uuid(vg, lv)) else { return };
-        if blk::queue(&folder, LIMIT).is_none_or(|bytes| bytes == "0") {
+        if blk::queue(&folder, DISCARD_LIMIT_FILE).is_none_or(|bytes| bytes == "0") {
             return;
         }
         let effects: Vec<_> = mirrored.legs.iter().flat_map(|leg| self.effects(vg, leg)).collect();
-        if !stay_equal(&effects)
-            && let Err(error) = fs::write(folder.join("queue").join(LIMIT), "0")
-        {
+        if stay_equal(&effects) {
+            return;
+        }
+        if let Err(error) = fs::write(folder.join("queue").join(DISCARD_LIMIT_FILE), "0") {
             say::error(format_args!("WARNING: Discards may make the legs of {}/{} differ: {error}.", vg.name, lv.name));
         }
     }
 
     /// The effect on each disk of the leg's data. Only the disk with its metadata has a place for a trial.
     fn effects(&self, vg: &Vg, leg: &Leg<'_>) -> Vec<Option<Effect>> {
-        let effect = |pv: usize| {
-            let note = Path::new(FOLDER).join(self.world.pvs[self.group.devices[pv]?].identity.to_string());
-            let noted = fs::read_to_string(&note).unwrap_or_default();
-            if let Some(effect) = Effect::ALL.into_iter().find(|effect| effect.word() == noted) {
-                return Some(effect);
-            }
-            let meta = leg.meta.filter(|meta| disks(vg, meta).into_iter().eq([pv]))?;
-            let (_, device) = self.in_kernel(&(dm_uuid(vg, meta) + BEHIND))?;
-            let effect = try_out(&device).ok()?;
-            // Without the note the disk is tried again.
-            let _ = fs::create_dir_all(FOLDER).and_then(|()| fs::write(note, effect.word()));
-            Some(effect)
-        };
-        disks(vg, leg.image).into_iter().map(effect).collect()
+        disks(vg, leg.image).into_iter().map(|pv| self.effect_on(vg, leg, pv)).collect()
+    }
+
+    fn effect_on(&self, vg: &Vg, leg: &Leg<'_>, pv: usize) -> Option<Effect> {
+        let note = Path::new(FOLDER).join(self.world.pvs[self.group.devices[pv]?].identity.to_string());
+        let noted = fs::read_to_string(&note).unwrap_or_default();
+        if let Some(effect) = Effect::ALL.into_iter().find(|effect| effect.word() == noted) {
+            return Some(effect);
+        }
+        let meta = leg.meta.filter(|meta| disks(vg, meta).into_iter().eq([pv]))?;
+        let (_, device) = self.in_kernel(&(dm_uuid(vg, meta) + BEHIND))?;
+        let effect = try_out(&device).ok()?;
+        // Without the note the disk is tried again.
+        let _ = fs::create_dir_all(FOLDER).and_then(|()| fs::write(note, effect.word()));
+        Some(effect)
     }
 
     /// The folder in sysfs and the node of the device `uuid`, if it runs.

@@ -23,34 +23,38 @@ impl Activation<'_> {
         top: Option<&Top>,
     ) -> Result<Option<usize>> {
         let current = Vec::from_iter((0..mirrored.legs.len()).filter(|index| !record.mirror().is_old(*index)));
-        let (&[only], true) = (&current[..], top.is_some_and(|top| top.is_raid)) else { return Ok(None) };
+        let &[only] = &current[..] else { return Ok(None) };
+        if !top.is_some_and(|top| top.is_raid) {
+            return Ok(None);
+        }
         for (index, leg) in mirrored.legs.iter().enumerate() {
-            if (self.state_of(vg, leg.image, None)? == State::Running) != (index == only) {
+            let is_running = self.state_of(vg, leg.image, None)? == State::Running;
+            if is_running != (index == only) {
                 return Ok(None);
             }
         }
         if self.state_of(vg, mirrored.legs[only].image, top)? != State::Failed {
             return Ok(None);
         }
-        let Some(heir) = self.heir_of(vg, mirrored, only) else { return Ok(Some(only)) };
+        let Some(successor) = self.successor_of(vg, mirrored, only) else { return Ok(Some(only)) };
         // vg-keeper opens these gates again, once they queue.
-        for part in mirrored.legs[heir].parts() {
+        for part in mirrored.legs[successor].parts() {
             self.mapper.message(&dm_uuid(vg, part), HOLDS).at(&part.name)?;
         }
-        Ok(Some(heir))
+        Ok(Some(successor))
     }
 
     /// The leg with which md has gone on after it dropped the leg `index`, just before vg-keeper failed that one too. It
     /// may have acknowledged writes that the other lacks. md notes a drop in the superblocks before it acknowledges any.
-    fn heir_of(&self, vg: &Vg, mirrored: &Mirrored<'_>, index: usize) -> Option<usize> {
+    fn successor_of(&self, vg: &Vg, mirrored: &Mirrored<'_>, index: usize) -> Option<usize> {
         let meta = |index: usize| {
             let leg = &mirrored.legs[index];
             Meta::read(&read_start_on_disk(self.world, vg, leg.meta?, Meta::LENGTH).ok()?, vg.sectors(leg.image))
         };
         let events = meta(index).map_or(0, |meta| meta.events);
         let has_gone_on = |meta: Meta| meta.misses(index) && !meta.is_resyncing && meta.events > events;
-        let has_gate =
+        let has_failed_gate =
             |other: usize| self.state_of(vg, mirrored.legs[other].image, None).is_ok_and(|it| it == State::Failed);
-        (0..mirrored.legs.len()).find(|other| has_gate(*other) && meta(*other).is_some_and(has_gone_on))
+        (0..mirrored.legs.len()).find(|other| has_failed_gate(*other) && meta(*other).is_some_and(has_gone_on))
     }
 }

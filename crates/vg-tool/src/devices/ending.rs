@@ -21,7 +21,8 @@ impl Activation<'_> {
         // The suspension has written to each leg, and md may have dropped one for that.
         let sound = top(self.mapper, vg, lv)?.filter(|top| top.parts.values().all(|health| *health != Health::Dead));
         let table = self.mapper.table(&uuid).at(&lv.name)?;
-        if let Some(next) = sound.zip(table.first()).and_then(|(top, table)| top.successor(table))
+        let next = sound.zip(table.first()).and_then(|(top, table)| top.successor(table));
+        if let Some(next) = next
             && let Err(why) = self.mapper.load(&uuid, &[next], false)
         {
             error(format_args!("WARNING: The next start of {}/{} begins with a resync: {why}", vg.name, lv.name));

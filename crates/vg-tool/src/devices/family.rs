@@ -23,11 +23,12 @@ impl<'a> Activation<'a> {
     /// The volume is of a kind that this program cannot map, another host has it active, or the kernel
     /// refuses a device. The volume is then unlocked again.
     pub fn on(&mut self, lv: &Lv, mode: LvMode) -> Result<()> {
-        match self.try_on(lv, mode) {
+        let result = self.try_on(lv, mode);
+        if result.is_err() && self.mapper.take_lost_leg() {
             // Each activation tries the legs first, so the next one leaves the failed one out.
-            Err(_) if self.mapper.take_lost_leg() => self.try_on(lv, mode),
-            result => result,
+            return self.try_on(lv, mode);
         }
+        result
     }
 
     fn try_on(&mut self, lv: &Lv, mode: LvMode) -> Result<()> {
@@ -42,6 +43,7 @@ impl<'a> Activation<'a> {
                 return Err(not_shared(vg, lv));
             }
         }
+
         let root = vg.root(lv);
         let layers = self.layers(vg, &[lv], None)?;
         if layers.iter().all(|layer| layer.lv.id != lv.id) {
@@ -56,11 +58,14 @@ impl<'a> Activation<'a> {
             return self.renew(lv, mode);
         }
         let is_running = self.are_running(&layers)?;
-        if let Some(info) = device(self.mapper, vg, lv).at(&lv.name)?.filter(|_| is_running) {
+        if let Some(info) = device(self.mapper, vg, lv).at(&lv.name)?
+            && is_running
+        {
             // Do not reload the tables: vg-keeper may have replaced a table while its disk is away.
             let added = if lv.is_pool() { Ok(()) } else { self.nodes.add(&vg.name, &lv.name, info.major, info.minor) };
             return added.at(&lv.name);
         }
+
         let before = active(self.mapper, vg, root)?;
         let mut work = self.begin(vg, root)?;
         // An activation resumes the volume's device, no matter which program has suspended it.
@@ -252,9 +257,10 @@ impl<'a> Activation<'a> {
         if let Some(origin) = working_uuid(self.mapper, vg, snapshot.origin).at(&store.name)? {
             work.pause(&origin, false)?;
         }
-        ["", BEHIND, COW, &format!("{COW}{BEHIND}")]
-            .iter()
-            .try_for_each(|suffix| work.remove(&(dm_uuid(vg, store) + suffix)))
+        for suffix in ["", BEHIND, COW, &format!("{COW}{BEHIND}")] {
+            work.remove(&(dm_uuid(vg, store) + suffix))?;
+        }
+        Ok(())
     }
 
     /// Runs `job` while no request of a mirrored volume is under way. Call [`Activation::refresh`] afterwards.
@@ -263,14 +269,12 @@ impl<'a> Activation<'a> {
     /// The volume cannot be suspended, or `job` has failed.
     pub fn without_requests<T>(&self, lv: &Lv, job: impl FnOnce() -> Result<T>) -> Result<T> {
         let vg = &*self.group.vg;
-        let (mut work, front) = (self.begin(vg, lv)?, self.front(vg, lv)?);
+        let mut work = self.begin(vg, lv)?;
+        let front = self.front(vg, lv)?;
         work.pause(&front, false)?;
-        self.mapper
-            .status(&front)
-            .at(&lv.name)?
-            .filter(|it| it.suspended)
-            .ok_or("cannot suspend the device")
-            .at(&lv.name)?;
+        if !self.mapper.status(&front).at(&lv.name)?.is_some_and(|info| info.suspended) {
+            return Err("cannot suspend the device").at(&lv.name);
+        }
         let result = job();
         work.release();
         result
@@ -312,8 +316,8 @@ impl<'a> Activation<'a> {
         let extents =
             if layer.table == Table::Extents { targets(self.world, self.group, lv, flush::sink)? } else { Vec::new() };
         let as_volume = || limits::is_read_only(self.conf, vg, lv);
-        let pvs = lvm2_edit::disks(vg, lv).into_iter().filter(|_| !extents.is_empty());
-        let found = pvs.filter_map(|pv| Some(&self.world.pvs[self.group.devices[pv]?]));
+        let pvs = if extents.is_empty() { Vec::new() } else { lvm2_edit::disks(vg, lv) };
+        let found = pvs.into_iter().filter_map(|pv| Some(&self.world.pvs[self.group.devices[pv]?]));
         let disks = found.filter_map(|pv| Some((pv.device.noted_name()?, pv.identity))).collect();
         Ok(Own { extents, disks, read_only: layer.read_only.unwrap_or_else(as_volume) })
     }
@@ -353,11 +357,15 @@ impl<'a> Activation<'a> {
     fn keep_only(&mut self, work: Work<'_>, root: &Lv, volumes: &[&Lv]) -> Result<()> {
         let vg = &*self.group.vg;
         for uuid in work.needless(&possible(vg, root), &self.layers(vg, volumes, None)?) {
-            let written = (uuid == legs_uuid(vg, root)).then(|| Written::read(self.mapper, vg, root));
+            let written = if uuid == legs_uuid(vg, root) { Written::read(self.mapper, vg, root) } else { None };
             work.remove(&uuid)?;
-            written.flatten().and_then(Written::store);
+            if let Some(written) = written {
+                written.store();
+            }
         }
-        if let Some(cluster) = self.cluster.as_deref_mut().filter(|_| volumes.is_empty()) {
+        if volumes.is_empty()
+            && let Some(cluster) = self.cluster.as_deref_mut()
+        {
             flush::empty_caches(self.world, self.group, &possible(vg, root));
             cluster.unlock_lv(vg, root)?;
         }
@@ -369,12 +377,16 @@ impl<'a> Activation<'a> {
 /// host's kernel keeps their state in its own memory.
 pub fn check_alone(vg: &Vg, lv: &Lv) -> Result<()> {
     let root = vg.root(lv);
-    let names = || vg.snapshots_of(root).iter().map(|it| format!("{}/{}", vg.name, it.store.name)).collect::<Vec<_>>();
-    let (what, advice) = match () {
-        () if root.is_pool() => (format!("belongs to the thin pool {}", root.name), String::new()),
-        () if root.id != lv.id => (format!("is a snapshot of {}", root.name), String::new()),
-        () if names().is_empty() => return Ok(()),
-        () => ("has a snapshot".into(), format!(" First run: vg-tool lvremove {}", names().join(" "))),
+    let (what, advice) = if root.is_pool() {
+        (format!("belongs to the thin pool {}", root.name), String::new())
+    } else if root.id != lv.id {
+        (format!("is a snapshot of {}", root.name), String::new())
+    } else {
+        let names: Vec<_> = vg.snapshots_of(root).iter().map(|it| format!("{}/{}", vg.name, it.store.name)).collect();
+        if names.is_empty() {
+            return Ok(());
+        }
+        ("has a snapshot".into(), format!(" First run: vg-tool lvremove {}", names.join(" ")))
     };
     Err(Stop::failed(format_args!(
         "Logical volume {}/{} {what}, so it is active on one host only, and its domain cannot migrate.{advice}",

@@ -28,10 +28,10 @@ use crate::disks::dev::Device;
 use crate::disks::groups::{Group, World};
 
 /// The backing file of the flush sink. /run is in memory, so a flush of this file completes at once.
-const FILE: &str = "/run/lvm/flush-sink";
+const SINK_FILE: &str = "/run/lvm/flush-sink";
 /// The length of the sink's file in bytes. Device-mapper wants the sink to be as long as the area, and no volume is
 /// longer than this. The file is sparse, and nobody writes to it.
-const LENGTH: u64 = 1 << 50;
+const SINK_LENGTH: u64 = 1 << 50;
 
 /// Whether the kernel sends flushes to the device.
 pub fn has_write_cache(device: &Device) -> bool {
@@ -54,11 +54,15 @@ pub fn empty_caches(world: &World, group: &Group, family: &[String]) {
         if !counts || !has_write_cache(device) {
             continue;
         }
-        let Ok(Err(error)) = File::open(&device.path).map(|file| file.sync_data()) else { continue };
+        let Ok(file) = File::open(&device.path) else { continue };
+        let Err(error) = file.sync_data() else { continue };
         say::error(format_args!("WARNING: Cannot flush the write cache of {}: {error}.", device.name()));
         // A broken connection has cost no cache, and vg-keeper waits for the return of a dead disk.
         let answers = blk::Disk::open_killable(&device.path).is_ok_and(|disk| disk.read(0, 4096).is_ok());
-        if answers && let Err(error) = record_failure(device, &ids_on(pv)) {
+        if !answers {
+            continue;
+        }
+        if let Err(error) = record_failure(device, &ids_on(pv)) {
             say::error(format_args!("WARNING: Cannot record that in the cluster: {error}."));
         }
     }
@@ -91,7 +95,7 @@ fn record_failure(device: &Device, ids: &BTreeSet<String>) -> Result<(), ClientE
 /// # Errors
 /// The file or its loop device cannot be made.
 pub fn sink() -> io::Result<(u32, u32)> {
-    let path = Path::new(FILE);
+    let path = Path::new(SINK_FILE);
     if let Some(directory) = path.parent() {
         fs::create_dir_all(directory)?;
     }
@@ -102,15 +106,15 @@ pub fn sink() -> io::Result<(u32, u32)> {
     if let Some(found) = loop_over(blocks, path)? {
         return Ok(found);
     }
-    file.set_len(LENGTH)?;
+    file.set_len(SINK_LENGTH)?;
     let made = Command::new("losetup").arg("-f").arg(path).stdin(Stdio::null()).output();
     let made = made.map_err(|error| io::Error::new(error.kind(), format!("losetup: {error}")))?;
     if !made.status.success() {
         let why = String::from_utf8_lossy(&made.stderr);
-        return Err(io::Error::other(format!("losetup -f {FILE}: {}", why.trim())));
+        return Err(io::Error::other(format!("losetup -f {SINK_FILE}: {}", why.trim())));
     }
     loop_over(blocks, path)?
-        .ok_or_else(|| io::Error::other(format!("{FILE}: losetup has made no loop device for this file")))
+        .ok_or_else(|| io::Error::other(format!("{SINK_FILE}: losetup has made no loop device for this file")))
 }
 
 /// Returns the major and minor number of the loop device whose backing file is `path`.
@@ -163,13 +167,14 @@ mod tests {
     #[test]
     fn the_sink_is_found_by_its_file_among_other_loop_devices() {
         let directory = tempfile::tempdir().unwrap();
-        for (name, file, numbers) in [("loop0", "/img", "7:0\n"), ("loop5", FILE, "7:5\n"), ("vda", "", "254:0\n")] {
+        for (name, file, numbers) in [("loop0", "/img", "7:0\n"), ("loop5", SINK_FILE, "7:5\n"), ("vda", "", "254:0\n")]
+        {
             let sysfs = directory.path().join(name);
             fs::create_dir_all(sysfs.join("loop")).unwrap();
             fs::write(sysfs.join("loop/backing_file"), format!("{file}\n")).unwrap();
             fs::write(sysfs.join("dev"), numbers).unwrap();
         }
-        assert_eq!(loop_over(directory.path(), Path::new(FILE)).unwrap(), Some((7, 5)));
+        assert_eq!(loop_over(directory.path(), Path::new(SINK_FILE)).unwrap(), Some((7, 5)));
         assert_eq!(loop_over(directory.path(), Path::new("/other")).unwrap(), None);
     }
 }

@@ -20,6 +20,10 @@ use crate::args::stop::{Context, Result};
 /// The kernel parameter for how many seconds writes wait in a full thin pool. 0 means no timeout.
 const FULL_POOL: &str = "/sys/module/dm_thin_pool/parameters/no_space_timeout";
 
+/// The word in a gate's status for a path that has failed.
+const PATH_FAILED: &str = "F";
+
+/// Whether this is the table of a gate.
 pub fn is_one(table: &[Target]) -> bool {
     table.iter().any(|target| target.kind == "multipath")
 }
@@ -60,7 +64,7 @@ pub fn stays(mapper: &dyn Mapper, uuid: &str, live: &[Target], length: u64) -> i
     if live.iter().map(|target| target.length).sum::<u64>() == length || is_held(mapper, uuid)? {
         return Ok(true);
     }
-    Ok(!has(live, HOLDS) && has(&mapper.state(uuid)?, "F"))
+    Ok(!has_word(live, HOLDS) && has_word(&mapper.state(uuid)?, PATH_FAILED))
 }
 
 /// Makes writes wait in a full pool until it is extended. Otherwise they fail with ENOSPC, which no gate holds (Linux,
@@ -93,7 +97,7 @@ fn table_before_path(mapper: &dyn Mapper, uuid: &str) -> io::Result<Vec<Target>>
 pub fn waits_below(mapper: &dyn Mapper, vg: &Vg, root: &Lv) -> io::Result<bool> {
     for uuid in below(vg, root) {
         let table = table_before_path(mapper, &uuid)?;
-        if is_one(&table) && !passes_errors(&table) && has(&mapper.state(&uuid)?, "F") {
+        if is_one(&table) && !passes_errors(&table) && has_word(&mapper.state(&uuid)?, PATH_FAILED) {
             return Ok(true);
         }
     }
@@ -105,7 +109,12 @@ pub fn waits_below(mapper: &dyn Mapper, vg: &Vg, root: &Lv) -> io::Result<bool> 
 /// # Errors
 /// The kernel does not answer.
 pub fn passes_errors_below(mapper: &dyn Mapper, vg: &Vg, root: &Lv) -> io::Result<bool> {
-    below(vg, root).iter().try_fold(false, |any, uuid| Ok(any || passes_errors(&table_before_path(mapper, uuid)?)))
+    for uuid in below(vg, root) {
+        if passes_errors(&table_before_path(mapper, &uuid)?) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Removes the `-path` devices that are left when the kernel has refused to create the lower gates of a family.
@@ -122,6 +131,6 @@ pub fn remove_unfinished(work: &Work<'_>, vg: &Vg, root: &Lv) -> Result<()> {
     Ok(())
 }
 
-fn has(table: &[Target], word: &str) -> bool {
+fn has_word(table: &[Target], word: &str) -> bool {
     table.iter().any(|target| target.params.split(' ').any(|other| other == word))
 }

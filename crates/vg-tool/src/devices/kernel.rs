@@ -21,7 +21,7 @@ use super::Mapper;
 use super::patience::Patience;
 
 /// The longest wait for udev. udev itself allows three minutes for an event, but a volume can be used long before that.
-const PATIENCE: Duration = Duration::from_secs(30);
+const UDEV_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Whether udev creates the names in /dev, and whether commands wait for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,12 +71,16 @@ struct Suspended {
 impl Suspended {
     fn add(&mut self, uuid: &str) {
         self.uuids.insert(uuid.into());
-        self.priority = self.priority.take().or_else(Realtime::begin);
+        if self.priority.is_none() {
+            self.priority = Realtime::begin();
+        }
     }
 
     fn remove(&mut self, uuid: &str) {
         self.uuids.remove(uuid);
-        self.priority.take_if(|_| self.uuids.is_empty());
+        if self.uuids.is_empty() {
+            self.priority = None;
+        }
     }
 }
 
@@ -121,7 +125,12 @@ impl Kernel {
         let mut pending = self.pending.borrow_mut();
         if self.udev == Udev::Awaited {
             // The cookie is a semaphore that counts udev's events. If none can be created, the command does not wait.
-            *pending = pending.take().or_else(|| Cookie::new().ok()).filter(|cookie| cookie.expect().is_ok());
+            let cookie = pending.take().or_else(|| Cookie::new().ok());
+            if let Some(cookie) = cookie
+                && cookie.expect().is_ok()
+            {
+                *pending = Some(cookie);
+            }
         }
         let event = match self.udev {
             Udev::Absent => Event::OURS,
@@ -129,7 +138,10 @@ impl Kernel {
             Udev::Told | Udev::Awaited => Event::HIDDEN,
         };
         let result = act(pending.as_ref().map_or(event, |cookie| event.counted(cookie)));
-        if let (Some(cookie), false) = (&*pending, matches!(result, Ok((_, true)))) {
+        let has_sent_event = matches!(result, Ok((_, true)));
+        if let Some(cookie) = &*pending
+            && !has_sent_event
+        {
             // No event was sent, so undo the count. That fails only if the semaphore is gone, and then nobody waits.
             let _ = cookie.retract();
         }
@@ -148,7 +160,7 @@ impl Kernel {
 
     fn settle(&self) -> io::Result<()> {
         self.removed.set(false);
-        self.pending.take().map_or(Ok(()), |cookie| cookie.wait(PATIENCE))
+        self.pending.take().map_or(Ok(()), |cookie| cookie.wait(UDEV_TIMEOUT))
     }
 }
 
@@ -170,10 +182,8 @@ impl Mapper for Kernel {
 
     fn load(&self, uuid: &str, targets: &[Target], read_only: bool) -> io::Result<()> {
         // Only these targets read their devices when they are loaded.
-        if targets
-            .iter()
-            .any(|target| ["raid", "thin-pool", "thin", "snapshot", "snapshot-merge"].contains(&&*target.kind))
-        {
+        const READING_KINDS: [&str; 5] = ["raid", "thin-pool", "thin", "snapshot", "snapshot-merge"];
+        if targets.iter().any(|target| READING_KINDS.contains(&target.kind.as_str())) {
             let targets = targets.to_vec();
             return self.patience.call(uuid, move |control, by| control.load(by, &targets, read_only));
         }
@@ -215,7 +225,8 @@ impl Mapper for Kernel {
     fn remove(&self, uuid: &str, is_public: bool) -> io::Result<()> {
         self.removed.set(true);
         self.event(is_public, |event| {
-            Ok(((), self.patience.remove(uuid, move |control, by| control.remove(by, event))?))
+            let has_sent_event = self.patience.remove(uuid, move |control, by| control.remove(by, event))?;
+            Ok(((), has_sent_event))
         })
     }
 

@@ -17,7 +17,7 @@ use crate::cluster::legs::Record;
 const FIRST_START: &str = "a disk was missing at the mirror's first start";
 /// Seconds between md's passes over the bitmap. With its own 5, each burst of a guest's writeback finds its regions clean, and
 /// waits for the bitmaps. A longer time leaves more to resync after a crash: fivenines-speed(7) has both sides.
-const DAEMON_SLEEP: u32 = 30;
+const DAEMON_SLEEP_SECONDS: u32 = 30;
 
 impl Activation<'_> {
     /// Prepares the legs of a `raid1` volume. `replica::host_raid::plan` explains the steps. `former` is the running
@@ -35,32 +35,16 @@ impl Activation<'_> {
         let (sectors, is_running, count) = (vg.sectors(lv), places.is_some(), usable.len());
         let may_grow = former.is_some_and(|top| top.has_grown || top.synced.1 != sectors);
         let is_needed = may_grow || places != Some(count) || needs_metas(record.mirror(), &usable, is_running);
-        let mut starts = vec![Vec::new(); usable.len()];
-        for ((leg, usable), start) in mirrored.legs.iter().zip(&mut usable).zip(&mut starts) {
-            let Some(part) = leg.meta.filter(|_| is_needed && *usable) else { continue };
-            match read_start_on_disk(self.world, vg, part, Meta::LENGTH) {
-                Ok(bytes) => *start = bytes,
-                Err(stop) => {
-                    crate::args::say::error(format_args!(
-                        "WARNING: {}/{}: this leg is left out: {}",
-                        vg.name, part.name, stop.message
-                    ));
-                    *usable = false;
-                }
-            }
-        }
-        for ((index, leg), start) in (0..).zip(&mirrored.legs).zip(&mut starts) {
-            if let Some(part) = leg.meta
-                && Meta::renumber(start, index, u32::try_from(count).unwrap_or(u32::MAX))
-            {
-                write_start_on_disk(self.world, vg, part, start)?;
-            }
-        }
+        let mut starts = if is_needed { self.read_starts(vg, mirrored, &mut usable) } else { vec![Vec::new(); count] };
+        self.renumber(vg, mirrored, &mut starts)?;
+
         let mut metas: Vec<_> = starts.iter().map(|bytes| Meta::read(bytes, sectors)).collect();
         if self.accept_stale.is_some() {
-            (0..count)
-                .filter(|leg| metas[*leg].is_some_and(|it| it.is_resyncing))
-                .for_each(|leg| record.note_unfinished(leg));
+            for (leg, meta) in metas.iter().enumerate() {
+                if meta.is_some_and(|meta| meta.is_resyncing) {
+                    record.note_unfinished(leg);
+                }
+            }
         }
         let has_superblock = |index: usize| Meta::events(&starts[index]).is_some();
         let last_alone = (0..count).filter_map(|index| Some((Meta::ran_alone(&starts[index])?, index))).max();
@@ -72,6 +56,8 @@ impl Activation<'_> {
             record.trust_only(index, FIRST_START);
         }
         let legs = record.choose(&usable, self.accept_stale)?;
+
+        // The first leg is one in sync, if any is.
         let (known, first) = (&record.mirror().legs, legs[0]);
         // A crash may have left the first superblock only on a leg that was about to be filled.
         let is_behind = |index: usize| {
@@ -87,13 +73,22 @@ impl Activation<'_> {
                 return Ok((self.prepare_alone(vg, mirrored, record, first)?, Kind::Mirror));
             }
             for (leg, meta) in mirrored.legs.iter().zip(&mut metas) {
-                leg.meta
-                    .filter(|_| meta.take().is_some())
-                    .map_or(Ok(()), |part| clear_on_disk(self.world, vg, part))?;
+                if let Some(part) = leg.meta
+                    && meta.is_some()
+                {
+                    *meta = None;
+                    clear_on_disk(self.world, vg, part)?;
+                }
             }
         }
+
+        // Go on with a resync that has stopped in order.
         let found = Found { legs: &legs, metas: &metas, is_running, sectors, now: now() };
-        let reached = former.map_or_else(|| record.take_pause(), |top| top.recovered().filter(|_| top.places == count));
+        let reached = match former {
+            None => record.take_pause(),
+            Some(top) if top.places == count => top.recovered(),
+            Some(_) => None,
+        };
         if let Some((reached, plan)) = reached.zip(resume(record.mirror(), &found)) {
             let mut resumed = starts.clone();
             if resumed.iter_mut().all(|start| Meta::resume_at(start, reached)) {
@@ -104,16 +99,10 @@ impl Activation<'_> {
                 return Ok((plan, Kind::Raid1));
             }
         }
+
         let plan = plan(record.mirror(), &found);
-        // The table's option of that name counts in the kernel's ticks, and only at a volume's first start.
-        for index in plan.legs.iter().copied().filter(|_| vg.is_clustered() && !is_running) {
-            if let Some(part) = mirrored.legs[index].meta
-                && Meta::set_daemon_sleep(&mut starts[index], DAEMON_SLEEP)
-            {
-                // Speed is no reason to fail a start. If the disk is bad, md's own first write shows that.
-                let headers = usize::try_from(Meta::HEADERS).ok().and_then(|length| starts[index].get(..length));
-                let _ = headers.map(|headers| write_start_on_disk(self.world, vg, part, headers));
-            }
+        if vg.is_clustered() && !is_running {
+            self.set_daemon_sleep(vg, mirrored, &plan.legs, &mut starts);
         }
         self.merge_bitmaps(vg, mirrored, &plan.merged, &mut starts, sectors)?;
         self.mend_from_returning(vg, mirrored, record, &plan, &starts);
@@ -127,6 +116,55 @@ impl Activation<'_> {
         Ok((plan, Kind::Raid1))
     }
 
+    /// Reads the superblock and the bitmap of each usable leg. A leg that cannot be read is not `usable` afterwards.
+    fn read_starts(&self, vg: &Vg, mirrored: &Mirrored<'_>, usable: &mut [bool]) -> Vec<Vec<u8>> {
+        let mut starts = vec![Vec::new(); usable.len()];
+        for ((leg, usable), start) in mirrored.legs.iter().zip(usable).zip(&mut starts) {
+            if !*usable {
+                continue;
+            }
+            let Some(part) = leg.meta else { continue };
+            match read_start_on_disk(self.world, vg, part, Meta::LENGTH) {
+                Ok(bytes) => *start = bytes,
+                Err(stop) => {
+                    crate::args::say::error(format_args!(
+                        "WARNING: {}/{}: this leg is left out: {}",
+                        vg.name, part.name, stop.message
+                    ));
+                    *usable = false;
+                }
+            }
+        }
+        starts
+    }
+
+    /// Gives each superblock its leg's present place in the mirror.
+    fn renumber(&self, vg: &Vg, mirrored: &Mirrored<'_>, starts: &mut [Vec<u8>]) -> Result<()> {
+        let count = u32::try_from(starts.len()).unwrap_or(u32::MAX);
+        for ((index, leg), start) in (0..).zip(&mirrored.legs).zip(starts) {
+            let Some(part) = leg.meta else { continue };
+            let has_changed = Meta::renumber(start, index, count);
+            if has_changed {
+                write_start_on_disk(self.world, vg, part, start)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The table's option `daemon_sleep` counts in the kernel's ticks, and only at a volume's first start. So the value is
+    /// written into the bitmaps.
+    fn set_daemon_sleep(&self, vg: &Vg, mirrored: &Mirrored<'_>, legs: &[usize], starts: &mut [Vec<u8>]) {
+        for &index in legs {
+            let Some(part) = mirrored.legs[index].meta else { continue };
+            let has_changed = Meta::set_daemon_sleep(&mut starts[index], DAEMON_SLEEP_SECONDS);
+            let headers = usize::try_from(Meta::HEADERS).ok().and_then(|length| starts[index].get(..length));
+            if has_changed && let Some(headers) = headers {
+                // Speed is no reason to fail a start. If the disk is bad, md's own first write shows that.
+                let _ = write_start_on_disk(self.world, vg, part, headers);
+            }
+        }
+    }
+
     /// Gives each of the `legs` the bits of all their bitmaps, on its disk and in `starts`.
     fn merge_bitmaps(
         &self,
@@ -138,8 +176,12 @@ impl Activation<'_> {
     ) -> Result<()> {
         for index in legs.iter().copied() {
             let mut merged = starts[index].clone();
-            legs.iter().for_each(|other| Meta::merge(&mut merged, &starts[*other], sectors));
-            if let Some(part) = mirrored.legs[index].meta.filter(|_| merged != starts[index]) {
+            for other in legs {
+                Meta::merge(&mut merged, &starts[*other], sectors);
+            }
+            if let Some(part) = mirrored.legs[index].meta
+                && merged != starts[index]
+            {
                 write_start_on_disk(self.world, vg, part, &merged)?;
                 starts[index] = merged;
             }
@@ -164,8 +206,10 @@ impl Activation<'_> {
         let Some(from) = stale.into_iter().find(is_untouched).and_then(extents) else { return };
         for (index, to) in current.into_iter().filter_map(|index| Some((index, extents(index)?))) {
             record.mend_pages(index, |place| {
-                Meta::is_clean_at(&starts[index], sectors, place)
-                    && from.read(place, PAGE).and_then(|bytes| to.write(&Patch { place, bytes })).is_ok()
+                if !Meta::is_clean_at(&starts[index], sectors, place) {
+                    return false;
+                }
+                from.read(place, PAGE).and_then(|bytes| to.write(&Patch { place, bytes })).is_ok()
             });
         }
     }
@@ -197,7 +241,10 @@ impl Activation<'_> {
         for (_, leg) in next.legs.iter_mut().enumerate().filter(|(index, _)| *index != legs[0]) {
             leg.mark(false, now(), "it is being compared with the first leg");
         }
-        let log = log.filter(|log| !next.log_is_old || clear_on_disk(self.world, vg, log).is_ok());
+        let log = match log {
+            Some(log) if next.log_is_old => clear_on_disk(self.world, vg, log).ok().map(|()| log),
+            log => log,
+        };
         next.log_is_old = log.is_none();
         record.write(next.clone(), &legs)?;
         Ok((Plan::plain(next, legs), log))

@@ -28,8 +28,8 @@ use crate::cluster::legs::Record;
 use crate::cluster::lock::Cluster;
 
 /// How often a table with the setting [`GROWS`] is replaced.
-const GROWTHS: u32 = 5;
-const UNKEPT: &str = "vg-keeper does not run. Until it does, requests wait if a disk fails.";
+const MAX_GROWTH_RELOADS: u32 = 5;
+const NO_KEEPER: &str = "vg-keeper does not run. Until it does, requests wait if a disk fails.";
 
 /// The uuid of the device that has the table with the legs.
 #[must_use]
@@ -100,7 +100,11 @@ impl State {
 }
 
 /// The record of the legs, and what is wrong with those that were tried.
-type Known<'a> = (&'a Record<'a>, &'a [Option<Unfit>]);
+#[derive(Clone, Copy)]
+struct Known<'a> {
+    record: &'a Record<'a>,
+    unfit: &'a [Option<Unfit>],
+}
 
 impl Activation<'_> {
     /// Loads a table with all legs that are usable now into the device of `layer`, unless it has that table already.
@@ -108,11 +112,12 @@ impl Activation<'_> {
         let Some(mirrored) = Mirrored::of(vg, layer.lv) else { return Ok(()) };
         // A failed leg needs new devices, so one load removes it from the table and a second load adds it again. In a
         // clustered group, vg-keeper decides when to try the second load.
-        if self.load_legs(work, vg, layer, &mirrored)? && !vg.is_clustered() {
+        let has_removed_a_leg = self.load_legs(work, vg, layer, &mirrored)?;
+        if has_removed_a_leg && !vg.is_clustered() {
             self.load_legs(work, vg, layer, &mirrored)?;
         }
         // The next table grows too if the kernel had not yet written the new size.
-        for _ in 0..=GROWTHS {
+        for _ in 0..=MAX_GROWTH_RELOADS {
             if !top(self.mapper, vg, layer.lv)?.is_some_and(|top| top.has_grown) {
                 return Ok(());
             }
@@ -131,49 +136,55 @@ impl Activation<'_> {
         if running.is_none() && vg.is_clustered() {
             Cluster::join()?.lock_lv(vg, lv, LvMode::Exclusive)?;
             if !replica::KeeperLock::is_running() {
-                crate::args::say::error(format_args!("WARNING: {}/{}: {UNKEPT}", vg.name, lv.name));
+                crate::args::say::error(format_args!("WARNING: {}/{}: {NO_KEEPER}", vg.name, lv.name));
             }
         }
-        // An earlier try to start has failed these gates. Their disks may be back.
-        for part in mirrored.parts().filter(|_| running.is_none()) {
-            if self.state_of(vg, part, None)? == State::Failed {
-                ["", BEHIND].iter().try_for_each(|suffix| work.remove(&(dm_uuid(vg, part) + suffix)))?;
+        if running.is_none() {
+            // An earlier try to start has failed these gates. Their disks may be back.
+            for part in mirrored.parts() {
+                if self.state_of(vg, part, None)? == State::Failed {
+                    remove_part(work, vg, part)?;
+                }
             }
         }
-        let known = Record::read(vg, lv, mirrored)?;
-        let is_up_to_date = |unfit: &[Option<Unfit>]| {
-            running.as_ref().map_or(Ok(false), |top| self.is_up_to_date(vg, lv, mirrored, (&known, unfit), top))
+
+        let record = Record::read(vg, lv, mirrored)?;
+        let is_up_to_date = |unfit: &[Option<Unfit>]| match &running {
+            Some(top) => self.is_up_to_date(vg, lv, mirrored, Known { record: &record, unfit }, top),
+            None => Ok(false),
         };
         if is_up_to_date(&[])? {
             return Ok(false);
         }
+
         // Wait for writes of a failed host that are still queued in a target, because the kernel reads the bitmaps
         // and the log only once. The volume's I/O continues meanwhile.
         let is_new = |part: &&Lv| self.state_of(vg, part, running.as_ref()).is_ok_and(|state| state == State::InReach);
         let is_slow = |part: &&Lv| running.is_none() && self.is_slow(vg, part);
         self.wait_for_late_writes(vg, mirrored.parts().filter(|part| is_new(part) && !is_slow(part)))?;
-        let usable = self.usable(vg, mirrored, (&known, &[]), running.as_ref())?;
+        let usable = self.usable(vg, mirrored, Known { record: &record, unfit: &[] }, running.as_ref())?;
         let enters = |(leg, usable): (&Leg<'_>, bool)| usable && leg.parts().all(|part| is_new(&part));
         let enter = Vec::from_iter(mirrored.legs.iter().zip(usable.iter().copied()).map(enters));
-        let mut unfit = self.unfit(vg, mirrored, known.mirror(), &enter, running.is_none());
-        self.note_waiting((vg, mirrored), known.mirror(), (&usable, &enter), &mut unfit);
+        let mut unfit = self.unfit(vg, mirrored, record.mirror(), &enter, running.is_none());
+        self.note_waiting(vg, mirrored, record.mirror(), &usable, &enter, &mut unfit);
         let fit =
             mirrored.legs.iter().zip(&unfit).filter(|(_, unfit)| unfit.is_none()).flat_map(|(leg, _)| leg.parts());
         self.wait_for_late_writes(vg, fit.chain(mirrored.log).filter(|part| is_new(part) && is_slow(part)))?;
         if unfit.iter().any(Option::is_some) && is_up_to_date(&unfit)? {
             return Ok(false);
         }
+
         if running.is_none() && vg.is_clustered() && working_uuid(self.mapper, vg, lv).at(&lv.name)?.is_some() {
             // The volume was linear until now. Create the parts' devices before the suspend, to keep the pause short.
             let (stack, parts) = (Stack::new(vg, self.mapper), mirrored.parts().filter(is_new));
             let layers: Vec<_> = parts.flat_map(|part| stack.part(part)).collect();
             work.build(vg, &layers, |layer| self.own(layer))?;
         }
-        self.stand_still(work, vg, layer, running.as_ref())?;
+        self.suspend_old_table(work, vg, layer, running.as_ref())?;
         self.swap_legs(work, vg, layer, mirrored, running.as_ref(), &unfit)
     }
 
-    /// Replaces the `former` table, which stands still. Returns whether a failed part was removed.
+    /// Replaces the `former` table, which is suspended. Returns whether a failed part was removed.
     fn swap_legs(
         &self,
         work: &mut Work<'_>,
@@ -193,28 +204,36 @@ impl Activation<'_> {
         if vg.is_clustered() && running.is_some() && (former.is_none() || self.accept_stale.is_some()) {
             counters.stop_others(None).at(&lv.name)?;
         }
-        let changes = (former.is_none() && self.accept_stale.is_none()).then(|| record.changes()).flatten();
-        let mut usable = self.usable(vg, mirrored, (&record, unfit), running.as_ref())?;
+        let changes = if former.is_none() && self.accept_stale.is_none() { record.changes() } else { None };
+
+        let mut usable = self.usable(vg, mirrored, Known { record: &record, unfit }, running.as_ref())?;
         if let Some(index) = self.last_resort(vg, mirrored, &record, running.as_ref())? {
             usable = (0..usable.len()).map(|other| other == index).collect();
             record.trust_only(index, "its disk failed");
         }
         let before = record.mirror().clone();
-        let failed = |stop: Stop| {
+        let undo_start = |stop: Stop| {
             let is_unused = running.is_none() || self.is_parked(lv).unwrap_or(false);
             let is_start = is_unused && mirrored.kind == Kind::Raid1 && self.accept_stale.is_none();
-            match is_start.then(|| self.give_back(vg, lv, mirrored, &before)) {
-                Some(Err(also)) => stop.then(also.message),
-                _ => stop,
+            if !is_start {
+                return stop;
+            }
+            match self.give_back(vg, lv, mirrored, &before) {
+                Ok(()) => stop,
+                Err(also) => stop.then(also.message),
             }
         };
         unfit::note(&mut record, unfit, &usable, self.accept_stale.is_some())?;
         let log = mirrored.log.filter(|log| !usable.contains(&false) && state(log).is_ok_and(State::is_usable));
-        let ((plan, kind), log) = match mirrored.kind {
-            Kind::Raid1 => (self.prepare_raid(vg, lv, mirrored, &mut record, usable, former).map_err(failed)?, None),
+        let (plan, kind, log) = match mirrored.kind {
+            Kind::Raid1 => {
+                let (plan, kind) =
+                    self.prepare_raid(vg, lv, mirrored, &mut record, usable, former).map_err(undo_start)?;
+                (plan, kind, None)
+            }
             Kind::Mirror => {
                 let (plan, log) = self.prepare_mirror(vg, mirrored, &mut record, &usable, log)?;
-                ((plan, Kind::Mirror), log)
+                (plan, Kind::Mirror, log)
             }
         };
 
@@ -222,12 +241,11 @@ impl Activation<'_> {
         let stack = Stack::new(vg, self.mapper);
         let mut layers = Vec::new();
         for part in &used {
-            let lines = stack.part(part);
             // The table of a running part stays as it is. vg-keeper may have replaced it while its disk is away.
             let stays = state(part)? == State::Running && self.length(&dm_uuid(vg, part))? == vg.sectors(part);
-            layers.extend(
-                lines.into_iter().map(|layer| if stays { Layer { table: Table::Part, ..layer } } else { layer }),
-            );
+            for layer in stack.part(part) {
+                layers.push(if stays { Layer { table: Table::Part, ..layer } } else { layer });
+            }
         }
         let write_mostly = self.write_mostly(vg, mirrored, &plan);
         let is_synced = self.has_equal_legs
@@ -236,8 +254,11 @@ impl Activation<'_> {
             && plan.legs.len() == mirrored.legs.len();
         let table = table(vg, lv, &Mirrored { kind, ..mirrored.clone() }, &plan, &write_mostly, log, is_synced);
         layers.push(Layer { table, is_forced: true, ..layer.clone() });
-        work.build(vg, &layers, |layer| self.own(layer)).map_err(failed)?;
-        if let Some(Err(error)) = changes.map(|map| counters.start(&map)) {
+        work.build(vg, &layers, |layer| self.own(layer)).map_err(undo_start)?;
+
+        if let Some(map) = changes
+            && let Err(error) = counters.start(&map)
+        {
             crate::args::say::error(format_args!("WARNING: The next backup reads all of {}: {error}", lv.name));
         }
         if plan.running != plan.loading
@@ -248,7 +269,7 @@ impl Activation<'_> {
         let mut has_failed = false;
         for part in mirrored.parts().filter(|part| used.iter().all(|other| other.id != part.id)) {
             has_failed |= state(part)? == State::Failed;
-            ["", BEHIND].iter().try_for_each(|suffix| work.remove(&(dm_uuid(vg, part) + suffix)))?;
+            remove_part(work, vg, part)?;
         }
         Ok(has_failed)
     }
@@ -265,25 +286,31 @@ impl Activation<'_> {
     pub fn hold_mirror(&self, lv: &Lv, needed: &[&Lv]) -> Result<()> {
         let vg = &*self.group.vg;
         let mut work = self.begin(vg, lv)?;
-        [self.front(vg, lv)?, legs_uuid(vg, lv)].iter().try_for_each(|uuid| work.pause(uuid, false))?;
+        work.pause(&self.front(vg, lv)?, false)?;
+        work.pause(&legs_uuid(vg, lv), false)?;
         let top = top(self.mapper, vg, lv)?;
-        needed.iter().try_for_each(|leg| match self.state_of(vg, leg, top.as_ref())? {
-            State::Running => Ok(()),
-            _ => Err(Stop::failed(format_args!("The leg {}/{} has just failed.", vg.name, leg.name))),
-        })
+        for leg in needed {
+            if self.state_of(vg, leg, top.as_ref())? != State::Running {
+                return Err(Stop::failed(format_args!("The leg {}/{} has just failed.", vg.name, leg.name)));
+            }
+        }
+        Ok(())
     }
 
     /// Whether a volume that is being converted from linear still maps its first leg directly, past the new mirror.
     pub(super) fn bypasses_legs(&self, vg: &Vg, lv: &Lv) -> Result<bool> {
         let legs = self.mapper.status(&legs_uuid(vg, lv)).at(&lv.name)?.filter(|info| info.live_table);
-        let working = working_uuid(self.mapper, vg, lv).at(&lv.name)?.filter(|_| vg.is_clustered());
+        let working = working_uuid(self.mapper, vg, lv).at(&lv.name)?;
+        if !vg.is_clustered() {
+            return Ok(false);
+        }
         let Some((legs, working)) = legs.zip(working) else { return Ok(false) };
         let table = self.mapper.table(&working).at(&lv.name)?;
         Ok(!table.iter().any(|target| target.params.split(' ').any(|word| word == numbers(&legs))))
     }
 
     /// Suspends the old table, so that it does not write superblocks, bitmaps or logs while the new table reads them.
-    fn stand_still(&self, work: &mut Work<'_>, vg: &Vg, layer: &Layer<'_>, running: Option<&Top>) -> Result<()> {
+    fn suspend_old_table(&self, work: &mut Work<'_>, vg: &Vg, layer: &Layer<'_>, running: Option<&Top>) -> Result<()> {
         // A volume that was linear until now still writes to its first leg alone. The resync would miss these writes.
         if running.is_none() && vg.is_clustered() {
             work.pause(&self.front(vg, layer.lv)?, false)?;
@@ -303,13 +330,17 @@ impl Activation<'_> {
 
     fn wait_for_late_writes<'l>(&self, vg: &Vg, parts: impl Iterator<Item = &'l Lv>) -> Result<()> {
         let devices = self.world.devices_of(vg);
-        let found = parts.filter(|_| vg.is_clustered()).flat_map(|part| disks(vg, part)).filter_map(|pv| devices[pv]);
+        if !vg.is_clustered() {
+            return Ok(());
+        }
+        let found = parts.flat_map(|part| disks(vg, part)).filter_map(|pv| devices[pv]);
         transport::late_writes::wait_for(found.map(|at| self.world.pvs[at].device.path.clone())).map_err(Stop::failed)
     }
 
     /// Whether the running table has the volume's length and exactly the usable legs.
     fn is_up_to_date(&self, vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, known: Known<'_>, top: &Top) -> Result<bool> {
-        let (uuid, (record, _)) = (legs_uuid(vg, lv), known);
+        let uuid = legs_uuid(vg, lv);
+        let record = known.record;
         let is_suspended = self.mapper.status(&uuid).at(&lv.name)?.is_some_and(|info| info.suspended);
         let mut is_same = !is_suspended && self.length(&uuid)? == vg.sectors(lv) && !record.is_outdated();
         is_same &= !top.has_grown;
@@ -334,16 +365,17 @@ impl Activation<'_> {
         &self,
         vg: &Vg,
         mirrored: &Mirrored<'_>,
-        (record, unfit): Known<'_>,
+        Known { record, unfit }: Known<'_>,
         top: Option<&Top>,
     ) -> Result<Vec<bool>> {
-        let is_usable = |(index, leg): (usize, &Leg<'_>)| {
+        let mut in_reach = Vec::new();
+        for (index, leg) in mirrored.legs.iter().enumerate() {
             let states = leg.parts().map(|part| self.state_of(vg, part, top)).collect::<Result<Vec<_>>>()?;
             let maps_former_disk = record.is_replaced(index) && states.contains(&State::Running);
             let is_fit = unfit.get(index).is_none_or(Option::is_none);
-            Ok(is_fit && !maps_former_disk && states.into_iter().all(State::is_usable))
-        };
-        Ok(record.mirror().usable(&mirrored.legs.iter().enumerate().map(is_usable).collect::<Result<Vec<_>>>()?))
+            in_reach.push(is_fit && !maps_former_disk && states.into_iter().all(State::is_usable));
+        }
+        Ok(record.mirror().usable(&in_reach))
     }
 
     pub(super) fn state_of(&self, vg: &Vg, part: &Lv, top: Option<&Top>) -> Result<State> {
@@ -364,13 +396,19 @@ impl Activation<'_> {
     /// Checks that this host can reach an in-sync leg of the volume.
     pub(super) fn check_in_reach(&self, vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>) -> Result<()> {
         let mut record = Record::read(vg, lv, mirrored)?;
-        let usable = self.usable(vg, mirrored, (&record, &[]), None)?;
+        let usable = self.usable(vg, mirrored, Known { record: &record, unfit: &[] }, None)?;
         record.choose(&usable, None).map(drop)
     }
 
     fn length(&self, uuid: &str) -> Result<u64> {
         Ok(self.mapper.table(uuid).at(uuid)?.iter().map(|target| target.length).sum())
     }
+}
+
+/// Removes the gate of a part, and the device behind it.
+fn remove_part(work: &Work<'_>, vg: &Vg, part: &Lv) -> Result<()> {
+    work.remove(&dm_uuid(vg, part))?;
+    work.remove(&(dm_uuid(vg, part) + BEHIND))
 }
 
 /// Builds the table for the legs of `plan`. Type `mirror` resyncs from the first of these legs.
@@ -400,13 +438,23 @@ fn table(
             let devices: Vec<_> = parts.map(|(index, part)| device(index, part)).collect();
             let mut settings: Vec<_> = rebuilt.iter().map(|index| format!("rebuild {index}")).collect();
             let is_whole = order.len() == legs.len() && !order.iter().any(|index| plan.running.is_old(*index));
-            let mark = if plan.grows { Some(GROWS) } else { is_whole.then_some(WHOLE) };
-            settings.extend(mark.filter(|_| vg.is_clustered()).map(String::from));
-            settings.extend((*max_rate > 0).then(|| format!("max_recovery_rate {max_rate}")));
+            if vg.is_clustered() {
+                if plan.grows {
+                    settings.push(GROWS.into());
+                } else if is_whole {
+                    settings.push(WHOLE.into());
+                }
+            }
+            if *max_rate > 0 {
+                settings.push(format!("max_recovery_rate {max_rate}"));
+            }
             settings.extend(write_mostly.iter().map(|index| format!("write_mostly {index}")));
             settings.push(format!("region_size {region_size}"));
+            // The number of words: the chunk size, two for each setting, and `nosync`.
             let count = 1 + 2 * settings.len() + usize::from(is_synced);
-            settings.extend(is_synced.then(|| "nosync".into()));
+            if is_synced {
+                settings.push("nosync".into());
+            }
             ("raid", format!("raid1 {count} 0 {} {} {}", settings.join(" "), legs.len(), devices.join(" ")))
         }
     };

@@ -13,6 +13,10 @@
 //! written    where a mirrored volume was written since its last backup
 //! settle     makes the kernel's devices agree with the layers
 //! intent     lets the next command finish the work of a killed command
+//! unfit      legs whose disks are there, but cannot be used now
+//! reads      keeps the reads of a mirror on this host
+//! gate       the device in which failed requests wait
+//! flush      lets a volume take flushes on every host
 //! patience   keeps a command from waiting at a gate for good
 //! kernel     device-mapper and udev
 //! ```
@@ -125,11 +129,14 @@ pub fn dm_uuid(vg: &Vg, lv: &Lv) -> String {
 /// The uuid of the device that has the volume's name. For a pool and its parts, this uuid has a suffix.
 #[must_use]
 pub fn own_uuid(vg: &Vg, lv: &Lv) -> String {
-    let suffix = match () {
-        () if lv.is_pool() => "-pool",
-        () if lv.name.ends_with("_tdata") => "-tdata",
-        () if lv.name.ends_with("_tmeta") => "-tmeta",
-        () => "",
+    let suffix = if lv.is_pool() {
+        "-pool"
+    } else if lv.name.ends_with("_tdata") {
+        "-tdata"
+    } else if lv.name.ends_with("_tmeta") {
+        "-tmeta"
+    } else {
+        ""
     };
     dm_uuid(vg, lv) + suffix
 }
@@ -154,7 +161,8 @@ pub fn device(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<Option<Info>>
 /// # Errors
 /// The kernel does not answer.
 pub fn working_uuid(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<Option<String>> {
-    for uuid in [dm_uuid(vg, lv) + if lv.is_pool() { TPOOL } else { replica::gate::BEHIND }, own_uuid(vg, lv)] {
+    let suffix = if lv.is_pool() { TPOOL } else { replica::gate::BEHIND };
+    for uuid in [dm_uuid(vg, lv) + suffix, own_uuid(vg, lv)] {
         if mapper.status(&uuid)?.is_some_and(|info| info.live_table) {
             return Ok(Some(uuid));
         }

@@ -14,9 +14,9 @@ use super::{Activation, Mapper, dm_uuid, flush, targets};
 use crate::args::stop::{Context, Result, Stop};
 
 /// Writes are counted in at most this many areas of a device. Each area costs the kernel about 100 bytes per CPU.
-const AREAS: u64 = 8192;
+const MAX_AREAS: u64 = 8192;
 /// The minimum size of a counted area, in sectors.
-const SMALLEST: u64 = 64;
+const SMALLEST_AREA: u64 = 64;
 
 impl Activation<'_> {
     /// The uuid of the device that maps the extents of `lv`. `None`: the volume has no device here.
@@ -115,7 +115,7 @@ impl<'a> Writes<'a> {
         // Delete the counters that a killed command may have left.
         writes.delete()?;
         let length = sectors.end - sectors.start;
-        let step = length.div_ceil(AREAS).next_power_of_two().max(SMALLEST);
+        let step = length.div_ceil(MAX_AREAS).next_power_of_two().max(SMALLEST_AREA);
         let create = format!("@stats_create {}+{length} {step} {}", sectors.start, writes.program);
         writes.region = writes.ask(&create)?.trim().to_owned();
         writes.seen = writes.read()?;

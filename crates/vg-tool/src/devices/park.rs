@@ -17,7 +17,13 @@ use crate::args::values::LvMode;
 use crate::cluster::legs::Record;
 use crate::devices::limits;
 
-/// Whether the next host must not go on with this table's resync. The line may be of an earlier table; that only costs time.
+/// The sector from which the next host can go on with this table's resync.
+fn resumable_sector(top: &Top) -> Option<u64> {
+    let reached = top.recovered()?;
+    if may_have_gap(top) { None } else { Some(reached) }
+}
+
+/// Whether the kernel's log says that the resync has skipped sectors. The line may be of an earlier table; that only costs time.
 fn may_have_gap(top: &Top) -> bool {
     let is_part = |gap: Gap| top.parts.keys().any(|numbers| numbers.ends_with(&format!(":{}", gap.source)));
     KernelLog::default().rest().any(|line| Gap::parse(&line).is_some_and(is_part))
@@ -31,8 +37,9 @@ impl Activation<'_> {
     pub fn park(&mut self, lv: &Lv) -> Result<()> {
         let vg = &*self.group.vg;
         let name = format!("{}/{}", vg.name, lv.name);
-        let Some(mirrored) = Mirrored::of(vg, lv).filter(|_| vg.is_clustered()) else {
-            return Err(Stop::failed(format_args!("Logical volume {name} is not mirrored in a clustered group.")));
+        let mirrored = match Mirrored::of(vg, lv) {
+            Some(mirrored) if vg.is_clustered() => mirrored,
+            _ => return Err(Stop::failed(format_args!("Logical volume {name} is not mirrored in a clustered group."))),
         };
         check_alone(vg, lv)?;
         // A domain must not migrate to a host where its requests would wait for ever.
@@ -44,6 +51,7 @@ impl Activation<'_> {
         if top(self.mapper, vg, lv)?.is_none() {
             self.check_in_reach(vg, lv, &mirrored)?;
         }
+
         let stack = Stack::new(vg, self.mapper);
         let parked = Table::Line(Top::parked(vg.sectors(lv), flush::sink().at(&name)?));
         let real = Layer { is_forced: true, read_only: Some(false), ..stack.inner(lv, LEGS, parked) };
@@ -54,15 +62,20 @@ impl Activation<'_> {
         // If the volume's own device exists, do not reload it: a reload would resume the device, and the parked table
         // below would fail its requests.
         let is_there = self.mapper.status(&layers[1].uuid).at(&name)?.is_some_and(|info| info.live_table);
-        let reached = top(self.mapper, vg, lv)?.and_then(|top| top.recovered().filter(|_| !may_have_gap(&top)));
+        let to_build = if is_there { &layers[..1] } else { &layers[..2] };
+        let reached = top(self.mapper, vg, lv)?.and_then(|top| resumable_sector(&top));
+
         work.pause(&front, false)?;
         self.shed_bits(&mut work, vg, lv)?;
         let written = Written::read(self.mapper, vg, lv);
-        work.build(vg, &layers[..if is_there { 1 } else { 2 }], |layer| self.own(layer))?;
+        work.build(vg, to_build, |layer| self.own(layer))?;
         self.mapper.suspend(&front, false).at(&name)?;
         work.prune(&possible(vg, lv), &layers)?;
         work.intent.end()?;
-        written.and_then(Written::store);
+
+        if let Some(written) = written {
+            written.store();
+        }
         if let Some(reached) = reached
             && let Ok(mut record) = Record::read(vg, lv, &mirrored)
         {
@@ -79,7 +92,10 @@ impl Activation<'_> {
     /// stays parked, even if the command that parked it was killed halfway.
     pub(super) fn claim_parked(&mut self, lv: &Lv) -> Result<()> {
         let vg = &*self.group.vg;
-        let (true, Some(cluster)) = (self.is_parked(lv)?, self.cluster.as_deref_mut()) else { return Ok(()) };
+        if !self.is_parked(lv)? {
+            return Ok(());
+        }
+        let Some(cluster) = self.cluster.as_deref_mut() else { return Ok(()) };
         let Err(stop) = cluster.lock_lv(vg, lv, LvMode::Exclusive) else { return Ok(()) };
         if self.mapper.status(&dm_uuid(vg, lv)).at(&lv.name)?.is_some_and(|info| info.live_table) {
             self.mapper.suspend(&self.front(vg, lv)?, false).at(&lv.name)?;

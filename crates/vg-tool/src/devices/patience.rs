@@ -20,10 +20,10 @@ use replica::gate::Gate;
 use replica::host_raid::{LEGS, maps_legs};
 
 /// How long a command waits for a gate. vg-keeper drops most copies sooner, and other hosts wait a minute for the lock.
-const PATIENCE: Duration = Duration::from_secs(15);
-const LOOK: Duration = Duration::from_millis(250);
+const GATE_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The threads do next to nothing, and their stacks may be locked in memory.
-const STACK: usize = 64 << 10;
+const STACK_SIZE: usize = 64 << 10;
 
 #[derive(Debug)]
 pub struct Patience {
@@ -39,8 +39,13 @@ pub struct Patience {
 
 impl Patience {
     pub fn new(control: Arc<Control>) -> Self {
-        let (stuck, waited, has_lost_leg, failed) = Default::default();
-        Self { control, stuck, waited, has_lost_leg, failed }
+        Self {
+            control,
+            stuck: RefCell::default(),
+            waited: RefCell::default(),
+            has_lost_leg: Cell::new(false),
+            failed: RefCell::default(),
+        }
     }
 
     pub fn is_waiting(&self, uuid: &str) -> bool {
@@ -50,8 +55,8 @@ impl Patience {
     /// Waits until no gate below the device has waiting requests.
     pub fn await_gates(&self, uuid: &str) -> io::Result<()> {
         while self.is_waiting(uuid) {
-            self.spend(LOOK)?;
-            thread::sleep(LOOK);
+            self.spend(POLL_INTERVAL)?;
+            thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }
@@ -66,13 +71,18 @@ impl Patience {
             let has_failed = Cell::new(false);
             let result = self.call_while(uuid, call, || {
                 let failed = self.fail_legs(&info.name, &[])?;
-                has_failed.set(!failed.is_empty() || has_failed.get());
+                if !failed.is_empty() {
+                    has_failed.set(true);
+                }
                 self.failed.borrow_mut().extend(failed);
                 self.wait_for_group(uuid)
             });
-            self.has_lost_leg.set(self.has_lost_leg.get() || has_failed.get());
-            // The table must not run: it would do without a leg that the cluster counts as in sync.
-            return if has_failed.get() { Err(io::Error::other("the disk of a leg has just failed")) } else { result };
+            if has_failed.get() {
+                // The table must not run: it would do without a leg that the cluster counts as in sync.
+                self.has_lost_leg.set(true);
+                return Err(io::Error::other("the disk of a leg has just failed"));
+            }
+            return result;
         }
         self.call_while(uuid, call, || self.wait_for_group(uuid))
     }
@@ -98,14 +108,18 @@ impl Patience {
             let is_mirror = maps_legs(&self.control.table(By::Uuid(uuid), false)?);
             let below = if is_mirror { Gate::below(&self.control, uuid) } else { Vec::new() };
             return self.call_while(uuid, remove, || {
-                self.fail_legs(&info.name, &below).and_then(|_| self.wait_for_group(uuid))
+                self.fail_legs(&info.name, &below)?;
+                self.wait_for_group(uuid)
             });
         }
         // If a command was killed in that removal, the mirror has no name any more, and still keeps its legs open.
-        if let Some((vg, lv)) = mirror_of(&info.name).filter(|_| info.open_count > 0)
-            && self.control.status(By::Name(&(dm_name(&vg, &lv) + LEGS)))?.is_none()
+        if info.open_count > 0
+            && let Some((vg, lv)) = mirror_of(&info.name)
         {
-            self.fail_legs(&(dm_name(&vg, &lv) + LEGS), &[])?;
+            let legs = dm_name(&vg, &lv) + LEGS;
+            if self.control.status(By::Name(&legs))?.is_none() {
+                self.fail_legs(&legs, &[])?;
+            }
         }
         self.call(uuid, remove)
     }
@@ -126,11 +140,11 @@ impl Patience {
         Ok(failed.into_iter().map(|gate| gate.id).collect())
     }
 
-    /// Spends patience if any gate of the device's group waits. A table that is only being loaded has nothing below it yet.
+    /// Counts the time against [`GATE_TIMEOUT`] if any gate of the device's group waits. A table that is only being loaded has nothing below it yet.
     fn wait_for_group(&self, uuid: &str) -> io::Result<()> {
         // The first 36 characters of a uuid are the same in a group.
         let is_waiting = |gate: &Gate| gate.is_waiting() && uuid.get(4..36) == gate.id.get(..32);
-        if Gate::all(&self.control)?.iter().any(is_waiting) { self.spend(LOOK) } else { Ok(()) }
+        if Gate::all(&self.control)?.iter().any(is_waiting) { self.spend(POLL_INTERVAL) } else { Ok(()) }
     }
 
     /// Makes a call in a thread, and calls `meanwhile` again and again until the call has ended or that fails.
@@ -141,24 +155,28 @@ impl Patience {
         meanwhile: impl Fn() -> io::Result<()>,
     ) -> io::Result<T> {
         if self.stuck.borrow().iter().any(|stuck| stuck == uuid) {
-            return Err(waits());
+            return Err(timeout_error());
         }
-        let ((done, result), control, own) = (mpsc::channel(), Arc::clone(&self.control), uuid.to_owned());
-        thread::Builder::new().stack_size(STACK).spawn(move || {
+        let (sender, receiver) = mpsc::channel();
+        let control = Arc::clone(&self.control);
+        let own_uuid = uuid.to_owned();
+        thread::Builder::new().stack_size(STACK_SIZE).spawn(move || {
             // The group's locks are open files. Without this they would last as long as the call, even after a kill.
             let _ = nines_sys::fds::keep_only(control.as_fd());
-            drop(done.send(call(&control, By::Uuid(&own))));
+            let result = call(&control, By::Uuid(&own_uuid));
+            // The send fails if the command has left this thread behind.
+            let _ = sender.send(result);
         })?;
         let began = Instant::now();
         loop {
-            match result.recv_timeout(LOOK) {
+            match receiver.recv_timeout(POLL_INTERVAL) {
                 Ok(result) => return result,
                 Err(RecvTimeoutError::Disconnected) => {
                     return Err(io::Error::other("internal error: a device-mapper call has crashed"));
                 }
                 // A call that is merely slow is not blamed for the time that others have waited.
                 Err(RecvTimeoutError::Timeout) => match meanwhile() {
-                    Err(error) if began.elapsed() >= PATIENCE / 3 => {
+                    Err(error) if began.elapsed() >= GATE_TIMEOUT / 3 => {
                         self.stuck.borrow_mut().push(uuid.to_owned());
                         return Err(error);
                     }
@@ -171,7 +189,7 @@ impl Patience {
     fn spend(&self, time: Duration) -> io::Result<()> {
         let mut waited = self.waited.borrow_mut();
         *waited += time;
-        if *waited < PATIENCE { Ok(()) } else { Err(waits()) }
+        if *waited < GATE_TIMEOUT { Ok(()) } else { Err(timeout_error()) }
     }
 }
 
@@ -179,10 +197,14 @@ impl Patience {
 fn mirror_of(name: &str) -> Option<(String, String)> {
     let (vg, lv) = split_dm_name(name)?;
     let part = format!("{vg}/{lv}");
-    let (_, whole) = Some(whole_name(&part)).filter(|whole| *whole != part)?.split_once('/')?;
+    let whole = whole_name(&part);
+    if whole == part {
+        return None;
+    }
+    let (_, whole) = whole.split_once('/')?;
     Some((vg, whole.to_owned()))
 }
 
-fn waits() -> io::Error {
+fn timeout_error() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "its requests wait for a disk that has failed; see cluster-stat")
 }

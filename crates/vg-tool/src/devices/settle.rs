@@ -18,8 +18,8 @@ use super::{Mapper, Nodes, gate};
 use crate::args::stop::{Context, Result, Stop};
 
 /// How long a removal retries while another program, such as vg-keeper or udev, has a hidden device open.
-const OPEN: Duration = Duration::from_secs(5);
-const RETRY: Duration = Duration::from_millis(50);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A change of the devices of one family.
 pub struct Work<'a> {
@@ -58,8 +58,12 @@ impl Work<'_> {
                 Table::Extents | Table::Mirror | Table::Part => own.extents,
                 Table::Gate(length) => vec![replica::gate::table(*length, last)],
                 Table::Line(target) => {
-                    let word = |word| numbers.get(word).map_or(word, String::as_str);
-                    let params = target.params.split(' ').map(word).collect::<Vec<_>>().join(" ");
+                    let params = target
+                        .params
+                        .split(' ')
+                        .map(|word| numbers.get(word).map_or(word, String::as_str))
+                        .collect::<Vec<_>>()
+                        .join(" ");
                     vec![Target { params, ..target.clone() }]
                 }
             };
@@ -129,14 +133,20 @@ impl Work<'_> {
     }
 
     fn is_current(&self, layer: &Layer<'_>, targets: &[Target]) -> std::io::Result<bool> {
-        if layer.is_forced || matches!(layer.table, Table::Mirror | Table::Part) {
-            return Ok(!layer.is_forced);
+        if layer.is_forced {
+            return Ok(false);
+        }
+        if matches!(layer.table, Table::Mirror | Table::Part) {
+            return Ok(true);
         }
         let live = self.mapper.table(&layer.uuid)?;
-        if let (Table::Gate(length), true) = (&layer.table, gate::is_one(&live)) {
+        if let Table::Gate(length) = &layer.table
+            && gate::is_one(&live)
+        {
             return gate::stays(self.mapper, &layer.uuid, &live, *length);
         }
-        if let (Table::Line(target), true) = (&layer.table, layer.follows)
+        if let Table::Line(target) = &layer.table
+            && layer.follows
             && self.intent.devices(Fact::Reloaded).iter().any(|uuid| target.params.split(' ').any(|word| word == uuid))
         {
             return Ok(false);
@@ -170,10 +180,12 @@ impl Work<'_> {
     /// Resumes the devices that are still suspended, each with its previous table.
     pub fn release(&self) {
         for uuid in self.intent.devices(Fact::Paused) {
-            if let Ok(Some(info)) = self.mapper.status(&uuid)
-                && info.suspended
-                && let Err(error) = self.mapper.clear(&uuid).and_then(|()| self.mapper.resume(&uuid, is_own(&info)))
-            {
+            let Ok(Some(info)) = self.mapper.status(&uuid) else { continue };
+            if !info.suspended {
+                continue;
+            }
+            let resumed = self.mapper.clear(&uuid).and_then(|()| self.mapper.resume(&uuid, is_own(&info)));
+            if let Err(error) = resumed {
                 crate::args::say::error(format_args!("WARNING: {} stays suspended: {error}", info.name));
             }
         }
@@ -202,10 +214,11 @@ impl Work<'_> {
         let Some(info) = self.mapper.status(uuid).at(uuid)? else { return Ok(()) };
         // Remove the names first. If they outlived the device, they would point to the next device with its number.
         self.remove_names(&info).at(&info.name)?;
-        let polling = Polling::new(if is_own(&info) { Duration::ZERO } else { OPEN }, RETRY);
+        let polling = Polling::new(if is_own(&info) { Duration::ZERO } else { CLOSE_TIMEOUT }, RETRY_DELAY);
         loop {
             let Err(error) = self.mapper.remove(uuid, is_own(&info)) else {
-                return mapped::release(uuid).and_then(|()| self.mapper.note_disks(uuid, &Disks::new())).at(&info.name);
+                mapped::release(uuid).at(&info.name)?;
+                return self.mapper.note_disks(uuid, &Disks::new()).at(&info.name);
             };
             let is_busy = error.raw_os_error() == Some(Errno::EBUSY as i32);
             if is_busy && polling.again() {
@@ -220,7 +233,7 @@ impl Work<'_> {
     }
 
     fn add_names(&self, info: &Info, is_public: bool) -> std::io::Result<()> {
-        match split_dm_name(&info.name).filter(|_| has_path(info)) {
+        match path_of(info) {
             Some((vg, lv)) if is_public => return self.nodes.add(&vg, &lv, info.major, info.minor),
             Some((vg, lv)) => self.nodes.remove_path(&vg, &lv)?,
             None => {}
@@ -229,7 +242,7 @@ impl Work<'_> {
     }
 
     fn remove_names(&self, info: &Info) -> std::io::Result<()> {
-        match split_dm_name(&info.name).filter(|_| has_path(info)) {
+        match path_of(info) {
             Some((vg, lv)) => self.nodes.remove(&vg, &lv),
             None => self.nodes.remove_mapper(&info.name),
         }
@@ -243,7 +256,13 @@ fn is_own(info: &Info) -> bool {
 
 /// Whether the device may have the name `/dev/VG/LV`. A part of a pool has it while it is active by itself.
 fn has_path(info: &Info) -> bool {
-    is_own(info) || info.read_only && (info.uuid.ends_with("-tmeta") || info.uuid.ends_with("-tdata"))
+    let is_pool_part = info.uuid.ends_with("-tmeta") || info.uuid.ends_with("-tdata");
+    is_own(info) || (is_pool_part && info.read_only)
+}
+
+/// The group and the volume in the device's name `/dev/VG/LV`, if it may have one.
+fn path_of(info: &Info) -> Option<(String, String)> {
+    if has_path(info) { split_dm_name(&info.name) } else { None }
 }
 
 /// The volumes of a family that are active on this host, without hidden parts such as legs.

@@ -38,7 +38,7 @@ impl<'a> Stack<'a> {
         // Only the snapshot that gets a new gate also gets gates in its lower layers. Other snapshots may become
         // invalid when their disks fail, so that the origin need not wait for them.
         let gated = self.new_gate.map(|gated| gated.id);
-        let is_gated = |it: &Snapshot<'_>| gated == Some(it.store.id) || it.is_merging && gated == Some(lv.id);
+        let is_gated = |it: &Snapshot<'_>| gated == Some(it.store.id) || (it.is_merging && gated == Some(lv.id));
         self.push_below(real, snapshots.iter().any(is_gated))?;
         if snapshots.is_empty() {
             return Ok(self.own(lv, Table::line(vg.sectors(lv), "linear", format!("{below} 0"))));
@@ -113,9 +113,10 @@ impl Activation<'_> {
         for Snapshot { store, .. } in vg.snapshots_of(origin) {
             let usage =
                 working_uuid(self.mapper, vg, store).ok().flatten().and_then(|it| self.mapper.usage(&it).ok()?);
-            if usage == Some(Usage::Invalid)
-                && let Err(stop) = invalidate_on_disk(self.world, vg, store)
-            {
+            if usage != Some(Usage::Invalid) {
+                continue;
+            }
+            if let Err(stop) = invalidate_on_disk(self.world, vg, store) {
                 let (name, why) = (format!("{}/{}", vg.name, store.name), stop.message);
                 crate::args::say::error(format_args!(
                     "WARNING: Remove the snapshot {name}. It is invalid, but cannot be marked so on its disk: {why}"

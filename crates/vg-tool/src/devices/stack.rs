@@ -90,7 +90,9 @@ impl<'a> Stack<'a> {
         }
         self.depth += 1;
         match self.vg.snapshot(lv) {
-            Some(snapshot) => drop(self.volume(snapshot.origin)?),
+            Some(snapshot) => {
+                self.volume(snapshot.origin)?;
+            }
             None => {
                 let table = self.table(lv)?;
                 let own = self.with_snapshots(lv, table)?;
@@ -207,13 +209,19 @@ fn add_possible<'a>(vg: &'a Vg, lv: &'a Lv, seen: &mut Vec<&'a str>, uuids: &mut
     }
     seen.push(&lv.name);
     let inner = |lv, suffix| dm_uuid(vg, lv) + suffix;
-    vg.parts(lv).into_iter().for_each(|part| add_possible(vg, part, seen, uuids));
+    for part in vg.parts(lv) {
+        add_possible(vg, part, seen, uuids);
+    }
     if lv.is_pool() {
         uuids.extend([inner(lv, TPOOL), own_uuid(vg, lv)]);
-        return vg.thin_volumes(lv).into_iter().for_each(|thin| add_possible(vg, thin, seen, uuids));
+        for thin in vg.thin_volumes(lv) {
+            add_possible(vg, thin, seen, uuids);
+        }
+        return;
     }
     if vg.whole(lv).is_some_and(Lv::is_pool) {
-        return uuids.extend([own_uuid(vg, lv) + BEHIND, own_uuid(vg, lv)]);
+        uuids.extend([own_uuid(vg, lv) + BEHIND, own_uuid(vg, lv)]);
+        return;
     }
     uuids.extend([inner(lv, REAL) + BEHIND, inner(lv, REAL)]);
     // The origin comes last, so it is removed first: a write to it without its snapshots would corrupt them.

@@ -45,10 +45,10 @@ pub fn targets(
                     vg.name, lv.name, area.on
                 )));
             };
-            let Some(device) = group.devices[index].filter(|_| !missing.contains(&index)) else {
-                return Err(partial(vg, lv));
+            let device = match group.devices[index] {
+                Some(device) if !missing.contains(&index) => &world.pvs[device].device,
+                _ => return Err(partial(vg, lv)),
             };
-            let device = &world.pvs[device].device;
             if device.has_lost_its_numbers() {
                 return Err(Stop::failed(format_args!("{} has failed during this command. Try again.", device.name())));
             }
@@ -67,10 +67,11 @@ pub fn targets(
             needs_sink = needs_sink && !has_write_cache(device);
             cuts_zeros |= device.most_zeros().is_some();
         }
-        let sink = needs_sink
-            .then(&sink)
-            .transpose()
-            .at(format_args!("{}/{}: cannot make the helper device for its flushes", vg.name, lv.name))?;
+        let sink = if needs_sink {
+            Some(sink().at(format_args!("{}/{}: cannot make the helper device for its flushes", vg.name, lv.name))?)
+        } else {
+            None
+        };
         let sectors = u64::from(segment.start) * size..(u64::from(segment.start) + u64::from(segment.count)) * size;
         targets.extend(lines(sectors, &places, stripe_size.unwrap_or_default(), sink, cuts_zeros));
     }
@@ -111,9 +112,10 @@ pub(super) fn lines(
     // The target `striped` can do neither. But a single `delay` line decides for the whole device, so the first chunk of
     // each stripe gets one.
     let skipped = if sink.is_some() || cuts_zeros { chunk } else { 0 };
-    let first_row = (0..).zip(places).filter(|_| skipped > 0);
-    let mut lines: Vec<_> =
-        first_row.map(|(index, place)| plain(sectors.start + index * chunk, chunk, place)).collect();
+    let mut lines = Vec::new();
+    if skipped > 0 {
+        lines.extend((0..).zip(places).map(|(index, place)| plain(sectors.start + index * chunk, chunk, place)));
+    }
     let start = sectors.start + skipped * places.len() as u64;
     if start < sectors.end {
         let rest: Vec<_> = places.iter().map(|(device, first)| format!("{device} {}", first + skipped)).collect();

@@ -17,7 +17,7 @@ use crate::args::say::error;
 use crate::args::stop::{Context, Result, Stop};
 
 /// The timeout for `thin_check`. The group stays locked while it runs.
-const PATIENCE: Duration = Duration::from_secs(30 * 60);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 impl Activation<'_> {
     /// If `layers` start a thin pool, creates the pool's lower devices and runs `thin_check` on its metadata.
@@ -39,7 +39,7 @@ impl Activation<'_> {
         let options = self.conf.list("global", "thin_check_options").unwrap_or_else(|| vec!["-q"]);
         let mut command = Command::new(program);
         command.args(options.into_iter().filter(|option| !option.is_empty())).arg(&path);
-        let cause = match nines_sys::child::output(&mut command, 0, PATIENCE) {
+        let cause = match nines_sys::child::output(&mut command, 0, CHECK_TIMEOUT) {
             Ok(Some((status, _))) if status.success() => return Ok(()),
             Ok(Some((status, _))) => status.to_string(),
             Ok(None) => "timed out".into(),

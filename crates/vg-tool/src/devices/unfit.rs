@@ -1,6 +1,8 @@
 //! Legs whose disks are there, and that a table of a clustered `raid1` volume must do without all the same: the disk cannot
 //! be written, or is so slow that it would hold a start up, or the leg's long resync has to wait for its turn.
 
+use std::cell::LazyCell;
+
 use lvm2_edit::disks;
 use lvm2_format::mirrored::{Kind, Leg, Mirrored};
 use lvm2_format::{Lv, Vg};
@@ -19,9 +21,9 @@ use crate::cluster::unwritable;
 use crate::disks::scan::Found;
 
 /// Seconds until vg-keeper tries a slow leg again.
-const REST: u64 = 60;
+const SLOW_LEG_REST_SECONDS: u64 = 60;
 /// A resync by the bitmap is long from this many bytes on: ten seconds at 1 Gbit/s.
-const LONG: u64 = 1 << 30;
+const LONG_RESYNC_BYTES: u64 = 1 << 30;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unfit {
@@ -49,7 +51,9 @@ impl Activation<'_> {
         let (slow, quick): (Vec<_>, Vec<_>) =
             entering.partition(|index| is_start && legs[*index].parts().any(|part| self.is_slow(vg, part)));
         let mut unfit = vec![None; legs.len()];
-        quick.iter().for_each(|index| unfit[*index] = self.try_leg(vg, &legs[*index]));
+        for &index in &quick {
+            unfit[index] = self.try_leg(vg, &legs[index]);
+        }
         let has_source = quick.iter().any(|index| unfit[*index].is_none() && known.legs[*index].copy.is_in_sync());
         for index in slow {
             unfit[index] = self.recorded(vg, &legs[index]).or(has_source.then_some(Unfit::Slow));
@@ -61,9 +65,11 @@ impl Activation<'_> {
     /// A new leg has its turn from the command that has made it, and a resync that has begun on another host keeps its own.
     pub(super) fn note_waiting(
         &self,
-        (vg, mirrored): (&Vg, &Mirrored<'_>),
+        vg: &Vg,
+        mirrored: &Mirrored<'_>,
         known: &Mirror,
-        (usable, enter): (&[bool], &[bool]),
+        usable: &[bool],
+        enter: &[bool],
         unfit: &mut [Option<Unfit>],
     ) {
         let fit = Vec::from_iter((0..unfit.len()).filter(|index| usable[*index] && unfit[*index].is_none()));
@@ -82,7 +88,10 @@ impl Activation<'_> {
         }
         let sectors = vg.sectors(mirrored.legs[0].image);
         let read = |index: usize| {
-            let part = mirrored.legs[index].meta.filter(|_| fit.contains(&index))?;
+            if !fit.contains(&index) {
+                return None;
+            }
+            let part = mirrored.legs[index].meta?;
             read_start_on_disk(self.world, vg, part, Meta::length_for(sectors, mirrored.region_size)).ok()
         };
         let starts = Vec::from_iter((0..unfit.len()).map(|index| read(index).unwrap_or_default()));
@@ -91,12 +100,12 @@ impl Activation<'_> {
         // volume that has never run as a mirror, and that needs all its legs.
         let plan = plan(known, &Parts { legs: &fit, metas: &metas, is_running: false, sectors, now: now() });
         let Some((source, _)) = plan.source else { return };
-        let mut is_full = None;
+        let is_full = LazyCell::new(|| self.resyncs() >= RESYNCS);
         for index in fit.iter().filter(|index| may_wait(index) && plan.running.is_old(**index)) {
             let mut merged = starts[source].clone();
             Meta::merge(&mut merged, &starts[*index], sectors);
-            let is_long = plan.running.legs[*index].rebuild || Meta::dirty_bytes(&merged, sectors) >= LONG;
-            if is_long && *is_full.get_or_insert_with(|| self.resyncs() >= RESYNCS) {
+            let is_long = plan.running.legs[*index].rebuild || Meta::dirty_bytes(&merged, sectors) >= LONG_RESYNC_BYTES;
+            if is_long && *is_full {
                 let name = &mirrored.legs[*index].image.name;
                 error(format_args!("WARNING: {}/{name}: its resync begins when another one has ended.", vg.name));
                 waiting::tell(&vg.name, whole_name(name));
@@ -146,10 +155,16 @@ impl Activation<'_> {
             error(format_args!("WARNING: {}/{}: this leg is left out: {}", vg.name, part.name, stop.message));
             doubtful.extend(own);
         }
-        let is_unwritable = doubtful.into_iter().any(|disk| unwritable::is_it(vg, disk));
+        let is_unwritable = doubtful.into_iter().any(|disk| unwritable::probe(vg, disk));
         // The kernel also writes the bitmap, which lies behind that block.
         let has_failed = written.is_err() || leg.parts().any(|part| self.mapper.has_failed_a_start(&vg.id_of(part)));
-        is_unwritable.then_some(Unfit::Unwritable).or(has_failed.then_some(Unfit::Failing))
+        if is_unwritable {
+            Some(Unfit::Unwritable)
+        } else if has_failed {
+            Some(Unfit::Failing)
+        } else {
+            None
+        }
     }
 
     /// A start has failed before the volume got any request. If that is because its source has just failed, a leg that was
@@ -159,8 +174,11 @@ impl Activation<'_> {
         let former = (0..before.legs.len()).filter(|index| before.legs[*index].copy.is_in_sync());
         let (others, sources): (Vec<_>, Vec<_>) = former.partition(|index| record.mirror().is_old(*index));
         let works = |index: &usize| self.try_leg(vg, &mirrored.legs[*index]).is_none();
-        let Some(heir) = others.into_iter().find(works).filter(|_| !sources.iter().any(works)) else { return Ok(()) };
-        record.trust_only(heir, "its disk failed at a start");
+        let Some(successor) = others.into_iter().find(works) else { return Ok(()) };
+        if sources.iter().any(works) {
+            return Ok(());
+        }
+        record.trust_only(successor, "its disk failed at a start");
         record.put()
     }
 }
@@ -172,14 +190,15 @@ impl Activation<'_> {
 pub fn note(record: &mut Record<'_>, unfit: &[Option<Unfit>], usable: &[bool], accepts_stale: bool) -> Result<()> {
     let legs = record.legs_mut();
     let has_source = legs.iter().zip(usable).any(|(leg, usable)| *usable && leg.copy.is_in_sync());
-    for (leg, unfit) in legs.iter_mut().zip(unfit).filter_map(|(leg, unfit)| Some((leg, (*unfit)?))) {
+    for (leg, unfit) in legs.iter_mut().zip(unfit) {
+        let Some(unfit) = unfit else { continue };
         match unfit {
             Unfit::Unwritable if has_source => leg.mark(false, now(), UNWRITABLE),
             Unfit::Waiting if leg.copy.is_in_sync() => {
                 leg.mark(false, now(), "its resync after a crash waits for its turn");
             }
             Unfit::Slow if has_source => {
-                leg.copy.mark(State::Slow { until: now() + REST }, now(), SLOW);
+                leg.copy.mark(State::Slow { until: now() + SLOW_LEG_REST_SECONDS }, now(), SLOW);
                 leg.rests |= leg.copy.state.is_slow();
             }
             Unfit::Unwritable if leg.copy.is_in_sync() && !accepts_stale => {

@@ -110,7 +110,6 @@ fn place<'a>(world: &'a World, vg: &Vg, lv: &Lv, segment: &Segment) -> Result<(&
 pub fn wipe_signatures(path: &Path, what: &str, search: Search, yes: bool, say: Say) -> Result<()> {
     let disk = Disk::open(path, true, false).at(path.display())?;
     let name = path.display();
-    let mut left = 0;
     let mut there = find(&disk.read(0, REACH).at(&name)?);
     for last in at_end(disk.size()) {
         if disk.read(last.offset, last.magic.len() as u64).at(&name)? == last.magic {
@@ -123,6 +122,7 @@ pub fn wipe_signatures(path: &Path, what: &str, search: Search, yes: bool, say: 
         Search::Common => common,
         Search::All => foreign::with_others(path, common)?.into_iter().filter(|it| it.name != "LVM2_member").collect(),
     };
+    let mut left = 0;
     for found in marks {
         let text = format!("{} signature detected on {name} at offset {}", found.name, found.offset);
         if !yes && !ask(format_args!("WARNING: {text}. Wipe it?")) {

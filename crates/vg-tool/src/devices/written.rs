@@ -38,8 +38,12 @@ impl Written {
     /// Nothing may write to the volume any more. The counters of a parked volume lack the writes of other hosts.
     pub fn read(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> Option<Self> {
         let (counters, id) = (counters(mapper, vg, lv), vg.id_of(lv));
-        (vg.is_clustered() && lv.kind() == "raid1" && counters.exist()).then_some(())?;
-        top(mapper, vg, lv).ok()?.filter(|top| !top.is_parked)?;
+        if !vg.is_clustered() || lv.kind() != "raid1" || !counters.exist() {
+            return None;
+        }
+        if top(mapper, vg, lv).ok()??.is_parked {
+            return None;
+        }
         let mut client = Client::connect(None).ok()?;
         let map = counters.add_to(Map::get(&mut client, &id, false)?)?;
         Some(Self { client, id, map })
@@ -47,8 +51,9 @@ impl Written {
 
     /// Call this when the table with the legs is gone, so that any further write needs a new revision of their record.
     /// This host must still have the volume's lock.
-    pub fn store(mut self) -> Option<()> {
-        self.map.closed = Stored::get(&mut self.client, &self.id).ok()?.revision;
-        Map::put(&mut self.client, &self.id, Some(&self.map)).ok()
+    pub fn store(mut self) {
+        let Ok(stored) = Stored::get(&mut self.client, &self.id) else { return };
+        self.map.closed = stored.revision;
+        let _ = Map::put(&mut self.client, &self.id, Some(&self.map));
     }
 }

@@ -56,7 +56,9 @@ pub fn files(dir: &Path, vg: &str) -> Vec<(u64, PathBuf)> {
             let name = entry.ok()?.file_name().into_string().ok()?;
             let rest = name.strip_prefix(vg)?.strip_prefix('_')?.strip_suffix(".vg")?;
             let (index, unique) = rest.split_once('-')?;
-            unique.bytes().all(|byte| byte.is_ascii_digit()).then_some(())?;
+            if !unique.bytes().all(|byte| byte.is_ascii_digit()) {
+                return None;
+            }
             Some((index.parse().ok()?, dir.join(&name)))
         })
         .collect();
@@ -75,7 +77,8 @@ fn expire(conf: &Conf, kept: &mut Vec<(u64, PathBuf)>, room: u64) {
     for (newer, (_, path)) in (1..).zip(kept.drain(..).rev()) {
         let Ok(file) = fs::metadata(&path) else { continue };
         bytes += file.len();
-        if newer >= min && (bytes > room || file.modified().ok().zip(limit).is_some_and(|(made, limit)| made < limit)) {
+        let is_expired = file.modified().ok().zip(limit).is_some_and(|(made, limit)| made < limit);
+        if newer >= min && (bytes > room || is_expired) {
             let _ = fs::remove_file(&path);
         }
     }

@@ -10,7 +10,7 @@ use crate::disks::groups::{Group, World};
 use crate::disks::scan::Found;
 
 /// The largest metadata area that is searched for former texts, in bytes. It is read into memory.
-const LARGEST: u64 = 256 << 20;
+const LARGEST_AREA: u64 = 256 << 20;
 
 /// Counts the group's disks as missing if they are free now, or belong to another group.
 pub fn give_up_lost(group: &mut Group, pvs: &[Found]) {
@@ -48,20 +48,29 @@ fn was_released(pv: &Found) -> bool {
 /// Whether a released disk is older than `vg`: it has joined the group again, and then got an earlier image of itself.
 /// Its areas still have the texts from before its release. A disk that has left after `vg` has that text or a later one.
 fn is_rolled_back(pv: &Found, vg: &Vg) -> bool {
-    let newest = || {
-        let (disk, mut newest) = (Disk::open(&pv.device.path, false, false).ok()?, None);
-        for region in &pv.label.metadata {
-            let area = disk.read(region.offset, Some(region.size).filter(|size| *size <= LARGEST)?).ok()?;
-            for text in salvage::texts(area.get(SECTOR..)?) {
-                // The numbers of another group do not tell what came first.
-                newest = newest.max(Some((text.id == vg.id).then_some(text.seqno)?));
-            }
-        }
-        newest
-    };
     // An ignored area has missed the texts that the other disks got.
     !pv.areas.iter().filter_map(|area| area.header).any(|header| header.is_ignored())
-        && newest().is_some_and(|seqno| seqno < vg.seqno)
+        && newest_former_seqno(pv, vg).is_some_and(|seqno| seqno < vg.seqno)
+}
+
+/// The highest sequence number among the texts that are left on a disk. `None` if one of them is not of `vg`, because the
+/// numbers of another group do not tell what came first.
+fn newest_former_seqno(pv: &Found, vg: &Vg) -> Option<u32> {
+    let disk = Disk::open(&pv.device.path, false, false).ok()?;
+    let mut newest = None;
+    for region in &pv.label.metadata {
+        if region.size > LARGEST_AREA {
+            return None;
+        }
+        let area = disk.read(region.offset, region.size).ok()?;
+        for text in salvage::texts(area.get(SECTOR..)?) {
+            if text.id != vg.id {
+                return None;
+            }
+            newest = newest.max(Some(text.seqno));
+        }
+    }
+    newest
 }
 
 /// Checks that no other group lists a disk of this group. If the disk has no metadata, its owner cannot be determined.

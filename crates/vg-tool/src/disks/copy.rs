@@ -85,8 +85,10 @@ pub fn copy(from: &Side, to: &Side, zeros: Zeros, progress: &Progress) -> Result
     let next = || Some(next.fetch_add(BLOCK as u64, Relaxed)).filter(|offset| *offset < size);
     in_parallel(THREADS, BLOCK, next, |offset, memory| {
         let block = &mut memory[..usize::try_from(size - offset).map_or(BLOCK, |left| left.min(BLOCK))];
-        data.fetch_add(copy_block(from, to, zeros, offset, block)?, Relaxed);
-        progress.show(done.fetch_add(block.len() as u64, Relaxed) + block.len() as u64);
+        let not_zeros = copy_block(from, to, zeros, offset, block)?;
+        data.fetch_add(not_zeros, Relaxed);
+        let before = done.fetch_add(block.len() as u64, Relaxed);
+        progress.show(before + block.len() as u64);
         Ok(())
     })?;
     // The target is longer if its group has larger extents.
@@ -109,8 +111,14 @@ pub fn in_parallel<B>(
     let has_failed = AtomicBool::new(false);
     let work = || {
         let mut memory = Aligned::new(0, length);
-        while let Some(block) = next().filter(|_| !has_failed.load(Relaxed)) {
-            copy(block, &mut memory).inspect_err(|_| has_failed.store(true, Relaxed))?;
+        while let Some(block) = next() {
+            if has_failed.load(Relaxed) {
+                break;
+            }
+            if let Err(stop) = copy(block, &mut memory) {
+                has_failed.store(true, Relaxed);
+                return Err(stop);
+            }
         }
         Ok(())
     };
@@ -132,7 +140,10 @@ fn copy_block(from: &Side, to: &Side, zeros: Zeros, offset: u64, block: &mut [u8
         let written = match (run[0], zeros) {
             (true, Zeros::Skip) => Ok(()),
             (true, Zeros::Write) => to.zero(at, bytes.len()),
-            (false, _) => to.file.write_all_at(bytes, at).map(|()| data += bytes.len() as u64),
+            (false, _) => {
+                data += bytes.len() as u64;
+                to.file.write_all_at(bytes, at)
+            }
         };
         written.at(format_args!("{}: cannot write at byte {at}", to.name))?;
         start += bytes.len();

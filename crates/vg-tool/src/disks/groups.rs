@@ -64,10 +64,14 @@ impl World {
     /// from the result if it [`has_slow`](Self::has_slow) disks.
     #[must_use]
     pub fn scan_quickly(conf: &Conf, filter: &Filter) -> Self {
-        let quick = replica::slow::is_any().then(|| Self::scan_with(conf, filter, Found::slow));
-        let is_whole =
-            |world: &Self| (0..world.pvs.len()).all(|pv| !world.pvs[pv].is_slow || world.group_of(pv).is_some());
-        quick.filter(is_whole).unwrap_or_else(|| Self::scan(conf, filter))
+        if replica::slow::is_any() {
+            let world = Self::scan_with(conf, filter, Found::slow);
+            let is_whole = (0..world.pvs.len()).all(|pv| !world.pvs[pv].is_slow || world.group_of(pv).is_some());
+            if is_whole {
+                return world;
+            }
+        }
+        Self::scan(conf, filter)
     }
 
     #[must_use]
@@ -106,11 +110,16 @@ impl World {
             }
         }
         texts.end();
+
         let mut world = assemble(found);
         if conf.flag("metadata", "check_pv_device_sizes", true) {
-            world.groups.iter_mut().for_each(|group| claims::warn_of_sizes(group, &world.pvs));
+            for group in &mut world.groups {
+                claims::warn_of_sizes(group, &world.pvs);
+            }
         }
-        world.groups.iter_mut().for_each(|group| group.is_foreign = !conf.owns(group.vg.system_id.as_deref()));
+        for group in &mut world.groups {
+            group.is_foreign = !conf.owns(group.vg.system_id.as_deref());
+        }
         world.devices = devices;
         world.unreadable = unreadable;
         world.warnings.splice(0..0, warnings);
@@ -258,6 +267,13 @@ fn newest(found: &[Found]) -> BTreeMap<Id, Rc<Vg>> {
     newest
 }
 
+/// What a device has in common with the description of its physical volume. The first field counts most.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Fit {
+    has_size: bool,
+    has_name: bool,
+}
+
 /// Chooses between devices with the same id: the device that fits the metadata best, or else the one that
 /// LVM2 scans first.
 fn choose(found: Vec<Found>, newest: &BTreeMap<Id, Rc<Vg>>, warnings: &mut Vec<String>) -> (Vec<Found>, Vec<Found>) {
@@ -269,16 +285,17 @@ fn choose(found: Vec<Found>, newest: &BTreeMap<Id, Rc<Vg>>, warnings: &mut Vec<S
             continue;
         };
         let described = newest.values().flat_map(|vg| &vg.pvs).find(|described| described.id == pv.label.id);
-        let rank = |pv: &Found| {
-            described.map_or((false, false), |described| {
-                (described.dev_size == pv.size / 512, described.device == pv.device.name())
-            })
+        let rank = |pv: &Found| Fit {
+            has_size: described.is_some_and(|described| described.dev_size == pv.size / 512),
+            has_name: described.is_some_and(|described| described.device == pv.device.name()),
         };
         let (mine, theirs) = (rank(&pv), rank(&chosen[at]));
-        let reason = match () {
-            () if mine.0 != theirs.0 => "device size is correct",
-            () if mine.1 != theirs.1 => "device name matches previous",
-            () => "device was seen first",
+        let reason = if mine.has_size != theirs.has_size {
+            "device size is correct"
+        } else if mine.has_name != theirs.has_name {
+            "device name matches previous"
+        } else {
+            "device was seen first"
         };
         let wins = (mine, chosen[at].device.scan_order()) > (theirs, pv.device.scan_order());
         let loser = if wins { std::mem::replace(&mut chosen[at], pv) } else { pv };
@@ -305,6 +322,8 @@ fn group(vg: &Rc<Vg>, pvs: &[Found], by_id: &HashMap<Id, usize>, duplicates: &[F
         vg: Rc::clone(vg),
     };
     claims::give_up_lost(&mut group, pvs);
+
+    // Compare the text on each disk with the newest one.
     let mut newest_on: Option<String> = None;
     for (index, pv) in pvs.iter().enumerate() {
         for text in pv.areas.iter().filter_map(|area| area.text.as_ref()).filter(|text| text.id == vg.id) {
@@ -337,6 +356,7 @@ fn group(vg: &Rc<Vg>, pvs: &[Found], by_id: &HashMap<Id, usize>, duplicates: &[F
     if group.unsettled {
         group.warnings.push(format!("WARNING: Inconsistent metadata found for VG {name}."));
     }
+
     for (pv, _) in vg.pvs.iter().zip(&group.devices).filter(|(_, device)| device.is_none()) {
         group.warnings.push(format!("WARNING: Couldn't find device with uuid {}.", pv.id));
         group.warnings.push(format!("WARNING: VG {name} is missing PV {} (last written to {}).", pv.id, pv.device));
@@ -345,6 +365,7 @@ fn group(vg: &Rc<Vg>, pvs: &[Found], by_id: &HashMap<Id, usize>, duplicates: &[F
         let id = vg.pvs[index].id;
         group.warnings.push(format!("WARNING: VG {name} was previously updated while PV {id} was missing."));
     }
+
     let used = LazyCell::new(|| vg.used());
     for (index, pv) in vg.pvs.iter().enumerate() {
         if let Some(found) = group.devices[index].map(|at| &pvs[at]).filter(|found| is_replaced(pv, found))

@@ -44,7 +44,7 @@ pub fn check_volume(group: &Group, vg: &Vg, lv: &Lv) -> Result<()> {
 pub fn check_change(world: &World, group: &Group, new: &Vg) -> Result<()> {
     // A disk that now belongs to another group is found by its PV id, but counts as missing in this group.
     let was_missing = |id| group.vg.pvs.iter().zip(&group.devices).any(|(pv, device)| pv.id == id && device.is_none());
-    let may_be_missing = |pv: &Pv| pv.flags.has("MISSING") || new.is_clustered() && was_missing(pv.id);
+    let may_be_missing = |pv: &Pv| pv.flags.has("MISSING") || (new.is_clustered() && was_missing(pv.id));
     let is_unfit =
         |(pv, device): &(&Pv, Option<usize>)| if device.is_some() { was_missing(pv.id) } else { !may_be_missing(pv) };
     if let Some((pv, _)) = new.pvs.iter().zip(world.devices_of(new)).find(is_unfit) {

@@ -124,13 +124,18 @@ impl Texts {
     /// # Errors
     /// The device cannot be opened or read, or its label is damaged.
     pub fn scan(&mut self, device: &Device) -> Result<Content, String> {
-        let said = |error: io::Error| format!("WARNING: {}: {error}", device.name());
+        let warning = |error: io::Error| format!("WARNING: {}: {error}", device.name());
         if dying::is_noted(&device.path) {
-            return Err(said(io::Error::from_raw_os_error(nix::libc::EIO)));
+            return Err(warning(io::Error::from_raw_os_error(nix::libc::EIO)));
         }
-        let (began, disk) = (Instant::now(), Disk::open(&device.path, false, false).map_err(said)?);
-        let start =
-            disk.read(0, START).inspect_err(|_| dying::note_failure(&device.path, began.elapsed())).map_err(said)?;
+        let (began, disk) = (Instant::now(), Disk::open(&device.path, false, false).map_err(warning)?);
+        let start = match disk.read(0, START) {
+            Ok(start) => start,
+            Err(error) => {
+                dying::note_failure(&device.path, began.elapsed());
+                return Err(warning(error));
+            }
+        };
         if self.checks != Checks::Off && md::is_at_start(&start) {
             return Ok(Content::Member);
         }
@@ -141,8 +146,8 @@ impl Texts {
         };
         let is_member = match self.checks {
             Checks::Off | Checks::Start => false,
-            Checks::Auto => md::is_at_end(&disk, Some(label.device_size)).map_err(said)?,
-            Checks::Full => md::is_at_end(&disk, None).map_err(said)?,
+            Checks::Auto => md::is_at_end(&disk, Some(label.device_size)).map_err(warning)?,
+            Checks::Full => md::is_at_end(&disk, None).map_err(warning)?,
         };
         if is_member || (self.checks != Checks::Off && is_inside_member(device)) {
             return Ok(Content::Member);

@@ -38,18 +38,21 @@ pub fn pv(row: &Row<'_>) -> String {
 pub fn vg(row: &Row<'_>) -> String {
     let Some(view) = row.view else { return String::new() };
     let vg = &view.group.vg;
-    let shared = vg.lock_type.as_deref().is_some_and(|kind| !matches!(kind, "" | "none"));
+    let is_shared = vg.lock_type.as_deref().is_some_and(|kind| !matches!(kind, "" | "none"));
+    let locking = if vg.is_clustered() {
+        'c'
+    } else if is_shared {
+        's'
+    } else {
+        '-'
+    };
     [
         if vg.is_writeable() { 'w' } else { 'r' },
         if vg.status.has("RESIZEABLE") { 'z' } else { '-' },
         if vg.is_exported() { 'x' } else { '-' },
         if view.missing.is_empty() { '-' } else { 'p' },
         policy(vg.allocation_policy.as_deref(), 'n', false),
-        match () {
-            () if vg.is_clustered() => 'c',
-            () if shared => 's',
-            () => '-',
-        },
+        locking,
     ]
     .iter()
     .collect()
@@ -103,19 +106,27 @@ pub fn lv(row: &Row<'_>) -> String {
 /// What is wrong with a volume, as a letter of `lv_attr` and as `lv_health_status`.
 pub fn health(row: &Row<'_>) -> Option<(char, &'static str)> {
     let lv = row.lv?;
-    Some(match () {
-        () if row.view?.is_partial(lv) => ('p', "partial"),
-        () if row.report.switched_off && target_letter(row, lv) == 'r' => ('X', "unknown"),
-        () if row.lacks_leg() => ('r', "refresh needed"),
-        () if row.raid().is_some_and(|top| top.mismatches > 0) => ('m', "mismatches exist"),
-        () if lv.status.has("WRITEMOSTLY") => ('w', "writemostly"),
-        () => match row.usage()? {
-            Usage::Failed => ('F', "failed"),
-            Usage::Pool { is_read_only: true, .. } => ('M', "metadata_read_only"),
-            Usage::Pool { data, .. } if data.used == data.total => ('D', "out_of_data"),
-            _ => return None,
-        },
-    })
+    if row.view?.is_partial(lv) {
+        return Some(('p', "partial"));
+    }
+    if row.report.switched_off && target_letter(row, lv) == 'r' {
+        return Some(('X', "unknown"));
+    }
+    if row.lacks_leg() {
+        return Some(('r', "refresh needed"));
+    }
+    if row.raid().is_some_and(|top| top.mismatches > 0) {
+        return Some(('m', "mismatches exist"));
+    }
+    if lv.status.has("WRITEMOSTLY") {
+        return Some(('w', "writemostly"));
+    }
+    match row.usage()? {
+        Usage::Failed => Some(('F', "failed")),
+        Usage::Pool { is_read_only: true, .. } => Some(('M', "metadata_read_only")),
+        Usage::Pool { data, .. } if data.used == data.total => Some(('D', "out_of_data")),
+        _ => None,
+    }
 }
 
 fn kind_letter(row: &Row<'_>, role: Role, lv: &Lv) -> char {

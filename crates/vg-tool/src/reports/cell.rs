@@ -80,7 +80,9 @@ impl<'a> Style<'a> {
         let units = options.value("units").or(conf.text("global", "units")).unwrap_or("r");
         let shown = Shown::parse(units, !options.has("nosuffix") && conf.flag("global", "suffix", true))
             .map_err(|stop| crate::args::stop::wrong_usage(session.command, stop.message))?;
-        conf.word("report", "time_format").map(time::check_format).transpose()?;
+        if let Some(format) = conf.word("report", "time_format") {
+            time::check_format(format)?;
+        }
         let two_words = conf.flag("report", "two_word_unknown_device", false);
         Ok(Self {
             shown,
@@ -96,7 +98,9 @@ impl<'a> Style<'a> {
     pub fn write(&self, out: &mut String, field: &Field, cell: &Cell<'_>) {
         match (cell, field.kind) {
             (Cell::Undefined(_), Kind::Flag(_)) if self.binary => out.push_str("-1"),
-            (Cell::Flag(is_set), Kind::Flag(words)) if !self.binary => out.extend(is_set.then_some(words[0])),
+            (Cell::Flag(is_set), Kind::Flag(words)) if !self.binary => {
+                out.push_str(if *is_set { words[0] } else { "" });
+            }
             (Cell::Flag(is_set), _) => out.push(if *is_set { '1' } else { '0' }),
             (Cell::Hidden(name), _) if self.marks_hidden => out.extend(["[", name, "]"]),
             (Cell::Text(_) | Cell::Hidden(_) | Cell::Undefined(_), _) => out.push_str(cell.as_text()),

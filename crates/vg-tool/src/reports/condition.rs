@@ -96,8 +96,9 @@ impl Condition {
             let wrong = |why| Stop::failed(format_args!("Selection syntax error at '{it}': {why}."));
             Ok(Test { field, operator: it.operator, wanted: wanted(field, it).map_err(wrong)? })
         };
-        let expression = selection::parse(text).map_err(Stop::failed).and_then(|parsed| parsed.try_map(&mut bind));
-        Ok(Self { expression: expression.map_err(|stop| stop.then("`-S help' explains selections."))?, scopes })
+        let bound = selection::parse(text).map_err(Stop::failed).and_then(|parsed| parsed.try_map(&mut bind));
+        let expression = bound.map_err(|stop| stop.then("`-S help' explains selections."))?;
+        Ok(Self { expression, scopes })
     }
 
     pub fn holds(&self, row: &Row<'_>) -> bool {
@@ -180,7 +181,8 @@ impl Test {
             (Wanted::Pattern(regex), Cell::List(_)) => regex.is_match(&row.text(self.field.name)),
             (Wanted::Pattern(regex), _) => regex.is_match(cell.as_text()),
             (Wanted::Items(wanted), Cell::List(items)) => {
-                let has = |word: &String| items.iter().any(|item| item == word) || word.is_empty() && items.is_empty();
+                let has =
+                    |word: &String| items.iter().any(|item| item == word) || (word.is_empty() && items.is_empty());
                 match wanted {
                     Operand::Word(word) => has(word),
                     Operand::AnyOf(words) => words.iter().any(has),

@@ -35,6 +35,7 @@ pub fn run(session: &Session) -> Result<u8> {
             let of_disks = plans.iter().filter(|plan| matches!(plan.base, Scope::Pv | Scope::Run));
             objects.push(of_disks.map(|plan| table(plan, &orphans)).collect());
         }
-        layout.print(&objects).map(|()| exit_code(groups.is_complete))
+        layout.print(&objects)?;
+        Ok(exit_code(groups.is_complete))
     })
 }

@@ -18,6 +18,19 @@ pub struct Part {
     purposes: &'static [&'static str],
 }
 
+/// The words of `lv_layout` for a volume that lies directly on disks. It may have segments of both kinds.
+fn plain_layout(lv: &Lv) -> Vec<&'static str> {
+    let plain = || lv.segments.iter().filter(|segment| segment.keys().is_none());
+    let mut words = Vec::new();
+    if plain().any(|segment| segment.linear_area().is_some()) {
+        words.push("linear");
+    }
+    if plain().any(|segment| segment.linear_area().is_none()) {
+        words.push("striped");
+    }
+    words
+}
+
 impl<'a> Row<'a> {
     /// The volume that this one is a part of, and which part it is.
     pub fn part(&self) -> Option<(&'a Lv, Part)> {
@@ -45,7 +58,10 @@ impl<'a> Row<'a> {
 
     /// The mirror or pool that this hidden volume is a part of.
     pub fn parent(&self) -> Option<&'a Lv> {
-        let (whole, _) = self.part().filter(|_| !self.is_visible())?;
+        let (whole, _) = self.part()?;
+        if self.is_visible() {
+            return None;
+        }
         (self.with_lv(whole).has_legs() || matches!(whole.kind(), "thin-pool" | "cache-pool")).then_some(whole)
     }
 
@@ -88,7 +104,10 @@ impl<'a> Row<'a> {
     }
 
     pub fn ancestors(&self) -> Vec<&'a str> {
-        self.walk(|row| row.origin().filter(|_| row.tie().or(row.thin_pool()).is_some()).into_iter().collect())
+        self.walk(|row| {
+            let may_be_snapshot = row.tie().is_some() || row.thin_pool().is_some();
+            if may_be_snapshot { row.origin().into_iter().collect() } else { Vec::new() }
+        })
     }
 
     pub fn descendants(&self) -> Vec<&'a str> {
@@ -118,13 +137,14 @@ impl<'a> Row<'a> {
     /// The words of `lv_layout`.
     pub fn layout(&self) -> Option<Vec<&'a str>> {
         let lv = self.lv?;
-        if let Some((whole, _)) = self.part().filter(|_| lv.flags.has("CACHE_VOL")) {
+        if lv.flags.has("CACHE_VOL")
+            && let Some((whole, _)) = self.part()
+        {
             return Some(vec![whole.kind(), "cachevol"]);
         }
-        let has =
-            |is_linear| lv.segments.iter().any(|it| it.keys().is_none() && it.linear_area().is_some() == is_linear);
+
         Some(match lv.kind() {
-            "striped" => has(true).then_some("linear").into_iter().chain(has(false).then_some("striped")).collect(),
+            "striped" => plain_layout(lv),
             kind @ ("thin" | "vdo") => vec![kind, "sparse"],
             kind @ ("thin-pool" | "cache-pool" | "vdo-pool") => kind.split('-').collect(),
             kind @ ("mirror" | "cache" | "writecache" | "integrity") => vec![kind],
@@ -156,9 +176,11 @@ impl<'a> Row<'a> {
             (self.count_users("snapshot", "origin"), &["origin", "thickorigin", "multithickorigin"]),
             (self.tie().is_some().into(), &["snapshot", "thicksnapshot"]),
         ];
-        for word in relatives.iter().filter(|it| it.0 > 0).flat_map(|(count, words)| words.iter().take(count + 1)) {
-            if !words.contains(word) {
-                words.push(word);
+        for (count, candidates) in relatives.into_iter().filter(|(count, _)| *count > 0) {
+            for word in candidates.iter().take(count + 1) {
+                if !words.contains(word) {
+                    words.push(word);
+                }
             }
         }
         Some(words)

@@ -102,11 +102,13 @@ impl<'a> Layout<'a> {
 
     fn basic(&self, fields: &[&Field], texts: &Texts) -> String {
         let mut widths: Vec<usize> = fields.iter().map(|field| field.width).collect();
-        for row in 0..if self.buffered { texts.rows } else { 1 } {
+        let measured_rows = if self.buffered { texts.rows } else { 1 };
+        for row in 0..measured_rows {
             for (column, text) in texts.filled(row) {
                 widths[column] = texts.width(text).max(widths[column]);
             }
         }
+
         let mut out = String::with_capacity((texts.rows + 1) * (widths.iter().sum::<usize>() + fields.len() + 2));
         if self.transposed {
             for (column, field) in fields.iter().enumerate() {
@@ -192,11 +194,12 @@ impl<'a> Layout<'a> {
 /// Writes the rows of the usual table. Most of its cells are empty, so neighbouring blanks are written at once.
 fn columns(out: &mut String, fields: &[&Field], widths: &[usize], texts: &Texts) {
     let mut end = 1;
-    let end_of = |width: &usize| {
+    let mut ends = Vec::with_capacity(widths.len());
+    for width in widths {
         end += 1 + width;
-        end
-    };
-    let ends: Vec<usize> = widths.iter().map(end_of).collect();
+        ends.push(end);
+    }
+
     for row in 0..texts.rows {
         let mut written = 0;
         for (column, text) in texts.filled(row) {
@@ -258,6 +261,7 @@ impl Texts {
             }
         }
         bounds.push(all.len());
+        // Without an early exit, the compiler can test many bytes at once.
         let is_ascii = all.bytes().fold(true, |so_far, byte| so_far & matches!(byte, b' '..=b'~'));
         if !is_ascii {
             all = without_controls(&all, &mut bounds);
@@ -288,7 +292,8 @@ fn without_controls(raw: &str, bounds: &mut [usize]) -> String {
         for c in raw[start..*end].chars() {
             if c.is_control() && c != '\t' { all.extend(c.escape_default()) } else { all.push(c) }
         }
-        start = std::mem::replace(end, all.len());
+        start = *end;
+        *end = all.len();
     }
     all
 }

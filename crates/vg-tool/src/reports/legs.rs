@@ -11,7 +11,9 @@ use crate::devices::{numbers, top};
 impl<'a> Row<'a> {
     fn top(&self, lv: &'a Lv) -> Option<Top> {
         // Ask the kernel only about active mirrored volumes, so that a report of many volumes stays fast.
-        matches!(lv.kind(), "raid1" | "mirror").then(|| self.with_lv(lv).info()?)??;
+        if !matches!(lv.kind(), "raid1" | "mirror") || self.with_lv(lv).info().flatten().is_none() {
+            return None;
+        }
         top(self.report.mapper?, self.vg()?, lv).ok()?
     }
 
@@ -31,7 +33,8 @@ impl<'a> Row<'a> {
     pub fn lacks_leg(&self) -> bool {
         let Some((lv, top)) = self.lv.and_then(|lv| Some((lv, self.top(lv)?))) else { return false };
         let legs = lv.number("device_count").or(lv.number("mirror_count")).unwrap_or(0);
-        !top.is_parked && (top.parts.values().filter(|health| **health != Health::Dead).count() as u64) < legs
+        let living = top.parts.values().filter(|health| **health != Health::Dead).count() as u64;
+        !top.is_parked && living < legs
     }
 }
 

@@ -20,7 +20,10 @@ pub fn source<'a>(row: &Row<'a>) -> Option<Row<'a>> {
 
 /// How much of a pvmove is done. `None`: the row is not the hidden volume of a pvmove.
 pub fn moved(row: &Row<'_>) -> Option<Fill> {
-    let pvmove = Move::of(row.vg()?, row.lv?).filter(|pvmove| pvmove.total > 0)?;
+    let pvmove = Move::of(row.vg()?, row.lv?)?;
+    if pvmove.total == 0 {
+        return None;
+    }
     let total = u64::from(pvmove.total);
     Some(Fill { used: total - pvmove.left.len() as u64, total })
 }

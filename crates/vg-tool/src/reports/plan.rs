@@ -17,9 +17,14 @@ pub struct Plan {
     columns: Vec<Column>,
     /// The columns that are left out if they are empty in every row.
     compact: Vec<Column>,
-    /// The fields to sort by, each with whether the order is descending.
-    keys: Vec<(Column, bool)>,
+    keys: Vec<SortKey>,
     condition: Condition,
+}
+
+#[derive(Debug)]
+struct SortKey {
+    column: Column,
+    is_descending: bool,
 }
 
 fn has(columns: &[Column], field: &Field) -> bool {
@@ -44,18 +49,20 @@ impl Plan {
         // lvm.conf may name fields that only LVM2 has. That must not stop a caller who chooses all columns.
         let mut columns = list(setting(cols));
         let (mut compact, mut sort, mut select) = (Vec::new(), setting(sort), "");
-        let mut is_meant = true;
+        let mut is_for_this_table = true;
         for (option, value) in session.options.given() {
             match (option, value.split_at_checked(1)) {
                 ("configreport", _) if ["log", "vg", "pv", "lv", "pvseg", "seg"].contains(&value) => {
-                    is_meant = value == name;
+                    is_for_this_table = value == name;
                 }
                 ("configreport", _) => return Err(bad_value(option, value)),
-                _ if !is_meant => {}
+                _ if !is_for_this_table => {}
                 ("options", Some(("+", names))) => columns = Ok([columns?, list(names)?].concat()),
                 ("options", Some(("-", names))) => {
                     let unwanted = list(names)?;
-                    columns.iter_mut().for_each(|columns| columns.retain(|(_, field)| !has(&unwanted, field)));
+                    if let Ok(columns) = &mut columns {
+                        columns.retain(|(_, field)| !has(&unwanted, field));
+                    }
                 }
                 ("options", Some(("#", names))) => compact.extend(list(names)?),
                 ("options", _) => columns = Ok(list(value)?),
@@ -64,6 +71,7 @@ impl Plan {
                 _ => {}
             }
         }
+
         let columns = columns?;
         if columns.is_empty() {
             return Err(Stop::failed("The report has no columns: name some with -o."));
@@ -74,8 +82,10 @@ impl Plan {
             let names = conf.text("report", "compact_output_cols").into_iter().flat_map(|names| names.split(','));
             compact.extend(names.filter_map(|name| fields::find(base, name)));
         }
-        let (keys, condition) = (keys(base, sort)?, Condition::parse(base, select)?);
-        let used = columns.iter().chain(keys.iter().map(|(column, _)| column)).map(|(scope, _)| *scope);
+
+        let keys = sort_keys(base, sort)?;
+        let condition = Condition::parse(base, select)?;
+        let used = columns.iter().chain(keys.iter().map(|key| &key.column)).map(|(scope, _)| *scope);
         let scope = base.with(&used.chain(condition.scopes.iter().copied()).collect::<Vec<_>>())?;
         Ok(Self { base, scope, columns, compact, keys, condition })
     }
@@ -83,7 +93,10 @@ impl Plan {
     /// Divides objects into the rows of this table, and keeps those that match the selection.
     pub fn rows<'a>(&self, mut rows: Vec<Row<'a>>, hidden_too: bool) -> Vec<Row<'a>> {
         if self.scope != Scope::Lv || rows.iter().any(|row| row.lv.is_none()) {
-            std::mem::take(&mut rows).into_iter().for_each(|object| object.divide(self.scope, hidden_too, &mut rows));
+            let objects = std::mem::take(&mut rows);
+            for object in objects {
+                object.divide(self.scope, hidden_too, &mut rows);
+            }
         }
         let shows_all = self.columns.iter().any(|(_, field)| field.name == "selected");
         rows.retain_mut(|row| {
@@ -96,8 +109,11 @@ impl Plan {
     /// The rows in their order. Each key is computed once, and equal rows keep their order.
     pub fn sorted<'r, 'a>(&self, rows: &'r [Row<'a>]) -> Vec<&'r Row<'a>> {
         let cells = |field: &Field| rows.iter().map(|row| field.cell(row)).collect::<Vec<Cell<'_>>>();
-        let mut keys: Vec<_> =
-            self.keys.iter().map(|((_, field), is_descending)| (cells(field), *is_descending)).collect();
+        let mut keys: Vec<_> = self
+            .keys
+            .iter()
+            .map(|SortKey { column: (_, field), is_descending }| (cells(field), *is_descending))
+            .collect();
         // Often all rows are of one group.
         keys.retain(|(cells, _)| cells.iter().any(|cell| *cell != cells[0]));
         let mut order: Vec<usize> = (0..rows.len()).collect();
@@ -119,10 +135,11 @@ impl Plan {
     }
 }
 
-fn keys(base: Scope, names: &str) -> Result<Vec<(Column, bool)>> {
+fn sort_keys(base: Scope, names: &str) -> Result<Vec<SortKey>> {
     let key = |key: &str| {
         let name = key.trim_start_matches(['+', '-']);
-        Ok((fields::find(base, name).ok_or_else(|| fields::unknown("field", name))?, key.starts_with('-')))
+        let column = fields::find(base, name).ok_or_else(|| fields::unknown("field", name))?;
+        Ok(SortKey { column, is_descending: key.starts_with('-') })
     };
     names.split(',').filter(|key| !key.is_empty()).map(key).collect()
 }

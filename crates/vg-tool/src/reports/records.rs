@@ -14,7 +14,7 @@ use crate::cluster::homes::{host_of, nodes_by_owner};
 use crate::disks::scan::Found;
 
 /// How long a report waits for this host's cluster-join.
-const ANSWER: Duration = Duration::from_secs(1);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A cache of the cluster's records for one report. Each field is read when the report first needs it.
 #[derive(Debug, Default)]
@@ -25,19 +25,30 @@ pub struct Records {
     locks: OnceCell<Option<Locks>>,
 }
 
-/// The holders of each lock: whether the holder is this host, and its mode.
-type Locks = HashMap<String, Vec<(bool, Mode)>>;
+/// The holders of each lock, by the name of its resource.
+type Locks = HashMap<String, Vec<Holder>>;
+
+/// A host that holds a lock.
+#[derive(Debug)]
+pub struct Holder {
+    pub is_this_host: bool,
+    pub mode: Mode,
+}
 
 impl Records {
     /// The domain and the record of a mirror copy. `None`: the volume is not a copy, or cluster-join does not answer.
     pub fn of(&self, vg: &Vg, lv: &Lv) -> Option<&(String, Copy)> {
-        let all = vg.is_clustered().then(|| self.copies.get_or_init(|| read().unwrap_or_default()))?;
+        if !vg.is_clustered() {
+            return None;
+        }
+        let all = self.copies.get_or_init(|| read_copies().unwrap_or_default());
         all.get(&vg.id_of(lv))
     }
 
-    /// The holders of a lock, see [`Locks`]. `None`: cluster-join does not answer, or has no quorum.
-    pub fn holders(&self, resource: &str) -> Option<&[(bool, Mode)]> {
-        Some(self.locks.get_or_init(locks).as_ref()?.get(resource).map_or(&[], Vec::as_slice))
+    /// The holders of a lock. `None`: cluster-join does not answer, or has no quorum.
+    pub fn holders(&self, resource: &str) -> Option<&[Holder]> {
+        let locks = self.locks.get_or_init(read_locks).as_ref()?;
+        Some(locks.get(resource).map_or(&[], Vec::as_slice))
     }
 
     /// The name of the host that has the disk, see [`host_of`].
@@ -47,13 +58,13 @@ impl Records {
 }
 
 /// Reads the records as this host last saw them, so that a report never waits for a majority.
-fn read() -> Option<HashMap<String, (String, Copy)>> {
+fn read_copies() -> Option<HashMap<String, (String, Copy)>> {
     let mut client = Client::connect(None).ok()?;
-    let mut keys = |prefix: &str| match client.call(Request::Keys { prefix: prefix.into(), stale: true }, Some(ANSWER))
-    {
-        Ok(Value::Keys { entries, .. }) => Some(entries),
-        _ => None,
-    };
+    let mut keys =
+        |prefix: &str| match client.call(Request::Keys { prefix: prefix.into(), stale: true }, Some(REPLY_TIMEOUT)) {
+            Ok(Value::Keys { entries, .. }) => Some(entries),
+            _ => None,
+        };
     let (mut entries, mirrors) = (keys(keys::COPIES)?, keys(keys::MIRRORS)?);
     // A volume may still be in the record of a domain that had it earlier. The newest record counts.
     entries.sort_by_key(|entry| entry.revision);
@@ -66,10 +77,14 @@ fn read() -> Option<HashMap<String, (String, Copy)>> {
     Some(all)
 }
 
-fn locks() -> Option<Locks> {
+fn read_locks() -> Option<Locks> {
     let mut client = Client::connect(None).ok()?;
-    let Value::Locks(locks) = client.call(Request::Locks, Some(ANSWER)).ok()? else { return None };
+    let Value::Locks(locks) = client.call(Request::Locks, Some(REPLY_TIMEOUT)).ok()? else { return None };
     let here = client.status().ok().filter(|status| status.quorate)?.node;
-    let locks = locks.into_iter();
-    Some(locks.map(|it| (it.resource, it.granted.iter().map(|it| (it.node == here, it.mode)).collect())).collect())
+    let mut all = Locks::new();
+    for lock in locks {
+        let holders = lock.granted.iter().map(|it| Holder { is_this_host: it.node == here, mode: it.mode });
+        all.insert(lock.resource, holders.collect());
+    }
+    Some(all)
 }

@@ -91,5 +91,5 @@ pub fn make<T>(session: &Session, work: impl for<'r> FnOnce(&'r Report<'r>) -> R
         session.say.warning("Activation disabled. No device-mapper interaction will be attempted.");
     }
     // The end of the process frees a large group much faster than dropping it would.
-    Report::on(session, &std::mem::ManuallyDrop::new(session.look()?), work)
+    Report::on(session, &std::mem::ManuallyDrop::new(session.read_disks()?), work)
 }

@@ -53,7 +53,9 @@ impl Arguments {
                     Scope::Vg => Named { vg: target::group(session, text)?, lv: None },
                     _ => Named::volume(&session.conf, text).map_err(|stop| Stop::failed(stop.message))?,
                 };
-                groups.extend((!volumes.contains_key(&vg)).then(|| vg.clone()));
+                if !volumes.contains_key(&vg) {
+                    groups.push(vg.clone());
+                }
                 volumes.entry(vg).or_default().insert(lv);
             }
         }
@@ -105,15 +107,7 @@ impl Arguments {
         if self.base == Scope::Pv {
             let loose = loose_disks(report, all).filter(|row| self.is_empty || row.found().is_some());
             rows.extend(self.wanted_disks(report, loose));
-            is_complete &= each(&self.paths, |path| {
-                let device =
-                    crate::disks::dev::find(&world.devices, path).map_err(|stop| match std::fs::metadata(path) {
-                        Ok(file) if file.file_type().is_block_device() => stop,
-                        _ => Stop::failed(format_args!("Cannot use {path}: device not found")),
-                    })?;
-                let is_found = rows.iter().any(|row| row.device() == Some(device));
-                if is_found { Ok(true) } else { Err(lvm2_edit::Refusal::NoSuchPv(path.clone()).into()) }
-            });
+            is_complete &= each(&self.paths, |path| check_disk_found(report, &rows, path));
         }
         Objects { rows, is_complete }
     }
@@ -124,14 +118,16 @@ impl Arguments {
         let names = self.volumes.get(&vg.name);
         let is_whole = self.has_tag(&vg.tags) || names.is_some_and(|names| names.contains(&None));
         match self.base {
-            Scope::Vg => rows.extend(is_whole.then_some(group)),
+            Scope::Vg if is_whole => rows.push(group),
+            Scope::Vg => {}
             Scope::Pv => rows.extend(self.wanted_disks(group.report, group.pvs())),
             _ if vg.is_exported() => {}
             _ => {
                 let names: HashSet<&str> = names.into_iter().flatten().filter_map(Option::as_deref).collect();
                 rows.extend(group.lvs(true).filter(|row| {
                     let Some(lv) = row.lv else { return false };
-                    names.contains(&*lv.name) || (is_whole || self.has_tag(&lv.tags)) && (all || row.is_visible())
+                    let is_chosen = is_whole || self.has_tag(&lv.tags);
+                    names.contains(&*lv.name) || (is_chosen && (all || row.is_visible()))
                 }));
             }
         }
@@ -146,14 +142,33 @@ impl Arguments {
 
     /// Prints an error for each named volume that the group lacks. Returns whether it has all.
     fn check_volumes(&self, group: Row<'_>) -> Result<bool> {
-        let Some(vg) = group.vg().filter(|_| self.base == Scope::Lv) else { return Ok(true) };
+        let (Scope::Lv, Some(vg)) = (self.base, group.vg()) else { return Ok(true) };
         if vg.is_exported() {
             return Err(Stop::failed(format_args!("Volume group {} is exported", vg.name)));
         }
         let names = &self.volumes[&vg.name];
+        if names.contains(&None) {
+            return Ok(true);
+        }
         let sorted: BTreeSet<&String> = names.iter().flatten().collect();
-        Ok(names.contains(&None) || each(sorted, |name| Ok(lvm2_edit::find(vg, name).map(|_| true)?)))
+        Ok(each(sorted, |name| {
+            lvm2_edit::find(vg, name)?;
+            Ok(true)
+        }))
     }
+}
+
+/// Checks that the disk with this path is among `rows`.
+fn check_disk_found(report: &Report<'_>, rows: &[Row<'_>], path: &str) -> Result<bool> {
+    let device =
+        crate::disks::dev::find(&report.world.devices, path).map_err(|stop| match std::fs::metadata(path) {
+            Ok(file) if file.file_type().is_block_device() => stop,
+            _ => Stop::failed(format_args!("Cannot use {path}: device not found")),
+        })?;
+    if !rows.iter().any(|row| row.device() == Some(device)) {
+        return Err(lvm2_edit::Refusal::NoSuchPv(path.to_owned()).into());
+    }
+    Ok(true)
 }
 
 /// The physical volumes in no group. With `all`, also every other device that no group uses.

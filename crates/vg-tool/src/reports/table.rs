@@ -30,7 +30,9 @@ pub fn run(session: &Session, objects: Scope) -> Result<u8> {
         let mut found = arguments.find(report, options.has("all"));
         // Skip the warning if `-o` is given: scripts choose their columns, and should not wait for the cluster.
         if !options.has("options") {
-            found.rows.iter().for_each(|row| warn_if_old(session, row));
+            for row in &found.rows {
+                warn_if_old(session, row);
+            }
         }
         if plan.scope == Scope::Label {
             found.rows.retain(|row| !matches!(row.disk, Some(Disk::Unlabelled(_))));

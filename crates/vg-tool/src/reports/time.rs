@@ -63,9 +63,10 @@ fn zone(text: &str) -> Option<TimeZone> {
 
 /// `count` times the unit with this index in [`UNITS`].
 fn span(count: u32, unit: usize) -> Option<Span> {
-    let set =
+    let setters =
         [Span::try_years, Span::try_months, Span::try_days, Span::try_hours, Span::try_minutes, Span::try_seconds];
-    set.get(unit)?(Span::new(), i64::from(count)).ok()
+    let set = setters.get(unit)?;
+    set(Span::new(), i64::from(count)).ok()
 }
 
 fn ago(now: &Zoned, count: u32, unit: &str) -> Option<RangeInclusive<i64>> {

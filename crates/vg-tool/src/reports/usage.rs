@@ -16,7 +16,7 @@ impl Row<'_> {
         let may_have = match self.role()? {
             Role::Merging => true,
             Role::Origin | Role::Snapshot => self.info()?.is_some(),
-            _ => lv.is_pool() || lv.kind() == "thin" && self.info()?.is_some(),
+            _ => lv.is_pool() || (lv.kind() == "thin" && self.info()?.is_some()),
         };
         if !may_have {
             return None;

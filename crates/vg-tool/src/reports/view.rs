@@ -95,7 +95,9 @@ impl<'a> View<'a> {
     pub fn used(&self) -> &[u64] {
         self.used.get_or_init(|| {
             let mut used = vec![0; self.group.vg.pvs.len()];
-            self.group.vg.used().into_iter().for_each(|(pv, _, count)| used[pv] += u64::from(count));
+            for (pv, _, count) in self.group.vg.used() {
+                used[pv] += u64::from(count);
+            }
             used
         })
     }
@@ -116,23 +118,29 @@ impl<'a> View<'a> {
 
     /// Whether any part of a volume is on a missing physical volume.
     pub fn is_partial(&self, lv: &Lv) -> bool {
-        let partial = self.partial.get_or_init(|| {
-            let runs = self.missing.iter().flat_map(|pv| self.runs(*pv));
-            let mut found: HashSet<&str> = runs.filter_map(|run| Some(&*run.owner?.0.name)).collect();
-            for _ in 0..if found.is_empty() { 0 } else { MAX_DEPTH } {
-                for lv in &self.group.vg.lvs {
-                    let is_hit = |segment: &Segment| {
-                        references(segment).any(|(_, name)| found.contains(name))
-                            || segment.areas().iter().any(|it| self.pv(&it.on).is_none() && found.contains(&*it.on))
-                    };
-                    if lv.segments.iter().any(is_hit) {
-                        found.insert(&lv.name);
-                    }
+        self.partial.get_or_init(|| self.find_partial()).contains(&*lv.name)
+    }
+
+    /// The volumes with extents on a missing physical volume, and all that are built on them.
+    fn find_partial(&self) -> HashSet<&'a str> {
+        let runs = self.missing.iter().flat_map(|pv| self.runs(*pv));
+        let mut found: HashSet<&str> = runs.filter_map(|run| Some(&*run.owner?.0.name)).collect();
+        if found.is_empty() {
+            return found;
+        }
+
+        for _ in 0..MAX_DEPTH {
+            for lv in &self.group.vg.lvs {
+                let uses_partial = |segment: &Segment| {
+                    references(segment).any(|(_, name)| found.contains(name))
+                        || segment.areas().iter().any(|it| self.pv(&it.on).is_none() && found.contains(&*it.on))
+                };
+                if lv.segments.iter().any(uses_partial) {
+                    found.insert(&lv.name);
                 }
             }
-            found
-        });
-        partial.contains(&*lv.name)
+        }
+        found
     }
 }
 

@@ -6,7 +6,8 @@ use lvm2_format::text::{Content, Section};
 fn verdict(name: &str) -> Option<&'static str> {
     include_str!("settings.txt").lines().filter(|line| !line.starts_with('#')).find_map(|line| {
         let mut words = line.split_whitespace();
-        words.next().filter(|_| words.any(|word| fits(word, name)))
+        let verdict = words.next()?;
+        words.any(|word| fits(word, name)).then_some(verdict)
     })
 }
 

@@ -55,7 +55,8 @@ impl Conf {
         }
         let means_metadata = matches!(command, "vgcreate" | "lvcreate" | "vgchange" | "lvchange" | "lvconvert");
         let inherited = std::env::var("LVM_COMMAND_PROFILE").ok().filter(|name| !name.is_empty());
-        let named = options.value("commandprofile").or(options.value("profile").filter(|_| !means_metadata));
+        let plain = if means_metadata { None } else { options.value("profile") };
+        let named = options.value("commandprofile").or(plain);
         let Some(name) = named.or(inherited.as_deref()) else { return Ok(self) };
         let failed = |stop: Stop| stop.then(format_args!("Failed to apply command profile {name}."));
         let profile = self.profile(name, "command profile").map_err(failed)?;
@@ -65,9 +66,9 @@ impl Conf {
             } else {
                 "not customizable by a profile"
             };
-            let why =
-                self.flag("config", "checks", true).then(|| format!("Configuration setting \"{setting}\" is {why}."));
-            let stop = Stop::failed(why.unwrap_or_default());
+            let explains = self.flag("config", "checks", true);
+            let why = if explains { format!("Configuration setting \"{setting}\" is {why}.") } else { String::new() };
+            let stop = Stop::failed(why);
             return Err(failed(stop.then(format_args!("Ignoring invalid command profile {name}."))));
         }
         self.overrides.push(profile);

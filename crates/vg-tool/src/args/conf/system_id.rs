@@ -9,6 +9,9 @@ use super::Conf;
 /// The application id that LVM2 gives to systemd, to derive its own id from the machine id.
 const APPLICATION: &str = "f64406832c2140e8ac5422d1089aae03";
 
+/// How long systemd-id128 may take to print that id.
+const SYSTEMD_TIMEOUT: Duration = Duration::from_secs(30);
+
 impl Conf {
     /// This host's system id, from the source that `global/system_id_source` names.
     #[must_use]
@@ -40,6 +43,9 @@ fn first_line(text: &str) -> Option<String> {
 fn application_id() -> Option<String> {
     let mut command = Command::new("systemd-id128");
     command.args(["machine-id", "--app-specific", APPLICATION]);
-    let (status, output) = nines_sys::child::output(&mut command, 256, Duration::from_secs(30)).ok()??;
-    first_line(&String::from_utf8_lossy(&output)).filter(|_| status.success())
+    let (status, output) = nines_sys::child::output(&mut command, 256, SYSTEMD_TIMEOUT).ok()??;
+    if !status.success() {
+        return None;
+    }
+    first_line(&String::from_utf8_lossy(&output))
 }

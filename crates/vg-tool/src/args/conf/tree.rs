@@ -27,11 +27,14 @@ impl Conf {
 
     /// All files, the command profile and `--config` on top of `tree`.
     pub fn merged(&self, mut tree: Tree) -> Tree {
-        self.overrides.iter().chain(&self.files).rev().for_each(|layer| tree.add(layer, ""));
+        for layer in self.overrides.iter().chain(&self.files).rev() {
+            tree.add(layer, "");
+        }
         for (section, key) in JOINED.iter().filter_map(|path| path.split_once('/')) {
-            let Some(items) = self.list(section, key).filter(|_| self.values(section, key).count() > 1) else {
+            let Some(items) = self.list(section, key) else { continue };
+            if self.values(section, key).count() <= 1 {
                 continue;
-            };
+            }
             let items = items.into_iter().map(|item| Value::Text(item.to_owned().into()));
             *tree.entry(&format!("{section}/{key}")) = Content::Value(Value::List(items.collect()));
         }
@@ -65,10 +68,10 @@ impl Tree {
     /// The content at a path such as `a/b`. What is not there yet becomes an empty section.
     fn entry(&mut self, path: &str) -> &mut Content<'static> {
         fn child<'s>(section: &'s mut Section<'static>, key: &str) -> &'s mut Content<'static> {
-            let at = section.0.iter().position(|node| node.key == key).unwrap_or_else(|| {
+            let at = section.0.iter().position(|node| node.key == key).unwrap_or(section.0.len());
+            if at == section.0.len() {
                 section.0.push(Node { key: Cow::Owned(key.to_owned()), content: Content::Section(Section::default()) });
-                section.0.len() - 1
-            });
+            }
             &mut section.0[at].content
         }
         let mut keys = path.splitn(lvm2_format::text::MAX_DEPTH, '/');

@@ -58,8 +58,10 @@ fn unguard(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
         return Ok(());
     }
     let (mapper, uuid) = (session.need_mapper()?, dm_uuid(vg, lv));
-    let loaded = mapper.table(&uuid).and_then(|table| mapper.load(&uuid, &table, false));
-    loaded.and_then(|()| mapper.resume(&uuid, true)).map(drop).at(format_args!("{}/{}", vg.name, lv.name))
+    let name = format!("{}/{}", vg.name, lv.name);
+    let table = mapper.table(&uuid).at(&name)?;
+    mapper.load(&uuid, &table, false).at(&name)?;
+    mapper.resume(&uuid, true).map(drop).at(&name)
 }
 
 fn set_read_only(session: &Session, vg: &Vg, lv: &Lv, is_read_only: bool) -> Result<()> {
@@ -98,11 +100,13 @@ impl Alone {
     pub fn for_writing(
         session: &Session,
         opened: &mut Opened,
-        (lv, reason): (&Lv, &str),
+        lv: &Lv,
+        reason: &str,
         on: impl FnOnce(&mut Opened) -> Result<()>,
     ) -> Result<()> {
         let vg = opened.vg();
-        let (Some(alone), Some(cluster)) = (Self::of(opened, lv)?, &mut opened.cluster) else { return on(opened) };
+        let Some(alone) = Self::of(opened, lv)? else { return on(opened) };
+        let Some(cluster) = &mut opened.cluster else { return on(opened) };
         if alone.0.copy.state.is_incomplete() {
             return Err(alone.0.refusal("and has never had all data").then(format_args!(
                 "It cannot be opened for writing. If the disk that it had before its rebuild is back: vg-tool \

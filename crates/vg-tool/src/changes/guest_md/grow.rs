@@ -20,12 +20,13 @@ pub fn prepare(
     cluster: &mut Cluster,
     world: &World,
     (vg, lv): (&Vg, &Lv),
-    new: (&Vg, &Lv),
+    (new_vg, new_lv): (&Vg, &Lv),
 ) -> Result<()> {
     let name = format!("{}/{}", vg.name, lv.name);
-    let (Some(before), Some(after)) = (world.extents(vg, lv), world.extents(new.0, new.1)) else {
-        let size = new.1.extents() * new.0.extent_size * 512;
-        return Half::of(cluster, vg, lv)?.map_or(Ok(()), |half| check_not_at_end(session, (vg, lv), &half, size));
+    let (Some(before), Some(after)) = (world.extents(vg, lv), world.extents(new_vg, new_lv)) else {
+        let size = new_lv.extents() * new_vg.extent_size * 512;
+        let Some(half) = Half::of(cluster, vg, lv)? else { return Ok(()) };
+        return check_not_at_end(session, vg, lv, &half, size);
     };
     let Some(patch) = Superblock::for_new_end(&before, after.size()).at(&name)? else { return Ok(()) };
     cluster.check_unsaved(vg, &[lv])?;
@@ -34,7 +35,7 @@ pub fn prepare(
             "{name} has md's superblock at its end, and cannot grow while a snapshot is merged into it."
         )));
     }
-    if is_in_use(session, cluster, vg, lv)? && !is_dropped(cluster, world, (vg, lv), &before)? {
+    if is_in_use(session, cluster, vg, lv)? && !is_dropped(cluster, world, vg, lv, &before)? {
         return Err(Stop::failed(format_args!("Logical volume {name} is in use, and has md's superblock at its end."))
             .then("Shut its domain down, or take this half out of the guest's array first: see fivenines-paper(7)."));
     }
@@ -54,7 +55,7 @@ fn is_in_use(session: &Session, cluster: &mut Cluster, vg: &Vg, lv: &Lv) -> Resu
 }
 
 /// Whether the superblock of an in-sync copy says that the guest's md has dropped this copy.
-fn is_dropped(cluster: &mut Cluster, world: &World, (vg, lv): (&Vg, &Lv), extents: &Extents) -> Result<bool> {
+fn is_dropped(cluster: &mut Cluster, world: &World, vg: &Vg, lv: &Lv, extents: &Extents) -> Result<bool> {
     let Some(half) = Half::of(cluster, vg, lv)? else { return Ok(false) };
     let Some(own) = Superblock::of(extents).at(&half.name)? else { return Ok(false) };
     let read = |copy| Superblock::of(&world.extents(vg, volume_of(vg, copy)?)?).ok()?;
@@ -63,7 +64,7 @@ fn is_dropped(cluster: &mut Cluster, world: &World, (vg, lv): (&Vg, &Lv), extent
 }
 
 /// Refuses to grow a thin or striped copy with an md superblock at its end: new extents cannot be written in advance.
-fn check_not_at_end(session: &Session, (vg, lv): (&Vg, &Lv), half: &Half, size: u64) -> Result<()> {
+fn check_not_at_end(session: &Session, vg: &Vg, lv: &Lv, half: &Half, size: u64) -> Result<()> {
     if session.is_active(vg, lv)?.is_none() {
         return Err(half.refusal("and is not linear").then("Extend it on a host where it is active."));
     }

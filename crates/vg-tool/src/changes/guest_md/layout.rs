@@ -40,7 +40,10 @@ pub fn prepare(session: &Session, cluster: Option<&mut Cluster>, world: &World, 
             Ordering::Less => check_shrinking(cluster, world, (old, lv), (new, after))?,
         }
     }
-    for lv in removed.into_iter().filter(|_| !session.is_test) {
+    if session.is_test {
+        return Ok(());
+    }
+    for lv in removed {
         // If all copies are removed, the record stays: it is valid again when vgcfgrestore brings them back.
         if let Some(half) = Half::of(cluster, old, lv)?.filter(|half| half.others().any(|other| stays(new, other))) {
             half.change(cluster, |record| record.with_spoiled(&half.copy.id, now(), "its volume was removed"))?;
@@ -80,9 +83,14 @@ fn check_removal(cluster: &mut Cluster, half: &Half, new: &Vg) -> Result<()> {
 
 /// Refuses to shrink a half of a guest's mirror, because md expects its superblock at the end. It is allowed if it puts
 /// the superblock at the end again, which undoes an `lvextend` of LVM2.
-fn check_shrinking(cluster: &mut Cluster, world: &World, (vg, lv): (&Vg, &Lv), new: (&Vg, &Lv)) -> Result<()> {
+fn check_shrinking(
+    cluster: &mut Cluster,
+    world: &World,
+    (vg, lv): (&Vg, &Lv),
+    (new_vg, new_lv): (&Vg, &Lv),
+) -> Result<()> {
     let Some(half) = Half::of(cluster, vg, lv)? else { return Ok(()) };
-    if let (Some(before), Some(after)) = (world.extents(vg, lv), world.extents(new.0, new.1))
+    if let (Some(before), Some(after)) = (world.extents(vg, lv), world.extents(new_vg, new_lv))
         && Superblock::of(&before).at(&half.name)?.is_none()
         && Superblock::of(&after).at(&half.name)?.is_some()
     {

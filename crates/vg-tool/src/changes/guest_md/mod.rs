@@ -33,7 +33,7 @@ pub use rebuild::{check_none, rebuild, repair};
 /// The cluster has no majority.
 pub fn is_half(opened: &mut Opened, lv: &Lv) -> Result<bool> {
     let vg = opened.vg();
-    opened.cluster.as_mut().map_or(Ok(false), |cluster| Ok(Half::of(cluster, &vg, lv)?.is_some()))
+    Ok(Half::in_group(opened, &vg, lv)?.is_some())
 }
 
 /// All halves of the guest's mirror that `lv` is a half of, as far as `vg` has them.
@@ -41,7 +41,7 @@ pub fn is_half(opened: &mut Opened, lv: &Lv) -> Result<bool> {
 /// # Errors
 /// The cluster has no majority.
 pub fn all_of<'a>(opened: &mut Opened, vg: &'a Vg, lv: &Lv) -> Result<Vec<(&'a Lv, Copy)>> {
-    let half = opened.cluster.as_mut().map(|cluster| Half::of(cluster, vg, lv)).transpose()?.flatten();
+    let half = Half::in_group(opened, vg, lv)?;
     let copies = half.iter().flat_map(|half| half.others().chain([&half.copy]));
     Ok(copies.filter_map(|copy| Some((volume_of(vg, copy)?, copy.clone()))).collect())
 }
@@ -61,7 +61,7 @@ pub fn change_copy(opened: &mut Opened, lv: &Lv, change: impl Fn(&mut Copy)) -> 
     })
 }
 
-/// Has the guest begin anew with a resync from `lv` that has stopped at a bad sector. md does so only for a new disk.
+/// Has the guest start again with a resync from `lv` that has stopped at a bad sector. md does so only for a new disk.
 ///
 /// # Errors
 /// The record was not written.
@@ -98,6 +98,14 @@ impl Half {
             let copy = entry.record.copy(&id)?.clone();
             Some(Self { name, domain: entry.domain.clone(), copy, record: entry.record.clone() })
         }))
+    }
+
+    /// As [`Self::of`]. A local group has no halves.
+    fn in_group(opened: &mut Opened, vg: &Vg, lv: &Lv) -> Result<Option<Self>> {
+        match &mut opened.cluster {
+            Some(cluster) => Self::of(cluster, vg, lv),
+            None => Ok(None),
+        }
     }
 
     /// The other copies of the same data, in sync or stale.

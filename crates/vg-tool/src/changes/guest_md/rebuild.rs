@@ -45,8 +45,10 @@ impl Half {
 /// The volume is such a half, or the cluster has no majority.
 pub fn check_none(opened: &mut Opened, lv: &Lv) -> Result<()> {
     let vg = opened.vg();
-    let half = opened.cluster.as_mut().map(|cluster| Half::of(cluster, &vg, lv)).transpose()?.flatten();
-    half.map_or(Ok(()), |half| Err(half.refusal("and only the guest can add members to that mirror")))
+    match Half::in_group(opened, &vg, lv)? {
+        Some(half) => Err(half.refusal("and only the guest can add members to that mirror")),
+        None => Ok(()),
+    }
 }
 
 /// Records that the half needs a full resync.
@@ -69,23 +71,30 @@ pub fn repair(session: &Session, opened: &mut Opened, lv: &Lv, places: Places<'_
     let old = opened.vg();
     let is_lost = opened.group().failed().iter().any(|pv| lvm2_edit::disks(&old, lv).contains(pv));
     let half = half(opened, lv)?;
-    if is_lost {
-        half.check_source(opened.group())?;
+    if !is_lost {
+        return Ok(None);
     }
-    let Some(cluster) = opened.cluster.as_mut().filter(|_| is_lost) else { return Ok(None) };
+    half.check_source(opened.group())?;
+    let Some(cluster) = &mut opened.cluster else { return Ok(None) };
     cluster.check_unsaved(&old, &[lv])?;
     if cluster.check_unlocked(&old, &[lv], true).is_err() {
         let on = half.host(cluster)?.map(|host| format!(" on {host}")).unwrap_or_default();
         let advice = format!("Run this{on}: xen-domctl heal {} --rebuild", half.domain);
         return Err(half.refusal("and is still active").then(advice));
     }
+
     let others: Vec<_> = half.others().filter_map(|other| volume_of(&old, other)).collect();
     let present = others.into_iter().filter(|other| missing::check_volume(opened.group(), &old, other).is_ok());
     let alloc = values::alloc(&session.options, &session.conf)?;
-    let (present, gone): (Vec<_>, _) = (present.collect(), [Parts { volumes: vec![lv], copy: half.copy.clone() }]);
+    let present: Vec<_> = present.collect();
+    let gone = [Parts { volumes: vec![lv], copy: half.copy.clone() }];
     let mut vg = repair_keeping(session, &old, &gone, |vg| repair_copy(vg, &lv.name, &present, places, &alloc))?;
     set_unerased(&mut vg, lv.id, true);
-    let (Some(new), false) = (vg.lv(&lv.name), session.is_test) else { return Ok(Some(vg)) };
+    if session.is_test {
+        return Ok(Some(vg));
+    }
+
+    let Some(new) = vg.lv(&lv.name) else { return Ok(Some(vg)) };
     check_change(session, opened, &vg)?;
     // Erase old md superblocks: this half may have used these extents before a pvmove, and md would trust the old data.
     clear_on_disk(&opened.world, &vg, new)?;

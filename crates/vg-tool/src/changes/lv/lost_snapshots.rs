@@ -138,7 +138,7 @@ fn can_start(session: &Session, opened: &mut Opened, origin: &Lv) -> Result<bool
     if accepts_stale && enrolled::refuse_protected(&vg, origin).is_err() {
         return Ok(false);
     }
-    let has_data = |leg: &Parts<'_>| leg.copy.is_in_sync() || accepts_stale && leg.copy.has_had_all();
+    let has_data = |leg: &Parts<'_>| leg.copy.is_in_sync() || (accepts_stale && leg.copy.has_had_all());
     let legs = copies(opened, &vg, origin)?;
     Ok(legs.iter().any(|leg| has_data(leg) && leg.is_in_reach(opened)))
 }
@@ -157,7 +157,8 @@ pub fn broken(session: &Session, opened: &Opened, volumes: &[&Lv], deactivates: 
     // A command that names a snapshot works on its whole family.
     let origins = volumes.iter().map(|lv| origin_of(&vg, lv));
     for Snapshot { store, is_merging, .. } in origins.flat_map(|origin| vg.snapshots_of(origin)) {
-        if is_merging || stores.contains(&store.id) || !is_lasting(store) || deactivates && is_in_reach(opened, store) {
+        if is_merging || stores.contains(&store.id) || !is_lasting(store) || (deactivates && is_in_reach(opened, store))
+        {
             continue;
         }
         if usage(session.need_mapper()?, &vg, store).at(&store.name)? == Some(Usage::Invalid) {

@@ -20,7 +20,7 @@ use crate::cluster::lock::resizing;
 use crate::devices::{has_expired, is_merging, mappable, usage};
 
 /// The poll interval for a merge. The kernel sends no event when a merge ends.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Begins or continues the merge of the snapshot `name`.
 ///
@@ -41,7 +41,10 @@ pub fn merge(session: &Session, group: &str, name: &str) -> Result<()> {
             let harms = [(full_name(&vg, origin), Harm::Merge), (full_name(&vg, lv), Harm::Removal)];
             enrolled::confirm(session, &vg, &harms)?;
         }
-        let alone = origin.filter(|_| is_new).map(|origin| Alone::for_merge(opened, origin)).transpose()?.flatten();
+        let alone = match origin {
+            Some(origin) if is_new => Alone::for_merge(opened, origin)?,
+            _ => None,
+        };
         let change = mark(session, opened, &vg, lv)?;
         if let Some(alone) = alone {
             alone.record(session, opened, &format!("{group}/{name} was merged into another copy"))?;
@@ -120,7 +123,8 @@ fn thin(session: &Session, opened: &mut Opened, vg: &Vg, lv: &Lv) -> Result<Chan
     let was_active = session.is_active(vg, origin)?.is_some();
     opened.deactivate_for_good(session, lv)?;
     opened.deactivate_for_good(session, origin)?;
-    Ok(Change::Reactivate(merged, was_active.then(|| origin.clone()).into_iter().collect()))
+    let active = if was_active { vec![origin.clone()] } else { Vec::new() };
+    Ok(Change::Reactivate(merged, active))
 }
 
 /// Waits until the kernel has nothing left to merge into `origin`, or has stopped.
@@ -133,7 +137,7 @@ fn wait(session: &Session, vg: &Vg, origin: &Lv) -> Result<()> {
                 let (first, progress) =
                     progress.get_or_insert_with(|| (fill.used, Progress::new(session.say, &name, fill.used * 512)));
                 progress.show(first.saturating_sub(fill.used) * 512);
-                std::thread::sleep(LOOK);
+                std::thread::sleep(POLL_INTERVAL);
             }
             Some(Usage::Invalid) => {
                 return Err(Stop::failed(format_args!("The snapshot is invalid, and was not merged into {name}."))

@@ -18,8 +18,10 @@ pub fn is_one(vg: &Vg, lv: &Lv) -> bool {
 #[must_use]
 pub fn is_confirmed(session: &Session) -> bool {
     let is_named = matches!(&session.options.args[..], [name] if name.ends_with("_tmeta") || name.ends_with("_tdata"));
-    let is_confirmed =
-        is_named && (session.options.has("yes") || ask("Do you want to activate component LV in read-only mode?"));
+    if !is_named {
+        return false;
+    }
+    let is_confirmed = session.options.has("yes") || ask("Do you want to activate component LV in read-only mode?");
     if is_confirmed {
         session.say.result("Allowing activation of component LV.");
     }

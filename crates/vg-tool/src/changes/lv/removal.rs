@@ -49,13 +49,17 @@ pub fn deactivate(session: &Session, opened: &mut Opened, names: &[String]) -> R
         if lv.tags.iter().all(|tag| tag != TRANSIENT) {
             opened.archive(session)?;
         }
-        for other in all.iter().skip(1).chain([&lv]).filter(|other| seen.insert(other.id)) {
+        for other in all.iter().skip(1).chain([&lv]) {
+            let is_new = seen.insert(other.id);
+            if !is_new {
+                continue;
+            }
             // A snapshot's devices are removed when the metadata is written, or earlier together with its origin.
             if vg.snapshot(other).is_some() {
-                opened.lock_alone(other)
+                opened.lock_alone(other)?;
             } else {
-                opened.deactivate_for_good(session, other)
-            }?;
+                opened.deactivate_for_good(session, other)?;
+            }
             removed.push(other.name.clone());
         }
     }

@@ -14,10 +14,10 @@ pub const OPTIONS: &[Opt] = &[
 ];
 
 /// LVM2's limit for the number of stripes.
-const MOST: u32 = 128;
+const MAX_STRIPES: u32 = 128;
 /// The default and the smallest stripe size, in sectors.
-const DEFAULT: u64 = 128;
-const SMALLEST: u64 = 8;
+const DEFAULT_SIZE: u64 = 128;
+const SMALLEST_SIZE: u64 = 8;
 
 /// What the command line says about the shape.
 #[derive(Debug, Clone, Copy, Default)]
@@ -39,10 +39,10 @@ impl Stripes {
         let size = options.value("stripesize").map(|text| size::parse_in("stripesize", text, 'k')).transpose()?;
         let (size, kind) = (size.map(|bytes| bytes / 512), options.value("type").unwrap_or_default());
         let wrong = match (count, size) {
-            (Some(count), _) if !(1..=MOST).contains(&count) => {
-                format!("Number of stripes ({count}) must be between 1 and {MOST}.")
+            (Some(count), _) if !(1..=MAX_STRIPES).contains(&count) => {
+                format!("Number of stripes ({count}) must be between 1 and {MAX_STRIPES}.")
             }
-            (_, Some(size)) if size < SMALLEST || !size.is_power_of_two() => {
+            (_, Some(size)) if size < SMALLEST_SIZE || !size.is_power_of_two() => {
                 format!("Invalid stripe size {}.", in_words(size))
             }
             (Some(2..), _) if kind == "linear" => "The type linear has no stripes.".to_owned(),
@@ -81,14 +81,17 @@ impl Stripes {
             }
             return Ok(Shape::Linear);
         }
-        let size = self.size.unwrap_or_else(|| {
-            if let Shape::Striped { size, .. } = last {
+        let size = match (self.size, last) {
+            (Some(size), _) => size,
+            (None, Shape::Striped { size, .. }) => {
                 say.result(format_args!("Using stripesize of last segment {}", in_words(size)));
-                return size;
+                size
             }
-            say.result(format_args!("Using default stripesize {}.", in_words(DEFAULT)));
-            DEFAULT
-        });
+            (None, _) => {
+                say.result(format_args!("Using default stripesize {}.", in_words(DEFAULT_SIZE)));
+                DEFAULT_SIZE
+            }
+        };
         if count as usize > disks {
             return Err(Stop::failed(format_args!(
                 "Number of stripes ({count}) must not exceed number of physical volumes ({disks})"
@@ -96,7 +99,7 @@ impl Stripes {
         }
         // An extent must consist of whole chunks.
         let largest = 1 << vg.extent_size.trailing_zeros();
-        if largest < SMALLEST {
+        if largest < SMALLEST_SIZE {
             return Err(Stop::failed(format_args!("The extents of VG {} are too small for stripes.", vg.name)));
         }
         if size > largest {

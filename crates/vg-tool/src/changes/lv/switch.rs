@@ -76,11 +76,10 @@ pub fn switch(session: &Session, opened: &mut Opened, lv: &Lv, wanted: Option<Lv
         }
     }
     if is_dry {
-        return if session.is_test && !pool_part::is_one(&opened.vg(), lv) {
-            mappable(&opened.vg(), lv)
-        } else {
-            Ok(())
-        };
+        if session.is_test && !pool_part::is_one(&opened.vg(), lv) {
+            mappable(&opened.vg(), lv)?;
+        }
+        return Ok(());
     }
     if pool_part::is_one(&opened.vg(), lv) {
         return pool_part::on(&mut opened.activation(session)?, lv);
@@ -184,7 +183,7 @@ pub fn switch_group(session: &Session, name: &str, wanted: Option<LvMode>) -> Re
         // In a clustered group this host may hold the lock of an inactive volume. Deactivating the volume releases it.
         let has_lock = opened.cluster.is_some() && mappable(&vg, lv).is_ok();
         // A part of an inactive pool may be active by itself.
-        if wanted.is_some() || device.is_some() || has_lock || lv.is_pool() && session.has_devices(&vg, lv)? {
+        if wanted.is_some() || device.is_some() || has_lock || (lv.is_pool() && session.has_devices(&vg, lv)?) {
             open += usize::from(device.is_some_and(|device| device.open_count > 0));
             if let Err(stop) = switch(session, &mut opened, lv, wanted) {
                 error(&stop.message);

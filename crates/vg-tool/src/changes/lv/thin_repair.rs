@@ -25,7 +25,7 @@ use crate::changes::{in_use, moving, ranges};
 use crate::cluster::lock::still_locked;
 
 /// The timeout for `thin_repair`. The group stays locked while it runs.
-const PATIENCE: Duration = Duration::from_secs(60 * 60);
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 /// How many bytes are copied at once.
 const PIECE: usize = 1 << 20;
 /// The magic number of a pool's superblock and two of its offsets (Linux, `drivers/md/dm-thin-metadata.c`).
@@ -118,7 +118,7 @@ fn thin_repair(session: &Session, input: &File, output: &File) -> Result<u64> {
         "-o",
         &path(output),
     ]);
-    let ended = nines_sys::child::output(&mut command, 0, PATIENCE)
+    let ended = nines_sys::child::output(&mut command, 0, REPAIR_TIMEOUT)
         .at(format_args!("Cannot run {program} (package thin-provisioning-tools)"))?;
     let (status, _) = ended.ok_or("timed out").at(program)?;
     if !status.success() {

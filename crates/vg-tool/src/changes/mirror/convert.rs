@@ -32,15 +32,17 @@ use crate::disks::missing;
 pub fn set_legs(session: &Session, (group, volume): (&str, &str), text: &str, devices: &[String]) -> Result<()> {
     let opened = Opened::lock_and_read(session, group, if text == "0" { Purpose::Repair } else { Purpose::Change })?;
     let (vg, name) = (opened.vg(), format!("{group}/{volume}"));
-    if let Some(lv) = vg.lv(volume).filter(|lv| text == "0" && !vg.is_clustered() && count(&vg, lv) > 1) {
+    if text == "0"
+        && !vg.is_clustered()
+        && let Some(lv) = vg.lv(volume)
+        && count(&vg, lv) > 1
+    {
         return keep_last_leg(session, opened, lv);
     }
     let lv = clustered(&vg, volume)?;
     let now = count(&vg, lv);
-    let wanted = text
-        .parse::<isize>()
-        .ok()
-        .and_then(|number| if text.starts_with(['+', '-']) { now } else { 1 }.checked_add_signed(number));
+    let base = if text.starts_with(['+', '-']) { now } else { 1 };
+    let wanted = text.parse::<isize>().ok().and_then(|number| base.checked_add_signed(number));
     let wanted = wanted.filter(|legs| (1..=MOST_LEGS).contains(legs)).ok_or_else(|| bad_value("mirrors", text))?;
     if wanted == now {
         session.say.warning(format_args!("{name} already has image count of {now}."));
@@ -148,7 +150,8 @@ fn take(session: &Session, opened: Opened, lv: &Lv, leaving: Leaving<'_>) -> Res
         let (mut vg, mut parts) = take_legs(&old, &lv.name, &chosen)?;
         let legs = Mirrored::of(&old, lv).into_iter().flat_map(|mirrored| mirrored.legs).map(|leg| leg.image);
         let (taken, left): (Vec<_>, Vec<_>) = legs.partition(|leg| chosen.contains(&leg.id));
-        if !forecast::before_losing(session, &old, taken) {
+        let is_told = forecast::before_losing(session, &old, taken);
+        if !is_told {
             warn_of_last_host(session, opened, &old, &lv.name, &left);
         }
         if let Some(name) = leaving.name {
@@ -156,20 +159,26 @@ fn take(session: &Session, opened: Opened, lv: &Lv, leaving: Leaving<'_>) -> Res
             name.clone_into(&mut parts[0]);
         }
         // Lock the removed parts against other hosts: if this command is killed, the kernel may keep writing to them.
-        if let Some(cluster) = opened.cluster.as_mut().filter(|_| !session.is_test) {
-            let mut taken = parts.iter().filter_map(|part| vg.lv(part));
-            taken.try_for_each(|part| cluster.lock_lv(&vg, part, LvMode::Exclusive))?;
+        if !session.is_test
+            && let Some(cluster) = &mut opened.cluster
+        {
+            for part in parts.iter().filter_map(|part| vg.lv(part)) {
+                cluster.lock_lv(&vg, part, LvMode::Exclusive)?;
+            }
         }
         Ok((Change::Write(vg), parts))
     })?;
     if session.is_test {
         return Ok(());
     }
-    let freed = &parts[usize::from(leaving.name.is_some())..];
+    // The first part of a leg that is split off is the new volume.
+    let freed = if leaving.name.is_some() { &parts[1..] } else { &parts[..] };
     let removed = change_group(session, &group, |opened| {
         let old = opened.vg();
         let lv = clustered(&old, &lv.name)?;
-        parts.iter().filter_map(|part| old.lv(part)).try_for_each(|part| opened.deactivate_for_good(session, part))?;
+        for part in parts.iter().filter_map(|part| old.lv(part)) {
+            opened.deactivate_for_good(session, part)?;
+        }
         let vg = renumber_legs(remove_volumes(Vg::clone(&old), freed)?, &lv.name)?;
         if let Some(mirrored) = vg.lv(&lv.name).and_then(|lv| Mirrored::of(&vg, lv)) {
             Record::update(&vg, lv, &mirrored, Record::put)?;
@@ -197,7 +206,9 @@ fn choose(session: &Session, opened: &Opened, lv: &Lv, leaving: Leaving<'_>) -> 
     for (leg, known) in mirrored.legs.iter().zip(&record.mirror().legs).rev() {
         let device = mapper.status(&dm_uuid(&vg, leg.image)).at(&name)?;
         let is_whole = device.is_some_and(|it| top.parts.get(&numbers(&it)) == Some(&Health::Whole));
-        stale.extend((!is_whole || !known.copy.is_in_sync()).then_some(leg.image));
+        if !is_whole || !known.copy.is_in_sync() {
+            stale.push(leg.image);
+        }
         if named.is_empty() || disks(&vg, leg.image).iter().any(|pv| named.contains(pv)) {
             legs.push(leg.image.id);
         }

@@ -29,42 +29,60 @@ use crate::cluster::lock::still_locked;
 use crate::devices::{read_start_on_disk, write_start_on_disk};
 
 /// The time limit for copying while the group is locked. A failover may be waiting for that lock.
-const LOCKED: Duration = Duration::from_secs(1);
+const LOCKED_TIME_LIMIT: Duration = Duration::from_secs(1);
 const BLOCK: u64 = 4 << 20;
 
-/// How many bytes are copied, and the revision that the volume's record has had since.
-type Progress = Option<(u64, u64)>;
+#[derive(Clone, Copy)]
+struct Progress {
+    /// How many bytes are copied.
+    done: u64,
+    /// The revision that the volume's record has had since.
+    revision: u64,
+}
 
 /// Resyncs each leg of the group that is being rebuilt, unless its volume is active or another process does it.
 ///
 /// # Errors
 /// The first failure. The other legs were still tried.
 pub fn fill_all(session: &Session, vg: &Vg, unwritable: &[Id]) -> Result<()> {
-    let fill = |image: &Lv| {
-        let Some(mut turn) = Turn::take(session, vg, image)? else { return Ok(()) };
-        // Look first without the group's lock for changes. Most volumes are active, and each host looks again and again.
-        if turn.cluster.as_mut().is_none_or(|cluster| cluster.check_unlocked(vg, &[image], true).is_err()) {
-            return Ok(());
-        }
-        let mut progress = None;
-        while piece(session, &vg.name, image.id, &mut progress)? {}
-        Ok(())
-    };
+    if !vg.is_clustered() {
+        return Ok(());
+    }
     let mut new = Vec::new();
-    for (lv, mirrored) in vg.lvs.iter().filter(|_| vg.is_clustered()).filter_map(|lv| Some((lv, Mirrored::of(vg, lv)?)))
-    {
+    for lv in &vg.lvs {
+        let Some(mirrored) = Mirrored::of(vg, lv) else { continue };
         let record = Record::read(vg, lv, &mirrored)?;
         let legs = mirrored.legs.iter().zip(record.mirror().legs.iter().map(|known| known.copy.state));
         let sources = legs.clone().filter(|(_, state)| state.is_in_sync()).flat_map(|(leg, _)| leg.parts());
         let is_stuck = sources.flat_map(|part| disks(vg, part)).any(|pv| unwritable.contains(&vg.pvs[pv].id));
-        let due = legs.filter(|(_, state)| state.is_incomplete() || is_stuck && state.is_stale());
+        let due = legs.filter(|(_, state)| state.is_incomplete() || (is_stuck && state.is_stale()));
         new.extend(due.map(|(leg, _)| leg.image));
     }
-    new.into_iter().map(fill).fold(Ok(()), Result::and)
+    let mut outcome = Ok(());
+    for image in new {
+        let filled = fill(session, vg, image);
+        outcome = outcome.and(filled);
+    }
+    outcome
+}
+
+fn fill(session: &Session, vg: &Vg, image: &Lv) -> Result<()> {
+    let Some(mut turn) = Turn::take(session, vg, image)? else { return Ok(()) };
+    // Look first without the group's lock for changes. Most volumes are active, and each host looks again and again.
+    if turn.cluster.as_mut().is_none_or(|cluster| cluster.check_unlocked(vg, &[image], true).is_err()) {
+        return Ok(());
+    }
+    let mut progress = None;
+    loop {
+        let is_more_left = piece(session, &vg.name, image.id, &mut progress)?;
+        if !is_more_left {
+            return Ok(());
+        }
+    }
 }
 
 /// Copies the next piece to the leg `image`. Returns whether more is to be copied.
-fn piece(session: &Session, group: &str, image: Id, progress: &mut Progress) -> Result<bool> {
+fn piece(session: &Session, group: &str, image: Id, progress: &mut Option<Progress>) -> Result<bool> {
     let mut opened = Opened::lock_and_read(session, group, Purpose::Repair)?;
     let vg = opened.vg();
     let Some(lv) = vg.lvs.with_id(image).and_then(|image| vg.whole(image)) else { return Ok(false) };
@@ -73,21 +91,21 @@ fn piece(session: &Session, group: &str, image: Id, progress: &mut Progress) -> 
     let place = legs.iter().position(|leg| leg.volumes[0].id == image && leg.copy.state.is_stale());
     let sources = legs.iter().enumerate().filter(|(_, leg)| leg.copy.is_in_sync() && leg.is_in_reach(&opened));
     let source = sources.min_by_key(|(_, leg)| !leg.is_writable(&opened));
-    let Some((place, (index, source))) = place.filter(|place| legs[*place].is_writable(&opened)).zip(source) else {
-        return Ok(false);
-    };
+    let Some(place) = place.filter(|place| legs[*place].is_writable(&opened)) else { return Ok(false) };
+    let Some((index, source)) = source else { return Ok(false) };
     let is_free = opened.cluster.as_mut().is_some_and(|cluster| cluster.check_unlocked(&vg, &[lv], true).is_ok());
-    if !is_free || progress.is_some_and(|(_, revision)| revision != record.revision()) {
+    if !is_free || progress.is_some_and(|progress| progress.revision != record.revision()) {
         return Ok(false);
     }
     if record.mirror().legs[place].has_given_up_writes() && !has_overwritten(lv) {
         let noted = note_overwritten(Vg::clone(&vg), &lv.name)?;
         return change_opened(session, opened, |_| Ok((Change::Write(noted), true)));
     }
+
     let (target, name) = (&legs[place], &legs[place].copy.volume);
     let extents = |lv| opened.world.extents(&vg, lv).ok_or("is not linear").at(name);
     let (from, to) = (extents(source.volumes[0])?, extents(target.volumes[0])?);
-    let mut done = progress.map_or(0, |(done, _)| done);
+    let mut done = progress.map_or(0, |progress| progress.done);
     let others = Others::of(&mut opened, source.volumes[0])?;
     let used = source.volumes.iter().chain(&target.volumes).flat_map(|part| disks(&vg, part));
     let paths = used.filter_map(|pv| Some(opened.world.pvs[opened.group().devices[pv]?].device.path.clone()));
@@ -99,7 +117,7 @@ fn piece(session: &Session, group: &str, image: Id, progress: &mut Progress) -> 
     let length = bitmap.as_ref().map_or(BLOCK, |(region, _)| BLOCK.min(*region));
 
     let began = Instant::now();
-    while done < from.size() && began.elapsed() < LOCKED {
+    while done < from.size() && began.elapsed() < LOCKED_TIME_LIMIT {
         let block = done..from.size().min(done + length);
         if bitmap.as_ref().is_some_and(|(_, bits)| Meta::is_clean_at(bits, from.size() / 512, done)) {
             done = block.end;
@@ -114,11 +132,16 @@ fn piece(session: &Session, group: &str, image: Id, progress: &mut Progress) -> 
         done = block.end;
     }
     let is_whole = done >= from.size();
-    if let (true, [_, theirs], [_, own]) = (is_whole, &source.volumes[..], &target.volumes[..]) {
+
+    if is_whole
+        && let [_, theirs] = &source.volumes[..]
+        && let [_, own] = &target.volumes[..]
+    {
         // The leg gets the source's superblock and bitmap, under its own number.
         let mut meta = read_start_on_disk(&opened.world, &vg, theirs, Meta::LENGTH)?;
         let [place, count] = [place, legs.len()].map(|number| u32::try_from(number).unwrap_or(u32::MAX));
-        if Meta::renumber(&mut meta, place, count) {
+        let has_changed = Meta::renumber(&mut meta, place, count);
+        if has_changed {
             still_locked(opened.cluster.as_ref(), group)?;
             write_start_on_disk(&opened.world, &vg, own, &meta)?;
         }
@@ -126,19 +149,20 @@ fn piece(session: &Session, group: &str, image: Id, progress: &mut Progress) -> 
     let percent = u8::try_from(u128::from(done) * 100 / u128::from(from.size().max(1))).ok();
     // The bad sectors of a source that cannot be written may have been given up, so the legs need not be equal.
     let retires = is_whole && !source.is_writable(&opened);
-    record.change(|leg| match () {
-        () if leg.copy.id == source.copy.id && retires => {
+    record.change(|leg| {
+        if leg.copy.id == source.copy.id && retires {
             leg.mark(false, now(), UNWRITABLE);
             leg.rebuild = true;
+        } else if leg.copy.id == target.copy.id && is_whole {
+            leg.mark(true, now(), "");
+        } else if leg.copy.id == target.copy.id {
+            leg.copy.fill = Some(Resync::after(leg.copy.fill, percent, now()));
         }
-        () if leg.copy.id != target.copy.id => {}
-        () if is_whole => leg.mark(true, now(), ""),
-        () => leg.copy.fill = Some(Resync::after(leg.copy.fill, percent, now())),
     })?;
     if retires {
         record.mend_pages(index, |_| true);
     }
-    *progress = Some((done, record.revision()));
+    *progress = Some(Progress { done, revision: record.revision() });
     Ok(!is_whole)
 }
 
@@ -152,13 +176,20 @@ fn merged_bitmap(
     let vg = opened.vg();
     let sectors = vg.sectors(mirrored.legs[0].image);
     let read = |index: usize| read_start_on_disk(&opened.world, &vg, mirrored.legs[index].meta?, Meta::LENGTH).ok();
-    let mut starts = Some(legs).filter(|[_, stale]| !mirror.legs[*stale].rebuild)?.map(read);
+    let [_, stale] = legs;
+    if mirror.legs[stale].rebuild {
+        return None;
+    }
+    let mut starts = legs.map(read);
     let mut metas = vec![None; mirror.legs.len()];
     for (index, start) in legs.iter().zip(&starts) {
         metas[*index] = Meta::read(start.as_ref()?, sectors);
     }
     let plan = plan(mirror, &Found { legs: &legs, metas: &metas, is_running: false, sectors, now: now() });
-    let mut bits = starts[0].take().filter(|_| !plan.merged.is_empty() && !plan.grows)?;
+    if plan.merged.is_empty() || plan.grows {
+        return None;
+    }
+    let mut bits = starts[0].take()?;
     Meta::merge(&mut bits, starts[1].as_ref()?, sectors);
     Some((metas[legs[0]]?.region.into(), bits))
 }

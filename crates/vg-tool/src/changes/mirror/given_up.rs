@@ -47,7 +47,10 @@ pub fn keep_returned(session: &Session, opened: Opened, volumes: &[Id]) -> Resul
 
 /// The first such leg of the volume that is back, beside a leg in sync.
 fn returned<'a>(session: &Session, opened: &Opened, vg: &'a Vg, volume: Id) -> Result<Option<(&'a Lv, Leg<'a>)>> {
-    let Some(lv) = vg.lvs.with_id(volume).filter(|_| vg.is_clustered()) else { return Ok(None) };
+    if !vg.is_clustered() {
+        return Ok(None);
+    }
+    let Some(lv) = vg.lvs.with_id(volume) else { return Ok(None) };
     let Some(mirrored) = Mirrored::of(vg, lv) else { return Ok(None) };
     if top(session.need_mapper()?, vg, lv)?.is_none_or(|top| top.is_parked) {
         return Ok(None);
@@ -94,7 +97,8 @@ fn keep(session: &Session, opened: &mut Opened, volume: Id) -> Result<(Change, O
     let hosts = hosts(opened);
     let plan = || -> Result<Vg> {
         let vg = keep_leg(&old, &lv.name, leg.image.id, new, Places { within: &within, hosts: &hosts })?;
-        separation::check(session, &old, &vg).map(|()| vg)
+        separation::check(session, &old, &vg)?;
+        Ok(vg)
     };
     let vg = match plan() {
         Ok(vg) => vg,
@@ -125,7 +129,8 @@ fn release(session: &Session, group: &str, image: Id) -> Result<()> {
     let Some(mirrored) = Mirrored::of(&vg, lv) else { return Ok(()) };
     Record::update(&vg, lv, &mirrored, |record| {
         record.change(|leg| {
-            if leg.copy.id == vg.id_of(image) && leg.given_up.take().is_some() {
+            if leg.copy.id == vg.id_of(image) && leg.given_up.is_some() {
+                leg.given_up = None;
                 leg.copy.why += "; there was no room to keep its newer writes";
             }
         })

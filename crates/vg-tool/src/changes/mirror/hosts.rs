@@ -30,7 +30,10 @@ pub fn home_of(opened: &Opened, hosts: &[String], vg: &Vg, lv: &Lv) -> String {
 
 /// Warns if all legs of the volume `name` are on the disks of one host.
 pub fn warn_of_one_host(session: &Session, vg: &Vg, name: &str, hosts: &[String]) {
-    let Some(mirrored) = vg.lv(name).and_then(|lv| Mirrored::of(vg, lv)).filter(|_| vg.is_clustered()) else { return };
+    if !vg.is_clustered() {
+        return;
+    }
+    let Some(mirrored) = vg.lv(name).and_then(|lv| Mirrored::of(vg, lv)) else { return };
     let mut used = mirrored.legs.iter().flat_map(|leg| disks(vg, leg.image)).map(|pv| &hosts[pv]);
     if used.next().is_some_and(|first| used.all(|host| host == first)) {
         session.say.warning(format_args!("All legs of {}/{name} are on the disks of one host.", vg.name));
@@ -42,7 +45,10 @@ pub fn warn_of_last_host(session: &Session, opened: &Opened, vg: &Vg, name: &str
     let hosts = hosts(opened);
     let used = parts.iter().filter_map(|part| vg.lvs.with_id(part.id)).flat_map(|part| disks(vg, part));
     let used = Vec::from_iter(used.map(|pv| &hosts[pv]).collect::<BTreeSet<_>>());
-    if let (Some(cluster), [host]) = (opened.cluster.as_ref().filter(|_| vg.is_clustered()), &used[..]) {
+    if vg.is_clustered()
+        && let Some(cluster) = &opened.cluster
+        && let [host] = &used[..]
+    {
         let host = if host.is_empty() { &cluster.node } else { *host };
         session.say.warning(format_args!("If {host} fails, no copy of {}/{name} will be left.", vg.name));
     }
@@ -59,16 +65,21 @@ pub fn record_homes(opened: &Opened, old: &Vg) {
             old.lvs.with_id(part.id).is_some_and(|was| ids(old, was).iter().any(|id| !ids(&vg, part).contains(id)));
         is_elsewhere && disks(&vg, part).into_iter().map(|pv| &hosts[pv]).collect::<BTreeSet<_>>().len() == 1
     };
-    for lv in vg.lvs.iter().filter(|_| vg.is_clustered()) {
+    if !vg.is_clustered() {
+        return;
+    }
+    for lv in &vg.lvs {
         let Some(mirrored) = Mirrored::of(&vg, lv) else { continue };
         if !is_new(&lv) && !mirrored.legs.iter().any(|leg| has_moved(leg.image)) {
             continue;
         }
         let _ = Record::update(&vg, lv, &mirrored, |record| {
-            for (Leg { copy, .. }, parts) in
-                record.legs_mut().iter_mut().zip(&mirrored.legs).filter(|(leg, _)| leg.copy.home.is_empty())
-            {
-                (copy.home, copy.size) = (home_of(opened, &hosts, &vg, parts.image), vg.sectors(parts.image) * 512);
+            for (Leg { copy, .. }, parts) in record.legs_mut().iter_mut().zip(&mirrored.legs) {
+                if !copy.home.is_empty() {
+                    continue;
+                }
+                copy.home = home_of(opened, &hosts, &vg, parts.image);
+                copy.size = vg.sectors(parts.image) * 512;
                 let devices = disks(&vg, parts.image).into_iter().filter_map(|pv| opened.group().devices[pv]);
                 let present = Vec::from_iter(devices.filter_map(|at| opened.world.pvs[at].device.remote_address()));
                 copy.exports.retain(|address| !has_moved(parts.image) || present.contains(address));

@@ -31,7 +31,8 @@ pub struct Parts<'a> {
 /// The cluster has no majority.
 pub fn copies<'a>(opened: &mut Opened, vg: &'a Vg, lv: &'a Lv) -> Result<Vec<Parts<'a>>> {
     let whole = vg.whole(lv).unwrap_or(lv);
-    let Some(mirrored) = Mirrored::of(vg, whole).filter(|_| vg.is_clustered()) else {
+    let mirrored = if vg.is_clustered() { Mirrored::of(vg, whole) } else { None };
+    let Some(mirrored) = mirrored else {
         let halves = guest_md::all_of(opened, vg, lv)?.into_iter();
         return Ok(halves.map(|(half, copy)| Parts { volumes: vec![half], copy }).collect());
     };
@@ -102,8 +103,11 @@ pub fn call_off(session: &Session, mut opened: Opened, lv: &Lv) -> Result<Option
     let old = opened.vg();
     let all = copies(&mut opened, &old, lv)?;
     let has_source = all.iter().any(|parts| parts.copy.is_in_sync() && parts.is_in_reach(&opened));
+    if has_source {
+        return Ok(Some(opened));
+    }
     let is_meant = |parts: &&Parts<'_>| Mirrored::of(&old, lv).is_some() || parts.volumes[0].id == lv.id;
-    let Some(parts) = all.iter().filter(is_meant).find(|parts| !has_source && parts.can_return(&opened, &old)) else {
+    let Some(parts) = all.iter().filter(is_meant).find(|parts| parts.can_return(&opened, &old)) else {
         return Ok(Some(opened));
     };
     let since =
@@ -115,6 +119,7 @@ pub fn call_off(session: &Session, mut opened: Opened, lv: &Lv) -> Result<Option
     if session.is_test {
         return Ok(None);
     }
+
     let mut opened = Opened::lock_and_read(session, &old.name, Purpose::Repair)?;
     let vg = opened.vg();
     let has_returned = |part: &&Lv| Lost::of(&vg, part).is_some_and(|lost| lost.has_returned);
@@ -124,8 +129,12 @@ pub fn call_off(session: &Session, mut opened: Opened, lv: &Lv) -> Result<Option
     let home = home_of(&opened, &hosts(&opened), &vg, data);
     let change = |copy: &mut Copy| {
         if copy.id == parts.copy.id && copy.state.is_incomplete() {
-            (copy.state, copy.since, copy.why) = (State::Stale, since, "its rebuild was called off".into());
-            (copy.home, copy.exports, copy.fill) = (home.clone(), Default::default(), None);
+            copy.state = State::Stale;
+            copy.since = since;
+            copy.why = "its rebuild was called off".into();
+            copy.home.clone_from(&home);
+            copy.exports.clear();
+            copy.fill = None;
         }
     };
     match Mirrored::of(&vg, lv) {

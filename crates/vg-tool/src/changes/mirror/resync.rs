@@ -76,7 +76,10 @@ fn scrub(session: &Session, group: &str, volume: &str, action: &str) -> Result<(
     if let Some(mirrored) = Mirrored::of(&vg, lv) {
         Record::read(&vg, lv, &mirrored)?.check_whole("scrub")?;
     }
-    if session.is_test { Ok(()) } else { mapper.message(&legs_uuid(&vg, lv), action).map(drop).at(&name) }
+    if !session.is_test {
+        mapper.message(&legs_uuid(&vg, lv), action).at(&name)?;
+    }
+    Ok(())
 }
 
 /// Checks that the kernel has all legs of a raid1 in sync, and neither scrubs nor resyncs them.
@@ -129,7 +132,11 @@ fn rebuild(session: &Session, group: &str, volume: &str) -> Result<()> {
             let known = Record::read(&vg, lv, &mirrored)?.mirror().legs.clone();
             let sources = mirrored.legs.iter().zip(known).filter(|(_, known)| known.copy.is_in_sync());
             let sources = sources.map(|(leg, _)| leg.image).filter(|leg| copies.iter().all(|copy| copy.id != leg.id));
-            sources.map(|leg| missing::check_volume(opened.group(), &vg, leg)).reduce(Result::or).transpose()?;
+            // One source in reach is enough.
+            let checks = sources.map(|leg| missing::check_volume(opened.group(), &vg, leg));
+            if let Some(Err(stop)) = checks.reduce(Result::or) {
+                return Err(stop);
+            }
             legs::rebuild(&vg, lv, &mirrored, &copies.iter().map(|it| vg.id_of(it)).collect::<Vec<_>>())
         }
         None => guest_md::rebuild(&mut opened, lv),

@@ -59,29 +59,37 @@ pub fn begin(session: &Session, request: Request<'_>) -> Result<(Vg, Vec<Id>)> {
         }
         let (within, mut hosts) = (ranges::named(opened, request.to)?, hosts(opened));
         // The host of a missing disk is unknown. Use the PV id instead, because an empty name means this host.
-        opened.group().missing().into_iter().for_each(|pv| hosts[pv] = old.pvs[pv].id.to_string());
+        for pv in opened.group().missing() {
+            hosts[pv] = old.pvs[pv].id.to_string();
+        }
         let (new, mut vg) = (new_volume(session, "", 0)?, Vg::clone(&old));
         let mut mirrors = Vec::new();
         for lv in &volumes {
             if is_leaving(&vg, lv, &from) {
                 continue;
             }
-            mappable(&old, old.root(lv))
-                .or_else(|stop| if lv.name.ends_with("_pmspare") { Ok(()) } else { Err(stop) })?;
+            if !lv.name.ends_with("_pmspare") {
+                mappable(&old, old.root(lv))?;
+            }
             missing::check_volume(opened.group(), &old, lv)?;
             let (together, copies) = relatives(opened, &old, lv)?;
-            mirrors.extend((!copies.is_empty()).then(|| (old.root(lv), [&together[..], &copies].concat())));
+            if !copies.is_empty() {
+                mirrors.push((old.root(lv), [&together[..], &copies].concat()));
+            }
             let together: Vec<_> = together.into_iter().filter(|lv| volumes.iter().any(|it| it.id == lv.id)).collect();
             let leaving = Leaving { volumes: &together, from: &from, copies: &copies };
             let ids = std::iter::from_fn(|| Host::new_id().ok());
             vg = begin_move(vg, leaving, Places { within: &within, hosts: &hosts }, &new, ids)?;
         }
+
         let at_end =
             Move::all(&vg).try_fold(vg.clone(), |now, pvmove| advance_move(&now, &pvmove.reserve.name, u32::MAX))?;
         separation::check(session, &old, &at_end)?;
         let is_told = forecast::before_moving(session, opened, &at_end, &volumes);
-        for (lv, parts) in mirrors.iter().filter(|_| !is_told) {
-            warn_of_last_host(session, opened, &at_end, &lv.name, parts);
+        if !is_told {
+            for (lv, parts) in &mirrors {
+                warn_of_last_host(session, opened, &at_end, &lv.name, parts);
+            }
         }
         let is_meant = |pvmove: &Move<'_>| pvmove.volume.is_some_and(|lv| volumes.iter().any(|it| it.id == lv.id));
         let reserves = Move::all(&vg).filter(is_meant).map(|pvmove| pvmove.reserve.id).collect();
@@ -104,7 +112,7 @@ fn relatives<'v>(opened: &mut Opened, vg: &'v Vg, lv: &'v Lv) -> Result<(Vec<&'v
         let others = mirrored.legs.iter().filter(|leg| leg.image.id != own.image.id);
         return Ok((own.parts().collect(), others.flat_map(|leg| leg.parts()).collect()));
     }
-    let halves = opened.cluster.as_mut().map(|cluster| cluster.other_copies(vg, lv)).transpose()?.unwrap_or_default();
+    let halves = opened.other_copies(lv)?;
     Ok((vec![lv], vg.lvs.iter().filter(|other| halves.contains(&vg.id_of(other))).collect()))
 }
 

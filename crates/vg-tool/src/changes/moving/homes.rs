@@ -31,15 +31,21 @@ fn try_spread(client: &mut Client, id: &str, added: &BTreeSet<String>) -> Result
     };
     for mut entry in Entry::all(client)? {
         let mut next = entry.record.clone();
-        next.copies.iter_mut().for_each(|copy| change(&copy.id, &mut copy.home, &mut copy.exports));
-        next.singles.iter_mut().for_each(|single| change(&single.id, &mut single.home, &mut single.exports));
+        for copy in &mut next.copies {
+            change(&copy.id, &mut copy.home, &mut copy.exports);
+        }
+        for single in &mut next.singles {
+            change(&single.id, &mut single.home, &mut single.exports);
+        }
         if next != entry.record {
             entry.put(client, next)?;
         }
     }
     for mut stored in client.keys(keys::MIRRORS, false)?.1.iter().filter_map(|entry| Stored::read(entry)?.ok()) {
         let mut next = stored.mirror.clone();
-        next.legs.iter_mut().for_each(|leg| change(&leg.copy.id, &mut leg.copy.home, &mut leg.copy.exports));
+        for leg in &mut next.legs {
+            change(&leg.copy.id, &mut leg.copy.home, &mut leg.copy.exports);
+        }
         if next != stored.mirror {
             stored.put(client, Some(next))?;
         }

@@ -35,9 +35,9 @@ pub use begin::{Request, call_off};
 use piece::{Mover, Step};
 
 /// The time between two lines of progress, as for LVM2.
-pub const INTERVAL: Duration = Duration::from_secs(15);
+pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 /// The longest poll interval while another process carries out a move.
-const LOOK: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The locks on a move's reserve volume, or on a leg that is filled. Only their holder may write to the destination extents, or free them.
 pub struct Turn {
@@ -51,10 +51,15 @@ impl Turn {
         let resource = vg.id_of(target);
         let file = FileLock::take(&session.conf.locking_dir(), &format!("M_{resource}"), Kind::Exclusive, false);
         let Ok(file) = file else { return Ok(None) };
-        let mut cluster = vg.is_clustered().then(Cluster::join).transpose()?;
+        let mut cluster = Cluster::join_for(vg)?;
         // This is the lock that a removal of the reserve volume needs too.
-        let is_free = cluster.as_mut().map_or(Ok(true), |cluster| cluster.try_lock(&resource, Mode::Ex, "pvmove"))?;
-        Ok(is_free.then_some(Self { cluster, _file: file }))
+        if let Some(cluster) = &mut cluster {
+            let is_locked = cluster.try_lock(&resource, Mode::Ex, "pvmove")?;
+            if !is_locked {
+                return Ok(None);
+            }
+        }
+        Ok(Some(Self { cluster, _file: file }))
     }
 }
 
@@ -88,23 +93,30 @@ pub fn run(session: &Session, request: Request<'_>, interval: Duration) -> Resul
 pub fn work(session: &Session, vg: &Vg, wanted: &dyn Fn(&Move<'_>) -> bool, tell: &mut dyn FnMut(&Vg)) -> Result<bool> {
     let (mut is_left, mut failure) = (false, None::<Stop>);
     for pvmove in Move::all(vg).filter(wanted) {
-        let mut carry_out = || {
-            let Some(turn) = Turn::take(session, vg, pvmove.reserve)? else { return Ok(false) };
-            let mut mover = Mover::new(session, vg, pvmove.reserve.id, turn.cluster.as_ref());
-            loop {
-                match mover.piece()? {
-                    Step::Moved(now) => tell(&now),
-                    Step::Ended => return Ok(true),
-                    Step::Elsewhere => return Ok::<_, Stop>(false),
-                }
-            }
-        };
-        match carry_out() {
+        match carry_out(session, vg, &pvmove, tell) {
             Ok(has_ended) => is_left |= !has_ended,
-            Err(stop) => failure = Some(failure.map_or(stop.clone(), |earlier| earlier.then(stop.message))),
+            Err(stop) => {
+                failure = Some(match failure {
+                    Some(earlier) => earlier.then(stop.message),
+                    None => stop,
+                });
+            }
         }
     }
     failure.map_or(Ok(is_left), Err)
+}
+
+/// Returns whether the move has ended. It has not if another process or host has to carry it out.
+fn carry_out(session: &Session, vg: &Vg, pvmove: &Move<'_>, tell: &mut dyn FnMut(&Vg)) -> Result<bool> {
+    let Some(turn) = Turn::take(session, vg, pvmove.reserve)? else { return Ok(false) };
+    let mut mover = Mover::new(session, vg, pvmove.reserve.id, turn.cluster.as_ref());
+    loop {
+        match mover.piece()? {
+            Step::Moved(now) => tell(&now),
+            Step::Ended => return Ok(true),
+            Step::Elsewhere => return Ok(false),
+        }
+    }
 }
 
 /// Waits until the moves with these reserve volumes have ended, and carries out those that this host can. Prints the
@@ -129,8 +141,11 @@ pub fn follow(session: &Session, vg: &Vg, reserves: &[Id], what: &str, interval:
     };
     let (mut now, mut has_waited) = (vg.clone(), false);
     while Move::all(&now).any(|pvmove| wanted(&pvmove)) {
-        if work(session, &now, &wanted, &mut tell).map_err(|stop| stop.then("To go on later: vg-tool pvmove"))? {
-            if !std::mem::replace(&mut has_waited, true) {
+        let is_left =
+            work(session, &now, &wanted, &mut tell).map_err(|stop| stop.then("To go on later: vg-tool pvmove"))?;
+        if is_left {
+            if !has_waited {
+                has_waited = true;
                 session
                     .say
                     .warning("Waiting for another pvmove, or for vg-keeper on the host that has the volume active.");
@@ -143,13 +158,18 @@ pub fn follow(session: &Session, vg: &Vg, reserves: &[Id], what: &str, interval:
     Ok(())
 }
 
-/// Waits until the group changes, at most for [`LOOK`]. For a local group, which has no notifications, just sleeps.
+/// Waits until the group changes, at most for [`POLL_INTERVAL`]. For a local group, which has no notifications, just sleeps.
 fn wait_for_change(vg: &Vg) {
-    let (key, until) = (keys::group(vg.id.compact()), Instant::now() + LOOK);
-    let watch = |mut client: Client| client.get(&key, true).and_then(|(at, _)| client.watch(&key, at, Some(LOOK)));
-    if !vg.is_clustered() || Client::connect(None).and_then(watch).is_err() {
-        thread::sleep(until.saturating_duration_since(Instant::now()));
+    let (key, until) = (keys::group(vg.id.compact()), Instant::now() + POLL_INTERVAL);
+    let watch =
+        |mut client: Client| client.get(&key, true).and_then(|(at, _)| client.watch(&key, at, Some(POLL_INTERVAL)));
+    if vg.is_clustered() {
+        let watched = Client::connect(None).and_then(watch);
+        if watched.is_ok() {
+            return;
+        }
     }
+    thread::sleep(until.saturating_duration_since(Instant::now()));
 }
 
 /// Checks that no volume of the group is being moved.

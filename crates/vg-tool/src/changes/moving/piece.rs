@@ -24,11 +24,11 @@ use crate::disks::dev::Device;
 use crate::disks::{backup, missing};
 
 /// The longest piece of an active volume, in sectors: 1 GiB.
-const LONGEST: u64 = 1 << 21;
+const LONGEST_PIECE: u64 = 1 << 21;
 /// The time limit for copying while the group is locked. A failover may be waiting for that lock.
-const LOCKED: Duration = Duration::from_secs(1);
+const LOCKED_TIME_LIMIT: Duration = Duration::from_secs(1);
 /// The time limit for copying while the volume is suspended, and the guest's requests wait.
-const SUSPENDED: Duration = Duration::from_millis(150);
+const SUSPENSION_TIME_LIMIT: Duration = Duration::from_millis(150);
 /// How often the written parts of a piece are copied again before the group is locked.
 const ROUNDS: usize = 4;
 
@@ -77,7 +77,7 @@ impl<'a> Mover<'a> {
         let Some(pvmove) = self.find(&vg) else { return Ok(Step::Ended) };
         let Some(lv) = pvmove.volume else { return self.commit(opened, &pvmove, 0) };
         let Some(setting) = self.setting(&mut opened, &pvmove, lv)? else { return Ok(Step::Elsewhere) };
-        let longest = u32::try_from(LONGEST / vg.extent_size).unwrap_or(u32::MAX).max(1);
+        let longest = u32::try_from(LONGEST_PIECE / vg.extent_size).unwrap_or(u32::MAX).max(1);
         let mut spans = Spans::open(&mut opened, &pvmove, longest.min(self.length), self.lock)?;
         if !spans.has_others() {
             check_readable(&mut opened, lv, &(spans.sectors().start * 512..spans.sectors().end * 512))?;
@@ -91,7 +91,7 @@ impl<'a> Mover<'a> {
 
     fn copy(&mut self, opened: Opened, pvmove: &Move<'_>, setting: &Setting, spans: &mut Spans<'_>) -> Result<Step> {
         let Some(uuid) = setting.device.clone() else {
-            spans.copy(&[spans.sectors()], LOCKED)?;
+            spans.copy(&[spans.sectors()], LOCKED_TIME_LIMIT)?;
             return self.commit(opened, pvmove, spans.extents());
         };
         let program = format!("vg-tool-{}", self.reserve.compact().replace(['!', '#'], "-"));
@@ -102,7 +102,7 @@ impl<'a> Mover<'a> {
             let began = Instant::now();
             let Ok(written) = writes.since() else { break };
             spans.copy(&written, Duration::MAX)?;
-            if began.elapsed() < SUSPENDED {
+            if began.elapsed() < SUSPENSION_TIME_LIMIT {
                 break;
             }
         }
@@ -113,14 +113,13 @@ impl<'a> Mover<'a> {
     fn switch(&mut self, before: &Setting, spans: &mut Spans<'_>, mut writes: Writes<'_>) -> Result<Step> {
         let mut opened = self.open()?;
         let vg = opened.vg();
-        let Some((pvmove, lv)) = self.find(&vg).and_then(|pvmove| Some((pvmove.clone(), pvmove.volume?))) else {
-            return Ok(Step::Moved(vg));
-        };
+        let Some(pvmove) = self.find(&vg) else { return Ok(Step::Moved(vg)) };
+        let Some(lv) = pvmove.volume else { return Ok(Step::Moved(vg)) };
         let is_same = self.setting(&mut opened, &pvmove, lv)?.as_ref() == Some(before);
         if !is_same || !writes.is_unbroken() || !spans.are_those_of(&mut opened, &pvmove) {
             return Ok(Step::Moved(vg));
         }
-        spans.copy(&writes.since()?, LOCKED)?;
+        spans.copy(&writes.since()?, LOCKED_TIME_LIMIT)?;
         self.prepare(&mut opened, &pvmove)?;
         // Block signals: if this command exited now, the volume would stay suspended until the next command.
         let _undisturbed = Undisturbed::begin().at(&lv.name)?;
@@ -136,7 +135,7 @@ impl<'a> Mover<'a> {
         mut writes: Writes<'_>,
     ) -> Result<Step> {
         let held = opened.activation(self.session)?.hold(lv, &writes.uuid);
-        if let Err(stop) = held.and_then(|()| spans.copy(&writes.since()?, SUSPENDED)) {
+        if let Err(stop) = held.and_then(|()| spans.copy(&writes.since()?, SUSPENSION_TIME_LIMIT)) {
             return opened.finish_devices(self.session).and(Err(stop));
         }
         // Delete the write counters before the commit: after the last piece, no later command would delete them.
@@ -148,6 +147,15 @@ impl<'a> Mover<'a> {
     /// Locks the group. Accepts a local group with a missing disk too, so that a move to that disk can be aborted.
     fn open(&self) -> Result<Opened> {
         Opened::lock_and_read(self.session, self.group, Purpose::Repair)
+    }
+
+    /// After the failure `stop` it is unknown whether the old or the new metadata is valid. Opening the group decides that.
+    fn settle_doubt(&self, opened: Opened, stop: Stop) -> Stop {
+        drop(opened);
+        match self.open() {
+            Ok(_) => stop,
+            Err(also) => stop.then(also.message),
+        }
     }
 
     fn find<'v>(&self, vg: &'v Vg) -> Option<Move<'v>> {
@@ -169,7 +177,8 @@ impl<'a> Mover<'a> {
         if !vg.is_clustered() {
             missing::check_whole(opened.group())?;
         }
-        [lv, pvmove.reserve].into_iter().try_for_each(|lv| missing::check_volume(opened.group(), &vg, lv))?;
+        missing::check_volume(opened.group(), &vg, lv)?;
+        missing::check_volume(opened.group(), &vg, pvmove.reserve)?;
         // Without device-mapper, a volume is known to be inactive only if nothing at all is built on its disks.
         let is_held =
             |pv: usize| opened.group().devices[pv].is_some_and(|at| opened.world.pvs[at].device.has_holders());
@@ -206,20 +215,22 @@ impl<'a> Mover<'a> {
             Err(stop) => return opened.finish_devices(session).and(Err(stop)),
         };
         // Commit to the source disk first: a local group has no cluster record that would reject its old metadata.
-        pvmove.next(&old, count)[0].iter().for_each(|run| precommitted.writer.begin_with(old.pvs[run.pv].id));
-        let outcome = precommitted.commit(session, opened.cluster.as_ref()).map(|written| {
-            opened.replace(vg);
-            (written.is_everywhere(), written.record(&opened.vg()))
-        });
-        match outcome {
-            Ok((_, Ok(()))) => opened.finish_devices(session)?,
-            Ok((true, Err(stop))) => return opened.finish_devices(session).and(Err(stop)),
-            // It is unknown whether the old or the new metadata is valid now. Open the group again to decide that.
-            Ok((false, Err(stop))) | Err(stop) => {
-                drop(opened);
-                return Err(self.open().err().into_iter().fold(stop, |stop: Stop, also| stop.then(also.message)));
-            }
+        let [sources, _] = pvmove.next(&old, count);
+        for run in sources {
+            precommitted.writer.begin_with(old.pvs[run.pv].id);
         }
+        let written = match precommitted.commit(session, opened.cluster.as_ref()) {
+            Ok(written) => written,
+            Err(stop) => return Err(self.settle_doubt(opened, stop)),
+        };
+        opened.replace(vg);
+        let is_everywhere = written.is_everywhere();
+        match written.record(&opened.vg()) {
+            Ok(()) => opened.finish_devices(session)?,
+            Err(stop) if is_everywhere => return opened.finish_devices(session).and(Err(stop)),
+            Err(stop) => return Err(self.settle_doubt(opened, stop)),
+        }
+
         if let (Some(cluster), Some(lv)) = (opened.cluster.as_mut(), pvmove.volume) {
             // The new extents have no bad sectors. If this fails, vg-keeper finds that out when it reads them again.
             let [start, end] = [0, count].map(|more| u64::from(pvmove.left.start + more) * old.extent_size * 512);

@@ -28,6 +28,12 @@ const BLOCK: u64 = 2048;
 /// The id of a physical volume, and a sector number on it.
 type Place = (Id, u64);
 
+struct OpenDisk {
+    name: String,
+    identity: Identity,
+    disk: Disk,
+}
+
 /// A piece of a volume: where each of its extents is, and where it goes.
 pub struct Spans<'a> {
     group: String,
@@ -35,7 +41,7 @@ pub struct Spans<'a> {
     /// The sector of the volume at which the piece begins.
     start: u64,
     extents: Vec<[Place; 2]>,
-    disks: BTreeMap<Id, (String, Identity, Disk)>,
+    disks: BTreeMap<Id, OpenDisk>,
     lock: Option<&'a Cluster>,
     /// The volume and its other copies, for the bytes of bad sectors. `None`: the group is not clustered.
     copies: Option<(Extents, Others)>,
@@ -56,7 +62,8 @@ impl<'a> Spans<'a> {
             let Entry::Vacant(entry) = disks.entry(*id) else { continue };
             let found = opened.world.pvs.iter().find(|found| found.label.id == *id).ok_or("is missing").at(id)?;
             let name = found.device.name();
-            entry.insert((name.clone(), found.identity, Disk::open(&found.device.path, true, false).at(name)?));
+            let disk = Disk::open(&found.device.path, true, false).at(&name)?;
+            entry.insert(OpenDisk { name, identity: found.identity, disk });
             paths.push(found.device.path.clone());
         }
         if vg.is_clustered() {
@@ -85,7 +92,7 @@ impl<'a> Spans<'a> {
         }
         let is_there = |identity: &Identity| opened.world.pvs.iter().any(|found| found.identity == *identity);
         self.extents == places(&opened.vg(), pvmove, self.extents())
-            && self.disks.values().all(|(_, it, _)| is_there(it))
+            && self.disks.values().all(|open| is_there(&open.identity))
     }
 
     /// Whether the volume has another copy in sync.
@@ -116,34 +123,52 @@ impl<'a> Spans<'a> {
             self.extents.truncate(uncopied.extent);
         }
         let is_destination = |id: &Id| self.extents.iter().any(|[_, (to, _)]| to == id);
-        self.disks.iter().filter(|(id, _)| is_destination(id)).try_for_each(|(_, (name, _, disk))| disk.sync().at(name))
+        for (id, open) in &self.disks {
+            if is_destination(id) {
+                open.disk.sync().at(&open.name)?;
+            }
+        }
+        Ok(())
     }
 
     fn copy_block(&self, Block { extent, sectors }: &Block, memory: &mut [u8]) -> Result<()> {
         let [(from, source), (to, destination)] =
             self.extents[*extent].map(|(id, at)| (&self.disks[&id], at + sectors.start));
         let memory = &mut memory[..bytes(sectors.end - sectors.start)];
-        if let Err(error) = from.2.read_aligned(source * 512, memory) {
+        if let Err(error) = from.disk.read_aligned(source * 512, memory) {
             let start = (self.start + *extent as u64 * self.extent_size + sectors.start) * 512;
             let borrowed = self.borrow(&(start..start + memory.len() as u64)).ok_or(error);
-            memory.copy_from_slice(&borrowed.at(format_args!("{}: cannot read sector {source}", from.0))?);
+            memory.copy_from_slice(&borrowed.at(format_args!("{}: cannot read sector {source}", from.name))?);
         }
         still_locked(self.lock, &self.group)?;
-        to.2.write_aligned(destination * 512, memory).at(format_args!("{}: cannot write sector {destination}", to.0))
+        to.disk
+            .write_aligned(destination * 512, memory)
+            .at(format_args!("{}: cannot write sector {destination}", to.name))
     }
 
     /// Reads bytes with a bad sector among them. A write to that sector is counted like any other, and copied again.
     fn borrow(&self, bytes: &Range<u64>) -> Option<Vec<u8>> {
         let (own, others) = self.copies.as_ref()?;
         self.has_borrowed.store(true, Relaxed);
-        others.read(own, bytes).map_err(|searched| self.unreadable.set(searched)).ok()
+        match others.read(own, bytes) {
+            Ok(bytes) => Some(bytes),
+            Err(searched) => {
+                // The other thread may have failed first.
+                let _ = self.unreadable.set(searched);
+                None
+            }
+        }
     }
 }
 
 fn copies(opened: &mut Opened, pvmove: &Move<'_>) -> Result<Option<(Extents, Others)>> {
     let vg = opened.vg();
-    let Some(lv) = pvmove.volume.filter(|_| vg.is_clustered()) else { return Ok(None) };
-    opened.world.extents(&vg, lv).map(|own| Ok((own, Others::of(opened, lv)?))).transpose()
+    if !vg.is_clustered() {
+        return Ok(None);
+    }
+    let Some(lv) = pvmove.volume else { return Ok(None) };
+    let Some(own) = opened.world.extents(&vg, lv) else { return Ok(None) };
+    Ok(Some((own, Others::of(opened, lv)?)))
 }
 
 fn bytes(sectors: u64) -> usize {

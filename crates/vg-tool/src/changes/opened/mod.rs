@@ -124,14 +124,17 @@ impl Opened {
                 cluster = Some(joined);
                 continue;
             }
+
             check(session, group, if purpose.writes() { Purpose::Activate } else { purpose })
                 .inspect_err(|_| warn(&world))?;
             if group.vg.is_exported() && purpose != Purpose::Import {
                 return Err(Stop::failed(format_args!("Volume group {name} is exported")));
             }
             let is_recorded = group.vg.is_clustered() && purpose != Purpose::AcceptStale;
-            let mut newest = is_recorded.then(|| Newest::read(&group.vg)).transpose()?;
-            if let Some(newest) = newest.as_mut().filter(|_| !session.is_test) {
+            let mut newest = if is_recorded { Some(Newest::read(&group.vg)?) } else { None };
+            if !session.is_test
+                && let Some(newest) = &mut newest
+            {
                 let disks = unwritable::find(&world, group, newest, !is_quick);
                 world.set_unwritable(at, disks);
             }
@@ -144,27 +147,36 @@ impl Opened {
                 // vg-keeper's next poll updates the disks that have missed a change.
                 newest = None;
             }
+
             let must_write = newest.as_ref().is_some_and(|newest| needs_writing(group, newest));
             if must_write && mode == Mode::Pr {
-                (mode, cluster) = (Mode::Pw, None);
+                mode = Mode::Pw;
+                cluster = None;
                 continue;
             }
             if let Some(newest) = newest.as_mut().filter(|newest| needs_vote(purpose, &group.vg, newest))
                 && let reached = Reached::of(&world, &group.vg)
                 && let Some(vote) = reached.lost_vote()?
             {
-                if !std::mem::replace(&mut has_waited, true) {
-                    drop((file, cluster.take()));
+                if !has_waited {
+                    has_waited = true;
+                    drop(file);
+                    cluster = None;
                     reached.await_reports();
                     continue;
                 }
-                break_tie(session, purpose, (&reached, &vote), newest).inspect_err(|_| warn(&world))?;
+                break_tie(session, purpose, &reached, &vote, newest).inspect_err(|_| warn(&world))?;
             }
             warn(&world);
-            session.selection.as_ref().map_or(Ok(()), |selection| selection.confirm(session, &world, at))?;
+
+            if let Some(selection) = &session.selection {
+                selection.confirm(session, &world, at)?;
+            }
             // The group may have stopped being clustered while this command waited.
-            let cluster = cluster.take().filter(|_| needs_cluster);
-            let mut opened = Self {
+            if !needs_cluster {
+                cluster = None;
+            }
+            let opened = Self {
                 at,
                 cluster,
                 is_archived: false,
@@ -175,26 +187,56 @@ impl Opened {
                 _lock: file,
                 world,
             };
-            // Only a deactivation gets here with disks that contradict each other. No table may be built from them.
-            if opened.group().unsafe_to_change.is_some() {
-                return Ok(opened);
+            return opened.prepare(session, purpose, newest);
+        }
+    }
+
+    /// Finishes what earlier commands have left, and checks that the group can be used for the `purpose`.
+    fn prepare(mut self, session: &Session, purpose: Purpose, newest: Option<Newest>) -> Result<Self> {
+        // Only a deactivation gets here with disks that contradict each other. No table may be built from them.
+        if self.group().unsafe_to_change.is_some() {
+            return Ok(self);
+        }
+        if let Some(newest) = newest
+            && let Err(stop) = self.catch_up(session, newest)
+        {
+            return if purpose == Purpose::Deactivate { Ok(self) } else { Err(stop) };
+        }
+        if let Err(stop) = self.postpone_waiting(session).and_then(|()| self.finish_devices(session)) {
+            session.say.warning(format_args!("The work of an earlier command is not finished: {}", stop.message));
+        }
+        check(session, self.group(), purpose)?;
+        if purpose.writes() {
+            claims::check_unshared(&self.world, self.group())?;
+            // LVM2 or a host of 0.6.0 may have written the group last.
+            if let Some(vg) = without_tails(&self.vg()) {
+                self.replace(vg);
             }
-            match newest.map_or(Ok(()), |newest| opened.catch_up(session, newest)) {
-                Err(_) if purpose == Purpose::Deactivate => return Ok(opened),
-                caught_up => caught_up?,
-            }
-            if let Err(stop) = opened.postpone_waiting(session).and_then(|()| opened.finish_devices(session)) {
-                session.say.warning(format_args!("The work of an earlier command is not finished: {}", stop.message));
-            }
-            check(session, opened.group(), purpose)?;
-            if purpose.writes() {
-                claims::check_unshared(&opened.world, opened.group())?;
-                // LVM2 or a host of 0.6.0 may have written the group last.
-                if let Some(vg) = without_tails(&opened.vg()) {
-                    opened.replace(vg);
-                }
-            }
-            return Ok(opened);
+        }
+        Ok(self)
+    }
+
+    /// The other hosts that have the volume active. In a local group there are none.
+    ///
+    /// # Errors
+    /// cluster-join does not answer.
+    pub fn other_holders(&mut self, lv: &Lv) -> Result<Vec<String>> {
+        let vg = self.vg();
+        match &mut self.cluster {
+            Some(cluster) => cluster.other_holders(&vg, lv),
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// The ids of the other halves of the guest's mirror that `lv` belongs to. In a local group there are none.
+    ///
+    /// # Errors
+    /// The cluster has no majority.
+    pub fn other_copies(&mut self, lv: &Lv) -> Result<Vec<String>> {
+        let vg = self.vg();
+        match &mut self.cluster {
+            Some(cluster) => cluster.other_copies(&vg, lv),
+            None => Ok(Vec::new()),
         }
     }
 
@@ -251,13 +293,10 @@ impl Opened {
     pub fn present(&self, path: &str) -> Result<(usize, usize)> {
         let (found, group) = (target::pv(&self.world, path)?, self.group());
         let index = group.devices.iter().position(|device| *device == Some(found));
-        let index = index.filter(|index| !group.missing().contains(index));
-        Ok((
-            index.ok_or_else(|| {
-                Stop::failed(format_args!("{path} is not in VG {}, or counts as missing there.", group.vg.name))
-            })?,
-            found,
-        ))
+        match index {
+            Some(index) if !group.missing().contains(&index) => Ok((index, found)),
+            _ => Err(Stop::failed(format_args!("{path} is not in VG {}, or counts as missing there.", group.vg.name))),
+        }
     }
 
     /// Reads the disks again. This is needed before a second write to a disk, and after labelling a disk.
@@ -446,7 +485,9 @@ fn check(session: &Session, group: &Group, purpose: Purpose) -> Result<()> {
     let vg = &group.vg;
     let cannot = format!("Cannot process volume group {}", vg.name);
     session.check_access(vg)?;
-    if let Some(cause) = group.unsafe_to_change.as_ref().filter(|_| purpose != Purpose::Deactivate) {
+    if let Some(cause) = &group.unsafe_to_change
+        && purpose != Purpose::Deactivate
+    {
         return Err(Stop::failed(cause).then(cannot));
     }
     if !purpose.writes() {

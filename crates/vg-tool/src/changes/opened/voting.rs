@@ -13,7 +13,7 @@ use crate::cluster::seqno::Newest;
 
 pub fn needs_vote(purpose: Purpose, vg: &Vg, newest: &Newest) -> bool {
     newest.standing(vg) != Standing::TooOld
-        && (purpose.writes() || purpose == Purpose::Activate && newest.is_interrupted(vg))
+        && (purpose.writes() || (purpose == Purpose::Activate && newest.is_interrupted(vg)))
 }
 
 /// Decides a tie for this host: records the missing disks as behind, so that they count in no later vote.
@@ -23,17 +23,21 @@ pub fn needs_vote(purpose: Purpose, vg: &Vg, newest: &Newest) -> bool {
 pub fn break_tie(
     session: &Session,
     purpose: Purpose,
-    (reached, vote): (&Reached, &Vote),
+    reached: &Reached,
+    vote: &Vote,
     newest: &mut Newest,
 ) -> Result<()> {
     let question = format!("{} could start no domain until the storage network works. Go on alone?", vote.against());
-    let may_break = || match purpose {
+    if vote.side() != Side::Tie || session.is_test {
+        return Err(vote.refusal());
+    }
+    let may_break = match purpose {
         // No host can start a domain before one of them has settled the interrupted change.
         Purpose::Activate => true,
         Purpose::Update => session.options.has("yes") || ask(&question),
         _ => false,
     };
-    if vote.side() != Side::Tie || session.is_test || !may_break() {
+    if !may_break {
         return Err(vote.refusal());
     }
     newest.leave_behind(&reached.missing)

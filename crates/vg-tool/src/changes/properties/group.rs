@@ -99,7 +99,7 @@ impl Properties {
         }
         let (policy, id) = (vg.allocation_policy.as_deref().unwrap_or("normal"), vg.system_id.as_deref().unwrap_or(""));
         let (is_resizeable, autoactivation) = (vg.status.has("RESIZEABLE"), !vg.flags.has("NOAUTOACTIVATE"));
-        Err(Stop::failed(if self.policy.map(Policy::word) == Some(policy) {
+        let message = if self.policy.map(Policy::word) == Some(policy) {
             format!("Volume group allocation policy is already {policy}")
         } else if self.is_resizeable == Some(is_resizeable) {
             format!("Volume group \"{name}\" is already {}resizeable", if is_resizeable { "" } else { "not " })
@@ -109,7 +109,8 @@ impl Properties {
             format!("Volume Group system ID is already \"{id}\".")
         } else {
             return Ok(());
-        }))
+        };
+        Err(Stop::failed(message))
     }
 
     /// Gives the properties to a group.
@@ -127,8 +128,12 @@ impl Properties {
             .then("To leave out a single device, use pvchange --metadataignore y."));
         }
         vg = set_limits(vg, self.max_lv, self.max_pv)?;
-        vg = self.is_resizeable.into_iter().fold(vg, |vg, on| set_group(vg, GroupProperty::Resizeable, on));
-        vg = self.autoactivation.into_iter().fold(vg, |vg, on| set_group(vg, GroupProperty::AutoActivation, on));
+        if let Some(on) = self.is_resizeable {
+            vg = set_group(vg, GroupProperty::Resizeable, on);
+        }
+        if let Some(on) = self.autoactivation {
+            vg = set_group(vg, GroupProperty::AutoActivation, on);
+        }
         if let Some(policy) = self.policy {
             vg.allocation_policy = (policy != Policy::Normal).then(|| policy.word().to_owned());
         }
@@ -137,7 +142,10 @@ impl Properties {
         }
         vg.metadata_copies = self.copies.unwrap_or(vg.metadata_copies);
         vg.profile = self.profile.clone().unwrap_or(vg.profile);
-        Ok(self.extent_size.into_iter().try_fold(vg, set_extent_size)?)
+        if let Some(sectors) = self.extent_size {
+            vg = set_extent_size(vg, sectors)?;
+        }
+        Ok(vg)
     }
 }
 

@@ -88,15 +88,23 @@ impl Properties {
             (VolumeProperty::AutoActivation, self.autoactivation),
             (VolumeProperty::ErrorWhenFull, pool.fails_when_full),
         ] {
-            on.into_iter().for_each(|on| property.set(lv, on));
+            if let Some(on) = on {
+                property.set(lv, on);
+            }
         }
-        pool.discards.into_iter().for_each(|word| set_discards(lv, word));
-        pool.zeroes.into_iter().for_each(|on| set_zeroing(lv, on));
+        if let Some(word) = pool.discards {
+            set_discards(lv, word);
+        }
+        if let Some(on) = pool.zeroes {
+            set_zeroing(lv, on);
+        }
         if let Some(policy) = self.policy {
             lv.allocation_policy = policy.map(|policy| policy.word().to_owned());
         }
         lv.read_ahead = self.read_ahead.unwrap_or(lv.read_ahead);
-        lv.profile = self.profile.clone().unwrap_or(lv.profile.take());
+        if let Some(profile) = &self.profile {
+            lv.profile.clone_from(profile);
+        }
     }
 
     /// Returns an existing volume with the properties, for the caller to write. Its device gets them at once.
@@ -127,7 +135,7 @@ impl Properties {
     fn check_new(&self, vg: &Vg, lv: &Lv) -> Result<()> {
         let (name, policy) = (format!("{}/{}", vg.name, lv.name), lv.allocation_policy.as_deref());
         let (fails, zeroes) = (lv.flags.has("ERROR_WHEN_FULL"), lv.number("zero_new_blocks") == Some(1));
-        Err(Stop::failed(if !lv.is_pool() && self.pool != Pool::default() {
+        let message = if !lv.is_pool() && self.pool != Pool::default() {
             format!("Command on LV {name} uses options that require LV types thinpool.")
         } else if lv.is_pool() && self.is_writeable.is_some() {
             format!("Command on LV {name} uses options invalid with LV type thinpool.")
@@ -148,7 +156,8 @@ impl Properties {
             format!("Logical volume {name} already uses --discards {word}.")
         } else {
             return Ok(());
-        }))
+        };
+        Err(Stop::failed(message))
     }
 }
 
@@ -168,7 +177,10 @@ fn reload(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
 /// # Errors
 /// The kernel does not answer.
 pub fn set_read_ahead(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
-    let Some(sectors) = lv.read_ahead.filter(|_| !session.is_test) else { return Ok(()) };
+    if session.is_test {
+        return Ok(());
+    }
+    let Some(sectors) = lv.read_ahead else { return Ok(()) };
     let Some(device) = session.is_active(vg, lv)? else { return Ok(()) };
     let path = format!("/sys/dev/block/{}:{}/queue/read_ahead_kb", device.major, device.minor);
     // Only warn: the volume works without it, and a container's /sys is read-only.

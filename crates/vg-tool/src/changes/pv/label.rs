@@ -91,7 +91,7 @@ pub fn erase(disk: &Disk, name: &str) -> Result<()> {
 /// # Errors
 /// A device is in use or has another sector size than the group; then no device was written. Or a write failed, or the
 /// group cannot take the device.
-pub fn add_all(session: &Session, world: &World, vg: Vg, paths: &[String], layout: &Layout) -> Result<Vg> {
+pub fn add_all(session: &Session, world: &World, mut vg: Vg, paths: &[String], layout: &Layout) -> Result<Vg> {
     let mut chosen: Vec<(&Device, Option<&Found>)> = Vec::new();
     for path in paths {
         let device = dev::find(&world.devices, path)
@@ -101,13 +101,16 @@ pub fn add_all(session: &Session, world: &World, vg: Vg, paths: &[String], layou
             return Err(Stop::failed(format_args!("Physical volume '{name}' is named twice")));
         }
         let owner = Owner::of(world, device);
-        if let (Owner::Group(vg), false) = (&owner, session.options.count("force") > 1) {
+        if let Owner::Group(vg) = &owner
+            && session.options.count("force") < 2
+        {
             return Err(already_in(&name, vg));
         }
         check_free(session, world, device)
             .map_err(|stop| stop.then(format_args!("{name}: physical volume not initialized.")))?;
         // With `-ff` the device may belong to another group. Its label points to that group's metadata, so replace it.
-        chosen.push((device, world.pv_on(device).filter(|_| owner == Owner::Nobody).map(|at| &world.pvs[at])));
+        let labelled = if owner == Owner::Nobody { world.pv_on(device) } else { None };
+        chosen.push((device, labelled.map(|at| &world.pvs[at])));
     }
     sectors::check(&session.conf, world, &vg, chosen.iter().map(|(device, _)| *device))?;
     let label = |(device, found): &(&Device, Option<&Found>)| match found {
@@ -115,12 +118,15 @@ pub fn add_all(session: &Session, world: &World, vg: Vg, paths: &[String], layou
         None => layout.apply(session, device, Host::new_id()?),
     };
     let labels = chosen.iter().map(label).collect::<Result<Vec<_>>>()?;
-    chosen.iter().zip(&labels).try_fold(vg, |vg, ((device, _), label)| {
-        if session.conf.flag("metadata", "check_pv_device_sizes", true) {
-            claims::shrunk(device, label.device_size / 512).inspect(|warning| error(warning));
+    for ((device, _), label) in chosen.iter().zip(&labels) {
+        if session.conf.flag("metadata", "check_pv_device_sizes", true)
+            && let Some(warning) = claims::shrunk(device, label.device_size / 512)
+        {
+            error(warning);
         }
-        Ok(add_pv(vg, lvm2_edit::Disk { device: &device.name(), size: device.size * 512, label })?)
-    })
+        vg = add_pv(vg, lvm2_edit::Disk { device: &device.name(), size: device.size * 512, label })?;
+    }
+    Ok(vg)
 }
 
 /// The error for a device that cannot be added to a group, because it already belongs to the group `vg`.
@@ -193,8 +199,10 @@ pub fn set_ignored(session: &Session, found: &Found, on: bool) -> Result<()> {
         return Err(Stop::failed(format_args!("Metadata areas on physical volume \"{name}\" already {state}.")));
     }
     let disk = Disk::open(&found.device.path, true, false).at(&name)?;
-    for header in headers.into_iter().filter(|_| !session.is_test) {
-        disk.write(header.start, &header.emptied(on).encode()).at(&name)?;
+    if !session.is_test {
+        for header in headers {
+            disk.write(header.start, &header.emptied(on).encode()).at(&name)?;
+        }
     }
     disk.sync().at(&name)
 }

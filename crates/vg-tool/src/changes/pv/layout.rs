@@ -33,7 +33,7 @@ pub const PAGE: u64 = 4096;
 pub const ALIGNMENT: u64 = 1 << 20;
 const MIN_AREA: u64 = 8 * PAGE;
 /// The limit for every size here, so that their sums cannot overflow.
-const LARGEST: u64 = 1 << 59;
+const LARGEST_SIZE: u64 = 1 << 59;
 
 /// The layout that the command line and lvm.conf ask for. All sizes are in bytes.
 #[derive(Debug, Clone, Copy)]
@@ -68,14 +68,14 @@ impl Layout {
         let given = |name: &str, unit| {
             let Some(text) = options.value(name) else { return Ok(None) };
             let bytes = size::parse_in(name, text, unit)?;
-            if bytes > LARGEST || (name.starts_with("dataalignment") && bytes % 512 != 0) {
+            if bytes > LARGEST_SIZE || (name.starts_with("dataalignment") && bytes % 512 != 0) {
                 return Err(bad_value(name, text));
             }
             Ok((bytes > 0).then(|| bytes.next_multiple_of(512)))
         };
         let set = |section, key, unit: u64| {
             let bytes = u64::try_from(session.conf.number(section, key)?).ok()?.checked_mul(unit)?;
-            (1..=LARGEST).contains(&bytes).then_some(bytes)
+            (1..=LARGEST_SIZE).contains(&bytes).then_some(bytes)
         };
         if let Some(other) = options.value("metadatatype").filter(|name| !matches!(*name, "2" | "lvm2")) {
             return Err(bad_value("metadatatype", other));
@@ -144,7 +144,8 @@ impl Layout {
         for (index, area) in (0..self.copies).zip([first, second]) {
             let size = area.end.saturating_sub(area.start);
             // A lost disk may have had a smaller first area.
-            if size < if index == 0 && self.former.is_some() { PAGE } else { MIN_AREA } {
+            let smallest = if index == 0 && self.former.is_some() { PAGE } else { MIN_AREA };
+            if size < smallest {
                 let cause =
                     format!("Metadata area size too small: {size} bytes. It must be at least {MIN_AREA} bytes.");
                 return Err(Stop::failed(cause).then(format_args!(
@@ -163,13 +164,14 @@ impl Layout {
     fn place(&self, size: u64) -> std::result::Result<(Option<Region>, Region), &'static str> {
         let aligned = |bytes: u64| bytes.next_multiple_of(self.alignment);
         let (earliest, boot) = (aligned(PAGE) + self.offset, aligned(self.bootloader));
-        match () {
-            () if self.offset > self.alignment => return Err("Data alignment must not be less than its offset."),
-            () if earliest > size => return Err("Data alignment must not exceed device size."),
-            () if earliest + boot > size => {
-                return Err("Bootloader area with data-aligned start must not exceed device size.");
-            }
-            () => {}
+        if self.offset > self.alignment {
+            return Err("Data alignment must not be less than its offset.");
+        }
+        if earliest > size {
+            return Err("Data alignment must not exceed device size.");
+        }
+        if earliest + boot > size {
+            return Err("Bootloader area with data-aligned start must not exceed device size.");
         }
         let mut start = if self.copies > 0 { aligned(PAGE + self.area) + self.offset } else { earliest };
         if start + boot > size {

@@ -30,8 +30,10 @@ pub use zero::zero_unreadable;
 /// There is one, or the cluster has no majority.
 pub fn check_readable(opened: &mut Opened, lv: &Lv, bytes: &Range<u64>) -> Result<()> {
     let record = recorded(opened, lv)?;
-    let page = record.pages.range(bytes.clone()).next().filter(|_| !record.given_up);
-    page.map_or(Ok(()), |page| Err(refusal(&opened.vg(), lv, *page)))
+    match record.pages.range(bytes.clone()).next() {
+        Some(page) if !record.given_up => Err(refusal(&opened.vg(), lv, *page)),
+        _ => Ok(()),
+    }
 }
 
 fn recorded(opened: &mut Opened, lv: &Lv) -> Result<Unreadable> {
@@ -47,10 +49,12 @@ pub fn note_unreadable(opened: &mut Opened, lv: &Lv, searched: &Searched) -> Sto
     let Some(page) = searched.pages.first() else {
         return Stop::failed(format_args!("{name}: its disk cannot be read."));
     };
-    let note = |cluster: &mut crate::cluster::lock::Cluster| {
-        Unreadable::note(&mut cluster.client, (&vg.id_of(lv), &name), searched)
-    };
-    opened.cluster.as_mut().map_or(Ok(()), note).at(&name).err().unwrap_or_else(|| refusal(&vg, lv, *page))
+    if let Some(cluster) = &mut opened.cluster
+        && let Err(stop) = Unreadable::note(&mut cluster.client, (&vg.id_of(lv), &name), searched).at(&name)
+    {
+        return stop;
+    }
+    refusal(&vg, lv, *page)
 }
 
 fn refusal(vg: &Vg, lv: &Lv, page: u64) -> Stop {
@@ -68,7 +72,10 @@ pub fn forget(opened: &mut Opened, old: &Vg) {
     let is_same = |lv: &Lv, now: &Lv| (&old.name, &lv.name, &lv.segments) == (&new.name, &now.name, &now.segments);
     let changed = old.lvs.iter().filter(|lv| !new.lvs.with_id(lv.id).is_some_and(|now| is_same(lv, now)));
     let keys: Vec<_> = changed.map(|lv| format!("{UNREADABLE}{}", old.id_of(lv))).collect();
-    let Some(cluster) = opened.cluster.as_mut().filter(|_| !keys.is_empty()) else { return };
+    if keys.is_empty() {
+        return;
+    }
+    let Some(cluster) = &mut opened.cluster else { return };
     let entries = cluster.client.keys(UNREADABLE, true).map(|(_, entries)| entries).unwrap_or_default();
     for entry in entries.iter().filter(|entry| keys.contains(&entry.key)) {
         let _ = cluster.client.replace(&entry.key, None, entry.revision);

@@ -48,6 +48,7 @@ impl Older {
         if own.is_empty() || vg.whole(part).is_none() {
             return Ok(Self::none(&vg, part));
         }
+        // For each leg with complete data: the time of that data, the volume that has it, and whether the leg is in sync.
         let complete = others.iter().filter_map(|leg| {
             if leg.copy.has_had_all() {
                 return Some((leg.copy.since, leg.volumes[0], leg.copy.is_in_sync()));
@@ -57,9 +58,8 @@ impl Older {
         });
         let (there, away): (Vec<_>, Vec<_>) =
             complete.partition(|(_, lv, _)| missing::check_volume(opened.group(), &vg, lv).is_ok());
-        let mut stale = Vec::from_iter(
-            there.into_iter().filter_map(|(since, lv, is_in_sync)| (!is_in_sync).then_some((since, lv))),
-        );
+        let mut stale: Vec<_> =
+            there.into_iter().filter(|(_, _, is_in_sync)| !is_in_sync).map(|(since, lv, _)| (since, lv)).collect();
         stale.sort_by_key(|(since, _)| Reverse(*since));
         let leg = |(since, lv): (u64, &Lv)| {
             Some((format!("{}/{} as of {}", vg.name, lv.name, utc(since)), opened.world.extents(&vg, lv)?))
@@ -86,15 +86,18 @@ impl Older {
 
     /// Fills the lost sectors of the page at the byte `start` as far as it can. Returns a line about each, for [`log`].
     pub fn fill(&self, start: u64, page: &mut Page) -> Vec<String> {
-        let fill = |(at, sector): (u64, &mut [u8])| {
+        let mut lines = Vec::new();
+        for (at, sector) in (start..).step_by(512).zip(page.bytes.chunks_exact_mut(512)) {
+            if !page.lost.contains(&at) {
+                continue;
+            }
             let read = |leg: &Extents| leg.read(at, 512).ok().filter(|bytes| bytes.len() == 512);
             let found = self.legs.iter().find_map(|(name, leg)| Some((format!("those of {name}"), read(leg)?)));
             let (what, bytes) = found.unwrap_or_else(|| ("zeros".into(), vec![0; 512]));
             sector.copy_from_slice(&bytes);
-            format!("{}: the 512 bytes at byte {at} are {what} now.", self.name)
-        };
-        let sectors = (start..).step_by(512).zip(page.bytes.chunks_exact_mut(512));
-        sectors.filter(|(at, _)| page.lost.contains(at)).map(fill).collect()
+            lines.push(format!("{}: the 512 bytes at byte {at} are {what} now.", self.name));
+        }
+        lines
     }
 }
 

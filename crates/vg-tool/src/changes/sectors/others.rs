@@ -17,7 +17,7 @@ use crate::changes::mirror::lost::copies;
 use crate::changes::opened::Opened;
 
 /// How long the bad sectors of one read may take. The group is locked meanwhile, and other hosts wait a minute for it.
-const PATIENCE: Duration = Duration::from_secs(20);
+const SEARCH_TIME_LIMIT: Duration = Duration::from_secs(20);
 
 /// The other copies in sync of a half, or of a leg's data.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -38,7 +38,7 @@ impl Others {
         let others =
             others.iter().filter(|parts| !own.is_empty() && parts.copy.is_in_sync() && parts.is_in_reach(opened));
         let copies = others.filter_map(|parts| opened.world.extents(&vg, parts.volumes[0])).collect();
-        let older = super::recorded(opened, lv)?.given_up.then(|| Older::of(opened, lv)).transpose()?;
+        let older = if super::recorded(opened, lv)?.given_up { Some(Older::of(opened, lv)?) } else { None };
         Ok(Self { copies, older, are_halves: vg.whole(lv).is_none() })
     }
 
@@ -66,7 +66,9 @@ impl Others {
                 return Some(page);
             }
             // Where md lists bad blocks, a half can be read but does not have the guest's data.
-            Superblock::of(other).ok()?.filter(|superblock| !superblock.lacks_data())?;
+            if Superblock::of(other).ok()??.lacks_data() {
+                return None;
+            }
             same_place([own, other], page..page + PAGE).ok()?
         };
         self.copies.iter().filter_map(|other| Some((other as &dyn Medium, place(other)?))).collect()
@@ -87,8 +89,9 @@ impl Others {
                     let mut collected = self.page(own, page);
                     bad.insert(page);
                     if let Some(older) = &self.older {
-                        log(&older.fill(page, &mut collected));
-                    } else if !collected.lost.is_empty() || began.elapsed() >= PATIENCE {
+                        let lines = older.fill(page, &mut collected);
+                        log(&lines);
+                    } else if !collected.lost.is_empty() || began.elapsed() >= SEARCH_TIME_LIMIT {
                         searched.ranges.push(first..page + PAGE);
                         searched.pages = if collected.lost.is_empty() { bad } else { [page].into() };
                         return Err(searched);

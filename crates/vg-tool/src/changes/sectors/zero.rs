@@ -55,6 +55,7 @@ pub fn zero_unreadable(session: &Session, group: &str, volume: &str) -> Result<(
     if !session.options.has("yes") && !ask(format_args!("{which} of {name} {fate} Go on?")) {
         return Err(Stop::failed(format_args!("Logical volume {name} not changed.")));
     }
+
     if let Some(part) = unwritable {
         let opened = open(session, group)?;
         note_bypass(session, &opened, &part)?;
@@ -73,8 +74,10 @@ pub fn zero_unreadable(session: &Session, group: &str, volume: &str) -> Result<(
         let Some(page) = record.pages.first().copied() else { break };
         write_again(session, &mut opened, &part, page)?;
         let searched = Searched { ranges: std::iter::once(page..page + PAGE).collect(), pages: [].into() };
-        let (id, cluster) = (opened.vg().id_of(&part), opened.cluster.as_mut());
-        cluster.map_or(Ok(()), |it| Unreadable::note(&mut it.client, (&id, &record.volume), &searched)).at(&name)?;
+        let id = opened.vg().id_of(&part);
+        if let Some(cluster) = &mut opened.cluster {
+            Unreadable::note(&mut cluster.client, (&id, &record.volume), &searched).at(&name)?;
+        }
         if count + 1 == pages {
             guest_md::resync_again(&mut opened, &part)?;
         }
@@ -99,7 +102,9 @@ fn recorded(opened: &mut Opened, volume: &str) -> Result<Vec<(Lv, Unreadable)>> 
     let (cluster, mut found) = (opened.cluster.as_mut().ok_or_else(local)?, Vec::new());
     for part in [lv].into_iter().chain(vg.parts(lv)) {
         let (record, _) = Unreadable::get(&mut cluster.client, &vg.id_of(part)).at(&vg.name)?;
-        found.extend((!record.pages.is_empty()).then(|| (part.clone(), record)));
+        if !record.pages.is_empty() {
+            found.push((part.clone(), record));
+        }
     }
     Ok(found)
 }
@@ -145,7 +150,9 @@ fn write_again(session: &Session, opened: &mut Opened, part: &Lv, page: u64) -> 
                 .say
                 .result(format_args!("{name}: the bad sector at byte {page} is written again from another copy."));
         }
-        lines.iter().for_each(|line| session.say.result(line));
+        for line in &lines {
+            session.say.result(line);
+        }
         log(&lines);
         Ok(())
     };
@@ -153,7 +160,10 @@ fn write_again(session: &Session, opened: &mut Opened, part: &Lv, page: u64) -> 
         return write(opened);
     }
     let activation = opened.activation(session)?;
-    let held = activation.extents_device(part)?.map_or(Ok(()), |uuid| activation.hold(part, &uuid));
+    let held = match activation.extents_device(part)? {
+        Some(uuid) => activation.hold(part, &uuid),
+        None => Ok(()),
+    };
     let written = held.and_then(|()| write(opened));
     opened.finish_devices(session).and(written)
 }

@@ -131,11 +131,13 @@ impl Writer {
             })?;
             target.new = Slot { offset, size, crc: sum, flags: 0 };
         }
+
         locked()?;
         self.write_labels()?;
         locked()?;
         self.each(|writer, target| writer.write_text(target, &text))?;
         self.sync_targets()?;
+
         for (index, target) in self.targets.clone().iter().enumerate() {
             locked()?;
             if self.targets.iter().all(|kept| kept.disk != target.disk) {
@@ -190,24 +192,37 @@ impl Writer {
             return Err(Stop::failed(messages.collect::<Vec<_>>().join("\n")));
         }
         // One written area is enough: it has the highest sequence number, and the next change writes the other areas.
-        messages.for_each(|message| say.warning(format_args!("Failed to commit VG {group}: {message}")));
-        for target in self.surplus.iter().filter(|_| self.failed.is_empty()) {
-            let written = self.write_header(target.disk, &target.old.emptied(true)).and_then(|()| self.sync());
-            written.unwrap_or_else(|stop| say.warning(stop.message));
+        for message in messages {
+            say.warning(format_args!("Failed to commit VG {group}: {message}"));
+        }
+        if self.failed.is_empty() {
+            for target in &self.surplus {
+                let written = self.write_header(target.disk, &target.old.emptied(true)).and_then(|()| self.sync());
+                if let Err(stop) = written {
+                    say.warning(stop.message);
+                }
+            }
         }
         Ok(self.failed())
     }
 
     fn each(&mut self, step: impl Fn(&Self, &Target) -> Result<()>) -> Result<()> {
-        let targets = self.targets.clone();
-        targets.iter().try_for_each(|target| step(self, target).or_else(|stop| self.leave_out(target.disk, stop)))
+        for target in self.targets.clone() {
+            if let Err(stop) = step(self, &target) {
+                self.leave_out(target.disk, stop)?;
+            }
+        }
+        Ok(())
     }
 
     fn sync_targets(&mut self) -> Result<()> {
-        (0..self.disks.len()).try_for_each(|at| {
+        for at in 0..self.disks.len() {
             let (name, disk) = &self.disks[at];
-            disk.sync().at(name).or_else(|stop| self.leave_out(at, stop))
-        })
+            if let Err(stop) = disk.sync().at(name) {
+                self.leave_out(at, stop)?;
+            }
+        }
+        Ok(())
     }
 
     /// Continues without a failed disk if the group is clustered and another disk is left. Otherwise returns `stop`.
@@ -259,6 +274,7 @@ impl Writer {
 
     /// Sets the labels' flag that says whether the devices belong to a group. It reaches the disks with the next write.
     pub fn set_used(&mut self, used: bool) {
+        // Only the labels that change are kept for writing.
         self.labels.retain_mut(|(_, label)| label.set_used(used));
     }
 

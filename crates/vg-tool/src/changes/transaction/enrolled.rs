@@ -172,7 +172,7 @@ pub fn confirm(session: &Session, vg: &Vg, harms: &[(String, Harm)]) -> Result<(
 
 fn is_answered(session: &Session) -> bool {
     // vgcfgrestore needs its `--force` for every group with thin volumes, so that says nothing about domains.
-    session.options.has("yes") || session.options.has("force") && session.command != "vgcfgrestore"
+    session.options.has("yes") || (session.options.has("force") && session.command != "vgcfgrestore")
 }
 
 fn is_half(disk: &Disk) -> Result<bool> {

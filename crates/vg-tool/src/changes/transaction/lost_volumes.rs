@@ -12,16 +12,16 @@ use crate::changes::session::Session;
 use crate::cluster::seqno::Newest;
 
 /// The most missing volumes that the group's record lists, because the size of a cluster key is limited.
-const MOST: usize = 20;
+const MAX_LISTED: usize = 20;
 
 /// Updates the list of missing volumes after `new` was written. A failure is only a warning: the change is committed.
 pub fn note(session: &Session, old: &Vg, new: &Vg) {
     let names = |vg: &Vg| vg.lvs.iter().map(|lv| format!("{}/{}", vg.name, lv.name)).collect::<BTreeSet<_>>();
     let (before, now) = (names(old), names(new));
-    if new.is_clustered()
-        && before != now
-        && let Err(stop) = record(session, new, &before, &now)
-    {
+    if !new.is_clustered() || before == now {
+        return;
+    }
+    if let Err(stop) = record(session, new, &before, &now) {
         session.say.warning(stop.message);
     }
 }
@@ -43,6 +43,6 @@ fn record(session: &Session, vg: &Vg, before: &BTreeSet<String>, now: &BTreeSet<
         }
     }
     lacks.retain(|volume| !now.contains(volume));
-    lacks.truncate(MOST);
+    lacks.truncate(MAX_LISTED);
     newest.set_lacks(lacks)
 }

@@ -104,7 +104,8 @@ fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
         enrolled::confirm_change(session, &opened.vg(), vg)?;
     }
     if session.is_test {
-        let (Change::Write(vg), old) = (&change, opened.vg()) else { return Ok(()) };
+        let Change::Write(vg) = &change else { return Ok(()) };
+        let old = opened.vg();
         return guest_md::prepare(session, opened.cluster.as_mut(), &opened.world, &old, vg);
     }
     match change {
@@ -114,13 +115,20 @@ fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
         Change::RemoveGroup => remove(session, opened),
         Change::Reactivate(vg, active) => reactivate(session, opened, vg, &active),
         Change::Recount(vg) => {
-            rewrite(session, &opened.world, Some(&opened.vg()), vg, (&[], &[]), opened.cluster.as_ref())
+            rewrite(session, &opened.world, Some(&opened.vg()), vg, &[], &[], opened.cluster.as_ref())
         }
         Change::Rewrite => {
             let (old, group) = (opened.vg(), opened.group());
             missing::check_change(&opened.world, group, &old)?;
-            let others = (&group.outdated[..], &group.replaced[..]);
-            rewrite(session, &opened.world, Some(&old), Vg::clone(&old), others, opened.cluster.as_ref())
+            rewrite(
+                session,
+                &opened.world,
+                Some(&old),
+                Vg::clone(&old),
+                &group.outdated,
+                &group.replaced,
+                opened.cluster.as_ref(),
+            )
         }
     }
 }
@@ -152,18 +160,22 @@ fn commit(session: &Session, opened: &mut Opened, vg: Vg) -> Result<()> {
         Ok(()) => stop,
         Err(also) => stop.then(also.message),
     })?;
+
     let old = opened.replace(vg);
-    let recorded = match (written.is_everywhere(), written.record(&opened.vg())) {
-        (false, Err(stop)) => {
+    let is_everywhere = written.is_everywhere();
+    let recorded = match written.record(&opened.vg()) {
+        Err(stop) if !is_everywhere => {
             return Err(stop.then(
                 "The active volumes are not changed yet. If the new metadata stays, the next command changes them.",
             ));
         }
-        (_, recorded) => recorded,
+        recorded => recorded,
     };
     let finished = opened.finish_devices(session).map_err(|stop| {
         stop.then(format_args!("VG {} has changed. The next command tries again to change the devices.", old.name))
     });
+
+    // The change is committed, so all of these steps are taken even if one fails.
     legs::forget(&old, &opened.vg());
     crate::changes::mirror::record_homes(opened, &old);
     sectors::forget(opened, &old);
@@ -288,7 +300,9 @@ pub fn create_group(
         return Err(Stop::failed(format_args!("{}: cannot find the label that was just written", pv.device)));
     }
     let lock = global.cluster.as_ref();
-    precommit(Writer::open, session, &world, &mut vg, &[], lock)?.commit(session, lock)?.record(&vg)?;
+    let precommitted = precommit(Writer::open, session, &world, &mut vg, &[], lock)?;
+    let written = precommitted.commit(session, lock)?;
+    written.record(&vg)?;
     backup::backup(&session.conf, &session.host, &vg, session.say);
     Ok(())
 }

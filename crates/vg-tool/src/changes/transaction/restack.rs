@@ -30,11 +30,14 @@ fn changed_families<'a>(old: &'a Vg, new: &'a Vg) -> Vec<(&'a Lv, &'a Lv)> {
 /// # Errors
 /// The requests of a family that would change wait for a disk.
 pub fn check_flowing(session: &Session, old: &Vg, new: &Vg) -> Result<()> {
-    let Some(mapper) = session.mapper().filter(|_| old.is_clustered()) else { return Ok(()) };
-    let check = |(root, _): (&Lv, _)| {
-        await_gates(mapper, old, root).at(format_args!("Cannot change {}/{}", old.name, root.name))
-    };
-    changed_families(old, new).into_iter().try_for_each(check)
+    let Some(mapper) = session.mapper() else { return Ok(()) };
+    if !old.is_clustered() {
+        return Ok(());
+    }
+    for (root, _) in changed_families(old, new) {
+        await_gates(mapper, old, root).at(format_args!("Cannot change {}/{}", old.name, root.name))?;
+    }
+    Ok(())
 }
 
 /// Suspends the mirrors that have fewer legs in `new`. A leg must get no request once it has left the cluster's record,
@@ -86,7 +89,9 @@ pub fn prepare(session: &Session, opened: &mut Opened, new: &Vg) -> Result<Vec<S
             activation.reload(new, next, false)?;
         }
         let is_gone = |lv: &&Lv| new.lvs.with_id(lv.id).is_none() && lv.kind() != "snapshot";
-        family.into_iter().filter(is_gone).try_for_each(|lv| activation.detach(lv))?;
+        for lv in family.into_iter().filter(is_gone) {
+            activation.detach(lv)?;
+        }
     }
     Ok(pools)
 }

@@ -36,7 +36,7 @@ impl Precommitted {
         let failed = self.writer.commit(&self.group, session.say, lock)?;
         let voted_on = self.reached.missing.len();
         self.reached.note_failed(&failed);
-        let shrunk = Some(self.reached).filter(|reached| reached.missing.len() > voted_on);
+        let shrunk = if self.reached.missing.len() > voted_on { Some(self.reached) } else { None };
         let behind = self.behind.into_iter().chain(failed).collect();
         Ok(Written { newest: self.newest, hosts: self.hosts, behind, shrunk })
     }
@@ -65,10 +65,9 @@ impl Written {
     /// The cluster has no majority, or this host has lost disks during the commit that the others need.
     pub fn record(self, vg: &Vg) -> Result<()> {
         let behind = self.behind.iter().map(Id::to_string).collect();
-        let recorded = self.newest.map_or(Ok(()), |newest| {
-            self.shrunk.as_ref().map_or(Ok(()), Reached::check)?;
-            newest.commit(vg, behind, self.hosts)
-        });
+        let Some(newest) = self.newest else { return Ok(()) };
+        let may_record = self.shrunk.as_ref().map_or(Ok(()), Reached::check);
+        let recorded = may_record.and_then(|()| newest.commit(vg, behind, self.hosts));
         recorded.map_err(|stop| stop.then(format_args!("VG {} has changed on its disks nevertheless.", vg.name)))
     }
 }
@@ -108,15 +107,19 @@ pub fn precommit(
             .say
             .warning(format_args!("Failed to commit VG {}: {name}: takes no writes. Replace that disk.", vg.name));
     }
+
     let mut writer = open(world, &disks)?;
     writer.set_used(true);
     // As with LVM2, `--vgmetadatacopies all` is carried out once, and not stored.
     if vg.metadata_copies == u32::MAX {
-        writer.use_spares(std::mem::take(&mut vg.metadata_copies), 0);
+        writer.use_spares(u32::MAX, 0);
+        vg.metadata_copies = 0;
     }
     still_locked(lock, &vg.name)?;
-    let mut newest = vg.is_clustered().then(|| Newest::read(vg)).transpose()?;
-    newest.as_ref().map_or(Ok(()), |newest| newest.renumber(vg))?;
+    let mut newest = if vg.is_clustered() { Some(Newest::read(vg)?) } else { None };
+    if let Some(newest) = &newest {
+        newest.renumber(vg)?;
+    }
     let description = format!("Write from {}.", session.host.command);
     let used = writer.precommit(vg, &session.host, &description, lock)?;
     let old = world.groups.iter().find(|group| group.vg.id == vg.id).map(|group| &*group.vg);
@@ -143,7 +146,8 @@ pub fn rewrite(
     world: &World,
     old: Option<&Vg>,
     mut vg: Vg,
-    (outdated, left_out): (&[usize], &[Id]),
+    outdated: &[usize],
+    left_out: &[Id],
     lock: Option<&Cluster>,
 ) -> Result<()> {
     let devices = world.devices_of(&vg);
@@ -160,7 +164,9 @@ pub fn rewrite(
         // Readers use the highest sequence number, so the new text needs a higher number than every text on the disks.
         vg.seqno = vg.seqno.max(old.seqno);
     }
-    precommit(Writer::open_for_repair, session, world, &mut vg, left_out, lock)?.commit(session, lock)?.record(&vg)?;
+    let precommitted = precommit(Writer::open_for_repair, session, world, &mut vg, left_out, lock)?;
+    let written = precommitted.commit(session, lock)?;
+    written.record(&vg)?;
     release(session, world, &leaving, &vg.name, lock);
     backup::backup(&session.conf, &session.host, &vg, session.say);
     Ok(())

@@ -22,7 +22,7 @@ const GROUPS: &str = "/run/lvm/vgs_online";
 /// # Errors
 /// The notes cannot be written.
 pub fn note(session: &Session) -> Result<bool> {
-    let (options, world) = (&session.options, session.look()?);
+    let (options, world) = (&session.options, session.read_disks()?);
     if let Some(other) = options.value("activate").filter(|how| *how != "ay") {
         return Err(bad_value("activate", other));
     }
@@ -31,8 +31,11 @@ pub fn note(session: &Session) -> Result<bool> {
     }
     for dir in [DISKS, GROUPS] {
         fs::create_dir_all(dir).at(dir)?;
-        for entry in fs::read_dir(dir).at(dir)?.flatten().filter(|_| options.args.is_empty()) {
-            nines_sys::file::remove(&entry.path()).at(dir)?;
+        let notes = fs::read_dir(dir).at(dir)?;
+        if options.args.is_empty() {
+            for note in notes.flatten() {
+                nines_sys::file::remove(&note.path()).at(dir)?;
+            }
         }
     }
     let numbers = |device: &dev::Device| format!("{}:{}", device.major, device.minor);

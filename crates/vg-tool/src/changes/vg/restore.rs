@@ -31,7 +31,7 @@ pub fn restore(session: &Session, vg: Vg, is_chosen: bool) -> Result<()> {
     }
     let mut global = session.lock_global()?;
     let lock_name = format!("V_{}", vg.name);
-    let mut cluster = vg.is_clustered().then(Cluster::join).transpose()?;
+    let mut cluster = Cluster::join_for(&vg)?;
     if let Some(cluster) = &mut cluster {
         cluster.lock(&lock_name, Mode::Pw, session.command)?;
     }
@@ -68,7 +68,7 @@ pub fn restore(session: &Session, vg: Vg, is_chosen: bool) -> Result<()> {
         }
     }
     let outdated = now.map(|group| group.outdated.as_slice()).unwrap_or_default();
-    rewrite(session, &world, now.map(|group| &*group.vg), vg, (outdated, &[]), cluster.as_ref())
+    rewrite(session, &world, now.map(|group| &*group.vg), vg, outdated, &[], cluster.as_ref())
 }
 
 /// Checks that each disk of `vg` is present exactly once, and that no other group uses these disks or the name.

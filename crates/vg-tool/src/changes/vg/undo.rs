@@ -23,7 +23,7 @@ use crate::cluster::seqno::Newest;
 use crate::devices::read_start_on_disk;
 use crate::disks::groups::World;
 
-const WHY: &str = "older metadata gave it its former extents";
+const STALE_REASON: &str = "older metadata gave it its former extents";
 
 /// Checks that the newer metadata is gone, says what is lost with it, and records the copies that become stale.
 ///
@@ -94,9 +94,9 @@ pub fn prepare(session: &Session, opened: &mut Opened) -> Result<()> {
     let is_whole = |lv: &Lv| !is_absent(lv) && has_had_all(&opened.world, &vg, lv);
     let was_rebuilt = |lv: &Lv| Lost::of(&vg, lv).is_some_and(|lost| !lost.has_returned);
     let ids = |is: &dyn Fn(&Lv) -> bool| moved.iter().filter(|lv| is(lv)).map(|lv| vg.id_of(lv)).collect::<Vec<_>>();
-    let (blank, whole) = (ids(&|lv| is_absent(lv) || was_rebuilt(lv) && !is_whole(lv)), ids(&is_whole));
+    let (blank, whole) = (ids(&|lv| is_absent(lv) || (was_rebuilt(lv) && !is_whole(lv))), ids(&is_whole));
     let moved: Vec<_> = moved.iter().map(|lv| vg.id_of(lv)).collect();
-    mark_stale(&mut cluster.client, (domains, mirrors), &moved, (&blank, &whole))
+    mark_stale(&mut cluster.client, domains, mirrors, &moved, &blank, &whole)
         .map_err(|stop| stop.then(format_args!("VG {name} is not changed. Run this command again.")))
 }
 
@@ -137,11 +137,17 @@ fn is_elsewhere(vg: &Vg, lv: &Lv, copy: &Copy, vote: &Vote) -> bool {
 /// that are `whole` on their former extents count as stale even if their rebuild has not ended.
 fn mark_stale(
     client: &mut Client,
-    (domains, mirrors): (Vec<Entry>, Vec<Stored>),
+    domains: Vec<Entry>,
+    mirrors: Vec<Stored>,
     moved: &[String],
-    (blank, whole): (&[String], &[String]),
+    blank: &[String],
+    whole: &[String],
 ) -> Result<()> {
-    let complete = |copy: &mut Copy| copy.state = if whole.contains(&copy.id) { State::Stale } else { copy.state };
+    let complete = |copy: &mut Copy| {
+        if whole.contains(&copy.id) {
+            copy.state = State::Stale;
+        }
+    };
     for mut entry in domains {
         let mut next = with_stale_halves(&entry.record, moved);
         next.copies.iter_mut().for_each(complete);
@@ -163,7 +169,7 @@ fn mark_stale(
 }
 
 fn with_stale_halves(record: &Record, moved: &[String]) -> Record {
-    let mut next = moved.iter().fold(record.clone(), |record, id| record.with_spoiled(id, now(), WHY));
+    let mut next = moved.iter().fold(record.clone(), |record, id| record.with_spoiled(id, now(), STALE_REASON));
     next.copies.iter_mut().filter(|copy| moved.contains(&copy.id)).for_each(forget_place);
     next
 }
@@ -174,8 +180,9 @@ fn with_stale_legs(mirror: &Mirror, moved: &[String]) -> Mirror {
     let has_source = !mirror.legs.iter().all(has_moved);
     let mut next = mirror.clone();
     for leg in next.legs.iter_mut().filter(|leg| has_moved(leg)) {
-        leg.mark(false, now(), WHY);
-        (leg.rebuild, next.log_is_old) = (has_source, true);
+        leg.mark(false, now(), STALE_REASON);
+        leg.rebuild = has_source;
+        next.log_is_old = true;
         forget_place(&mut leg.copy);
     }
     next

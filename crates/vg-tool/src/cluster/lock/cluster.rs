@@ -23,7 +23,7 @@ use crate::args::stop::{Result, Stop};
 use crate::args::values::LvMode;
 
 /// How long a command waits for another host's command to end.
-const WAIT_MS: u64 = 60_000;
+const LOCK_TIMEOUT_MS: u64 = 60_000;
 
 /// Whether this host is set up as a member of a cluster.
 #[must_use]
@@ -77,6 +77,14 @@ impl Cluster {
         Ok(Self { client, records: None, node: status.node, locks: Vec::new() })
     }
 
+    /// As [`Self::join`], if the group is clustered.
+    ///
+    /// # Errors
+    /// As [`Self::join`].
+    pub fn join_for(vg: &Vg) -> Result<Option<Self>> {
+        if vg.is_clustered() { Self::join().map(Some) } else { Ok(None) }
+    }
+
     /// Whether cluster-join still runs. If it has exited, this command has lost its locks.
     fn is_connected(&self) -> bool {
         let mut fds = [PollFd::new(self.client.as_fd(), PollFlags::empty())];
@@ -90,14 +98,16 @@ impl Cluster {
     /// Another command has had the lock for a minute, or the cluster refuses.
     pub fn lock(&mut self, resource: &str, mode: Mode, command: &str) -> Result<()> {
         let note = format!("pid {} {command}", std::process::id());
-        let lock = || self.client.lock(resource, mode, Some(WAIT_MS), &note);
+        let lock = || self.client.lock(resource, mode, Some(LOCK_TIMEOUT_MS), &note);
         let granted = nines_cli::saying_what_for(|| Client::told_of_lock(None, resource), lock);
-        granted.map(|_| self.locks.push(resource.into())).map_err(|error| match error.refusal() {
+        granted.map_err(|error| match error.refusal() {
             Some(failure) if matches!(failure.kind, ErrorKind::Busy | ErrorKind::Timeout) => {
                 Stop::failed(format_args!("Can't get lock for {resource}: {}", held_by(failure)))
             }
             _ => Stop::failed(format_args!("Can't get lock for {resource}: {}", error.with_causes())),
-        })
+        })?;
+        self.locks.push(resource.into());
+        Ok(())
     }
 
     /// Takes a cluster lock for this command without waiting. Returns whether it got the lock.
@@ -105,8 +115,11 @@ impl Cluster {
     /// # Errors
     /// The cluster refuses.
     pub fn try_lock(&mut self, resource: &str, mode: Mode, note: &str) -> Result<bool> {
-        match self.client.lock(resource, mode, Some(0), note).map(|_| self.locks.push(resource.into())) {
-            Ok(()) => Ok(true),
+        match self.client.lock(resource, mode, Some(0), note) {
+            Ok(_) => {
+                self.locks.push(resource.into());
+                Ok(true)
+            }
             Err(error) if error.refusal().is_some_and(|it| matches!(it.kind, ErrorKind::Busy | ErrorKind::Timeout)) => {
                 Ok(false)
             }

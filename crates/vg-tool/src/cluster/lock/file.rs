@@ -48,10 +48,12 @@ impl FileLock {
     }
 
     fn flock(path: &Path, arg: FlockArg, wait: bool) -> Result<Self> {
-        let arg = match arg {
-            _ if wait => arg,
-            FlockArg::LockShared => FlockArg::LockSharedNonblock,
-            _ => FlockArg::LockExclusiveNonblock,
+        let arg = if wait {
+            arg
+        } else if arg == FlockArg::LockShared {
+            FlockArg::LockSharedNonblock
+        } else {
+            FlockArg::LockExclusiveNonblock
         };
         loop {
             let file = File::options().read(true).append(true).create(true).mode(0o700).open(path).at(path.display())?;
@@ -103,7 +105,8 @@ fn is_same(lock: &File, path: &Path) -> bool {
 impl Drop for FileLock {
     fn drop(&mut self) {
         // Remove the file only if no other command holds the lock. A waiting command notices the removal and retries.
-        if self.lock.relock(FlockArg::LockExclusiveNonblock).is_ok() && is_same(&self.lock, &self.path) {
+        let is_last_holder = self.lock.relock(FlockArg::LockExclusiveNonblock).is_ok();
+        if is_last_holder && is_same(&self.lock, &self.path) {
             let _ = fs::remove_file(&self.path);
         }
     }

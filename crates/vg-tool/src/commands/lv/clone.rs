@@ -91,7 +91,7 @@ fn open_source(session: &Session, name: &Name) -> Result<(Side, bool)> {
         erase::halves::check_erased(&mut opened, lv)?;
         let mode = if is_shared { LvMode::Shared } else { LvMode::Exclusive };
         guest_md::activate(session, &mut opened, lv, mode, |opened| opened.activation(session)?.on(lv, mode))?;
-    } else if let Some(cluster) = opened.cluster.as_mut().filter(|_| !is_shared) {
+    } else if !is_shared && let Some(cluster) = &mut opened.cluster {
         cluster.check_exclusive(&vg, lv)?;
     }
     Ok((Side::open(&session.nodes.path(&name.0, &name.1), false)?, device.is_some()))

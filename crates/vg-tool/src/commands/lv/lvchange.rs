@@ -77,12 +77,15 @@ fn run(session: &Session) -> Result<u8> {
         return Err(no_such_syntax("lvchange"));
     }
     if resyncs == 1 {
-        return options.args.iter().try_fold(OK, |code, text| match Named::volume(&session.conf, text)? {
-            Named { vg, lv: Some(lv) } => resync::change(session, &vg, &lv).map(|()| code),
-            Named { .. } => Err(wrong_usage("lvchange", "Please specify a logical volume path.")),
-        });
+        for text in &options.args {
+            let Named { vg, lv: Some(lv) } = Named::volume(&session.conf, text)? else {
+                return Err(wrong_usage("lvchange", "Please specify a logical volume path."));
+            };
+            resync::change(session, &vg, &lv)?;
+        }
+        return Ok(OK);
     }
-    let wanted = options.has("activate").then(|| values::activation(options)).transpose()?;
+    let wanted = if options.has("activate") { Some(values::activation(options)?) } else { None };
     let selections = Selection::parse(&session.conf, &options.args)?;
     if is_switch && is_change {
         session.say.warning("Combining activation change with other commands is not advised.");
@@ -103,7 +106,8 @@ fn change(session: &Session, selection: &Selection, retag: &Retag, properties: &
         let old = opened.vg();
         let (mut changed, mut new) = (Vec::new(), HashMap::new());
         let complete = each_visible(&old, selection, false, |lv| {
-            if let Some(snapshot) = old.snapshot(lv).filter(|_| retag.remove.iter().any(|tag| tag == TRANSIENT))
+            if let Some(snapshot) = old.snapshot(lv)
+                && retag.remove.iter().any(|tag| tag == TRANSIENT)
                 && has_expired(session.need_mapper()?, &old, snapshot).at(&lv.name)?
             {
                 return Err(Stop::failed(format_args!(
@@ -111,7 +115,8 @@ fn change(session: &Session, selection: &Selection, retag: &Retag, properties: &
                     old.name, lv.name
                 )));
             }
-            retag.apply(new.entry(lv.id).or_insert(properties.change(session, opened, lv)?));
+            let with_properties = properties.change(session, opened, lv)?;
+            retag.apply(new.entry(lv.id).or_insert(with_properties));
             changed.push(lv.name.clone());
             Ok(())
         });
@@ -129,7 +134,7 @@ fn change(session: &Session, selection: &Selection, retag: &Retag, properties: &
 fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<LvMode>>) -> Result<bool> {
     let is_plain = !["gate", "park", "refresh"].into_iter().any(|it| session.options.has(it));
     let is_off = wanted == Some(None) && is_plain;
-    let with_parts = is_off || is_plain && wanted.is_some() && pool_part::is_confirmed(session);
+    let with_parts = is_off || (is_plain && wanted.is_some() && pool_part::is_confirmed(session));
     let purpose = if is_off { Purpose::Deactivate } else { Purpose::Activate };
     let mut opened = Opened::lock_and_read(session, &selection.vg, purpose)?;
     // No snapshot is given up for the activation of a whole group.
@@ -149,12 +154,12 @@ fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<Lv
         if let Some(wanted) = wanted {
             let switch = |opened: &mut Opened| switch(session, opened, lv, wanted);
             // `--accept-stale` discards a mirror's other copies, so it applies only to explicitly named volumes.
-            match session.options.value("accept-stale").filter(|_| wanted.is_some() && selection.lvs.is_some()) {
-                Some(reason) => {
+            match session.options.value("accept-stale") {
+                Some(reason) if wanted.is_some() && selection.lvs.is_some() => {
                     enrolled::refuse_protected(&opened.vg(), lv)?;
-                    Alone::for_writing(session, &mut opened, (lv, reason), switch)?;
+                    Alone::for_writing(session, &mut opened, lv, reason, switch)?;
                 }
-                None => switch(&mut opened)?,
+                _ => switch(&mut opened)?,
             }
         }
         if session.options.has("gate") {
@@ -191,7 +196,7 @@ fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<Lv
 fn each_visible(vg: &Vg, selection: &Selection, with_parts: bool, mut work: impl FnMut(&Lv) -> Result<()>) -> bool {
     let roles = Roles::of(vg);
     let done = each(selection.volumes(vg), |lv| {
-        if !(roles.is_visible(lv) || with_parts && pool_part::is_one(vg, lv)) {
+        if !(roles.is_visible(lv) || (with_parts && pool_part::is_one(vg, lv))) {
             return Err(Stop::failed(format_args!("Operation not permitted on hidden LV {}/{}.", vg.name, lv.name)));
         }
         work(lv).map(|()| true)

@@ -8,7 +8,7 @@ use crate::args::stop::{OK, Result, no_such_syntax, wrong_usage};
 use crate::changes::lv::merge::merge;
 use crate::changes::lv::thin_repair;
 use crate::changes::mirror::{convert, repair};
-use crate::changes::moving::{self, INTERVAL, Request};
+use crate::changes::moving::{self, PROGRESS_INTERVAL, Request};
 use crate::changes::session::Session;
 use crate::changes::target::Named;
 use crate::commands::Command;
@@ -61,22 +61,26 @@ fn run(session: &Session) -> Result<u8> {
         let names = options.args.iter().map(name).collect::<Result<Vec<_>>>()?;
         return Ok(exit_code(each(names, |(vg, lv)| merge(session, &vg, &lv).map(|()| true))));
     }
-    let ((group, lv), devices) = (name(&options.args[0])?, &options.args[1..]);
+
+    let (group, lv) = name(&options.args[0])?;
+    let devices = &options.args[1..];
     match (mirrors, options.value("splitmirrors").zip(options.value("name"))) {
-        (Some(mirrors), _) => convert::set_legs(session, (&group, &lv), mirrors, devices),
+        (Some(mirrors), _) => convert::set_legs(session, (&group, &lv), mirrors, devices)?,
         (_, Some(("1", new))) => {
             let new = new.strip_prefix(&format!("{group}/")).unwrap_or(new);
-            convert::split(session, (&group, &lv), new, devices)
+            convert::split(session, (&group, &lv), new, devices)?;
         }
-        (_, Some((count, _))) => Err(bad_value("splitmirrors", count)),
-        _ if options.has("repair") && session.look()?.group(&group)?.vg.lv(&lv).is_some_and(Lv::is_pool) => {
-            thin_repair::repair(session, &group, &lv, devices)
+        (_, Some((count, _))) => return Err(bad_value("splitmirrors", count)),
+        _ if options.has("repair") && session.read_disks()?.group(&group)?.vg.lv(&lv).is_some_and(Lv::is_pool) => {
+            thin_repair::repair(session, &group, &lv, devices)?;
         }
-        _ if options.has("repair") => repair(session, &group, &lv, devices),
+        _ if options.has("repair") => repair(session, &group, &lv, devices)?,
         _ => {
-            let request = |from| Request { group: &group, from, volume: Some(&lv), to: devices };
-            options.values("replace").try_for_each(|from| moving::run(session, request(from), INTERVAL))
+            for from in options.values("replace") {
+                let request = Request { group: &group, from, volume: Some(&lv), to: devices };
+                moving::run(session, request, PROGRESS_INTERVAL)?;
+            }
         }
     }
-    .map(|()| OK)
+    Ok(OK)
 }

@@ -45,9 +45,11 @@ fn remove(session: &Session, selection: &Selection) -> Result<bool> {
         let (mut removed, mut seen) = (Vec::new(), HashSet::new());
         let mut complete = each(selection.volumes(&vg), |lv| {
             if !seen.contains(&lv.name) {
-                let mut more = deactivate(session, opened, std::slice::from_ref(&lv.name))?;
-                more.retain(|name| seen.insert(name.clone()));
-                removed.extend(more);
+                for name in deactivate(session, opened, std::slice::from_ref(&lv.name))? {
+                    if seen.insert(name.clone()) {
+                        removed.push(name);
+                    }
+                }
             }
             Ok(true)
         });

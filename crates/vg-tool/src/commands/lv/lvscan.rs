@@ -20,7 +20,11 @@ pub const COMMAND: Command = Command {
 
 fn run(session: &Session) -> Result<u8> {
     no_more(&session.options.args)?;
-    show(session, Scope::Lv, |page, rows| rows.iter().for_each(|row| line(page, row)))
+    show(session, Scope::Lv, |page, rows| {
+        for row in &rows {
+            line(page, row);
+        }
+    })
 }
 
 fn line(page: &mut Page, row: &Row<'_>) {

@@ -58,23 +58,29 @@ fn run(session: &Session) -> Result<u8> {
     }
     let (mut paths, mut done) = (options.args.clone(), 0);
     if options.has("all") {
-        let world = session.look()?;
+        let world = session.read_disks()?;
         let members = (0..world.pvs.len()).filter(|pv| world.group_of(*pv).is_some());
         paths.extend(members.map(|pv| world.pvs[pv].device.name()));
     }
     let change_member = |opened: &mut Opened, path: &str| {
-        let Some(vg) = edit(opened, path, allocatable, &retag)? else { return Ok((Change::Nothing, false)) };
-        let vg = ignored.into_iter().try_fold(vg, |vg, ignored| ignore(session, opened, vg, path, ignored))?;
+        let Some(mut vg) = edit(opened, path, allocatable, &retag)? else { return Ok((Change::Nothing, false)) };
+        if let Some(ignored) = ignored {
+            vg = ignore(session, opened, vg, path, ignored)?;
+        }
         if options.has("uuid") {
-            return renew_disk_id(session, opened, vg, path).map(|()| (Change::Nothing, true));
+            renew_disk_id(session, opened, vg, path)?;
+            return Ok((Change::Nothing, true));
         }
         Ok((Change::Write(vg), true))
     };
     let complete = each(&paths, |path| {
         let is_changed = match target::group_of(session, path) {
-            Err(_) if !needs_group => change_free(session, path, ignored).map(|()| true)?,
+            Err(_) if !needs_group => {
+                change_free(session, path, ignored)?;
+                true
+            }
             group => {
-                let _global = options.has("uuid").then(|| session.lock_global()).transpose()?;
+                let _global = if options.has("uuid") { Some(session.lock_global()?) } else { None };
                 change_group(session, &group?, |opened| change_member(opened, path))?
             }
         };
@@ -94,7 +100,7 @@ fn run(session: &Session) -> Result<u8> {
 /// Changes a physical volume that belongs to no group.
 fn change_free(session: &Session, path: &str, ignored: Option<bool>) -> Result<()> {
     let _global = session.lock_global()?;
-    let world = session.look()?;
+    let world = session.read_disks()?;
     let found = &world.pvs[target::pv(&world, path)?];
     check_single(&world, &found.device)?;
     let owner = Owner::of(&world, &found.device);

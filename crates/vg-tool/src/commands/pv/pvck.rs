@@ -42,23 +42,22 @@ fn run(session: &Session) -> Result<u8> {
     let sector = options.value("labelsector").map(sector).transpose()?;
     match (options.value("dump"), options.has("repair"), options.value("file"), options.args.as_slice()) {
         (None, false, None, paths @ [_, ..]) => return Ok(exit_code(each(paths, |path| check(session, path)))),
-        (None, true, Some(file), [path]) => repair::repair(session, path, file, &settings),
+        (None, true, Some(file), [path]) => repair::repair(session, path, file, &settings)?,
         (Some("headers"), false, _, [path]) => {
             let subject = Subject::open(path)?;
-            headers::dump(
-                session.say,
-                &subject,
-                sector.unwrap_or(subject.label.as_ref().map_or(1, |label| label.sector)),
-            )
+            let label_sector = subject.label.as_ref().map_or(1, |label| label.sector);
+            headers::dump(session.say, &subject, sector.unwrap_or(label_sector))?;
         }
-        (Some("metadata_area"), false, None, _) => Err(wrong_usage("pvck", "--dump metadata_area needs --file.")),
+        (Some("metadata_area"), false, None, _) => {
+            return Err(wrong_usage("pvck", "--dump metadata_area needs --file."));
+        }
         (Some(what @ ("metadata" | "metadata_all" | "metadata_search" | "metadata_area")), false, _, [path]) => {
-            texts::dump(session, &Subject::open(path)?, &settings, what)
+            texts::dump(session, &Subject::open(path)?, &settings, what)?;
         }
-        (Some(other), false, _, [_]) => Err(bad_value("dump", other)),
-        _ => Err(no_such_syntax("pvck")),
+        (Some(other), false, _, [_]) => return Err(bad_value("dump", other)),
+        _ => return Err(no_such_syntax("pvck")),
     }
-    .map(|()| OK)
+    Ok(OK)
 }
 
 fn check(session: &Session, path: &str) -> Result<bool> {

@@ -69,7 +69,9 @@ fn run(session: &Session) -> Result<u8> {
         let absent = || Stop::failed(format_args!("Can't find uuid {id} in backup file {file}"));
         layout = layout.like(&vg, vg.pvs.iter().find(|pv| pv.id == id).ok_or_else(absent)?);
     }
-    if let Some(warning) = layout.contradiction().filter(|_| options.has("dataalignment")) {
+    if options.has("dataalignment")
+        && let Some(warning) = layout.contradiction()
+    {
         session.say.warning(warning);
     }
     let _lock = session.lock_global()?;

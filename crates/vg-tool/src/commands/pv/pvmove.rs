@@ -40,17 +40,22 @@ pub const COMMAND: Command = Command {
 fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
     let seconds = |text: &str| text.parse().map(Duration::from_secs).map_err(|_| bad_value("interval", text));
-    let interval = options.value("interval").map(seconds).transpose()?.unwrap_or(crate::changes::moving::INTERVAL);
+    let interval =
+        options.value("interval").map(seconds).transpose()?.unwrap_or(crate::changes::moving::PROGRESS_INTERVAL);
     if options.has("name") && (options.has("abort") || options.args.is_empty()) {
         return Err(no_such_syntax("pvmove"));
     }
     let Some((from, to)) = options.args.split_first() else {
-        let world = session.look()?;
+        let world = session.read_disks()?;
         let moving = world.groups.iter().filter(|group| Move::all(&group.vg).next().is_some());
         return Ok(exit_code(each(moving, |group| {
             let name = &group.vg.name;
-            if options.has("abort") { abort(session, name, None) } else { resume(session, name, interval) }
-                .map(|()| true)
+            if options.has("abort") {
+                abort(session, name, None)?;
+            } else {
+                resume(session, name, interval)?;
+            }
+            Ok(true)
         })));
     };
     let group = target::group_of(session, ranges::split(from).0)?;

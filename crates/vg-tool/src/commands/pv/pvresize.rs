@@ -33,7 +33,10 @@ fn run(session: &Session) -> Result<u8> {
         return Err(no_such_syntax("pvresize"));
     }
     let wanted = options.value("setphysicalvolumesize").map(|text| size::parse("setphysicalvolumesize", text));
-    let (wanted, _lock, mut done) = (wanted.transpose()?, session.lock_global()?, 0);
+    let wanted = wanted.transpose()?;
+
+    let _lock = session.lock_global()?;
+    let mut done = 0;
     let complete = each(&options.args, |path| {
         resize(session, path, wanted)?;
         session.say.result(format_args!("Physical volume \"{path}\" changed"));

@@ -77,7 +77,10 @@ fn list(session: &Session, name: &str) -> u8 {
     if files.is_empty() {
         session.say.result(format_args!("No archives found in {}.", dir.display()));
     }
-    files.extend(Some(session.conf.backup_dir().join(name)).filter(|path| path.exists()));
+    let backup = session.conf.backup_dir().join(name);
+    if backup.exists() {
+        files.push(backup);
+    }
     exit_code(each(files, |path| describe(session, &path).map(|()| true)))
 }
 

@@ -75,17 +75,22 @@ fn run(session: &Session) -> Result<u8> {
     if let Some(option) = ["clustered", "systemid"].into_iter().find(|it| options.has(it) && options.args.is_empty()) {
         return Err(wrong_usage("vgchange", format_args!("--{option} needs the name of a volume group.")));
     }
-    let _global = options.has("uuid").then(|| session.lock_global()).transpose()?;
-    Ok(exit_code(each(target::groups_or_all(session)?, |name| match () {
-        () if is_change => change(session, &name, &retag, &properties, clustered).map(|()| true),
-        () if options.has("activate") => switch_group(session, &name, wanted),
-        () if options.has("refresh") => {
+    let _global = if options.has("uuid") { Some(session.lock_global()?) } else { None };
+    let complete = each(target::groups_or_all(session)?, |name| {
+        if is_change {
+            change(session, &name, &retag, &properties, clustered).map(|()| true)
+        } else if options.has("activate") {
+            switch_group(session, &name, wanted)
+        } else if options.has("refresh") {
             let mut opened = Opened::lock_and_read(session, &name, Purpose::Activate)?;
             Ok(each(&opened.vg().lvs, |lv| refresh(session, &mut opened, lv).map(|()| true)))
+        } else if polls == Some(true) {
+            poll(session, &name).map(|()| true)
+        } else {
+            session.read_disks()?.group(&name).map(|_| true)
         }
-        () if polls == Some(true) => poll(session, &name).map(|()| true),
-        () => session.look()?.group(&name).map(|_| true),
-    })))
+    });
+    Ok(exit_code(complete))
 }
 
 /// Continues the group's pvmoves. Opening the group also updates returned disks, and finishes a killed command's work.
@@ -107,7 +112,8 @@ fn poll(session: &Session, name: &str) -> Result<()> {
     } else {
         Ok(())
     };
-    moving::work(session, &vg, &|_| true, &mut |_| ()).map(drop).and(filled).and(erased).and(freed).and(tidied)
+    let moved = moving::work(session, &vg, &|_| true, &mut |_| ());
+    moved.map(drop).and(filled).and(erased).and(freed).and(tidied)
 }
 
 fn change(
@@ -126,11 +132,17 @@ fn change(
     change_opened(session, Opened::lock_and_read(session, name, purpose)?, |opened| {
         let old = opened.vg();
         properties.check_new(&old)?;
-        let vg = opened.with_missing(retag.group(Vg::clone(&old)));
-        let vg = properties.apply(clustered.into_iter().try_fold(vg, |vg, on| recluster(session, opened, vg, on))?)?;
-        properties.system_id.iter().try_for_each(|id| confirm_owner(session, &old, id))?;
+        let mut vg = opened.with_missing(retag.group(Vg::clone(&old)));
+        if let Some(on) = clustered {
+            vg = recluster(session, opened, vg, on)?;
+        }
+        let vg = properties.apply(vg)?;
+        if let Some(id) = &properties.system_id {
+            confirm_owner(session, &old, id)?;
+        }
         let change = if has_new_id {
-            renew_group_id(session, opened, vg).map(|()| Change::Nothing)?
+            renew_group_id(session, opened, vg)?;
+            Change::Nothing
         } else if vg.extent_size == old.extent_size {
             Change::Write(vg)
         } else {

@@ -32,7 +32,7 @@ fn run(session: &Session) -> Result<u8> {
     }
     let names = target::groups_or_all(session)?;
     // No separate check of the metadata is needed: the scan checks each text for contradictions.
-    let world = session.look()?;
+    let world = session.read_disks()?;
     session.warn(&world, |group| names.contains(&group.vg.name));
     Ok(exit_code(each(&names, |name| check(session, &world, name).map(|()| true))))
 }

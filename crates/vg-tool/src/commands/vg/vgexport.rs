@@ -32,7 +32,9 @@ fn run(session: &Session) -> Result<u8> {
             missing::check_whole(opened.group())?;
             moving::check_none(&vg)?;
             in_use::everywhere(session, opened.cluster.as_mut(), &vg, &lvs)?;
-            opened.cluster.iter_mut().try_for_each(|cluster| cluster.check_unsaved(&vg, &lvs))?;
+            if let Some(cluster) = &mut opened.cluster {
+                cluster.check_unsaved(&vg, &lvs)?;
+            }
             Ok((Change::Write(set_group(Vg { system_id: None, ..Vg::clone(&vg) }, GroupProperty::Exported, true)), ()))
         })?;
         session.say.result(format_args!("Volume group \"{name}\" successfully exported"));

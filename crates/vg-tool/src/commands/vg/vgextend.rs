@@ -95,6 +95,10 @@ fn restore(session: &Session, opened: &mut Opened, paths: &[String]) -> Result<V
     if restored.is_empty() {
         return Err(Stop::failed("No PV has been restored."));
     }
-    restored.iter().for_each(|id| opened.adopt(*id));
-    Ok(restored.into_iter().fold(Vg::clone(&old), |vg, id| mark_missing(vg, id, false)))
+    let mut vg = Vg::clone(&old);
+    for id in restored {
+        opened.adopt(id);
+        vg = mark_missing(vg, id, false);
+    }
+    Ok(vg)
 }

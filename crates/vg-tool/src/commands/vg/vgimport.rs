@@ -31,7 +31,7 @@ fn run(session: &Session) -> Result<u8> {
         return Err(no_such_syntax("vgimport"));
     }
     if names.is_empty() {
-        names.extend(session.look()?.groups.iter().filter(|it| it.vg.is_exported()).map(|it| it.vg.name.clone()));
+        names.extend(session.read_disks()?.groups.iter().filter(|it| it.vg.is_exported()).map(|it| it.vg.name.clone()));
     }
     Ok(exit_code(each(names, |name| import(session, &name).map(|()| true))))
 }
@@ -45,7 +45,7 @@ fn import(session: &Session, name: &str) -> Result<()> {
         if !session.options.has("force") {
             missing::check_whole(opened.group())?;
         }
-        let system_id = session.conf.system_id().filter(|_| !vg.is_clustered());
+        let system_id = if vg.is_clustered() { None } else { session.conf.system_id() };
         Ok((Change::Write(set_group(Vg { system_id, ..vg }, GroupProperty::Exported, false)), ()))
     })?;
     session.say.result(format_args!("Volume group \"{name}\" successfully imported"));

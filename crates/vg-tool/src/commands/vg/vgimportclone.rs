@@ -25,5 +25,6 @@ fn run(session: &Session) -> Result<u8> {
         return Err(no_such_syntax("vgimportclone"));
     }
     let base = options.value("basevgname").map(|name| target::new_group(session, name)).transpose()?;
-    import_clones(session, &options.args, base.as_deref()).map(|()| OK)
+    import_clones(session, &options.args, base.as_deref())?;
+    Ok(OK)
 }

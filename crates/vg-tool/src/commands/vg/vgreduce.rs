@@ -125,6 +125,7 @@ fn remove_missing(session: &Session, name: &str) -> Result<u8> {
             }
         }
         let mut seen = HashSet::new();
+        // Keep the first of each name.
         partial.retain(|name| seen.insert(name.clone()));
         if !partial.is_empty() && !session.options.has("force") {
             for lv in &partial {

@@ -45,9 +45,11 @@ fn run(session: &Session) -> Result<u8> {
     let mut from = open_source(session, &name, &to)?;
     let ids = chosen(session, &from, paths)?;
     let kind = if from.world.groups.iter().all(|group| group.vg.name != to) {
-        split_off(session, &mut from, &to, &properties, &ids).map(|()| "New")?
+        split_off(session, &mut from, &to, &properties, &ids)?;
+        "New"
     } else if properties.is_empty() {
-        give_to_group(session, &mut from, &to, &ids).map(|()| "Existing")?
+        give_to_group(session, &mut from, &to, &ids)?;
+        "Existing"
     } else {
         return Err(Stop::failed(format_args!("Volume group \"{to}\" exists, but new VG option specified")));
     };
@@ -73,7 +75,9 @@ fn split_off(session: &Session, from: &mut Opened, name: &str, properties: &Prop
         return Err(Stop::failed(format_args!("{}: already exists in filesystem", dir.display())));
     }
     let lock = format!("V_{name}");
-    from.cluster.iter_mut().try_for_each(|cluster| cluster.lock(&lock, Mode::Pw, session.command))?;
+    if let Some(cluster) = &mut from.cluster {
+        cluster.lock(&lock, Mode::Pw, session.command)?;
+    }
     let _file = session.file_lock(&lock, Kind::Exclusive)?;
     let empty = Vg {
         name: name.to_owned(),

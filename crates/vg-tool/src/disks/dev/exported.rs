@@ -10,7 +10,7 @@ pub fn paths() -> Vec<PathBuf> {
     paths_in(&cluster_conf::file::read(Path::new(TABLE)).unwrap_or_default())
 }
 
-/// A line ends with a shelf, a slot, the cards and the path.
+/// A line ends with a shelf, a slot, the NICs and the path.
 fn paths_in(table: &str) -> Vec<PathBuf> {
     let path = |line| match nines_cli::words::<&str>(line).ok()?[..] {
         [.., _, _, _, path] => Some(path.into()),

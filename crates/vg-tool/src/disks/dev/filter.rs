@@ -10,9 +10,15 @@ use super::devices_file::DevicesFile;
 use crate::args::conf::Conf;
 use crate::args::stop::{Context, Result, Stop};
 
-/// A list of patterns. The flag is true for a pattern that accepts, and false for one that rejects.
+#[derive(Debug)]
+struct Pattern {
+    /// Whether a name that matches is accepted. Otherwise it is rejected.
+    accepts: bool,
+    regex: Regex,
+}
+
 #[derive(Debug, Default)]
-struct Patterns(Vec<(bool, Regex)>);
+struct Patterns(Vec<Pattern>);
 
 /// The device filters from lvm.conf and the command line. A device must pass all of them.
 #[derive(Debug, Default)]
@@ -82,7 +88,7 @@ impl Filter {
 
 impl Patterns {
     fn verdict(&self, name: &str) -> Option<bool> {
-        self.0.iter().find(|(_, regex)| regex.is_match(name)).map(|(accepts, _)| *accepts)
+        self.0.iter().find(|pattern| pattern.regex.is_match(name)).map(|pattern| pattern.accepts)
     }
 
     fn accepts(&self, names: &[&str]) -> bool {
@@ -99,10 +105,10 @@ impl Patterns {
 }
 
 /// Reads a pattern such as `a|/dev/etherd/.*|`: a letter, then a regex between two equal characters or two brackets.
-fn pattern(text: &str) -> Result<(bool, Regex)> {
+fn pattern(text: &str) -> Result<Pattern> {
     let wrong = || Stop::failed(format_args!("Invalid filter pattern \"{text}\" in lvm.conf."));
     let mut chars = text.chars();
-    let accept = match chars.next() {
+    let accepts = match chars.next() {
         Some('a') => true,
         Some('r') => false,
         _ => return Err(wrong()),
@@ -114,7 +120,8 @@ fn pattern(text: &str) -> Result<(bool, Regex)> {
         other => other,
     };
     let regex = chars.as_str().strip_suffix(close).ok_or_else(wrong)?;
-    Ok((accept, Regex::new(regex).at(format_args!("Invalid filter pattern \"{text}\""))?))
+    let regex = Regex::new(regex).at(format_args!("Invalid filter pattern \"{text}\""))?;
+    Ok(Pattern { accepts, regex })
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use super::{Device, Disk, number};
 use crate::args::stop::{Context, Result, Stop};
 
 /// The timeout for one run of wipefs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WIPEFS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Checks that a disk without a label has nothing that LVM2 refuses to overwrite even with `-ff`.
 ///
@@ -56,7 +56,7 @@ pub fn with_others(path: &Path, mut marks: Vec<Mark>) -> Result<Vec<Mark>> {
     command.args(["--no-act", "--parsable", "--noheadings", "--output", "OFFSET,LENGTH,TYPE"]).arg(path);
     let failed =
         |cause: String| Stop::failed(format_args!("{}: wipefs cannot list its signatures: {cause}", path.display()));
-    let output = match nines_sys::child::output(&mut command, 1 << 16, PATIENCE) {
+    let output = match nines_sys::child::output(&mut command, 1 << 16, WIPEFS_TIMEOUT) {
         Ok(Some((status, output))) if status.success() => output,
         Ok(Some((status, _))) => return Err(failed(status.to_string())),
         Ok(None) => return Err(failed("timed out".into())),

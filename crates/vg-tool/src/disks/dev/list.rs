@@ -18,7 +18,8 @@ use crate::args::stop::{Result, Stop};
 /// The default of `devices/pv_min_size`, in KiB. Smaller devices are never looked at.
 const MIN_SIZE: u64 = 2048;
 /// How long an exported disk may be suspended. The command that would resume it scans too, so this has to end.
-const RESUMES: Duration = Duration::from_secs(10);
+const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
+const RESUME_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How deep below /dev links to devices are looked for.
 const ALIAS_DEPTH: usize = 4;
 
@@ -41,11 +42,15 @@ pub fn candidates(conf: &Conf, filter: &Filter) -> Vec<Device> {
             let mut names: Vec<&str> =
                 links.get_or_init(|| aliases(&dev_dir)).get(&own)?.iter().map(String::as_str).collect();
             names.sort_by_key(|other| (*other != name, other.len(), *other));
-            filter.accepts(&names).then_some(())?;
+            if !filter.accepts(&names) {
+                return None;
+            }
             // As in LVM2, a device goes by a name that the filter accepts.
             device.path = names.iter().find(|name| filter.accepts(&[name])).unwrap_or(&names[0]).into();
         }
-        scanned.as_ref().is_none_or(|scanned| scanned.has(&device)).then_some(())?;
+        if scanned.as_ref().is_some_and(|scanned| !scanned.has(&device)) {
+            return None;
+        }
         device.size = number(&device.sysfs.join("size")).filter(|size| *size > 0)?;
         device.part_of = if device.size / 2 < min_size {
             Some(Whole::TooSmall)
@@ -76,7 +81,11 @@ fn listed(dev_dir: &Path, is_left_out: impl Fn((u32, u32)) -> bool) -> Vec<Devic
     let all = Path::new("/sys/dev/block");
     let read = |numbers: String| {
         let (major, minor) = numbers.split_once(':')?;
-        let (major, minor) = Some((major.parse().ok()?, minor.parse().ok()?)).filter(|it| !is_left_out(*it))?;
+        let major = major.parse().ok()?;
+        let minor = minor.parse().ok()?;
+        if is_left_out((major, minor)) {
+            return None;
+        }
         let sysfs = Path::new("/sys").join(fs::read_link(all.join(&numbers)).ok()?.strip_prefix("../..").ok()?);
         let remote = transport::Disk::of(&sysfs);
         let name = match &remote {
@@ -131,15 +140,15 @@ fn usable(mut device: Device, dev_dir: &Path, scan_lvs: bool, is_exported: bool)
         _ => return Some(device),
     }
     // A uuid with a suffix after the two ids names an internal layer, which is never used as a disk.
-    if line(&device.sysfs.join("dm/uuid"))?
-        .strip_prefix("LVM-")
-        .is_some_and(|ids| !(scan_lvs || is_exported) || ids.len() > 64)
-    {
+    let uuid = line(&device.sysfs.join("dm/uuid"))?;
+    if uuid.strip_prefix("LVM-").is_some_and(|ids| !(scan_lvs || is_exported) || ids.len() > 64) {
         return None;
     }
-    let resume = Polling::new(RESUMES, Duration::from_millis(20));
+    let resume = Polling::new(RESUME_TIMEOUT, RESUME_POLL_INTERVAL);
     while number(&device.sysfs.join("dm/suspended")) == Some(1) {
-        (is_exported && resume.again()).then_some(())?;
+        if !is_exported || !resume.again() {
+            return None;
+        }
     }
     device.path = dev_dir.join("mapper").join(line(&device.sysfs.join("dm/name"))?);
     Some(device)

@@ -58,7 +58,7 @@ impl Checks {
 }
 
 fn whole_disk(sysfs: &Path) -> Option<&Path> {
-    sysfs.join("partition").exists().then(|| sysfs.parent()).flatten()
+    if sysfs.join("partition").exists() { sysfs.parent() } else { None }
 }
 
 /// The kind of device that `device` is a component of, according to sysfs, multipath or udev. Does not read the disk.
@@ -78,8 +78,10 @@ pub(super) fn known(conf: &Conf, wwids: &[String], volumes: &Volumes, device: &D
     if !wwids.is_empty() && is_listed(wwids, disk) {
         return Some(Whole::Multipath);
     }
-    let udev = conf.text("devices", "external_device_info_source") == Some("udev");
-    udev.then(|| told_by_udev(conf, Path::new("/run/udev/data"), device)).flatten()
+    if conf.text("devices", "external_device_info_source") != Some("udev") {
+        return None;
+    }
+    told_by_udev(conf, Path::new("/run/udev/data"), device)
 }
 
 /// The disks that multipath uses, from `/etc/multipath/wwids`, which has a line `/WWID/` for each.

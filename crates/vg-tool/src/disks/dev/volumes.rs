@@ -13,8 +13,10 @@ pub struct Volumes(BTreeMap<u32, u32>);
 impl Volumes {
     pub fn list() -> Self {
         // Opening the control device would load the kernel's module.
-        let control = Path::new("/sys/class/misc/device-mapper").exists().then(Control::open);
-        let mut devices = control.and_then(|control| control.ok()?.list().ok()).unwrap_or_default();
+        if !Path::new("/sys/class/misc/device-mapper").exists() {
+            return Self::default();
+        }
+        let mut devices = Control::open().and_then(|control| control.list()).unwrap_or_default();
         devices.retain(|device| device.uuid.as_ref().is_some_and(|uuid| uuid.starts_with("LVM-")));
         Self(devices.into_iter().map(|device| (device.minor, device.major)).collect())
     }

@@ -66,7 +66,8 @@ pub fn show(session: &Session, base: Scope, write: impl FnOnce(&mut Page, Vec<Ro
         found.rows.retain(|row| row.view.is_some() || row.found().is_some());
         condition.retain(base, &mut found.rows);
         write(&mut page, found.rows);
-        print(&page.text).map(|()| exit_code(found.is_complete))
+        print(&page.text)?;
+        Ok(exit_code(found.is_complete))
     })
 }
 

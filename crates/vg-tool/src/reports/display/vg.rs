@@ -8,18 +8,20 @@ const STATUS: [(&str, u32); 5] =
     [("EXPORTED", 0x2), ("RESIZEABLE", 0x4), ("READ", 0x100), ("WRITE", 0x200), ("CLUSTERED", 0x400)];
 
 /// The number of volumes that are in use on this host.
-fn open(row: &Row<'_>) -> usize {
+fn open_count(row: &Row<'_>) -> usize {
     row.lvs(false).filter(|lv| lv.info().flatten().is_some_and(|info| info.open_count > 0)).count()
 }
 
-fn present(row: &Row<'_>) -> u64 {
+fn present_pvs(row: &Row<'_>) -> u64 {
     row.number("pv_count").saturating_sub(row.number("vg_missing_pv_count"))
 }
 
-/// The allocated space of the group: the number of extents, and their size as text.
-fn used(row: &Row<'_>) -> (u64, String) {
-    let extents = row.number("vg_extent_count").saturating_sub(row.number("vg_free_count"));
-    (extents, row.report.style.shown.long(row.number("vg_size").saturating_sub(row.number("vg_free"))))
+fn used_extents(row: &Row<'_>) -> u64 {
+    row.number("vg_extent_count").saturating_sub(row.number("vg_free_count"))
+}
+
+fn used_size(row: &Row<'_>) -> String {
+    row.report.style.shown.long(row.number("vg_size").saturating_sub(row.number("vg_free")))
 }
 
 pub fn full(page: &mut Page, row: &Row<'_>) {
@@ -40,15 +42,14 @@ pub fn full(page: &mut Page, row: &Row<'_>) {
     }
     page.property("MAX LV", vg.max_lv);
     page.property("Cur LV", row.number("lv_count"));
-    page.property("Open LV", open(row));
+    page.property("Open LV", open_count(row));
     page.property("Max PV", vg.max_pv);
     page.property("Cur PV", vg.pvs.len());
-    page.property("Act PV", present(row));
+    page.property("Act PV", present_pvs(row));
     page.property("VG Size", row.long("vg_size"));
     page.property("PE Size", row.long("vg_extent_size"));
     page.property("Total PE", vg.extent_count());
-    let (extents, size) = used(row);
-    page.property("Alloc PE / Size", format_args!("{extents} / {size}"));
+    page.property("Alloc PE / Size", format_args!("{} / {}", used_extents(row), used_size(row)));
     page.property("Free  PE / Size", format_args!("{} / {}", row.number("vg_free_count"), row.long("vg_free")));
     page.property("VG UUID", vg.id);
     page.gap();
@@ -56,13 +57,17 @@ pub fn full(page: &mut Page, row: &Row<'_>) {
 
 /// Prints the group's volumes and physical volumes, for `vgdisplay --verbose`.
 pub fn parts(page: &mut Page, row: &Row<'_>) {
-    row.lvs(false).for_each(|row| lv::full(page, &row));
+    for volume in row.lvs(false) {
+        lv::full(page, &volume);
+    }
     page.line("--- Physical volumes ---");
-    row.pvs().for_each(|row| pv::brief(page, &row));
+    for disk in row.pvs() {
+        pv::brief(page, &disk);
+    }
 }
 
 pub fn short(page: &mut Page, row: &Row<'_>) {
-    let (name, size, used, free) = (row.text("vg_name"), row.long("vg_size"), used(row).1, row.long("vg_free"));
+    let (name, size, used, free) = (row.text("vg_name"), row.long("vg_size"), used_size(row), row.long("vg_free"));
     page.line(format_args!("\"{name}\" {size:9} [{used:9} used / {free} free]"));
 }
 
@@ -70,9 +75,9 @@ pub fn colons(page: &mut Page, row: &Row<'_>) {
     let Some(vg) = row.vg() else { return };
     let access = if vg.is_writeable() { "r/w" } else { "r" };
     let status: u32 = STATUS.iter().filter(|(word, _)| vg.status.has(word)).map(|(_, bit)| bit).sum();
-    let volumes = format!("{}:{}:{}", vg.max_lv, row.number("lv_count"), open(row));
-    let disks = format!("{}:{}:{}", vg.max_pv, vg.pvs.len(), present(row));
+    let volumes = format!("{}:{}:{}", vg.max_lv, row.number("lv_count"), open_count(row));
+    let disks = format!("{}:{}:{}", vg.max_pv, vg.pvs.len(), present_pvs(row));
     let kibibytes = format!("{}:{}", row.number("vg_size") / 2, vg.extent_size / 2);
-    let extents = format!("{}:{}:{}", vg.extent_count(), used(row).0, row.number("vg_free_count"));
+    let extents = format!("{}:{}:{}", vg.extent_count(), used_extents(row), row.number("vg_free_count"));
     page.line(format_args!("{}:{access}:{status}:-1:{volumes}:-1:{disks}:{kibibytes}:{extents}:{}", vg.name, vg.id));
 }

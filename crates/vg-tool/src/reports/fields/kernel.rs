@@ -93,8 +93,9 @@ fn pool_uuid(row: &Row<'_>) -> Option<String> {
 }
 
 fn pool_status(row: &Row<'_>) -> Option<String> {
+    let uuid = pool_uuid(row)?;
     // A pool without usage figures may be waiting for a disk, and then the question would block.
-    let uuid = pool_uuid(row).filter(|_| row.usage().is_some())?;
+    row.usage()?;
     Some(row.report.mapper?.state(&uuid).ok()?.pop()?.params)
 }
 

@@ -7,6 +7,7 @@ use nines_proto::ctl::Mode;
 
 use super::Kind::{Flag, List, Number, Size, Text, Time};
 use super::{Field, extents, field, flag, list, number, or, size, tags, text, uuid};
+use crate::reports::records::Holder;
 use crate::reports::{Cell, Row, moves};
 
 const POOL: &[&str] = &["thin_pool", "cache_pool", "writecache", "vdo_pool"];
@@ -50,10 +51,10 @@ pub const FIELDS: &[Field] = &[
         |row| or("unknown", || flag(is_active(row)?))),
     field("lv_active_remotely", "ActRemote ", Flag(&["active remotely", "active", "remotely"]),
         "another node has its lock",
-        |row| or("unknown", || flag(holders(row)?.iter().any(|(is_here, _)| !is_here)))),
+        |row| or("unknown", || flag(holders(row)?.iter().any(|holder| !holder.is_this_host)))),
     field("lv_active_exclusively", "ActExcl   ", Flag(&["active exclusively", "active", "exclusively"]),
         "one host has it for itself",
-        |row| or("unknown", || flag(holders(row)?.iter().any(|(_, mode)| *mode == Mode::Ex)))),
+        |row| or("unknown", || flag(holders(row)?.iter().any(|holder| holder.mode == Mode::Ex)))),
     field("lv_major", "Maj", Number, "persistent major number, or -1", |row| or("-1", || number(row.lv?.major?))),
     field("lv_minor", "Min", Number, "persistent minor number, or -1", |row| or("-1", || number(row.lv?.minor?))),
     field("lv_read_ahead", "Rahead", Size, "read-ahead, or auto",
@@ -135,13 +136,16 @@ fn temporary_mirror<'a>(row: &Row<'a>) -> Option<&'a Lv> {
 }
 
 fn is_active(row: &Row<'_>) -> Option<bool> {
-    (!row.report.switched_off).then(|| row.info().flatten().is_some())
+    if row.report.switched_off {
+        return None;
+    }
+    Some(row.info().flatten().is_some())
 }
 
-/// For each host that has the volume: whether it is this host, and the mode of its lock.
-fn holders<'a>(row: &Row<'a>) -> Option<&'a [(bool, Mode)]> {
+/// The hosts that have the volume active.
+fn holders<'a>(row: &Row<'a>) -> Option<&'a [Holder]> {
     match row.vg()? {
         vg if vg.is_clustered() => row.report.records.holders(&vg.id_of(row.root()?)),
-        _ => Some(if is_active(row)? { &[(true, Mode::Ex)] } else { &[] }),
+        _ => Some(if is_active(row)? { &[Holder { is_this_host: true, mode: Mode::Ex }] } else { &[] }),
     }
 }

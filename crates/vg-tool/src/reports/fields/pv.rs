@@ -74,7 +74,10 @@ pub struct Area {
 /// The metadata areas of the row's disk that can be read.
 pub fn areas(row: Row<'_>) -> impl Iterator<Item = Area> {
     row.found().into_iter().flat_map(|found| &found.areas).filter_map(|area| {
-        let header = area.header.filter(|_| area.problem.is_none())?;
+        if area.problem.is_some() {
+            return None;
+        }
+        let header = area.header?;
         let (text, is_used) = (header.committed().map_or(0, |slot| slot.size), !header.is_ignored());
         let free = if is_used { header.max_text().saturating_sub(text) / 512 } else { 0 };
         Some(Area { free, size: header.size / 512, is_used })
@@ -88,9 +91,11 @@ fn used(row: &Row<'_>) -> Option<u64> {
 fn size_without<'a>(row: &Row<'_>, used: u64) -> Option<Cell<'a>> {
     match row.pv_record() {
         Some(pv) => extents(row, u64::from(pv.pe_count) - used),
-        None => row
-            .found()
-            .and_then(|it| size(if it.label.device_size == 0 { it.size } else { it.label.device_size } / 512)),
+        None => {
+            let found = row.found()?;
+            let bytes = if found.label.device_size == 0 { found.size } else { found.label.device_size };
+            size(bytes / 512)
+        }
     }
 }
 

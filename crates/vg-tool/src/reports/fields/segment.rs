@@ -3,6 +3,7 @@
 use lvm2_format::text::Value;
 use lvm2_format::{Lv, Mapping};
 
+use self::Content::{Data, RaidMetadata};
 use super::Kind::{Flag, List, Number, Size, Text};
 use super::{Field, extents, field, flag, list, number, or, size, tags, text};
 use crate::reports::row::Disk;
@@ -12,7 +13,7 @@ use crate::reports::{Cell, Row};
 pub const FIELDS: &[Field] = &[
     field("segtype", "Type", Text, "its type, such as linear or raid1",
         |row| text(row.segment.map_or("free", |it| if it.linear_area().is_some() { "linear" } else { it.kind() }))),
-    field("stripes", "#Str", Number, "stripes or legs", |row| number(places(row, false)?.len())),
+    field("stripes", "#Str", Number, "stripes or legs", |row| number(places(row, Data)?.len())),
     field("data_stripes", "#DStr", Number, "stripes without those for parity", data_stripes),
     field("data_copies", "#Cpy", Number, "how often RAID has the data", |row| or("", || number(copies(row)?))),
     field("stripe_size", "Stripe", Size, "data on one stripe before the next", |row| match &row.segment?.mapping {
@@ -23,7 +24,7 @@ pub const FIELDS: &[Field] = &[
     field("chunk_size", "Chunk", Size, "a snapshot's or pool's unit of space",
         |row| size(own(row, "chunk_size").or_else(|| row.tie().or(cache(row))?.number("chunk_size"))?)),
     field("thin_count", "#Thins", Number, "volumes in a thin pool",
-        |row| or("", || row.lv?.is_pool().then(|| number(row.count_users("thin", "thin_pool")))?)),
+        |row| or("", || thin_count(row))),
     field("discards", "Discards", Text, "what its pool is to do with discards",
         |row| text(row.thin_pool()?.text("discards").unwrap_or("ignore"))),
     field("cache_mode", "CacheMode", Text, "when a cache writes to its origin", |row| of_cache(row, "cache_mode")),
@@ -38,11 +39,11 @@ pub const FIELDS: &[Field] = &[
     field("seg_size_pe", "SSize", Number, "the same in extents", |row| number(length(row)?)),
     field("seg_tags", "Seg Tags", List, "its tags", |row| tags(&row.segment?.tags)),
     field("seg_pe_ranges", "PE Ranges", List, "its extents, as arguments for pvmove",
-        |row| list(places(row, false)?.iter().map(|place| place.range(false)))),
-    field("seg_le_ranges", "LE Ranges", List, "its extents, as DEVICE:FIRST-LAST", |row| ranges(row, false)),
-    field("seg_metadata_le_ranges", "Metadata LE Ranges", List, "the same for RAID's metadata", |row| ranges(row, true)),
-    field("devices", "Devices", List, "where it lies, as DEVICE(FIRST)", |row| devices(row, false)),
-    field("metadata_devices", "Metadata Devs", List, "the same for RAID's metadata", |row| devices(row, true)),
+        |row| list(places(row, Data)?.iter().map(|place| place.range(false)))),
+    field("seg_le_ranges", "LE Ranges", List, "its extents, as DEVICE:FIRST-LAST", |row| ranges(row, Data)),
+    field("seg_metadata_le_ranges", "Metadata LE Ranges", List, "the same for RAID's metadata", |row| ranges(row, RaidMetadata)),
+    field("devices", "Devices", List, "where it lies, as DEVICE(FIRST)", |row| devices(row, Data)),
+    field("metadata_devices", "Metadata Devs", List, "the same for RAID's metadata", |row| devices(row, RaidMetadata)),
     field("seg_monitor", "Monitor", Text, "empty: vg-tool needs no dmeventd", |_| None),
     field("cache_policy", "CachePolicy", Text, "how a cache chooses its blocks", |row| of_cache(row, "policy")),
 ];
@@ -67,35 +68,53 @@ impl Place<'_> {
     }
 }
 
-/// Where the row's segment has its data, or else the metadata of RAID.
-fn places<'a>(row: &Row<'a>, of_metadata: bool) -> Option<Vec<Place<'a>>> {
+/// What a segment keeps in a [`Place`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Content {
+    Data,
+    RaidMetadata,
+}
+
+/// Where the row's segment has this content.
+fn places<'a>(row: &Row<'a>, content: Content) -> Option<Vec<Place<'a>>> {
     let (view, segment) = (row.view?, row.segment?);
     let on_lv =
         |lv: &'a Lv, start, count| Place { name: &lv.name, is_hidden: !view.roles.is_visible(lv), start, count };
     let (mut places, count) = (Vec::new(), segment.area_length().into());
-    for area in segment.areas().iter().filter(|_| !of_metadata) {
+    let areas = if content == Data { segment.areas() } else { Vec::new() };
+    for area in areas {
         places.push(match view.pv(&area.on).map(|index| row.with_disk(Disk::Member(index))) {
             Some(disk) => Place { name: disk.device_name(), is_hidden: false, start: area.extent, count },
             None => on_lv(view.lv(&area.on)?, area.extent, count),
         });
     }
-    let keys = segment.keys().filter(|_| segment.kind() != "thin");
+
+    let keys = if segment.kind() == "thin" { None } else { segment.keys() };
     let values = ["raids", "raid0_lvs", "pool", "data", "origin", "vdo_pool"].iter().filter_map(|key| keys?.value(key));
     for name in values.flat_map(Value::as_list).filter_map(Value::as_text) {
-        let Some(lv) = view.lv(name).filter(|_| name.contains("_rmeta_") == of_metadata) else { continue };
-        places.push(on_lv(lv, 0, if segment.kind().starts_with("raid") { lv.extents() } else { count }));
+        let holds = if name.contains("_rmeta_") { RaidMetadata } else { Data };
+        if holds == content
+            && let Some(lv) = view.lv(name)
+        {
+            places.push(on_lv(lv, 0, if segment.kind().starts_with("raid") { lv.extents() } else { count }));
+        }
     }
     Some(places)
 }
 
-fn ranges<'a>(row: &Row<'a>, of_metadata: bool) -> Option<Cell<'a>> {
-    list(places(row, of_metadata)?.iter().map(|place| place.range(row.report.style.marks_hidden)))
+fn ranges<'a>(row: &Row<'a>, content: Content) -> Option<Cell<'a>> {
+    list(places(row, content)?.iter().map(|place| place.range(row.report.style.marks_hidden)))
 }
 
-fn devices<'a>(row: &Row<'a>, of_metadata: bool) -> Option<Cell<'a>> {
-    list(places(row, of_metadata)?.iter().map(|place| format!("{}({})", place.name, place.start)))
+fn devices<'a>(row: &Row<'a>, content: Content) -> Option<Cell<'a>> {
+    list(places(row, content)?.iter().map(|place| format!("{}({})", place.name, place.start)))
 }
 
+fn thin_count<'a>(row: &Row<'a>) -> Option<Cell<'a>> {
+    if row.lv?.is_pool() { number(row.count_users("thin", "thin_pool")) } else { None }
+}
+
+/// A number in the metadata of the row's segment.
 fn own(row: &Row<'_>, key: &str) -> Option<u64> {
     row.segment?.keys()?.value(key)?.as_int()?.try_into().ok()
 }
@@ -116,14 +135,14 @@ fn parity(kind: &str) -> usize {
 
 fn copies(row: &Row<'_>) -> Option<usize> {
     Some(match row.segment?.kind() {
-        "raid1" => places(row, false)?.len(),
+        "raid1" => places(row, Data)?.len(),
         kind if kind.starts_with("raid10") => 2,
         kind => 1 + parity(kind),
     })
 }
 
 fn data_stripes<'a>(row: &Row<'a>) -> Option<Cell<'a>> {
-    let (kind, all) = (row.segment?.kind(), places(row, false)?.len());
+    let (kind, all) = (row.segment?.kind(), places(row, Data)?.len());
     number(if kind.starts_with("raid10") { all / 2 } else { all.saturating_sub(parity(kind)) })
 }
 

@@ -81,7 +81,9 @@ fn make(
         let is_snapshot = matches!(request.kind, Kind::Snapshot(_));
         let is_thin_snapshot = is_snapshot && request.size.is_none();
         vg = set_volume(vg, &name, VolumeProperty::ActivationSkip, is_thin_snapshot)?;
-        vg.lvs.iter_mut().filter(|lv| lv.name == name).for_each(|lv| request.properties.apply(lv));
+        for lv in vg.lvs.iter_mut().filter(|lv| lv.name == name) {
+            request.properties.apply(lv);
+        }
         let has_device = match &request.kind {
             // A copy-on-write snapshot is active exactly when its origin is.
             Kind::Snapshot(origin) if !is_thin_snapshot => {
@@ -91,7 +93,10 @@ fn make(
                 vg.lv(&name).is_some_and(|lv| !switch::is_skipped(session, &vg, lv))
             }
         };
-        let Some(mode) = request.activate.filter(|_| has_device) else { return Ok((Change::Write(vg), (name, false))) };
+        let mode = match request.activate {
+            Some(mode) if has_device => mode,
+            _ => return Ok((Change::Write(vg), (name, false))),
+        };
         let (wipe, zero, yes) = (request.wipe, request.zero, session.options.has("yes"));
         let first = FirstActivation { volume: name.clone(), mode, wipe, zero, is_erased, yes };
         Ok((Change::WriteAndActivate(vg, first), (name, zero)))
@@ -175,7 +180,7 @@ fn pool(session: &Session, vg: Vg, request: &Request, new: NewVolume, within: &[
         discards: discards
             .ok_or_else(|| Stop::failed(format_args!("Thin pool discards type \"{given}\" is unknown.")))?,
         ids: [Host::new_id()?, Host::new_id()?],
-        spare: Some(Host::new_id()?).filter(|_| request.has_spare),
+        spare: if request.has_spare { Some(Host::new_id()?) } else { None },
     };
     let fails_when_full = conf.flag("activation", "error_when_full", false);
     Ok(set_volume(create_pool(vg, new, pool, within)?, &name, VolumeProperty::ErrorWhenFull, fails_when_full)?)

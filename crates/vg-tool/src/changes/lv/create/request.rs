@@ -111,7 +111,8 @@ impl Request {
                     return Ok(vec![Self { devices: Vec::new(), ..thin }]);
                 }
                 let mut properties = thin.properties.clone();
-                (properties.is_writeable, properties.is_skipped) = (None, None);
+                properties.is_writeable = None;
+                properties.is_skipped = None;
                 Ok(vec![Self { properties, tags: Vec::new(), ..one(Kind::Pool, Some(pool), size)? }, thin])
             }
             _ => Err(no_such_syntax("lvcreate")),
@@ -131,8 +132,9 @@ impl Request {
             return Err(Stop::usage("%ORIGIN is for the size of a new snapshot."));
         }
         let has_mapper = session.activation_allowed()?;
-        let activate = values::activation(options)?.filter(|_| has_mapper);
+        let mut activate = values::activation(options)?;
         if !has_mapper {
+            activate = None;
             session.say.warning("Activation disabled. No device-mapper interaction will be attempted.");
         }
         let stripes = Stripes::parse(session)?;
@@ -153,7 +155,9 @@ impl Request {
         if is_linear && stays_off && (zero == Some(true) || wipe == Some(true)) {
             return Err(Stop::failed("Cannot zero or wipe inactive logical volume with option -Zy or -Wy."));
         }
-        name.iter().try_for_each(|name| check_new_volume("lvcreate", vg, name))?;
+        if let Some(name) = &name {
+            check_new_volume("lvcreate", vg, name)?;
+        }
         let metadata = options.value("poolmetadatasize").map(|text| bytes("poolmetadatasize", text)).transpose()?;
         let wipes_with_zeros = session.conf.flag("allocation", "wipe_signatures_when_zeroing_new_lvs", true);
         let request = Self {

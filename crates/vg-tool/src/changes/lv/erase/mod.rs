@@ -51,9 +51,12 @@ fn file_lock(session: &Session, vg: &Vg, reserve: &Lv, kind: Kind) -> Result<Fil
 impl Hold {
     /// The caller has the group's lock.
     fn take(session: &Session, vg: &Vg, reserve: &Lv) -> Result<Self> {
-        let mut cluster = vg.is_clustered().then(Cluster::join).transpose()?;
-        if !cluster.as_mut().map_or(Ok(true), |it| it.try_lock(&vg.id_of(reserve), Mode::Cr, "erases it"))? {
-            return Err(Stop::failed(format_args!("{}/{} is active.", vg.name, reserve.name)));
+        let mut cluster = Cluster::join_for(vg)?;
+        if let Some(cluster) = &mut cluster {
+            let is_locked = cluster.try_lock(&vg.id_of(reserve), Mode::Cr, "erases it")?;
+            if !is_locked {
+                return Err(Stop::failed(format_args!("{}/{} is active.", vg.name, reserve.name)));
+            }
         }
         Ok(Self { cluster, _file: file_lock(session, vg, reserve, Kind::Shared)? })
     }
@@ -155,17 +158,27 @@ pub fn before<P, T>(
         let samples = Samples::of(opened, &old, &reserve)?;
         Ok((Change::Write(vg), (rest, Some((Erased { old, planned, reserve, hold }, hosts(opened), samples)))))
     })?;
-    let erased = work.map(|(erased, hosts, samples)| {
-        still_locked(erased.hold.cluster.as_ref(), group)?;
-        samples.mark()?;
-        by_hosts::erase(session, &erased.old, &erased.reserve, &hosts, None)?;
-        samples.check().map(|()| erased)
-    });
-    // If the reserve stays, vg-keeper or the next command that erases frees it.
-    erased.transpose().and_then(|erased| finish(rest, erased)).inspect_err(|_| drop(free_abandoned(session, group)))
+    let erased = match work {
+        Some((erased, hosts, samples)) => erased.write_zeros(session, &hosts, &samples).map(|()| Some(erased)),
+        None => Ok(None),
+    };
+    let result = erased.and_then(|erased| finish(rest, erased));
+    if result.is_err() {
+        // If the reserve stays, vg-keeper or the next command that erases frees it.
+        let _ = free_abandoned(session, group);
+    }
+    result
 }
 
 impl Erased {
+    /// `hosts` has the host of each disk.
+    fn write_zeros(&self, session: &Session, hosts: &[String], samples: &Samples) -> Result<()> {
+        still_locked(self.hold.cluster.as_ref(), &self.old.name)?;
+        samples.mark()?;
+        by_hosts::erase(session, &self.old, &self.reserve, hosts, None)?;
+        samples.check()
+    }
+
     /// Gives a planned volume another name.
     ///
     /// # Errors

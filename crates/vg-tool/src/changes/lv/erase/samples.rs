@@ -13,7 +13,7 @@ use crate::disks::dev::{Device, Disk};
 
 const PAGE: u64 = 4096;
 /// A segment has a sample for each [`STEP`] bytes, and at most this many.
-const MOST: u64 = 16;
+const MAX_SAMPLES: u64 = 16;
 const STEP: u64 = 4 << 20;
 
 /// The bytes that are to be erased, each range with its disk.
@@ -59,7 +59,7 @@ impl Samples {
 /// The last page of each of some equal parts, because a request that is cut short leaves its end out.
 fn pages(bytes: &Range<u64>) -> impl Iterator<Item = Range<u64>> {
     let (length, Range { start, end }) = (bytes.end - bytes.start, bytes.clone());
-    let count = length.div_ceil(STEP).clamp(1, MOST);
+    let count = length.div_ceil(STEP).clamp(1, MAX_SAMPLES);
     let ends = (0..count).map(move |number| end - length / count * number / PAGE * PAGE);
     ends.map(move |end| end.saturating_sub(PAGE).max(start)..end)
 }

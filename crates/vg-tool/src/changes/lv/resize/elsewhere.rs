@@ -10,7 +10,7 @@ use crate::args::stop::{Result, Stop};
 use crate::cluster::lock::lv_resource;
 
 /// The timeout for the other hosts to load the new table.
-const LIMIT: Duration = Duration::from_secs(30);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pending requests to other hosts to load the new table of one volume.
 #[derive(Debug, Default)]
@@ -41,9 +41,9 @@ impl Asked {
     /// # Errors
     /// A host has not loaded the table in time.
     pub fn wait(&self) -> Result<()> {
-        let (volume, until) = (&self.volume, Instant::now() + LIMIT);
+        let (volume, until) = (&self.volume, Instant::now() + RELOAD_TIMEOUT);
         for (host, key) in &self.keys {
-            if !is_deleted(key, until).unwrap_or(false) {
+            if !await_deletion(key, until).unwrap_or(false) {
                 return Err(Stop::failed(format_args!("{volume} has grown, but its device on {host} has not yet."))
                     .then(format_args!(
                         "Start vg-keeper on {host}, or run this on {host}: vg-tool lvchange --refresh {volume}"
@@ -54,7 +54,7 @@ impl Asked {
     }
 }
 
-fn is_deleted(key: &str, until: Instant) -> std::result::Result<bool, ClientError> {
+fn await_deletion(key: &str, until: Instant) -> std::result::Result<bool, ClientError> {
     let mut client = Client::connect(None)?;
     while Instant::now() < until {
         let (revision, Some(_)) = client.get(key, false)? else { return Ok(true) };

@@ -69,7 +69,9 @@ impl Plan {
 /// # Errors
 /// The command line is wrong, or the volume or its file system cannot be resized.
 pub fn run(session: &Session, direction: Direction) -> Result<u8> {
-    Request::parse(session, direction)?.iter().try_for_each(|request| resize(session, request, direction))?;
+    for request in Request::parse(session, direction)? {
+        resize(session, &request, direction)?;
+    }
     Ok(OK)
 }
 
@@ -103,7 +105,8 @@ fn resize(session: &Session, request: &Request, direction: Direction) -> Result<
     } else {
         carry_out(session, request, |opened| {
             let plan = first_plan(opened)?;
-            confirm(session, &plan).map(|()| plan)
+            confirm(session, &plan)?;
+            Ok(plan)
         })
     }
 }
@@ -222,7 +225,10 @@ fn new_length(session: &Session, opened: &Opened, request: &Request, direction: 
         say.result(format_args!("Rounding size to boundary between physical extents: {}.", words(amount)));
     }
     let (new, old) = (size.in_extents(&vg, lv, named)?, lv.extents());
-    if let (Amount::Length(Length::OfGroup(percent)), Sign::None, true) = (size.amount, size.sign, new < amount) {
+    if let Amount::Length(Length::OfGroup(percent)) = size.amount
+        && size.sign == Sign::None
+        && new < amount
+    {
         say.result(format_args!("Reducing {percent}%VG to remaining free space {} in VG.", words(new)));
     }
     let not = |than: &str| format!("New size given ({new} extents) not {than} than existing size ({old} extents)");
@@ -247,8 +253,9 @@ fn same_size(extents: u64) -> Stop {
 fn limit(session: &Session, opened: &mut Opened, request: &Request, mut extents: u64) -> Result<u64> {
     let vg = opened.vg();
     let lv = find(&vg, request)?;
-    if let Some(longest) =
-        longest_useful(&vg, lv).map(|longest| longest.max(lv.extents())).filter(|longest| extents > *longest)
+    let longest = longest_useful(&vg, lv).map(|longest| longest.max(lv.extents()));
+    if let Some(longest) = longest
+        && extents > longest
     {
         let (what, size) =
             (if vg.snapshot(lv).is_some() { "COW" } else { "metadata" }, in_words(longest * vg.extent_size));
@@ -274,8 +281,8 @@ fn plan(
     missing::check_volume(opened.group(), &old, lv)?;
     mappable(&old, old.whole(lv).filter(|whole| whole.is_pool()).unwrap_or(lv))?;
     // A volume may grow while it is active on other hosts: their old, shorter table does no harm until they reload.
-    let cluster = opened.cluster.as_mut().filter(|_| extents > lv.extents() && !request.has_file_system);
-    let others = cluster.map(|cluster| cluster.other_holders(&old, lv)).transpose()?.unwrap_or_default();
+    let only_grows = extents > lv.extents() && !request.has_file_system;
+    let others = if only_grows { opened.other_holders(lv)? } else { Vec::new() };
     let device = if others.is_empty() {
         in_use::or_changeable(session, opened, &[lv])?.pop().map(|(_, device)| device)
     } else {
@@ -303,7 +310,10 @@ fn plan(
 
 /// Asks before an active volume shrinks, unless `--yes` or `--force` was given.
 fn confirm(session: &Session, plan: &Plan) -> Result<()> {
-    let Some(device) = plan.device.as_ref().filter(|_| plan.shrinks()) else { return Ok(()) };
+    if !plan.shrinks() {
+        return Ok(());
+    }
+    let Some(device) = &plan.device else { return Ok(()) };
     let open = if device.open_count > 0 { " and open" } else { "" };
     session.say.warning(format_args!("Reducing active{open} logical volume to {}.", in_words(plan.sectors())));
     error("THIS MAY DESTROY YOUR DATA (filesystem etc.)");
@@ -320,7 +330,10 @@ fn confirm(session: &Session, plan: &Plan) -> Result<()> {
 /// Warns if a volume of a clustered group grows onto another disk, because a failure of either disk then loses it.
 fn warn_of_new_disks(session: &Session, opened: &Opened, plan: &Plan) {
     let old = opened.vg();
-    for (index, pv) in old.pvs.iter().enumerate().filter(|_| old.is_clustered()) {
+    if !old.is_clustered() {
+        return;
+    }
+    for (index, pv) in old.pvs.iter().enumerate() {
         let is_used = |vg: &Vg| volumes_on(vg, &[pv.id]).contains(&plan.lv.name);
         if is_used(&plan.vg) && !is_used(&old) {
             let (name, device) = (&plan.lv.name, opened.group().device_name(&opened.world, index));

@@ -32,7 +32,10 @@ impl Room {
         let (hosts, own, all) = (hosts(opened), disks(&vg, lv), within.len());
         let theirs: Vec<usize> = halves.iter().flat_map(|half| disks(&vg, half)).collect();
         within.retain(|run| is_apart(&hosts, &own, &theirs, run.pv));
-        let avoided = halves.iter().filter(|_| within.len() < all).map(|half| format!("{}/{}", vg.name, half.name));
+        if within.len() == all {
+            return Ok(Self { within, avoided: Vec::new() });
+        }
+        let avoided = halves.iter().map(|half| format!("{}/{}", vg.name, half.name));
         Ok(Self { avoided: avoided.collect(), within })
     }
 
@@ -64,7 +67,7 @@ fn other_halves<'v>(opened: &mut Opened, vg: &'v Vg, lv: &Lv) -> Result<Vec<&'v 
     fn guest(name: &str) -> Option<&str> {
         name.rsplit_once("_mirror").filter(|(_, number)| number.parse::<u8>().is_ok()).map(|(guest, _)| guest)
     }
-    let recorded = opened.cluster.as_mut().map(|cluster| cluster.other_copies(vg, lv)).transpose()?.unwrap_or_default();
+    let recorded = opened.other_copies(lv)?;
     let is_half = |other: &&Lv| {
         recorded.contains(&vg.id_of(other))
             || guest(&lv.name).is_some_and(|own| other.id != lv.id && guest(&other.name) == Some(own))

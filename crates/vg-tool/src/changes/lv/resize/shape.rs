@@ -22,7 +22,7 @@ pub fn fit(session: &Session, opened: &mut Opened, request: &Request, extents: u
             vg.name, lv.name
         )));
     }
-    let grown = (extents > old).then(|| stripes.after(session, &vg, Shape::at_end(&vg, lv))).transpose()?;
+    let grown = if extents > old { Some(stripes.after(session, &vg, Shape::at_end(&vg, lv))?) } else { None };
     let shape = grown.unwrap_or(Shape::Linear);
     let (mut new, may_stay) = (shape.round(&vg, lv, extents), session.options.has("or-less"));
     if shape.width() > 1 && (may_stay || matches!(request.size.amount, Amount::Length(length) if length.is_share())) {

@@ -18,7 +18,7 @@ use crate::args::stop::{Context, Result};
 
 const FOLDER: &str = "/var/lib/vg-tool/repairs";
 /// An undo leaves out a whole range if the guest has written to it, so ranges are short.
-const LONGEST: usize = 64 << 10;
+const LONGEST_RANGE: usize = 64 << 10;
 
 /// A new name for the folder of a repair.
 pub fn folder(group: &str, volume: &str) -> PathBuf {
@@ -43,7 +43,7 @@ impl Kept {
     }
 
     /// Durably keeps `runs` of the former and the new piece at byte `start`. After an error nothing more may be added.
-    pub fn add(&mut self, leg: &str, start: u64, [former, new]: [&[u8]; 2], runs: &[Range<usize>]) -> Result<()> {
+    pub fn add(&mut self, leg: &str, start: u64, former: &[u8], new: &[u8], runs: &[Range<usize>]) -> Result<()> {
         let folder = self.folder.join(leg);
         let write = || {
             DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
@@ -73,8 +73,8 @@ fn append(path: &Path, bytes: &[u8]) -> io::Result<u64> {
 fn lines(mut position: u64, start: u64, runs: &[Range<usize>]) -> String {
     let mut lines = String::new();
     for run in runs {
-        for at in run.clone().step_by(LONGEST) {
-            let length = LONGEST.min(run.end - at) as u64;
+        for at in run.clone().step_by(LONGEST_RANGE) {
+            let length = LONGEST_RANGE.min(run.end - at) as u64;
             lines += &format!("{position} {} {length}\n", start + at as u64);
             position += length;
         }
@@ -93,8 +93,8 @@ mod tests {
     fn the_files_have_their_golden_form_and_are_for_root_alone() {
         let top = tempfile::tempdir().unwrap();
         let (mut kept, folder) = (Kept::new(top.path().join("repair")), top.path().join("repair/leg"));
-        kept.add("leg", 0, [&[1; 1 << 17], &[2; 1 << 17]], &[0..512, 1024..67_072]).unwrap();
-        kept.add("leg", 1 << 41, [&[3; 2048], &[0; 2048]], &[512..1024, 1536..2048]).unwrap();
+        kept.add("leg", 0, &[1; 1 << 17], &[2; 1 << 17], &[0..512, 1024..67_072]).unwrap();
+        kept.add("leg", 1 << 41, &[3; 2048], &[0; 2048], &[512..1024, 1536..2048]).unwrap();
         let read = |name| fs::read(folder.join(name)).unwrap();
         assert_eq!(read("list"), include_bytes!("../../../../../../tests/golden/records/repair-list.txt"));
         assert_eq!(read("former"), [vec![1; 66_560], vec![3; 1024]].concat());

@@ -40,7 +40,7 @@ pub const KEEP: Opt = opt(
 );
 const USUALLY_KEPT: &str = "256m";
 /// No further piece is begun when the guest has waited this long.
-const SUSPENDED: Duration = Duration::from_millis(150);
+const SUSPENSION_TIME_LIMIT: Duration = Duration::from_millis(150);
 /// With this many unreadable pieces, a whole disk is failing.
 const MOST_UNREADABLE: u32 = 16;
 
@@ -93,7 +93,9 @@ pub fn repair_from(session: &Session, group: &str, lv: &str, leg: &str) -> Resul
         )));
     }
     let within = if ranges.is_empty() { "" } else { " in these ranges" };
-    ranges.extend(ranges.is_empty().then_some(0..volume.size));
+    if ranges.is_empty() {
+        ranges.push(0..volume.size);
+    }
     let kept = limit.map_or("none".into(), |bytes| format!("up to {}", in_words(bytes / 512)));
     let question =
         format!("Overwrite {name} where it differs from {leg}{within}, and keep {kept} of the former bytes?");
@@ -126,9 +128,12 @@ fn open(session: &Session, group: &str, lv: &str) -> Result<(Opened, Volume)> {
     let mut opened = Opened::lock_and_read(session, group, Purpose::Activate)?;
     let (vg, name) = (opened.vg(), format!("{group}/{lv}"));
     let lv = clustered(&vg, lv)?;
-    let mirrored = Mirrored::of(&vg, lv).filter(|_| lv.kind() == "raid1").ok_or("is no raid1").at(&name)?;
+    let mirrored = match Mirrored::of(&vg, lv) {
+        Some(mirrored) if lv.kind() == "raid1" => mirrored,
+        _ => return Err("is no raid1").at(&name),
+    };
     // The command is not forwarded: another host's vg-keeper has minutes for it, and a repair can take hours.
-    let others = opened.cluster.as_mut().map(|cluster| cluster.other_holders(&vg, lv)).transpose()?.unwrap_or_default();
+    let others = opened.other_holders(lv)?;
     if let Some(host) = others.first() {
         return Err(Stop::failed(format_args!("{name} is active on {host}. Run this command there.")));
     }
@@ -179,7 +184,10 @@ impl Repair<'_> {
 
     fn reopen(&self) -> Result<Opened> {
         let (opened, now) = open(self.session, self.group, self.lv)?;
-        (now == self.volume).then_some(opened).ok_or("its size or its legs have changed; try again").at(now.name)
+        if now != self.volume {
+            return Err("its size or its legs have changed; try again").at(now.name);
+        }
+        Ok(opened)
     }
 
     /// Repairs from byte `start` on for a moment. Returns the byte at which to go on.
@@ -210,7 +218,7 @@ impl Repair<'_> {
                 self.overwrite(&legs, at, &pieces, &runs)?;
             }
             at += runs.end as u64;
-            if runs.bytes == 0 || at == self.end || began.elapsed() >= SUSPENDED {
+            if runs.bytes == 0 || at == self.end || began.elapsed() >= SUSPENSION_TIME_LIMIT {
                 return Ok(at);
             }
         }
@@ -221,7 +229,7 @@ impl Repair<'_> {
         for (leg, runs) in runs.of_legs.iter().enumerate().filter(|(_, runs)| !runs.is_empty()) {
             let name = &self.volume.leg_names[leg];
             if self.limit.is_some() {
-                self.kept.add(name, start, [&pieces[leg], new], runs)?;
+                self.kept.add(name, start, &pieces[leg], new, runs)?;
             }
             let mut write = || {
                 let disk = legs.open_for_writing(leg)?;

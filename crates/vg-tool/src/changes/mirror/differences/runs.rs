@@ -5,7 +5,7 @@ use std::ops::Range;
 use replica::legs::{SECTOR, unequal_sectors};
 
 /// The most runs of one leg. Each costs a write, and the guest waits for them all.
-const MOST: usize = 32;
+const MAX_RUNS: usize = 32;
 
 /// Runs of sectors that differ from the chosen leg. All numbers are bytes within the piece.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ impl Runs {
         for sector in unequal_sectors(pieces) {
             let wrong = (0..pieces.len()).filter(|leg| pieces[*leg][sector.clone()] != pieces[source][sector.clone()]);
             let bytes = found.bytes + (wrong.clone().count() * SECTOR) as u64;
-            if bytes > room || found.of_legs.iter().any(|runs| runs.len() == MOST) {
+            if bytes > room || found.of_legs.iter().any(|runs| runs.len() == MAX_RUNS) {
                 return Self { end: sector.start, ..found };
             }
             found.bytes = bytes;
@@ -64,6 +64,6 @@ mod tests {
     #[test]
     fn scattered_differences_take_several_turns() {
         let found = find(&[&[2, 1].repeat(100), &[1; 200]], u64::MAX);
-        assert_eq!((found.of_legs[0].len(), found.end), (MOST, MOST * 1024));
+        assert_eq!((found.of_legs[0].len(), found.end), (MAX_RUNS, MAX_RUNS * 1024));
     }
 }

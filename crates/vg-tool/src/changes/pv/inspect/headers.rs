@@ -87,7 +87,10 @@ impl Cursor {
 pub fn dump(say: Say, subject: &Subject, sector: u64) -> Result<()> {
     let mut cursor = Cursor::new(say, subject, sector * SECTOR as u64)?;
     cursor.print("label_header", "", LABEL);
-    let label = Label::parse(sector, &cursor.sector).inspect_err(|cause| say.result(format_args!("CHECK: {cause}")));
+    let label = Label::parse(sector, &cursor.sector);
+    if let Err(cause) = &label {
+        say.result(format_args!("CHECK: {cause}"));
+    }
     let mut is_damaged = label.is_err_and(|cause| cause != LabelError::Absent);
     cursor.print("pv_header", "", PV);
     let data = cursor.regions("pv_header", 0, "data");

@@ -38,10 +38,11 @@ pub fn repair(session: &Session, path: &str, file: &str, settings: &Settings) ->
     in_use::all_others(session, global.cluster.as_mut(), &vg)?;
     let (text, label) = (text(session, &world, &vg)?, label(&subject, settings, &vg, pv));
     check_fit(&vg, pv, lvm2_edit::Disk { device: path, size: subject.size, label: &label })?;
+    // The first four sectors are for the label.
     let (mut areas, mut free_from) = (Vec::new(), 4 * SECTOR as u64);
     for &Region { offset, size } in &label.metadata {
-        if offset < free_from || (offset | size) % 512 != 0 || size < PAGE || offset.saturating_add(size) > subject.size
-        {
+        let is_aligned = offset % 512 == 0 && size % 512 == 0;
+        if offset < free_from || !is_aligned || size < PAGE || offset.saturating_add(size) > subject.size {
             return Err(format!("cannot have a metadata area of {size} bytes at {offset}")).at(path);
         }
         free_from = offset + size;
@@ -58,7 +59,10 @@ pub fn repair(session: &Session, path: &str, file: &str, settings: &Settings) ->
     if !session.options.has("yes") && !ask(format_args!("Write new LVM header to {path}?")) {
         return Err(Stop::failed(format_args!("{path} is not repaired.")));
     }
-    areas.iter_mut().try_for_each(|area| area.commit(area.prepare(&text)?, None))?;
+    for area in &mut areas {
+        let slot = area.prepare(&text)?;
+        area.commit(slot, None)?;
+    }
     let disk = Disk::open(&device.path, true, false).at(path)?;
     disk.write(label.sector * SECTOR as u64, &label.encode().at(path)?).and_then(|()| disk.sync()).at(path)
 }
@@ -67,10 +71,11 @@ pub fn repair(session: &Session, path: &str, file: &str, settings: &Settings) ->
 fn described<'v>(vg: &'v Vg, subject: &Subject, settings: &Settings) -> Result<&'v Pv> {
     let id = settings.id.or(subject.label.as_ref().ok().map(|label| label.id));
     let mut pvs = vg.pvs.iter().filter(|pv| id.map_or(pv.device == subject.name, |id| pv.id == id));
-    pvs.next().filter(|_| pvs.next().is_none()).ok_or_else(|| {
-        Stop::failed(format_args!("The file does not say which PV of VG {} is {}.", vg.name, subject.name))
-            .then("Give its id with --settings pv_uuid=ID.")
-    })
+    match (pvs.next(), pvs.next()) {
+        (Some(only), None) => Ok(only),
+        _ => Err(Stop::failed(format_args!("The file does not say which PV of VG {} is {}.", vg.name, subject.name))
+            .then("Give its id with --settings pv_uuid=ID.")),
+    }
 }
 
 fn check_disk(session: &Session, world: &World, device: &Device, vg: &Vg, pv: &Pv) -> Result<()> {
@@ -125,17 +130,17 @@ fn label(subject: &Subject, settings: &Settings, vg: &Vg, pv: &Pv) -> Label {
     let bytes =
         |(start, size): (u64, u64)| Region { offset: start.saturating_mul(512), size: size.saturating_mul(512) };
     let (data, bootloader) = (bytes((pv.pe_start, 0)), pv.bootloader.map(bytes));
-    let known = subject.label.as_ref().map_or_else(
-        |_| {
+    let known: Vec<Region> = match &subject.label {
+        Ok(label) => label.metadata.clone(),
+        Err(_) => {
             let first = Region { offset: PAGE, size: bootloader.unwrap_or(data).offset.saturating_sub(PAGE) };
             let end = data.offset + u64::from(pv.pe_count) * vg.extent_size * 512;
             let places =
                 [first.size, first.size.saturating_sub(ALIGNMENT - PAGE)].map(|size| subject.area_at_end(size).offset);
             let second = places.into_iter().filter(|at| *at >= end).find_map(|at| subject.header(at).ok());
             [first].into_iter().chain(second.map(|header| Region { offset: header.start, size: header.size })).collect()
-        },
-        |label| label.metadata.clone(),
-    );
+        }
+    };
     let area = |index: usize| {
         let known = known.get(index).copied().unwrap_or_default();
         Region {

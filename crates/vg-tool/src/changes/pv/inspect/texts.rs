@@ -14,7 +14,7 @@ use crate::changes::pv::layout::{ALIGNMENT, PAGE};
 use crate::changes::session::Session;
 
 /// The largest area that is searched, in bytes. It is read into memory.
-const LARGEST: u64 = 256 << 20;
+const LARGEST_AREA: u64 = 256 << 20;
 
 /// Reads and checks the committed text of an area, and prints where it is. Returns it without its NUL.
 pub(super) fn committed(say: Say, subject: &Subject, area: Region) -> Result<Vec<u8>> {
@@ -36,7 +36,10 @@ pub(super) fn committed(say: Say, subject: &Subject, area: Region) -> Result<Vec
 /// The disk cannot be read, the committed text is damaged, or the file cannot be created.
 pub fn dump(session: &Session, subject: &Subject, settings: &Settings, what: &str) -> Result<()> {
     let (say, file) = (session.say, session.options.value("file"));
-    let label = subject.label.as_ref().inspect_err(|cause| say.result(format_args!("CHECK: {cause}"))).ok();
+    if let Err(cause) = &subject.label {
+        say.result(format_args!("CHECK: {cause}"));
+    }
+    let label = subject.label.as_ref().ok();
     let listed = label.and_then(|label| label.metadata.get(usize::from(settings.is_second))).copied();
     let bytes = match (what, listed) {
         ("metadata_search", _) => {
@@ -81,9 +84,9 @@ pub fn dump(session: &Session, subject: &Subject, settings: &Settings, what: &st
 }
 
 fn read(subject: &Subject, area: Region) -> Result<Vec<u8>> {
-    if area.size > LARGEST {
+    if area.size > LARGEST_AREA {
         return Err(Stop::failed(format_args!(
-            "{}: pvck reads at most {LARGEST} bytes of an area at once.",
+            "{}: pvck reads at most {LARGEST_AREA} bytes of an area at once.",
             subject.name
         ))
         .then("Search it in parts, with --dump metadata_search --settings 'mda_offset=N mda_size=N'."));

@@ -13,6 +13,14 @@ use crate::changes::session::Session;
 use crate::devices::{clear_on_disk, read_start_on_disk};
 use crate::disks::groups::World;
 
+/// How good a leg is as the source of a resync. The first field counts most.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// The event counter of its superblock, if it has one.
+    events: Option<u64>,
+    has_its_disk: bool,
+}
+
 /// Makes the mirrors on replaced disks resync at their next activation. `blank` has the disks' indexes in [`Vg::pvs`].
 ///
 /// # Errors
@@ -25,17 +33,18 @@ pub fn resync(session: &Session, world: &World, vg: &mut Vg, blank: &[usize]) ->
         let mut legs = Vec::new();
         for leg in &mirrored.legs {
             let start = leg.meta.map(|meta| read_start_on_disk(world, &old, meta, Meta::SUPERBLOCK)).transpose()?;
-            legs.push((leg, (start.as_deref().and_then(Meta::events), !is_lost(leg))));
+            legs.push((leg, Rank { events: start.as_deref().and_then(Meta::events), has_its_disk: !is_lost(leg) }));
         }
-        let is_blank = |(_, rank): &(_, (Option<u64>, bool))| *rank == (None, false);
+        let is_blank = |(_, rank): &(_, Rank)| rank.events.is_none() && !rank.has_its_disk;
         if !legs.iter().any(is_blank) {
             continue;
         }
         let source = legs.iter().rev().filter(|leg| !is_blank(leg)).max_by_key(|(_, rank)| *rank);
         let Some((source, _)) = source else { continue };
         in_use::everywhere(session, None, &old, &[lv])?;
-        let mut states = mirrored.legs.iter().filter_map(|leg| leg.meta).chain(mirrored.log);
-        states.try_for_each(|part| clear_on_disk(world, &old, part))?;
+        for part in mirrored.legs.iter().filter_map(|leg| leg.meta).chain(mirrored.log) {
+            clear_on_disk(world, &old, part)?;
+        }
         for (first, other) in mirrored.legs[0].parts().zip(source.parts()) {
             take_extents(vg, first, other);
             take_extents(vg, other, first);

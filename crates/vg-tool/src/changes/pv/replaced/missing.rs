@@ -138,11 +138,7 @@ fn confirm(
 fn without_other_copy<'a>(opened: &mut Opened, vg: &'a Vg, index: usize) -> Result<Vec<&'a Lv>> {
     let mut volumes = Vec::new();
     for lv in vg.lvs.iter().filter(|lv| vg.whole(lv).is_none() && lies_on(vg, lv, &[index], MAX_DEPTH)) {
-        let is_half = match &mut opened.cluster {
-            Some(cluster) => !cluster.other_copies(vg, lv)?.is_empty(),
-            None => false,
-        };
-        if !is_half {
+        if opened.other_copies(lv)?.is_empty() {
             volumes.push(lv);
         }
     }

@@ -42,17 +42,17 @@ pub fn adopt(session: &Session, world: &World, vg: &mut Vg, left_out: &[Id]) -> 
     let intact = intact.collect::<Result<Vec<_>>>()?;
     let blank: Vec<_> =
         new.iter().filter(|(_, device)| !intact.contains(&Some(*device))).map(|(index, _)| *index).collect();
-    match (blank.is_empty(), vg.is_clustered()) {
-        (true, _) => {}
-        (false, true) => {
+    if !blank.is_empty() {
+        if vg.is_clustered() {
             for half in records::mark_old(session, vg, &blank, false)? {
                 // A thin volume or a snapshot shows nothing of the disk itself.
                 if vg.lvs.with_id(half).is_some_and(|lv| lv.kind() == "striped" && vg.snapshot(lv).is_none()) {
                     set_unerased(vg, half, true);
                 }
             }
+        } else {
+            local::resync(session, world, vg, &blank)?;
         }
-        (false, false) => local::resync(session, world, vg, &blank)?,
     }
 
     forget_lost(vg, |vg, holder| disks(vg, holder).iter().any(|pv| blank.contains(pv)));
@@ -68,7 +68,7 @@ pub fn adopt(session: &Session, world: &World, vg: &mut Vg, left_out: &[Id]) -> 
         };
         let (is_clustered, tags) = (vg.is_clustered(), &mut vg.pvs[index].tags);
         tags.retain(|tag| !is_stamp(tag));
-        if let (Life::Stamped(stamp), true) = (life, is_clustered) {
+        if is_clustered && let Life::Stamped(stamp) = life {
             tags.push(format!("{TAG}{stamp}"));
         }
         written.push((index, device));

@@ -15,7 +15,7 @@ use nines_proto::records::mirrors::Stored;
 use crate::args::stop::{Context, Result, Stop};
 use crate::changes::session::Session;
 
-const AGAIN: &str = "the record of its copies is not changed; run this command again";
+const NOT_RECORDED: &str = "the record of its copies is not changed; run this command again";
 
 /// Marks the copies on the disks `blank` (indexes in [`Vg::pvs`]) as stale. With `is_test`, only checks. Returns
 /// the ids of the halves among them.
@@ -33,16 +33,17 @@ pub fn mark_old(session: &Session, vg: &Vg, blank: &[usize], is_test: bool) -> R
         // Without a record it is unknown which leg is in sync. The leg on the other disk may be stale.
         let on_blank = mirrored.legs.iter().filter(|leg| leg.parts().any(|part| lost.contains(&id(part)))).count();
         let is_unknown = stored.revision == 0 && (1..mirrored.legs.len()).contains(&on_blank);
-        let next = stored.mirror.after_replacing(&lost, now()).ok().filter(|_| !is_unknown);
-        let next = next.ok_or_else(|| last(&name, &format!("vg-tool lvchange -aey --accept-stale REASON {name}")))?;
+        let next = if is_unknown { None } else { stored.mirror.after_replacing(&lost, now()).ok() };
+        let next =
+            next.ok_or_else(|| no_copy_left(&name, &format!("vg-tool lvchange -aey --accept-stale REASON {name}")))?;
         mirrors.push((name, stored, next));
     }
     for key in client.keys(keys::COPIES, false).at(&vg.name)?.1 {
         let entry = Entry::read(&key).at(&vg.name)?;
         let name = format!("domain {}", entry.domain);
         let next = entry.record.after_replacing(&lost, now());
-        let next =
-            next.map_err(|_| last(&name, &format!("xen-domctl create --accept-stale REASON {}", entry.domain)))?;
+        let next = next
+            .map_err(|_| no_copy_left(&name, &format!("xen-domctl create --accept-stale REASON {}", entry.domain)))?;
         domains.push((name, entry, next));
     }
     let is_lost_half = |id: &String| lost.contains(id) && domains.iter().any(|(_, _, next)| next.copy(id).is_some());
@@ -56,11 +57,13 @@ pub fn mark_old(session: &Session, vg: &Vg, blank: &[usize], is_test: bool) -> R
         }
     };
     for (name, mut stored, next) in mirrors.into_iter().filter(|(_, stored, next)| stored.mirror != *next) {
-        stored.put(&mut client, Some(next)).at(format_args!("{name}: {AGAIN}"))?;
-        stored.mirror.legs.iter().for_each(|leg| tell(&leg.copy));
+        stored.put(&mut client, Some(next)).at(format_args!("{name}: {NOT_RECORDED}"))?;
+        for leg in &stored.mirror.legs {
+            tell(&leg.copy);
+        }
     }
     for (name, mut entry, next) in domains.into_iter().filter(|(_, entry, next)| entry.record != *next) {
-        entry.put(&mut client, next).at(format_args!("{name}: {AGAIN}"))?;
+        entry.put(&mut client, next).at(format_args!("{name}: {NOT_RECORDED}"))?;
         entry.record.copies.iter().for_each(tell);
     }
     Ok(halves)
@@ -71,10 +74,10 @@ pub fn lies_on(vg: &Vg, lv: &Lv, blank: &[usize], depth: usize) -> bool {
     let origin = vg.snapshot(lv).map(|snapshot| snapshot.origin);
     let mut below = vg.parts(lv).into_iter().chain(vg.named_by(lv, "thin_pool")).chain(origin);
     disks(vg, lv).iter().any(|pv| blank.contains(pv))
-        || depth > 0 && Mirrored::of(vg, lv).is_none() && below.any(|part| lies_on(vg, part, blank, depth - 1))
+        || (depth > 0 && Mirrored::of(vg, lv).is_none() && below.any(|part| lies_on(vg, part, blank, depth - 1)))
 }
 
-fn last(name: &str, accept: &str) -> Stop {
+fn no_copy_left(name: &str, accept: &str) -> Stop {
     Stop::failed(format_args!("No in-sync copy of {name} is known, except on a disk that was given an old id."))
         .then(format_args!("If that disk is new, go on with a stale copy first: {accept}"))
         .then("If only its label was lost, say so: vg-tool vgcfgrestore --has-data DEVICE VG")

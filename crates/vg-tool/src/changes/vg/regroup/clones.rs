@@ -33,16 +33,27 @@ pub fn import_clones(session: &Session, paths: &[String], base: Option<&str>) ->
     let mut lock = |name: &str| {
         let name = format!("V_{name}");
         if locks.iter().all(|(held, _)| *held != name) {
-            global.cluster.iter_mut().try_for_each(|cluster| cluster.lock(&name, Mode::Pw, session.command))?;
+            if let Some(cluster) = &mut global.cluster {
+                cluster.lock(&name, Mode::Pw, session.command)?;
+            }
             locks.push((name.clone(), session.file_lock(&name, Kind::Exclusive)?));
         }
         Ok::<_, Stop>(())
     };
-    World::scan(&session.conf, &filter).groups.iter().try_for_each(|group| lock(&group.vg.name))?;
+    for group in &World::scan(&session.conf, &filter).groups {
+        lock(&group.vg.name)?;
+    }
+
+    // The disks are read again, now that their groups are locked.
     let clones = World::scan(&session.conf, &filter);
-    paths.iter().try_for_each(|path| target::pv(&clones, path).map(drop))?;
+    for path in paths {
+        target::pv(&clones, path)?;
+    }
     let begun = clones.groups.iter().map(|group| &*group.vg).find(|vg| !waiting(&clones, vg).is_empty());
-    let new = begun.cloned().map_or_else(|| renewed(session, &all, &clones, base), Ok)?;
+    let new = match begun {
+        Some(vg) => vg.clone(),
+        None => renewed(session, &all, &clones, base)?,
+    };
     lock(&new.name)?;
     let waiting = waiting(&clones, &new);
     if waiting.len() + clones.devices_of(&new).iter().flatten().count() != new.pvs.len()
@@ -57,7 +68,9 @@ pub fn import_clones(session: &Session, paths: &[String], base: Option<&str>) ->
     if session.is_test {
         return Ok(());
     }
-    waiting.iter().try_for_each(|(found, _)| check_distinct(&all, found))?;
+    for (found, _) in &waiting {
+        check_distinct(&all, found)?;
+    }
     let text = text_of(session, &new)?;
     for (found, label) in &waiting {
         still_locked(global.cluster.as_ref(), &new.name)?;
@@ -95,7 +108,9 @@ fn renewed(session: &Session, all: &World, clones: &World, base: Option<&str>) -
     let old = &group.vg;
     check_known(old, "import")?;
     moving::check_none(old)?;
-    group.unsafe_to_change.as_ref().map_or(Ok(()), |cause| Err(Stop::failed(cause)))?;
+    if let Some(cause) = &group.unsafe_to_change {
+        return Err(Stop::failed(cause));
+    }
     if old.is_exported() && !session.options.has("import") {
         return Err(Stop::failed(format_args!("VG {} is exported, use the --import option.", old.name)));
     }
@@ -119,7 +134,9 @@ fn renewed(session: &Session, all: &World, clones: &World, base: Option<&str>) -
     let mut vg = rename_group(Vg::clone(old), &target::new_group(session, &name.unwrap_or_default())?)?;
     vg.id = Host::new_id()?;
     for pv in &mut vg.pvs {
-        (pv.id, pv.device_id_type, pv.device_id) = (derived(pv.id, vg.id), None, None);
+        pv.id = derived(pv.id, vg.id);
+        pv.device_id_type = None;
+        pv.device_id = None;
         pv.tags.retain(|tag| !is_stamp(tag));
     }
     session.check_access(&Vg { system_id: None, ..vg.clone() })?;

@@ -64,16 +64,21 @@ pub fn give_to_group(session: &Session, from: &mut Opened, to: &str, ids: &[Id])
 /// The groups are unchanged, unless the message says otherwise.
 pub fn give_disks(session: &Session, from: &mut Opened, to: Vg, lock: Option<&Cluster>, ids: &[Id]) -> Result<()> {
     let (old, before) = (from.vg(), to.clone());
-    check_resizeable(&old).and_then(|()| check_resizeable(&to))?;
+    check_resizeable(&old)?;
+    check_resizeable(&to)?;
     let (rest, mut new) = move_disks(Vg::clone(&old), to, ids)?;
     let leaving = from.world.pvs.iter().filter(|found| ids.contains(&found.label.id));
     sectors::check(&session.conf, &from.world, &before, leaving.map(|found| &found.device))?;
     // The volumes of a clone have the ids of their originals.
     let mut taken = std::collections::HashSet::new();
-    for lv in new.lvs.iter_mut().filter(|lv| !taken.insert(lv.id)) {
-        lv.id = Host::new_id()?;
+    for lv in new.lvs.iter_mut() {
+        let is_unique = taken.insert(lv.id);
+        if !is_unique {
+            lv.id = Host::new_id()?;
+        }
     }
-    let rest = Some(rest).filter(|rest| !rest.pvs.is_empty());
+
+    let rest = if rest.pvs.is_empty() { None } else { Some(rest) };
     let moved = if rest.is_some() { inseparable(&old, &volumes_on(&old, ids)) } else { old.lvs.iter().collect() };
     check_unbound(session, from, &moved)?;
     let harms: Vec<_> = moved.iter().map(|lv| (full_name(&old, lv), Harm::Renaming)).collect();
@@ -167,9 +172,12 @@ fn hand_over(
     let is_leaving = |found: &&Found| new.pvs.iter().any(|pv| pv.id == found.label.id);
     let (leaving, staying): (Vec<_>, Vec<_>) = disks(world, &old).partition(is_leaving);
     let (mut leaving, mut staying) = (Area::all(leaving), Area::all(staying));
-    let Some((deciding, others)) = leaving.split_first_mut().filter(|_| rest.is_none() || !staying.is_empty()) else {
-        return Err(Stop::failed("Cannot split: Nowhere to store metadata for new Volume Group")
-            .then("The disks that leave and the disks that stay each need a metadata area."));
+    let (deciding, others) = match leaving.split_first_mut() {
+        Some(areas) if rest.is_none() || !staying.is_empty() => areas,
+        _ => {
+            return Err(Stop::failed("Cannot split: Nowhere to store metadata for new Volume Group")
+                .then("The disks that leave and the disks that stay each need a metadata area."));
+        }
     };
     let size = text_of(session, &new)?.len() as u64;
     for area in Area::all(disks(world, &new)).into_iter().filter(|area| !area.header.is_ignored()) {
@@ -179,12 +187,17 @@ fn hand_over(
         return Ok(());
     }
     let put = |area: &mut Area<'_>, vg: &Vg| {
-        let slot = locked().and_then(|()| area.prepare(&text_of(session, vg)?))?;
-        locked().and_then(|()| area.commit(slot, None))
+        locked()?;
+        let slot = area.prepare(&text_of(session, vg)?)?;
+        locked()?;
+        area.commit(slot, None)
     };
     let highest = reserve(&old, 2)?;
     put(deciding, &Vg { seqno: highest, ..Vg::clone(&old) })?;
-    others.iter_mut().try_for_each(|area| locked().and_then(|()| area.clear()))?;
+    for area in others {
+        locked()?;
+        area.clear()?;
+    }
     if let Some(rest) = &mut rest {
         rest.seqno = highest - 1;
         put(&mut staying[0], rest)?;
