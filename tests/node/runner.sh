@@ -98,6 +98,7 @@ runs 1 'setup one setup three finish' --record lab/s
 equal 'the counts' "$(tail -n 1 "$tmp/out")" '3 passed, 1 failed, 1 skipped'
 kept=$(sed -n 's/^ *The evidence is in //p' "$tmp/out")
 equal 'the evidence' "$(cat "$kept/daemon.log") $(tail -n 1 "$kept/test.log")" 'one FAIL: on purpose'
+grep -q 'To run it again: .*tests/run lab/s:one$' "$tmp/out" || fail "$(cat "$tmp/out")"
 state lab | grep -q "^lab/s:one failed $commit " || fail "$(state lab)"
 last_fault() { tail -n 1 tests/faults.tsv | cut -f 1,4,5 | tr '\t' ' '; }
 equal 'whose fault it was' "$(last_fault)" 'lab/s:one unknown on purpose'

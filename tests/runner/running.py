@@ -2,6 +2,7 @@
 
 import os
 import select
+import shlex
 import shutil
 import subprocess
 import tempfile
@@ -22,6 +23,9 @@ MACHINE_FAILED = 79
 # The test is a process group of timeout's, which passes a signal on to all of it. It gets one if the runner is killed,
 # too, and then has three minutes to clean up.
 GUARD = ["setpriv", "--pdeathsig", "TERM", "timeout", "--kill-after", "180", "0"]
+
+# The variables that choose what a test runs on.
+SETTINGS = ["BIN", "EXAMPLES", "ORIGINAL", "LAB_PROGRAMS", "LAB_DEBIAN", "LAB_KERNEL", "TRANSPORT", "FENCING", "VOTES"]
 
 # This becomes readable when the runner is to end.
 INTERRUPTED = os.eventfd(0)
@@ -46,6 +50,12 @@ def is_interrupted() -> bool:
 def patience(test: str) -> int:
     """The seconds after which a unit counts as hung."""
     return int(os.environ.get("TEST_TIMEOUT", "2400" if test.startswith("lab/") else "1200"))
+
+
+def command_for(unit: str) -> str:
+    """The command that runs this unit as it runs now."""
+    settings = [f"{name}={shlex.quote(os.environ[name])}" for name in SETTINGS if os.environ.get(name)]
+    return " ".join([*settings, "tests/run", unit])
 
 
 def run(batch: list[Unit], until: float | None) -> Iterator[Result]:
@@ -101,7 +111,12 @@ def run(batch: list[Unit], until: float | None) -> Iterator[Result]:
             reason = f"not done after {patience(test)} s"
         # The clues that follow it can be longer than what is shown.
         said = [line for line in lines if line.startswith("FAIL: ")][-1:]
-        details = (*lines[-60:], *(line for line in said if line not in lines[-60:]), f"The evidence is in {evidence}")
+        details = (
+            *lines[-60:],
+            *(line for line in said if line not in lines[-60:]),
+            f"The evidence is in {evidence}",
+            f"To run it again: {command_for(unit)}",
+        )
         whose = "machine" if status == MACHINE_FAILED else "unknown"
         yield Result(unit, "failed", seconds, reason, details, whose, "".join(said).removeprefix("FAIL: ")[:160])
         # It checks the data that the steps before it have left. Alone it would pass the next time.
