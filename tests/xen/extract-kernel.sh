@@ -184,6 +184,23 @@ refuses /none 'cannot be looked up in (loop0)'
 is_right /holes
 says 'is from (loop1); others may have it too: (loop0)'
 
+echo 'the guest has moved /srv to a second disk, and left the old files below the mount point'
+mkdir -p first/etc first/srv moved
+printf '/dev/xvda / ext4 defaults 0 1\n/dev/xvdb /srv ext4 defaults 0 2\n' >first/etc/fstab
+echo old >first/srv/shop.db
+ln -s /srv/shop.db first/etc/link
+echo current | tee moved/shop.db >moved/new.db
+for tree in first moved; do mkfs.ext4 -q -F -d $tree $tree.img 8M >/dev/null; done
+backup_of first.img moved.img >backup
+for file in /srv/shop.db /etc/link; do
+    refuses $file 'mounts another file system on /srv: ask for /shop.db.'
+    [ ! -s out ] || fail "$file: the hidden file was printed"
+done
+refuses /srv/ 'ask for /.'
+refuses /srv/new.db 'ask for /new.db'
+equal 'the file' "$(domu-restore --extract /shop.db backup)" current
+equal 'the hidden file' "$(domu-restore --extract '(loop0)/srv/shop.db' backup)" old
+
 # member NAME TEXT: a disk of a mirror from tests/golden/md, with this text in /file.
 member() {
     truncate -s 16M "$1"

@@ -3,11 +3,11 @@
 use std::io::Write;
 
 use anyhow::{Context, bail, ensure};
-use nines_cli::{No, log};
+use nines_cli::{No, clean, log};
 
 use crate::layout::Place;
 use crate::output::Kind;
-use crate::reader::{self, Doubt, Lookup, Printer};
+use crate::reader::{self, Crossing, Doubt, Lookup, Printer};
 
 const ADVICE: &str = "restore the whole domain to be sure";
 
@@ -43,6 +43,14 @@ impl<'a> Request<'a> {
         self.chosen.as_ref().is_none_or(|name| *name == place.name || place.aliases.contains(name))
     }
 
+    /// Tells how to ask the file system that the path leads into.
+    fn way_on(&self, Crossing { mount_point, rest }: &Crossing) -> String {
+        let rest = if self.wanted() == Kind::Directory { rest.join("") } else { rest.clone() };
+        let advice =
+            format!("the guest mounts another file system on {}: ask for {}", mount_point.display(), rest.display());
+        clean(&advice).into_owned()
+    }
+
     /// Tells how to choose among file systems.
     fn example(&self, name: &str) -> String {
         format!("in front of the path, as in --extract '({name}){}'", self.label())
@@ -59,15 +67,25 @@ struct Replies<'a> {
     unsure: Vec<(&'a str, String)>,
     /// Only GRUB has searched these. That is so for every path, so it casts no doubt on a file that is found.
     unsearched: Vec<(&'a str, String)>,
+    /// These have the path below a mount point, where the guest does not see it.
+    hidden: Vec<(&'a str, Crossing)>,
+    /// A mount point on the way to a path that is not there.
+    crossing: Option<Crossing>,
 }
 
 impl<'a> Replies<'a> {
     fn add(&mut self, place: &'a Place, request: &'a Request<'_>) {
         let name = place.name.as_str();
-        let Lookup { found, doubt } = match reader::look_up(&place.content, request.path) {
+        let Lookup { found, doubt, crossing } = match reader::look_up(&place.content, request.path) {
             Ok(lookup) => lookup,
             Err(error) => return self.unsure.push((name, format!("{error:#}"))),
         };
+        match crossing {
+            // Whoever names the file system gets what lies below the mount point.
+            Some(crossing) if found.is_some() && request.chosen.is_none() => return self.hidden.push((name, crossing)),
+            Some(crossing) => self.crossing = Some(crossing),
+            None => {}
+        }
         match (found, doubt) {
             (Some((kind, print)), _) if kind == request.wanted() => self.found.push((name, print, doubt)),
             (_, Some(doubt @ Doubt::Logged)) => self.unsure.push((name, doubt.to_string())),
@@ -97,6 +115,13 @@ pub fn give(request: &Request<'_>, places: &[Place], out: &mut dyn Write) -> any
     let mut replies = Replies::default();
     for place in &asked {
         replies.add(place, request);
+    }
+    if let Some((name, crossing)) = replies.hidden.first() {
+        let choice = request.example(name);
+        bail!(No(format!(
+            "{path}: {}. For what is hidden below that, put ({name}) {choice}",
+            request.way_on(crossing)
+        )));
     }
     let Some(&(last, ..)) = replies.found.last() else { bail!(No(why_not_found(request, &replies, &asked))) };
     if request.wanted() == Kind::File && replies.found.len() > 1 {
@@ -132,7 +157,11 @@ fn why_not_found(request: &Request<'_>, replies: &Replies<'_>, asked: &[&Place])
         Some((name, Kind::File)) => format!("{path}: is a file in ({name}): leave out the last /"),
         Some((name, Kind::Special)) => format!("{path}: is a device, a pipe or a socket in ({name})"),
         None if replies.unsure.is_empty() && replies.unsearched.is_empty() => {
-            format!("{path}: no such file in {}", names(asked.iter().map(|place| place.name.as_str())))
+            let searched = names(asked.iter().map(|place| place.name.as_str()));
+            match &replies.crossing {
+                Some(crossing) => format!("{path}: no such file in {searched}; {}", request.way_on(crossing)),
+                None => format!("{path}: no such file in {searched}"),
+            }
         }
         None => {
             let causes = causes(replies.unsure.iter().chain(&replies.unsearched));

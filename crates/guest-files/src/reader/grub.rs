@@ -55,7 +55,7 @@ impl Grub {
         } else if complaint.ends_with("not a regular file.") {
             Kind::Directory
         } else if complaint.ends_with("' not found.") || complaint.ends_with("not a directory.") {
-            return Ok(Lookup { found: None, doubt: self.doubt });
+            return Ok(Lookup { found: None, doubt: self.doubt, crossing: None });
         } else {
             anyhow::bail!("{complaint}");
         };
@@ -63,7 +63,7 @@ impl Grub {
             Kind::Directory => self.list(&path, out),
             Kind::File | Kind::Special => self.copy(&path, out),
         });
-        Ok(Lookup { found: Some((kind, print)), doubt: self.doubt })
+        Ok(Lookup { found: Some((kind, print)), doubt: self.doubt, crossing: None })
     }
 
     fn list(&self, path: &OsStr, out: &mut dyn Write) -> anyhow::Result<()> {

@@ -2,11 +2,13 @@
 
 mod ext;
 pub mod grub;
+mod mounts;
 mod tree;
 mod xfs;
 
 use std::io::Write;
 
+pub use self::mounts::Crossing;
 use crate::layout::Content;
 use crate::output::Kind;
 
@@ -18,6 +20,8 @@ pub struct Lookup<'a> {
     /// `None`: it has nothing there.
     pub found: Option<(Kind, Printer<'a>)>,
     pub doubt: Option<Doubt>,
+    /// The guest mounts something on the way, and so does not see what was found.
+    pub crossing: Option<Crossing>,
 }
 
 /// Why the guest's kernel might read something else.

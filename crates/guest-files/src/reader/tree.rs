@@ -7,12 +7,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 
+use super::mounts::{Crossing, mount_points};
 use super::{Doubt, Lookup, Printer};
 use crate::output::{Entry, Inode, InodeKind, Kind, compact_time};
 
 /// Linux's limits.
 const MOST_LINKS: usize = 40;
 const LONGEST_LINK: u64 = 4096;
+/// Ten thousand mounts.
+const LONGEST_FSTAB: u64 = 1 << 20;
 
 pub trait Tree {
     fn root(&self) -> anyhow::Result<Inode>;
@@ -48,9 +51,9 @@ fn steps(path: &[u8], link: Option<&String>) -> Vec<Step> {
 }
 
 pub fn look_up<'a>(tree: impl Tree + 'a, path: &[u8]) -> anyhow::Result<Lookup<'a>> {
-    let mut passed = Vec::new();
-    let walked = walk(&tree, path, &mut passed);
-    let doubt = passed.iter().any(|inode| tree.is_logged(*inode)).then_some(Doubt::Logged);
+    let mut trail = Trail::default();
+    let walked = walk(&tree, path, &read_mount_points(&tree)?, &mut trail);
+    let doubt = trail.passed.iter().any(|inode| tree.is_logged(*inode)).then_some(Doubt::Logged);
     let inode = match (walked, doubt) {
         (Err(error), Some(doubt)) => return Err(error.context(doubt)),
         (walked, _) => walked?,
@@ -66,13 +69,33 @@ pub fn look_up<'a>(tree: impl Tree + 'a, path: &[u8]) -> anyhow::Result<Lookup<'
         });
         (kind, print)
     });
-    Ok(Lookup { found, doubt })
+    Ok(Lookup { found, doubt, crossing: trail.crossing })
 }
 
-/// Adds each inode that the answer depends on to `passed`.
-fn walk(tree: &impl Tree, path: &[u8], passed: &mut Vec<u64>) -> anyhow::Result<Option<Inode>> {
+/// Only the guest's root has an fstab. One that cannot be reached mounts nothing.
+fn read_mount_points(tree: &impl Tree) -> anyhow::Result<Vec<PathBuf>> {
+    let Ok(Some(fstab)) = walk(tree, b"/etc/fstab", &[], &mut Trail::default()) else { return Ok(Vec::new()) };
+    if fstab.kind != InodeKind::Plain(Kind::File) {
+        return Ok(Vec::new());
+    }
+    ensure!(fstab.size <= LONGEST_FSTAB, "its /etc/fstab has more than {LONGEST_FSTAB} bytes");
+    let mut text = Vec::new();
+    tree.copy(&fstab, &mut text).context("/etc/fstab")?;
+    Ok(mount_points(&text))
+}
+
+/// What a walk has met.
+#[derive(Default)]
+struct Trail {
+    /// Each inode that the answer depends on.
+    passed: Vec<u64>,
+    /// The first mount point.
+    crossing: Option<Crossing>,
+}
+
+fn walk(tree: &impl Tree, path: &[u8], mounts: &[PathBuf], trail: &mut Trail) -> anyhow::Result<Option<Inode>> {
     let root = tree.root()?;
-    passed.push(root.number);
+    trail.passed.push(root.number);
     let mut here = PathBuf::from("/");
     // The inodes of `here`, below the root.
     let mut inodes: Vec<Inode> = Vec::new();
@@ -95,8 +118,13 @@ fn walk(tree: &impl Tree, path: &[u8], passed: &mut Vec<u64>) -> anyhow::Result<
         }
         let child_path = here.join(OsStr::from_bytes(&name));
         let Some(child) = tree.child(directory, &child_path)? else { return missing(link) };
-        passed.push(child.number);
+        trail.passed.push(child.number);
         if child.kind != InodeKind::Link {
+            if trail.crossing.is_none() && mounts.contains(&child_path) {
+                let mut rest = PathBuf::from("/");
+                rest.extend(waiting.iter().rev().map(|step| OsStr::from_bytes(&step.name)));
+                trail.crossing = Some(Crossing { mount_point: child_path.clone(), rest });
+            }
             here = child_path;
             inodes.push(child);
             continue;
