@@ -39,8 +39,20 @@ enroll "$tmp/web.cfg"
 at a xen-domctl set web memory=128 cap=200 --add-disk phy:vg/template,xvdb,w
 file=$(stored web)
 fails 1 enroll "$tmp/db.cfg" "$tmp/web.cfg"
-says 'its disk vg/template; what was changed with xen-domctl set: cap 200 becomes none, memory 128 becomes 96'
+says 'its disk vg/template; settings that xen-domctl set may have made: cap 200 becomes none, memory 128 becomes 96'
 equal 'the file' "$(stored web)" "$file"
+
+echo 'its advice shows the differences, and leaves the file alone'
+cp "$tmp/web.cfg" "$tmp/my web.cfg"
+fails 1 enroll "$tmp/my web.cfg"
+fails 1 at a sh -c "$(sed -n 's/.*into that file: //p' "$tmp/err")"
+shows '^> memory = 96'
+cmp "$tmp/web.cfg" "$tmp/my web.cfg"
+
+echo 'a file that swaps two disks needs an answer'
+stored web | sed 's/xvda/xvdz/; s/xvdb/xvda/; s/xvdz/xvdb/' >"$tmp/swapped.cfg"
+fails 1 enroll "$tmp/swapped.cfg"
+says 'the name xvda from /dev/vg/spare'
 
 echo 'unenroll and remove ask a person'
 for verb in unenroll remove; do

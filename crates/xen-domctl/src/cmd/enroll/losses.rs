@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use nines_cli::shell_quoted;
 use nines_proto::records::Enrolment;
 use xen_host::disk::Disk;
 use xen_host::domain::Domain;
@@ -28,13 +29,17 @@ pub fn confirm_replacement(
     (path, domain): (&Path, &Domain),
     volumes: Vec<String>,
 ) -> anyhow::Result<()> {
-    let (name, path) = (&domain.name, path.display());
+    let name = &domain.name;
+    let path = path.to_string_lossy();
     let enrolled = parse(&former.file);
     let is_dropped = |disk: &&Disk| domain.disks.iter().all(|new| new.backing != disk.backing);
     let paths = enrolled.iter().flat_map(|it| &it.disks).filter(is_dropped).filter_map(Disk::path);
     let bare_disks = paths.filter(|path| path.starts_with(AOE)).map(|path| path.display().to_string());
     let disks: Vec<_> = volumes.into_iter().chain(bare_disks).collect();
     let mut items: Vec<_> = disks.iter().map(|disk| format!("its disk {disk}")).collect();
+    if let Some(enrolled) = &enrolled {
+        items.extend(displaced_disks(enrolled, domain));
+    }
 
     let mut advice = String::new();
     if former.edited {
@@ -43,11 +48,28 @@ pub fn confirm_replacement(
         let told = changes.map(|all| all.iter().map(undone).collect::<Vec<_>>().join(", "));
         let told = told.unwrap_or_else(|| "all".into());
         if !told.is_empty() {
-            items.push(format!("what was changed with xen-domctl set: {told}"));
+            items.push(format!("settings that xen-domctl set may have made: {told}"));
         }
-        advice = format!(", or keep those changes: `xen-domctl show --file {name} >{path}' updates that file");
+        let comparison = format!("xen-domctl show --file {name} | diff - {}", shell_quoted(&path));
+        advice = format!(", or first copy what is to stay into that file: {comparison}");
     }
     Loss { domain: name, action: &format!("{path} takes away"), items: &items }.confirm_incidental(context, &advice)
+}
+
+/// The disks that stay, but give their name to another one. The guest would boot from that one, or mount it.
+fn displaced_disks(enrolled: &Domain, new: &Domain) -> Vec<String> {
+    let mut displaced = Vec::new();
+    for disk in &enrolled.disks {
+        let stays = new.disks.iter().any(|other| other.backing == disk.backing);
+        let is_displaced = new.disks.iter().any(|other| other.vdev == disk.vdev && other.backing != disk.backing);
+        if let Some(path) = disk.path()
+            && stays
+            && is_displaced
+        {
+            displaced.push(format!("the name {} from {}", disk.vdev, path.display()));
+        }
+    }
+    displaced
 }
 
 fn undone(Difference { key, enrolled, running }: &Difference) -> String {
@@ -67,7 +89,9 @@ pub fn settings(name: &str, enrolment: &Enrolment) -> Vec<String> {
     let is_on_file = own_file.is_some_and(|bytes| as_enrolled(&nines_cli::decode(&bytes)) == enrolment.file);
     let mut items = Vec::new();
     if enrolment.edited && !is_on_file {
-        items.push(format!("what was changed with xen-domctl set, which `xen-domctl show --file {name}' prints"));
+        items.push(format!(
+            "what was changed with xen-domctl set, which `xen-domctl show --file {name}' prints until then"
+        ));
     }
     // Two copies are the default.
     let without_default = Enrolment { copies: enrolment.copies.filter(|copies| *copies != 2), ..enrolment.clone() };
