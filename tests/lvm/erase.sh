@@ -77,6 +77,17 @@ for disk in "$a" "$b"; do yes | dd of="$disk" bs=1M seek=1 count=12 iflag=fullbl
 ours lvcreate -q -an -l 100%FREE -n all v
 equal 'the disks' "$(extents "$a") $(extents "$b")" '00000000000x 00000000000x'
 
+echo 'a forgotten plus is asked about on a terminal, and the way back keeps the data'
+for disk in "$a" "$b"; do yes | dd of="$disk" bs=1M seek=1 count=12 iflag=fullblock oflag=direct status=none; done
+places=$(ours lvs -o seg_pe_ranges v/all)
+echo n | fails 5 script -qec 'vg-tool lvresize --driverloaded n -l 13 v/all' /dev/null
+grep -q 'NOT reduced' "$tmp/out" || fail "$(cat "$tmp/out")"
+fails 0 ours lvresize -l 13 v/all </dev/null
+# shellcheck disable=SC2046 # the words of a command
+ours $(sed -n 's/.*The way back: vg-tool //p' "$tmp/err") 2>/dev/null
+equal 'its extents' "$(ours lvs -o seg_pe_ranges v/all)" "$places"
+equal 'the disks' "$(extents "$a") $(extents "$b")" 'xxxxxxxxxxxx xxxxxxxxxxxx'
+
 echo 'repairs show no old data'
 ours lvremove -q v/all
 new_disk c 13M

@@ -9,6 +9,7 @@ mod shape;
 pub use request::{GROW_OPTIONS, OPTIONS};
 
 use std::cmp::Ordering;
+use std::io::{IsTerminal, stdin};
 
 use lvm2_edit::{Alloc, Amount, Length, Places, Shape, Sign, longest_useful, resize_mirror, resize_volume, volumes_on};
 use lvm2_format::mirrored::Mirrored;
@@ -18,7 +19,7 @@ use nines_sys::dm::Info;
 use self::filesystem::FileSystem;
 use self::request::Request;
 use self::room::Room;
-use crate::args::say::{ask, error};
+use crate::args::say::{ask, ask_within, error};
 use crate::args::size::in_words;
 use crate::args::stop::{OK, Result, Stop};
 use crate::changes::lv::erase::{self, Erased};
@@ -313,7 +314,7 @@ fn confirm(session: &Session, plan: &Plan) -> Result<()> {
     if !plan.shrinks() {
         return Ok(());
     }
-    let Some(device) = &plan.device else { return Ok(()) };
+    let Some(device) = &plan.device else { return confirm_inactive(session, plan) };
     let open = if device.open_count > 0 { " and open" } else { "" };
     session.say.warning(format_args!("Reducing active{open} logical volume to {}.", in_words(plan.sectors())));
     error("THIS MAY DESTROY YOUR DATA (filesystem etc.)");
@@ -325,6 +326,36 @@ fn confirm(session: &Session, plan: &Plan) -> Result<()> {
         return Ok(());
     }
     Err(Stop::failed(format_args!("Logical volume {name} NOT reduced.")))
+}
+
+/// LVM2 shrinks an inactive volume unasked, and a forgotten plus is mended by growing it again. In a clustered group that
+/// would erase what was cut off. So a person is asked, and a script is told the way back.
+fn confirm_inactive(session: &Session, plan: &Plan) -> Result<()> {
+    let name = enrolled::full_name(&plan.vg, &plan.lv);
+    // The transaction asks about the disk of an enrolled domain.
+    if !plan.vg.is_clustered() || enrolled::disks(&plan.vg)?.iter().any(|disk| disk.volume == name) {
+        return Ok(());
+    }
+    let size = in_words(plan.sectors());
+    session.say.warning(format_args!("Reducing {name} to {size} cuts off its data. {}", way_back(plan, &name)));
+    let is_answered = session.options.has("yes") || session.options.has("force");
+    if is_answered || !stdin().is_terminal() {
+        return Ok(());
+    }
+    if ask_within(format_args!("Do you really want to reduce {name}?"), enrolled::ANSWER_TIMEOUT) {
+        return Ok(());
+    }
+    Err(Stop::failed(format_args!("Logical volume {name} NOT reduced.")))
+}
+
+/// A volume grows first onto the extents right after its end. Only the former metadata knows any others.
+fn way_back(plan: &Plan, name: &str) -> String {
+    let keeps_last_segment = plan.lv.segments.last().is_some_and(|last| u64::from(last.start) < plan.extents);
+    if plan.lv.kind() == "striped" && keeps_last_segment {
+        format!("The way back: vg-tool lvextend --no-erase -l {} {name}", plan.lv.extents())
+    } else {
+        format!("The way back is the former metadata: vg-tool vgcfgrestore --list {}", plan.vg.name)
+    }
 }
 
 /// Warns if a volume of a clustered group grows onto another disk, because a failure of either disk then loses it.
