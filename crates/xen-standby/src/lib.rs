@@ -30,7 +30,7 @@ use std::process::ExitCode;
 use clap::Parser;
 
 /// A connection ends when the other host has taken nothing for these seconds.
-const DEAD_AFTER: u32 = 25;
+const SILENCE_TIMEOUT_SECONDS: u32 = 25;
 
 /// Keep paused twins of guests on other hosts
 ///

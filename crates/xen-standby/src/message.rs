@@ -39,7 +39,7 @@ pub enum Kind {
     Receipt = b'R',
     /// All memory has been sent once. The guest cannot run from that, because its output was not held meanwhile.
     Copied = b'F',
-    /// A piece of the records with the state of the guest's processors.
+    /// A piece of the records with the state of the guest's CPUs.
     State = b'S',
     /// A piece of the epoch's journal of writes.
     Writes = b'W',

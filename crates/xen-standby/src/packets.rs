@@ -1,6 +1,6 @@
 //! Holds the packets that a guest sends.
 //!
-//! A filter on each of the guest's cards sends them through an `ifb` device, whose queue is a `plug` (Linux,
+//! A filter on each of the guest's NICs sends them through an `ifb` device, whose queue is a `plug` (Linux,
 //! `net/sched/sch_plug.c`). All that is in the kernel, so the packets stay held if this program is killed.
 
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -13,7 +13,7 @@ use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType
 use xen_host::blkfront::frontend::BACK_ENDS;
 use xen_host::program::Program;
 
-const LIMIT: Duration = Duration::from_secs(30);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A classic BPF program that chooses the frames to hold: all but the questions and answers of ARP and of IPv6's neighbour
 /// discovery. Linux waits only 3 seconds for those, and then fails new connections with "No route to host". An announcement is
@@ -58,7 +58,9 @@ impl Plug {
     pub fn make(id: u32) -> anyhow::Result<Self> {
         run("ip", &format!("link add {} up type ifb", device(id)))?;
         run("tc", &format!("qdisc add dev {} root plug limit 16m", device(id)))?;
-        cards(id)?.iter().try_for_each(|card| run("tc", &format!("qdisc replace dev {card} ingress")))?;
+        for nic in nics(id)? {
+            run("tc", &format!("qdisc replace dev {nic} ingress"))?;
+        }
         Self::open(id).context(device(id))
     }
 
@@ -70,11 +72,12 @@ impl Plug {
 
     pub fn hold(&self) -> anyhow::Result<()> {
         let (program, queue) = (format!("{},{}", HELD.len(), HELD.join(",")), device(self.id));
-        cards(self.id)?.iter().try_for_each(|card| {
-            let filter = ["filter", "add", "dev", card, "ingress", "pref", "1", "bpf", "bytecode", &program];
+        for nic in nics(self.id)? {
+            let filter = ["filter", "add", "dev", &nic, "ingress", "pref", "1", "bpf", "bytecode", &program];
             let action = ["action", "mirred", "egress", "redirect", "dev", &queue];
-            Program::named("tc").run(&[&filter[..], &action].concat(), LIMIT, None).map(drop)
-        })
+            Program::named("tc").run(&[&filter[..], &action].concat(), COMMAND_TIMEOUT, None)?;
+        }
+        Ok(())
     }
 
     /// Later packets belong to the next epoch. The epoch before this one must have been released.
@@ -97,6 +100,7 @@ impl Plug {
         let attributes = [9 | 1 << 16, u32::from_le_bytes(*b"plug"), 0, 12 | 2 << 16, order as u32, 0];
         let message: Vec<u8> = header.into_iter().chain(qdisc).chain(attributes).flat_map(u32::to_le_bytes).collect();
         send(self.netlink.as_raw_fd(), &message, MsgFlags::empty())?;
+
         let mut answer = [[0; 4]; 5];
         recv(self.netlink.as_raw_fd(), answer.as_flattened_mut(), MsgFlags::empty())?;
         match i32::from_le_bytes(answer[4]) {
@@ -113,9 +117,10 @@ pub fn release_all(id: u32) -> anyhow::Result<()> {
     }
     // This fails if the queue was never made.
     let _ = Plug::open(id)?.order(Order::ReleaseAll);
-    for card in cards(id)? {
-        if Program::named("tc").ask(&["filter", "show", "dev", &card, "ingress"], LIMIT)?.contains(&device(id)) {
-            run("tc", &format!("filter del dev {card} ingress pref 1"))?;
+    for nic in nics(id)? {
+        let filters = Program::named("tc").ask(&["filter", "show", "dev", &nic, "ingress"], COMMAND_TIMEOUT)?;
+        if filters.contains(&device(id)) {
+            run("tc", &format!("filter del dev {nic} ingress pref 1"))?;
         }
     }
     run("ip", &format!("link del {}", device(id)))
@@ -125,14 +130,14 @@ fn device(id: u32) -> String {
     format!("standby{id}")
 }
 
-/// This host's names for the guest's cards.
-pub fn cards(id: u32) -> io::Result<Vec<String>> {
+/// This host's names for the guest's NICs.
+pub fn nics(id: u32) -> io::Result<Vec<String>> {
     let is_own = |entry: &fs::DirEntry| entry.file_name().to_string_lossy().starts_with(&format!("vif-{id}-"));
     let folders = fs::read_dir(BACK_ENDS)?.flatten().filter(is_own).flat_map(|it| fs::read_dir(it.path().join("net")));
-    Ok(folders.flatten().flatten().map(|card| card.file_name().to_string_lossy().into_owned()).collect())
+    Ok(folders.flatten().flatten().map(|nic| nic.file_name().to_string_lossy().into_owned()).collect())
 }
 
-/// The kernel allows no blank in the name of a card.
+/// The kernel allows no blank in the name of a NIC, so `words` can be split at blanks.
 fn run(program: &'static str, words: &str) -> anyhow::Result<()> {
-    Program::named(program).run(&words.split(' ').collect::<Vec<_>>(), LIMIT, None).map(drop)
+    Program::named(program).run(&words.split(' ').collect::<Vec<_>>(), COMMAND_TIMEOUT, None).map(drop)
 }

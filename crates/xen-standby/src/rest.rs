@@ -9,47 +9,53 @@ use xen_plan::Situation;
 
 use crate::feed::{Failure, NotTaken};
 
-/// The least and the most time before a new twin. It doubles with each twin that has failed sooner than the most.
-const LENGTHS: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(300)];
-/// After so many of those in a row no twin is made, because each one has paused the guest and held its output.
-const FAILURES: u32 = 5;
-const ANSWER: Duration = Duration::from_secs(5);
+/// The least time before a new twin. It doubles with each twin that has failed sooner than [`MAX_RETRY_DELAY`].
+const MIN_RETRY_DELAY: Duration = Duration::from_secs(3);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(300);
+/// After this many such failures in a row no twin is made, because each one has paused the guest and held its output.
+const MAX_FAILURES: u32 = 5;
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The time in which a guest gets no new twin.
 pub struct Rest {
-    /// Of the domain's enrolment. A new one ends the rest.
+    /// The revision of the domain's enrolment. A new enrolment ends the rest.
     pub revision: u64,
     until: Instant,
     length: Duration,
     failures: u32,
-    /// Why it has no twin. Empty while one is made.
+    /// Why the guest has no twin. Empty while a twin is made.
     pub why: String,
 }
 
 impl Rest {
     pub fn new(revision: u64, now: Instant) -> Self {
-        Self { revision, until: now + LENGTHS[0], length: LENGTHS[0], failures: 0, why: String::new() }
+        Self { revision, until: now + MIN_RETRY_DELAY, length: MIN_RETRY_DELAY, failures: 0, why: String::new() }
     }
 
     /// Whether to try a new twin now.
     pub fn take_turn(&mut self, now: Instant) -> bool {
-        let is_over = self.failures < FAILURES && now >= self.until;
+        let is_over = self.failures < MAX_FAILURES && now >= self.until;
         if is_over {
-            self.until = now + LENGTHS[0];
+            self.until = now + MIN_RETRY_DELAY;
         }
         is_over
     }
 
-    /// Its feed has ended.
+    /// Notes that the guest's feed has ended.
     pub fn note_end(&mut self, name: &str, failure: Option<Failure>, now: Instant) {
-        let Some(Failure { error, .. }) = failure.filter(|it| it.lasted < LENGTHS[1]) else {
+        let Some(Failure { error, .. }) = failure.filter(|it| it.lasted < MAX_RETRY_DELAY) else {
             *self = Self::new(self.revision, now);
             return;
         };
-        self.failures += u32::from(!error.is::<NotTaken>());
-        self.length = LENGTHS[1].min(2 * self.length);
-        (self.until, self.why) = (now + self.length, format!("{error:#}"));
-        if self.failures == FAILURES {
-            self.why += &format!("; after {FAILURES} failures it gets none until: xen-domctl enroll {name} --standby");
+        if !error.is::<NotTaken>() {
+            self.failures += 1;
+        }
+        self.length = MAX_RETRY_DELAY.min(2 * self.length);
+        self.until = now + self.length;
+        self.why = format!("{error:#}");
+        if self.failures == MAX_FAILURES {
+            self.why +=
+                &format!("; after {MAX_FAILURES} failures it gets none until: xen-domctl enroll {name} --standby");
         }
     }
 }
@@ -58,14 +64,14 @@ impl Rest {
 pub fn publish(rests: &BTreeMap<String, Rest>, situation: &Situation, client: &mut Client) -> anyhow::Result<()> {
     for (name, told) in &situation.twinless {
         if told.host == situation.node && rests.get(name).is_none_or(|rest| rest.why.is_empty()) {
-            client.call(Request::Delete { key: keys::no_twin(name), if_revision: None }, Some(ANSWER))?;
+            client.call(Request::Delete { key: keys::no_twin(name), if_revision: None }, Some(REPLY_TIMEOUT))?;
         }
     }
     for (name, rest) in rests.iter().filter(|(_, rest)| !rest.why.is_empty()) {
         let record = NoTwin { host: situation.node.clone(), why: rest.why.clone() };
         if situation.twinless.get(name) != Some(&record) {
             let (key, value) = (keys::no_twin(name), serde_json::to_string(&record)?);
-            client.call(Request::Put { key, value, if_revision: None, owner: KeyOwner::Host }, Some(ANSWER))?;
+            client.call(Request::Put { key, value, if_revision: None, owner: KeyOwner::Host }, Some(REPLY_TIMEOUT))?;
         }
     }
     Ok(())
@@ -80,7 +86,7 @@ mod tests {
         let mut now = Instant::now();
         let mut rest = Rest::new(1, now);
         for count in 0..10 {
-            let since = now + LENGTHS[1];
+            let since = now + MAX_RETRY_DELAY;
             assert!(!rest.take_turn(now));
             if !rest.take_turn(since) {
                 return (count, rest.why);

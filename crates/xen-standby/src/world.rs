@@ -74,7 +74,7 @@ impl World {
             return Err("the client has heard of a write that a boot would not find");
         }
         let troubled = Self { troubled: true, ..self };
-        let look = |lock, is_recorded| Event::Look(View { is_recorded, lock });
+        let look = |lock, is_recorded| Event::View(View { is_recorded, lock });
         let mut all = vec![Self { twin: None, ..troubled }, troubled.told(Event::Closed)?];
         all.extend(self.sent.map(|_| self.told(Event::Commit)).transpose()?);
         // The twin's host may know nothing, or anything.

@@ -30,6 +30,14 @@ pub struct Epoch {
     requests: u32,
 }
 
+impl Epoch {
+    /// The newest data of a sector, if this epoch has written it.
+    fn sector(&self, place: Place) -> Option<&[u8]> {
+        let at = *self.sectors.get(&place)?;
+        Some(&self.journal[at..][..SECTOR])
+    }
+}
+
 #[derive(Debug)]
 pub struct Buffer {
     files: Files,
@@ -42,8 +50,8 @@ pub struct Buffer {
 
 impl Buffer {
     pub fn new(files: Files, epoch: Duration) -> io::Result<Self> {
-        let (file, (running, ended)) = (Some(File::create_new(&files.running)?), Default::default());
-        Ok(Self { files, file, running, ended, pace: Pace::new(epoch) })
+        let file = File::create_new(&files.running)?;
+        Ok(Self { files, file: Some(file), running: Epoch::default(), ended: Arc::default(), pace: Pace::new(epoch) })
     }
 
     /// Takes a write, or a flush if `data` is empty. Returns how long its answer is to be delayed.
@@ -58,6 +66,7 @@ impl Buffer {
         let mut file = self.file.take().ok_or(io::ErrorKind::StorageFull)?;
         file.write_all(&entry)?;
         self.file = Some(file);
+
         epoch.journal.extend(entry);
         let end = epoch.journal.len();
         epoch.sectors.extend(places(first).zip((end - data.len()..end).step_by(SECTOR)));
@@ -67,11 +76,13 @@ impl Buffer {
 
     /// The sectors among `length` bytes that are newer here than on the volume, each with its offset in those bytes.
     pub fn newer(&self, first: Place, length: usize) -> Vec<(usize, Vec<u8>)> {
-        let of = |epoch: &Epoch, place| Some(epoch.journal[*epoch.sectors.get(&place)?..][..SECTOR].to_vec());
-        let sectors = places(first).zip((0..length).step_by(SECTOR));
-        sectors
-            .filter_map(|(place, at)| Some((at, of(&self.running, place).or_else(|| of(&self.ended, place))?)))
-            .collect()
+        let mut newer = Vec::new();
+        for (place, at) in places(first).zip((0..length).step_by(SECTOR)) {
+            if let Some(sector) = self.running.sector(place).or_else(|| self.ended.sector(place)) {
+                newer.push((at, sector.to_vec()));
+            }
+        }
+        newer
     }
 
     /// Later writes belong to the next epoch. The epoch before this one must be on the volumes.
@@ -89,7 +100,8 @@ impl Buffer {
 
     /// The epoch that has ended is on the volumes, which `took` so long.
     pub fn forget_ended(&mut self, took: Duration) -> io::Result<()> {
-        self.pace.learn(took, std::mem::take(&mut self.ended).requests);
+        self.pace.learn(took, self.ended.requests);
+        self.ended = Arc::default();
         fs::remove_file(&self.files.ended)
     }
 }

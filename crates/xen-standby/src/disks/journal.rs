@@ -10,7 +10,7 @@ use nines_sys::blk::Disk;
 
 pub const SECTOR: usize = 512;
 /// The most sectors in one request to a disk.
-const RUN: usize = 2048;
+const MAX_RUN_SECTORS: usize = 2048;
 
 /// A volume's index, and the offset of a sector in it.
 pub type Place = (u8, u64);
@@ -54,8 +54,9 @@ pub fn places((volume, offset): Place) -> impl Iterator<Item = Place> {
 pub fn batches(mut journal: &[u8], volumes: usize) -> io::Result<Vec<Batch<'_>>> {
     let (mut all, mut batch) = (Vec::new(), Batch::new());
     while let Some((place, data)) = take_entry(&mut journal) {
-        let is_aligned = place.1.is_multiple_of(SECTOR as u64) && data.len().is_multiple_of(SECTOR);
-        if usize::from(place.0) >= volumes || !is_aligned || i64::try_from(place.1).is_err() {
+        let (volume, offset) = place;
+        let is_aligned = offset.is_multiple_of(SECTOR as u64) && data.len().is_multiple_of(SECTOR);
+        if usize::from(volume) >= volumes || !is_aligned || i64::try_from(offset).is_err() {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the journal of the guest's writes is damaged"));
         }
         if data.is_empty() && !batch.is_empty() {
@@ -63,7 +64,9 @@ pub fn batches(mut journal: &[u8], volumes: usize) -> io::Result<Vec<Batch<'_>>>
         }
         batch.extend(places(place).zip(data.chunks(SECTOR)));
     }
-    all.extend(Some(batch).filter(|batch| !batch.is_empty()));
+    if !batch.is_empty() {
+        all.push(batch);
+    }
     Ok(all)
 }
 
@@ -79,7 +82,9 @@ fn runs<T>(sectors: &BTreeMap<Place, T>) -> Vec<(Place, Vec<&T>)> {
     let mut runs: Vec<(Place, Vec<&T>)> = Vec::new();
     for (place, value) in sectors {
         match runs.last_mut() {
-            Some((first, run)) if run.len() < RUN && places(*first).nth(run.len()) == Some(*place) => run.push(value),
+            Some((first, run)) if run.len() < MAX_RUN_SECTORS && places(*first).nth(run.len()) == Some(*place) => {
+                run.push(value);
+            }
             _ => runs.push((*place, vec![value])),
         }
     }
@@ -92,10 +97,12 @@ fn runs<T>(sectors: &BTreeMap<Place, T>) -> Vec<(Place, Vec<&T>)> {
 /// A volume fails.
 pub fn apply(batches: &[Batch<'_>], volumes: &[impl Volume]) -> io::Result<()> {
     for batch in batches {
-        for of_volume in runs(batch).chunk_by(|(one, _), (next, _)| one.0 == next.0) {
-            let volume = &volumes[usize::from(of_volume[0].0.0)];
+        for of_volume in runs(batch).chunk_by(|((one, _), _), ((next, _), _)| one == next) {
+            let ((index, _), _) = of_volume[0];
+            let volume = &volumes[usize::from(index)];
             for ((_, offset), run) in of_volume {
-                volume.write(*offset, &run.iter().map(|sector| **sector).collect::<Vec<_>>().concat())?;
+                let sectors: Vec<&[u8]> = run.iter().map(|sector| **sector).collect();
+                volume.write(*offset, &sectors.concat())?;
             }
             volume.flush()?;
         }
@@ -110,15 +117,28 @@ pub fn apply(batches: &[Batch<'_>], volumes: &[impl Volume]) -> io::Result<()> {
 /// The journal is damaged, or a volume fails.
 pub fn replay(journal: &[u8], volumes: &[impl Volume]) -> io::Result<()> {
     let batches = batches(journal, volumes.len())?;
+    let done = count_applied(&batches, volumes)?;
+    // What was just read may be only in a disk's cache.
+    volumes.iter().try_for_each(Volume::flush)?;
+    apply(&batches[done..], volumes)
+}
+
+/// The largest number of leading batches whose data the volumes have, unless a later batch has overwritten it.
+fn count_applied(batches: &[Batch<'_>], volumes: &[impl Volume]) -> io::Result<usize> {
+    // For each sector, the numbers of the batches that write it.
     let mut versions: BTreeMap<Place, Vec<usize>> = BTreeMap::new();
     for (number, batch) in batches.iter().enumerate() {
-        batch.keys().for_each(|place| versions.entry(*place).or_default().push(number));
+        for place in batch.keys() {
+            versions.entry(*place).or_default().push(number);
+        }
     }
+
     // If a sector lacks what a batch wrote, the work cannot go on after that batch, up to one whose data it has.
     // For each batch, this is how many such stretches begin there, less how many end there.
     let mut changes = vec![0i64; batches.len() + 2];
     for (first, run) in runs(&versions) {
-        let found = volumes[usize::from(first.0)].read(first.1, (run.len() * SECTOR) as u64)?;
+        let (volume, offset) = first;
+        let found = volumes[usize::from(volume)].read(offset, (run.len() * SECTOR) as u64)?;
         for (index, (place, numbers)) in places(first).zip(run).enumerate() {
             let lacks = |number: usize| found.chunks(SECTOR).nth(index) != Some(batches[number][&place]);
             for (at, number) in numbers.iter().enumerate().filter(|(_, number)| lacks(**number)) {
@@ -128,6 +148,7 @@ pub fn replay(journal: &[u8], volumes: &[impl Volume]) -> io::Result<()> {
             }
         }
     }
+
     let (mut done, mut lacking) = (0, 0);
     for (number, change) in changes[..=batches.len()].iter().enumerate() {
         lacking += change;
@@ -135,7 +156,5 @@ pub fn replay(journal: &[u8], volumes: &[impl Volume]) -> io::Result<()> {
             done = number;
         }
     }
-    // What was just read may be only in a disk's cache.
-    volumes.iter().try_for_each(Volume::flush)?;
-    apply(&batches[done..], volumes)
+    Ok(done)
 }

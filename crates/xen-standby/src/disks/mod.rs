@@ -43,13 +43,20 @@ pub(crate) struct Disks {
     gates: Vec<Gate>,
     volumes: Arc<Vec<Disk>>,
     buffer: Arc<Mutex<Buffer>>,
-    servers: Vec<(UnixStream, JoinHandle<io::Error>)>,
+    servers: Vec<ServerThread>,
+}
+
+/// The thread that answers the requests for one volume, until its socket fails or is shut down.
+#[derive(Debug)]
+struct ServerThread {
+    socket: UnixStream,
+    thread: JoinHandle<io::Error>,
 }
 
 impl Disks {
     /// Makes the devices for the volumes with these `uuids`. No request enters them yet.
     ///
-    /// They serve only while the folder `back_end` exists. After a reboot the guest has new cards, whose packets are not
+    /// They serve only while the folder `back_end` exists. After a reboot the guest has new NICs, whose packets are not
     /// held. So it must not get to read its disks before its twin is given up.
     pub fn make(
         run: &RunDir,
@@ -64,8 +71,12 @@ impl Disks {
         let mut disks = Self { gates, volumes, buffer, servers: Vec::new() };
         for (at, gate) in disks.gates.iter().enumerate() {
             let (ours, kernels) = UnixStream::pair()?;
-            let (volumes, buffer, back_end) = (disks.volumes.clone(), disks.buffer.clone(), back_end.to_owned());
-            let (index, size, socket) = (at.try_into()?, volumes[at].size(), ours.try_clone()?);
+            let volumes = Arc::clone(&disks.volumes);
+            let buffer = Arc::clone(&disks.buffer);
+            let back_end = back_end.to_owned();
+            let index = at.try_into()?;
+            let size = volumes[at].size();
+            let socket = ours.try_clone()?;
             let serve = move || loop {
                 let server = Server { index, volume: &volumes[at], size, buffer: &buffer };
                 if let Err(error) = server.answer(&socket, || back_end.exists()) {
@@ -73,12 +84,12 @@ impl Disks {
                     return error;
                 }
             };
-            disks.servers.push((ours, thread::Builder::new().name("disk".into()).spawn(serve)?));
+            let thread = thread::Builder::new().name("disk".into()).spawn(serve)?;
+            disks.servers.push(ServerThread { socket: ours, thread });
+
             let block = blk::logical_block_size(&File::open(gate.behind()?)?)?;
-            gate.prepare(
-                &blk::nbd::attach(&kernels, size + 2 * MARGIN, block).context("cannot attach an NBD device")?,
-                size,
-            )?;
+            let nbd = blk::nbd::attach(&kernels, size + 2 * MARGIN, block).context("cannot attach an NBD device")?;
+            gate.prepare(&nbd, size)?;
         }
         Ok(disks)
     }
@@ -95,8 +106,9 @@ impl Disks {
 
     /// Fails if a volume is no longer served.
     pub fn check(&mut self) -> io::Result<()> {
-        let Some(ended) = self.servers.iter().position(|(_, thread)| thread.is_finished()) else { return Ok(()) };
-        Err(self.servers.remove(ended).1.join().unwrap_or_else(|_| io::ErrorKind::Other.into()))
+        let Some(ended) = self.servers.iter().position(|server| server.thread.is_finished()) else { return Ok(()) };
+        let server = self.servers.remove(ended);
+        Err(server.thread.join().unwrap_or_else(|_| io::ErrorKind::Other.into()))
     }
 
     /// Makes the writes of the epoch that has ended durable.
@@ -109,9 +121,10 @@ impl Disks {
 
 impl Drop for Disks {
     fn drop(&mut self) {
-        for (socket, thread) in self.servers.drain(..) {
+        for ServerThread { socket, thread } in self.servers.drain(..) {
             // Either call fails only if the server has ended already.
-            let _ = (socket.shutdown(Shutdown::Both), thread.join());
+            let _ = socket.shutdown(Shutdown::Both);
+            let _ = thread.join();
         }
     }
 }

@@ -17,6 +17,10 @@ const WRITE: u64 = 1;
 const FLUSH: u64 = 3;
 const TRIM: u64 = 4;
 
+fn big_endian(bytes: &[u8]) -> u64 {
+    bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
+}
+
 pub struct Server<'a, V> {
     pub index: u8,
     pub volume: &'a V,
@@ -34,10 +38,11 @@ impl<V: Volume> Server<'_, V> {
         if !is_wanted() {
             return Err(io::Error::other("the guest has ended"));
         }
-        let number = |from, to| request[from..to].iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
-        let (command, bytes) = (number(6, 8), number(24, 28));
+
+        let command = big_endian(&request[6..8]);
+        let bytes = big_endian(&request[24..28]);
         let length = usize::try_from(bytes).map_err(io::Error::other)?;
-        let offset = number(16, 24).checked_sub(MARGIN).filter(|offset| offset + bytes <= self.size);
+        let offset = big_endian(&request[16..24]).checked_sub(MARGIN).filter(|offset| offset + bytes <= self.size);
         let mut reply = [&REPLY.to_be_bytes(), &[0; 4], &request[8..16]].concat();
         match (command, offset) {
             (READ, None) => reply.resize(reply.len() + length, 0),
@@ -59,7 +64,9 @@ impl<V: Volume> Server<'_, V> {
         // The buffer comes first, because sectors move from there to the volume meanwhile.
         let newer = locked(self.buffer).newer((self.index, offset), length);
         let mut data = self.volume.read(offset, length as u64)?;
-        newer.iter().for_each(|(at, sector)| data[*at..][..sector.len()].copy_from_slice(sector));
+        for (at, sector) in newer {
+            data[at..][..sector.len()].copy_from_slice(&sector);
+        }
         Ok(data)
     }
 

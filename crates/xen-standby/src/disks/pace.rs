@@ -6,20 +6,21 @@ use std::time::{Duration, Instant};
 use super::buffer::MAX_JOURNAL;
 
 /// Requests are answered at once until the volumes would need this long for them.
-const AHEAD: Duration = Duration::from_millis(100);
+const MAX_BACKLOG_TIME: Duration = Duration::from_millis(100);
 /// The longest delay for a slow volume. A disk that was away must not slow the next epoch down.
-const SLOWEST: Duration = Duration::from_millis(20);
+const MAX_REQUEST_DELAY: Duration = Duration::from_millis(20);
 /// The number of bytes at the start of an epoch to which the rate limit does not apply.
 const BURST: usize = MAX_JOURNAL / 8;
 /// The rest of the journal lasts for an epoch and this time, because it can take several checkpoints to end an epoch. A
-/// longer time would keep a task in a large fsync beyond the feed's patience.
-const LASTS: Duration = Duration::from_secs(4);
+/// longer time would keep a task in a large fsync beyond the feed's timeout.
+const JOURNAL_TIME_MARGIN: Duration = Duration::from_secs(4);
 
 #[derive(Debug)]
 pub struct Pace {
     /// How long the volumes take for a request.
     request: Duration,
-    lasts: Duration,
+    /// The shortest time in which a guest may fill its journal.
+    fill_time: Duration,
     /// When the bytes of all disks so far have taken their time.
     due: Instant,
     /// The guest can send nothing new, and its checkpoint waits for the answers.
@@ -28,7 +29,12 @@ pub struct Pace {
 
 impl Pace {
     pub fn new(epoch: Duration) -> Self {
-        Self { request: SLOWEST, lasts: epoch + LASTS, due: Instant::now(), is_suspended: false }
+        Self {
+            request: MAX_REQUEST_DELAY,
+            fill_time: epoch + JOURNAL_TIME_MARGIN,
+            due: Instant::now(),
+            is_suspended: false,
+        }
     }
 
     /// The delay for a request of `bytes`. `requests` and `length` are the epoch's totals, including this request.
@@ -37,13 +43,15 @@ impl Pace {
             return Duration::ZERO;
         }
         let share = bytes.min(length.saturating_sub(BURST)) as f64 / (MAX_JOURNAL - BURST) as f64;
-        self.due = self.due.max(now) + self.lasts.mul_f64(share);
-        (self.due - now).max(if self.request * requests > AHEAD { self.request } else { Duration::ZERO })
+        self.due = self.due.max(now) + self.fill_time.mul_f64(share);
+        let for_bytes = self.due - now;
+        let for_requests = if self.request * requests > MAX_BACKLOG_TIME { self.request } else { Duration::ZERO };
+        for_bytes.max(for_requests)
     }
 
     /// Measures the time per request from the last epoch that was written to the volumes.
     pub fn learn(&mut self, took: Duration, requests: u32) {
-        self.request = took.checked_div(requests).unwrap_or(self.request).min(SLOWEST);
+        self.request = took.checked_div(requests).unwrap_or(self.request).min(MAX_REQUEST_DELAY);
     }
 }
 
@@ -71,6 +79,6 @@ mod tests {
 
     #[test]
     fn a_slow_disk_slows_the_guest_but_not_its_checkpoint() {
-        assert_eq!([false, true].map(|is_suspended| fills(1, SLOWEST, is_suspended)), [507 * 20, 0]);
+        assert_eq!([false, true].map(|is_suspended| fills(1, MAX_REQUEST_DELAY, is_suspended)), [507 * 20, 0]);
     }
 }

@@ -14,7 +14,7 @@ use super::record::quorate_client;
 use super::remus::{Part, Remus};
 
 /// A shorter pause is like that of any checkpoint, and is not booked.
-const OUTAGE: Duration = Duration::from_secs(1);
+const MIN_BOOKED_PAUSE: Duration = Duration::from_secs(1);
 
 pub fn send(
     name: &str,
@@ -32,20 +32,24 @@ pub fn send(
     if copied.is_err() && pacer.deadline().is_some_and(|deadline| deadline <= Instant::now()) {
         copied = Err(anyhow::Error::msg(pacer.overdue()));
     }
+
     pacer.end_pause();
-    if let Some(pause) = pacer.pause().filter(|pause| pause.length >= OUTAGE) {
+    if let Some(pause) = pacer.pause().filter(|pause| pause.length >= MIN_BOOKED_PAUSE) {
         log(format_args!("{name}: stood still for {:.2} s for a new twin", pause.length.as_secs_f64()));
         let name = name.to_owned();
         // The guest would wait for the cluster's answer, in this suspension or in its next one.
         thread::Builder::new().name("pause".into()).spawn(move || {
-            if let Err(error) =
-                quorate_client().context("the cluster has no majority").and_then(|mut it| pause.book(&mut it, &name))
-            {
+            let client = quorate_client().context("the cluster has no majority");
+            let booked = client.and_then(|mut client| pause.book(&mut client, &name));
+            if let Err(error) = booked {
                 log(format_args!("{name}: this pause is not counted in its availability: {error:#}"));
             }
         })?;
     }
-    copied.and_then(|()| confirm(link, limit)).map(|()| remus)
+
+    copied?;
+    confirm(link, limit)?;
+    Ok(remus)
 }
 
 fn confirm(link: &mut Link, limit: Duration) -> anyhow::Result<()> {

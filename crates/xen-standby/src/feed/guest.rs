@@ -22,10 +22,10 @@ use xen_host::{monitor, standby};
 use super::remus::Remus;
 use crate::packets;
 
-/// How long xl may wait for a guest that does not suspend: a minute for its answer, and another one for the deed.
-const XL_ENDS: Duration = Duration::from_secs(130);
-/// The end of a process of another parent is no event.
-const LOOK: Duration = Duration::from_millis(100);
+/// How long xl may wait for a guest that does not suspend: a minute for its answer, and a minute for the suspension.
+const XL_EXIT_TIMEOUT: Duration = Duration::from_secs(130);
+/// xl may be the child of a killed daemon, so its end sends no event.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The text of the domain's mark, from which the next daemon ends the feed of a killed one.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -44,6 +44,7 @@ impl Guest {
         standby::check(&domain)?;
         let volumes = standby::disks(&domain)?.into_iter().map(|path| mirrored(&control, path));
         let volumes = volumes.collect::<anyhow::Result<Vec<_>>>()?;
+
         let rows = Identity::of(run, name)?.among(&Xl::from_env().list()?);
         let [row] = &rows[..] else { bail!("the guest does not run") };
         ensure!(
@@ -52,10 +53,11 @@ impl Guest {
             row.name,
             row.state
         );
+
         let disks = Frontend::all(row.id)?;
         ensure!(disks.len() == volumes.len(), "the guest has not connected its disks yet");
         ensure!(
-            packets::cards(row.id)?.len() == domain.vifs().len(),
+            packets::nics(row.id)?.len() == domain.vifs().len(),
             "the guest's NICs differ from those in its domain file"
         );
         Ok((Self { id: row.id, memory: row.memory, volumes }, disks))
@@ -77,7 +79,7 @@ impl Guest {
     }
 
     fn stays_suspended(&self, name: &str) -> anyhow::Result<bool> {
-        let polling = Polling::new(XL_ENDS, LOOK);
+        let polling = Polling::new(XL_EXIT_TIMEOUT, POLL_INTERVAL);
         loop {
             let has_ended = !monitor::is_being_copied(name, self.id);
             let rows = Xl::from_env().list_as_it_is()?;

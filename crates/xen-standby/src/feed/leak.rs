@@ -8,11 +8,11 @@ use std::fs::File;
 use xen_host::monitor;
 
 /// The size of the log at which it is emptied, in bytes.
-const LOG: u64 = 1 << 20;
+const MAX_LOG_BYTES: u64 = 1 << 20;
 /// The size of xl at which its twin is renewed, in MiB.
-const LIMIT: u64 = 32;
+const RENEWAL_MIB: u64 = 32;
 /// Without a majority a renewal stops the guest's output, so it is put off until xl has this size.
-const HARD_LIMIT: u64 = 128;
+const FORCED_RENEWAL_MIB: u64 = 128;
 
 #[derive(Debug, thiserror::Error)]
 #[error("xl remus has grown to {0} MiB")]
@@ -23,14 +23,20 @@ pub fn check(status: &str, has_majority: impl FnOnce() -> bool) -> Result<(), Le
     let sizes = status.lines().filter_map(|line| line.strip_prefix("RssAnon:").or(line.strip_prefix("VmSwap:")));
     let kib: u64 = sizes.filter_map(|size| size.trim_end_matches("kB").trim().parse::<u64>().ok()).sum();
     let mib = kib >> 10;
-    if mib >= HARD_LIMIT || mib >= LIMIT && has_majority() { Err(Leaked(mib)) } else { Ok(()) }
+    if mib < RENEWAL_MIB {
+        return Ok(());
+    }
+    if mib >= FORCED_RENEWAL_MIB || has_majority() { Err(Leaked(mib)) } else { Ok(()) }
 }
 
 /// Empties the log of xl's monitor if it is long. That gets three lines for each checkpoint, and nothing rotates it.
 pub fn cut_log(name: &str) {
-    let file = monitor::log_of(name).ok().flatten().and_then(|path| File::options().write(true).open(path).ok());
-    // A long log is no reason to go without a twin.
-    let _ = file.filter(|file| file.metadata().is_ok_and(|it| it.len() > LOG)).map(|file| file.set_len(0));
+    // Errors are ignored, because a long log is no reason to go without a twin.
+    let Ok(Some(path)) = monitor::log_of(name) else { return };
+    let Ok(file) = File::options().write(true).open(path) else { return };
+    if file.metadata().is_ok_and(|it| it.len() > MAX_LOG_BYTES) {
+        let _ = file.set_len(0);
+    }
 }
 
 #[cfg(test)]

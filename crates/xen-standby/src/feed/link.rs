@@ -11,12 +11,13 @@ use xen_wire::{Outlet, PIECE};
 use crate::message::{Kind, PURPOSE, Start};
 
 /// How long the twin may be silent while it is being built. The guest's output is not held then.
-const BUILDING: Duration = Duration::from_secs(60);
+const BUILD_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long output may wait for a silent twin or guest. A silent disk has as long, see aoe.conf.
-pub const PATIENCE: Duration = Duration::from_secs(8);
-/// The bytes of the first copy between two receipts, and the most receipts that may be outstanding. TCP alone would
-/// queue gigabytes of packed zeros, which the twin would work through while the guest is suspended.
-const WINDOW: (usize, usize) = (2 * PIECE, 4);
+pub const HOLD_TIMEOUT: Duration = Duration::from_secs(8);
+/// The bytes of the first copy between two receipts. TCP alone would queue gigabytes of packed zeros, which the twin would
+/// work through while the guest is suspended.
+const RECEIPT_BYTES: usize = 2 * PIECE;
+const MAX_AWAITED_RECEIPTS: usize = 4;
 
 /// Lets the daemon end a feed, even while that waits for its twin.
 #[derive(Debug, Default)]
@@ -36,9 +37,13 @@ impl CallOff {
     }
 
     fn replace(&self, stream: Option<TcpStream>) {
-        let former = std::mem::replace(&mut *self.stream.lock().unwrap_or_else(PoisonError::into_inner), stream);
-        // This fails if it is closed already.
-        let _ = former.map(|stream| stream.shutdown(Shutdown::Both));
+        let mut current = self.stream.lock().unwrap_or_else(PoisonError::into_inner);
+        let former = std::mem::replace(&mut *current, stream);
+        drop(current);
+        if let Some(former) = former {
+            // This fails if it is closed already.
+            let _ = former.shutdown(Shutdown::Both);
+        }
     }
 
     pub fn check(&self) -> anyhow::Result<()> {
@@ -51,24 +56,32 @@ pub struct Link {
     outlet: Outlet,
     answers: Receiver,
     piece: Vec<u8>,
-    /// The bytes since the last request for a receipt, and the receipts that have not come yet.
-    unconfirmed: (usize, usize),
+    /// The bytes that were sent since the last request for a receipt.
+    bytes_since_request: usize,
+    /// The receipts that have not come yet.
+    awaited_answers: usize,
 }
 
 impl Link {
     pub fn open(address: SocketAddr, start: &Start, call_off: &CallOff) -> anyhow::Result<Self> {
         let key = Key::load(&cluster_conf::file::key(&cluster_conf::file::path())?)?;
-        let stream =
-            TcpStream::connect_timeout(&address, PATIENCE).context("xen-standby on the twin's host does not answer")?;
+        let stream = TcpStream::connect_timeout(&address, HOLD_TIMEOUT)
+            .context("xen-standby on the twin's host does not answer")?;
         call_off.replace(Some(stream.try_clone()?));
         call_off.check()?;
         stream.set_nodelay(true)?;
-        nines_sys::tcp::end_after_silence(&stream, crate::DEAD_AFTER)?;
+        nines_sys::tcp::end_after_silence(&stream, crate::SILENCE_TIMEOUT_SECONDS)?;
         xen_wire::give_way(&stream);
-        limit(&stream, BUILDING)?;
+        set_timeouts(&stream, BUILD_TIMEOUT)?;
+
         let Session { sender, receiver, .. } = Session::connect(stream, &key, PURPOSE, &[])?;
-        let mut link =
-            Self { outlet: Outlet::new(sender), answers: receiver, piece: xen_wire::new_buffer(), unconfirmed: (0, 0) };
+        let mut link = Self {
+            outlet: Outlet::new(sender),
+            answers: receiver,
+            piece: xen_wire::new_buffer(),
+            bytes_since_request: 0,
+            awaited_answers: 0,
+        };
         link.outlet.send(&serde_json::to_vec(start)?)?;
         link.await_answer()?;
         link.outlet.start_packing()?;
@@ -77,40 +90,42 @@ impl Link {
 
     /// Sends a piece of the first copy, as fast as the twin takes it. No wait lasts beyond the `deadline`.
     pub fn send_first(&mut self, piece: &[u8], deadline: Option<Instant>) -> anyhow::Result<()> {
-        self.wait_until(deadline)?;
+        self.limit_waits_to(deadline)?;
         self.send_memory(piece)?;
-        self.unconfirmed.0 += piece.len();
-        if self.unconfirmed.0 >= WINDOW.0 {
+        self.bytes_since_request += piece.len();
+        if self.bytes_since_request >= RECEIPT_BYTES {
             self.outlet.send(&[Kind::Receipt as u8]).map_err(explain)?;
-            self.unconfirmed = (0, self.unconfirmed.1 + 1);
+            self.bytes_since_request = 0;
+            self.awaited_answers += 1;
         }
-        self.await_answers(WINDOW.1, deadline)
+        self.await_answers(MAX_AWAITED_RECEIPTS, deadline)
     }
 
     /// Waits until the twin has all of the first copy.
     pub fn end_first(&mut self, deadline: Instant) -> anyhow::Result<()> {
         // From now on the guest waits for this stream.
         xen_wire::end_giving_way(self.answers.stream());
-        self.wait_until(Some(deadline))?;
+        self.limit_waits_to(Some(deadline))?;
         self.outlet.send(&[Kind::Copied as u8]).map_err(explain)?;
-        self.unconfirmed.1 += 1;
+        self.awaited_answers += 1;
         self.await_answers(0, Some(deadline))?;
-        Ok(limit(self.answers.stream(), PATIENCE)?)
+        Ok(set_timeouts(self.answers.stream(), HOLD_TIMEOUT)?)
     }
 
-    fn await_answers(&mut self, but: usize, deadline: Option<Instant>) -> anyhow::Result<()> {
-        while self.unconfirmed.1 > but {
-            self.wait_until(deadline)?;
+    /// Reads answers until at most `allowed` are outstanding.
+    fn await_answers(&mut self, allowed: usize, deadline: Option<Instant>) -> anyhow::Result<()> {
+        while self.awaited_answers > allowed {
+            self.limit_waits_to(deadline)?;
             self.await_answer()?;
-            self.unconfirmed.1 -= 1;
+            self.awaited_answers -= 1;
         }
         Ok(())
     }
 
-    fn wait_until(&self, deadline: Option<Instant>) -> anyhow::Result<()> {
+    fn limit_waits_to(&self, deadline: Option<Instant>) -> anyhow::Result<()> {
         let Some(left) = deadline.map(|it| it.saturating_duration_since(Instant::now())) else { return Ok(()) };
         ensure!(!left.is_zero(), "its twin answers too late");
-        Ok(limit(self.answers.stream(), left.min(BUILDING))?)
+        Ok(set_timeouts(self.answers.stream(), left.min(BUILD_TIMEOUT))?)
     }
 
     /// Always compresses, because checkpoints never end and share their network with AoE.
@@ -123,7 +138,10 @@ impl Link {
     }
 
     pub fn send(&mut self, kind: Kind, bytes: &[u8]) -> anyhow::Result<()> {
-        bytes.chunks(PIECE).try_for_each(|piece| self.outlet.send(&[&[kind as u8], piece].concat())).map_err(explain)
+        for piece in bytes.chunks(PIECE) {
+            self.outlet.send(&[&[kind as u8], piece].concat()).map_err(explain)?;
+        }
+        Ok(())
     }
 
     /// Ends a checkpoint, and waits until the twin has it.
@@ -148,7 +166,7 @@ fn explain(error: std::io::Error) -> anyhow::Error {
     }
 }
 
-fn limit(stream: &TcpStream, time: Duration) -> std::io::Result<()> {
+fn set_timeouts(stream: &TcpStream, time: Duration) -> std::io::Result<()> {
     stream.set_read_timeout(Some(time))?;
     stream.set_write_timeout(Some(time))
 }

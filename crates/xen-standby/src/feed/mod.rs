@@ -25,25 +25,25 @@ use xen_host::program::Program;
 use xen_host::xl::Xl;
 use xen_host::{processor, standby, xl};
 
-use crate::budget::{KEPT, Share};
+use crate::budget::{KEPT_CHECKPOINT_BYTES, Share};
 use crate::disks::{self, Disks};
 use crate::message::{Kind, MAX_CHECKPOINT, Start};
 use crate::packets::{self, Plug};
 use guest::Guest;
-use link::{CallOff, Link, PATIENCE};
+use link::{CallOff, HOLD_TIMEOUT, Link};
 use machine::Step;
 use record::Record;
 use remus::{Part, READ_AHEAD, Remus};
 use rings::Rings;
 
 /// Time between two tries of a step.
-const AGAIN: Duration = Duration::from_millis(250);
-/// Time between two looks at the disks while no checkpoint comes.
-const LOOK: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// How often the disks are checked while no checkpoint comes.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of long pauses in a row that ends a twin. A single one may be the failure of a disk.
-const LATE: u32 = 3;
+const MAX_LATE_CHECKPOINTS: u32 = 3;
 /// vg-tool waits up to a minute for a group's lock.
-const VG_TOOL: Duration = Duration::from_secs(120);
+const VG_TOOL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What a new twin is made from.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ pub struct Order {
 #[derive(Debug)]
 pub struct Failure {
     pub error: anyhow::Error,
-    /// How long the twin has lasted after its first copy. The most, if it has lasted until a renewal.
+    /// How long the twin has lasted after its first copy. `Duration::MAX` if it has lasted until a renewal.
     pub lasted: Duration,
 }
 
@@ -88,8 +88,9 @@ struct Running<'a> {
     order: &'a Order,
     memory: Vec<u8>,
     state: Vec<u8>,
-    /// When the epoch before the running one began, and when the running one did.
-    began: [Instant; 2],
+    previous_epoch_began: Instant,
+    epoch_began: Instant,
+    /// When the first copy was complete.
     copied: Instant,
     max_pause: Duration,
     /// For how many checkpoints in a row the guest has waited longer than that.
@@ -102,7 +103,8 @@ impl Feed {
     pub fn run(&self, order: Option<&Order>) -> Option<Failure> {
         let (mut revision, mut failure, mut was_renewed) = (0, None, false);
         while let Some(next) = self.keep_twin(order, revision, &mut failure) {
-            (revision, was_renewed) = (next, true);
+            revision = next;
+            was_renewed = true;
         }
         if let Err(error) = self.run.unmark(&self.name, Mark::Standby) {
             log(format_args!("{}: {error:#}", self.name));
@@ -115,26 +117,38 @@ impl Feed {
     fn keep_twin(&self, order: Option<&Order>, revision: u64, failure: &mut Option<Failure>) -> Option<u64> {
         let Self { run, name, guest, call_off } = self;
         let mut step = if order.is_some() { Step::FIRST } else { Step::AFTER_KILL };
-        let (mut running, mut said) = (None, String::new());
-        let (mut renew_on, mut renewal) = (None, None);
+        let mut running = None;
+        let mut logged = String::new();
+        let mut renew_on = None;
+        let mut renewal = None;
         while step != Step::Done {
             let result = match (step, &mut running) {
                 (Step::GiveUp, _) => {
                     call_off.close();
                     running = None;
-                    record::revoke(name, renew_on)
-                        .map(|it| renewal = it)
-                        .context("cannot abandon the twin, so the guest's output is still held back")
+                    match record::revoke(name, renew_on) {
+                        Ok(revision) => {
+                            renewal = revision;
+                            Ok(())
+                        }
+                        Err(error) => {
+                            Err(error.context("cannot abandon the twin, so the guest's output is still held back"))
+                        }
+                    }
                 }
                 (Step::ReleaseAllWrites, _) => disks::release_all(run, name, &guest.volumes),
                 (Step::ReleaseAllPackets, _) => packets::release_all(guest.id),
                 (Step::Resume, _) => guest.resume(run, name),
-                (_, None) => order
-                    .context("no host is chosen for its twin")
-                    .and_then(|it| self.copy(it, revision))
-                    .map(|it| running = Some(it)),
+                (_, None) => match self.copy(order, revision) {
+                    Ok(copied) => {
+                        running = Some(copied);
+                        Ok(())
+                    }
+                    Err(error) => Err(error),
+                },
                 (_, Some(running)) => self.keep_up(step, running),
             };
+
             let next = step.next(result.is_ok());
             match result {
                 Ok(()) => {}
@@ -146,13 +160,15 @@ impl Feed {
                     let called_off = call_off.check().err();
                     log(format_args!("{name}: has no twin: {:#}", called_off.as_ref().unwrap_or(&error)));
                     let lasted = running.as_ref().map_or(Duration::ZERO, |it| it.copied.elapsed());
-                    *failure = called_off.is_none().then_some(Failure { error, lasted });
+                    *failure = if called_off.is_some() { None } else { Some(Failure { error, lasted }) };
                 }
                 Err(error) => {
-                    if std::mem::replace(&mut said, format!("{error:#}")) != said {
-                        log(format_args!("{name}: {said}"));
+                    let text = format!("{error:#}");
+                    if text != logged {
+                        log(format_args!("{name}: {text}"));
+                        logged = text;
                     }
-                    thread::sleep(AGAIN);
+                    thread::sleep(RETRY_DELAY);
                 }
             }
             step = next;
@@ -160,7 +176,9 @@ impl Feed {
         renewal
     }
 
-    fn copy<'a>(&self, order: &'a Order, revision: u64) -> anyhow::Result<Running<'a>> {
+    /// Makes the twin, prepares to hold the guest's output, and sends all memory once.
+    fn copy<'a>(&self, order: Option<&'a Order>, revision: u64) -> anyhow::Result<Running<'a>> {
+        let order = order.context("no host is chosen for its twin")?;
         let Self { run, name, guest, call_off } = self;
         leak::cut_log(name);
         let domain = run.require(name)?;
@@ -174,19 +192,23 @@ impl Feed {
             epoch: order.epoch,
         };
         let mut link = Link::open(order.address, &start, call_off).with_context(|| NotTaken(order.to.clone()))?;
+
         let rings = Rings::of(&guest.row()?, &order.frontends)?;
-        Program::named("modprobe").run(&["nbd"], VG_TOOL, None)?;
+        Program::named("modprobe").run(&["nbd"], VG_TOOL_TIMEOUT, None)?;
         let paths = standby::disks(&domain)?.into_iter().map(xl::utf8).collect::<anyhow::Result<Vec<_>>>()?;
         let vg_tool = Program::from_env("VG_TOOL", "vg-tool").with_flag(replica::gate::FOR_STANDBY);
-        vg_tool.run(&[&["lvchange", "--gate"], &paths[..]].concat(), VG_TOOL, None)?;
+        vg_tool.run(&[&["lvchange", "--gate"], &paths[..]].concat(), VG_TOOL_TIMEOUT, None)?;
         let epoch = Duration::from_millis(order.epoch.into());
         let disks = Disks::make(run, name, &guest.volumes, &order.frontends[0].back_end(guest.id), epoch)?;
         let plug = Plug::make(guest.id)?;
+
         let max_pause = record::max_pause(name)?;
         let throttle = Throttle::new(Xl::from_env(), run.clone(), name.clone(), &guest.row()?)?;
         let remus = Remus::start(run, name, guest.id, order.epoch)?;
         let remus = first_copy::send(name, remus, &mut link, throttle, max_pause)?;
-        let (record, (memory, state)) = (Record::new(&order.to, &start.id, revision), Default::default());
+
+        let record = Record::new(&order.to, &start.id, revision);
+        let now = Instant::now();
         Ok(Running {
             remus,
             link,
@@ -195,10 +217,11 @@ impl Feed {
             record,
             rings,
             order,
-            memory,
-            state,
-            began: [Instant::now(); 2],
-            copied: Instant::now(),
+            memory: Vec::new(),
+            state: Vec::new(),
+            previous_epoch_began: now,
+            epoch_began: now,
+            copied: now,
             max_pause,
             late: 0,
         })
@@ -206,7 +229,10 @@ impl Feed {
 
     fn keep_up(&self, step: Step, running: &mut Running<'_>) -> anyhow::Result<()> {
         match step {
-            Step::Hold => running.plug.hold().and_then(|()| Ok(running.disks.hold()?)),
+            Step::Hold => {
+                running.plug.hold()?;
+                Ok(running.disks.hold()?)
+            }
             Step::Checkpoint => self.checkpoint(running),
             Step::Commit => {
                 let epoch = running.disks.buffer().ended();
@@ -217,7 +243,7 @@ impl Feed {
             }
             Step::ReleaseWrites => Ok(running.disks.release_epoch()?),
             Step::ReleasePackets => Ok(running.plug.release_epoch()?),
-            _ => running.record.write(&self.name, running.began[0].elapsed()),
+            _ => running.record.write(&self.name, running.previous_epoch_began.elapsed()),
         }
     }
 
@@ -225,19 +251,21 @@ impl Feed {
     fn checkpoint(&self, running: &mut Running<'_>) -> anyhow::Result<()> {
         let Running { remus, disks, plug, rings, memory, state, order, .. } = running;
         let epoch = Duration::from_millis(order.epoch.into());
-        let mut until = Instant::now() + PATIENCE + epoch;
+        let mut until = Instant::now() + HOLD_TIMEOUT + epoch;
         // xl has let the guest run for one epoch since the last checkpoint, however long its commit has taken.
-        let stood = running.began[1].elapsed().saturating_sub(epoch);
+        let stood = running.epoch_began.elapsed().saturating_sub(epoch);
         running.late = if stood > running.max_pause { running.late + 1 } else { 0 };
         ensure!(
-            running.late < LATE,
+            running.late < MAX_LATE_CHECKPOINTS,
             "the guest changes so much memory that each checkpoint takes longer than --max-pause"
         );
+
         // If xl has ended, its pipe shows that.
         let status = fs::read_to_string(format!("/proc/{}/status", remus.pid)).unwrap_or_default();
         leak::check(&status, || record::quorate_client().is_some())?;
+
         memory.clear();
-        memory.shrink_to(KEPT);
+        memory.shrink_to(KEPT_CHECKPOINT_BYTES);
         let mut tried = 0;
         loop {
             self.call_off.check()?;
@@ -245,23 +273,30 @@ impl Feed {
             ensure!(
                 !remus.is_overdue(until, tried)?,
                 "the guest's I/O has not come to rest for {} s; does it use NFS, CIFS, iSCSI or FUSE?",
-                PATIENCE.as_secs()
+                HOLD_TIMEOUT.as_secs()
             );
             rings.count();
-            if !remus.writes_within(LOOK)? {
+            if !remus.writes_within(POLL_INTERVAL)? {
                 continue;
             }
+
             tried += 1;
-            // The rings may cost an epoch several checkpoints, which take longer than the patience if epochs are long.
-            until = until.max(Instant::now() + 2 * epoch * u32::from(tried < TRIES));
-            disks.buffer().pace.is_suspended = remus.is_narrow;
-            let ends_epoch = remus.is_narrow && rings.can_resume(tried)?;
-            disks.buffer().pace.is_suspended = false;
+            // The rings may cost an epoch several checkpoints, which take longer than the timeout if epochs are long.
+            let extension = if tried < TRIES { 2 * epoch } else { Duration::ZERO };
+            until = until.max(Instant::now() + extension);
+            let mut ends_epoch = false;
+            if remus.is_narrow {
+                disks.buffer().pace.is_suspended = true;
+                ends_epoch = rings.can_resume(tried)?;
+                disks.buffer().pace.is_suspended = false;
+            }
             if ends_epoch {
                 plug.end_epoch()?;
                 disks.buffer().end_epoch()?;
-                running.began = [running.began[1], Instant::now()];
+                running.previous_epoch_began = running.epoch_began;
+                running.epoch_began = Instant::now();
             }
+
             let before = memory.len();
             state.clear();
             remus.checkpoint(|part| {

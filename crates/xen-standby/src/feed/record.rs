@@ -9,10 +9,10 @@ use nines_proto::records::domain_lock::held;
 use nines_proto::records::{Enrolment, Twin, keys};
 
 /// How often the lag is published. Each time is an entry in the cluster's log.
-const EVERY: Duration = Duration::from_secs(60);
-const ANSWER: Duration = Duration::from_secs(5);
+const PUBLISH_INTERVAL: Duration = Duration::from_secs(60);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The limit for a domain without `--max-pause`. Nobody waits for a twin, so a guest is better off without one.
-const MAX_PAUSE: Duration = Duration::from_secs(5);
+const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub struct Record {
@@ -37,10 +37,13 @@ impl Record {
         // A guest needs no majority as long as its twin answers.
         let Some(mut client) = quorate_client() else { return Ok(()) };
         let revision = put(&mut client, name, &self.twin, Some(self.revision))?;
-        if !std::mem::replace(&mut self.is_written, true) {
+        if !self.is_written {
             log(format_args!("{name}: has a twin on {}", self.twin.host));
         }
-        (self.revision, self.due, self.twin.lag_ms) = (revision, Instant::now() + EVERY, 0);
+        self.is_written = true;
+        self.revision = revision;
+        self.due = Instant::now() + PUBLISH_INTERVAL;
+        self.twin.lag_ms = 0;
         Ok(())
     }
 }
@@ -49,19 +52,20 @@ impl Record {
 pub fn max_pause(name: &str) -> anyhow::Result<Duration> {
     let (_, entry) = Client::connect(None)?.get(&keys::domain(name), true)?;
     let enrolment = entry.map(|entry| serde_json::from_str::<Enrolment>(&entry.value)).transpose()?;
-    Ok(enrolment.and_then(|it| it.max_pause_ms).map_or(MAX_PAUSE, Duration::from_millis))
+    Ok(enrolment.and_then(|it| it.max_pause_ms).map_or(DEFAULT_MAX_PAUSE, Duration::from_millis))
 }
 
 /// A connection to the cluster, if that has a majority.
 pub fn quorate_client() -> Option<Client> {
     let mut client = Client::connect(None).ok()?;
-    client.status().ok()?.quorate.then_some(client)
+    let status = client.status().ok()?;
+    status.quorate.then_some(client)
 }
 
 fn put(client: &mut Client, name: &str, twin: &Twin, if_revision: Option<u64>) -> anyhow::Result<u64> {
     let (key, value) = (keys::twin(name), serde_json::to_string(twin)?);
     let put = Request::Put { key, value, if_revision, owner: KeyOwner::default() };
-    let Value::Revision { revision } = client.call(put, Some(ANSWER))? else {
+    let Value::Revision { revision } = client.call(put, Some(REPLY_TIMEOUT))? else {
         bail!("cannot write the twin's record to the cluster")
     };
     Ok(revision)
@@ -72,13 +76,7 @@ fn put(client: &mut Client, name: &str, twin: &Twin, if_revision: Option<u64>) -
 /// For a renewal on a host, a record without an id takes its place, so that nobody gets an alert. Returns its revision.
 pub fn revoke(name: &str, renew_on: Option<&str>) -> anyhow::Result<Option<u64>> {
     let mut client = Client::connect(None)?;
-    let check_lock = |client: &mut Client| {
-        let (node, locks) = (client.status()?.node, client.locks()?);
-        let is_ours = locks.iter().filter_map(held).any(|(domain, holder)| domain == name && holder.node == node);
-        ensure!(is_ours, "this host has lost the domain's lock; reboot this host");
-        Ok(())
-    };
-    check_lock(&mut client)?;
+    require_lock(&mut client, name)?;
     let revision = match renew_on {
         Some(host) => Some(put(&mut client, name, &Twin { host: host.into(), id: String::new(), lag_ms: 0 }, None)?),
         None => match client.delete(&keys::twin(name), None) {
@@ -87,5 +85,15 @@ pub fn revoke(name: &str, renew_on: Option<&str>) -> anyhow::Result<Option<u64>>
         },
     };
     // This host has now seen all that the cluster had decided before.
-    check_lock(&mut client).map(|()| revision)
+    require_lock(&mut client, name)?;
+    Ok(revision)
+}
+
+/// Fails unless this host has the domain's lock.
+fn require_lock(client: &mut Client, name: &str) -> anyhow::Result<()> {
+    let node = client.status()?.node;
+    let locks = client.locks()?;
+    let is_ours = locks.iter().filter_map(held).any(|(domain, holder)| domain == name && holder.node == node);
+    ensure!(is_ours, "this host has lost the domain's lock; reboot this host");
+    Ok(())
 }

@@ -23,20 +23,20 @@ use xen_host::transport::{Stream, Transport};
 use xen_host::xl::Xl;
 
 /// The size of xl's pipe between two checkpoints.
-const PIPE: u16 = 32 << 10;
+const NARROW_PIPE: u16 = 32 << 10;
 /// Its size within a checkpoint, for which the guest stands still. Each time it is full costs two switches of tasks.
-const WIDE: u32 = 4 << 20;
+const WIDE_PIPE: u32 = 4 << 20;
 /// Its size in the first copy, whose rounds are timed by what is read.
-const FIRST: u32 = 256 << 10;
+const FIRST_COPY_PIPE: u32 = 256 << 10;
 /// xl resumes the guest when it has written a checkpoint. So the guest stays suspended until a longer one is read.
-pub const READ_AHEAD: usize = 2 * PIPE as usize;
+pub const READ_AHEAD: usize = 2 * NARROW_PIPE as usize;
 /// How long xl may take to start, and to go on within a checkpoint.
-const SILENCE: Duration = Duration::from_secs(60);
+const XL_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub enum Part<'a> {
     /// Pages, and all that comes before the first of them.
     Memory(&'a [u8]),
-    /// The state of the processors. Only that of the last checkpoint is needed.
+    /// The state of the CPUs. Only that of the last checkpoint is needed.
     State(&'a [u8]),
 }
 
@@ -62,23 +62,29 @@ impl Remus {
         let words = ["remus", "-F", "-d", "-n", "-u", "-i", &epoch.to_string(), "-s", "", &id.to_string(), &rune];
         let mut command = Xl::from_env().program.command(&words);
         // xl tells of each checkpoint, and each orderly end is an error to it. So its messages stay out of the log.
-        let (mut file, (messages, stderr)) = (File::create(run.hidden(&format!("{name}.remus")))?, std::io::pipe()?);
+        let mut file = File::create(run.hidden(&format!("{name}.remus")))?;
+        let (messages, stderr) = std::io::pipe()?;
         command.stdin(Stdio::null()).stderr(stderr);
         let mut xl = Process::start(command, "xl")?;
         let pid = xl.group.leader.id();
+
         let mut fds = [transport.as_fd(), xl.group.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
-        let has_called = poll_until(&mut fds, Some(Instant::now() + SILENCE))? && fds[0].any() == Some(true);
+        let has_event = poll_until(&mut fds, Some(Instant::now() + XL_TIMEOUT))?;
+        let has_called = has_event && fds[0].any() == Some(true);
         thread::Builder::new().name("xl".into()).spawn(move || {
             let lines = BufReader::new(messages).lines().map_while(Result::ok);
-            lines.filter(|line| !line.contains("progress:")).for_each(|line| drop(writeln!(file, "{line}")));
+            for line in lines.filter(|line| !line.contains("progress:")) {
+                let _ = writeln!(file, "{line}");
+            }
             xl.wait()
         })?;
         ensure!(has_called, "xl remus does not start");
+
         let Stream { from_xl, mut to_xl, command } = transport.accept()?;
         to_xl.write_all(BANNER)?;
-        let mut pipe = BufReader::with_capacity(WIDE as usize, from_xl);
-        let (record, mut reader) =
-            (header(&mut pipe).context("cannot read the start of xl remus's stream")?, Reader::default());
+        let mut pipe = BufReader::with_capacity(WIDE_PIPE as usize, from_xl);
+        let record = header(&mut pipe).context("cannot read the start of xl remus's stream")?;
+        let mut reader = Reader::default();
         reader.advance(&mut &record[..])?;
         Ok(Self { pid, pipe, reader, record, has_pages: false, is_narrow: false, _command: (to_xl, command) })
     }
@@ -100,7 +106,7 @@ impl Remus {
 
     /// Reads up to the end of a checkpoint.
     pub fn checkpoint(&mut self, mut take: impl FnMut(Part<'_>) -> anyhow::Result<()>) -> anyhow::Result<()> {
-        self.resize(if self.has_pages { WIDE } else { FIRST });
+        self.resize(if self.has_pages { WIDE_PIPE } else { FIRST_COPY_PIPE });
         loop {
             match self.next_record(&mut take)? {
                 Record::CheckpointEnd => break,
@@ -117,7 +123,8 @@ impl Remus {
             self.record.clear();
         }
         self.record.clear();
-        self.is_narrow = self.resize(PIPE.into()) && self.pipe.buffer().len() <= PIPE.into();
+        let has_shrunk = self.resize(NARROW_PIPE.into());
+        self.is_narrow = has_shrunk && self.pipe.buffer().len() <= NARROW_PIPE.into();
         Ok(())
     }
 
@@ -143,7 +150,7 @@ impl Remus {
                         take(Part::Memory(&self.record))?;
                         self.record.clear();
                     }
-                    ensure!(self.writes_within(SILENCE)?, "xl remus makes no progress");
+                    ensure!(self.writes_within(XL_TIMEOUT)?, "xl remus makes no progress");
                     ensure!(!self.pipe.fill_buf()?.is_empty(), "xl remus has ended");
                 }
             }
@@ -184,7 +191,7 @@ mod tests {
             _command: (tempfile::tempfile().unwrap(), UnixStream::pair().unwrap().0),
         };
         let deadline = Instant::now();
-        assert!(!remus.is_overdue(deadline + SILENCE, 0).unwrap());
+        assert!(!remus.is_overdue(deadline + XL_TIMEOUT, 0).unwrap());
         assert!(remus.is_overdue(deadline, 0).unwrap());
 
         xl.write_all(b"pages").unwrap();

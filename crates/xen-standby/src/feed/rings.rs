@@ -12,9 +12,9 @@ use xen_host::blkfront::ring::Pending;
 use xen_host::row::Row;
 
 /// How long the back ends may take for what the guest has sent before its suspension.
-const ANSWERED: Duration = Duration::from_secs(1);
-/// An answer in a ring is no event.
-const LOOK: Duration = Duration::from_millis(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// An answer in a ring sends no event.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 pub struct Rings {
     row: Row,
@@ -30,18 +30,23 @@ impl Rings {
 
     /// The more often this is called, the more writes are known to have followed the last flush.
     pub fn count(&mut self) {
-        self.disks.iter_mut().for_each(|(disk, requests)| requests.look(&disk.back_end(self.row.id)));
+        for (disk, requests) in &mut self.disks {
+            requests.look(&disk.back_end(self.row.id));
+        }
     }
 
     /// The guest is suspended for checkpoint number `tried` of its epoch.
     pub fn can_resume(&mut self, tried: u32) -> anyhow::Result<bool> {
-        let (polling, mut can) = (Polling::new(ANSWERED, LOOK), true);
+        let polling = Polling::new(ANSWER_TIMEOUT, POLL_INTERVAL);
+        let mut can = true;
         for (disk, requests) in &mut self.disks {
             let (pending, slots) = loop {
-                match disk.pending(&self.gntdev, self.row.id)? {
-                    ring if !ring.0.contains(&Pending::Unanswered) => break ring,
-                    _ if polling.again() => {}
-                    _ => return Ok(false),
+                let (pending, slots) = disk.pending(&self.gntdev, self.row.id)?;
+                if !pending.contains(&Pending::Unanswered) {
+                    break (pending, slots);
+                }
+                if !polling.again() {
+                    return Ok(false);
                 }
             };
             requests.look(&disk.back_end(self.row.id));

@@ -16,7 +16,7 @@ use xen_host::blkfront::queues::Queues;
 use xen_host::domain::Domain;
 use xen_host::notes::{RunDir, remove};
 
-/// The guest waits for the script of its cards, which starts a process for each line of its debug log.
+/// The guest waits for the script of its NICs, which starts a process for each line of its debug log.
 const SKIPPER: &str = r#"case $0 in */block) exit 0 ;; esac
 logger() { [ "${2-}" = daemon.debug ] || command logger "$@"; }
 "#;
@@ -31,7 +31,7 @@ pub struct Hotplug {
 impl Hotplug {
     pub fn defer(run: &RunDir, domain: &Domain) -> anyhow::Result<Self> {
         let skipper = xen_host::standby::hotplug_file(run, &domain.name);
-        let commands = [SKIPPER, super::cards::shortcut(&domain.vifs())].concat();
+        let commands = [SKIPPER, super::nics::shortcut(&domain.vifs())].concat();
         fs::write(&skipper, commands).with_context(|| skipper.display().to_string())?;
         Ok(Self { skipper, disks: Vec::new() })
     }
@@ -43,7 +43,8 @@ impl Hotplug {
     /// Reads what xl has made for the domain with this `id`.
     pub fn find_disks(&mut self, id: u32, disks: &Queues) -> anyhow::Result<()> {
         let folders = disks.keys().map(|device| format!("/local/domain/0/backend/vbd/{id}/{device}"));
-        let paths = xenstore("read", &Vec::from_iter(folders.clone().map(|folder| folder + "/params")))?;
+        let keys: Vec<_> = folders.clone().map(|folder| folder + "/params").collect();
+        let paths = xenstore("read", &keys)?;
         self.disks = folders.zip(paths.lines().map(String::from)).collect();
         Ok(())
     }

@@ -28,12 +28,11 @@ pub enum Event {
     Commit,
     /// The connection to the feed has ended.
     Closed,
-    Look(View),
+    /// The feed is silent, and this is what the cluster says.
+    View(View),
     /// `xen-domctl` wants the twin's place. If `may_run`, it has the domain's lock and volumes, and has deleted the record
     /// that named this twin.
-    Asked {
-        may_run: bool,
-    },
+    Asked { may_run: bool },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,19 +64,20 @@ impl Machine {
                 Action::Confirm
             }
             Event::Asked { may_run: true } if self.has_checkpoint => Action::Run,
-            Event::Look(View { lock: Lock::Lost | Lock::Free, is_recorded: true })
+            Event::View(View { lock: Lock::Lost | Lock::Free, is_recorded: true })
                 if self.has_checkpoint && !self.is_built =>
             {
-                (self.is_built, self.needs_record) = (true, true);
+                self.is_built = true;
+                self.needs_record = true;
                 Action::Build
             }
-            Event::Look(View { lock: Lock::Starting, .. }) => Action::Wait,
-            Event::Look(View { lock: Lock::Source, is_recorded: false }) if !self.needs_record => Action::Wait,
-            Event::Closed | Event::Look(View { lock: Lock::Source | Lock::Lost | Lock::Free, is_recorded: true }) => {
+            Event::View(View { lock: Lock::Starting, .. }) => Action::Wait,
+            Event::View(View { lock: Lock::Source, is_recorded: false }) if !self.needs_record => Action::Wait,
+            Event::Closed | Event::View(View { lock: Lock::Source | Lock::Lost | Lock::Free, is_recorded: true }) => {
                 self.needs_record = true;
                 Action::Wait
             }
-            Event::Asked { .. } | Event::Look(_) => Action::Destroy,
+            Event::Asked { .. } | Event::View(_) => Action::Destroy,
         }
     }
 }

@@ -1,9 +1,9 @@
 //! A twin, on the other host. This file carries out what [`machine`] decides.
 
-mod cards;
 mod custody;
 mod hotplug;
 pub mod machine;
+mod nics;
 mod xl;
 
 use std::net::TcpStream;
@@ -29,7 +29,7 @@ use xen_host::{needs, processor};
 use xen_plan::Situation;
 use xen_wire::{Inlet, PIECE, Received};
 
-use crate::budget::{KEPT, Share};
+use crate::budget::{KEPT_CHECKPOINT_BYTES, Share};
 use crate::disks::buffer::MAX_JOURNAL;
 use crate::disks::journal;
 use crate::message::{self, Kind, MAX_CHECKPOINT, PURPOSE, RECEIPTS, Start};
@@ -38,12 +38,12 @@ use hotplug::Hotplug;
 use machine::{Action, Event, Lock, Machine, View};
 
 /// A feed that is silent for this long counts as gone.
-const SILENCE: Duration = Duration::from_secs(300);
+const FEED_TIMEOUT: Duration = Duration::from_secs(300);
 /// A lost host whose feed has spoken within an epoch and this time may only be restarting its cluster-join.
-const LATELY: Duration = Duration::from_secs(1);
-const HANDSHAKE: Duration = Duration::from_secs(10);
-/// Time between two looks for a call of xen-domctl, while the feed is silent.
-const LOOK: Duration = Duration::from_millis(50);
+const SILENCE_MARGIN: Duration = Duration::from_secs(1);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a call of xen-domctl and the cluster's state are checked while the feed is silent.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What the daemon has last read of the cluster.
 pub type Known = Arc<Mutex<Reading>>;
@@ -74,9 +74,9 @@ struct Twin<'a> {
     xl: xl::Receiver,
     hotplug: Hotplug,
     listener: UnixListener,
-    /// Lasts until all memory has come once.
+    /// The host's memory for the twin. It is reserved until all of the guest's memory has come once.
     reservation: Option<Reservation>,
-    /// The domain's id, from then on.
+    /// The domain's id. It is known once the reservation has ended.
     id: u32,
     /// What has come since the last commit. It must not reach xl before it is whole.
     memory: Vec<u8>,
@@ -91,8 +91,8 @@ struct Twin<'a> {
 /// Checks that the caller has the cluster's key. `None`: it has only tried the port.
 pub fn greet(stream: TcpStream, _seat: Seat) -> anyhow::Result<Option<Session>> {
     stream.set_nodelay(true)?;
-    nines_sys::tcp::end_after_silence(&stream, crate::DEAD_AFTER)?;
-    stream.set_read_timeout(Some(HANDSHAKE))?;
+    nines_sys::tcp::end_after_silence(&stream, crate::SILENCE_TIMEOUT_SECONDS)?;
+    stream.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;
     if !speaks(&stream)? {
         return Ok(None);
     }
@@ -107,17 +107,25 @@ pub fn keep(run: &RunDir, Session { mut sender, mut receiver, .. }: Session, kno
         Ok(twin) => twin,
         Err(error) => return Ok(sender.send(format!("{error:#}").as_bytes())?),
     };
-    let (name, mut call) = (twin.domain.name.clone(), None);
+
+    let name = twin.domain.name.clone();
+    let mut call = None;
     let result = twin.serve(&mut sender, receiver, known, &mut call);
     sender.close();
     match &result {
         Ok(()) => log(format_args!("{name}: has failed over to its twin on this host")),
         Err(error) => log(format_args!("{name}: its twin on this host ends: {error:#}")),
     }
+
     // The next twin of this domain is admitted as soon as the mark is gone.
     drop(twin.share);
-    twin.xl.close().and(standby::clear_away(run, &name)).context(name)?;
-    Ok(call.map_or(Ok(()), |call| call.answer(result.is_ok()))?)
+    let closed = twin.xl.close();
+    let cleared = standby::clear_away(run, &name);
+    closed.and(cleared).context(name)?;
+    if let Some(call) = call {
+        call.answer(result.is_ok())?;
+    }
+    Ok(())
 }
 
 /// Asks cluster-join itself, because [`Known`] may be half a second old.
@@ -140,12 +148,13 @@ impl<'a> Twin<'a> {
         );
         processor::admit(name, start.cpu.as_ref(), "its twin's host")?;
         needs::provide(&needs::of_cards(&domain.vifs()))?;
+
         let share = Share::of_twin(start.memory)?;
         let reservation = Some(Reservation::make(run, name, start.memory)?);
         let hotplug = Hotplug::defer(run, &domain)?;
-        let (listener, xl) = (standby::listen(run, name)?, xl::Receiver::start(name, &hotplug)?);
+        let listener = standby::listen(run, name)?;
+        let xl = xl::Receiver::start(name, &hotplug)?;
         run.mark(name, Mark::Twin, &start.config)?;
-        let (id, memory, next, last) = Default::default();
         Ok(Self {
             run,
             start,
@@ -154,10 +163,10 @@ impl<'a> Twin<'a> {
             hotplug,
             listener,
             reservation,
-            id,
-            memory,
-            next,
-            last,
+            id: 0,
+            memory: Vec::new(),
+            next: Checkpoint::default(),
+            last: Checkpoint::default(),
             custody: Custody::new(Instant::now()),
             silence: Duration::ZERO,
             share,
@@ -172,35 +181,44 @@ impl<'a> Twin<'a> {
         known: &Known,
         call: &mut Option<Call>,
     ) -> anyhow::Result<()> {
-        receiver.stream().set_read_timeout(Some(SILENCE))?;
+        receiver.stream().set_read_timeout(Some(FEED_TIMEOUT))?;
         // A host can die within a message, so a thread reads them.
         let (deliver, messages) = mpsc::sync_channel(4);
         let (mut inlet, used) = Inlet::new(receiver);
+        // With this sender, the channel stays open after the thread's end, so a receive still waits.
         let _open = deliver.clone();
         thread::Builder::new().name("feed".into()).spawn(move || {
-            let all = std::iter::from_fn(|| inlet.receive().ok().flatten());
-            all.map(Some).chain([None]).try_for_each(|message| deliver.send(message))
+            while let Ok(Some(message)) = inlet.receive() {
+                deliver.send(Some(message))?;
+            }
+            deliver.send(None)
         })?;
         sender.send(&[])?;
+
         let mut machine = Machine::default();
         loop {
             *call = Call::next(&self.listener);
-            let event = match call.as_ref().ok_or_else(|| messages.recv_timeout(LOOK)) {
-                Ok(call) => Event::Asked { may_run: call.id == self.start.id && self.custody.may_run(Instant::now()) },
-                Err(Ok(Some(received))) => {
-                    let is_commit = self.take(&received, sender)?;
-                    let (Received::Piece(buffer) | Received::Message(buffer)) = received;
-                    // This fails if there are enough spare buffers.
-                    let _ = used.try_send(buffer);
-                    if is_commit { Event::Commit } else { continue }
-                }
-                Err(Ok(None)) => Event::Closed,
-                Err(Err(_)) => {
-                    self.silence += LOOK;
-                    let reading = known.lock().ok().context("cannot read the cluster's state")?;
-                    Event::Look(self.view(&reading))
+            let event = if let Some(call) = call {
+                Event::Asked { may_run: call.id == self.start.id && self.custody.may_run(Instant::now()) }
+            } else {
+                match messages.recv_timeout(POLL_INTERVAL) {
+                    Ok(Some(received)) => {
+                        let event = self.take(&received, sender)?;
+                        let (Received::Piece(buffer) | Received::Message(buffer)) = received;
+                        // This fails if there are enough spare buffers.
+                        let _ = used.try_send(buffer);
+                        let Some(event) = event else { continue };
+                        event
+                    }
+                    Ok(None) => Event::Closed,
+                    Err(_) => {
+                        self.silence += POLL_INTERVAL;
+                        let reading = known.lock().ok().context("cannot read the cluster's state")?;
+                        Event::View(self.view(&reading))
+                    }
                 }
             };
+
             match machine.step(event) {
                 Action::Wait => {}
                 Action::Confirm => {
@@ -209,7 +227,7 @@ impl<'a> Twin<'a> {
                     let _ = sender.send(&[]);
                     self.xl.write(&self.memory)?;
                     self.memory.clear();
-                    self.memory.shrink_to(KEPT);
+                    self.memory.shrink_to(KEPT_CHECKPOINT_BYTES);
                 }
                 Action::Build => {
                     sender.close();
@@ -221,21 +239,27 @@ impl<'a> Twin<'a> {
         }
     }
 
-    /// Takes a message of the feed, and returns whether it is a commit.
-    fn take(&mut self, received: &Received, sender: &mut session::Sender) -> anyhow::Result<bool> {
+    /// Takes a message of the feed. Only a commit is an event for the machine.
+    fn take(&mut self, received: &Received, sender: &mut session::Sender) -> anyhow::Result<Option<Event>> {
         self.silence = Duration::ZERO;
         let (kept, bytes, limit) = match received {
-            Received::Piece(bytes) if self.reservation.is_some() => return self.xl.write(bytes).map(|()| false),
+            Received::Piece(bytes) if self.reservation.is_some() => {
+                self.xl.write(bytes)?;
+                return Ok(None);
+            }
             Received::Piece(bytes) => (&mut self.memory, &bytes[..], MAX_CHECKPOINT),
             Received::Message(message) => {
                 match message::decode(message).context("the guest's host has sent a message of an unknown kind")? {
-                    (Kind::Commit, _) => return Ok(true),
-                    (Kind::Receipt, _) => return Ok(sender.send(&[]).map(|()| false)?),
+                    (Kind::Commit, _) => return Ok(Some(Event::Commit)),
+                    (Kind::Receipt, _) => {
+                        sender.send(&[])?;
+                        return Ok(None);
+                    }
                     (Kind::Copied, _) => {
                         sender.send(&[])?;
                         self.reservation = None;
                         self.id = standby::twin_id(&self.domain.name)?.context("xl does not list the twin")?;
-                        return Ok(false);
+                        return Ok(None);
                     }
                     (Kind::State, bytes) => (&mut self.next.state, bytes, MAX_JOURNAL),
                     (Kind::Writes, bytes) => (&mut self.next.writes, bytes, MAX_JOURNAL),
@@ -244,7 +268,7 @@ impl<'a> Twin<'a> {
         };
         ensure!(kept.len() + bytes.len() <= limit, "a checkpoint is too large");
         kept.extend_from_slice(bytes);
-        Ok(false)
+        Ok(None)
     }
 
     fn view(&mut self, Reading { situation, asked }: &Reading) -> View {
@@ -252,7 +276,7 @@ impl<'a> Twin<'a> {
         let lock = match situation.held.get(name) {
             Some(holder) if holder.node == self.start.from => {
                 self.custody.note_held(*asked);
-                let is_silent = self.silence > Duration::from_millis(self.start.epoch.into()) + LATELY;
+                let is_silent = self.silence > Duration::from_millis(self.start.epoch.into()) + SILENCE_MARGIN;
                 // A twin with disks is built already, so cluster-join need not be asked again.
                 if is_silent && (self.hotplug.has_disks() || is_lost(&holder.node)) { Lock::Lost } else { Lock::Source }
             }
@@ -278,11 +302,13 @@ impl<'a> Twin<'a> {
             self.build()?;
         }
         let volumes = standby::disks(&self.domain)?.into_iter().map(|path| Disk::open(path, true, false));
-        journal::replay(&self.last.writes, &volumes.collect::<io::Result<Vec<_>>>()?)
-            .context("cannot replay the guest's last writes")?;
+        let volumes = volumes.collect::<io::Result<Vec<_>>>()?;
+        journal::replay(&self.last.writes, &volumes).context("cannot replay the guest's last writes")?;
+        drop(volumes);
+
         self.hotplug.connect()?;
         self.xl.unpause()?;
-        cards::await_carrier(self.id);
+        nics::await_carrier(self.id);
         Ok(())
     }
 }

@@ -15,9 +15,9 @@ use xen_host::xl::Xl;
 use super::hotplug::Hotplug;
 
 /// The records with which libxc's and libxl's streams end.
-const ENDS: [u8; 16] = [0; 16];
+const END_RECORDS: [u8; 16] = [0; 16];
 /// How long xl may take to destroy the twin.
-const EXIT: Duration = Duration::from_secs(60);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Until [`Self::unpause`], xl destroys the twin at the end of its input. So that happens if this program is killed.
 #[derive(Debug)]
@@ -33,9 +33,9 @@ impl Receiver {
         hotplug.apply_to(&mut command);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut process = Process::start(command, "xl")?;
-        let (input, output) =
-            process.group.leader.stdin.take().zip(process.group.leader.stdout.take()).context("xl")?;
-        // With the usual size it only takes longer.
+        let input = process.group.leader.stdin.take().context("xl")?;
+        let output = process.group.leader.stdout.take().context("xl")?;
+        // If the pipe keeps its usual size, the copy is only slower.
         let _ = fcntl(&input, FcntlArg::F_SETPIPE_SZ(1 << 20));
         Ok(Self { process, input, output })
     }
@@ -43,13 +43,14 @@ impl Receiver {
     pub fn write(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
         // The helper of a killed xl goes on reading, but could never start the twin.
         let end = PollFd::new(self.process.group.as_fd(), PollFlags::POLLIN);
-        ensure!(poll(&mut [end], PollTimeout::ZERO)? == 0, "xl migrate-receive has ended");
+        let has_ended = poll(&mut [end], PollTimeout::ZERO)? != 0;
+        ensure!(!has_ended, "xl migrate-receive has ended");
         self.input.write_all(bytes).context("cannot pass a checkpoint to xl migrate-receive")
     }
 
-    /// Ends the stream with the `state` of the processors. Only now xl gives the twin its disks and cards.
+    /// Ends the stream with the `state` of the CPUs. Only now xl gives the twin its disks and NICs.
     pub fn build(&mut self, state: &[u8]) -> anyhow::Result<()> {
-        self.write(&[state, &ENDS].concat())?;
+        self.write(&[state, &END_RECORDS].concat())?;
         self.expect(&[BANNER, READY].concat())
     }
 
@@ -60,12 +61,13 @@ impl Receiver {
 
     fn expect(&mut self, message: &[u8]) -> anyhow::Result<()> {
         let mut read = vec![0; message.len()];
-        ensure!(self.output.read_exact(&mut read).is_ok() && read == message, "xl migrate-receive has failed");
+        let result = self.output.read_exact(&mut read);
+        ensure!(result.is_ok() && read == message, "xl migrate-receive has failed");
         Ok(())
     }
 
     pub fn close(mut self) -> anyhow::Result<()> {
         drop(self.input);
-        self.process.finish(EXIT, None).map(drop)
+        self.process.finish(EXIT_TIMEOUT, None).map(drop)
     }
 }

@@ -1,4 +1,4 @@
-//! Puts a twin's cards on their bridges with three programs. Xen's `vif-bridge` starts about thirty, while clients wait.
+//! Puts a twin's NICs on their bridges with three programs. Xen's `vif-bridge` starts about thirty, while clients wait.
 //!
 //! That script is a configuration file, and may filter a guest's packets. So it is replaced only where its work is known.
 
@@ -13,13 +13,13 @@ const FOLDER: &str = "/etc/xen/scripts";
 const SCRIPTS: [&str; 4] = ["vif-bridge", "vif-common.sh", "xen-network-common.sh", "xen-hotplug-common.sh"];
 /// The CRC-32 of [`SCRIPTS`], one after the other, as Debian 13 installs them.
 const KNOWN: u32 = 0xd7df_43f8;
-/// With these options of a card the script does more.
+/// With these options of a NIC the script does more.
 const OPTIONS: [&str; 2] = ["vifname", "mtu"];
-/// The longest wait of [`await_carrier`]. A guest without a driver for its cards never connects them.
-const CONNECT: Duration = Duration::from_secs(2);
-const LOOK: Duration = Duration::from_millis(100);
+/// The longest wait of [`await_carrier`]. A guest without a driver for its NICs never connects them.
+const CARRIER_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// If the bridge does not take the card, the script runs after all and reports why.
+/// If the bridge does not take the NIC, the script runs after all and reports why.
 const SHORTCUT: &str = r#"[ "$0 $1" = '/etc/xen/scripts/vif-bridge online' ] &&
     ! compgen -G '/etc/xen/scripts/vif-post.d/*.hook' >/dev/null &&
     master=$(xenstore-read "$XENBUS_PATH/bridge") &&
@@ -29,7 +29,7 @@ const SHORTCUT: &str = r#"[ "$0 $1" = '/etc/xen/scripts/vif-bridge online' ] &&
     exec xenstore-write "/local/domain/${card%.*}/device/vif/${card#*.}/mtu" "$size" "$XENBUS_PATH/hotplug-status" connected
 "#;
 
-/// The commands for bash to run before each hotplug script of a domain with these cards. There may be none.
+/// The commands for bash to run before each hotplug script of a domain with these NICs. There may be none.
 pub fn shortcut(vifs: &[String]) -> &'static str {
     if is_known(vifs, Path::new(FOLDER), KNOWN) { SHORTCUT } else { "" }
 }
@@ -40,11 +40,11 @@ fn is_known(vifs: &[String], folder: &Path, checksum: u32) -> bool {
     vifs.iter().all(is_plain) && crc32fast::hash(&texts.concat()) == checksum
 }
 
-/// Waits until the guest with this `id` has connected its cards. The programs that follow a start would delay that.
+/// Waits until the guest with this `id` has connected its NICs. The programs that follow a start would delay that.
 pub fn await_carrier(id: u32) {
-    let polling = Polling::new(CONNECT, LOOK);
-    for card in crate::packets::cards(id).unwrap_or_default() {
-        let carrier = format!("/sys/class/net/{card}/carrier");
+    let polling = Polling::new(CARRIER_TIMEOUT, POLL_INTERVAL);
+    for nic in crate::packets::nics(id).unwrap_or_default() {
+        let carrier = format!("/sys/class/net/{nic}/carrier");
         polling.until(|| !fs::read(&carrier).is_ok_and(|text| text == b"0\n"));
     }
 }
