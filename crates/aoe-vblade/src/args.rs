@@ -170,7 +170,7 @@ impl Given {
                 "config" => self.config = Some(value.into()),
                 "control" => self.process.control = Some(value.into()),
                 "state" => self.process.state = Some(value.into()),
-                name => self.valued(name, &value.to_string_lossy())?,
+                name => self.set_value(name, &value.to_string_lossy())?,
             }
         }
         parsed.map_err(|fault| wrong(fault.to_string()))?;
@@ -192,7 +192,7 @@ impl Given {
             || !self.operands.is_empty()
     }
 
-    fn valued(&mut self, name: &str, value: &str) -> Result<(), Wrong> {
+    fn set_value(&mut self, name: &str, value: &str) -> Result<(), Wrong> {
         let refuse = |wanted: &str| wrong(format!("-{name} `{value}': not {wanted}"));
         match name {
             "b" => {
@@ -282,8 +282,10 @@ fn wrong(message: impl Into<String>) -> Wrong {
 }
 
 fn number<N: std::str::FromStr + PartialOrd + Copy>(text: &str, most: N) -> Option<N> {
-    let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|number| digits && *number <= most)
+    if !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    text.parse().ok().filter(|number| *number <= most)
 }
 
 /// A number of sectors, in decimal, in hexadecimal with 0x or in octal with 0, as strtoll(3) reads it. A number that is
@@ -294,8 +296,10 @@ fn sectors(text: &str) -> Option<u64> {
         [b'0', _, ..] => (&text[1..], 8),
         _ => (text, 10),
     };
-    let plain = digits.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    u64::from_str_radix(digits, base).ok().filter(|sectors| plain && *sectors <= i64::MAX.cast_unsigned() / 512)
+    if !digits.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+        return None;
+    }
+    u64::from_str_radix(digits, base).ok().filter(|sectors| *sectors <= i64::MAX.cast_unsigned() / 512)
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use std::time::Duration;
 /// A burst begins when this many writes are in flight. Then one shared flush may be quicker than a sync for each write.
 const BURST: usize = 16;
 /// After the number of writes in flight has dropped below `BURST`, this many further writes still count as a burst.
-const NEXT: usize = 256;
+const BURST_TAIL: usize = 256;
 
 /// The writes of all bursts are numbered by one counter, which wraps to 0 at this value.
 const PERIOD: u32 = 16384;
@@ -26,7 +26,7 @@ const TRIAL: std::ops::Range<u32> = 512..768;
 
 /// Measures which method makes the writes of a burst durable sooner: a sync for each write, or one shared flush.
 #[derive(Debug, Default)]
-struct Ways {
+struct Methods {
     writes: u32,
     /// How long a write takes until it is durable, in nanoseconds, as a moving average: `alone` for writes that are
     /// durable by themselves, `together` for writes that share a flush. 0 means that there was no such write yet.
@@ -36,14 +36,15 @@ struct Ways {
     alone_is_quicker: bool,
 }
 
-impl Ways {
+impl Methods {
     /// Whether the next write of a burst shares a flush with other writes. If not, it is made durable by itself.
-    fn together(&mut self) -> bool {
+    fn next_shares_flush(&mut self) -> bool {
         self.writes = (self.writes + 1) % PERIOD;
         if self.writes == TRIAL.end {
             self.alone_is_quicker = self.alone > 0 && self.alone + self.alone / 8 < self.together;
         }
-        self.alone_is_quicker == TRIAL.contains(&self.writes)
+        let is_trial = TRIAL.contains(&self.writes);
+        if is_trial { self.alone_is_quicker } else { !self.alone_is_quicker }
     }
 
     fn took(&mut self, together: bool, time: Duration) {
@@ -64,10 +65,10 @@ pub struct Commit {
     /// How many writes the disk is working on.
     writing: usize,
     /// How many more writes must end before the next flush begins.
-    first: usize,
+    writes_before_flush: usize,
     /// How many further writes still count as part of a burst.
     burst: usize,
-    ways: Ways,
+    methods: Methods,
 }
 
 impl Commit {
@@ -75,20 +76,31 @@ impl Commit {
     #[must_use]
     pub fn new(most: usize) -> Self {
         let (waiting, covered) = (Vec::with_capacity(most), Vec::with_capacity(most));
-        Self { waiting, covered, flushing: false, writing: 0, first: 0, burst: 0, ways: Ways::default() }
+        Self {
+            waiting,
+            covered,
+            flushing: false,
+            writing: 0,
+            writes_before_flush: 0,
+            burst: 0,
+            methods: Methods::default(),
+        }
     }
 
     /// Whether the next write should share a flush: it is part of a burst, and a shared flush is the quicker method.
     pub fn joins_others(&mut self) -> bool {
         let many = self.writing + self.waiting.len() + self.covered.len() >= BURST;
-        self.burst = if many { NEXT } else { self.burst.saturating_sub(1) };
-        self.burst > 0 && self.ways.together()
+        self.burst = if many { BURST_TAIL } else { self.burst.saturating_sub(1) };
+        if self.burst == 0 {
+            return false;
+        }
+        self.methods.next_shares_flush()
     }
 
     /// Notes how long a write took from its arrival to its answer, and whether a flush made it durable.
     pub fn took(&mut self, flushed: bool, time: Duration) {
         if self.burst > 0 {
-            self.ways.took(flushed, time);
+            self.methods.took(flushed, time);
         }
     }
 
@@ -100,14 +112,14 @@ impl Commit {
     /// Counts a write that has ended or failed.
     pub fn write_ended(&mut self) {
         self.writing -= 1;
-        self.first = self.first.saturating_sub(1);
+        self.writes_before_flush = self.writes_before_flush.saturating_sub(1);
     }
 
     /// Adds a request whose answer must wait for the next flush: a write that has ended, or a flush that a client asks
     /// for. Returns true if no other request was waiting for that flush. The flush may then be due now.
     pub fn add(&mut self, request: u32) -> bool {
         if self.waiting.is_empty() {
-            self.first = self.writing / 2;
+            self.writes_before_flush = self.writing / 2;
         }
         self.waiting.push(request);
         self.waiting.len() == 1
@@ -116,7 +128,7 @@ impl Commit {
     /// Whether the caller must start a flush now. If so, the flush is recorded as running.
     #[must_use]
     pub fn begin(&mut self) -> bool {
-        if self.flushing || self.waiting.is_empty() || self.first > 0 {
+        if self.flushing || self.waiting.is_empty() || self.writes_before_flush > 0 {
             return false;
         }
         std::mem::swap(&mut self.waiting, &mut self.covered);
@@ -222,6 +234,6 @@ mod tests {
         commit.write_began();
         assert!(commit.joins_others());
         (0..BURST).for_each(|_| commit.write_ended());
-        assert_eq!((0..2 * NEXT).take_while(|_| commit.joins_others()).count(), NEXT - 1);
+        assert_eq!((0..2 * BURST_TAIL).take_while(|_| commit.joins_others()).count(), BURST_TAIL - 1);
     }
 }

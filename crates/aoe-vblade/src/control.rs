@@ -21,9 +21,10 @@ pub use connection::{Received, Ticket};
 use connection::Connection;
 
 /// How many clients that can still send requests may be connected.
-const MOST: usize = 16;
+const MAX_SENDING_CLIENTS: usize = 16;
 /// How many clients may be connected in all, including those that send no more requests and only wait for answers.
-const MOST_ENDING: usize = 256;
+const MAX_CLIENTS: usize = 256;
+
 /// The socket and its connections.
 #[derive(Debug)]
 pub struct Control {
@@ -79,9 +80,12 @@ impl Control {
     pub fn receive(&mut self) -> Vec<Received> {
         while let Some(stream) = self.accept() {
             // If there are too many connections, the new one is closed.
-            let here = self.connections.iter().filter(|connection| !connection.is_ending()).count();
-            let room = here < MOST && self.connections.len() < MOST_ENDING;
-            if room && stream.set_nonblocking(true).is_ok() {
+            let sending = self.connections.iter().filter(|connection| !connection.is_ending()).count();
+            let has_room = sending < MAX_SENDING_CLIENTS && self.connections.len() < MAX_CLIENTS;
+            if !has_room {
+                continue;
+            }
+            if stream.set_nonblocking(true).is_ok() {
                 self.next += 1;
                 self.connections.push(Connection::new(self.next, stream));
             }
@@ -104,13 +108,14 @@ impl Control {
             match self.listener.accept() {
                 Ok((stream, _)) => return Some(stream),
                 Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
-                Err(error) if out_of_descriptors(&error) && self.spare.take().is_some() => {
+                Err(error) if out_of_descriptors(&error) && self.spare.is_some() => {
+                    self.spare = None;
                     // accept(2) reports a lack of descriptors even if no client is waiting.
                     let refused = self.listener.accept();
-                    let none = refused.is_err();
+                    let was_nobody_waiting = refused.is_err();
                     drop(refused);
                     self.spare = self.listener.try_clone().ok();
-                    if none {
+                    if was_nobody_waiting {
                         return None;
                     }
                 }

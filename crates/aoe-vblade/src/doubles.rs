@@ -9,11 +9,11 @@ use crate::interface::InterfaceId;
 
 /// How many other targets are remembered for one export. A mistake in a configuration causes only a few. Without a
 /// limit, forged answers could fill the memory.
-const MOST: usize = 8;
+const MAX_DOUBLES: usize = 8;
 /// Timeout for another target to identify its disk. After the timeout, its disk counts as a different one.
-const PATIENCE: Duration = Duration::from_millis(500);
+const IDENTIFY_TIMEOUT: Duration = Duration::from_millis(500);
 /// A target that has sent nothing for this long is considered gone: it has left three queries unanswered.
-const SILENT: Duration = Duration::from_secs(200);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(200);
 /// The retry interval for asking another target to identify its disk.
 pub const IDENTIFY_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The interval between the periodic probes for the addresses of the served exports.
@@ -67,20 +67,20 @@ impl Doubles {
             known.since_last_answer = Stopwatch::start(now);
             return known.same.is_none();
         }
-        let room = self.0.len() < MOST;
-        if room {
-            let started = Stopwatch::start(now);
-            self.0.push(Double { mac, interface, same: None, since_first_answer: started, since_last_answer: started });
+        if self.0.len() >= MAX_DOUBLES {
+            return false;
         }
-        room
+        let started = Stopwatch::start(now);
+        self.0.push(Double { mac, interface, same: None, since_first_answer: started, since_last_answer: started });
+        true
     }
 
     /// Records whether another target has the same disk. Returns true when its disk is first found to differ.
     pub fn judge(&mut self, mac: Mac, same: bool) -> bool {
         let Some(known) = self.0.iter_mut().find(|known| known.mac == mac) else { return false };
-        let news = !same && known.same != Some(false);
+        let is_news = !same && known.same != Some(false);
         known.same = Some(same);
-        news
+        is_news
     }
 
     /// Returns the targets that have not identified their disk in time. From now on their disks count as different.
@@ -88,7 +88,7 @@ impl Doubles {
         let mut late = Vec::new();
         for known in self.0.iter_mut().filter(|known| known.same.is_none()) {
             let waited = known.since_first_answer.advance(now, IDENTIFY_RETRY_DELAY);
-            if waited >= PATIENCE {
+            if waited >= IDENTIFY_TIMEOUT {
                 known.same = Some(false);
                 late.push(known.mac);
             }
@@ -96,12 +96,12 @@ impl Doubles {
         late
     }
 
-    /// Forgets the targets that have been silent for `SILENT`. Returns those of them that had a different disk.
+    /// Forgets the targets that have been silent for `SILENCE_TIMEOUT`. Returns those of them that had a different disk.
     pub fn forget(&mut self, now: Instant) -> Vec<Mac> {
         for known in &mut self.0 {
             known.since_last_answer.advance(now, PROBE_INTERVAL);
         }
-        let gone = self.0.extract_if(.., |known| known.since_last_answer.counted >= SILENT);
+        let gone = self.0.extract_if(.., |known| known.since_last_answer.counted >= SILENCE_TIMEOUT);
         gone.filter(|known| known.same == Some(false)).map(|known| known.mac).collect()
     }
 
@@ -133,7 +133,7 @@ mod tests {
         for round in 1..=3 {
             assert!(doubles.forget(start + round * PROBE_INTERVAL).is_empty());
         }
-        assert_eq!(doubles.forget(start + SILENT), [ONE]);
+        assert_eq!(doubles.forget(start + SILENCE_TIMEOUT), [ONE]);
         assert!(!doubles.judge(ONE, false), "no such target");
     }
 
@@ -144,19 +144,19 @@ mod tests {
         for retry in 1..=4 {
             assert!(doubles.settle(start + retry * IDENTIFY_RETRY_DELAY).is_empty());
         }
-        assert_eq!((doubles.settle(start + PATIENCE), doubles.unknown().count()), (vec![ONE], 0));
-        assert!(doubles.settle(start + PATIENCE).is_empty());
+        assert_eq!((doubles.settle(start + IDENTIFY_TIMEOUT), doubles.unknown().count()), (vec![ONE], 0));
+        assert!(doubles.settle(start + IDENTIFY_TIMEOUT).is_empty());
     }
 
     #[test]
     fn a_hold_up_of_this_process_is_no_silence_of_another_target() {
         let (mut doubles, start) = (Doubles::default(), Instant::now());
         doubles.hear(ONE, 0.into(), start);
-        assert!(doubles.settle(start + 10 * PATIENCE).is_empty(), "its answer may be unread");
+        assert!(doubles.settle(start + 10 * IDENTIFY_TIMEOUT).is_empty(), "its answer may be unread");
         assert_eq!((doubles.unknown().count(), doubles.others().count()), (1, 0));
 
         doubles.judge(ONE, false);
-        assert!(doubles.forget(start + 10 * SILENT).is_empty(), "it was not asked");
+        assert!(doubles.forget(start + 10 * SILENCE_TIMEOUT).is_empty(), "it was not asked");
         assert_eq!(doubles.others().count(), 1);
     }
 
@@ -164,6 +164,6 @@ mod tests {
     fn forged_addresses_take_bounded_memory() {
         let (mut doubles, start) = (Doubles::default(), Instant::now());
         let asked = (0..=255).filter(|number| doubles.hear(Mac([2, 0, 0, 0, 0, *number]), 0.into(), start)).count();
-        assert_eq!((asked, doubles.0.len()), (MOST, MOST));
+        assert_eq!((asked, doubles.0.len()), (MAX_DOUBLES, MAX_DOUBLES));
     }
 }

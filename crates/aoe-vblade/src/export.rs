@@ -32,7 +32,9 @@ id! {
 }
 
 /// A disk that has completed no request for this long counts as hung. Its export then gets only a share of the frames.
-const HANGS: Duration = Duration::from_secs(1);
+const HANG_TIMEOUT: Duration = Duration::from_secs(1);
+/// The shortest time between two log lines about failures of one disk.
+const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An exported disk. The public fields are its components, and each of them keeps its own state private.
 #[derive(Debug)]
@@ -150,10 +152,10 @@ impl Export {
         self.last_progress = now;
     }
 
-    /// Whether the disk has had requests in flight for [`HANGS`] without completing any.
+    /// Whether the disk has had requests in flight for [`HANG_TIMEOUT`] without completing any.
     #[must_use]
     pub fn hangs(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.last_progress) >= HANGS
+        now.saturating_duration_since(self.last_progress) >= HANG_TIMEOUT
     }
 
     /// Locks the disk against other targets. Returns false while another process holds the lock.
@@ -185,7 +187,7 @@ impl Export {
         if is_of_the_disk(error) {
             self.target.set_failing(true);
         }
-        if self.last_complaint.is_none_or(|last| last.elapsed() >= Duration::from_secs(1)) {
+        if self.last_complaint.is_none_or(|last| last.elapsed() >= ERROR_LOG_INTERVAL) {
             self.last_complaint = Some(Instant::now());
             let (address, errors) = (self.target.address(), self.counters.disk_errors);
             let place = extent.map_or(String::new(), |at| format!(" of {} sectors at {}", at.sectors, at.first));

@@ -21,11 +21,13 @@ use filter::{ABOUT_ADDRESSES, filter};
 
 /// The small and the large size of the receive ring, in frames: enough for two and for eight hosts that each fill a
 /// target's queue. The ring is locked memory, so with jumbo frames it stays small until it has overflowed.
-const RING_FRAMES: (usize, usize) = (256, 1024);
+const SMALL_RING_FRAMES: usize = 256;
+const LARGE_RING_FRAMES: usize = 1024;
 /// Interfaces with an MTU up to this value get the large receive ring from the start.
 const USUAL_MTU: usize = 1500;
 /// The smallest and the largest size of a socket's buffers, in bytes.
-const BUFFER_BYTES: (usize, usize) = (1 << 20, 64 << 20);
+const MIN_BUFFER_BYTES: usize = 1 << 20;
+const MAX_BUFFER_BYTES: usize = 64 << 20;
 
 id! {
     /// The index of an interface in the list of all interfaces.
@@ -83,9 +85,12 @@ impl fmt::Display for Traffic {
 /// Returns an error message if the interface is a port of a bridge, because a port receives no frames itself. sysfs may
 /// belong to another network namespace, so it is trusted only if it shows the same interface index.
 #[must_use]
-pub fn deafness(name: &str) -> Option<String> {
+pub fn bridge_port_error(name: &str) -> Option<String> {
     let (folder, index) = (std::path::Path::new("/sys/class/net").join(name), Link::named(name).ok()?.index);
-    std::fs::read_to_string(folder.join("ifindex")).ok().filter(|text| text.trim() == index.to_string())?;
+    let shown_index = std::fs::read_to_string(folder.join("ifindex")).ok()?;
+    if shown_index.trim() != index.to_string() {
+        return None;
+    }
     let bridge = std::fs::read_link(folder.join("brport/bridge")).ok()?;
     let bridge = bridge.file_name()?.display();
     Some(format!("{name}: is a port of the bridge {bridge}, which gets all its frames: name {bridge} instead"))
@@ -106,7 +111,7 @@ impl Interface {
         let mut interface = Self {
             name: name.to_owned(),
             ring: None,
-            ring_frames: if link.mtu > USUAL_MTU { RING_FRAMES.0 } else { RING_FRAMES.1 },
+            ring_frames: if link.mtu > USUAL_MTU { SMALL_RING_FRAMES } else { LARGE_RING_FRAMES },
             socket,
             probes,
             addresses: AddressLocks::open(name),
@@ -157,7 +162,7 @@ impl Interface {
     fn size_buffers(&mut self, mtu: usize) -> io::Result<()> {
         let charged = (mtu + 1024).next_power_of_two() + 1024;
         let bytes = 16 * self.buffers * charged;
-        self.socket.set_buffers(bytes.clamp(BUFFER_BYTES.0, BUFFER_BYTES.1))?;
+        self.socket.set_buffers(bytes.clamp(MIN_BUFFER_BYTES, MAX_BUFFER_BYTES))?;
         // Keep the ring if its slots are large enough for the MTU, because replacing it loses the frames in it.
         if self.ring.as_ref().is_some_and(|ring| ring.fits(mtu)) {
             return Ok(());
@@ -166,7 +171,9 @@ impl Interface {
     }
 
     fn new_ring(&mut self, mtu: usize) -> io::Result<()> {
-        if self.ring.take().is_some() {
+        if let Some(former) = self.ring.take() {
+            // The kernel frees a ring only when it is no longer mapped.
+            drop(former);
             self.socket.unshare()?;
         }
         match self.socket.share(self.ring_frames, mtu) {
@@ -214,7 +221,10 @@ impl Interface {
     pub fn receive(&mut self, bytes: &mut [u8]) -> Option<usize> {
         let Some(ring) = &mut self.ring else { return self.socket.receive(bytes).ok() };
         let length = ring.take(bytes);
-        if length.is_none() && self.ring_frames < RING_FRAMES.1 && (ring.has_overflowed() || self.traffic.dropped > 0) {
+        if length.is_none()
+            && self.ring_frames < LARGE_RING_FRAMES
+            && (ring.has_overflowed() || self.traffic.dropped > 0)
+        {
             self.enlarge_ring();
         }
         length
@@ -223,7 +233,7 @@ impl Interface {
     /// Enlarges the receive ring. That loses frames, so it is done only after an overflow, when hosts retry anyway.
     fn enlarge_ring(&mut self) {
         let Some(link) = self.link else { return };
-        self.ring_frames = RING_FRAMES.1;
+        self.ring_frames = LARGE_RING_FRAMES;
         match self.new_ring(link.mtu) {
             Ok(()) => log(format_args!(
                 "{}: frames arrived too fast; the receive ring now holds {} frames",

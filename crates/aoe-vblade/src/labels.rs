@@ -24,12 +24,12 @@ use nines_sys::file::replace;
 use crate::args::ExportOptions;
 use crate::store::Head;
 
-/// Time between two reads of the labels: `PAUSE`, or `EACH` times the number of exports if that is longer.
-const PAUSE: Duration = Duration::from_secs(1);
-const EACH: Duration = Duration::from_millis(20);
+/// Time between two reads of the labels: `READ_INTERVAL`, or `READ_INTERVAL_PER_EXPORT` times the number of exports if that is longer.
+const READ_INTERVAL: Duration = Duration::from_secs(1);
+const READ_INTERVAL_PER_EXPORT: Duration = Duration::from_millis(20);
 /// How long an address stays unserved before a new disk is served there. Hosts that keep the old disk open with
 /// aoe-warm need this time to fail their device. That takes at most 15 seconds with `aoe_deadsecs=8`.
-const SILENCE: Duration = Duration::from_secs(20);
+const REPLACEMENT_DELAY: Duration = Duration::from_secs(20);
 
 /// The disk to be served is not the physical volume that this address had before.
 #[derive(Debug, thiserror::Error)]
@@ -42,11 +42,11 @@ const SILENCE: Duration = Duration::from_secs(20);
 )]
 pub struct OtherDisk(Refused);
 
-/// `--replaces` allows the new disk, but the pause of `SILENCE` is not over. Contains the time when the pause ends.
+/// `--replaces` allows the new disk, but the pause of `REPLACEMENT_DELAY` is not over. Contains the time when the pause ends.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the new disk is served after {} seconds of silence on this address, so that the hosts give up the former disk",
-    SILENCE.as_secs()
+    REPLACEMENT_DELAY.as_secs()
 )]
 pub struct TooEarly(pub Instant);
 
@@ -54,7 +54,7 @@ pub struct TooEarly(pub Instant);
 pub struct Labels {
     memory: Arc<Memory>,
     /// Tells the label thread to read the labels now; it confirms on the channel that is sent. `None`: not started.
-    looks: Option<Sender<Sender<()>>>,
+    requests: Option<Sender<Sender<()>>>,
     refused: BTreeMap<Address, Refused>,
     /// For each address with a different disk than before, the time when that disk was first refused.
     silent: BTreeMap<Address, Instant>,
@@ -82,7 +82,7 @@ impl Labels {
     #[must_use]
     pub fn new(folder: Option<PathBuf>) -> Self {
         let memory = Arc::new(Memory { folder, slots: Mutex::default() });
-        Self { memory, looks: None, refused: BTreeMap::new(), silent: BTreeMap::new() }
+        Self { memory, requests: None, refused: BTreeMap::new(), silent: BTreeMap::new() }
     }
 
     /// Starts the thread that reads the labels. The thread ends when `self` is dropped.
@@ -90,19 +90,21 @@ impl Labels {
     /// # Errors
     /// The kernel refuses threads.
     pub fn launch(&mut self) -> io::Result<()> {
-        let (memory, (looks, asked)) = (Arc::clone(&self.memory), mpsc::channel());
+        let memory = Arc::clone(&self.memory);
+        let (requests, asked) = mpsc::channel();
         thread::Builder::new().name("labels".into()).spawn(move || memory.follow(&asked))?;
-        self.looks = Some(looks);
+        self.requests = Some(requests);
         // Wait until the thread runs: the sandbox would refuse the system calls of a starting thread.
-        self.look();
+        self.read_now();
         Ok(())
     }
 
     /// Makes the thread read and save the labels now. Waits for the thread with a time limit, as a disk may hang.
-    pub fn look(&self) {
+    pub fn read_now(&self) {
+        let Some(requests) = &self.requests else { return };
         let (done, answer) = mpsc::channel();
-        if self.looks.as_ref().is_some_and(|looks| looks.send(done).is_ok()) {
-            let _ = answer.recv_timeout(PAUSE);
+        if requests.send(done).is_ok() {
+            let _ = answer.recv_timeout(READ_INTERVAL);
         }
     }
 
@@ -117,7 +119,7 @@ impl Labels {
         if expected.is(found) {
             return Ok(());
         }
-        let until = *self.silent.entry(address).or_insert(now) + SILENCE;
+        let until = *self.silent.entry(address).or_insert(now) + REPLACEMENT_DELAY;
         if options.replaces == Some(expected) {
             return if now < until { Err(TooEarly(until).into()) } else { Ok(()) };
         }
@@ -132,7 +134,9 @@ impl Labels {
         self.silent.remove(&address);
         // Ignoring the error is safe: with an unreadable file, `check` has already refused the export.
         let identity = self.memory.recall(address).unwrap_or_default();
-        self.memory.slots().entry(address).or_insert(Slot { identity, ..Slot::default() }).disk = Arc::downgrade(disk);
+        let mut slots = self.memory.slots();
+        let slot = slots.entry(address).or_insert(Slot { identity, ..Slot::default() });
+        slot.disk = Arc::downgrade(disk);
     }
 
     /// The exports that were refused since the table was last read.
@@ -150,7 +154,7 @@ impl Memory {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The file with the saved label. It is not part of the state file, in which older versions refuse unknown fields.
+    /// The file with the saved label. The label thread writes it, so it is not part of the export's state file.
     fn file(&self, address: Address) -> Option<PathBuf> {
         Some(self.folder.as_ref()?.join(format!("{address}.pv")))
     }
@@ -171,7 +175,7 @@ impl Memory {
     fn follow(&self, asked: &Receiver<Sender<()>>) {
         loop {
             let count = u32::try_from(self.slots().len()).unwrap_or(u32::MAX);
-            let asker = match asked.recv_timeout(PAUSE.max(EACH * count)) {
+            let asker = match asked.recv_timeout(READ_INTERVAL.max(READ_INTERVAL_PER_EXPORT * count)) {
                 Err(RecvTimeoutError::Disconnected) => return,
                 asker => asker.ok(),
             };
@@ -191,15 +195,27 @@ impl Memory {
     fn note(&self, address: Address, disk: &Weak<Head>, identity: Option<Identity>) {
         let mut slots = self.slots();
         let Some(slot) = slots.get_mut(&address).filter(|slot| slot.disk.ptr_eq(disk)) else { return };
-        let is_due = std::mem::replace(&mut slot.identity, identity) != identity || slot.is_unsaved;
+        let is_due = slot.identity != identity || slot.is_unsaved;
+        slot.identity = identity;
         drop(slots);
-        let Some(file) = self.file(address).filter(|_| is_due) else { return };
+        if !is_due {
+            return;
+        }
+
+        let Some(file) = self.file(address) else { return };
         let saved = match identity {
             Some(identity) => replace(&file, 0o666, |file| writeln!(file, "{identity}")),
             None => fs::remove_file(&file).or_else(|error| if file.exists() { Err(error) } else { Ok(()) }),
         };
-        let was_unsaved = std::mem::replace(&mut self.slots().entry(address).or_default().is_unsaved, saved.is_err());
-        if let (Err(error), false) = (saved, was_unsaved) {
+
+        let mut slots = self.slots();
+        let slot = slots.entry(address).or_default();
+        let was_unsaved = slot.is_unsaved;
+        slot.is_unsaved = saved.is_err();
+        drop(slots);
+        if let Err(error) = saved
+            && !was_unsaved
+        {
             log(format_args!("{}: {error}", file.display()));
         }
     }

@@ -11,9 +11,9 @@ use nix::sys::stat::{SFlag, major, minor, stat};
 use crate::args::ExportOptions;
 
 /// The time until the first reminder in the log. A booting host has found all its disks by then.
-const FIRST: Duration = Duration::from_secs(60);
+const FIRST_REMINDER_DELAY: Duration = Duration::from_secs(60);
 /// The time between all further reminders.
-const AGAIN: Duration = Duration::from_secs(3600);
+const REMINDER_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Names the first thing that an export needs and that does not exist yet, with the reason. `None`: all exist.
 #[must_use]
@@ -36,9 +36,12 @@ pub fn missing(options: &ExportOptions) -> Option<String> {
 fn is_without_medium(path: &Path) -> bool {
     let Ok(found) = stat(path) else { return false };
     let is_device = SFlag::from_bits_truncate(found.st_mode) & SFlag::S_IFMT == SFlag::S_IFBLK;
+    if !is_device {
+        return false;
+    }
     let size =
-        || std::fs::read_to_string(format!("/sys/dev/block/{}:{}/size", major(found.st_rdev), minor(found.st_rdev)));
-    is_device && size().is_ok_and(|size| size.trim() == "0")
+        std::fs::read_to_string(format!("/sys/dev/block/{}:{}/size", major(found.st_rdev), minor(found.st_rdev)));
+    size.is_ok_and(|size| size.trim() == "0")
 }
 
 /// Decides when to log again that something is missing. A mistyped name would otherwise cause a silent, endless wait.
@@ -47,7 +50,7 @@ pub struct Reminder(Instant);
 
 impl Default for Reminder {
     fn default() -> Self {
-        Self(Instant::now() + FIRST)
+        Self(Instant::now() + FIRST_REMINDER_DELAY)
     }
 }
 
@@ -56,7 +59,7 @@ impl Reminder {
     pub fn is_due(&mut self, now: Instant) -> bool {
         let is_due = now >= self.0;
         if is_due {
-            self.0 = now + AGAIN;
+            self.0 = now + REMINDER_INTERVAL;
         }
         is_due
     }

@@ -30,10 +30,10 @@ use crate::serve::{AddressTaken, DiskTaken, Server, Setup};
 use crate::state_files::StateFolder;
 
 /// How often to look for missing files and interfaces.
-const SEARCH: Duration = Duration::from_millis(100);
+const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
 /// How often to retry a disk that another process has claimed. The interval is long, because each attempt opens the
 /// disk, and udev then examines it.
-const RETRY: Duration = Duration::from_secs(1);
+const CLAIM_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Starts the target, and serves until a signal ends the process.
 ///
@@ -49,6 +49,7 @@ pub fn serve(options: Options) -> anyhow::Result<()> {
         Source::One(export) => (vec![export], None),
         Source::Table(path) => (table::read(&path)?, Some(path)),
     };
+
     let mut sandbox = Sandbox::default();
     if let Some(table) = &table {
         sandbox = sandbox.with_table(table, exports.iter().map(|export| export.opening.path.as_path()));
@@ -60,6 +61,7 @@ pub fn serve(options: Options) -> anyhow::Result<()> {
         sandbox = sandbox.with_control(socket);
     }
     let sandbox = (!process.no_sandbox).then_some(sandbox);
+
     let setup = Setup {
         engine: process.engine,
         control: process.control.as_deref().map(Control::open).transpose()?,
@@ -84,6 +86,7 @@ pub fn serve(options: Options) -> anyhow::Result<()> {
             return give_up(error, &signals);
         }
     }
+
     server.advertise();
     ready.announce().context("ready")?;
     nines_cli::never_wait_for_stderr();
@@ -120,11 +123,13 @@ fn start(
             }
         }
     }
+
     if let Some(sandbox) = sandbox {
         sandbox.confine();
     }
     server.launch()?;
     server.serve()?;
+
     let mut stdout = nines_cli::stdout();
     for line in server.lines() {
         // Ignore a write error: the disk is served even if stdout is closed.
@@ -143,11 +148,12 @@ fn open(server: &mut Server, export: &ExportOptions, signals: &SignalFd) -> anyh
     let (by_init, address) = (is_by_init(), export.address);
     let (mut logged, mut reminder) = (String::new(), Reminder::default());
     loop {
-        let (obstacle, pause) = match missing(export).filter(|_| by_init) {
-            Some(missing) => (missing, SEARCH),
+        let awaited = if by_init { missing(export) } else { None };
+        let (obstacle, pause) = match awaited {
+            Some(missing) => (missing, SEARCH_INTERVAL),
             None => match server.open(export).and_then(|()| server.claim()) {
-                Err(error) if by_init && error.is::<DiskTaken>() => (format!("{error:#}"), RETRY),
-                Err(error) if error.is::<TooEarly>() => (error.to_string(), RETRY),
+                Err(error) if by_init && error.is::<DiskTaken>() => (format!("{error:#}"), CLAIM_RETRY_DELAY),
+                Err(error) if error.is::<TooEarly>() => (error.to_string(), CLAIM_RETRY_DELAY),
                 // Keep running, so that the control socket can report why nothing is served.
                 Err(error) if by_init && error.is::<OtherDisk>() => {
                     log(format_args!("{address}: not served until SIGHUP: {error}"));
@@ -158,13 +164,14 @@ fn open(server: &mut Server, export: &ExportOptions, signals: &SignalFd) -> anyh
         };
         if obstacle != logged {
             log(format_args!("{address}: waiting: {obstacle}"));
-            (logged, reminder) = (obstacle, Reminder::default());
+            logged = obstacle;
+            reminder = Reminder::default();
         } else if reminder.is_due(Instant::now()) {
             log(format_args!(
                 "{address}: still waiting: {obstacle}; check the names in the line that starts this target"
             ));
         }
-        if ends(signals, Some(pause))? {
+        if await_signal(signals, Some(pause))? {
             return Ok(false);
         }
     }
@@ -180,7 +187,7 @@ fn give_up(error: anyhow::Error, signals: &SignalFd) -> anyhow::Result<()> {
         return Err(error);
     }
     log(format_args!("{error:#}; not served until SIGHUP"));
-    if ends(signals, None)? { Ok(()) } else { Err(error) }
+    if await_signal(signals, None)? { Ok(()) } else { Err(error) }
 }
 
 fn is_by_init() -> bool {
@@ -188,7 +195,7 @@ fn is_by_init() -> bool {
 }
 
 /// Waits up to `most` for a signal. Returns whether the signal ends the target; SIGHUP ends only the wait.
-fn ends(signals: &SignalFd, most: Option<Duration>) -> anyhow::Result<bool> {
+fn await_signal(signals: &SignalFd, most: Option<Duration>) -> anyhow::Result<bool> {
     let until = most.map(|most| Instant::now() + most);
     loop {
         let _ = poll_until(&mut [PollFd::new(signals.as_fd(), PollFlags::POLLIN)], until);

@@ -97,10 +97,10 @@ impl StateFolder {
         let Some(saved) = read::<SavedTarget>(&file)? else { return Ok(()) };
         saved.restore(target, given).with_context(|| file.display().to_string()).context(AFRESH)?;
         if saved.given == texts(given) {
-            target.saved();
+            target.mark_saved();
         } else {
             // Save the state again, because the saved mask list must not come back at the next start.
-            target.unsaved();
+            target.mark_unsaved();
         }
         Ok(())
     }
@@ -130,7 +130,7 @@ impl StateFolder {
     pub fn save(&self, target: &mut Target, given: &[Mac]) -> anyhow::Result<()> {
         let file = self.file(target.address());
         write(&file, &SavedTarget::of(target, given))?;
-        target.saved();
+        target.mark_saved();
         Ok(())
     }
 }
@@ -144,10 +144,11 @@ fn write(file: &Path, what: &impl Serialize) -> anyhow::Result<()> {
 /// Reads a JSON file. `None`: the file does not exist.
 fn read<T: DeserializeOwned>(file: &Path) -> anyhow::Result<Option<T>> {
     let what = || file.display().to_string();
-    match fs::read(file) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        other => serde_json::from_slice(&other.with_context(what)?).with_context(what).context(AFRESH).map(Some),
-    }
+    let bytes = match fs::read(file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        other => other.with_context(what)?,
+    };
+    serde_json::from_slice(&bytes).with_context(what).context(AFRESH).map(Some)
 }
 
 fn texts(list: &[Mac]) -> Vec<String> {

@@ -29,7 +29,7 @@ pub const ANSWER: usize = ata::DATA + 255 * 512;
 pub const FIRMWARE: u16 = 0x0001;
 
 /// The most entries of a mask or reserve list. The protocol stores the count in one byte.
-const LIST: usize = 255;
+const MAX_LIST: usize = 255;
 
 /// The initial settings of a target.
 #[derive(Debug, Clone)]
@@ -76,7 +76,7 @@ pub struct Target {
     network_edits: bool,
     failing: bool,
     changed: bool,
-    news: Option<Change>,
+    last_change: Option<Change>,
 }
 
 impl Target {
@@ -86,7 +86,7 @@ impl Target {
     /// The mask list is too long for an answer.
     pub fn new(settings: Settings) -> Result<Self, MaskTooLong> {
         let Settings { address, mac, mtu, buffers, disk, mask: initial, network_edits } = settings;
-        let mut mask = Vec::with_capacity(LIST);
+        let mut mask = Vec::with_capacity(MAX_LIST);
         for mac in initial {
             if !mask.contains(&mac) {
                 mask.push(mac);
@@ -96,7 +96,7 @@ impl Target {
         if mask.len() > most {
             return Err(MaskTooLong { given: mask.len(), most });
         }
-        let (config, reserved) = (Vec::with_capacity(MAX_CONFIG), Vec::with_capacity(LIST));
+        let (config, reserved) = (Vec::with_capacity(MAX_CONFIG), Vec::with_capacity(MAX_LIST));
         Ok(Self {
             address,
             mac,
@@ -110,7 +110,7 @@ impl Target {
             network_edits,
             failing: false,
             changed: false,
-            news: None,
+            last_change: None,
         })
     }
 
@@ -127,7 +127,8 @@ impl Target {
 
     /// Sets the Ethernet address and the MTU for the next frame. They vary if the target has several interfaces.
     pub fn set_link(&mut self, mac: Mac, mtu: usize) {
-        (self.mac, self.mtu) = (mac, mtu);
+        self.mac = mac;
+        self.mtu = mtu;
     }
 
     /// Replaces [`disk`](Settings::disk), after a device has grown for example.
@@ -205,7 +206,7 @@ impl Target {
             return Step::Ignore(Ignored::NotOurs);
         }
         // Ignore a frame with a multicast source address, because the answer would go to several hosts.
-        if request.source.0[0] & 1 != 0 {
+        if is_multicast(request.source) {
             return Step::Ignore(Ignored::Malformed);
         }
         if self.denied.binary_search(&request.source).is_ok() {
@@ -215,6 +216,7 @@ impl Target {
         if !self.serves(request.source) && !query::is_claim(&request, argument) {
             return Step::Ignore(Ignored::Masked);
         }
+
         let header = request.answer(self.mac, self.address);
         if request.version != VERSION {
             return refuse(header, Code::UnsupportedVersion, answer);
@@ -237,21 +239,23 @@ impl Target {
             return refuse(header, Code::BadArgument, answer);
         };
         let mut pending = Pending { header, registers, data: 0 };
-        let harmless = [op::IDENTIFY, op::CHECK_POWER_MODE, op::SMART].contains(&registers.command_status);
+        let is_harmless = [op::IDENTIFY, op::CHECK_POWER_MODE, op::SMART].contains(&registers.command_status);
         if !self.reserved.is_empty()
             && !self.reserved.contains(&request.source)
             && registers.command_status != op::IDENTIFY
         {
             return refuse(header, Code::Reserved, answer);
         }
+
         // A request with a wildcard address reaches every disk of the network segment. A request to a multicast
         // Ethernet address reaches every target at this shelf and slot. So all data commands are refused with a
         // wildcard, and commands that change data are also refused with a multicast address.
         let reads = [op::READ, op::READ_DMA, op::READ_EXT, op::READ_DMA_EXT, op::FLUSH, op::FLUSH_EXT];
-        let group = request.destination.0[0] & 1 != 0 && !reads.contains(&registers.command_status);
-        if !harmless && (request.address.is_wild() || group) {
+        let is_multicast_change = is_multicast(request.destination) && !reads.contains(&registers.command_status);
+        if !is_harmless && (request.address.is_wild() || is_multicast_change) {
             return Step::Answer(pending.finish(Err(Failure::ABORTED), answer));
         }
+
         if registers.command_status == op::SMART {
             // aoeping accepts a SMART answer only if it has a sector of data, even for subcommands that return no data.
             pending.data = SECTOR;
@@ -285,6 +289,10 @@ impl Target {
             Ok(Operation::Nothing) => Step::Answer(pending.finish(Ok(()), answer)),
         }
     }
+}
+
+fn is_multicast(mac: Mac) -> bool {
+    mac.0[0] & 1 != 0
 }
 
 fn refuse<'f>(header: Header, code: Code, answer: &mut [u8]) -> Step<'f> {

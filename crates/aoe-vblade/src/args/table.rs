@@ -34,8 +34,12 @@ fn parse(text: &str) -> anyhow::Result<Vec<ExportOptions>> {
     let mut exports: Vec<ExportOptions> = Vec::new();
     let mut lines: Vec<usize> = Vec::new();
     for (line, number) in text.lines().zip(1..) {
-        let export = words(line).and_then(|words| if words.is_empty() { Ok(None) } else { export(words).map(Some) });
-        let Some(export) = export.with_context(|| format!("line {number}"))? else { continue };
+        let place = || format!("line {number}");
+        let words = words(line).with_context(place)?;
+        if words.is_empty() {
+            continue;
+        }
+        let export = export(words).with_context(place)?;
         let known = exports.iter().position(|known| known.address == export.address);
         if let Some(first) = known.map(|at| lines[at]) {
             bail!("line {number}: {} is exported by line {first} already", export.address);

@@ -10,9 +10,9 @@ use nix::sys::epoll::EpollFlags;
 
 /// The most read(2) calls on one connection at a time. Without this limit, a client that sends without a pause would
 /// delay the disk I/O.
-const READS: usize = 4;
+const MAX_READS: usize = 4;
 /// How many bytes of answers a client may leave unread before its connection is closed.
-const UNREAD: usize = 4 << 20;
+const MAX_UNREAD_BYTES: usize = 4 << 20;
 
 /// Identifies a request by its connection and its sequence number on that connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl Connection {
     /// Reads from the socket, and appends each complete request to `received`.
     pub fn read(&mut self, received: &mut Vec<Received>) {
         let mut buffer = [0; MAX_REQUEST];
-        for _ in 0..READS {
+        for _ in 0..MAX_READS {
             if self.ending {
                 return;
             }
@@ -119,9 +119,13 @@ impl Connection {
     pub fn write(&mut self) -> io::Result<()> {
         while !self.output.is_empty() {
             match self.stream.write(&self.output) {
-                Ok(sent) => drop(self.output.drain(..sent)),
+                Ok(sent) => {
+                    self.output.drain(..sent);
+                }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == ErrorKind::WouldBlock && self.output.len() <= UNREAD => return Ok(()),
+                Err(error) if error.kind() == ErrorKind::WouldBlock && self.output.len() <= MAX_UNREAD_BYTES => {
+                    return Ok(());
+                }
                 Err(error) => return Err(error),
             }
         }

@@ -91,9 +91,9 @@ fn endless_lines_and_too_many_clients_take_bounded_memory() {
     assert!(heard[0].1.is_err());
     control.answer(heard[0].0, &Answer::Error { error: "too long".into() });
     assert_eq!(control.connections.len(), 0);
-    let clients: Vec<_> = (0..MOST + 3).map(|_| UnixStream::connect(&path).unwrap()).collect();
+    let clients: Vec<_> = (0..MAX_SENDING_CLIENTS + 3).map(|_| UnixStream::connect(&path).unwrap()).collect();
     control.receive();
-    assert_eq!(control.connections.len(), MOST);
+    assert_eq!(control.connections.len(), MAX_SENDING_CLIENTS);
     drop(clients);
     control.receive();
     control.receive();

@@ -11,33 +11,46 @@ use std::os::fd::AsFd;
 use super::Interface;
 
 /// How long to wait for room in a full send buffer.
-const DRAIN: Duration = Duration::from_millis(100);
+const SEND_TIMEOUT: Duration = Duration::from_millis(100);
 
 impl Interface {
     /// Sends these frames, each with its length. A frame that the interface refuses is dropped: the initiator
     /// repeats its request.
     pub fn send(&mut self, frames: &Frames, answers: &[(usize, usize)]) {
-        let (mut at, mut waited, mut reported) = (0, false, false);
+        let (mut at, mut has_waited, mut has_retried_link) = (0, false, false);
         while at < answers.len() {
             let these = &answers[at..answers.len().min(at + BATCH)];
             let done = match these {
                 [(frame, length)] => self.socket.send(&frames.bytes(*frame)[..*length]).map(|()| 1),
                 _ => self.socket.send_batch(&mut self.batch, frames, these),
             };
-            let Err(error) = done.map(|taken| {
-                self.traffic.sent += taken as u64;
-                at += taken;
-            }) else {
-                continue;
+            let error = match done {
+                Ok(taken) => {
+                    self.traffic.sent += taken as u64;
+                    at += taken;
+                    continue;
+                }
+                Err(error) => error,
             };
             match Errno::from_raw(error.raw_os_error().unwrap_or(0)) {
                 Errno::EINTR => {}
                 // The first send after the link was down fails with ENETDOWN, even if the link is up again. Retry once.
-                Errno::ENETDOWN if !reported => (reported, self.was_down) = (true, true),
+                Errno::ENETDOWN if !has_retried_link => {
+                    has_retried_link = true;
+                    self.was_down = true;
+                }
                 // The driver's queue is full. From now on, frames wait in the queueing discipline.
-                Errno::ENOBUFS if self.bypasses && self.socket.bypass_queue(false).is_ok() => self.bypasses = false,
-                Errno::EAGAIN if !waited => {
-                    waited = true;
+                Errno::ENOBUFS if self.bypasses => {
+                    let switched = self.socket.bypass_queue(false);
+                    if switched.is_ok() {
+                        self.bypasses = false;
+                    } else {
+                        self.traffic.unsent += 1;
+                        at += 1;
+                    }
+                }
+                Errno::EAGAIN if !has_waited => {
+                    has_waited = true;
                     self.wait_for_room();
                 }
                 // The send buffer is still full after the wait, so the interface is stuck. Drop the remaining frames.
@@ -65,8 +78,8 @@ impl Interface {
 
     fn wait_for_room(&self) {
         let mut fds = [PollFd::new(self.socket.as_fd(), PollFlags::POLLOUT)];
-        let drain = PollTimeout::try_from(DRAIN).unwrap_or(PollTimeout::ZERO);
+        let timeout = PollTimeout::try_from(SEND_TIMEOUT).unwrap_or(PollTimeout::ZERO);
         // The result does not matter: the next attempt to send shows whether there is room.
-        let _ = poll(&mut fds, drain);
+        let _ = poll(&mut fds, timeout);
     }
 }

@@ -23,13 +23,13 @@ use crate::interface::{InterfaceId, Interfaces};
 
 /// The tag of our probes. It has bit 31 set, so that the aoe driver ignores the answers.
 const TAG: u32 = 0x8f1f_e999;
-/// Before an export is served, each of the first `QUESTIONS` checks broadcasts a probe for its address.
-const QUESTIONS: u32 = 3;
+/// Before an export is served, each of the first `PROBING_CHECKS` checks broadcasts a probe for its address.
+const PROBING_CHECKS: u32 = 3;
 /// An address is free if no other disk has answered by the check with this number, counted from 0. The limit is a
 /// number of checks and not a time, because answers take longer on a busy machine.
-const LOOKS: u32 = 5;
+const LAST_CHECK: u32 = 5;
 /// The time from the start of the process to the first periodic probe for the addresses of the served exports.
-const FIRST: Duration = Duration::from_secs(1);
+const FIRST_PROBE_DELAY: Duration = Duration::from_secs(1);
 /// How many messages of other targets are read from an interface at a time.
 const BATCH: usize = 64;
 
@@ -41,15 +41,15 @@ pub struct AddressTaken(pub String);
 /// Detects address conflicts: probes the network for the addresses of the exports, and reads the answers.
 #[derive(Debug)]
 pub(super) struct AddressWatch {
-    next_question: Instant,
-    next_look: Instant,
+    next_probe: Instant,
+    next_check: Instant,
     log: LogLimit,
 }
 
 impl Default for AddressWatch {
     fn default() -> Self {
-        let first = Instant::now() + FIRST;
-        Self { next_question: first, next_look: first, log: LogLimit::default() }
+        let first = Instant::now() + FIRST_PROBE_DELAY;
+        Self { next_probe: first, next_check: first, log: LogLimit::default() }
     }
 }
 
@@ -57,20 +57,21 @@ impl AddressWatch {
     /// Makes the next probe due now. Call it when an interface comes up, because other targets may be on its network.
     pub fn ask_soon(&mut self) {
         let now = Instant::now();
-        (self.next_question, self.next_look) = (now, now);
+        self.next_probe = now;
+        self.next_check = now;
     }
 
-    /// How long until [`look`](Self::look) has something to do.
+    /// How long until [`check`](Self::check) has something to do.
     pub fn due_in(&self) -> Duration {
-        self.next_look.saturating_duration_since(Instant::now())
+        self.next_check.saturating_duration_since(Instant::now())
     }
 
     /// Whether the address of an export that is not served yet is free, that is, no other disk has it. The answer is
-    /// certain only after several calls. `look` is the number of this call, counted from 0.
+    /// certain only after several calls. `check` is the number of this call, counted from 0.
     ///
     /// # Errors
     /// Another disk has the address.
-    pub fn is_free(exports: &mut Exports, interfaces: &Interfaces, id: ExportId, look: u32) -> anyhow::Result<bool> {
+    pub fn is_free(exports: &mut Exports, interfaces: &Interfaces, id: ExportId, check: u32) -> anyhow::Result<bool> {
         let export = &mut exports[id];
         let is_running = |id: &InterfaceId| interfaces[*id].link().is_some_and(|link| link.running);
         if !export.interfaces().iter().any(is_running) {
@@ -87,14 +88,15 @@ impl AddressWatch {
             );
             return Err(AddressTaken(message).into());
         }
-        if look < QUESTIONS {
+
+        if check < PROBING_CHECKS {
             ask_for_address(interfaces, export);
         }
         let is_unknown = export.doubles.unknown().next().is_some();
         if is_unknown {
             ask_for_disks(interfaces, export);
         }
-        Ok(look >= LOOKS && !is_unknown)
+        Ok(check >= LAST_CHECK && !is_unknown)
     }
 
     /// Reads the probes and answers that other targets have sent for the addresses of our exports.
@@ -104,13 +106,13 @@ impl AddressWatch {
             for _ in 0..BATCH {
                 let Some(length) = interface.receive_probe(&mut frame) else { break };
                 if let Some(frame) = frame.get(..length) {
-                    self.take(exports, interfaces, id, frame);
+                    self.handle_frame(exports, interfaces, id, frame);
                 }
             }
         }
     }
 
-    fn take(&mut self, exports: &mut Exports, interfaces: &Interfaces, interface: InterfaceId, frame: &[u8]) {
+    fn handle_frame(&mut self, exports: &mut Exports, interfaces: &Interfaces, interface: InterfaceId, frame: &[u8]) {
         let Ok((header, argument)) = Header::parse(frame) else { return };
         let sender = header.source;
         // Two interfaces of this host may be in the same network, so the frame may be our own.
@@ -121,13 +123,15 @@ impl AddressWatch {
             !export.is_leaving() && export.address() == header.address && export.interfaces().contains(&interface)
         };
         let Some(id) = exports.iter().find(|(_, export)| is_meant(export)).map(|(id, _)| id) else { return };
+
         let is_served = exports.is_served(id);
         let export = &mut exports[id];
         match header.command {
             Command::Config if header.flags.has(Flags::RESPONSE) => {
                 let now = Instant::now();
-                self.next_look = self.next_look.min(now + IDENTIFY_RETRY_DELAY);
-                if export.doubles.hear(sender, interface, now) {
+                self.next_check = self.next_check.min(now + IDENTIFY_RETRY_DELAY);
+                let is_disk_unknown = export.doubles.hear(sender, interface, now);
+                if is_disk_unknown {
                     ask_for_disks(interfaces, export);
                 }
             }
@@ -145,7 +149,8 @@ impl AddressWatch {
                 let ours = Identified::parse(export.target.identify());
                 // The other target's disk counts as different unless it is certainly the same as ours.
                 let is_same = ours.is_same_disk(&Identified::parse(sector)) == Some(true);
-                if export.doubles.judge(sender, is_same) && is_served {
+                let is_new_conflict = export.doubles.judge(sender, is_same);
+                if is_new_conflict && is_served {
                     self.warn(export.address(), sender);
                 }
             }
@@ -154,16 +159,17 @@ impl AddressWatch {
     }
 
     /// If the next check is due, checks whether another disk has appeared at the address of an export or has left it.
-    pub fn look(&mut self, exports: &mut Exports, interfaces: &Interfaces) {
+    pub fn check(&mut self, exports: &mut Exports, interfaces: &Interfaces) {
         let now = Instant::now();
-        if now < self.next_look {
+        if now < self.next_check {
             return;
         }
-        let asks = now >= self.next_question;
-        if asks {
-            self.next_question = now + PROBE_INTERVAL;
+        let is_probe_due = now >= self.next_probe;
+        if is_probe_due {
+            self.next_probe = now + PROBE_INTERVAL;
         }
-        self.next_look = self.next_question;
+        self.next_check = self.next_probe;
+
         for at in 0..exports.served().len() {
             let (address, id) = exports.served()[at];
             let export = &mut exports[id];
@@ -175,9 +181,9 @@ impl AddressWatch {
             }
             if export.doubles.unknown().next().is_some() {
                 ask_for_disks(interfaces, export);
-                self.next_look = self.next_look.min(now + IDENTIFY_RETRY_DELAY);
+                self.next_check = self.next_check.min(now + IDENTIFY_RETRY_DELAY);
             }
-            if asks {
+            if is_probe_due {
                 ask_for_address(interfaces, export);
             }
         }

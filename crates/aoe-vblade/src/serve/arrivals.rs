@@ -15,19 +15,19 @@ use crate::missing::{Reminder, missing};
 
 /// The retry interval for locking the disk and the address of an export. Polling is needed, because flock(2) and
 /// fcntl(2) report no event when another process releases a lock.
-pub(super) const LOOK: Duration = Duration::from_millis(10);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// How long another process may take to release the disk or the address of an export. udev locks each device for a
 /// moment after a write.
-const PATIENCE: Duration = Duration::from_secs(1);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval between two checks for missing files and interfaces.
-const SEARCH: Duration = Duration::from_secs(1);
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A line of the table that is to be served.
 #[derive(Debug)]
 pub(super) struct Line {
     pub options: ExportOptions,
     /// Whether the address must be probed first, because another target may use it.
-    pub asks: bool,
+    pub needs_probe: bool,
 }
 
 /// An open export that still needs its disk or its address.
@@ -42,12 +42,12 @@ pub(super) struct Candidate {
     /// The time of the next retry.
     pub next: Instant,
     /// How many checks for an address conflict have been made. `None`: no check is needed.
-    pub looks: Option<u32>,
+    pub checks: Option<u32>,
 }
 
 impl Candidate {
-    pub fn new(id: ExportId, address: Address, asks: bool) -> Self {
-        Self { id, address, has_disk: false, since: None, next: Instant::now(), looks: asks.then_some(0) }
+    pub fn new(id: ExportId, address: Address, needs_probe: bool) -> Self {
+        Self { id, address, has_disk: false, since: None, next: Instant::now(), checks: needs_probe.then_some(0) }
     }
 
     /// Whether the wait for a lock that another process holds has timed out. The first call starts the timer.
@@ -55,8 +55,17 @@ impl Candidate {
     /// `tried` is a time before the failed attempt. This process may have been held up since, and the lock be free.
     pub fn has_timed_out(&mut self, tried: Instant) -> bool {
         let since = *self.since.get_or_insert_with(Instant::now);
-        tried.saturating_duration_since(since) >= PATIENCE
+        tried.saturating_duration_since(since) >= LOCK_TIMEOUT
     }
+}
+
+/// A line whose file, device or interface does not exist.
+#[derive(Debug)]
+struct Missing {
+    options: ExportOptions,
+    reminder: Reminder,
+    /// The line is not opened before this time.
+    earliest: Instant,
 }
 
 /// A received frame that is kept until its export is served.
@@ -74,8 +83,7 @@ pub(super) struct Arrivals {
     /// Lines that have not been opened yet.
     lines: Vec<Line>,
     candidates: Vec<Candidate>,
-    /// Lines whose file, device or interface does not exist, each with the earliest time to open it.
-    missing: Vec<(ExportOptions, Reminder, Instant)>,
+    missing: Vec<Missing>,
     next_search: Instant,
     /// Frames for exports that are not served yet. They are kept, so that no request is lost when a line has changed.
     held: Vec<Held>,
@@ -83,8 +91,13 @@ pub(super) struct Arrivals {
 
 impl Default for Arrivals {
     fn default() -> Self {
-        let (lines, candidates, missing, held) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        Self { lines, candidates, missing, next_search: Instant::now(), held }
+        Self {
+            lines: Vec::new(),
+            candidates: Vec::new(),
+            missing: Vec::new(),
+            next_search: Instant::now(),
+            held: Vec::new(),
+        }
     }
 }
 
@@ -108,7 +121,7 @@ impl Arrivals {
 
     /// Remembers a line whose file, device or interface is missing. It is opened when all exist, not before `earliest`.
     pub fn add_missing(&mut self, options: ExportOptions, earliest: Instant) {
-        self.missing.push((options, Reminder::default(), earliest));
+        self.missing.push(Missing { options, reminder: Reminder::default(), earliest });
     }
 
     /// If a search is due, checks for the missing files, devices and interfaces. Lines that lack nothing are queued for
@@ -118,8 +131,8 @@ impl Arrivals {
         if self.missing.is_empty() || now < self.next_search {
             return;
         }
-        self.next_search = now + SEARCH;
-        let found = self.missing.extract_if(.., |(options, reminder, earliest)| match missing(options) {
+        self.next_search = now + SEARCH_INTERVAL;
+        let found = self.missing.extract_if(.., |Missing { options, reminder, earliest }| match missing(options) {
             None => now >= *earliest,
             Some(what) => {
                 if reminder.is_due(now) {
@@ -129,7 +142,7 @@ impl Arrivals {
             }
         });
         // Another target may have taken the address in the meantime.
-        self.lines.extend(found.map(|(options, ..)| Line { options, asks: true }));
+        self.lines.extend(found.map(|Missing { options, .. }| Line { options, needs_probe: true }));
     }
 
     /// Makes the next [`search`](Self::search) due at once, without the usual interval.
@@ -159,8 +172,13 @@ impl Arrivals {
 
     /// The time until the next retry or search. `None`: no export waits.
     pub fn due_in(&self) -> Option<Duration> {
-        let search = (!self.missing.is_empty()).then_some(SEARCH);
-        if self.candidates.is_empty() { search } else { Some(LOOK) }
+        if !self.candidates.is_empty() {
+            Some(RETRY_DELAY)
+        } else if !self.missing.is_empty() {
+            Some(SEARCH_INTERVAL)
+        } else {
+            None
+        }
     }
 
     /// Whether an export at this address is about to be served.
@@ -211,9 +229,9 @@ mod tests {
     #[test]
     fn only_an_attempt_after_the_timeout_gives_up_a_lock() {
         let mut candidate = Candidate::new(0.into(), Address { shelf: Shelf(7), slot: Slot(3) }, true);
-        let since = Instant::now().checked_sub(2 * PATIENCE).unwrap();
+        let since = Instant::now().checked_sub(2 * LOCK_TIMEOUT).unwrap();
         candidate.since = Some(since);
-        assert!(!candidate.has_timed_out(since + PATIENCE / 2), "the process was held up after this attempt");
-        assert!(candidate.has_timed_out(since + PATIENCE));
+        assert!(!candidate.has_timed_out(since + LOCK_TIMEOUT / 2), "the process was held up after this attempt");
+        assert!(candidate.has_timed_out(since + LOCK_TIMEOUT));
     }
 }

@@ -34,6 +34,14 @@ pub(super) struct Found {
     pub error: bool,
 }
 
+/// The interfaces' sockets that belong into the epoll set, each with the kind of its event.
+fn watched_sockets(has_room: bool, interfaces: &Interfaces) -> impl Iterator<Item = (BorrowedFd<'_>, u64)> {
+    let receiving = if has_room { interfaces.len() } else { 0 };
+    let frames = interfaces.iter().take(receiving).map(|(_, interface)| (interface.as_fd(), FRAMES));
+    let probes = interfaces.iter().map(|(_, interface)| (interface.probes(), PROBES));
+    frames.chain(probes)
+}
+
 /// The epoll set, and a record of the descriptors in it.
 #[derive(Debug)]
 pub(super) struct Events {
@@ -56,8 +64,7 @@ impl Events {
 
     /// Updates the interfaces' sockets in the epoll set. Request sockets are watched only while a frame is free.
     pub fn follow_interfaces(&mut self, has_room: bool, interfaces: &Interfaces) -> anyhow::Result<()> {
-        let frames = || interfaces.iter().filter(|_| has_room).map(|(_, interface)| (interface.as_fd(), FRAMES));
-        let wanted = || frames().chain(interfaces.iter().map(|(_, interface)| (interface.probes(), PROBES)));
+        let wanted = || watched_sockets(has_room, interfaces);
         if self.interfaces.iter().copied().eq(wanted().map(|(fd, _)| fd.as_raw_fd())) {
             return Ok(());
         }
@@ -99,13 +106,13 @@ impl Events {
         Ok(())
     }
 
-    /// Waits for an event. `most` is the timeout.
-    pub fn wait(&self, most: Option<Duration>) -> anyhow::Result<Found> {
+    /// Waits for an event.
+    pub fn wait(&self, timeout: Option<Duration>) -> anyhow::Result<Found> {
         let mut events = [EpollEvent::empty(); 16];
-        // epoll_wait(2) takes whole milliseconds, so `most` is rounded down. Add one, or the wait would end too early.
-        let most = most.map(|most| most + Duration::from_millis(u64::from(!most.is_zero())));
-        let most = most.map_or(EpollTimeout::NONE, |most| most.try_into().unwrap_or(EpollTimeout::MAX));
-        let count = match self.epoll.wait(&mut events, most) {
+        // epoll_wait(2) takes whole milliseconds, so `timeout` is rounded down. Add one, or the wait would end too early.
+        let timeout = timeout.map(|timeout| timeout + Duration::from_millis(u64::from(!timeout.is_zero())));
+        let timeout = timeout.map_or(EpollTimeout::NONE, |timeout| timeout.try_into().unwrap_or(EpollTimeout::MAX));
+        let count = match self.epoll.wait(&mut events, timeout) {
             Err(Errno::EINTR) => 0,
             other => other.context("epoll")?,
         };

@@ -21,8 +21,13 @@ pub(super) struct Excluded {
 impl Excluded {
     fn covers(&self, exports: &Exports, request: &Request) -> bool {
         let (export, host) = (request.export(), request.host());
-        self.exports.contains(&export)
-            && self.host.map_or_else(|| !exports[export].target.serves(host), |excluded| excluded == host)
+        if !self.exports.contains(&export) {
+            return false;
+        }
+        match self.host {
+            Some(excluded) => excluded == host,
+            None => !exports[export].target.serves(host),
+        }
     }
 
     /// Drops the excluded requests that have not begun.

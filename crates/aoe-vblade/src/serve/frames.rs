@@ -13,9 +13,10 @@ use crate::args::table::MOST as EXPORTS;
 use crate::interface::{Interface, Interfaces};
 use crate::slots::id;
 
-/// The smallest and the largest number of frames. The largest still fits into the memory of a small machine. Within
-/// these limits, there are enough frames for four hosts that each fill the queues of all targets.
-const COUNT: (usize, usize) = (256, 1024);
+/// Within these limits, there are enough frames for four hosts that each fill the queues of all targets.
+const MIN_FRAMES: usize = 256;
+/// This many frames still fit into the memory of a small machine.
+const MAX_FRAMES: usize = 1024;
 /// The MTU of jumbo frames. Frame buffers are at least this long, so they seldom have to be replaced when an MTU is
 /// raised.
 const JUMBO: usize = 9000;
@@ -42,7 +43,7 @@ impl FramePool {
     /// # Errors
     /// There is not enough memory, or the kernel allows neither io_uring nor threads.
     pub fn new(kind: Option<Kind>, count: usize) -> anyhow::Result<Self> {
-        let count = count.clamp(COUNT.0, COUNT.1);
+        let count = count.clamp(MIN_FRAMES, MAX_FRAMES);
         let needed = ETHERNET_HEADER + JUMBO;
         let free = (0..count).rev().map(FrameId::from).collect();
         Ok(Self { engine: engine(kind, count, needed)?, count, free, needed })
@@ -98,7 +99,7 @@ impl FramePool {
     /// exceeds the buffer, the frame was truncated.
     pub fn receive(&mut self, interface: &mut Interface, received: &mut Vec<(FrameId, usize)>) {
         for _ in 0..BATCH {
-            // Use the frame that was released last, because it is probably still in the processor's cache.
+            // Use the frame that was released last, because it is probably still in the CPU's cache.
             let Some(frame) = self.free.last().copied() else { return };
             let Some(length) = interface.receive(self.bytes_mut(frame)) else { return };
             self.free.pop();

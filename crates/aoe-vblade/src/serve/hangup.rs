@@ -8,9 +8,9 @@ use nines_sys::proc::hangup::{Hangup, Terminal};
 use nix::sys::signalfd::siginfo;
 
 /// How long a shell may take to end after it has sent SIGHUP to its jobs.
-const GOODBYE: Duration = Duration::from_secs(1);
+const SHELL_EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval at which the target checks whether the shell has exited.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The shell and the terminal that the target was started from.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ impl Shell {
             Hangup::Gone => true,
             Hangup::Reload => false,
             Hangup::ReloadOrGoodbye => {
-                self.leaving = Some(Instant::now() + GOODBYE);
+                self.leaving = Some(Instant::now() + SHELL_EXIT_TIMEOUT);
                 false
             }
         }
@@ -51,6 +51,6 @@ impl Shell {
 
     /// The time until [`is_gone`](Self::is_gone) must be called again. `None`: no SIGHUP of the shell is pending.
     pub fn due_in(&self) -> Option<Duration> {
-        self.leaving.map(|_| LOOK)
+        self.leaving.map(|_| POLL_INTERVAL)
     }
 }

@@ -16,7 +16,7 @@ use crate::interface::InterfaceId;
 use crate::target::Step;
 
 /// How long to wait for a request for the adjacent sectors. Gigabit Ethernet needs this long to transfer a kilobyte.
-const NEIGHBOUR: Duration = Duration::from_micros(10);
+const NEIGHBOUR_TIMEOUT: Duration = Duration::from_micros(10);
 
 impl Server {
     /// Receives a batch of frames. Returns whether there were any.
@@ -38,14 +38,19 @@ impl Server {
     /// Waits briefly if the next request is likely to be for the adjacent sectors. Both requests are then merged into
     /// one disk job, which is faster than two jobs in spite of the wait.
     pub(super) fn await_neighbours(&mut self) {
-        wait_while_growing(Instant::now, || {
-            let export = self.requests.continued_on(&self.exports, &self.interfaces)?;
-            for at in 0..self.exports[export].interfaces().len() {
-                self.receive(*self.exports[export].interfaces().get(at)?);
-            }
-            self.requests.line_up();
-            self.requests.takes_more(&self.exports).then_some(self.requests.ready())
-        });
+        wait_while_growing(Instant::now, || self.receive_neighbours());
+    }
+
+    /// Receives frames for the export of the last ready request. Returns how many requests are ready. `None`: no further
+    /// request is worth waiting for.
+    fn receive_neighbours(&mut self) -> Option<usize> {
+        let export = self.requests.continued_on(&self.exports, &self.interfaces)?;
+        for at in 0..self.exports[export].interfaces().len() {
+            let interface = *self.exports[export].interfaces().get(at)?;
+            self.receive(interface);
+        }
+        self.requests.line_up();
+        self.requests.takes_more(&self.exports).then_some(self.requests.ready())
     }
 
     /// Delivers a frame to the targets that it is for.
@@ -156,21 +161,23 @@ fn confirms_state(frame: &[u8]) -> bool {
 /// Whether an answer reports an AoE error or an ATA error.
 fn refuses(answer: &[u8]) -> bool {
     Header::parse(answer).is_ok_and(|(header, argument)| {
-        let failed =
-            || ata::Registers::parse(argument).is_ok_and(|(it, _)| it.command_status & ata::status::ERROR != 0);
-        header.flags.has(Flags::ERROR) || header.command == Command::Ata && failed()
+        if header.flags.has(Flags::ERROR) {
+            return true;
+        }
+        header.command == Command::Ata
+            && ata::Registers::parse(argument).is_ok_and(|(it, _)| it.command_status & ata::status::ERROR != 0)
     })
 }
 
-/// Polls `look`, which returns how many requests are ready, until it returns `None` or the number has not changed for
-/// `NEIGHBOUR`. Other frames do not prolong the wait, because any host could send them without end.
-fn wait_while_growing(mut clock: impl FnMut() -> Instant, mut look: impl FnMut() -> Option<usize>) {
+/// Polls `count_ready`, which returns how many requests are ready, until it returns `None` or the number has not changed for
+/// `NEIGHBOUR_TIMEOUT`. Other frames do not prolong the wait, because any host could send them without end.
+fn wait_while_growing(mut clock: impl FnMut() -> Instant, mut count_ready: impl FnMut() -> Option<usize>) {
     let mut newest = None;
-    while let Some(count) = look() {
+    while let Some(count) = count_ready() {
         let now = clock();
         match newest {
             Some((known, since)) if known == count => {
-                if now.duration_since(since) >= NEIGHBOUR {
+                if now.duration_since(since) >= NEIGHBOUR_TIMEOUT {
                     return;
                 }
             }
@@ -184,7 +191,7 @@ fn wait_while_growing(mut clock: impl FnMut() -> Instant, mut look: impl FnMut()
 mod tests {
     use super::*;
 
-    /// How often `look` is called if it returns these numbers, one in each microsecond.
+    /// How often `count_ready` is called if it returns these numbers, one in each microsecond.
     fn looks(counts: impl IntoIterator<Item = usize>) -> usize {
         let (start, mut microseconds, mut looks) = (Instant::now(), 0, 0);
         let mut counts = counts.into_iter();

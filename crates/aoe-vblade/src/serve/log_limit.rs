@@ -7,9 +7,9 @@ use nines_cli::log;
 
 use crate::target::Target;
 
-/// The most lines that are written in [`SPAN`].
+/// The most lines that are written in [`RATE_PERIOD`].
 const LINES: u32 = 10;
-const SPAN: Duration = Duration::from_secs(10);
+const RATE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Limits the rate of one kind of log line.
 #[derive(Debug, Default)]
@@ -22,8 +22,9 @@ pub(super) struct LogLimit {
 impl LogLimit {
     /// Returns `None` if the line must be suppressed. Otherwise returns how many lines were suppressed before it.
     pub fn allows(&mut self, now: Instant) -> Option<u64> {
-        if self.since.is_none_or(|since| now.saturating_duration_since(since) >= SPAN) {
-            (self.since, self.written) = (Some(now), 0);
+        if self.since.is_none_or(|since| now.saturating_duration_since(since) >= RATE_PERIOD) {
+            self.since = Some(now);
+            self.written = 0;
         }
         if self.written == LINES {
             self.left_out += 1;
@@ -35,7 +36,7 @@ impl LogLimit {
 
     /// Logs what `who` has just changed in a target, if anything.
     pub fn log_change(&mut self, target: &mut Target, who: impl Display) {
-        let Some(change) = target.news() else { return };
+        let Some(change) = target.take_last_change() else { return };
         let address = target.address();
         match self.allows(Instant::now()) {
             None => {}
@@ -56,7 +57,7 @@ mod tests {
         let (mut limit, start) = (LogLimit::default(), Instant::now());
         let written = |limit: &mut LogLimit, now| (0..25).filter_map(|_| limit.allows(now)).collect::<Vec<_>>();
         assert_eq!(written(&mut limit, start), [0; 10]);
-        assert!(written(&mut limit, start + SPAN / 2).is_empty());
-        assert_eq!(written(&mut limit, start + SPAN), [40, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+        assert!(written(&mut limit, start + RATE_PERIOD / 2).is_empty());
+        assert_eq!(written(&mut limit, start + RATE_PERIOD), [40, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
     }
 }

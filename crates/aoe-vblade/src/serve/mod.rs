@@ -42,7 +42,7 @@ use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
 
 use crate::control::Control;
-use crate::interface::{Interface, InterfaceId, Interfaces};
+use crate::interface::{InterfaceId, Interfaces};
 use crate::labels::Labels;
 use crate::state_files::StateFolder;
 use crate::target::ANSWER;
@@ -60,7 +60,7 @@ use settling::Settling;
 use state::State;
 
 /// How long the event loop handles only frames and disk I/O before it checks signals, links and the control socket.
-const BUSY: Duration = Duration::from_millis(50);
+const BUSY_LIMIT: Duration = Duration::from_millis(50);
 
 /// What a server needs besides its exports.
 #[derive(Debug, Default)]
@@ -167,10 +167,12 @@ impl Server {
             // Read the socket errors before the link states. An interface that was down for a moment may be up again by
             // now, and then only its socket error shows that it was down.
             if found.error {
-                self.interfaces.iter_mut().for_each(|(_, interface)| interface.take_error());
+                for (_, interface) in self.interfaces.iter_mut() {
+                    interface.take_error();
+                }
             }
             if found.links {
-                self.look_at_links();
+                self.handle_link_changes();
             }
             if found.control {
                 self.steer();
@@ -181,14 +183,15 @@ impl Server {
             if self.shell.is_gone() {
                 self.end_with_terminal();
             }
-            self.addresses.look(&mut self.exports, &self.interfaces);
+            self.addresses.check(&mut self.exports, &self.interfaces);
             self.find_missing();
             // Run the I/O loop after every event, because any event may have made requests ready or freed frames.
-            self.busy()?;
+            self.serve_io()?;
         }
+
         pulse.end();
         self.finish()?;
-        self.labels.look();
+        self.labels.read_now();
         self.report();
         Ok(())
     }
@@ -204,22 +207,23 @@ impl Server {
         self.events.wait(times.into_iter().flatten().min())
     }
 
-    /// Handles frames and disks as long as there is something to do, but not much longer than [`BUSY`].
-    fn busy(&mut self) -> anyhow::Result<()> {
+    /// Handles frames and disks as long as there is something to do, but not much longer than [`BUSY_LIMIT`].
+    fn serve_io(&mut self) -> anyhow::Result<()> {
         let began = Instant::now();
-        while self.requests.now().saturating_duration_since(began) < BUSY {
+        while self.requests.now().saturating_duration_since(began) < BUSY_LIMIT {
             let can_receive = self.requests.frames.can_receive();
-            let any = self.turn()?;
+            let has_worked = self.turn()?;
             if can_receive {
-                self.settling.turned(!any, |address| self.arrivals.holds_for(address));
+                self.settling.turned(!has_worked, |address| self.arrivals.holds_for(address));
             }
-            if !any {
+            if !has_worked {
                 break;
             }
         }
         self.save_due();
         self.answer_late();
-        if self.sweep() {
+        let has_delivered = self.sweep();
+        if has_delivered {
             self.turn()?;
             self.answer_late();
         }
@@ -228,21 +232,22 @@ impl Server {
 
     /// Receives frames, starts and completes requests, and sends the answers. Returns whether there was anything to do.
     fn turn(&mut self) -> anyhow::Result<bool> {
-        let mut any = false;
+        let mut has_worked = false;
         if self.requests.frames.can_receive() {
             for interface in self.interfaces.ids() {
-                any |= self.receive(interface);
+                has_worked |= self.receive(interface);
             }
             self.await_neighbours();
         }
         self.requests.start(&mut self.exports)?;
-        if self.requests.complete(&mut self.exports) {
-            any = true;
+        let has_completed = self.requests.complete(&mut self.exports);
+        if has_completed {
+            has_worked = true;
             // Start the requests that waited for the completed ones.
             self.requests.start(&mut self.exports)?;
         }
         self.send();
-        Ok(any)
+        Ok(has_worked)
     }
 
     fn send(&mut self) {
@@ -297,13 +302,15 @@ impl Server {
     }
 
     /// Handles the changes of interfaces that the kernel has reported.
-    fn look_at_links(&mut self) {
+    fn handle_link_changes(&mut self) {
         // Drain the netlink messages before reading the link states, so that a later change causes a new message.
         if let Err(error) = self.links.drain() {
             log(format_args!("netlink: {error}"));
         }
         for id in self.interfaces.ids() {
-            if self.interfaces.get_mut(id).is_some_and(Interface::refresh) {
+            let Some(interface) = self.interfaces.get_mut(id) else { continue };
+            let has_changed = interface.refresh();
+            if has_changed {
                 self.advertise_on(id);
                 self.addresses.ask_soon();
             }

@@ -10,10 +10,10 @@ use nines_sys::packet::link::Link;
 
 use super::Server;
 use super::addresses::{AddressTaken, AddressWatch};
-use super::arrivals::{Candidate, LOOK};
+use super::arrivals::{Candidate, RETRY_DELAY};
 use crate::args::ExportOptions;
 use crate::export::{Export, ExportId};
-use crate::interface::{Interface, InterfaceId};
+use crate::interface::{Interface, InterfaceId, bridge_port_error};
 use crate::labels::TooEarly;
 use crate::missing::missing;
 
@@ -40,7 +40,7 @@ impl Server {
     /// Another process holds the disk or the address. With a table, that export is skipped instead.
     pub fn claim(&mut self) -> anyhow::Result<()> {
         self.try_each(|server, candidate| {
-            let claimed = server.has_disk(candidate)?;
+            let claimed = server.try_locks(candidate)?;
             if claimed {
                 // Restore the state only after the claim: the previous target may save until it releases the disk.
                 server.state.restore(&mut server.exports[candidate.id])?;
@@ -54,11 +54,11 @@ impl Server {
     /// # Errors
     /// Another disk uses the address. With a table, that export is skipped instead.
     pub fn serve(&mut self) -> anyhow::Result<()> {
-        self.try_each(Self::has_address)?;
+        self.try_each(Self::probe_address)?;
         for Candidate { id, .. } in self.arrivals.take_candidates() {
             self.enter(id);
         }
-        self.labels.look();
+        self.labels.read_now();
         Ok(())
     }
 
@@ -85,7 +85,7 @@ impl Server {
                 }
             }
             if !waiting.is_empty() {
-                thread::sleep(LOOK);
+                thread::sleep(RETRY_DELAY);
             }
         }
         Ok(())
@@ -96,7 +96,7 @@ impl Server {
     ///
     /// # Errors
     /// The other process has not released its lock in time.
-    pub(super) fn has_disk(&mut self, candidate: &mut Candidate) -> anyhow::Result<bool> {
+    pub(super) fn try_locks(&mut self, candidate: &mut Candidate) -> anyhow::Result<bool> {
         let export = &mut self.exports[candidate.id];
         let tried = Instant::now();
         if !candidate.has_disk {
@@ -104,8 +104,10 @@ impl Server {
                 let path = || export.options().opening.path.display().to_string();
                 return if candidate.has_timed_out(tried) { Err(DiskTaken).with_context(path) } else { Ok(false) };
             }
-            (candidate.has_disk, candidate.since) = (true, None);
+            candidate.has_disk = true;
+            candidate.since = None;
         }
+
         let address = export.address();
         for id in export.interfaces() {
             let interface = &self.interfaces[*id];
@@ -125,34 +127,42 @@ impl Server {
     ///
     /// # Errors
     /// Another disk has the address.
-    pub(super) fn has_address(&mut self, candidate: &mut Candidate) -> anyhow::Result<bool> {
-        let Some(look) = candidate.looks else { return Ok(true) };
-        candidate.looks = Some(look + 1);
-        AddressWatch::is_free(&mut self.exports, &self.interfaces, candidate.id, look)
+    pub(super) fn probe_address(&mut self, candidate: &mut Candidate) -> anyhow::Result<bool> {
+        let Some(check) = candidate.checks else { return Ok(true) };
+        candidate.checks = Some(check + 1);
+        AddressWatch::is_free(&mut self.exports, &self.interfaces, candidate.id, check)
     }
 
     /// Opens the disk and the interfaces of an export.
     pub(super) fn open_export(&mut self, options: &ExportOptions) -> anyhow::Result<ExportId> {
         // Check for missing files and interfaces before the open, too: they may appear just after it has failed.
         let was_missing = self.table.is_some() && missing(options).is_some();
-        let opened = self.open_disk(options).and_then(|mut export| {
-            // Check the label before the interfaces are opened, or requests for the former disk would queue up there.
-            self.labels.check(options, &export.head, Instant::now())?;
-            export.set_interfaces(self.open_interfaces(options)?);
-            Ok(self.exports.add(export))
-        });
-        opened.map_err(|error| {
-            self.close_idle_interfaces();
-            if let (Some(TooEarly(until)), true) = (error.downcast_ref(), self.table.is_some()) {
-                self.arrivals.add_missing(options.clone(), *until);
-                return error;
-            }
-            if self.table.is_none() || !was_missing && missing(options).is_none() {
-                return error;
-            }
-            self.arrivals.add_missing(options.clone(), Instant::now());
-            anyhow!("{error:#}; the export starts as soon as its disk and NICs are available")
-        })
+        let error = match self.add_export(options) {
+            Ok(id) => return Ok(id),
+            Err(error) => error,
+        };
+
+        self.close_idle_interfaces();
+        if self.table.is_none() {
+            return Err(error);
+        }
+        if let Some(TooEarly(until)) = error.downcast_ref() {
+            self.arrivals.add_missing(options.clone(), *until);
+            return Err(error);
+        }
+        if !was_missing && missing(options).is_none() {
+            return Err(error);
+        }
+        self.arrivals.add_missing(options.clone(), Instant::now());
+        Err(anyhow!("{error:#}; the export starts as soon as its disk and NICs are available"))
+    }
+
+    fn add_export(&mut self, options: &ExportOptions) -> anyhow::Result<ExportId> {
+        let mut export = self.open_disk(options)?;
+        // Check the label before the interfaces are opened, or requests for the former disk would queue up there.
+        self.labels.check(options, &export.head, Instant::now())?;
+        export.set_interfaces(self.open_interfaces(options)?);
+        Ok(self.exports.add(export))
     }
 
     /// Opens the disk of an export. As in vblade, it is opened before the interfaces: most mistakes concern the disk.
@@ -162,11 +172,12 @@ impl Server {
     }
 
     fn open_interfaces(&mut self, options: &ExportOptions) -> anyhow::Result<Vec<InterfaceId>> {
-        let deaf: Vec<_> = options.interfaces.iter().filter_map(|name| crate::interface::deafness(name)).collect();
-        anyhow::ensure!(deaf.len() < options.interfaces.len(), "{}", deaf.join("; "));
-        for why in deaf {
+        let refusals: Vec<_> = options.interfaces.iter().filter_map(|name| bridge_port_error(name)).collect();
+        anyhow::ensure!(refusals.len() < options.interfaces.len(), "{}", refusals.join("; "));
+        for why in refusals {
             nines_cli::warn(format_args!("{why}"));
         }
+
         let mut ids = Vec::new();
         for name in &options.interfaces {
             let open = self.interfaces.iter().find(|(_, interface)| interface.name() == name).map(|(id, _)| id);
@@ -204,6 +215,7 @@ impl Server {
         if address.shelf.0 == 0xfff {
             log(format_args!("{address}: Linux initiators ignore shelf 4095"));
         }
+
         self.labels.serve(address, &export.head);
         self.requests.frames.fit(&self.interfaces);
         self.exports.serve(id);

@@ -41,7 +41,9 @@ impl Outbox {
         for (id, interface) in interfaces.iter_mut() {
             if let Some(queue) = self.queues.get_mut(usize::from(id)).filter(|queue| !queue.is_empty()) {
                 interface.send(frames.engine.frames(), queue);
-                queue.drain(..).for_each(|(frame, _)| frames.release(frame.into()));
+                for (frame, _) in queue.drain(..) {
+                    frames.release(frame.into());
+                }
             }
         }
     }

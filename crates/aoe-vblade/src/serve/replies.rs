@@ -11,11 +11,11 @@ use crate::export::ExportId;
 
 /// The longest time that is spent on saving before a pause. The changes of one export are always saved together, even
 /// if that takes longer.
-const WRITING: Duration = Duration::from_millis(10);
+const SAVE_TIME_LIMIT: Duration = Duration::from_millis(10);
 /// The shortest pause between two rounds of saving.
-const PAUSE: Duration = Duration::from_millis(50);
+const MIN_SAVE_PAUSE: Duration = Duration::from_millis(50);
 /// The pause is this many times as long as the saving. So saving takes at most a tenth of the time on any disk.
-const REST: u32 = 9;
+const PAUSE_FACTOR: u32 = 9;
 
 /// Replies that confirm changes which are not saved yet.
 #[derive(Debug)]
@@ -33,12 +33,15 @@ impl Default for UnsavedReplies {
 impl UnsavedReplies {
     /// How long until the next save, if a reply waits for it.
     pub fn due_in(&self) -> Option<Duration> {
-        (!self.waiting.is_empty()).then(|| self.next.saturating_duration_since(Instant::now()))
+        if self.waiting.is_empty() {
+            return None;
+        }
+        Some(self.next.saturating_duration_since(Instant::now()))
     }
 
     /// Starts the pause after a round of saving. `wrote` is how long that round took.
     pub fn pause(&mut self, wrote: Duration) {
-        self.next = Instant::now() + PAUSE.max(REST * wrote);
+        self.next = Instant::now() + MIN_SAVE_PAUSE.max(PAUSE_FACTOR * wrote);
     }
 }
 
@@ -60,7 +63,7 @@ impl Server {
         }
         let began = Instant::now();
         while let Some(Reply { export, .. }) = self.unsaved.waiting.first().copied()
-            && began.elapsed() < WRITING
+            && began.elapsed() < SAVE_TIME_LIMIT
         {
             // `save` logs its own errors. After an error it drops the waiting replies.
             let _ = self.save(export);

@@ -11,10 +11,10 @@ use crate::control::Ticket;
 
 /// After this many turns of the event loop, all frames that arrived before a `settle` request have been read, even if
 /// new frames keep coming.
-const TURNS: u32 = 10_000;
+const MAX_TURNS: u32 = 10_000;
 
 /// The longest time between two turns of the event loop while frames from before a `settle` may still be unread.
-const PAUSE: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The clients that wait for the answer to `settle`.
 #[derive(Debug, Default)]
@@ -41,7 +41,7 @@ impl Settling {
         let is_held = |waiting: &Waiting| waiting.addresses.iter().any(|address| holds_for(*address));
         for waiting in self.0.iter_mut().filter(|waiting| waiting.received.is_none() && !is_held(waiting)) {
             waiting.turns += 1;
-            if is_idle || waiting.turns >= TURNS {
+            if is_idle || waiting.turns >= MAX_TURNS {
                 waiting.received = Some(Instant::now());
             }
         }
@@ -49,7 +49,7 @@ impl Settling {
 
     /// The time until the event loop must run again, even without an event. `None`: no `settle` needs that.
     pub fn due_in(&self) -> Option<Duration> {
-        self.0.iter().any(|waiting| waiting.received.is_none()).then_some(PAUSE)
+        self.0.iter().any(|waiting| waiting.received.is_none()).then_some(POLL_INTERVAL)
     }
 
     /// Removes and returns the clients that can get their answer now.

@@ -25,9 +25,11 @@ impl State {
     /// # Errors
     /// The file of the hosts that are denied every export is invalid.
     pub fn new(folder: Option<StateFolder>, has_table: bool) -> anyhow::Result<Self> {
-        let saved = folder.as_ref().filter(|_| has_table).map(StateFolder::denied).transpose()?;
-        let (former, denied) = (Vec::new(), saved.unwrap_or_default());
-        Ok(Self { folder, former, denied, denied_changed: false, has_table })
+        let denied = match &folder {
+            Some(folder) if has_table => folder.denied()?,
+            _ => DeniedEverywhere::default(),
+        };
+        Ok(Self { folder, former: Vec::new(), denied, denied_changed: false, has_table })
     }
 
     /// Whether changes are saved in files.
@@ -48,7 +50,7 @@ impl State {
         if let Some((_, saved)) = self.former.iter().find(|(known, _)| *known == address) {
             saved.restore(target, &mask)?;
             // The file may be out of date if the last save failed, so save the restored state again.
-            target.unsaved();
+            target.mark_unsaved();
         }
         for mac in self.denied.at(address) {
             target.deny(mac);
@@ -68,7 +70,10 @@ impl State {
     /// # Errors
     /// The file cannot be written. The error is also logged.
     pub fn save(&self, export: &mut Export) -> Result<(), String> {
-        let Some(folder) = self.folder.as_ref().filter(|_| export.target.changed()) else { return Ok(()) };
+        let Some(folder) = &self.folder else { return Ok(()) };
+        if !export.target.changed() {
+            return Ok(());
+        }
         let mask = export.options().mask.clone();
         folder.save(&mut export.target, &mask).map_err(|error| logged(&error))
     }
@@ -90,7 +95,9 @@ impl State {
     /// The file cannot be written. The error is also logged.
     pub fn admit(&mut self, export: Option<&str>, mac: Mac) -> Result<(), String> {
         if export.is_none() {
-            self.former.iter_mut().for_each(|(_, saved)| saved.admit(mac));
+            for (_, saved) in &mut self.former {
+                saved.admit(mac);
+            }
         }
         self.change_denied(|denied| match export {
             Some(name) => denied.admit(name, mac),
@@ -102,8 +109,10 @@ impl State {
         let before = self.denied.clone();
         change(&mut self.denied);
         self.denied_changed |= self.denied != before;
-        let folder = self.folder.as_ref().filter(|_| self.has_table && self.denied_changed);
-        if let Some(folder) = folder {
+        if self.has_table
+            && self.denied_changed
+            && let Some(folder) = &self.folder
+        {
             folder.save_denied(&self.denied).map_err(|error| logged(&error))?;
             self.denied_changed = false;
         }

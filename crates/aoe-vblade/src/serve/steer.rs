@@ -41,12 +41,12 @@ impl Server {
             }
             Request::Statistics { export } => {
                 let exports = self.served(export.as_deref())?;
-                let exports = exports.into_iter().map(|id| count(&self.exports[id])).collect();
+                let exports = exports.into_iter().map(|id| export_statistics(&self.exports[id])).collect();
                 let interfaces = self.interfaces.iter_mut().map(|(_, interface)| interface.statistics()).collect();
                 Ok(Some(Answer::Statistics { exports, interfaces }))
             }
             Request::Deny { export, mac } => {
-                let (exports, host) = (self.concerned(export.as_deref())?, address(mac)?);
+                let (exports, host) = (self.concerned(export.as_deref())?, parse_mac(mac)?);
                 for id in &exports {
                     self.exports[*id].target.deny(host);
                 }
@@ -59,7 +59,7 @@ impl Server {
                 Ok(None)
             }
             Request::Admit { export, mac } => {
-                let (exports, host) = (self.concerned(export.as_deref())?, address(mac)?);
+                let (exports, host) = (self.concerned(export.as_deref())?, parse_mac(mac)?);
                 for id in &exports {
                     self.exports[*id].target.admit(host);
                 }
@@ -76,8 +76,9 @@ impl Server {
                 Ok(None)
             }
             Request::Mask { export, add, delete } => {
-                let list = |texts: &[String]| texts.iter().map(|text| address(text)).collect::<Result<Vec<_>, _>>();
-                let (exports, add, delete) = (self.concerned(export.as_deref())?, list(add)?, list(delete)?);
+                let exports = self.concerned(export.as_deref())?;
+                let add = parse_macs(add)?;
+                let delete = parse_macs(delete)?;
                 let masks = exports.iter().map(|id| {
                     let target = &self.exports[*id].target;
                     let mask = target.mask_with(&add, &delete);
@@ -100,7 +101,12 @@ impl Server {
 
     /// Saves all of `exports`, even if some fail. Returns the first error; an error in `before` counts as the first.
     fn save_each(&mut self, exports: &[ExportId], before: Result<(), String>) -> Result<(), String> {
-        exports.iter().fold(before, |result, id| result.and(self.save(*id)))
+        let mut result = before;
+        for id in exports {
+            let saved = self.save(*id);
+            result = result.and(saved);
+        }
+        result
     }
 
     /// The served export with this name or, without a name, all served exports.
@@ -143,7 +149,7 @@ fn found(exports: Vec<ExportId>, name: Option<&str>) -> Result<Vec<ExportId>, St
     }
 }
 
-fn count(export: &Export) -> statistics::Export {
+fn export_statistics(export: &Export) -> statistics::Export {
     let Export { counters, clients, .. } = export;
     statistics::Export {
         export: export.address().to_string(),
@@ -165,6 +171,10 @@ fn doubles(export: &Export) -> Vec<String> {
     export.doubles.others().map(|double| double.mac.to_string()).collect()
 }
 
-fn address(text: &str) -> Result<Mac, String> {
+fn parse_macs(texts: &[String]) -> Result<Vec<Mac>, String> {
+    texts.iter().map(|text| parse_mac(text)).collect()
+}
+
+fn parse_mac(text: &str) -> Result<Mac, String> {
     text.parse().map_err(|bad: BadMac| bad.to_string())
 }

@@ -7,7 +7,7 @@ use anyhow::Context;
 use nines_cli::log;
 
 use super::Server;
-use super::arrivals::{Candidate, Held, LOOK, Line};
+use super::arrivals::{Candidate, Held, Line, RETRY_DELAY};
 use crate::args::ExportOptions;
 use crate::args::table::{self, MOST as EXPORTS};
 use crate::export::ExportId;
@@ -31,9 +31,11 @@ impl Server {
 
     /// Reads the table again, and measures the disks again.
     pub(super) fn reload(&mut self) {
-        self.labels.look();
+        self.labels.read_now();
         // If the only export was refused, exit. init then restarts the target, perhaps with a corrected command line.
-        self.ending |= self.table.is_none() && self.labels.refused().next().is_some();
+        if self.table.is_none() && self.labels.refused().next().is_some() {
+            self.ending = true;
+        }
         if let Some(path) = &self.table {
             match table::read(path) {
                 Ok(wanted) => self.follow(wanted),
@@ -69,10 +71,13 @@ impl Server {
         let mut new = Vec::new();
         for options in wanted {
             match gone.iter().position(|id| *self.exports[*id].options() == options) {
-                Some(at) => drop(gone.remove(at)),
+                Some(at) => {
+                    gone.remove(at);
+                }
                 None => new.push(options),
             }
         }
+
         let lines = new.into_iter().map(|options| {
             // No probe is needed if the line replaces a served export with the same address and interfaces.
             let replaces = |id: &ExportId| {
@@ -81,11 +86,12 @@ impl Server {
                     && former.interfaces == options.interfaces
                     && self.exports.is_served(*id)
             };
-            let asks = !gone.iter().any(replaces);
-            Line { options, asks }
+            let needs_probe = !gone.iter().any(replaces);
+            Line { options, needs_probe }
         });
         self.labels.forget_refusals();
         self.arrivals.set_lines(lines.collect());
+
         for id in gone {
             log(format_args!(
                 "{}: this export is closed, because its line in the table has changed or is gone",
@@ -114,6 +120,13 @@ impl Server {
             }
         }
         self.close_idle_interfaces();
+        self.open_lines();
+        self.try_candidates();
+        self.take_held()
+    }
+
+    /// Opens the lines of the table that need not wait for a leaving export.
+    fn open_lines(&mut self) {
         // The limit `EXPORTS` includes exports that are being removed.
         while self.exports.len() < EXPORTS {
             let exports = &self.exports;
@@ -123,37 +136,44 @@ impl Server {
                     other.is_leaving() && (other.address() == options.address || same_disk)
                 })
             };
-            let Some(Line { options, asks }) = self.arrivals.next_line(is_blocked) else { break };
-            let opened = self.open_export(&options).and_then(|id| {
-                // Restore the state now, and not after the disk is claimed. From now on the control socket can change
-                // the state, and a later restore would overwrite that change.
-                self.state.restore(&mut self.exports[id]).inspect_err(|_| self.discard(id))?;
-                Ok(id)
-            });
-            match opened {
-                Ok(id) => self.arrivals.add(Candidate::new(id, options.address, asks)),
+            let Some(Line { options, needs_probe }) = self.arrivals.next_line(is_blocked) else { break };
+            match self.open_and_restore(&options) {
+                Ok(id) => self.arrivals.add(Candidate::new(id, options.address, needs_probe)),
                 Err(error) => {
                     log(format_args!("{}: not served: {error:#}", options.address));
                     self.close_idle_interfaces();
                 }
             }
         }
-        self.try_candidates();
-        self.take_held()
+    }
+
+    fn open_and_restore(&mut self, options: &ExportOptions) -> anyhow::Result<ExportId> {
+        let id = self.open_export(options)?;
+        // Restore the state now, and not after the disk is claimed. From now on the control socket can change the state,
+        // and a later restore would overwrite that change.
+        if let Err(error) = self.state.restore(&mut self.exports[id]) {
+            self.discard(id);
+            return Err(error);
+        }
+        Ok(id)
     }
 
     /// Retries the exports that wait for their disk or their address, and serves those that now have both.
     fn try_candidates(&mut self) {
         let mut advertise_on = BTreeSet::new();
         for mut candidate in self.arrivals.take_candidates() {
-            let (Candidate { id, address, next, .. }, now) = (candidate, Instant::now());
+            let Candidate { id, address, next, .. } = candidate;
+            let now = Instant::now();
             if now < next {
                 self.arrivals.add(candidate);
                 continue;
             }
-            let claimed = self.has_disk(&mut candidate);
-            match claimed.and_then(|claimed| Ok(claimed && self.has_address(&mut candidate)?)) {
-                Ok(false) => self.arrivals.add(Candidate { next: now + LOOK, ..candidate }),
+            let is_ready = match self.try_locks(&mut candidate) {
+                Ok(true) => self.probe_address(&mut candidate),
+                unlocked => unlocked,
+            };
+            match is_ready {
+                Ok(false) => self.arrivals.add(Candidate { next: now + RETRY_DELAY, ..candidate }),
                 Ok(true) => {
                     self.enter(id);
                     log(format_args!("{address}: served now"));

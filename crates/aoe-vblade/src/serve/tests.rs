@@ -75,7 +75,7 @@ fn the_network_is_asked_for_an_address_unless_this_target_serves_it_already() {
     let asks = |server: &mut Server| {
         let candidates = server.arrivals.take_candidates();
         candidates.iter().for_each(|candidate| server.arrivals.add(*candidate));
-        candidates[0].looks.is_some()
+        candidates[0].checks.is_some()
     };
     server.follow(vec![with(16)]);
     assert!(asks(&mut server));

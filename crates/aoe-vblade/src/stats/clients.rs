@@ -130,7 +130,8 @@ impl Clients {
     /// Records the latency of a request.
     pub fn took(&mut self, id: ClientId, read: bool, time: Duration) {
         let tally = self.entry(id);
-        if read { &mut tally.read_times } else { &mut tally.change_times }.add(time);
+        let times = if read { &mut tally.read_times } else { &mut tally.change_times };
+        times.add(time);
     }
 
     /// The statistics of each client, in the format of the control socket.
@@ -144,8 +145,11 @@ impl Clients {
     #[must_use]
     pub fn together(&self) -> Client {
         let mut sum = Tally::default();
-        self.tallies.iter().for_each(|tally| sum.add(tally));
-        (sum.counts.queue, sum.counts.queue_most) = (self.queue, self.queue_most);
+        for tally in &self.tallies {
+            sum.add(tally);
+        }
+        sum.counts.queue = self.queue;
+        sum.counts.queue_most = self.queue_most;
         sum.show("all".to_owned())
     }
 }

@@ -24,21 +24,20 @@ impl Claim {
         let how = if shared { FlockArg::LockSharedNonblock } else { FlockArg::LockExclusiveNonblock };
         // Lock a duplicate of the descriptor, which shares its locks. Opening the file again for each attempt would
         // make udev examine the device each time.
-        match Flock::lock(file.try_clone()?, how) {
-            Ok(held) if !file.metadata()?.file_type().is_block_device() => *self = Self::Held(held),
-            Ok(held) if !lock_record(file, shared)? => {
-                drop(held);
-                return Ok(false);
-            }
-            // Downgrade to a shared flock, because udev ignores a disk with an exclusive flock. The shared flock still
-            // keeps out writing targets of older versions, which do not know the fcntl(2) lock.
-            Ok(held) => {
-                held.relock(FlockArg::LockShared).context("flock")?;
-                *self = Self::Held(held);
-            }
+        let held = match Flock::lock(file.try_clone()?, how) {
+            Ok(held) => held,
             Err((_, Errno::EWOULDBLOCK)) => return Ok(false),
             Err((_, errno)) => return Err(errno).context("flock"),
+        };
+        if file.metadata()?.file_type().is_block_device() {
+            if !lock_record(file, shared)? {
+                return Ok(false);
+            }
+            // Downgrade to a shared flock, because udev ignores a disk with an exclusive flock. From here on, the
+            // fcntl(2) lock keeps readers and writers apart.
+            held.relock(FlockArg::LockShared).context("flock")?;
         }
+        *self = Self::Held(held);
         Ok(true)
     }
 }

@@ -56,6 +56,7 @@ pub(super) fn measure(file: &File, device: bool, opening: &Opening, trims: Optio
             _ => None,
         };
     }
+
     let all = blk::size(file)? / SECTOR as u64;
     if all == 0 {
         bail!("0-sector file size is too small");
@@ -68,7 +69,12 @@ pub(super) fn measure(file: &File, device: bool, opening: &Opening, trims: Optio
     if sectors > left {
         bail!("Length {sectors} too big - exceeds size of file!");
     }
-    let trims = trims.unwrap_or_else(|| !opening.read_only && punches(file, number, all * SECTOR as u64));
+
+    let trims = match trims {
+        Some(known) => known,
+        None if opening.read_only => false,
+        None => can_discard(file, number, all * SECTOR as u64),
+    };
     Ok(Medium { sectors, physical_exponent, rotating, trims })
 }
 
@@ -77,11 +83,12 @@ fn queue(number: u64, name: &str) -> Option<String> {
 }
 
 /// Whether sectors can be discarded. A file is tested with a discard past its end, which destroys no data.
-fn punches(file: &File, device: Option<u64>, bytes: u64) -> bool {
+fn can_discard(file: &File, device: Option<u64>, bytes: u64) -> bool {
     let Some(number) = device else {
         let flags = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
-        return i64::try_from(bytes.next_multiple_of(4096)).is_ok_and(|end| fallocate(file, flags, end, 4096).is_ok());
+        let Ok(end) = i64::try_from(bytes.next_multiple_of(4096)) else { return false };
+        return fallocate(file, flags, end, 4096).is_ok();
     };
-    let some = |name| queue(number, name).is_some_and(|text| text != "0");
-    some("discard_max_bytes") && some("write_zeroes_max_bytes")
+    let is_offered = |name| queue(number, name).is_some_and(|text| text != "0");
+    is_offered("discard_max_bytes") && is_offered("write_zeroes_max_bytes")
 }

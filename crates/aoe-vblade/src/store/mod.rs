@@ -31,11 +31,11 @@ pub use medium::Medium;
 use claim::Claim;
 
 /// A read or write through the page cache that takes longer than this has waited for the disk or for a busy CPU.
-const QUICK: Duration = Duration::from_micros(500);
+const SLOW_CALL_THRESHOLD: Duration = Duration::from_micros(500);
 /// After this many slow reads or writes in a row, the delay is assumed to come from the disk and not from a busy CPU.
 const SLOW_CALLS: u32 = 4;
 /// After `SLOW_CALLS` slow calls, I/O that may block is passed to the background engine for this long.
-const SLOW: Duration = Duration::from_secs(1);
+const BACKGROUND_PERIOD: Duration = Duration::from_secs(1);
 
 /// What to export, and how.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -71,7 +71,7 @@ pub struct Store {
     /// Timestamps have to be durable too.
     timestamps: bool,
     /// The file system supports non-blocking reads from the page cache (`RWF_NOWAIT`).
-    peeks: bool,
+    has_nowait_reads: bool,
     /// Until this time, reads and writes that may block are passed to the background engine.
     slow_until: Option<Instant>,
     /// How many reads and writes in a row were slow.
@@ -98,13 +98,14 @@ impl Store {
     /// The file or device cannot be exported. If vblade has a message for this error, the text is the same.
     pub fn open(opening: &Opening) -> anyhow::Result<(Self, Medium)> {
         let what = || opening.path.display().to_string();
-        let kind = fs::metadata(&opening.path).map_err(|error| opened(&error)).with_context(what)?.file_type();
+        let kind = fs::metadata(&opening.path).map_err(|error| open_error(&error)).with_context(what)?.file_type();
         if kind.is_dir() {
-            return Err(opened(&Errno::EISDIR.into())).with_context(what);
+            return Err(open_error(&Errno::EISDIR.into())).with_context(what);
         }
         if !kind.is_file() && !kind.is_block_device() {
             bail!("{}: neither a regular file nor a block device", what());
         }
+
         let device = kind.is_block_device();
         let direct = device || opening.direct;
         let sync = if opening.sync && !opening.read_only { OFlag::O_SYNC } else { OFlag::empty() };
@@ -116,15 +117,18 @@ impl Store {
         flags.set(OFlag::O_EXCL, device && opening.exclusive);
         let mut options = OpenOptions::new();
         options.read(true).write(!opening.read_only).custom_flags(flags.bits());
-        let file = options.open(&opening.path).map_err(|error| opened(&error)).with_context(what)?;
+        let file = options.open(&opening.path).map_err(|error| open_error(&error)).with_context(what)?;
+
         let medium = medium::measure(&file, device, opening, None).with_context(what)?;
         let start = opening.offset * SECTOR as u64;
         let last = start + (medium.sectors - 1) * SECTOR as u64;
-        let mut direct_writes = None;
         if direct && !takes_sectors(&file, last) {
             let refusal = "direct I/O in single sectors of 512 bytes, which AoE needs, is not possible here";
             return Err(anyhow::Error::msg(refusal)).with_context(what);
-        } else if !direct && !opening.read_only && !opening.write_back {
+        }
+
+        let mut direct_writes = None;
+        if !direct && !opening.read_only && !opening.write_back {
             // Open the same file again, for direct writes. This goes through its descriptor, because the path may lead
             // to another file by now.
             options.custom_flags((flags | sync | OFlag::O_DIRECT).bits());
@@ -137,10 +141,17 @@ impl Store {
             Opening { sync: true, .. } => Durability::Synchronous,
             _ => Durability::Each,
         };
-        let timestamps = opening.sync;
-        let file = Claim::Wanted(file);
-        let (peeks, slow_until, slow_calls) = (!direct, None, 0);
-        let store = Self { file, direct_writes, start, direct, durability, timestamps, peeks, slow_until, slow_calls };
+        let store = Self {
+            file: Claim::Wanted(file),
+            direct_writes,
+            start,
+            direct,
+            durability,
+            timestamps: opening.sync,
+            has_nowait_reads: !direct,
+            slow_until: None,
+            slow_calls: 0,
+        };
         Ok((store, medium))
     }
 
@@ -201,8 +212,8 @@ impl Store {
     /// Whether every read (or, with `writes`, every write) goes to the disk, so that the page cache cannot serve it.
     #[must_use]
     pub fn asks_the_disk(&self, writes: bool) -> bool {
-        let each = matches!(self.durability, Durability::Each | Durability::Synchronous);
-        self.direct || writes && each
+        let writes_sync_themselves = matches!(self.durability, Durability::Each | Durability::Synchronous);
+        self.direct || (writes && writes_sync_themselves)
     }
 
     /// Whether a flush has to make timestamps durable too.
@@ -218,15 +229,16 @@ impl Store {
             return false;
         }
         let all = length(parts);
-        if self.peeks {
+        if self.has_nowait_reads {
             match read_now(self.file.as_fd(), frames, parts, offset, false) {
                 Ok(bytes) => return bytes == all,
                 Err(error) if error.raw_os_error() != Some(Errno::EOPNOTSUPP as i32) => return false,
                 // Some file systems, such as tmpfs, do not support non-blocking reads. Do not try them again.
-                Err(_) => self.peeks = false,
+                Err(_) => self.has_nowait_reads = false,
             }
         }
-        self.quickly(|file| read_now(file.as_fd(), frames, parts, offset, true)).is_some_and(|bytes| bytes == all)
+        let read = self.run_if_quick(|file| read_now(file.as_fd(), frames, parts, offset, true));
+        read == Some(all)
     }
 
     /// Writes `parts` into the page cache at once, if that is quick and the durability mode allows it. Returns false
@@ -235,19 +247,20 @@ impl Store {
         if self.asks_the_disk(true) {
             return false;
         }
-        self.quickly(|file| write_now(file.as_fd(), frames, parts, offset)).is_some_and(|bytes| bytes == length(parts))
+        let written = self.run_if_quick(|file| write_now(file.as_fd(), frames, parts, offset));
+        written == Some(length(parts))
     }
 
     /// Runs the blocking I/O in `work` and measures its duration. Returns the bytes transferred. `None`: `work` failed,
     /// or was skipped because recent calls were slow.
-    fn quickly(&mut self, work: impl FnOnce(&File) -> io::Result<usize>) -> Option<usize> {
+    fn run_if_quick(&mut self, work: impl FnOnce(&File) -> io::Result<usize>) -> Option<usize> {
         let began = Instant::now();
         if self.slow_until.is_some_and(|until| began < until) {
             return None;
         }
         let result = work(&self.file);
-        self.slow_calls = if began.elapsed() > QUICK { self.slow_calls + 1 } else { 0 };
-        self.slow_until = (self.slow_calls >= SLOW_CALLS).then(|| began + SLOW);
+        self.slow_calls = if began.elapsed() > SLOW_CALL_THRESHOLD { self.slow_calls + 1 } else { 0 };
+        self.slow_until = (self.slow_calls >= SLOW_CALLS).then(|| began + BACKGROUND_PERIOD);
         result.ok()
     }
 }
@@ -257,7 +270,7 @@ fn length(parts: &[Part]) -> usize {
 }
 
 /// The message for a failed open, as vblade writes it.
-fn opened(error: &io::Error) -> anyhow::Error {
+fn open_error(error: &io::Error) -> anyhow::Error {
     anyhow::Error::msg(format!("open: {}", nines_cli::cause(error)))
 }
 

@@ -6,7 +6,7 @@ use nines_proto::aoe::MAX_CONFIG;
 use nines_proto::mac::Mac;
 use serde::{Deserialize, Serialize};
 
-use super::{LIST, Target};
+use super::{MAX_LIST, Target};
 
 /// The state of a target, as text that people can read and repair. The config string may have any bytes, so it is
 /// written in hexadecimal.
@@ -68,30 +68,30 @@ pub enum Unfit {
 }
 
 impl Target {
-    /// Whether the state has changed since it was last [`saved`](Self::saved).
+    /// Whether the state has changed since it was last [saved](Self::mark_saved).
     #[must_use]
     pub fn changed(&self) -> bool {
         self.changed
     }
 
     /// Notes that the state has been saved.
-    pub fn saved(&mut self) {
+    pub fn mark_saved(&mut self) {
         self.changed = false;
     }
 
     /// Notes that the state has to be saved, although nothing has changed.
-    pub fn unsaved(&mut self) {
+    pub fn mark_unsaved(&mut self) {
         self.changed = true;
     }
 
     pub(super) fn change(&mut self, what: Change) {
         self.changed = true;
-        self.news = Some(what);
+        self.last_change = Some(what);
     }
 
     /// Returns the last change for the log, only once. `None`: nothing has changed since the last call.
-    pub fn news(&mut self) -> Option<Change> {
-        self.news.take()
+    pub fn take_last_change(&mut self) -> Option<Change> {
+        self.last_change.take()
     }
 
     /// The present state, as it can be saved.
@@ -113,8 +113,8 @@ impl Target {
     /// The saved state is invalid. The target is unchanged then.
     pub fn restore(&mut self, kept: &Kept) -> Result<(), Unfit> {
         let config = config(&kept.config)?;
-        let mask = list("mask", &kept.mask, LIST)?;
-        let reserved = list("reserved", &kept.reserved, LIST)?;
+        let mask = list("mask", &kept.mask, MAX_LIST)?;
+        let reserved = list("reserved", &kept.reserved, MAX_LIST)?;
         let mut denied = list("denied", &kept.denied, usize::MAX)?;
         denied.sort_unstable();
         denied.dedup();

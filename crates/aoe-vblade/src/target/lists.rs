@@ -8,7 +8,7 @@ use nines_proto::aoe::reserve::{self, Reserve};
 use nines_proto::aoe::{Code, Header, pad};
 use nines_proto::mac::Mac;
 
-use super::{Change, LIST, MaskTooLong, Step, Target, refuse, written};
+use super::{Change, MAX_LIST, MaskTooLong, Step, Target, refuse, written};
 
 impl Target {
     pub(super) fn mask_list<'f>(&mut self, header: Header, argument: &'f [u8], answer: &mut [u8]) -> Step<'f> {
@@ -103,11 +103,11 @@ impl Target {
         let Ok(asked) = Reserve::parse(argument) else {
             return refuse(header, Code::BadArgument, answer);
         };
-        let holder = self.reserved.is_empty() || self.reserved.contains(&request.source);
+        let may_set = self.reserved.is_empty() || self.reserved.contains(&request.source);
         let fits = Header::LENGTH + Reserve::LENGTH + asked.macs().len() * Reserve::ENTRY <= self.longest();
         let refusal = match asked.action {
             reserve::Action::Read => None,
-            reserve::Action::Set if !holder => Some(Code::Reserved),
+            reserve::Action::Set if !may_set => Some(Code::Reserved),
             reserve::Action::Set | reserve::Action::ForceSet if !fits => Some(Code::BadArgument),
             reserve::Action::Set | reserve::Action::ForceSet => {
                 if !asked.macs().eq(self.reserved.iter().copied()) {
@@ -128,5 +128,5 @@ impl Target {
 
 /// The most mask list entries that fit into an answer. The frame's length is counted as Linux and vblade count it.
 pub(super) fn most_masked(mtu: usize) -> usize {
-    (mtu.saturating_sub(ata::DATA) / Mask::DIRECTIVE).min(LIST)
+    (mtu.saturating_sub(ata::DATA) / Mask::DIRECTIVE).min(MAX_LIST)
 }

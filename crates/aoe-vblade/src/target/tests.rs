@@ -600,7 +600,7 @@ fn changed_state_is_noted_and_can_be_restored() {
             target.deny(mac);
         }
         let changed = target.changed();
-        target.saved();
+        target.mark_saved();
         changed
     };
     assert!(changes(Some(config(ConfigAction::Set, b"a\xff")), None));

@@ -22,7 +22,8 @@ impl Requests {
 
     /// Queues a request that is answered when the next flush has ended.
     pub(super) fn await_flush(&mut self, exports: &mut Exports, export: ExportId, frame: FrameId) {
-        if exports[export].commit.add(token(frame)) {
+        let is_first = exports[export].commit.add(token(frame));
+        if is_first {
             self.dirty.push(export);
         }
     }
@@ -31,20 +32,24 @@ impl Requests {
     pub(super) fn start_flushes(&mut self, exports: &mut Exports) {
         let mut dirty = std::mem::take(&mut self.dirty);
         dirty.retain(|id| {
-            let export = &mut exports[*id];
-            if !export.commit.begin() {
-                return export.commit.lets_writes_go_first();
+            if !exports[*id].commit.begin() {
+                return exports[*id].commit.lets_writes_go_first();
             }
-            let job = Job::Sync { data: !export.store.syncs_timestamps() };
-            let token = token(self.frames.count() + usize::from(*id));
-            if let Err(error) = self.frames.engine.start(export.store.file(), &job, token) {
-                self.flush_ended(exports, *id, Err(error));
-            }
+            self.start_flush(exports, *id);
             false
         });
         // `flush_ended` may have added exports to `self.dirty` during the loop above. Keep them.
         dirty.append(&mut self.dirty);
         self.dirty = dirty;
+    }
+
+    fn start_flush(&mut self, exports: &mut Exports, id: ExportId) {
+        let store = &exports[id].store;
+        let job = Job::Sync { data: !store.syncs_timestamps() };
+        let token = token(self.frames.count() + usize::from(id));
+        if let Err(error) = self.frames.engine.start(store.file(), &job, token) {
+            self.flush_ended(exports, id, Err(error));
+        }
     }
 
     /// Answers the requests that a flush has covered. If the flush has failed, all submitted writes fail too, except
@@ -54,13 +59,16 @@ impl Requests {
         let Some(export) = exports.get_mut(id) else { return };
         let result = result.map_err(|error| export.report_failure("flush", None, &error));
         let mut flushed = std::mem::take(&mut self.spare.flushed);
-        if export.commit.end(result.is_err(), |request| flushed.push(request)) {
+        let needs_another = export.commit.end(result.is_err(), |request| flushed.push(request));
+        if needs_another {
             self.dirty.push(id);
         }
         if result.is_err() {
-            let its = self.table.iter_mut().filter(|request| request.export == id);
-            its.for_each(|request| request.lost |= request.begun);
+            for request in self.table.iter_mut().filter(|request| request.export == id && request.begun) {
+                request.lost = true;
+            }
         }
+
         for frame in flushed.drain(..).map(|request| FrameId::from(request as usize)) {
             if let Some(Request { work: Work::Flush, client, .. }) = self.table[frame] {
                 exports[id].counters.flushes += 1;

@@ -22,6 +22,14 @@ use crate::store::Durability;
 /// Bytes in a block of most file systems.
 const BLOCK: u64 = 4096;
 
+/// What has become of a job at its start.
+enum Started {
+    /// The page cache has served it.
+    Done,
+    /// The engine will report its result.
+    InFlight,
+}
+
 impl Requests {
     /// How many requests are ready to start.
     pub fn ready(&self) -> usize {
@@ -49,7 +57,8 @@ impl Requests {
         };
         let waits = exports[export].store.asks_the_disk(matches!(work, Work::Write(_)));
         let most = sectors_per_frame(interfaces[interface].link()?.mtu);
-        (waits && work.extent()?.sectors == most && self.frames.free() > 0).then_some(export)
+        let fills_frame = work.extent()?.sectors == most;
+        (waits && fills_frame && self.frames.free() > 0).then_some(export)
     }
 
     /// Starts the requests that are ready. If some of them end at once, also starts those that waited for them.
@@ -96,16 +105,23 @@ impl Requests {
         let [frame, ..] = *together else { return };
         let Some(Request { export, work, progress, .. }) = self.table[frame] else { return };
         let Export { store, commit, .. } = &mut exports[export];
-        let durability = store.durability(matches!(work, Work::Write(_)) && commit.joins_others());
+        let shares_flush = match work {
+            // This counts the write for the next choice.
+            Work::Write(_) => commit.joins_others(),
+            Work::Read(_) | Work::Flush | Work::Trim => false,
+        };
+        let durability = store.durability(shares_flush);
         for (at, frame) in together.iter().enumerate() {
             if let Some(request) = &mut self.table[*frame] {
-                (request.begun, request.next) = (true, together.get(at + 1).copied());
+                request.begun = true;
+                request.next = together.get(at + 1).copied();
                 // If an earlier part of this write needs a flush, keep that: the whole request must wait for the flush.
                 if request.progress == 0 || request.durability != Durability::Flush {
                     request.durability = durability;
                 }
             }
         }
+
         let result = match work {
             Work::Flush => return,
             Work::Read(extent) | Work::Write(extent) => {
@@ -125,12 +141,16 @@ impl Requests {
                 let Some(Range { first, sectors }) = next else { return self.end(exports, frame, Ok(())) };
                 let store = &exports[export].store;
                 let job = Job::Discard { offset: store.position(first), length: u64::from(sectors) * SECTOR as u64 };
-                self.frames.engine.start(store.file(), &job, token(frame)).map(|()| false)
+                self.frames.engine.start(store.file(), &job, token(frame)).map(|()| Started::InFlight)
             }
         };
         match result {
-            Ok(false) => {}
-            Ok(true) => together.iter().for_each(|frame| self.end(exports, *frame, Ok(()))),
+            Ok(Started::InFlight) => {}
+            Ok(Started::Done) => {
+                for frame in together {
+                    self.end(exports, *frame, Ok(()));
+                }
+            }
             Err(error) => self.job_failed(exports, frame, error),
         }
     }
@@ -141,20 +161,26 @@ impl Requests {
         Some(Part { frame: frame.into(), range: ata::DATA + progress..ata::DATA + work.length() })
     }
 
-    /// Reads or writes `parts`. Returns true if the page cache served them at once, false if a disk job was started.
-    fn transfer(&mut self, exports: &mut Exports, frame: FrameId, parts: &[Part], offset: u64) -> io::Result<bool> {
-        let Some(Request { export, work, progress, durability, .. }) = self.table[frame] else { return Ok(false) };
-        let (Export { store, commit, .. }, engine) = (&mut exports[export], &mut self.frames.engine);
+    /// Reads or writes `parts`, through the page cache at once if that is possible.
+    fn transfer(&mut self, exports: &mut Exports, frame: FrameId, parts: &[Part], offset: u64) -> io::Result<Started> {
+        let Some(Request { export, work, progress, durability, .. }) = self.table[frame] else {
+            return Ok(Started::InFlight);
+        };
+        let Export { store, commit, .. } = &mut exports[export];
+        let engine = &mut self.frames.engine;
         let reads = matches!(work, Work::Read(_));
-        let at_once = progress == 0
-            && if reads {
+
+        if progress == 0 {
+            let is_done = if reads {
                 store.read_at_once(engine.frames_mut(), parts, offset)
             } else {
                 store.write_at_once(engine.frames(), parts, offset)
             };
-        if at_once {
-            return Ok(true);
+            if is_done {
+                return Ok(Started::Done);
+            }
         }
+
         if reads {
             engine.start(store.file(), &Job::Read { parts, offset }, token(frame))?;
         } else {
@@ -162,6 +188,6 @@ impl Requests {
             engine.start(store.file_to_write(), &job, token(frame))?;
             commit.write_began();
         }
-        Ok(false)
+        Ok(Started::InFlight)
     }
 }

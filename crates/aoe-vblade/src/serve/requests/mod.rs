@@ -94,17 +94,18 @@ impl Requests {
 
     /// Accepts the request in `frame`. It starts at once, or after the earlier requests that overlap it.
     pub fn admit(&mut self, exports: &mut Exports, frame: FrameId, request: Request) {
-        let shares = exports.served().len() > 1;
+        let shares_frames = exports.served().len() > 1;
         let Request { export: id, client, work, .. } = request;
         let export = &mut exports[id];
         if export.clients.queued() == 0 {
             export.note_progress(self.now);
         }
         // A hung disk never frees its frames. Drop its new requests once it holds more frames than are still free.
-        if shares && export.hangs(self.now) && export.clients.queued() > self.frames.free() {
+        if shares_frames && export.hangs(self.now) && export.clients.queued() > self.frames.free() {
             export.clients.tally(client).ignored += 1;
             return self.frames.release(frame);
         }
+
         export.clients.queue(client);
         self.table[frame] = Some(request);
         let (sectors, access) = match work {
@@ -125,9 +126,10 @@ impl Requests {
     /// Drops the requests for which `is_meant` is true, unless they were submitted to the disk. They get no answer.
     pub fn withdraw(&mut self, exports: &mut Exports, is_meant: impl Fn(&Exports, &Request) -> bool) {
         for frame in (0..self.frames.count()).map(FrameId::from) {
-            let Some(request) = self.table[frame].filter(|request| !request.begun && is_meant(exports, request)) else {
+            let Some(request) = self.table[frame] else { continue };
+            if request.begun || !is_meant(exports, &request) {
                 continue;
-            };
+            }
             self.table[frame] = None;
             let clients = &mut exports[request.export].clients;
             clients.leave(request.client);

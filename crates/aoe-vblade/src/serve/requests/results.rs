@@ -88,16 +88,16 @@ impl Requests {
     /// Handles a failed job. The requests of a merged job are retried one by one, because the error may concern only
     /// one of them.
     pub(super) fn job_failed(&mut self, exports: &mut Exports, frame: FrameId, error: io::Error) {
-        let again = error.kind() == io::ErrorKind::Interrupted;
+        let was_interrupted = error.kind() == io::ErrorKind::Interrupted;
         let Some(Request { next, .. }) = self.table[frame] else { return };
-        if next.is_none() && !again {
+        if next.is_none() && !was_interrupted {
             return self.end(exports, frame, Err(error));
         }
         let mut next = Some(frame);
         while let Some(frame) = next {
             let Some(request) = &mut self.table[frame] else { return };
             next = request.next.take();
-            request.alone |= !again;
+            request.alone |= !was_interrupted;
             self.ready.push(frame);
         }
     }
@@ -110,16 +110,21 @@ impl Requests {
             Work::Write(_) => matches!(durability, Durability::Each | Durability::Synchronous),
             Work::Flush | Work::Trim => false,
         };
-        let needs_flush =
-            matches!(work, Work::Trim) || matches!(work, Work::Write(_)) && durability == Durability::Flush;
+        let needs_flush = match work {
+            Work::Trim => true,
+            Work::Write(_) => durability == Durability::Flush,
+            Work::Read(_) | Work::Flush => false,
+        };
         let result = match result {
             Ok(()) if lost && !is_durable => Err(Failure::FAULT),
             result => result.map_err(|error| exports[id].report_failure(work.name(), work.extent(), &error)),
         };
+
         let mut next = Some(frame);
         while let Some(frame) = next {
             let Some(request) = &mut self.table[frame] else { return };
-            (request.begun, request.durability) = (true, durability);
+            request.begun = true;
+            request.durability = durability;
             count(&mut exports[id], request.client, work);
             self.release_behind(exports, id, frame);
             next = self.take_repetition(frame);
@@ -135,13 +140,16 @@ impl Requests {
     /// the same sectors and bytes, so the caller answers it without writing to the disk again.
     ///
     /// Linux repeats a late write ten times a second, and heeds only the answer to the last copy. If each copy went to a
-    /// disk that has begun to take a second, that answer would come after ten, when the host has given the disk up.
+    /// disk that takes a second for a write, that answer would come after ten seconds, when the host has given the disk up.
     fn take_repetition(&mut self, frame: FrameId) -> Option<FrameId> {
-        let written = |frame: FrameId| {
-            let Request { export, work: Work::Write(extent), .. } = self.table[frame]? else { return None };
-            Some((export, extent.first, &self.frames.bytes(frame)[ata::DATA..][..extent.length()]))
-        };
-        if written(*self.ready.last()?)? == written(frame)? { self.ready.pop() } else { None }
+        let last = *self.ready.last()?;
+        if self.written_by(last)? == self.written_by(frame)? { self.ready.pop() } else { None }
+    }
+
+    /// The export, the first sector and the data of the write in `frame`. `None`: it is no write.
+    fn written_by(&self, frame: FrameId) -> Option<(ExportId, u64, &[u8])> {
+        let Request { export, work: Work::Write(extent), .. } = self.table[frame]? else { return None };
+        Some((export, extent.first, &self.frames.bytes(frame)[ata::DATA..][..extent.length()]))
     }
 
     /// Marks as ready the requests that waited only for the request in `frame`.

@@ -102,8 +102,8 @@ fn the_copies_of_a_slow_write_share_its_result() {
     let Some((mut server, folder)) = server() else { return };
     serve(&mut server, &[line(3, folder.path())]);
     for (result, error) in [(Ok(()), 0), (Err(Errno::EIO.into()), status::ERROR)] {
-        // A host with two cards takes them in turn.
-        let copies = [ONE, TWO, ONE].map(|card| receive(&mut server, &write(card, 7, 2)));
+        // A host with two NICs takes them in turn.
+        let copies = [ONE, TWO, ONE].map(|nic| receive(&mut server, &write(nic, 7, 2)));
         begin(&mut server, copies[0]);
         server.requests.end(&mut server.exports, copies[0], result);
         flush(&mut server, Ok(()));
