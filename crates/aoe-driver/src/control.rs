@@ -37,9 +37,10 @@ pub const DOWN: &[u8] = b"\n";
 /// The kernel refuses the command.
 pub fn flush(command: &[u8]) -> anyhow::Result<()> {
     let path = paths::etherd().join("flush");
-    let locked = |file| Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, error)| error.into());
-    let file = OpenOptions::new().write(true).open(&path).and_then(locked);
-    file.and_then(|mut file| file.write_all(command)).with_context(|| path.display().to_string())
+    let what = || path.display().to_string();
+    let file = OpenOptions::new().write(true).open(&path).with_context(what)?;
+    let locked = Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, errno)| std::io::Error::from(errno));
+    locked.with_context(what)?.write_all(command).with_context(what)
 }
 
 /// Whether the path is a character device that this process may write. If not, prints what is wrong.

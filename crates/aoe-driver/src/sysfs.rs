@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use nines_proto::aoe::{Address, Shelf, Slot};
 
@@ -79,17 +79,25 @@ pub fn state(name: &str) -> String {
 /// detect a guest, because Xen's block back end does not open its devices exclusively.
 #[must_use]
 pub fn has_guest(name: &str) -> bool {
-    let number = |text: &str, radix| -> Option<(u32, u32)> {
-        let (major, minor) = text.trim().split_once(':')?;
-        Some((u32::from_str_radix(major, radix).ok()?, u32::from_str_radix(minor, radix).ok()?))
-    };
-    let read = |path: &Path, radix| fs::read_to_string(path).ok().and_then(|text| number(&text, radix));
-    let below = |path: &Path| fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
     let whole = paths::device(name);
-    let parts = below(&whole).map(|part| part.join("dev"));
-    let its: Vec<_> = parts.chain([whole.join("dev")]).filter_map(|path| read(&path, 10)).collect();
-    let backends = below(&paths::sysfs().join("bus/xen-backend/devices"));
-    backends.filter_map(|backend| read(&backend.join("physical_device"), 16)).any(|number| its.contains(&number))
+    let files = entries(&whole).map(|partition| partition.join("dev")).chain([whole.join("dev")]);
+    let numbers: Vec<_> = files.filter_map(|file| read_device_number(&file, 10)).collect();
+
+    let backends = entries(&paths::sysfs().join("bus/xen-backend/devices"));
+    let mut served = backends.filter_map(|backend| read_device_number(&backend.join("physical_device"), 16));
+    served.any(|number| numbers.contains(&number))
+}
+
+/// Reads a file with `MAJOR:MINOR`.
+fn read_device_number(file: &Path, radix: u32) -> Option<(u32, u32)> {
+    let text = fs::read_to_string(file).ok()?;
+    let (major, minor) = text.trim().split_once(':')?;
+    Some((u32::from_str_radix(major, radix).ok()?, u32::from_str_radix(minor, radix).ok()?))
+}
+
+/// The paths in a directory. There are none if it cannot be read.
+fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
 /// Whether the driver accepts requests for the device.
@@ -114,10 +122,12 @@ pub fn load(name: &str) -> Load {
         let text = fs::read_to_string(paths::device(name).join(file)).unwrap_or_default();
         text.split_whitespace().map(|word| word.parse().unwrap_or(0)).collect()
     };
-    let ended = numbers("stat");
+    let stat = numbers("stat");
+    // The fields of completed reads, writes, discards and flushes.
+    let ended_fields = [0, 4, 11, 15];
     Load {
         under_way: numbers("inflight").iter().sum(),
-        ended: [0, 4, 11, 15].iter().filter_map(|at| ended.get(*at)).sum(),
+        ended: ended_fields.iter().filter_map(|at| stat.get(*at)).sum(),
     }
 }
 

@@ -35,9 +35,9 @@ const USAGE: &str = "usage: aoe-cfg [-c cmd] [-s cfgstr] [-t timeout] [shelf slo
 /// The program's name in aoetools. When called by this name, it behaves exactly like the aoetools version.
 pub const ORIGINAL: &str = "aoecfg";
 /// The default timeout of aoe-cfg, without -t. `aoecfg` of aoetools waits without a limit.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The limit on the number of targets that are remembered. No real network has this many.
-const MOST: usize = 1 << 16;
+const MAX_TARGETS: usize = 1 << 16;
 
 #[derive(Debug)]
 struct Wanted {
@@ -55,13 +55,19 @@ struct Wanted {
 /// # Errors
 /// A number is wrong, the interface does not exist, or the string is too long.
 pub fn run(program: &str, arguments: &[OsString]) -> anyhow::Result<Exit> {
-    let line = (Grammar { letters: "s:c:t:", names: &["json"] }).parse(arguments);
-    let wanted =
-        line.map_err(|wrong| log(format_args!("{wrong}"))).ok().map(|line| wanted(program, &line)).transpose()?;
-    let Some(wanted) = wanted.flatten() else {
+    let grammar = Grammar { letters: "s:c:t:", names: &["json"] };
+    let wanted = match grammar.parse(arguments) {
+        Ok(line) => wanted(program, &line)?,
+        Err(wrong) => {
+            log(format_args!("{wrong}"));
+            None
+        }
+    };
+    let Some(wanted) = wanted else {
         io::stderr().write_all(USAGE.replacen("aoe-cfg", program, 1).as_bytes())?;
         return Ok(Exit::No);
     };
+
     let port = Port::open(&wanted.netif)?;
     let argument = config::query(wanted.action, &wanted.string)?;
     let question = Question {
@@ -71,16 +77,16 @@ pub fn run(program: &str, arguments: &[OsString]) -> anyhow::Result<Exit> {
         tag: USER_TAG | std::process::id(),
         argument: &argument,
     };
-    let (answered, refused) = query(&port, &question, &wanted)?;
+    let has_succeeded = query(&port, &question, &wanted)?;
     // `aoecfg` of aoetools always exits with 0, and scripts may depend on that.
-    Ok(if program == ORIGINAL || answered && !refused { Exit::Ok } else { Exit::No })
+    Ok(if program == ORIGINAL || has_succeeded { Exit::Ok } else { Exit::No })
 }
 
 fn wanted(program: &str, line: &getopt::Line) -> anyhow::Result<Option<Wanted>> {
     let mut wanted = Wanted {
         action: Action::Read,
         string: Vec::new(),
-        timeout: (program != ORIGINAL).then_some(TIMEOUT),
+        timeout: (program != ORIGINAL).then_some(DEFAULT_TIMEOUT),
         json: false,
         address: Address::ALL,
         netif: "eth0".to_owned(),
@@ -132,8 +138,8 @@ fn action(name: &OsStr) -> Option<Action> {
 }
 
 /// Sends the query until it is answered or the time is over, and prints the answers. Returns whether a target
-/// answered, and whether one refused.
-fn query(port: &Port, question: &Question<'_>, wanted: &Wanted) -> anyhow::Result<(bool, bool)> {
+/// answered and none refused.
+fn query(port: &Port, question: &Question<'_>, wanted: &Wanted) -> anyhow::Result<bool> {
     let deadline = wanted.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     let (mut heard, mut refused) = (HashSet::new(), false);
     exchange::ask(port, question, true, deadline, "send config query", |answer| {
@@ -143,16 +149,17 @@ fn query(port: &Port, question: &Question<'_>, wanted: &Wanted) -> anyhow::Resul
             return Ok(None);
         }
         let Some(text) = describe(answer, wanted) else { return Ok(None) };
-        if heard.len() < MOST {
+        if heard.len() < MAX_TARGETS {
             heard.insert(from);
         }
         refused |= answer.refusal().is_some();
         let mut out = nines_cli::stdout();
         out.write_all(&text)?;
         out.flush()?;
-        Ok((!wanted.address.is_wild()).then_some(()))
+        // With a wildcard, more targets may answer until the time is over.
+        Ok(if wanted.address.is_wild() { None } else { Some(()) })
     })?;
-    Ok((!heard.is_empty(), refused))
+    Ok(!heard.is_empty() && !refused)
 }
 
 /// Formats an answer as a line. Returns `None` if it does not answer a config query.
@@ -177,7 +184,7 @@ fn describe(answer: &Answer, wanted: &Wanted) -> Option<Vec<u8>> {
         line.extend_from_slice(format!("{}.{}\t", address.shelf.0, address.slot.0).as_bytes());
     }
     match error {
-        Some(error) => line.extend_from_slice(star(error).as_bytes()),
+        Some(error) => line.extend_from_slice(aoetools_error_word(error).as_bytes()),
         // The target chooses these bytes, so control characters must not reach the terminal.
         None if io::stdout().is_terminal() => {
             line.extend_from_slice(clean(&String::from_utf8_lossy(string)).as_bytes());
@@ -189,7 +196,7 @@ fn describe(answer: &Answer, wanted: &Wanted) -> Option<Vec<u8>> {
 }
 
 /// The text that `aoecfg` of aoetools prints for an error code.
-fn star(error: u8) -> &'static str {
+fn aoetools_error_word(error: u8) -> &'static str {
     match error {
         1 => "*badcmd*",
         2 => "*badarg*",

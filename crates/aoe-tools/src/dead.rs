@@ -29,16 +29,16 @@ use crate::exchange::{self, Port, Question, USER_TAG};
 use crate::signals::{Signals, end_by};
 
 /// A target that has not answered for this long is dead.
-const DEAD: Duration = Duration::from_millis(700);
+const DEAD_TIMEOUT: Duration = Duration::from_millis(700);
 /// If a target that was not named is silent for this long, the program aborts. With the lowered `aoe_deadsecs`, the
 /// driver would fail that device after two seconds.
-const WORRY: Duration = Duration::from_millis(1000);
+const ABORT_TIMEOUT: Duration = Duration::from_millis(1000);
 /// `aoe_deadsecs` is lowered only if every other busy device has completed a request within this time.
-const LATE: Duration = Duration::from_millis(300);
+const STALL_THRESHOLD: Duration = Duration::from_millis(300);
 /// The interval between two queries to all targets.
-const ROUND: Duration = Duration::from_millis(100);
+const QUERY_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval between two reads of the devices' state in sysfs.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A device that was not named, and so must not fail while `aoe_deadsecs` is lowered.
 #[derive(Debug)]
@@ -63,9 +63,9 @@ impl Other {
         };
     }
 
-    /// Whether the target has answered a query, and its device has not been stalled for `LATE`.
+    /// Whether the target has answered a query, and its device has not been stalled for `STALL_THRESHOLD`.
     fn is_healthy(&self, now: Instant) -> bool {
-        let late = |since: Instant| now.saturating_duration_since(since) >= LATE;
+        let late = |since: Instant| now.saturating_duration_since(since) >= STALL_THRESHOLD;
         self.answered.is_some() && !self.stuck.is_some_and(|(_, since)| late(since))
     }
 
@@ -74,9 +74,9 @@ impl Other {
         let name = &self.name;
         let silent = now.saturating_duration_since(self.answered.unwrap_or(start));
         let stuck = self.stuck.map(|(_, since)| now.saturating_duration_since(since)).unwrap_or_default();
-        if silent >= WORRY {
+        if silent >= ABORT_TIMEOUT {
             Some(format!("{name}: does not answer either: name it as well if it is dead, or wait until it answers"))
-        } else if stuck >= WORRY {
+        } else if stuck >= ABORT_TIMEOUT {
             Some(format!("{name}: has requests that hang, so the aoe driver would fail this device too"))
         } else {
             None
@@ -114,19 +114,19 @@ pub fn fail(names: &[String], known: &[Device], timeout: Duration) -> anyhow::Re
     let signals = Signals::hold()?;
     // Block Ctrl-Z, because `aoe_deadsecs` would stay low while the process is stopped.
     let _ = pthread_sigmask(SigmaskHow::SIG_BLOCK, Some(&[Signal::SIGTSTP].into_iter().collect()), None);
-    let addressed =
-        |name: &str| sysfs::address(name).ok_or_else(|| anyhow::anyhow!("{name}: not an AoE device name such as e0.1"));
+
     let mut dead = Vec::new();
     for name in &names {
-        dead.push(((*name).clone(), addressed(name)?));
+        dead.push(((*name).clone(), address_of(name)?));
     }
     let mut others = Vec::new();
     for device in known.iter().filter(|device| !names.contains(&&device.name) && sysfs::is_up(&device.name)) {
-        others.push(Other::new(device.name.clone(), addressed(&device.name)?));
+        others.push(Other::new(device.name.clone(), address_of(&device.name)?));
     }
     let ports = ports(known)?;
     let query = config::query(Action::Read, b"")?;
     let mut run = Run { ports, dead, others, signals, query, asked: None, start: Instant::now() };
+
     // The driver fails a device only if a request is unanswered, so start a read on each idle device.
     for (name, _) in &run.dead {
         if sysfs::load(name).under_way == 0 {
@@ -146,6 +146,10 @@ pub fn fail(names: &[String], known: &[Device], timeout: Duration) -> anyhow::Re
             Ok(Exit::Code(u8::try_from(128 + signal as i32).unwrap_or(1)))
         }
     }
+}
+
+fn address_of(name: &str) -> anyhow::Result<Address> {
+    sysfs::address(name).ok_or_else(|| anyhow::anyhow!("{name}: not an AoE device name such as e0.1"))
 }
 
 /// Opens the interfaces that the driver uses for its devices, or all interfaces if it names none.
@@ -211,13 +215,14 @@ impl Run {
                 return Ok(end);
             }
             let now = Instant::now();
-            if self.others.iter().all(|other| other.is_healthy(now)) && self.start.elapsed() >= DEAD {
+            if self.others.iter().all(|other| other.is_healthy(now)) && self.start.elapsed() >= DEAD_TIMEOUT {
                 break;
             }
         }
+
         let mut signal = None;
         let note = deadsecs::lock_by(deadline, || {
-            signal = self.signals.wait(LOOK);
+            signal = self.signals.wait(POLL_INTERVAL);
             signal.is_some()
         })?;
         let Some(note) = note else { return Ok(signal.map_or(End::Done, End::Interrupted)) };
@@ -228,6 +233,7 @@ impl Run {
         if self.is_done() {
             return Ok(End::Done);
         }
+
         let lowered = note.lower()?;
         let end = loop {
             if self.is_done() {
@@ -256,7 +262,7 @@ impl Run {
     fn check_targets(&mut self) -> anyhow::Result<Option<End>> {
         let now = Instant::now();
         let tag = USER_TAG | std::process::id();
-        if self.asked.is_none_or(|asked| now >= asked + ROUND) {
+        if self.asked.is_none_or(|asked| now >= asked + QUERY_INTERVAL) {
             self.asked = Some(now);
             let addresses: Vec<Address> = self.dead.iter().map(|(_, address)| *address).collect();
             for address in addresses.into_iter().chain(self.others.iter().map(|other| other.address)) {
@@ -268,7 +274,8 @@ impl Run {
                 }
             }
         }
-        while let Some(answer) = exchange::wait(&self.ports, now + LOOK)? {
+
+        while let Some(answer) = exchange::wait(&self.ports, now + POLL_INTERVAL)? {
             let header = &answer.header;
             if header.tag != tag || header.command != Ask::Config || !header.flags.has(Flags::RESPONSE) {
                 continue;
@@ -281,6 +288,7 @@ impl Run {
                 other.answered = Some(Instant::now());
             }
         }
+
         for other in &mut self.others {
             other.update_load(sysfs::load(&other.name), Instant::now());
         }

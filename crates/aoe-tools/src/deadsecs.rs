@@ -79,7 +79,7 @@ impl Note {
     ///
     /// # Errors
     /// The note does not contain a number, or the driver refuses the value.
-    pub fn put_right(&mut self) -> anyhow::Result<()> {
+    pub fn restore_leftover(&mut self) -> anyhow::Result<()> {
         let mut text = String::new();
         let read = self.file.rewind().and_then(|()| (&mut *self.file).take(64).read_to_string(&mut text));
         read.map_err(|error| anyhow::anyhow!("{}: {error}", self.path.display()))?;
@@ -102,9 +102,10 @@ impl Note {
     }
 
     fn write(&mut self, text: &str) -> anyhow::Result<()> {
-        let written =
-            self.file.set_len(0).and_then(|()| self.file.rewind()).and_then(|()| self.file.write_all(text.as_bytes()));
-        written.map_err(|error| anyhow::anyhow!("{}: {error}", self.path.display()))
+        let named = |error: std::io::Error| anyhow::anyhow!("{}: {error}", self.path.display());
+        self.file.set_len(0).map_err(named)?;
+        self.file.rewind().map_err(named)?;
+        self.file.write_all(text.as_bytes()).map_err(named)
     }
 
     /// Writes the old value to the note, and lowers the parameter.
@@ -176,7 +177,7 @@ impl Drop for Lowered {
 pub fn lock_by(until: Instant, mut interrupted: impl FnMut() -> bool) -> anyhow::Result<Option<Note>> {
     loop {
         if let Some(mut note) = Note::lock()? {
-            note.put_right()?;
+            note.restore_leftover()?;
             return Ok(Some(note));
         }
         anyhow::ensure!(
@@ -191,12 +192,16 @@ pub fn lock_by(until: Instant, mut interrupted: impl FnMut() -> bool) -> anyhow:
 }
 
 /// Restores `aoe_deadsecs` if a killed run has left it lowered. Does nothing while another run holds the lock.
-pub fn put_right() {
+pub fn restore_leftover() {
     // Return early if no old value is saved, so that a missing driver causes no error message.
     if !fs::metadata(paths::run().join(NOTE)).is_ok_and(|note| note.len() > 0) {
         return;
     }
-    let done = Note::lock().and_then(|note| note.map_or(Ok(()), |mut note| note.put_right()));
+    let done = match Note::lock() {
+        Ok(Some(mut note)) => note.restore_leftover(),
+        Ok(None) => Ok(()),
+        Err(error) => Err(error),
+    };
     if let Err(error) = done {
         log(format_args!("{error:#}"));
     }

@@ -27,7 +27,7 @@ them.
 ";
 
 /// The default of `--timeout`: the search ends when no new target has answered for this long.
-const QUIET: Duration = Duration::from_secs(1);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The options of a search for targets that does not use the kernel's driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub fn raw(arguments: &[OsString]) -> anyhow::Result<Option<Raw>> {
         return Ok(None);
     }
     let line = (Grammar { letters: "", names: &["interface:", "timeout:", "json"] }).parse(arguments)?;
-    let mut raw = Raw { interfaces: Vec::new(), quiet: QUIET, json: false, operands: line.operands };
+    let mut raw = Raw { interfaces: Vec::new(), quiet: DEFAULT_TIMEOUT, json: false, operands: line.operands };
     for option in line.options {
         match option.name.as_str() {
             "interface" => raw.interfaces.push(option.value.to_string_lossy().into_owned()),

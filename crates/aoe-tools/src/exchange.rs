@@ -21,11 +21,11 @@ use nix::poll::{PollFd, PollFlags};
 /// Bit 31, which user tools set in their tags, so that the kernel's driver ignores the answers.
 pub const USER_TAG: u32 = 1 << 31;
 /// The size of the receive buffer. All targets of a network may answer at the same time.
-const BUFFER: usize = 4 << 20;
+const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 /// The retransmit timeout of the programs that query many targets.
-pub const PATIENCE: Duration = Duration::from_millis(300);
+pub const RETRANSMIT_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long [`ask`] waits for an answer before it sends the question again.
-const RETRY: Duration = Duration::from_secs(1);
+const ASK_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A network interface with an open socket.
 #[derive(Debug)]
@@ -115,7 +115,7 @@ impl Port {
             Instruction::Accept,
         ];
         let socket = PacketSocket::open(ETHERTYPE, &filter)?;
-        socket.set_buffers(BUFFER)?;
+        socket.set_buffers(RECEIVE_BUFFER_BYTES)?;
         socket.bind(link.index)?;
         Ok(Self { name: name.to_owned(), link, socket })
     }
@@ -211,7 +211,7 @@ pub fn ask<T>(
                 _ => asked = true,
             }
         }
-        let next = Instant::now() + RETRY;
+        let next = Instant::now() + ASK_RETRY_DELAY;
         let until = deadline.map_or(next, |deadline| deadline.min(next));
         while let Some(answer) = wait(std::slice::from_ref(port), until)? {
             let header = &answer.header;
@@ -230,7 +230,7 @@ pub fn ask<T>(
 }
 
 /// Sends an ATA request for each tag in `open`, on the path that belongs to the tag. Passes each answer and its tag to
-/// `take`, which removes the finished tags from `open`. Returns when `open` is empty, or after [`PATIENCE`].
+/// `take`, which removes the finished tags from `open`. Returns when `open` is empty, or after [`RETRANSMIT_TIMEOUT`].
 ///
 /// # Errors
 /// A port failed.
@@ -245,7 +245,7 @@ pub fn ask_disks(
         // A request that cannot be sent counts as lost.
         let _ = ports[path.port].send(&Question { to, address, command: Command::Ata, tag: *tag, argument: &argument });
     }
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + RETRANSMIT_TIMEOUT;
     while !open.is_empty()
         && let Some(answer) = wait(ports, until)?
     {

@@ -30,7 +30,7 @@ are in use, because their targets are dead.
 
 /// The default for --timeout. The driver fails a device only when it retransmits a frame, and it retransmits only after
 /// the estimated round trip time. For a new device that estimate is 15 seconds.
-const PATIENCE: Duration = Duration::from_secs(30);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the program.
 ///
@@ -43,7 +43,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
         return Ok(dead::read_one(node));
     }
     crate::refuse_mistyped(arguments, HELP)?;
-    deadsecs::put_right();
+    deadsecs::restore_leftover();
     if arguments.iter().any(|argument| argument == "--dead") {
         return fail(arguments);
     }
@@ -70,6 +70,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
             arguments.iter().map(|name| [name.as_encoded_bytes(), b"\0"].concat()).collect()
         }
     };
+
     let mut exit = Exit::Ok;
     for command in commands {
         if let Err(error) = control::flush(&command) {
@@ -100,5 +101,5 @@ fn fail(arguments: &[OsString]) -> anyhow::Result<Exit> {
     anyhow::ensure!(!line.operands.is_empty(), "--dead: which devices? Name them, as in aoe-flush --dead e0.1");
     let Some(devices) = known(&line.operands)? else { return Ok(Exit::No) };
     let names: Vec<String> = line.operands.iter().map(|name| name.to_string_lossy().into_owned()).collect();
-    dead::fail(&names, &devices, timeout.unwrap_or(PATIENCE))
+    dead::fail(&names, &devices, timeout.unwrap_or(DEFAULT_TIMEOUT))
 }

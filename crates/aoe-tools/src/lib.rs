@@ -65,8 +65,11 @@ pub fn main(name: &'static str, help: &str, run: impl FnOnce(&[OsString]) -> any
 fn refuse_mistyped(arguments: &[OsString], help: &str) -> anyhow::Result<()> {
     let options = || help.lines().filter_map(|line| line.strip_prefix("  --")?.split(' ').next());
     let words = arguments.iter().filter_map(|word| word.to_str()?.strip_prefix("--")?.split('=').next());
-    // getopt accepts any prefix of an option's name, so a prefix is not a misspelling.
-    for word in words.take_while(|word| !word.is_empty()).filter(|word| !options().any(|name| name.starts_with(word))) {
+    for word in words.take_while(|word| !word.is_empty()) {
+        // getopt accepts any prefix of an option's name, so a prefix is not a misspelling.
+        if options().any(|name| name.starts_with(word)) {
+            continue;
+        }
         let hint = did_you_mean("--", word, options());
         anyhow::ensure!(hint.is_empty(), "--{word}: no such option{hint}");
     }

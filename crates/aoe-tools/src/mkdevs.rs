@@ -59,7 +59,7 @@ const MINORS: u64 = 1 << 20;
 /// A node cannot be created.
 pub fn devs(arguments: &[OsString]) -> anyhow::Result<Exit> {
     let [directory] = arguments else { return usage(DEVS_HELP) };
-    if !wanted("aoe-mkdevs")? {
+    if !needs_static_nodes("aoe-mkdevs")? {
         return Ok(Exit::No);
     }
     let partitions = number("n_partitions", 16)?;
@@ -81,7 +81,7 @@ pub fn devs(arguments: &[OsString]) -> anyhow::Result<Exit> {
 /// A node cannot be created, or the shelf is not a number.
 pub fn shelf(arguments: &[OsString]) -> anyhow::Result<Exit> {
     let [directory, shelf] = arguments else { return usage(SHELF_HELP) };
-    if !wanted("aoe-mkshelf")? {
+    if !needs_static_nodes("aoe-mkshelf")? {
         return Ok(Exit::No);
     }
     let partitions = number("n_partitions", 16)?;
@@ -99,7 +99,7 @@ fn usage(help: &str) -> anyhow::Result<Exit> {
 }
 
 /// Whether this system needs static nodes. If not, prints the reason.
-fn wanted(program: &str) -> io::Result<bool> {
+fn needs_static_nodes(program: &str) -> io::Result<bool> {
     let dynamic = fs::read(paths::sysfs().join("module/aoe/parameters/aoe_dyndevs"));
     let why = if dynamic.is_ok_and(|value| value.trim_ascii() == b"1") {
         "aoe module is using dynamic devices.".to_owned()
@@ -142,12 +142,12 @@ fn make_shelf(directory: &Path, shelf: u64, partitions: u64) -> anyhow::Result<(
 
 fn node(path: &Path, kind: SFlag, mode: u32, minor: u64) -> anyhow::Result<()> {
     let mode = Mode::from_bits_truncate(mode);
-    let made = match nix::unistd::unlink(path) {
-        Ok(()) | Err(Errno::ENOENT) => mknod(path, kind, mode, makedev(MAJOR, minor)),
-        Err(error) => Err(error),
-    };
+    let named = |error: Errno| anyhow::anyhow!("{}: {}", path.display(), error.desc());
+    match nix::unistd::unlink(path) {
+        Ok(()) | Err(Errno::ENOENT) => {}
+        Err(error) => return Err(named(error)),
+    }
+    mknod(path, kind, mode, makedev(MAJOR, minor)).map_err(named)?;
     // Set the mode again, because mknod(2) has applied the umask.
-    let moded =
-        made.and_then(|()| fchmodat(nix::fcntl::AT_FDCWD, path, mode, nix::sys::stat::FchmodatFlags::FollowSymlink));
-    moded.map_err(|error| anyhow::anyhow!("{}: {}", path.display(), error.desc()))
+    fchmodat(nix::fcntl::AT_FDCWD, path, mode, nix::sys::stat::FchmodatFlags::FollowSymlink).map_err(named)
 }

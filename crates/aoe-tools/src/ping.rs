@@ -65,6 +65,7 @@ pub fn run(program: &str, arguments: &[OsString]) -> anyhow::Result<Exit> {
             return Ok(Exit::No);
         }
     };
+
     let mut wanted = Wanted { tag: USER_TAG, ..Wanted::default() };
     for option in &line.options {
         match option.name.as_str() {
@@ -100,6 +101,7 @@ pub fn run(program: &str, arguments: &[OsString]) -> anyhow::Result<Exit> {
         shelf: Shelf(getopt::number(shelf, 0, u16::MAX - 1).context("shelf")?),
         slot: Slot(getopt::number(slot, 0, u8::MAX - 1).context("slot")?),
     };
+
     let conversation = Conversation {
         port: Port::open(&netif.to_string_lossy())?,
         address,
@@ -159,6 +161,7 @@ impl Conversation {
         if wanted.identify.is_none() && wanted.smart.is_none() {
             return Ok(Some(Exit::Ok));
         }
+
         let request = Registers::IDENTIFY.with_data(&[]);
         question = Question {
             to: mac,
@@ -183,6 +186,7 @@ impl Conversation {
             Some(Identify::Fields) => fields(&mut out, sector)?,
             None => {}
         }
+
         let Some(smart) = &wanted.smart else { return Ok(Some(Exit::Ok)) };
         if !Smart::is_announced(sector) {
             writeln!(io::stderr(), "Error: {address} does not support SMART")?;
@@ -243,7 +247,7 @@ impl Conversation {
             if let Some(error) = answer.refusal() {
                 anyhow::bail!("{}: refused: {}", self.address, exchange::refusal_words(error));
             }
-            Ok(is_whole(answer).then(|| answer.clone()))
+            Ok(if is_whole(answer) { Some(answer.clone()) } else { None })
         })
     }
 }
@@ -261,8 +265,10 @@ fn is_disk(answer: &Answer, due: usize) -> bool {
 /// The sector of an answer without an error.
 fn disk_answer(answer: &Answer) -> Option<&[u8; SECTOR]> {
     let (registers, data) = Registers::parse(answer.argument()).ok()?;
-    let fine = registers.command_status & (status::ERROR | status::FAULT) == 0;
-    data.first_chunk::<SECTOR>().filter(|_| fine)
+    if registers.command_status & (status::ERROR | status::FAULT) != 0 {
+        return None;
+    }
+    data.first_chunk::<SECTOR>()
 }
 
 /// Reads one sector from stdin. If the input is shorter, the rest of the sector stays zero.

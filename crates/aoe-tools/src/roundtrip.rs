@@ -31,7 +31,7 @@ impl RoundTrip {
 
     /// The driver's retransmit timeout: how long it waits for an answer before it sends a frame again.
     #[must_use]
-    pub fn patience(&self) -> Duration {
+    pub fn retransmit_timeout(&self) -> Duration {
         self.mean.saturating_mul(2).saturating_add(self.deviation.saturating_mul(8))
     }
 }
@@ -43,9 +43,9 @@ mod tests {
     #[test]
     fn a_frame_of_a_new_device_is_sent_again_after_fifteen_seconds() {
         let fresh = RoundTrip::parse("rttavg: 249024 rttdev: 1781223\nnskbpool: 1\n").unwrap();
-        assert_eq!(fresh.patience().as_millis(), 14747);
+        assert_eq!(fresh.retransmit_timeout().as_millis(), 14747);
         let warm = RoundTrip::parse("rttavg: 230 rttdev: 12\n").unwrap();
-        assert_eq!(warm.patience().as_micros(), 556);
+        assert_eq!(warm.retransmit_timeout().as_micros(), 556);
         for bad in ["", "rttavg: x rttdev: 1", "rttavg: 1", "rttavg: -1 rttdev: 2"] {
             assert_eq!(RoundTrip::parse(bad), None, "{bad}");
         }

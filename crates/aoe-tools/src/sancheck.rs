@@ -41,6 +41,8 @@ const LINE: &str = "==========================================";
 const TRIES: u32 = 3;
 /// How many paths are probed at the same time. Each path gets a frame of every size.
 const BATCH: usize = 16;
+/// The default of `--timeout`: the search ends when no new target has answered for this long.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Local {
@@ -56,11 +58,18 @@ struct Local {
 /// An interface does not exist, or the process has no CAP_NET_RAW.
 pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     let grammar = Grammar { letters: "v", names: &["interface:", "timeout:", "json"] };
-    let Ok(line) = grammar.parse(arguments).map_err(|wrong| log(format_args!("{wrong}"))) else {
-        io::stderr().write_all(HELP.as_bytes())?;
-        return Ok(Exit::No);
+    let line = match grammar.parse(arguments) {
+        Ok(line) => line,
+        Err(wrong) => {
+            log(format_args!("{wrong}"));
+            io::stderr().write_all(HELP.as_bytes())?;
+            return Ok(Exit::No);
+        }
     };
-    let (mut verbose, mut json, mut quiet, mut only) = (false, false, Duration::from_secs(2), Vec::new());
+    let mut verbose = false;
+    let mut json = false;
+    let mut quiet = DEFAULT_TIMEOUT;
+    let mut only = Vec::new();
     for option in &line.options {
         match option.name.as_str() {
             "v" => verbose = true,
@@ -69,6 +78,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
             _ => only.push(option.value.to_string_lossy().into_owned()),
         }
     }
+
     let locals = locals(&only)?;
     let mut out = nines_cli::stdout();
     if !json {
@@ -88,6 +98,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     skipped.extend(survey.mute.iter().map(|(at, why)| (ports[*at].name.clone(), why.clone())));
     let carried = carried(&ports, &survey)?;
     let devices = devices(&ports, &survey, &carried);
+
     if json {
         show_json(&mut out, &locals, &devices)?;
     } else {
@@ -115,9 +126,12 @@ fn locals(only: &[String]) -> anyhow::Result<Vec<Local>> {
     }
     let mut locals = Vec::new();
     for (name, flags) in flags {
-        let wanted = only.contains(&name) || only.is_empty() && !flags.contains(InterfaceFlags::IFF_LOOPBACK);
-        // Skip interfaces that are not wanted, that are not Ethernet, or that have just been removed.
-        let (true, Ok(link)) = (wanted, Link::named(&name)) else { continue };
+        let wanted = if only.is_empty() { !flags.contains(InterfaceFlags::IFF_LOOPBACK) } else { only.contains(&name) };
+        if !wanted {
+            continue;
+        }
+        // Skip interfaces that are not Ethernet, or that have just been removed.
+        let Ok(link) = Link::named(&name) else { continue };
         let identity = |file: &str| {
             let path = paths::network_interface(name.as_ref())?.join("device").join(file);
             let text = fs::read_to_string(path).ok()?;

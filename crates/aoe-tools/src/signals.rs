@@ -30,13 +30,13 @@ impl Signals {
         Signal::try_from(i32::try_from(info.ssi_signo).ok()?).ok()
     }
 
-    /// Waits for a signal. `patience` is the timeout.
+    /// Waits for a signal.
     #[must_use]
-    pub fn wait(&self, patience: Duration) -> Option<Signal> {
+    pub fn wait(&self, timeout: Duration) -> Option<Signal> {
         let mut polled = [PollFd::new(self.0.as_fd(), PollFlags::POLLIN)];
-        let patience = PollTimeout::try_from(patience).unwrap_or(PollTimeout::MAX);
+        let timeout = PollTimeout::try_from(timeout).unwrap_or(PollTimeout::MAX);
         // Ignore errors: if the poll is interrupted, the caller waits again.
-        let _ = poll(&mut polled, patience);
+        let _ = poll(&mut polled, timeout);
         self.take()
     }
 }

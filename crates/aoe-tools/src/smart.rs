@@ -5,6 +5,8 @@ use nines_proto::aoe::ata::{Registers, flag, op, smart};
 
 /// Word 82 bit 0 of IDENTIFY: the disk has SMART commands.
 const ANNOUNCED: u8 = 1;
+/// The command that starts a self-test.
+const OFFLINE_IMMEDIATE: u8 = 0xd4;
 
 /// The direction of a command's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,7 +18,7 @@ enum Data {
 
 const COMMANDS: [(&str, u8, Data); 7] = [
     ("read_data", smart::READ_DATA, Data::In),
-    ("offline_immediate", 0xd4, Data::None),
+    ("offline_immediate", OFFLINE_IMMEDIATE, Data::None),
     ("read_log", 0xd5, Data::In),
     ("write_log", 0xd6, Data::Out),
     ("enable", smart::ENABLE, Data::None),
@@ -84,7 +86,7 @@ impl Smart {
     /// Whether the command may be retransmitted. A self-test may not, because it would restart from the beginning.
     #[must_use]
     pub fn may_be_repeated(&self) -> bool {
-        self.feature != 0xd4
+        self.feature != OFFLINE_IMMEDIATE
     }
 }
 

@@ -62,7 +62,8 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
         writeln!(io::stderr(), "aoe-stat: the kernel has no AoE driver yet: modprobe aoe")?;
     }
     let json = arguments.first().is_some_and(|argument| argument == "--json");
-    show(&devices, json, arguments.first().map(OsString::as_os_str).filter(|_| !json))
+    let expression = if json { None } else { arguments.first().map(OsString::as_os_str) };
+    show(&devices, json, expression)
 }
 
 /// nvme-disks puts its disks into /dev/etherd too.
@@ -117,8 +118,10 @@ fn grep(expression: &OsStr, text: &str) -> anyhow::Result<Exit> {
     let mut grep = Command::new("grep");
     grep.arg("-e").arg(expression).stdin(Stdio::piped());
     let mut child = grep.spawn().context("grep")?;
-    // The write fails if grep has exited early. Its exit status then reports the problem.
-    let _ = child.stdin.take().map(|mut stdin| stdin.write_all(text.as_bytes()));
+    if let Some(mut stdin) = child.stdin.take() {
+        // The write fails if grep has exited early. Its exit status then reports the problem.
+        let _ = stdin.write_all(text.as_bytes());
+    }
     let status = child.wait().context("grep")?;
     Ok(Exit::Code(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(2)))
 }

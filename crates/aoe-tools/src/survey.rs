@@ -10,12 +10,12 @@ use nines_proto::aoe::identify::{Identified, Sector};
 use nines_proto::aoe::{Address, Command, sectors_per_frame};
 use nines_proto::mac::Mac;
 
-use crate::exchange::{self, PATIENCE, Path, Port, Question, USER_TAG};
+use crate::exchange::{self, Path, Port, Question, RETRANSMIT_TIMEOUT, USER_TAG};
 
 /// How many times a request is sent before a target counts as silent.
 const TRIES: u32 = 4;
 /// The limit on stored paths. No real network has this many, but a faulty target may send any number of addresses.
-const MOST: usize = 1 << 14;
+const MAX_PATHS: usize = 1 << 14;
 
 /// The answer to a config query.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,17 +62,17 @@ pub fn everybody(ports: &[Port], quiet: Duration) -> anyhow::Result<Survey> {
         if asked < TRIES {
             asked += 1;
             for (at, port) in ports.iter().enumerate() {
-                match port.send(&question) {
-                    Err(error) if !exchange::is_loss(&error) => {
-                        survey.mute.insert(at, cause(&error));
-                    }
-                    _ => {}
+                if let Err(error) = port.send(&question)
+                    && !exchange::is_loss(&error)
+                {
+                    survey.mute.insert(at, cause(&error));
                 }
             }
         }
+
         let mut until = quiet_since + quiet;
         if asked < TRIES {
-            until = until.min(Instant::now() + PATIENCE.min(quiet / TRIES));
+            until = until.min(Instant::now() + RETRANSMIT_TIMEOUT.min(quiet / TRIES));
         }
         while let Some(answer) = exchange::wait(ports, until)? {
             let header = &answer.header;
@@ -83,7 +83,7 @@ pub fn everybody(ports: &[Port], quiet: Duration) -> anyhow::Result<Survey> {
             }
             let Ok(config) = Config::parse(answer.argument()) else { continue };
             let path = answer.path();
-            if survey.paths.len() < MOST && !survey.paths.contains_key(&path) {
+            if survey.paths.len() < MAX_PATHS && !survey.paths.contains_key(&path) {
                 let seen = Seen {
                     buffers: config.buffers,
                     // The AoE specification (revision 11, §3.2) defines 0 as 2 sectors, for old targets.

@@ -45,19 +45,19 @@ milliseconds.
 ";
 
 /// The driver's estimate counts as small if the retransmit timeout that results from it is below this.
-const SMALL: Duration = Duration::from_millis(50);
-/// On a slow network, the retransmit timeout also counts as small if it is below `FACTOR` times the duration of a read.
-const FACTOR: u32 = 10;
+const SMALL_TIMEOUT: Duration = Duration::from_millis(50);
+/// On a slow network, the retransmit timeout also counts as small if it is below `READ_TIME_FACTOR` times the duration of a read.
+const READ_TIME_FACTOR: u32 = 10;
 /// A retransmit timeout above this means that the driver has reset its estimate of the round trip time.
-const FORGOTTEN: Duration = Duration::from_secs(1);
+const RESET_TIMEOUT: Duration = Duration::from_secs(1);
 /// The limit on reads in one burst. The estimate needs about 1,500 reads to fall from 15 seconds to 50 milliseconds.
-const BURST: usize = 3000;
+const MAX_BURST_READS: usize = 3000;
 /// The smallest possible read: one sector.
-const SIZE: usize = 512;
+const READ_BYTES: usize = 512;
 /// The shortest time between two error messages about one device.
-const QUIET: Duration = Duration::from_secs(600);
+const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(600);
 /// The most devices that one process keeps open.
-const MOST: usize = 256;
+const MAX_DEVICES: usize = 256;
 
 /// Each thread reports once whether the driver's estimate of the round trip time is small (`WARM`) or not.
 const WARM: u8 = 1;
@@ -81,20 +81,25 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     let mut names: Vec<String> = line.operands.iter().map(|name| name.to_string_lossy().into_owned()).collect();
     names.sort_unstable();
     names.dedup();
-    anyhow::ensure!((1..=MOST).contains(&names.len()), "which devices? Name 1 to {MOST}, as in aoe-warm e0.1");
+    anyhow::ensure!(
+        (1..=MAX_DEVICES).contains(&names.len()),
+        "which devices? Name 1 to {MAX_DEVICES}, as in aoe-warm e0.1"
+    );
     for name in &names {
         anyhow::ensure!(sysfs::address(name).is_some(), "`{name}': not a device such as e0.1");
     }
+
     let signals = Signals::hold()?;
     let (mut results, writer) = io::pipe().map_err(|error| anyhow::anyhow!("pipe: {error}"))?;
     for name in &names {
         let writer = writer.try_clone().map_err(|error| anyhow::anyhow!("pipe: {error}"))?;
-        let keeper = Warmer { name: name.clone(), interval, once, result: Some(writer), logged: None };
+        let warmer = Warmer { name: name.clone(), interval, once, result: Some(writer), logged: None };
         // The thread is never joined, because it may hang in a read of a dead target. It ends with the process.
-        let thread = thread::Builder::new().name(name.clone()).spawn(move || keeper.run());
+        let thread = thread::Builder::new().name(name.clone()).spawn(move || warmer.run());
         thread.map_err(|error| anyhow::anyhow!("{name}: thread: {error}"))?;
     }
     drop(writer);
+
     let mut ready = Some(Ready::new(ready));
     let (mut left, mut warm) = (names.len(), 0);
     loop {
@@ -113,7 +118,8 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
         if !readable {
             continue;
         }
-        let mut states = [0; MOST];
+
+        let mut states = [0; MAX_DEVICES];
         let count = results.read(&mut states).map_err(|error| anyhow::anyhow!("pipe: {error}"))?;
         // A count of 0 is end of file: no thread is left that could report.
         left = if count == 0 { 0 } else { left.saturating_sub(count) };
@@ -151,7 +157,8 @@ impl Warmer {
                     self.complain(&error);
                 }
             } else if !waiting {
-                (waiting, self.logged) = (true, None);
+                waiting = true;
+                self.logged = None;
                 let state = sysfs::state(&self.name);
                 let state = if state.is_empty() { "no such device" } else { &state };
                 log(format_args!("{}: {state}: waiting until it is up", self.name));
@@ -181,7 +188,7 @@ impl Warmer {
     }
 
     fn complain(&mut self, error: &anyhow::Error) {
-        if self.logged.is_none_or(|logged| logged.elapsed() >= QUIET) {
+        if self.logged.is_none_or(|logged| logged.elapsed() >= ERROR_LOG_INTERVAL) {
             self.logged = Some(Instant::now());
             log(format_args!("{}: {error:#}", self.name));
         }
@@ -205,7 +212,7 @@ impl Warmer {
         if RoundTrip::of(&self.name).is_none() {
             let file = paths::debug(&self.name);
             log(format_args!(
-                "{}: cannot be read, so the round trip of {} is unknown: reading the device {BURST} times; is debugfs \
+                "{}: cannot be read, so the round trip of {} is unknown: reading the device {MAX_BURST_READS} times; is debugfs \
                  mounted?",
                 file.display(),
                 self.name
@@ -218,7 +225,7 @@ impl Warmer {
             }
             thread::sleep(self.interval);
             read(device, &mut buffer)?;
-            if RoundTrip::of(&self.name).is_some_and(|estimate| estimate.patience() >= FORGOTTEN) {
+            if RoundTrip::of(&self.name).is_some_and(|estimate| estimate.retransmit_timeout() >= RESET_TIMEOUT) {
                 self.burst(device, &mut buffer)?;
             }
         }
@@ -227,9 +234,9 @@ impl Warmer {
     /// Reads the device again and again, until the driver's estimate of the round trip time is small.
     fn burst(&mut self, device: &File, buffer: &mut Aligned) -> anyhow::Result<()> {
         let mut usual = Duration::ZERO;
-        for _ in 0..BURST {
-            let small = SMALL.max(usual * FACTOR).min(FORGOTTEN / 2);
-            if RoundTrip::of(&self.name).is_some_and(|estimate| estimate.patience() < small) {
+        for _ in 0..MAX_BURST_READS {
+            let small = SMALL_TIMEOUT.max(usual * READ_TIME_FACTOR).min(RESET_TIMEOUT / 2);
+            if RoundTrip::of(&self.name).is_some_and(|estimate| estimate.retransmit_timeout() < small) {
                 break;
             }
             let begun = Instant::now();
@@ -238,17 +245,18 @@ impl Warmer {
         }
         let estimate = RoundTrip::of(&self.name);
         if let Some(estimate) = &estimate {
-            let (mean, patience) = (estimate.mean.as_micros(), estimate.patience().as_micros().div_ceil(1000));
-            log(format_args!("{}: round trip {mean} us, a lost frame is sent again after {patience} ms", self.name));
+            let (mean, timeout) = (estimate.mean.as_micros(), estimate.retransmit_timeout().as_micros().div_ceil(1000));
+            log(format_args!("{}: round trip {mean} us, a lost frame is sent again after {timeout} ms", self.name));
         }
-        // Without debugfs the estimate cannot be read. Assume that it is small after `BURST` reads.
-        self.report(if estimate.is_none_or(|estimate| estimate.patience() < FORGOTTEN) { WARM } else { COLD });
+        // Without debugfs the estimate cannot be read. Assume that it is small after `MAX_BURST_READS` reads.
+        let is_warm = estimate.is_none_or(|estimate| estimate.retransmit_timeout() < RESET_TIMEOUT);
+        self.report(if is_warm { WARM } else { COLD });
         Ok(())
     }
 }
 
 fn read(device: &File, buffer: &mut Aligned) -> anyhow::Result<()> {
-    match device.read_at(&mut buffer[..SIZE], 0) {
+    match device.read_at(&mut buffer[..READ_BYTES], 0) {
         Ok(0) => anyhow::bail!("cannot read the device: its size is 0"),
         Ok(_) => Ok(()),
         Err(error) => anyhow::bail!("read: {}", nines_cli::cause(&error)),

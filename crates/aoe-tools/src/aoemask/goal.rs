@@ -66,9 +66,10 @@ impl Goal {
 
 fn edit(list: &[Mac], firmware: u16, remove: &[Mac], add: &[Mac], verb: Verb) -> Step {
     if is_vblade(firmware) {
-        let planned = vblade::plan(list, remove, add);
-        let full = || Step::Refuse("vblade's mask list has no room left for the edit: restart that vblade".into());
-        return planned.map_or_else(full, Step::Edit);
+        return match vblade::plan(list, remove, add) {
+            Some(directives) => Step::Edit(directives),
+            None => Step::Refuse("vblade's mask list has no room left for the edit: restart that vblade".into()),
+        };
     }
     let macs = remove.iter().chain(add);
     let needed = macs.filter(|mac| list.contains(mac) == (verb == Verb::Delete));

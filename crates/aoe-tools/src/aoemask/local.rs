@@ -27,16 +27,18 @@ pub struct Local {
 /// `timeout`. The targets are asked in parallel, so the whole call takes about one `timeout` at most.
 #[must_use]
 pub fn exports(folder: &Path, timeout: Duration) -> Vec<Local> {
-    let ask = |socket: PathBuf| -> Vec<Local> {
-        let exports = Client::connect(&socket, timeout).and_then(|mut client| list_exports(&mut client));
-        let local = |export| Local { socket: socket.clone(), export };
-        exports.unwrap_or_default().into_iter().map(local).collect()
-    };
     let sockets = sockets(folder).unwrap_or_default();
     thread::scope(|scope| {
-        let threads: Vec<_> = sockets.into_iter().map(|socket| scope.spawn(move || ask(socket))).collect();
+        let threads: Vec<_> =
+            sockets.into_iter().map(|socket| scope.spawn(move || exports_at(&socket, timeout))).collect();
         threads.into_iter().flat_map(|thread| thread.join().unwrap_or_default()).collect()
     })
+}
+
+/// The exports of one target. There are none if it does not answer.
+fn exports_at(socket: &Path, timeout: Duration) -> Vec<Local> {
+    let exports = Client::connect(socket, timeout).and_then(|mut client| list_exports(&mut client));
+    exports.unwrap_or_default().into_iter().map(|export| Local { socket: socket.to_owned(), export }).collect()
 }
 
 fn list_exports(client: &mut Client) -> Result<Vec<Export>, Unanswered> {
@@ -67,8 +69,9 @@ impl Local {
                 Step::Refuse(why) => return Ok(State::Failed(why)),
                 Step::Edit(edit) => edit,
             };
-            let of = |verb| edit.iter().filter(|one| one.verb == verb).map(|one| one.mac.to_string()).collect();
-            let request = Request::Mask { export: Some(name.clone()), add: of(Verb::Add), delete: of(Verb::Delete) };
+            let macs = |verb| edit.iter().filter(|one| one.verb == verb).map(|one| one.mac.to_string()).collect();
+            let request =
+                Request::Mask { export: Some(name.clone()), add: macs(Verb::Add), delete: macs(Verb::Delete) };
             // The target answers only after the disk has finished all requests of the deleted hosts.
             if let Answer::Error { error } = client.ask(&request)? {
                 return Ok(State::Failed(error));

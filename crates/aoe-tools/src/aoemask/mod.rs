@@ -31,7 +31,7 @@ use wire::Content;
 use work::{Editor, State};
 
 /// How long `list` waits for answers.
-const LIST_TIME: Duration = Duration::from_secs(1);
+const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The exit status of the action `status` if no target serves the host. Failures have the exit status 1.
 const STATUS_OFF: u8 = 2;
 
@@ -58,16 +58,21 @@ fn run(options: &Options) -> anyhow::Result<ExitCode> {
         io::stdout().write_all(description::METADATA.as_bytes())?;
         return Ok(ExitCode::SUCCESS);
     }
-    let opened = options.used_interfaces().into_iter().map(wire::open);
-    let (ports, closed): (Vec<_>, Vec<_>) = opened.partition(Result::is_ok);
-    let ports: Vec<Port> = ports.into_iter().flatten().collect();
-    let mut closed: Vec<anyhow::Error> = closed.into_iter().filter_map(Result::err).collect();
+
+    let mut ports = Vec::new();
+    let mut closed = Vec::new();
+    for name in options.used_interfaces() {
+        match wire::open(name) {
+            Ok(port) => ports.push(port),
+            Err(error) => closed.push(error),
+        }
+    }
     // `off` and `on` still edit the reachable targets if some of the interfaces cannot be used.
     let edits = matches!(options.action, Action::Off | Action::On);
     if !closed.is_empty() && (ports.is_empty() || !edits) {
         return Err(closed.remove(0));
     }
-    let is_own = |mac: &&Mac| ports.iter().any(|port| port.mac() == **mac);
+
     let goal = match options.action {
         Action::Validate => return Ok(ExitCode::SUCCESS),
         Action::List => return list(&ports),
@@ -76,11 +81,12 @@ fn run(options: &Options) -> anyhow::Result<ExitCode> {
         Action::Status | Action::Monitor | Action::Metadata => Goal::Read,
     };
     if options.action == Action::Off {
-        if let Some(own) = options.victims.iter().find(is_own) {
+        if let Some(own) = options.victims.iter().find(|mac| ports.iter().any(|port| port.mac() == **mac)) {
             bail!("mac: {own} is this host's MAC address: a host cannot take away its own access");
         }
         thread::sleep(options.delay);
     }
+
     let mut tag = [0; 4];
     getrandom::fill(&mut tag).map_err(|error| anyhow::anyhow!("cannot get random numbers: {error}"))?;
     let until = Instant::now() + options.timeout;
@@ -94,6 +100,7 @@ fn run(options: &Options) -> anyhow::Result<ExitCode> {
             None => others.push((port, address)),
         }
     }
+
     let mut editor = Editor::new(&ports, &others, goal.clone(), options.verbose, u32::from_ne_bytes(tag));
     let own: Vec<(String, State)> = thread::scope(|scope| {
         let edit = move || own.into_iter().map(|(name, local)| (name, local.edit(&goal, until))).collect();
@@ -138,6 +145,7 @@ fn report(
         }
         states.extend(target.servers.iter().map(|server| (format!("{name} ({})", server.mac), &server.state)));
     }
+
     let (mut serving, mut everybody) = (0, Vec::new());
     for (name, state) in &states {
         match state {
@@ -145,7 +153,8 @@ fn report(
                 everybody.push(format!("{name}: its mask list is empty: it serves everybody"));
                 serving += 1;
             }
-            State::Done(list) => serving += usize::from(options.victims.iter().any(|mac| list.contains(mac))),
+            State::Done(list) if options.victims.iter().any(|mac| list.contains(mac)) => serving += 1,
+            State::Done(_) => {}
             State::Failed(why) => failures.push(format!("{name}: {why}")),
             State::Pending(why) if why.is_empty() => failures.push(format!("{name}: no answer")),
             State::Pending(why) => failures.push(format!("{name}: {why}")),
@@ -160,6 +169,7 @@ fn report(
     if !failures.is_empty() {
         return Ok(ExitCode::FAILURE);
     }
+
     let count = states.len();
     let (line, code) = match options.action {
         Action::Off => (format!("Success: denied at {count} targets"), ExitCode::SUCCESS),
@@ -177,7 +187,7 @@ fn list(ports: &[Port]) -> anyhow::Result<ExitCode> {
     for port in ports {
         wire::ask_config(port, Mac::BROADCAST, Address::ALL, USER_TAG).with_context(|| port.name.clone())?;
     }
-    let until = Instant::now() + LIST_TIME;
+    let until = Instant::now() + LIST_TIMEOUT;
     let mut lines = Vec::new();
     while let Some(reply) = wire::receive(ports, until)? {
         let (shelf, slot) = (reply.address.shelf.0, reply.address.slot.0);

@@ -12,7 +12,7 @@ use nines_proto::mac::Mac;
 const MAX_INPUT: u64 = 64 << 10;
 /// The limit on the number of targets, of interfaces, and of addresses in the options.
 const MAX_ITEMS: usize = 256;
-const DEFAULT_TIMEOUT: u64 = 10;
+const DEFAULT_TIMEOUT_SECONDS: u64 = 10;
 const MAX_SECONDS: u64 = 3600;
 
 /// The options as text, not checked.
@@ -129,15 +129,7 @@ impl Raw {
             Some("reboot") => bail!("action: this agent takes access away and cannot reboot a host: use off"),
             Some(other) => bail!("action: `{other}' is not off, on, status, monitor, list, metadata or validate-all"),
         };
-        let seconds = |name: &str, text: Option<&str>, otherwise: u64| match text {
-            None | Some("") => Ok(otherwise),
-            Some(text) => {
-                let number: Option<u64> = text.strip_suffix('s').unwrap_or(text).parse().ok();
-                let fits = number.filter(|seconds| *seconds <= MAX_SECONDS);
-                fits.with_context(|| format!("{name}: `{text}' is not a number of seconds from 0 to {MAX_SECONDS}"))
-            }
-        };
-        let timeout = seconds("timeout", self.timeout.as_deref(), DEFAULT_TIMEOUT)?.max(1);
+        let timeout = parse_seconds("timeout", self.timeout.as_deref(), DEFAULT_TIMEOUT_SECONDS)?.max(1);
         let options = Options {
             action,
             interfaces: split_list(self.interface.as_deref()).map(str::to_owned).collect(),
@@ -145,7 +137,7 @@ impl Raw {
             victims: split_list(self.mac.as_deref()).map(parse_mac).collect::<anyhow::Result<_>>().context("mac")?,
             // The caller may kill the agent after the same timeout. So give up at 90 % of it, to print the reason.
             timeout: Duration::from_millis(timeout * 900),
-            delay: Duration::from_secs(seconds("delay", self.delay.as_deref(), 0)?),
+            delay: Duration::from_secs(parse_seconds("delay", self.delay.as_deref(), 0)?),
             verbose: self.verbose,
         };
         options.require_all()
@@ -181,6 +173,14 @@ impl Options {
         all.dedup();
         all
     }
+}
+
+/// The value of the option `name`, or `default` if it is missing or empty.
+fn parse_seconds(name: &str, text: Option<&str>, default: u64) -> anyhow::Result<u64> {
+    let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(default) };
+    let number: Option<u64> = text.strip_suffix('s').unwrap_or(text).parse().ok();
+    let fits = number.filter(|seconds| *seconds <= MAX_SECONDS);
+    fits.with_context(|| format!("{name}: `{text}' is not a number of seconds from 0 to {MAX_SECONDS}"))
 }
 
 fn split_list(text: Option<&str>) -> impl Iterator<Item = &str> {

@@ -17,9 +17,9 @@ use super::wire::{Content, Reply, ask_config, receive, send_mask};
 use crate::exchange::{Port, USER_TAG};
 
 /// A request is retransmitted if there is no answer after this time.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRANSMIT_TIMEOUT: Duration = Duration::from_millis(200);
 /// The search lasts at least this long, because a second server may answer for the same shelf and slot.
-const MIN_SEARCH: Duration = Duration::from_millis(200);
+const MIN_SEARCH_TIME: Duration = Duration::from_millis(200);
 /// If a list is still wrong after this many edits, the server is assumed to ignore edits.
 const MAX_EDITS: u32 = 8;
 /// The limit on servers that are remembered for one shelf and slot. More answers than this must be forged.
@@ -70,12 +70,11 @@ pub struct Editor<'a> {
 impl<'a> Editor<'a> {
     #[must_use]
     pub fn new(ports: &'a [Port], targets: &[(usize, Address)], goal: Goal, verbose: bool, tag: u32) -> Self {
-        let target =
-            |(port, address): &(usize, Address)| Target { port: *port, address: *address, servers: Vec::new() };
+        let targets = targets.iter().map(|&(port, address)| Target { port, address, servers: Vec::new() }).collect();
         // Bit 31 is set in the tags of user programs: the kernel's driver ignores their answers. Bit 30 is clear, so
         // that the tag cannot overflow.
         let first_tag = tag & 0x3fff_ffff | USER_TAG;
-        Self { ports, targets: targets.iter().map(target).collect(), goal, verbose, first_tag, last_tag: first_tag }
+        Self { ports, targets, goal, verbose, first_tag, last_tag: first_tag }
     }
 
     /// Edits the lists until every server is done or has failed, or until the deadline `until`.
@@ -87,15 +86,15 @@ impl<'a> Editor<'a> {
         let mut next_search = started;
         loop {
             let now = Instant::now();
-            if now >= until || (now >= started + MIN_SEARCH && self.is_finished()) {
+            if now >= until || (now >= started + MIN_SEARCH_TIME && self.is_finished()) {
                 return Ok(());
             }
             if now >= next_search {
                 self.search()?;
-                next_search = now + RETRY;
+                next_search = now + RETRANSMIT_TIMEOUT;
             }
             self.repeat_questions(now)?;
-            if let Some(reply) = receive(self.ports, next_search.min(until).min(now + RETRY))? {
+            if let Some(reply) = receive(self.ports, next_search.min(until).min(now + RETRANSMIT_TIMEOUT))? {
                 self.handle(reply)?;
             }
         }
@@ -125,7 +124,7 @@ impl<'a> Editor<'a> {
         for target in 0..self.targets.len() {
             for server in 0..self.targets[target].servers.len() {
                 let known = &self.targets[target].servers[server];
-                if matches!(known.state, State::Pending(_)) && now >= known.asked + RETRY {
+                if matches!(known.state, State::Pending(_)) && now >= known.asked + RETRANSMIT_TIMEOUT {
                     self.ask_list(target, server)?;
                 }
             }
@@ -137,7 +136,8 @@ impl<'a> Editor<'a> {
         let tag = self.next_tag();
         let Target { port, address, servers } = &mut self.targets[target];
         let server = &mut servers[server];
-        (server.tag, server.asked) = (tag, Instant::now());
+        server.tag = tag;
+        server.asked = Instant::now();
         send_mask(&self.ports[*port], server.mac, *address, &[], tag)
     }
 

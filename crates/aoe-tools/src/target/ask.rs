@@ -10,11 +10,11 @@ use nines_proto::aoe::control::{Answer, Request};
 use super::Report;
 
 /// Time limit for an answer. A healthy target answers at once, between two batches of frames.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads all counters, one export at a time, so that no answer gets very long.
 pub(super) fn statistics(socket: &Path) -> anyhow::Result<Report> {
-    let mut client = Client::connect(socket, TIMEOUT)?;
+    let mut client = Client::connect(socket, REPLY_TIMEOUT)?;
     let Answer::Exports { exports: known, .. } = client.ask(&Request::Exports)? else {
         bail!("unexpected answer on the target's control socket");
     };

@@ -102,7 +102,9 @@ fn doubles(text: &mut String, reports: &[Report]) {
 /// Calls `each` for every client. The sum of all clients is left out, because Prometheus can compute it.
 fn for_clients(reports: &[Report], mut each: impl FnMut(&str, &Client)) {
     for Export { export, clients, .. } in reports.iter().flat_map(|one| &one.exports) {
-        clients.iter().for_each(|client| each(export, client));
+        for client in clients {
+            each(export, client);
+        }
     }
 }
 
