@@ -205,6 +205,7 @@ impl Control {
         put(&mut header[NAME], name)?;
         put(&mut header[UUID], uuid)?;
         header.extend_from_slice(setup.payload);
+
         // The kernel clears the whole buffer at each call, and most replies are short.
         let mut size = header.len().max(match command {
             Command::List => self.list_size.load(Relaxed),
@@ -262,8 +263,15 @@ impl Control {
             // After the name, at a multiple of 8 bytes, come the event number, flags and, if flag 1 is set, the uuid.
             let tail = (at + 12 + name.len() + 1).next_multiple_of(8);
             let has_uuid = tells_uuids && reply.u32(tail + 4)? & 1 != 0;
-            let uuid = if has_uuid { Some(reply.text(tail + 8)?) } else { tells_uuids.then(String::new) };
-            list.push(Listed { major, minor, name, uuid, events: if tells_uuids { reply.u32(tail)? } else { 0 } });
+            let uuid = if has_uuid {
+                Some(reply.text(tail + 8)?)
+            } else if tells_uuids {
+                Some(String::new())
+            } else {
+                None
+            };
+            let events = if tells_uuids { reply.u32(tail)? } else { 0 };
+            list.push(Listed { major, minor, name, uuid, events });
             if next == 0 {
                 return Ok(list);
             }
@@ -408,8 +416,8 @@ impl Control {
                 params: reply.text(at + 40)?,
             });
             // In a reply, `next` counts from the start of the first target; in a load, from the current target.
-            at =
-                usize::try_from(reply.u32(at + 20)?).ok().and_then(|next| first.checked_add(next)).ok_or_else(short)?;
+            let next = usize::try_from(reply.u32(at + 20)?).map_err(|_| short())?;
+            at = first.checked_add(next).ok_or_else(short)?;
         }
         Ok(targets)
     }

@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, recvmsg, sendmsg};
 
 /// How many descriptors one message can carry.
-const MOST: usize = 4;
+const MAX_FDS: usize = 4;
 
 /// Sends `fds`, at most four, along with one byte. The receiver gets descriptors of its own.
 ///
@@ -27,7 +27,7 @@ pub fn send(stream: &UnixStream, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
 pub fn receive<const N: usize>(stream: &UnixStream) -> io::Result<[OwnedFd; N]> {
     let mut byte = [0];
     let mut data = [IoSliceMut::new(&mut byte)];
-    let mut control = nix::cmsg_space!([RawFd; MOST]);
+    let mut control = nix::cmsg_space!([RawFd; MAX_FDS]);
     let received = recvmsg::<()>(stream.as_raw_fd(), &mut data, Some(&mut control), MsgFlags::MSG_CMSG_CLOEXEC)?;
     let mut fds = Vec::new();
     for message in received.cmsgs()? {
@@ -50,14 +50,19 @@ pub fn receive<const N: usize>(stream: &UnixStream) -> io::Result<[OwnedFd; N]> 
 /// `ENOSYS`: Linux before 5.9. Nothing has changed then.
 pub fn keep_only(kept: BorrowedFd<'_>) -> io::Result<()> {
     let kept = kept.as_raw_fd().unsigned_abs();
-    for (first, last) in [(kept + 1, u32::MAX)].into_iter().chain(kept.checked_sub(1).map(|last| (0, last))) {
-        // SAFETY: with CLOSE_RANGE_UNSHARE, close_range(2) closes descriptors only in this thread's copy of the table. So
-        // those that other threads own stay open.
-        if unsafe { libc::syscall(libc::SYS_close_range, first, last, libc::CLOSE_RANGE_UNSHARE) } != 0 {
-            return Err(io::Error::last_os_error());
-        }
+    close_in_own_table(kept + 1, u32::MAX)?;
+    if kept > 0 {
+        close_in_own_table(0, kept - 1)?;
     }
     Ok(())
+}
+
+/// Gives the calling thread its own table of descriptors, and closes those from `first` to `last` there.
+fn close_in_own_table(first: u32, last: u32) -> io::Result<()> {
+    // SAFETY: with CLOSE_RANGE_UNSHARE, close_range(2) closes descriptors only in this thread's copy of the table. So
+    // those that other threads own stay open.
+    let result = unsafe { libc::syscall(libc::SYS_close_range, first, last, libc::CLOSE_RANGE_UNSHARE) };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 #[cfg(test)]

@@ -20,13 +20,14 @@ pub fn replace(path: &Path, mode: u32, write: impl FnOnce(&mut File) -> io::Resu
     name.push(path.file_name().unwrap_or_default());
     name.push(format!(".{}", std::process::id()));
     let new = directory.join(name);
-    let replaced =
-        OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&new).and_then(|mut file| {
-            write(&mut file)?;
-            file.sync_all()?;
-            fs::rename(&new, path)?;
-            File::open(directory)?.sync_all()
-        });
+
+    let opened = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&new);
+    let replaced = opened.and_then(|mut file| {
+        write(&mut file)?;
+        file.sync_all()?;
+        fs::rename(&new, path)?;
+        File::open(directory)?.sync_all()
+    });
     if replaced.is_err() {
         // Remove the temporary file. Ignore an error, because the file may never have been created.
         let _ = fs::remove_file(&new);
@@ -40,7 +41,8 @@ pub fn replace(path: &Path, mode: u32, write: impl FnOnce(&mut File) -> io::Resu
 /// The file cannot be opened.
 pub fn open_lock(path: &Path) -> io::Result<File> {
     let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
-    keep_private(&file).map(|()| file)
+    keep_private(&file)?;
+    Ok(file)
 }
 
 /// Opens or makes a directory to lock, in the same way.
@@ -50,7 +52,8 @@ pub fn open_lock(path: &Path) -> io::Result<File> {
 pub fn open_lock_directory(path: &Path) -> io::Result<File> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     let directory = File::open(path)?;
-    keep_private(&directory).map(|()| directory)
+    keep_private(&directory)?;
+    Ok(directory)
 }
 
 fn keep_private(file: &File) -> io::Result<()> {

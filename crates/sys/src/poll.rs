@@ -1,4 +1,4 @@
-//! Waiting with a deadline: for an event with poll(2), or by looking again and again where there is none.
+//! Waiting with a deadline: for an event with poll(2), or by repeated checks where there is none.
 
 use std::cell::Cell;
 use std::io;
@@ -26,12 +26,12 @@ pub fn poll_until(fds: &mut [PollFd<'_>], until: Option<Instant>) -> io::Result<
     }
 }
 
-/// How long to wait for something that sends no event, and how often to look at it.
+/// How long to wait for something that sends no event, and how often to check it.
 #[derive(Debug)]
 pub struct Polling {
     began: Instant,
-    /// When the last look began, counted from `began`.
-    looked: Cell<Duration>,
+    /// When the last check began, counted from `began`.
+    last_check: Cell<Duration>,
     limit: Duration,
     pause: Duration,
 }
@@ -39,18 +39,18 @@ pub struct Polling {
 impl Polling {
     #[must_use]
     pub fn new(limit: Duration, pause: Duration) -> Self {
-        Self { began: Instant::now(), looked: Cell::default(), limit, pause }
+        Self { began: Instant::now(), last_check: Cell::default(), limit, pause }
     }
 
-    /// Sleeps until the next look. `false`: the time was up before the last look began. So a process that was held up
-    /// after a look gets another one.
+    /// Sleeps until the next check. `false`: the time was up before the last check began. So a process that was held up
+    /// after a check gets another one.
     #[must_use]
     pub fn again(&self) -> bool {
-        if self.looked.get() >= self.limit {
+        if self.last_check.get() >= self.limit {
             return false;
         }
         std::thread::sleep(self.pause);
-        self.looked.set(self.began.elapsed());
+        self.last_check.set(self.began.elapsed());
         true
     }
 

@@ -16,6 +16,10 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 
 pub mod hangup;
 
+/// How long [`environment`] waits for the end of an execve(2), and how often it checks.
+const EXEC_TIMEOUT: Duration = Duration::from_secs(1);
+const EXEC_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
 /// A process, as `/proc/PID/stat` describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Process {
@@ -50,17 +54,20 @@ impl Process {
         let (name, rest) = rest.rsplit_once(") ")?;
         let fields: Vec<&str> = rest.split(' ').collect();
         let pid = pid.parse().ok()?;
-        // The state in the stat file is that of the main thread. The process is still alive while it has other threads.
-        let alone = || fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count) <= 1;
         Some(Self {
             pid,
             name: name.to_owned(),
             parent: fields.get(1)?.parse().ok()?,
             terminal: fields.get(4)?.parse().ok()?,
             start: fields.get(19)?.parse().ok()?,
-            over: matches!(*fields.first()?, "Z" | "X") && alone(),
+            // The state is that of the main thread. The process is still alive while it has other threads.
+            over: matches!(*fields.first()?, "Z" | "X") && count_threads(pid) <= 1,
         })
     }
+}
+
+fn count_threads(pid: i32) -> usize {
+    fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count)
 }
 
 /// The environment of a process, as `/proc/PID/environ` has it: each variable ends with a zero byte.
@@ -74,10 +81,10 @@ pub fn environment(pid: i32) -> io::Result<Vec<u8>> {
     let begun = Instant::now();
     loop {
         let environment = fs::read(format!("/proc/{pid}/environ"))?;
-        if !environment.is_empty() || has_no_environment(pid) || begun.elapsed() > Duration::from_secs(1) {
+        if !environment.is_empty() || has_no_environment(pid) || begun.elapsed() > EXEC_TIMEOUT {
             return Ok(environment);
         }
-        thread::sleep(Duration::from_millis(1));
+        thread::sleep(EXEC_POLL_INTERVAL);
     }
 }
 
@@ -194,13 +201,14 @@ pub fn kill_process(process: BorrowedFd<'_>) -> io::Result<()> {
 /// The limit on locked memory applies to this process and cannot be lifted, or the kernel refuses.
 pub fn lock_memory() -> io::Result<()> {
     let (soft, hard) = getrlimit(Resource::RLIMIT_MEMLOCK)?;
-    if setrlimit(Resource::RLIMIT_MEMLOCK, RLIM_INFINITY, RLIM_INFINITY).is_err() && soft != RLIM_INFINITY {
+    let lifted = setrlimit(Resource::RLIMIT_MEMLOCK, RLIM_INFINITY, RLIM_INFINITY);
+    if lifted.is_err() && soft != RLIM_INFINITY {
         // Test whether the limit applies: with a limit of 0, only a process with CAP_IPC_LOCK can lock memory, and
         // such a process has no limit.
         setrlimit(Resource::RLIMIT_MEMLOCK, 0, hard)?;
-        let may = mlockall(MlockAllFlags::MCL_CURRENT);
+        let locked = mlockall(MlockAllFlags::MCL_CURRENT);
         setrlimit(Resource::RLIMIT_MEMLOCK, soft, hard)?;
-        may?;
+        locked?;
     }
     // The first call loads and locks what is mapped now, the second one covers later mappings.
     mlockall(MlockAllFlags::MCL_CURRENT)?;
@@ -232,7 +240,11 @@ impl Realtime {
     pub fn begin() -> Option<Self> {
         // SAFETY: sched_getscheduler(2) takes and returns integers.
         let is_ordinary = unsafe { libc::sched_getscheduler(0) } == libc::SCHED_OTHER;
-        (is_ordinary && run_realtime().is_ok()).then(|| Self(()))
+        if !is_ordinary {
+            return None;
+        }
+        run_realtime().ok()?;
+        Some(Self(()))
     }
 }
 

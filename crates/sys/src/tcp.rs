@@ -13,9 +13,9 @@ use nix::sys::socket::{setsockopt, sockopt};
 /// # Errors
 /// The stream is not a TCP connection.
 pub fn end_after_silence(stream: &TcpStream, seconds: u32) -> io::Result<()> {
-    const BETWEEN_PROBES: u32 = 5;
-    setsockopt(stream, sockopt::TcpKeepIdle, &BETWEEN_PROBES)?;
-    setsockopt(stream, sockopt::TcpKeepInterval, &BETWEEN_PROBES)?;
+    const PROBE_INTERVAL_SECONDS: u32 = 5;
+    setsockopt(stream, sockopt::TcpKeepIdle, &PROBE_INTERVAL_SECONDS)?;
+    setsockopt(stream, sockopt::TcpKeepInterval, &PROBE_INTERVAL_SECONDS)?;
     setsockopt(stream, sockopt::KeepAlive, &true)?;
     Ok(setsockopt(stream, sockopt::TcpUserTimeout, &(seconds * 1000))?)
 }

@@ -22,21 +22,29 @@ pub fn in_use(number: u64, reader: bool) -> io::Result<Option<String>> {
 
 /// The partitions of a disk, from its folder in sysfs: names and device numbers.
 fn partitions(disk: &str) -> Vec<(String, u64)> {
-    let number = |folder: &Path| {
-        // Only the folder of a partition has a file `partition`. Other folders, such as that of the disk's controller,
-        // can have a device number too.
-        fs::metadata(folder.join("partition")).ok()?;
-        let text = fs::read_to_string(folder.join("dev")).ok()?;
-        let (major, minor) = text.trim().split_once(':')?;
-        Some(makedev(major.parse().ok()?, minor.parse().ok()?))
-    };
-    let folders = fs::read_dir(disk).into_iter().flatten().flatten();
-    folders.filter_map(|it| Some((it.file_name().to_string_lossy().into_owned(), number(&it.path())?))).collect()
+    let mut partitions = Vec::new();
+    for entry in fs::read_dir(disk).into_iter().flatten().flatten() {
+        if let Some(number) = partition_number(&entry.path()) {
+            partitions.push((entry.file_name().to_string_lossy().into_owned(), number));
+        }
+    }
+    partitions
+}
+
+/// The device number of the partition with this folder in sysfs. `None`: it is not the folder of a partition.
+fn partition_number(folder: &Path) -> Option<u64> {
+    // Other folders, such as that of the disk's controller, can have a device number too.
+    if !folder.join("partition").exists() {
+        return None;
+    }
+    let text = fs::read_to_string(folder.join("dev")).ok()?;
+    let (major, minor) = text.trim().split_once(':')?;
+    Some(makedev(major.parse().ok()?, minor.parse().ok()?))
 }
 
 /// Describes the use of the device itself as a mounted file system or as swap. Partitions are not checked.
 fn used(number: u64, reader: bool) -> io::Result<Option<String>> {
-    let is_it = |path: &str| {
+    let is_this_device = |path: &str| {
         let unescaped = path.replace("\\040", " ");
         fs::metadata(Path::new(&unescaped)).is_ok_and(|m| m.file_type().is_block_device() && m.rdev() == number)
     };
@@ -48,14 +56,16 @@ fn used(number: u64, reader: bool) -> io::Result<Option<String>> {
         let source = fields.iter().position(|field| *field == "-").and_then(|at| fields.get(at + 2));
         // Use the superblock options in the last field: a file system may be read-only here and writable elsewhere.
         let is_harmless = reader && fields.last().is_some_and(|options| options.split(',').next() == Some("ro"));
-        if !is_harmless && (fields.get(2) == Some(&wanted.as_str()) || source.is_some_and(|path| is_it(path))) {
+        if !is_harmless && (fields.get(2) == Some(&wanted.as_str()) || source.is_some_and(|path| is_this_device(path)))
+        {
             return Ok(Some(format!("mounted on {}", fields.get(4).unwrap_or(&"?"))));
         }
     }
+
     // /proc/swaps does not exist if the kernel has no swap support.
     let swaps = fs::read_to_string("/proc/swaps").unwrap_or_default();
-    let swap = swaps.lines().skip(1).filter_map(|line| line.split_whitespace().next());
-    Ok(swap.into_iter().any(is_it).then(|| "in use as swap".to_owned()))
+    let mut devices = swaps.lines().skip(1).filter_map(|line| line.split_whitespace().next());
+    Ok(if devices.any(is_this_device) { Some("in use as swap".to_owned()) } else { None })
 }
 
 #[cfg(test)]

@@ -16,17 +16,27 @@ struct Ring {
     memory: super::Aligned,
 }
 
+impl Ring {
+    /// `None`: the kernel offers no io_uring.
+    fn new() -> Option<Self> {
+        let ring = IoUring::new(1).ok()?;
+        Some(Self { ring, memory: super::Aligned::new(0, 0) })
+    }
+}
+
 thread_local! {
     static RING: RefCell<Option<Ring>> = const { RefCell::new(None) };
 }
 
 /// Reads like pread(2). Falls back to pread(2) if the kernel offers no io_uring.
 pub fn read_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-    let new = || IoUring::new(1).ok().map(|ring| Ring { ring, memory: super::Aligned::new(0, 0) });
-    let Some(Ring { mut ring, mut memory }) = RING.take().or_else(new) else { return file.read_at(buffer, offset) };
+    let Some(Ring { mut ring, mut memory }) = RING.take().or_else(Ring::new) else {
+        return file.read_at(buffer, offset);
+    };
     if memory.len() < buffer.len() {
         memory = super::Aligned::new(0, buffer.len());
     }
+
     let length = u32::try_from(buffer.len()).map_err(io::Error::other)?;
     let entry = opcode::Read::new(Fd(file.as_raw_fd()), memory.as_mut_ptr(), length).offset(offset).build();
     // SAFETY: `memory` has room for `length` bytes. Below it is either kept until the read has ended, or never freed.
@@ -42,6 +52,7 @@ pub fn read_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize>
             return Err(error);
         }
     };
+
     let read = usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result))?;
     buffer[..read].copy_from_slice(&memory[..read]);
     RING.set(Some(Ring { ring, memory }));

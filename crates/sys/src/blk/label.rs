@@ -16,15 +16,19 @@ pub fn model_and_serial(device: &Path) -> Option<String> {
     if let [only] = &below[..] {
         return model_and_serial(&only.path());
     }
-    let read = |file: &str, skipped: usize| {
-        let bytes = fs::read(device.join(file)).ok()?.into_iter().skip(skipped);
-        let text = String::from_iter(bytes.filter(|byte| (b' '..=b'~').contains(byte)).map(char::from));
-        Some(String::from_iter(text.trim().chars().take(LONGEST))).filter(|text| !text.is_empty())
-    };
+    let read = |file: &str, skipped: usize| read_printable(&device.join(file), skipped);
     // NVMe, virtio, and the page of SCSI and SATA disks with its header.
     let serial = read("device/serial", 0).or_else(|| read("serial", 0)).or_else(|| read("device/vpd_pg80", 4));
     let parts = [read("device/model", 0), serial.map(|serial| format!("serial {serial}"))];
     parts.into_iter().flatten().reduce(|model, serial| format!("{model}, {serial}"))
+}
+
+/// The printable text of a file after its first `skipped` bytes. `None`: there is none.
+fn read_printable(file: &Path, skipped: usize) -> Option<String> {
+    let bytes = fs::read(file).ok()?.into_iter().skip(skipped);
+    let printable: String = bytes.filter(|byte| (b' '..=b'~').contains(byte)).map(char::from).collect();
+    let text: String = printable.trim().chars().take(LONGEST).collect();
+    if text.is_empty() { None } else { Some(text) }
 }
 
 #[cfg(test)]

@@ -9,6 +9,8 @@ use std::{io, thread};
 
 /// `NBD_FLAG_HAS_FLAGS`, `NBD_FLAG_SEND_FLUSH` and `NBD_FLAG_SEND_TRIM`.
 const FLAGS: u64 = 1 | 1 << 2 | 1 << 5;
+/// How often a new device is checked until it runs.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Copy)]
 enum Command {
@@ -47,15 +49,19 @@ pub fn attach(socket: &UnixStream, size: u64, block: u32) -> io::Result<String> 
         ioctl(&device, Command::BlockSize, block.into())?;
         ioctl(&device, Command::Size, size)?;
         ioctl(&device, Command::Flags, FLAGS)?;
+
         let same = device.try_clone()?;
-        let run = move || ioctl(&same, Command::Run, 0).and(ioctl(&same, Command::Clear, 0));
-        let thread = thread::Builder::new().name("nbd".into()).spawn(run)?;
-        // That call returns only at the end. The size shows that it has begun.
+        let thread = thread::Builder::new().name("nbd".into()).spawn(move || {
+            // An error shows as the end of this thread.
+            let _ = ioctl(&same, Command::Run, 0);
+            let _ = ioctl(&same, Command::Clear, 0);
+        })?;
+        // `Run` returns only when the socket is closed. The size shows that it has begun.
         while super::size(&device)? != size {
             if thread.is_finished() {
                 return Err(io::Error::other(format!("{path}: this NBD device does not start")));
             }
-            thread::sleep(Duration::from_millis(1));
+            thread::sleep(POLL_INTERVAL);
         }
         return Ok(path);
     }

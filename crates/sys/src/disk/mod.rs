@@ -175,6 +175,7 @@ impl Engine {
             Backend::Ring(ring) => ring.start(&order)?,
             Backend::Pool(pool) => pool.start(order)?,
         }
+
         let mut lent = Lent { frames: [0; PARTS], count: job.parts().len() };
         for (part, number) in job.parts().iter().zip(&mut lent.frames) {
             self.frames.lend(part.frame);
@@ -207,7 +208,9 @@ impl Engine {
         }
         for Done { token, .. } in &done[before..] {
             if let Some(Lent { frames, count }) = self.under_way[*token as usize].take() {
-                frames[..count].iter().for_each(|frame| self.frames.take_back((*frame).into()));
+                for frame in &frames[..count] {
+                    self.frames.take_back((*frame).into());
+                }
             }
             self.flying -= 1;
         }
@@ -242,7 +245,8 @@ impl Drop for Engine {
             done.clear();
             // The kernel may still write to the frames, so they must not be freed before it is done. If waiting
             // fails, the process must end instead.
-            if self.submit().and_then(|()| self.wait()).is_err() {
+            let waited = self.submit().and_then(|()| self.wait());
+            if waited.is_err() {
                 std::process::abort();
             }
             self.finished(&mut done);

@@ -13,7 +13,7 @@ use nix::sys::eventfd::{EfdFlags, EventFd};
 use super::{Call, Done, Order, signed};
 
 /// The limit on threads. One disk may use about three quarters of them: 32, the usual queue depth of a disk.
-const MOST: usize = 43;
+const MAX_THREADS: usize = 43;
 
 /// A job in the queue of the thread pool.
 struct Work(Order);
@@ -81,13 +81,13 @@ impl Pool {
         let queue = Queue {
             waiting: VecDeque::with_capacity(tokens),
             done: Vec::with_capacity(tokens),
-            busy: Vec::with_capacity(MOST),
+            busy: Vec::with_capacity(MAX_THREADS),
             running: 0,
             ending: false,
         };
         let (work, started) = (Condvar::new(), Condvar::new());
         let shared = Arc::new(Shared { queue: Mutex::new(queue), work, started, finished });
-        Ok(Self { shared, threads: Vec::new(), count: tokens.min(MOST) })
+        Ok(Self { shared, threads: Vec::new(), count: tokens.min(MAX_THREADS) })
     }
 
     pub fn launch(&mut self) -> io::Result<()> {
@@ -155,6 +155,7 @@ fn work(shared: &Shared) {
         };
         drop(queue);
         let result = carry_out(order);
+
         queue = shared.queue();
         if let Some(at) = queue.busy.iter().position(|file| *file == order.file) {
             queue.busy.swap_remove(at);

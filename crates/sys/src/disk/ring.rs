@@ -13,9 +13,9 @@ use super::{Call, Done, Order};
 use crate::frames::Frames;
 
 /// The largest size of the submission queue, in entries. The kernel's limit is 32768.
-const MOST: usize = 4096;
+const MAX_ENTRIES: usize = 4096;
 /// The smallest size of a queue, in entries.
-const LEAST: usize = 8;
+const MIN_ENTRIES: usize = 8;
 
 /// Operations of io_uring_register(2), with the numbers of the kernel's enum.
 const REGISTER_BUFFERS: u8 = 0;
@@ -39,8 +39,8 @@ impl fmt::Debug for Ring {
 
 impl Ring {
     pub fn new(frames: &Frames, tokens: usize) -> io::Result<Self> {
-        let entries = u32::try_from(tokens.clamp(LEAST, MOST)).map_err(io::Error::other)?;
-        let completions = u32::try_from(tokens.max(LEAST) * 2).map_err(io::Error::other)?;
+        let entries = u32::try_from(tokens.clamp(MIN_ENTRIES, MAX_ENTRIES)).map_err(io::Error::other)?;
+        let completions = u32::try_from(tokens.max(MIN_ENTRIES) * 2).map_err(io::Error::other)?;
         let build = |tune: &dyn Fn(&mut Builder)| {
             let mut builder = IoUring::builder();
             builder.setup_clamp().setup_cqsize(completions);
@@ -62,6 +62,7 @@ impl Ring {
         if disabled {
             restrict(&ring)?;
         }
+
         let none = libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 0 };
         let vectors = vec![[none; PARTS]; tokens].into();
         let mut ring = Self { ring, registered: false, vectors, pending: 0 };

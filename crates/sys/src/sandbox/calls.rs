@@ -107,11 +107,11 @@ const ALLOWED_HERE: &[c_long] = &[libc::SYS_renameat];
 const ALLOWED_HERE: &[c_long] = &[];
 
 /// The operations of io_uring_register(2) that the existing ring still needs.
-const BUFFERS: u64 = 0;
-const NO_BUFFERS: u64 = 1;
+const REGISTER_BUFFERS: u64 = 0;
+const UNREGISTER_BUFFERS: u64 = 1;
 
 /// The allowed ioctls for block devices: BLKGETSIZE64, BLKSSZGET and BLKPBSZGET.
-const DISKS: [u64; 3] = [0x8008_1272, 0x1268, 0x127b];
+const DISK_IOCTLS: [u64; 3] = [0x8008_1272, 0x1268, 0x127b];
 
 type Rules = Vec<(c_long, Vec<SeccompRule>)>;
 
@@ -134,13 +134,16 @@ fn rules(more: bool) -> Result<Rules, seccompiler::BackendError> {
     for call in [libc::SYS_mmap, libc::SYS_mprotect] {
         rules.push((call, vec![rule(&[masked(2, libc::PROT_EXEC.unsigned_abs().into(), 0)?])?]));
     }
+
     let interfaces = [libc::SIOCGIFINDEX, libc::SIOCGIFHWADDR, libc::SIOCGIFMTU, libc::SIOCGIFFLAGS];
     let streams = [libc::FIONBIO, libc::FIOCLEX];
-    let numbers = interfaces.into_iter().chain(streams).chain(DISKS);
+    let numbers = interfaces.into_iter().chain(streams).chain(DISK_IOCTLS);
     rules.push((libc::SYS_ioctl, numbers.map(|number| rule(&[equal(1, number)?])).collect::<Result<_, _>>()?));
-    let operations = [BUFFERS, NO_BUFFERS].map(|number| rule(&[equal(1, number)?]));
+
+    let operations = [REGISTER_BUFFERS, UNREGISTER_BUFFERS].map(|number| rule(&[equal(1, number)?]));
     rules.push((libc::SYS_io_uring_register, operations.into_iter().collect::<Result<_, _>>()?));
     rules.push((libc::SYS_prctl, vec![rule(&[equal(0, libc::PR_SET_NAME.unsigned_abs().into())?])?]));
+
     // Unix sockets are for ioctls about interfaces. Packet sockets are only for a daemon that will open more of them.
     let families = if more { &[libc::AF_UNIX, libc::AF_PACKET][..] } else { &[libc::AF_UNIX] };
     let families = families.iter().map(|family| rule(&[equal(0, family.unsigned_abs().into())?]));

@@ -37,7 +37,7 @@ pub struct Needs {
 pub fn confine(needs: &Needs) -> Vec<String> {
     let mut missing = Vec::new();
     // Raise the limit on locked memory first: io_uring locks memory, and the limit applies without CAP_IPC_LOCK.
-    let _ = lock_limit();
+    let _ = raise_memlock_limit();
     if let Err(error) = drop_capabilities(needs.more) {
         missing.push(format!("capabilities: {error}"));
     }
@@ -59,7 +59,7 @@ pub fn seal(needs: &Needs) -> Result<(), String> {
 }
 
 /// Removes the limit on locked memory, or raises it as far as possible.
-fn lock_limit() -> nix::Result<()> {
+fn raise_memlock_limit() -> nix::Result<()> {
     let (_, hard) = getrlimit(Resource::RLIMIT_MEMLOCK)?;
     setrlimit(Resource::RLIMIT_MEMLOCK, RLIM_INFINITY, RLIM_INFINITY)
         .or_else(|_| setrlimit(Resource::RLIMIT_MEMLOCK, hard, hard))
@@ -69,7 +69,11 @@ fn lock_limit() -> nix::Result<()> {
 fn drop_capabilities(raw: bool) -> io::Result<()> {
     let failed = |error: caps::errors::CapsError| io::Error::other(error.to_string());
     let have = caps::read(None, CapSet::Permitted).map_err(failed)?;
-    let keep: CapsHashSet = have.into_iter().filter(|cap| raw && *cap == Capability::CAP_NET_RAW).collect();
+    let mut keep = CapsHashSet::new();
+    if raw && have.contains(&Capability::CAP_NET_RAW) {
+        keep.insert(Capability::CAP_NET_RAW);
+    }
+
     // The bounding set limits the capabilities that an executed program can regain. A process without CAP_SETPCAP may
     // not change the set, but has few capabilities to regain anyway.
     for cap in caps::all() {
