@@ -6,14 +6,33 @@ use crate::plan::Plan;
 use crate::require;
 use crate::survey::{Host, Survey};
 
-const MAIL: &str = include_str!("../../../scripts/dist/examples/mail");
-const WEBHOOK: &str = include_str!("../../../scripts/dist/examples/webhook");
+/// An alert program for `notify.d`.
+struct Program {
+    name: &'static str,
+    text: &'static str,
+    /// The command with which it sends, and the package that has this command.
+    sender: &'static str,
+    package: &'static str,
+}
+
+const MAIL: Program = Program {
+    name: "mail",
+    text: include_str!("../../../scripts/dist/examples/mail"),
+    sender: "mail",
+    package: "bsd-mailx",
+};
+const WEBHOOK: Program = Program {
+    name: "webhook",
+    text: include_str!("../../../scripts/dist/examples/webhook"),
+    sender: "curl",
+    package: "curl",
+};
 /// By this line, `alerts` knows a program that nobody has asked for.
 const TO_ROOT: &str = "to=root # until cluster-setup alerts names another address";
 
 /// Has a new node mail its alerts to root.
 pub fn plan_default(plan: &mut Plan, survey: &Survey, host: &Host) {
-    let call = ["mail_to_root", &with_receiver(MAIL, TO_ROOT), &survey.cluster, &host.name];
+    let call = ["mail_to_root", &with_receiver(MAIL.text, TO_ROOT), &survey.cluster, &host.name];
     plan.step(host, "mail its alerts to root, with /etc/cluster/notify.d/mail", &call);
 }
 
@@ -24,7 +43,7 @@ fn with_receiver(program: &str, receiver: &str) -> String {
 }
 
 pub fn plan(survey: &Survey, to: &str) -> Result<Plan> {
-    let to = if to == "-" { std::io::stdin().lines().next().transpose()?.unwrap_or_default() } else { to.into() };
+    let to = if to == "-" { first_line_of_stdin()? } else { to.into() };
     // A line of a former webhook has quotes.
     let to = to.trim().trim_matches(['\'', '"']);
     let is_url = to.starts_with("https://") || to.starts_with("http://");
@@ -38,8 +57,8 @@ pub fn plan(survey: &Survey, to: &str) -> Result<Plan> {
     if let Some(odd) = to.chars().find(|it| !is_allowed(*it)) {
         require!(!is_url, "the URL contains {odd:?}: write that with a percent sign, such as %20 for a space");
     }
-    let (name, text, sender, package) =
-        if is_url { ("webhook", WEBHOOK, "curl", "curl") } else { ("mail", MAIL, "mail", "bsd-mailx") };
+
+    let Program { name, text, sender, package } = if is_url { WEBHOOK } else { MAIL };
     let text = with_receiver(text, &format!("to='{to}'"));
     let server = ntfy_server(to).unwrap_or("");
     let mut plan = Plan::default();
@@ -50,6 +69,7 @@ pub fn plan(survey: &Survey, to: &str) -> Result<Plan> {
         let call = ["put_alerts", name, &text, sender, package, &survey.cluster, &host.name, server, TO_ROOT];
         plan.step(host, format!("send a test, and write /etc/cluster/notify.d/{name}"), &call);
     }
+
     plan.notes.push("See that a test arrives from each host.".into());
     if ["hc-ping.com/", "/ping/", "/api/push/"].iter().any(|part| to.contains(part)) {
         plan.notes.push(
@@ -59,12 +79,19 @@ pub fn plan(survey: &Survey, to: &str) -> Result<Plan> {
     Ok(plan)
 }
 
+fn first_line_of_stdin() -> std::io::Result<String> {
+    Ok(std::io::stdin().lines().next().transpose()?.unwrap_or_default())
+}
+
 /// The server, if the URL has the form of a topic of ntfy. Only the server can say whether it is one.
 fn ntfy_server(url: &str) -> Option<&str> {
     let (path, query) = url.split_once('?').unwrap_or((url, ""));
     // A template of ntfy reads the event itself.
     let has_template = query.split('&').any(|part| part.starts_with("tpl=") || part.starts_with("template="));
-    let (server, topic) = path.rsplit_once('/').filter(|_| !has_template)?;
+    if has_template {
+        return None;
+    }
+    let (server, topic) = path.rsplit_once('/')?;
     let is_topic = !topic.is_empty() && topic.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
     (is_topic && server.matches('/').count() == 2).then_some(server)
 }

@@ -154,9 +154,10 @@ pub struct Named {
 pub fn name(text: &str) -> Result<String, &'static str> {
     let is_plain = text.starts_with(|first: char| first.is_ascii_alphanumeric())
         && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
-    is_plain
-        .then(|| text.to_owned())
-        .ok_or("a name must begin with a letter or digit, and may contain only letters, digits and . _ -")
+    if !is_plain {
+        return Err("a name must begin with a letter or digit, and may contain only letters, digits and . _ -");
+    }
+    Ok(text.to_owned())
 }
 
 fn host(text: &str) -> Result<Named, &'static str> {
@@ -168,8 +169,10 @@ fn host(text: &str) -> Result<Named, &'static str> {
 }
 
 fn old(text: &str) -> Result<Named, &'static str> {
-    let (target, disk) = text.split_once(':').map_or((text, None), |(target, disk)| (target, Some(disk.to_owned())));
-    Ok(Named { target: name(target)?, disks: Vec::from_iter(disk) })
+    match text.split_once(':') {
+        Some((target, disk)) => Ok(Named { target: name(target)?, disks: vec![disk.to_owned()] }),
+        None => Ok(Named { target: name(text)?, disks: Vec::new() }),
+    }
 }
 
 /// The target is empty for disks alone.

@@ -7,7 +7,9 @@ use std::net::Ipv4Addr;
 pub fn with_name(text: &str, name: &str, ip: Ipv4Addr) -> String {
     let ip = ip.to_string();
     let is_name = |word: &str| word.eq_ignore_ascii_case(name);
-    let (mut lines, mut names, mut is_there) = (Vec::new(), Vec::new(), name == ip);
+    let mut lines = Vec::new();
+    let mut names = Vec::new();
+    let mut is_there = name == ip;
     for line in text.lines() {
         let (entry, comment) = line.split_at(line.find('#').unwrap_or(line.len()));
         let words: Vec<&str> = entry.split_ascii_whitespace().collect();

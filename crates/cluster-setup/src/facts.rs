@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use crate::args::Transport;
-use crate::network::Card;
+use crate::network::Nic;
 
 #[derive(Debug, Clone, Default, Deserialize)]
 pub struct Facts {
@@ -11,7 +11,7 @@ pub struct Facts {
     /// The host's name in the cluster. Empty unless cluster-join runs.
     pub node: String,
     pub etc_hosts: String,
-    pub cards: Vec<Card>,
+    pub nics: Vec<Nic>,
     /// A hash of the cluster's key. Empty if the host has no key.
     pub key: String,
     /// A line with shelf, slot and interfaces for each export.
@@ -168,7 +168,7 @@ pub struct Volume {
 }
 
 impl Volume {
-    /// Why xen-keeper cannot give it a copy on another host.
+    /// Why xen-keeper cannot give it a copy on another host. `None`: it can.
     pub fn against_mirror(&self) -> Option<String> {
         match (self.lv_attr.chars().next(), self.segtype.as_str()) {
             (Some('o' | 'O'), _) => Some("has snapshots".into()),

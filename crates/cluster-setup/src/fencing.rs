@@ -21,8 +21,8 @@ use crate::survey::{Host, Survey};
 use crate::{args, require};
 
 const MAX_PASSWORD: u64 = 1024;
-/// A card needs about this long to negotiate its link again.
-const SHORT_FLAP: Duration = Duration::from_secs(5);
+/// A NIC needs about this long to negotiate its link again.
+const LINK_FLAP_TIME: Duration = Duration::from_secs(5);
 
 fn lacks_device(node: &ClusterNode) -> bool {
     !node.witness && node.methods.iter().flat_map(|method| &method.devices).all(|device| is_a_person(&device.agent))
@@ -53,26 +53,31 @@ pub fn lacks_watchdog(survey: &Survey) -> bool {
 /// host. The last two hosts need longer to fence each other. So does a host that cannot seal, because it is reset.
 fn grace(conf: &Conf, seals: impl IntoIterator<Item = Option<Duration>>) -> Duration {
     let longest = grace_of_pair(conf.fence_daemon.post_fail_delay);
-    let needed = seals.into_iter().map(|seal| seal.map_or(longest, |took| Duration::from_secs((took * 5).as_secs())));
-    let needed = needed.chain(conf.may_become_pair().then_some(longest));
-    needed.chain([SHORT_FLAP, conf.token * 3]).max().unwrap_or(longest).min(longest)
+    let mut needed = LINK_FLAP_TIME.max(conf.token * 3);
+    for seal in seals {
+        let for_seal = seal.map_or(longest, |took| Duration::from_secs((took * 5).as_secs()));
+        needed = needed.max(for_seal);
+    }
+    if conf.may_become_pair() { longest } else { needed.min(longest) }
 }
 
 /// Gives the cluster its watchdog. Or raises the grace of a cluster that has one, if a host that is set up now needs that.
 pub fn plan_watchdog(plan: &mut Plan, survey: &Survey, links: &[Links], conf: &mut Conf, is_new: bool) -> Result<()> {
     let delay = conf.fence_daemon.post_fail_delay;
     // The way to the other nodes can be tried only once all have their addresses.
-    let known = links.iter().filter(|_| links.iter().all(|it| !it.is_unset));
-    let addresses = String::from_iter(known.map(|it| format!("address {}:{}\n", it.address.ip, conf.port)));
+    let known = if links.iter().any(|it| it.is_unset) { &[] } else { links };
+    let addresses: String = known.iter().map(|it| format!("address {}:{}\n", it.address.ip, conf.port)).collect();
     let asked = survey.xen_hosts().filter(|host| is_new || (host.is_new || host.is_named) && conf.watchdog.is_some());
     let mut seals = Vec::new();
     for host in asked {
         let answer = host.shell.call(&["try_seal", &addresses]).with_context(|| host.name.clone())?;
-        seals.push(answer.trim().parse().ok().map(Duration::from_millis));
-        if seals.last() == Some(&None) {
+        let seal = answer.trim().parse().ok().map(Duration::from_millis);
+        seals.push(seal);
+        if seal.is_none() {
             plan.notes.push(format!("Without a majority {} is reset, not sealed: {}.", host.name, answer.trim()));
         }
     }
+
     let grace = grace(conf, seals);
     if is_new {
         let timeout = (conf.token * 4).as_secs().max(10);
@@ -84,14 +89,15 @@ pub fn plan_watchdog(plan: &mut Plan, survey: &Survey, links: &[Links], conf: &m
 
 fn raise_grace(plan: &mut Plan, survey: &Survey, conf: &mut Conf, grace: Duration) -> Result<()> {
     plan.update(survey.local(), conf, &format!("a quorum_grace of {} s", grace.as_secs()), |xml| {
-        with_grace_of_at_least(&xml.0, grace).map(|raised| xml.0 = raised)
+        xml.0 = with_grace_of_at_least(&xml.0, grace)?;
+        Ok(())
     })
 }
 
 /// The notes about fencing with which each command ends.
 pub fn verdict(conf: &Conf) -> Vec<String> {
     let has_devices = conf.nodes.iter().any(|node| !node.witness && !lacks_device(node));
-    let is_hasty = has_devices && conf.fence_daemon.post_fail_delay < SHORT_FLAP;
+    let is_hasty = has_devices && conf.fence_daemon.post_fail_delay < LINK_FLAP_TIME;
     let warning =
         "A link that is down for a few seconds gets a host switched off: see post_fail_delay in cluster.conf(5).";
     let mut notes = Vec::new();
@@ -135,13 +141,15 @@ fn failover(conf: &Conf) -> String {
     if !has_third && !conf.two_node {
         return format!("Automatic failover needs {witness}.");
     }
+
     let has_devices = !conf.nodes.iter().any(lacks_device);
     let by_device = "a lost host is switched off by its fence device";
-    if let Some(bound) = Bound::of(conf).filter(|_| has_third) {
+    if has_third && let Some(bound) = Bound::of(conf) {
         let seconds = (conf.token + bound.after_lease()).as_secs();
         let who = if has_devices { format!("{by_device}, or else") } else { "a lost host is".to_owned() };
         return format!("Failover is automatic: {who} fenced by its watchdog within {seconds} s.");
     }
+
     let weak: Vec<&str> =
         conf.nodes.iter().filter(|node| needs_own_power(node)).map(|node| node.name.as_str()).collect();
     let Some(first) = weak.first() else { return format!("Failover is automatic: {by_device}.") };
@@ -242,7 +250,8 @@ fn device_of(args: &args::Device, node: &str) -> Result<Device> {
 }
 
 fn read_password(path: &Path) -> Result<String> {
-    let line = BufReader::new(File::open(path)?.take(MAX_PASSWORD + 1)).lines().next().transpose()?.unwrap_or_default();
+    let file = File::open(path)?;
+    let line = BufReader::new(file.take(MAX_PASSWORD + 1)).lines().next().transpose()?.unwrap_or_default();
     ensure!((1..=MAX_PASSWORD).contains(&(line.len() as u64)), "the password must have 1 to {MAX_PASSWORD} bytes");
     Ok(line)
 }
@@ -280,7 +289,7 @@ mod tests {
         if agents.split(' ').count() == 2 {
             xml.make_pair().unwrap();
         } else {
-            xml.add_watchdog(10, SHORT_FLAP, Duration::from_secs(10)).unwrap();
+            xml.add_watchdog(10, LINK_FLAP_TIME, Duration::from_secs(10)).unwrap();
         }
         failover(&all_proven(&Conf::parse("", &xml.0).unwrap()))
     }

@@ -27,22 +27,8 @@ pub fn name_unprotected(plan: &mut Plan, survey: &Survey) -> Result<()> {
     }
     let guests: Vec<Guest> = ask(&local.shell, &["enrolment_facts"])?;
     let volumes: Vec<Volume> = if guests.is_empty() { Vec::new() } else { ask(&local.shell, &["volume_facts"])? };
-    for Guest { name, has_halves, enrolment } in &guests {
-        let own = volumes.iter().filter(|volume| enrolment.volumes.contains(&volume.lv_full_name));
-        let own = own.filter(|_| enrolment.copies != Some(1));
-        let mut causes = Vec::from_iter(own.filter_map(|volume| {
-            let unwanted =
-                || enrolment.copies.is_none().then(|| "is not to have two copies: see enroll --copies".into());
-            Some(format!("{} {}", volume.lv_full_name, volume.against_mirror().or_else(unwanted)?))
-        }));
-        causes.dedup();
-        for need in enrolment.needs.iter().filter(|need| others.iter().all(|host| lacks(host, need))) {
-            causes.push(format!("{} lacks the {} {}", others[0].name, need.what, need.name));
-        }
-        causes.extend(
-            has_halves.then(|| "both halves of its own mirror are on one host: move one with vg-tool pvmove".into()),
-        );
-        causes.extend(enrolment.devices.then(|| format!("it uses devices of {}", local.name)));
+    for guest @ Guest { name, .. } in &guests {
+        let causes = why_unprotected(guest, &volumes, local, &others);
         if !causes.is_empty() {
             plan.losses.push(format!("{name} will not be protected: {}.", causes.join("; ")));
         }
@@ -52,6 +38,35 @@ pub fn name_unprotected(plan: &mut Plan, survey: &Survey) -> Result<()> {
     Ok(())
 }
 
+fn why_unprotected(guest: &Guest, volumes: &[Volume], local: &Host, others: &[&Host]) -> Vec<String> {
+    let enrolment = &guest.enrolment;
+    let mut causes = Vec::new();
+    if enrolment.copies != Some(1) {
+        for volume in volumes.iter().filter(|volume| enrolment.volumes.contains(&volume.lv_full_name)) {
+            let name = &volume.lv_full_name;
+            if let Some(why) = volume.against_mirror() {
+                causes.push(format!("{name} {why}"));
+            } else if enrolment.copies.is_none() {
+                causes.push(format!("{name} is not to have two copies: see enroll --copies"));
+            }
+        }
+    }
+    // A volume is listed once for each of its segments.
+    causes.dedup();
+
+    for need in enrolment.needs.iter().filter(|need| others.iter().all(|host| lacks(host, need))) {
+        causes.push(format!("{} lacks the {} {}", others[0].name, need.what, need.name));
+    }
+    if guest.has_halves {
+        causes.push("both halves of its own mirror are on one host: move one with vg-tool pvmove".into());
+    }
+    if enrolment.devices {
+        causes.push(format!("it uses devices of {}", local.name));
+    }
+    causes
+}
+
+/// The memory and the disk space that the guests would lack.
 fn shortages(survey: &Survey, others: &[&Host], guests: &[Guest], volumes: &[Volume]) -> Result<Vec<String>> {
     let (local, mut all) = (survey.local(), Vec::new());
     if guests.is_empty() {
@@ -59,12 +74,17 @@ fn shortages(survey: &Survey, others: &[&Host], guests: &[Guest], volumes: &[Vol
     }
     let wanted: u64 = guests.iter().filter(|it| !it.enrolment.best_effort).map(|it| it.enrolment.memory).sum();
     let memory = |host: &&Host| host.facts.xen("total_memory")?.parse().ok().map(|total| total - dom0_mib(total));
-    let free = others.iter().map(memory).sum::<Option<u64>>().filter(|free| *free < wanted);
-    all.extend(free.map(|free| format!("they have {wanted} MiB of memory, and the new hosts {free} for guests")));
+    if let Some(free) = others.iter().map(memory).sum::<Option<u64>>()
+        && free < wanted
+    {
+        all.push(format!("they have {wanted} MiB of memory, and the new hosts {free} for guests"));
+    }
 
     let used = survey.pvs.iter().map(|pv| pv.used).sum::<u64>() >> 20;
     let room = others.iter().flat_map(|host| &host.disks).map(|disk| disk.bytes).sum::<u64>() >> 20;
-    all.extend((room < used).then(|| format!("the volumes have {used} MiB, and the new disks {room}")));
+    if room < used {
+        all.push(format!("the volumes have {used} MiB, and the new disks {room}"));
+    }
 
     let is_linear =
         |name: &&String| volumes.iter().any(|it| it.lv_full_name == **name && it.against_mirror().is_none());
@@ -85,7 +105,7 @@ fn lacks(host: &Host, Need { kind, name, .. }: &Need) -> bool {
         // A host makes the bridge of a VLAN itself, such as xenbr0v30 from xenbr0.
         "bridge" => {
             let untagged = name.rsplit_once('v').filter(|(_, id)| id.parse::<u16>().is_ok()).map(|(bridge, _)| bridge);
-            host.facts.cards.iter().all(|card| card.ifname != *name && Some(card.ifname.as_str()) != untagged)
+            host.facts.nics.iter().all(|nic| nic.ifname != *name && Some(nic.ifname.as_str()) != untagged)
         }
         _ => false,
     }

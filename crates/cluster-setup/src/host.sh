@@ -98,7 +98,7 @@ facts() {
     systemctl -q is-enabled cluster-join || refuse 'needs systemd, with the units enabled: see fivenines(7)'
     # As Latin-1, any bytes come back unchanged.
     hosts=$(iconv -f latin1 -t utf-8 /etc/hosts)
-    jq -n --arg hostname "$(uname -n)" --arg etc_hosts "$hosts" --argjson cards "$(ip -j address)" \
+    jq -n --arg hostname "$(uname -n)" --arg etc_hosts "$hosts" --argjson nics "$(ip -j address)" \
         --arg key "$([ ! -e "$1" ] || sha256sum <"$1")" \
         --arg node "$(cluster-stat --json 2>/dev/null | jq -r .node)" \
         --arg exports "$([ ! -e $table ] || exports $table)" \
@@ -263,7 +263,7 @@ try_receivers() {
 
 configures() { grep -qsx "auto $1" $card_file; }
 has_no_mtu() { configures "$1" && ! grep -q '^ *mtu ' $card_file; }
-# may_configure CARD: refuses unless an address for the card would come back at each boot.
+# may_configure NIC: refuses unless an address for the NIC would come back at each boot.
 may_configure() {
     if ! command -v ifquery >/dev/null || ! grep -Eqs '^source.* (/etc/network/)?interfaces\.d/?\*?$' /etc/network/interfaces; then
         refuse "$1: give it an address yourself, because /etc/network/interfaces.d is not in use"
@@ -284,18 +284,18 @@ ask_device() {
 
 # Changing.
 
-# set_address CARD ADDRESS/BITS: a new mainboard's card keeps the MTU of the former one.
+# set_address NIC ADDRESS/BITS: a new mainboard's NIC keeps the MTU of the former one.
 set_address() {
     put_lines $card_file "$(printf 'auto %s\niface %s inet static\n    address %s\n' "$1" "$1" "$2"; grep -s '^ *mtu ' $card_file || :)"
     ifup --force "$1"
 }
 
-# Not every card can do that.
+# Not every NIC can do that.
 allow_jumbo() { ip link set "$1" mtu 9000 2>/dev/null || :; }
-# keep_jumbo CARD ADDRESSES
+# keep_jumbo NIC ADDRESSES
 keep_jumbo() {
     mtu=9000
-    # Most cards lose their link for a while with each change.
+    # Most NICs lose their link for a while with each change.
     for to in $2; do answers "$to" -w 60 && answers "$to" -w 2 -M 'do' -s 8972 || mtu=1500; done
     put_lines $card_file "$(grep -v '^ *mtu ' $card_file; [ $mtu = 1500 ] || echo "    mtu $mtu")"
     ip link set "$1" mtu $mtu

@@ -3,7 +3,7 @@
 //! The order makes an interruption harmless: all hosts have their addresses, names and key before any cluster.conf names a
 //! new node, and this host has a cluster.conf before any other.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use anyhow::{Context, Result};
 use cluster_conf::Conf;
@@ -51,8 +51,10 @@ pub fn steps(survey: &Survey, args: &Hosts, transport: Option<Transport>) -> Res
                 .push(format!("{name} runs guests that no cluster lock protects. Type there: xl shutdown -a -w."));
         }
     }
+
     take_over::check(&mut plan, survey)?;
     guests::name_unprotected(&mut plan, survey)?;
+
     connect(&mut plan, &hosts, survey.conf.as_ref().map_or(PORT, |conf| conf.port), transport)?;
     routes::plan(&mut plan, &hosts, args.no_watchdog && !has_watchdog);
     // After the trials, because ssh follows the names.
@@ -61,15 +63,20 @@ pub fn steps(survey: &Survey, args: &Hosts, transport: Option<Transport>) -> Res
     trials::guard(&mut plan, &hosts)?;
     routes::follow_with_names(&mut plan, &hosts);
     share_key(&mut plan, survey);
+
     for host in survey.hosts.iter().filter(|host| host.is_named) {
         prepare(&mut plan, host);
     }
     for host in survey.xen_hosts().filter(|host| (adds_watchdog || has_watchdog) && !host.facts.has_watchdog) {
         plan.step(host, format!("load Xen's watchdog as {WATCHDOG}, now and at each boot"), &["load_watchdog"]);
     }
+
     let (mut exports, held_back) = storage::export(&mut plan, &hosts, args.network.as_deref())?;
     exports.retain(|address, _| !survey.is_dead(address) && !survey.dropped.contains(address));
-    survey.dropped.iter().for_each(|address| plan.drop_export(survey.named(), address));
+    for address in &survey.dropped {
+        plan.drop_export(survey.named(), address);
+    }
+
     let mut conf = start(&mut plan, survey, &hosts)?;
     // Only when the third vote counts: with two, the watchdog would reset the survivor of a failure too.
     fencing::plan_watchdog(&mut plan, survey, &links, &mut conf, adds_watchdog)?;
@@ -93,37 +100,59 @@ pub fn steps(survey: &Survey, args: &Hosts, transport: Option<Transport>) -> Res
 
 /// Addresses, and the trials of the ways between them.
 fn connect(plan: &mut Plan, hosts: &[(&Host, &Links)], port: u16, transport: Transport) -> Result<()> {
-    for (host, Links { card, address, .. }) in hosts.iter().filter(|(_, links)| links.is_unset) {
-        host.shell.call(&["may_configure", card]).with_context(|| host.name.clone())?;
-        let what = format!("give {card} the address {address}, in /etc/network/interfaces.d/fivenines");
-        plan.step(host, what, &["set_address", card, &address.to_string()]);
+    for (host, Links { nic, address, .. }) in hosts.iter().filter(|(_, links)| links.is_unset) {
+        host.shell.call(&["may_configure", nic]).with_context(|| host.name.clone())?;
+        let what = format!("give {nic} the address {address}, in /etc/network/interfaces.d/fivenines");
+        plan.step(host, what, &["set_address", nic, &address.to_string()]);
     }
     trials::before_joining(plan, hosts, port, transport);
     Ok(())
 }
 
-fn share_names(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) {
-    let away = survey.conf.iter().flat_map(|conf| &conf.nodes).filter(|node| survey.skipped.contains(&node.name));
-    let away = away.filter(|node| survey.replaced.as_ref() != Some(*node));
-    let away = Vec::from_iter(away.filter_map(|node| match node.resolve(0).ok()?[0].first()?.ip() {
+/// The addresses of the nodes that are away.
+fn absent_nodes(survey: &Survey) -> Vec<(&String, Ipv4Addr)> {
+    let nodes = survey.conf.iter().flat_map(|conf| &conf.nodes);
+    let away = nodes.filter(|node| survey.skipped.contains(&node.name) && survey.replaced.as_ref() != Some(*node));
+    away.filter_map(|node| match node.resolve(0).ok()?[0].first()?.ip() {
         IpAddr::V4(ip) => Some((&node.name, ip)),
         IpAddr::V6(_) => None,
-    }));
-    for (host, own) in hosts {
-        let (mut text, mut added) = (host.facts.etc_hosts.clone(), Vec::new());
-        // Members know each other already, perhaps from a name server. But one may have been away when another joined.
-        let has_missed = |other: &Host, links: &Links| {
-            let second = links.second.filter(|_| own.is_altnet);
-            let addresses = [Some(links.address.ip), second].into_iter().flatten().map(|ip| ip.to_string());
-            let call = Vec::from_iter(["resolves".to_owned(), other.name.clone()].into_iter().chain(addresses));
-            other.is_named && other.id != host.id && host.shell.call(&call).is_err_and(|error| error.is::<No>())
-        };
-        let unknown = hosts.iter().filter(|(it, links)| it.is_new || !host.facts.has_conf || has_missed(it, links));
-        // `routes::follow_with_names` does that only for new nodes.
-        let is_apart = |other: &Host| own.is_altnet && host.facts.has_conf && !other.is_new;
-        let unknown =
-            unknown.map(|(it, links)| (&it.name, links.second.filter(|_| is_apart(it)).unwrap_or(links.address.ip)));
-        for (name, ip) in unknown.chain(away.iter().copied().filter(|_| !host.facts.has_conf)) {
+    })
+    .collect()
+}
+
+/// Members know each other already, perhaps from a name server. But `host` may have been away when `other` joined.
+fn has_missed((host, own): (&Host, &Links), (other, theirs): (&Host, &Links)) -> bool {
+    if !other.is_named || other.id == host.id {
+        return false;
+    }
+    let mut call = vec!["resolves".to_owned(), other.name.clone(), theirs.address.ip.to_string()];
+    if own.is_altnet
+        && let Some(second) = theirs.second
+    {
+        call.push(second.to_string());
+    }
+    host.shell.call(&call).is_err_and(|error| error.is::<No>())
+}
+
+/// Puts the names of the nodes into the /etc/hosts of each host that does not know them.
+fn share_names(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) {
+    let away = absent_nodes(survey);
+    for &(host, own) in hosts {
+        let mut unknown = Vec::new();
+        for &(other, theirs) in hosts {
+            if other.is_new || !host.facts.has_conf || has_missed((host, own), (other, theirs)) {
+                // For new nodes, `routes::follow_with_names` puts in the second address later.
+                let ip = if host.facts.has_conf && !other.is_new { theirs.toward(own) } else { theirs.address.ip };
+                unknown.push((&other.name, ip));
+            }
+        }
+        if !host.facts.has_conf {
+            unknown.extend(&away);
+        }
+
+        let mut text = host.facts.etc_hosts.clone();
+        let mut added = Vec::new();
+        for (name, ip) in unknown {
             let new = etc_hosts::with_name(&text, name, ip);
             if new != text {
                 added.push(format!("{ip} {name}"));
@@ -157,7 +186,7 @@ fn prepare(plan: &mut Plan, host: &Host) {
         }
         return;
     }
-    if facts.cards.iter().all(|card| card.ifname != "xenbr0") {
+    if facts.nics.iter().all(|nic| nic.ifname != "xenbr0") {
         plan.notes.push(format!("{name} has no bridge xenbr0: make one, or name yours with domu-new --bridge."));
     }
     // When xendomains stops, it saves all guests.
@@ -184,27 +213,31 @@ pub fn dom0_mib(total: u64) -> u64 {
     (total / 16).next_multiple_of(256).clamp(2048, 8192).min(total / 2)
 }
 
+/// Gives the host its element in cluster.conf: a new one, or that of the node that it replaces at once.
+fn add_node(xml: &mut Xml, survey: &Survey, host: &Host, links: &Links) -> Result<()> {
+    if let Some(old) = &survey.replaced {
+        if survey.drops_devices {
+            xml.remove_devices(old)?;
+        }
+        xml.replace_node(&old.name, (&host.name, host.id), links.second)?;
+        xml.note_disks(&host.name, &old.name, &survey.old_disks)?;
+    } else {
+        xml.add_node(&host.name, host.id, host.is_witness, links.second)?;
+        if let Some(old) = &survey.leaving {
+            xml.set_successor(old, &host.name)?;
+            xml.note_disks(&host.name, &old.name, &survey.old_disks)?;
+        }
+    }
+    xml.set_altnet(&host.name, links.is_altnet)
+}
+
 /// Makes the hosts members. Returns the configuration that they have then.
 fn start(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) -> Result<Conf> {
-    let add = |xml: &mut Xml, (host, links): (&Host, &Links)| -> Result<()> {
-        if let Some(old) = &survey.replaced {
-            if survey.drops_devices {
-                xml.remove_devices(old)?;
-            }
-            xml.replace_node(&old.name, (&host.name, host.id), links.second)?;
-            return xml.note_disks(&host.name, &old.name, &survey.old_disks);
-        }
-        xml.add_node(&host.name, host.id, host.is_witness, links.second)?;
-        let Some(old) = &survey.leaving else { return Ok(()) };
-        xml.set_successor(old, &host.name)?;
-        xml.note_disks(&host.name, &old.name, &survey.old_disks)
-    };
-    let add = |xml: &mut Xml, (host, links): (&Host, &Links)| {
-        add(xml, (host, links)).and_then(|()| xml.set_altnet(&host.name, links.is_altnet))
-    };
     let Some(mut conf) = survey.conf.clone() else {
         let mut xml = Xml::new(&survey.cluster);
-        hosts.iter().try_for_each(|&host| add(&mut xml, host))?;
+        for (host, links) in hosts {
+            add_node(&mut xml, survey, host, links)?;
+        }
         if hosts.len() == 2 && hosts.iter().all(|(host, _)| !host.is_witness) {
             xml.make_pair()?;
         }
@@ -212,19 +245,23 @@ fn start(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) -> Result<
         start_together(plan, &conf, &survey.hosts.iter().collect::<Vec<_>>());
         return Ok(conf);
     };
+
     if let Some(node) = &survey.moved {
         let what = format!("{} without its former fence devices", node.name);
         plan.update(survey.local(), &mut conf, &what, |xml| xml.remove_devices(node))?;
     }
     routes::move_members(plan, hosts, &mut conf)?;
     for (host, links) in hosts.iter().filter(|(host, _)| host.is_alone) {
-        if let Some(second) = links.second.filter(|_| conf.nodes[0].altname.is_none()) {
+        if conf.nodes[0].altname.is_none()
+            && let Some(second) = links.second
+        {
             plan.update(host, &mut conf, &format!("the second link of {}", host.name), |xml| {
                 xml.set_altname(&host.name, second)
             })?;
         }
     }
     start_together(plan, &conf, &survey.hosts.iter().filter(|host| host.is_named && !host.is_new).collect::<Vec<_>>());
+
     // One at a time, because a majority of new nodes could form a second cluster.
     for &(host, links) in hosts.iter().filter(|(host, _)| host.is_new) {
         if let Some(old) = &survey.replaced {
@@ -238,14 +275,15 @@ fn start(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) -> Result<
             Some(old) => format!("{}, in place of the former {},", host.name, old.name),
             None => host.name.clone(),
         };
-        plan.update(survey.local(), &mut conf, &what, |xml| add(xml, (host, links)))?;
+        plan.update(survey.local(), &mut conf, &what, |xml| add_node(xml, survey, host, links))?;
         start_together(plan, &conf, &[host]);
     }
+
     // Only now, because with this setting the new host could form a cluster by itself.
-    let has_come =
+    let has_new_host =
         survey.replaced.is_none() && survey.leaving.is_none() && survey.hosts[1..].iter().any(Host::is_fresh);
     let is_pair = conf.nodes.len() == 2 && conf.voters().len() == 2 && conf.nodes.iter().all(|node| !node.witness);
-    if has_come && is_pair && !conf.two_node && conf.watchdog.is_none() && survey.local().facts.has_joined {
+    if has_new_host && is_pair && !conf.two_node && conf.watchdog.is_none() && survey.local().facts.has_joined {
         plan.update(survey.local(), &mut conf, "two_node", Xml::make_pair)?;
     }
     Ok(conf)
@@ -255,10 +293,8 @@ fn start_together(plan: &mut Plan, conf: &Conf, hosts: &[&Host]) {
     for host in hosts.iter().filter(|host| !host.facts.has_conf) {
         plan.step(host, "write /etc/cluster/cluster.conf", &["put_conf", &conf.text]);
     }
-    for host in hosts
-        .iter()
-        .filter(|host| !host.facts.has_joined || host.disks.iter().any(|disk| disk.group.is_empty() || disk.is_kept()))
-    {
+    let has_new_disk = |host: &Host| host.disks.iter().any(|disk| disk.group.is_empty() || disk.is_kept());
+    for host in hosts.iter().filter(|host| !host.facts.has_joined || has_new_disk(host)) {
         plan.step(host, "start fivenines.target", &["start_units"]);
     }
     for host in hosts.iter().filter(|host| !host.facts.has_joined) {

@@ -35,7 +35,8 @@ use nines_cli::Exit;
 pub fn main() -> ExitCode {
     nines_cli::run_parsed("cluster-setup", |args: Args| {
         let adds = matches!(args.command, Command::Create { .. } | Command::Add { .. } | Command::Replace(_));
-        let turn = (adds && args.write).then(turn::take).transpose()?;
+        let needs_turn = adds && args.write;
+        let _turn = if needs_turn { turn::take()? } else { None };
         let plan = match &args.command {
             Command::Create { name, transport, hosts } => {
                 join::plan(&survey::for_create(name, hosts)?, hosts, *transport)?
@@ -46,7 +47,7 @@ pub fn main() -> ExitCode {
             Command::Alerts { to } => alerts::plan(&survey::members()?, to)?,
             Command::Fence(device) => fencing::plan_device(&survey::members()?, device)?,
         };
-        if turn.is_some() {
+        if needs_turn {
             turn::refuse_beside(plan.busy_host.as_deref())?;
         }
         plan.carry_out(args.write, args.json)?;

@@ -1,4 +1,4 @@
-//! Finds each host's address on the two links. Hosts are matched by subnet, because their cards may have different names.
+//! Finds each host's address on the two links. Hosts are matched by subnet, because their NICs may have different names.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -15,7 +15,7 @@ const OWN_SUBNET: Address = Address { ip: Ipv4Addr::new(10, 99, 99, 0), bits: 24
 
 /// An interface, as `ip -j address` prints it.
 #[derive(Debug, Clone, Deserialize)]
-pub struct Card {
+pub struct Nic {
     pub ifname: String,
     /// The bridge or bond that it is a port of.
     master: Option<String>,
@@ -33,7 +33,7 @@ struct AddressInfo {
     dynamic: bool,
 }
 
-impl Card {
+impl Nic {
     /// Its static IPv4 addresses.
     pub fn addresses(&self) -> impl Iterator<Item = Address> {
         self.all_addresses().filter(|(_, is_leased)| !is_leased).map(|(address, _)| address)
@@ -55,10 +55,10 @@ pub struct Address {
 impl Address {
     /// Whether its subnet has that address.
     pub fn has(self, ip: Ipv4Addr) -> bool {
-        self.is_beside(Self { ip, bits: 32 })
+        self.shares_subnet_with(Self { ip, bits: 32 })
     }
 
-    fn is_beside(self, other: Self) -> bool {
+    fn shares_subnet_with(self, other: Self) -> bool {
         (self.ip.to_bits() ^ other.ip.to_bits()).leading_zeros() >= self.bits.min(other.bits)
     }
 }
@@ -72,9 +72,9 @@ impl fmt::Display for Address {
 /// How the other hosts reach a host.
 #[derive(Debug)]
 pub struct Links {
-    pub card: String,
+    pub nic: String,
     pub address: Address,
-    /// The card does not have the address yet.
+    /// The NIC does not have the address yet.
     pub is_unset: bool,
     /// The address is from DHCP, which only a witness may use.
     pub is_leased: bool,
@@ -85,22 +85,25 @@ pub struct Links {
 }
 
 impl Links {
-    fn on(card: &Card, address: Address, second: Option<Ipv4Addr>) -> Self {
-        let (mtu, card) = (card.mtu, card.ifname.clone());
-        Self { card, address, is_unset: false, is_leased: false, mtu, second, is_altnet: false }
+    fn on(nic: &Nic, address: Address, second: Option<Ipv4Addr>) -> Self {
+        let (mtu, nic) = (nic.mtu, nic.ifname.clone());
+        Self { nic, address, is_unset: false, is_leased: false, mtu, second, is_altnet: false }
     }
 
     /// This node's address on its first link to the other one.
     pub fn toward(&self, other: &Self) -> Ipv4Addr {
-        self.second.filter(|_| other.is_altnet).unwrap_or(self.address.ip)
+        match self.second {
+            Some(second) if other.is_altnet => second,
+            _ => self.address.ip,
+        }
     }
 
     /// The links of a host that has an address for which `is_wanted` holds.
     fn find(host: &Host, is_wanted: impl Fn(Ipv4Addr) -> bool, second: Option<Ipv4Addr>) -> Option<Self> {
-        host.facts.cards.iter().find_map(|card| {
-            let mut usable = card.all_addresses().filter(|(_, is_leased)| host.is_witness || !is_leased);
+        host.facts.nics.iter().find_map(|nic| {
+            let mut usable = nic.all_addresses().filter(|(_, is_leased)| host.is_witness || !is_leased);
             let (address, is_leased) = usable.find(|(address, _)| is_wanted(address.ip))?;
-            Some(Self { is_leased, ..Self::on(card, address, second.filter(|second| *second != address.ip)) })
+            Some(Self { is_leased, ..Self::on(nic, address, second.filter(|second| *second != address.ip)) })
         })
     }
 }
@@ -111,51 +114,31 @@ pub fn own_address(id: u64) -> Option<Address> {
     Some(Address { ip: Ipv4Addr::from_bits(OWN_SUBNET.ip.to_bits() + u32::from(number)), ..OWN_SUBNET })
 }
 
-/// The links of all hosts, in the survey's order. `network` is the card of the command line.
+/// The links of all hosts, in the survey's order. `network` is the NIC of the command line.
 pub fn links(survey: &Survey, network: Option<&str>) -> Result<Vec<Links>> {
     let local = survey.local();
     let known = configured(survey, local, None)?;
-    let (card, subnet) = match &known {
-        Some(links) => (network.unwrap_or(&links.card), links.address),
+    let (nic, subnet) = match &known {
+        Some(links) => (network.unwrap_or(&links.nic), links.address),
         None => {
-            let card = find_card(local, network.unwrap_or_default()).with_context(|| local.name.clone())?;
-            (card.ifname.as_str(), card.addresses().next().unwrap_or(OWN_SUBNET))
+            let nic = find_nic(local, network.unwrap_or_default()).with_context(|| local.name.clone())?;
+            (nic.ifname.as_str(), nic.addresses().next().unwrap_or(OWN_SUBNET))
         }
     };
-    let mut others = addresses(local).map(|(_, address)| address).filter(|address| !address.is_beside(subnet));
-    let second = match &known {
-        Some(links) if links.second.is_some() || !local.is_alone => {
-            others.find(|address| Some(address.ip) == links.second)
-        }
-        // The bridges of Docker and libvirt have the same address on every host, and lead nowhere.
-        _ => others.filter(|_| survey.hosts.len() > 1).find(|&own| {
-            survey.xen_hosts().skip(1).all(|host| beside(host, own).is_some_and(|(_, theirs)| theirs.ip != own.ip))
-        }),
-    };
+    let second = second_address(survey, known.as_ref(), subnet);
+
     let mut all: Vec<Links> = Vec::new();
     for host in &survey.hosts {
-        let links = match configured(survey, host, Some(card))? {
+        let links = match configured(survey, host, Some(nic))? {
             Some(links) if host.is_alone => Links { second: second.map(|address| address.ip), ..links },
             Some(links) => links,
-            None => {
-                let office = second.filter(|_| host.is_witness).and_then(|it| Links::find(host, |ip| it.has(ip), None));
-                let second = second.and_then(|subnet| beside(host, subnet)).map(|(_, address)| address.ip);
-                match (choose(host, card, subnet, second), office, all.first()) {
-                    // See `routes`.
-                    (Err(_), Some(office), Some(local)) if local.is_unset => Ok(office),
-                    // No other route can lead to an address that this run gives out. A default route would hide the error.
-                    (Err(_), office, Some(local)) if host.is_witness && !local.is_unset => {
-                        routed(host, local.address.ip, second).or_else(|error| office.ok_or(error))
-                    }
-                    (chosen, ..) => chosen,
-                }
-                .with_context(|| host.name.clone())?
-            }
+            None => of_new_host(host, nic, subnet, second, all.first()).with_context(|| host.name.clone())?,
         };
         let ip = links.address.ip;
         require!(all.iter().all(|other| other.address.ip != ip), "{}: another host has {ip} too", host.name);
         all.push(links);
     }
+
     for (at, host) in survey.hosts.iter().enumerate().filter(|(_, host)| host.is_witness) {
         all[at].is_altnet = routes::is_altnet(survey, &all, (host, &all[at]));
     }
@@ -164,22 +147,63 @@ pub fn links(survey: &Survey, network: Option<&str>) -> Result<Vec<Links>> {
     Ok(all)
 }
 
-fn addresses(host: &Host) -> impl Iterator<Item = (&Card, Address)> {
-    host.facts.cards.iter().flat_map(|card| card.addresses().map(move |address| (card, address)))
+/// This host's address on the second network. `known` are its links in cluster.conf, and `storage` is the first network.
+fn second_address(survey: &Survey, known: Option<&Links>, storage: Address) -> Option<Address> {
+    let local = survey.local();
+    let mut others =
+        addresses(local).map(|(_, address)| address).filter(|address| !address.shares_subnet_with(storage));
+    match known {
+        Some(links) if links.second.is_some() || !local.is_alone => {
+            others.find(|address| Some(address.ip) == links.second)
+        }
+        _ if survey.hosts.len() == 1 => None,
+        // The bridges of Docker and libvirt have the same address on every host, and lead nowhere.
+        _ => others.find(|&own| {
+            survey.xen_hosts().skip(1).all(|host| address_in(host, own).is_some_and(|(_, theirs)| theirs.ip != own.ip))
+        }),
+    }
 }
 
-fn beside(host: &Host, subnet: Address) -> Option<(&Card, Address)> {
-    addresses(host).find(|(_, address)| address.is_beside(subnet))
+/// The links of a host that cluster.conf does not have yet. `local` are those of this host, unless this is it.
+fn of_new_host(
+    host: &Host,
+    nic: &str,
+    storage: Address,
+    second_subnet: Option<Address>,
+    local: Option<&Links>,
+) -> Result<Links> {
+    let second = second_subnet.and_then(|subnet| address_in(host, subnet)).map(|(_, address)| address.ip);
+    let on_storage = choose(host, nic, storage, second);
+    if on_storage.is_ok() || !host.is_witness {
+        return on_storage;
+    }
+
+    // A witness can do without the storage network: see `routes`.
+    let on_second = second_subnet.and_then(|subnet| Links::find(host, |ip| subnet.has(ip), None));
+    match local {
+        None => on_storage,
+        // No other route can lead to an address that this run gives out. A default route would hide the error.
+        Some(local) if local.is_unset => on_storage.or_else(|error| on_second.ok_or(error)),
+        Some(local) => routed(host, local.address.ip, second).or_else(|error| on_second.ok_or(error)),
+    }
 }
 
-fn find_card<'a>(host: &'a Host, name: &str) -> Result<&'a Card> {
-    let names: Vec<&str> = host.facts.cards.iter().map(|card| card.ifname.as_str()).collect();
-    let card = host.facts.cards.iter().find(|card| card.ifname == name);
-    card.with_context(|| format!("has no NIC {name}, only {}: name one with --network", names.join(", ")))
+fn addresses(host: &Host) -> impl Iterator<Item = (&Nic, Address)> {
+    host.facts.nics.iter().flat_map(|nic| nic.addresses().map(move |address| (nic, address)))
 }
 
-/// The links of a host that is in cluster.conf already. A named one gets an address of ours back on `card`.
-fn configured(survey: &Survey, host: &Host, card: Option<&str>) -> Result<Option<Links>> {
+fn address_in(host: &Host, subnet: Address) -> Option<(&Nic, Address)> {
+    addresses(host).find(|(_, address)| address.shares_subnet_with(subnet))
+}
+
+fn find_nic<'a>(host: &'a Host, name: &str) -> Result<&'a Nic> {
+    let names: Vec<&str> = host.facts.nics.iter().map(|nic| nic.ifname.as_str()).collect();
+    let nic = host.facts.nics.iter().find(|nic| nic.ifname == name);
+    nic.with_context(|| format!("has no NIC {name}, only {}: name one with --network", names.join(", ")))
+}
+
+/// The links of a host that is in cluster.conf already. A named one gets an address of ours back on `nic`.
+fn configured(survey: &Survey, host: &Host, nic: Option<&str>) -> Result<Option<Links>> {
     let Some(conf) = survey.conf.as_ref().filter(|_| !host.is_new) else { return Ok(None) };
     let resolved = conf.find(&host.name)?.resolve(conf.port)?;
     let is_on = |ring: usize, ip: Ipv4Addr| resolved[ring].iter().any(|socket| socket.ip() == IpAddr::V4(ip));
@@ -189,8 +213,15 @@ fn configured(survey: &Survey, host: &Host, card: Option<&str>) -> Result<Option
         return Ok(Some(links));
     }
     let is_ours = host.is_named && own_address(host.id).is_some_and(|own| is_on(0, own.ip));
-    let links = choose(host, card.filter(|_| is_ours).ok_or_else(lacks)?, OWN_SUBNET, second);
-    Ok(Some(Some(links.with_context(|| host.name.clone())?).filter(|links| links.is_unset).ok_or_else(lacks)?))
+    let nic = match nic {
+        Some(nic) if is_ours => nic,
+        _ => return Err(lacks().into()),
+    };
+    let links = choose(host, nic, OWN_SUBNET, second).with_context(|| host.name.clone())?;
+    if !links.is_unset {
+        return Err(lacks().into());
+    }
+    Ok(Some(links))
 }
 
 /// The links of a witness outside the storage network. It needs no AoE, so a route to `target` is enough.
@@ -200,28 +231,25 @@ fn routed(host: &Host, target: Ipv4Addr, second: Option<Ipv4Addr>) -> Result<Lin
     Ok(Links::find(host, |ip| ip.to_string() == source.trim(), second).ok_or_else(lacks)?)
 }
 
-fn choose(host: &Host, card: &str, subnet: Address, second: Option<Ipv4Addr>) -> Result<Links> {
-    if let Some((card, address)) = beside(host, subnet) {
-        require!(
-            address.bits == subnet.bits,
-            "{address} on {} overlaps with the storage network {subnet}",
-            card.ifname
-        );
-        return Ok(Links::on(card, address, second));
+/// The host's address in the storage network `subnet`, or else a new one on `nic`.
+fn choose(host: &Host, nic: &str, subnet: Address, second: Option<Ipv4Addr>) -> Result<Links> {
+    if let Some((nic, address)) = address_in(host, subnet) {
+        require!(address.bits == subnet.bits, "{address} on {} overlaps with the storage network {subnet}", nic.ifname);
+        return Ok(Links::on(nic, address, second));
     }
-    let is_ours = subnet.bits == OWN_SUBNET.bits && subnet.is_beside(OWN_SUBNET);
+    let is_ours = subnet.bits == OWN_SUBNET.bits && subnet.shares_subnet_with(OWN_SUBNET);
     require!(
         is_ours,
         "needs a static address in the storage network, the subnet of {subnet}. For rented servers, order a private \
          VLAN, and name its NIC with --network"
     );
-    let found = find_card(host, card)?;
+    let found = find_nic(host, nic)?;
     if let Some(master) = &found.master {
-        let why = format!("{card} is in use, as a port of {master}: name {master}, with a static address on each host");
+        let why = format!("{nic} is in use, as a port of {master}: name {master}, with a static address on each host");
         return Err(No(why).into());
     }
     let is_free = found.addr_info.iter().all(|info| info.scope == "link");
-    require!(is_free, "{card} is in use: name a free NIC, or give each host a static address in one subnet");
+    require!(is_free, "{nic} is in use: name a free NIC, or give each host a static address in one subnet");
     let address = own_address(host.id).with_context(|| format!("needs a static address in the subnet of {subnet}"))?;
     Ok(Links { is_unset: true, ..Links::on(found, address, second) })
 }
@@ -235,7 +263,7 @@ mod tests {
     /// The links of a new cluster on eth1. Each host is a list of `CARD`, `CARD=ADDRESS/BITS` or `CARD=ADDRESS/BITS/dhcp`,
     /// perhaps after the word `witness`.
     fn chosen(hosts: [&str; 2]) -> String {
-        let card = |text: &str| {
+        let nic = |text: &str| {
             let words: Vec<&str> = text.split(['=', '/']).collect();
             let info = words.get(2).map(|bits| {
                 let bits: u32 = bits.parse().unwrap();
@@ -243,21 +271,21 @@ mod tests {
             });
             serde_json::from_value(json!({"ifname": words[0], "addr_info": info.as_slice()})).unwrap()
         };
-        let hosts = hosts.iter().zip(1..).map(|(cards, id)| {
+        let hosts = hosts.iter().zip(1..).map(|(nics, id)| {
             let mut host = Host { name: format!("n{id}"), id, is_new: true, ..Host::default() };
-            host.is_witness = cards.starts_with("witness ");
-            host.facts.cards = cards.trim_start_matches("witness ").split(' ').map(card).collect();
+            host.is_witness = nics.starts_with("witness ");
+            host.facts.nics = nics.trim_start_matches("witness ").split(' ').map(nic).collect();
             host
         });
         let survey = Survey { cluster: "c".into(), hosts: hosts.collect(), ..Survey::default() };
         match links(&survey, Some("eth1")) {
-            Ok(all) => format!("{} {} {:?}", all[1].card, all[1].address, all[1].second),
+            Ok(all) => format!("{} {} {:?}", all[1].nic, all[1].address, all[1].second),
             Err(error) => format!("{error:#}"),
         }
     }
 
     #[test]
-    fn hosts_are_matched_by_subnet_and_only_free_cards_get_an_address() {
+    fn hosts_are_matched_by_subnet_and_only_free_nics_get_an_address() {
         for (hosts, wanted) in [
             (["eth1", "eth1"], "eth1 10.99.99.2/24 None"),
             (["eth1=10.99.99.1/24", "eth1"], "eth1 10.99.99.2/24 None"),

@@ -15,7 +15,7 @@ use crate::survey::Host;
 use crate::xml::Xml;
 
 /// The last argument of a step, if that is known only when the step begins.
-type Late = Box<dyn Fn() -> Result<String>>;
+type LateArgument = Box<dyn Fn() -> Result<String>>;
 
 struct Step {
     host: String,
@@ -23,7 +23,7 @@ struct Step {
     what: String,
     /// A function of `host.sh`, or a program, and its arguments.
     call: Vec<String>,
-    late: Option<Late>,
+    late: Option<LateArgument>,
 }
 
 #[derive(Default)]
@@ -70,8 +70,10 @@ impl Plan {
     pub fn update_late(&mut self, host: &Host, what: String, edit: impl Fn(&mut Xml) -> Result<()> + 'static) {
         self.step(host, what, &["update_conf"]);
         self.add_late(move || {
-            let mut xml = next_version(&Conf::parse("cluster.conf", &Shell::Local.call(&["print_conf"])?)?)?;
-            edit(&mut xml).map(|()| xml.0)
+            let text = Shell::Local.call(&["print_conf"])?;
+            let mut xml = next_version(&Conf::parse("cluster.conf", &text)?)?;
+            edit(&mut xml)?;
+            Ok(xml.0)
         });
     }
 
@@ -103,9 +105,9 @@ impl Plan {
         edit: impl FnOnce(&mut Xml) -> Result<()>,
     ) -> Result<()> {
         let mut xml = next_version(conf)?;
-        let next = xml.0.clone();
+        let unedited = xml.0.clone();
         edit(&mut xml)?;
-        if xml.0 != next {
+        if xml.0 != unedited {
             *conf = self.accept(xml)?;
             self.step(
                 host,
@@ -126,10 +128,12 @@ impl Plan {
             // A reader that has ended, such as head, must not end the work half way with the exit status 0.
             if write { Ok(()) } else { Ok(printed?) }
         };
+
         require!(!write || self.obstacles.is_empty(), "{}", self.obstacles.join(" "));
         for loss in &self.losses {
             print(json!({"note": loss}), loss)?;
         }
+
         for step @ Step { host, what, .. } in &self.steps {
             print(json!({"host": host, "step": what}), &format!("{host}: {what}"))?;
             if write {
@@ -142,7 +146,8 @@ impl Plan {
                 }
             }
         }
-        if let Some(conf) = self.conf.as_ref().filter(|_| !write) {
+
+        if !write && let Some(conf) = &self.conf {
             print(json!({"conf": conf}), &format!("\n{}\n", conf.trim_end().replace('\t', "    ").replace('\r', "")))?;
         }
         for note in &self.notes {

@@ -10,13 +10,18 @@ use crate::network::Links;
 use crate::plan::Plan;
 use crate::survey::{Host, Survey};
 
-/// The host's address on its way to the witness, unless the witness has a card on the storage network or two links.
+/// The host's address on its way to the witness, unless the witness has a NIC on the storage network or two links.
 fn source(host: &Host, links: &Links, witness: &Links) -> Option<Ipv4Addr> {
     if host.is_witness || witness.second.is_some() || links.address.has(witness.address.ip) {
         return None;
     }
-    let routed = || host.shell.call(&["source_for", &witness.address.ip.to_string()]).ok()?.trim().parse().ok();
-    links.second.filter(|second| witness.address.has(*second)).or_else(routed)
+    if let Some(second) = links.second
+        && witness.address.has(second)
+    {
+        return Some(second);
+    }
+    let answer = host.shell.call(&["source_for", &witness.address.ip.to_string()]).ok()?;
+    answer.trim().parse().ok()
 }
 
 /// `all` has the links of the survey's hosts. A member changes only if it is named, or if a new node has to reach it.
@@ -39,23 +44,25 @@ fn is_marked(conf: &Conf, witness: &Host) -> bool {
 
 /// Gives `altnet` to the members that lack it. A firewall may know only the storage addresses, so the trials come first.
 pub fn move_members(plan: &mut Plan, hosts: &[(&Host, &Links)], conf: &mut Conf) -> Result<()> {
-    let (members, port) = (|| hosts.iter().filter(|(host, _)| !host.is_new), conf.port.to_string());
-    for witness in members().filter(|(_, links)| links.is_altnet) {
-        if is_marked(conf, witness.0) {
+    let members = || hosts.iter().filter(|(host, _)| !host.is_new);
+    let port = conf.port.to_string();
+    let (local, _) = hosts[0];
+    for member @ (witness, _) in members().filter(|(_, links)| links.is_altnet) {
+        if is_marked(conf, witness) {
             continue;
         }
         let others = members().filter(|(host, _)| !host.is_witness);
-        for ((host, own), (other, theirs)) in others.flat_map(|host| [(host, witness), (witness, host)]) {
+        for ((host, own), (other, theirs)) in others.flat_map(|host| [(host, member), (member, host)]) {
             let [from, to] = [own.toward(theirs), theirs.toward(own)].map(|ip| ip.to_string());
             plan.step(host, format!("try the way to {} at {to}", other.name), &["try_member", &from, &to, &port]);
         }
-        let name = &witness.0.name;
-        plan.update(hosts[0].0, conf, &format!("altnet for {name}"), |xml| xml.set_altnet(name, true))?;
+        let name = &witness.name;
+        plan.update(local, conf, &format!("altnet for {name}"), |xml| xml.set_altnet(name, true))?;
     }
     Ok(())
 }
 
-/// Lets the new names on such a witness lead where it can go. That is for ssh.
+/// On such a witness, points the names of new hosts at their second addresses, so that ssh reaches them.
 pub fn follow_with_names(plan: &mut Plan, hosts: &[(&Host, &Links)]) {
     for (witness, _) in hosts.iter().filter(|(_, links)| links.is_altnet) {
         for (host, links) in hosts.iter().filter(|(host, _)| host.is_new || !witness.facts.has_conf) {
@@ -77,9 +84,10 @@ pub fn plan(plan: &mut Plan, hosts: &[(&Host, &Links)], is_without_watchdog: boo
         let name = &witness.name;
         for (host, links) in hosts {
             let Some(from) = source(host, links, own).filter(|from| *from != links.address.ip) else { continue };
-            let cure = match links.second == Some(from) {
-                true => format!("let {name} reach {from}"),
-                false => format!("make {from} static, and the host's altname"),
+            let cure = if links.second == Some(from) {
+                format!("let {name} reach {from}")
+            } else {
+                format!("make {from} static, and the host's altname")
             };
             plan.notes.push(format!(
                 "The vote of {name} depends on the storage address of {}, which may go with its link: {cure}. Then type: \

@@ -47,7 +47,10 @@ pub fn plan(plan: &mut Plan, survey: &Survey) {
             Alerts::Unchanged => {}
         }
         // A witness makes no backups, so it gets none of their secrets.
-        if let Some(member) = with_backups.filter(|_| !host.is_witness && !host.facts.has_backups) {
+        if !host.is_witness
+            && !host.facts.has_backups
+            && let Some(member) = with_backups
+        {
             let what = format!("copy /etc/default/domu-backup from {}, with the files that it names", member.name);
             plan.step(host, what, &["inherit_backups"]);
             plan.add_output_of(member, "pack_backups");
@@ -62,14 +65,14 @@ pub fn plan(plan: &mut Plan, survey: &Survey) {
 
 /// The closing lines of `create`, `add` and `replace`, which say where each node sends its alerts.
 pub fn advice(survey: &Survey) -> Vec<String> {
-    let (mut to_root, mut mute, mut without_mailer) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut to_root, mut without_alerts, mut without_mailer) = (Vec::new(), Vec::new(), Vec::new());
     let stays = |host: &&Host| survey.leaver().is_none_or(|leaver| leaver.id != host.id);
     for host in survey.hosts.iter().filter(stays) {
         let name = host.name.as_str();
         match alerts_of(survey, host) {
             Alerts::MailToRoot => to_root.push(name),
             Alerts::Unchanged if !host.facts.has_alerts => {
-                mute.push(name);
+                without_alerts.push(name);
                 if !host.facts.has_mailer {
                     without_mailer.push(name);
                 }
@@ -77,13 +80,14 @@ pub fn advice(survey: &Survey) -> Vec<String> {
             Alerts::Unchanged | Alerts::InheritedFrom(_) => {}
         }
     }
+
     let command = "cluster-setup alerts --write ADDRESS, or a webhook's URL";
     let mut notes = Vec::new();
     if !to_root.is_empty() {
         notes.push(format!("Alerts are mailed to root on {}. To get them elsewhere: {command}.", to_root.join(", ")));
     }
-    if !mute.is_empty() {
-        notes.push(format!("No alerts come from {} yet: {command}.", mute.join(", ")));
+    if !without_alerts.is_empty() {
+        notes.push(format!("No alerts come from {} yet: {command}.", without_alerts.join(", ")));
     }
     if !without_mailer.is_empty() {
         notes.push(format!("For mail, first type on {}: apt-get install bsd-mailx", without_mailer.join(", ")));

@@ -50,17 +50,16 @@ impl Shell {
         }
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().with_context(|| command.get_program().display().to_string())?;
+
         let words: Vec<String> = words.iter().map(|word| nines_cli::shell_quoted(word.as_ref())).collect();
         // Because of the braces, the shell runs nothing of a script that was cut short.
         let script = format!("{{\n{SCRIPT}\ncall {}\n}} </dev/null\n", words.join(" "));
         let stdin = child.stdin.take();
         // A write fails if ssh has ended. Its message then says why.
         thread::spawn(move || stdin.map(|mut stdin| stdin.write_all(script.as_bytes())));
+
         let output = child.wait_with_output()?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        // A step that waits runs the same programs many times, with the same warnings.
-        let mut seen = BTreeSet::from([""]);
-        let said = Vec::from_iter(said.lines().map(str::trim).filter(|line| seen.insert(line)).map(clean)).join("; ");
+        let said = distinct_lines(&String::from_utf8_lossy(&output.stderr));
         match (output.status.code(), self) {
             (Some(0), _) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
             (Some(1), _) => Err(No(said).into()),
@@ -69,4 +68,17 @@ impl Shell {
             _ => Err(anyhow!(said)),
         }
     }
+}
+
+/// Joins the lines, each only once. A step that waits runs the same programs many times, with the same warnings.
+fn distinct_lines(text: &str) -> String {
+    let mut seen = BTreeSet::new();
+    let mut lines = Vec::new();
+    for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
+        let is_new = seen.insert(line);
+        if is_new {
+            lines.push(clean(line));
+        }
+    }
+    lines.join("; ")
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result};
 use nines_cli::No;
 
+use crate::facts::Disk;
 use crate::network::Links;
 use crate::plan::Plan;
 use crate::require;
@@ -27,11 +28,11 @@ impl Export {
 }
 
 /// Links in /dev/disk that do not depend on the order in which disks are found, the best first.
-const STABLE: [&str; 7] =
+const STABLE_LINKS: [&str; 7] =
     ["by-id/md-uuid-", "by-id/dm-uuid-", "by-id/wwn-", "by-id/nvme-eui.", "by-id/", "by-partuuid/", "by-path/"];
 
 /// A disk of this size gets a metadata area for at least 2,300 raid1 volumes. LVM's default holds 339, and no area can grow.
-const LARGE: u64 = 16 << 30;
+const LARGE_DISK: u64 = 16 << 30;
 
 /// What LVM keeps in front of the extents: by default, and with that larger area.
 pub const HEAD: u64 = 1 << 20;
@@ -44,14 +45,14 @@ const TAIL: u64 = 1 << 20;
 
 /// The head of a new physical volume. It is chosen so that the extents end before the tail.
 fn head(bytes: u64) -> u64 {
-    let (usual, other) = if bytes >= LARGE { (LARGE_HEAD, LARGE_HEAD - TAIL) } else { (HEAD, EXTENT) };
+    let (usual, other) = if bytes >= LARGE_DISK { (LARGE_HEAD, LARGE_HEAD - TAIL) } else { (HEAD, EXTENT) };
     if bytes.saturating_sub(usual) % EXTENT < TAIL { other } else { usual }
 }
 
 fn stable_name(links: &[String]) -> Option<&String> {
     // That link names what is on the disk, and only while lvm2 is installed.
     let plain = || links.iter().filter(|link| !link.contains([' ', '"', '\\']) && !link.contains("/lvm-pv-uuid-"));
-    STABLE.iter().find_map(|kind| plain().filter(|link| link.starts_with(&format!("/dev/disk/{kind}"))).min())
+    STABLE_LINKS.iter().find_map(|kind| plain().filter(|link| link.starts_with(&format!("/dev/disk/{kind}"))).min())
 }
 
 /// Gives each new disk a line in its host's table: the node's id is the slot, and the shelf is the first free one.
@@ -68,17 +69,21 @@ pub fn export(plan: &mut Plan, hosts: &[(&Host, &Links)], network: Option<&str>)
             );
         }
     }
-    let cards_of = |host: &Host| host.facts.exports().next().map(|(_, cards)| cards.to_owned());
-    // A cluster that was made by hand may have AoE on other cards than its names.
-    let apart = cards_of(hosts[0].0).filter(|cards| *cards != hosts[0].1.card);
+
+    let nics_of = |host: &Host| host.facts.exports().next().map(|(_, nics)| nics.to_owned());
+    // A cluster that was made by hand may have AoE on other NICs than its names.
+    let hand_made = nics_of(hosts[0].0).filter(|nics| *nics != hosts[0].1.nic);
     for (host, links) in hosts {
-        let usual = apart.as_deref().map_or(links.card.as_str(), |cards| network.unwrap_or(cards));
-        // With a new mainboard the card may have another name.
-        let exists = |cards: &String| cards.split(',').any(|it| host.facts.cards.iter().any(|card| card.ifname == it));
-        let gone = cards_of(host).filter(|cards| host.is_named && !exists(cards));
-        let cards = cards_of(host).filter(|_| gone.is_none()).unwrap_or_else(|| usual.to_owned());
+        let usual = hand_made.as_deref().map_or(links.nic.as_str(), |nics| network.unwrap_or(nics));
+        // With a new mainboard the NIC may have another name.
+        let exists = |nics: &String| nics.split(',').any(|it| host.facts.nics.iter().any(|nic| nic.ifname == it));
+        let gone = nics_of(host).filter(|nics| host.is_named && !exists(nics));
+        let nics = match nics_of(host) {
+            Some(nics) if gone.is_none() => nics,
+            _ => usual.to_owned(),
+        };
         if let Some(gone) = gone {
-            plan.step(host, format!("export on {cards} in place of {gone}"), &["change_card", &gone, &cards]);
+            plan.step(host, format!("export on {nics} in place of {gone}"), &["change_card", &gone, &nics]);
         }
         for disk in host.disks.iter().filter(|disk| disk.address.is_empty()) {
             if !disk.outer_group.is_empty() {
@@ -95,23 +100,30 @@ pub fn export(plan: &mut Plan, hosts: &[(&Host, &Links)], network: Option<&str>)
                 ))
             };
             let name = stable_name(&disk.links).ok_or_else(nameless)?;
-            // A retired host, or a stranger, may serve an address that no member has.
-            let is_known = |Host { facts, .. }: &Host, address: &str| {
-                facts.seen.split(' ').chain(facts.labels().map(|(address, _)| address)).any(|it| it == address)
-            };
-            let is_free = |it: &String| !exports.contains_key(it) && !hosts.iter().any(|(host, _)| is_known(host, it));
-            let free = || (0..u16::MAX).map(|shelf| format!("e{shelf}.{}", host.id % 255)).find(is_free);
-            let noted = host.facts.labels().find(|(_, id)| *id == disk.id).map(|(address, _)| address.to_owned());
-            let former = noted.or(disk.former_address.clone());
-            let former = former.filter(|it| exports.get(it).is_none_or(|owner| *owner == host.name));
-            let address = former.or_else(free).context("no AoE address is free")?;
-            let line = format!("{} {cards} {name}", address.trim_start_matches('e').replace('.', " "));
+            let address = address_for(disk, host, hosts, &exports).context("no AoE address is free")?;
+            let line = format!("{} {nics} {name}", address.trim_start_matches('e').replace('.', " "));
             exports.insert(address.clone(), host.name.clone());
             let export = Export { address, line };
             if disk.is_local { held_back.push(export) } else { export.plan(plan, host) }
         }
     }
     Ok((exports, held_back))
+}
+
+/// The address that the disk has had on `host`, unless another host has it now. Otherwise the first free one.
+fn address_for(disk: &Disk, host: &Host, hosts: &[(&Host, &Links)], exports: &Exports) -> Option<String> {
+    let noted = host.facts.labels().find(|(_, id)| *id == disk.id).map(|(address, _)| address.to_owned());
+    if let Some(former) = noted.or(disk.former_address.clone())
+        && exports.get(&former).is_none_or(|owner| *owner == host.name)
+    {
+        return Some(former);
+    }
+    // A retired host, or a stranger, may serve an address that no member has.
+    let is_known = |Host { facts, .. }: &Host, address: &str| {
+        facts.seen.split(' ').chain(facts.labels().map(|(address, _)| address)).any(|it| it == address)
+    };
+    let is_free = |it: &String| !exports.contains_key(it) && !hosts.iter().any(|(host, _)| is_known(host, it));
+    (0..u16::MAX).map(|shelf| format!("e{shelf}.{}", host.id % 255)).find(is_free)
 }
 
 /// Puts the disks into the group. Each host adds its own, so that no AoE address can lead to a stranger's disk.
@@ -130,6 +142,7 @@ pub fn fill_group(plan: &mut Plan, survey: &Survey, exports: &Exports, wanted: O
     if new.is_empty() {
         return Ok(());
     }
+
     let clustered = survey.local().facts.groups.iter().filter(|group| group.is_clustered());
     let taken = survey.disks_of_own_group().find(|disk| disk.is_local).map(|disk| disk.group.as_str());
     let clustered: Vec<&str> = clustered.map(|group| group.vg_name.as_str()).chain(taken).collect();
@@ -139,15 +152,18 @@ pub fn fill_group(plan: &mut Plan, survey: &Survey, exports: &Exports, wanted: O
         clustered.join(", ")
     );
     let name = wanted.or(clustered.first().copied()).unwrap_or("vg");
+
     for host in survey.xen_hosts() {
         let is_foreign = |is_clustered: bool| !is_clustered || survey.conf.is_none();
         let clashes = host.facts.groups.iter().any(|group| group.vg_name == name && is_foreign(group.is_clustered()));
-        let cure = match clustered.contains(&name) {
-            true => format!("vgrename {name} NEW there, and in its fstab and GRUB if they name it"),
-            false => "choose another name with --vg, or name that group's disks to have them taken over".into(),
+        let cure = if clustered.contains(&name) {
+            format!("vgrename {name} NEW there, and in its fstab and GRUB if they name it")
+        } else {
+            "choose another name with --vg, or name that group's disks to have them taken over".into()
         };
         let is_taken = taken.is_some() && host.id == survey.local().id;
         require!(!clashes || is_taken, "{}: has a volume group {name} of its own: {cure}", host.name);
+
         let list = |own: bool| {
             let found = exports.iter().filter(|(_, owner)| (**owner == host.name) == own);
             found.map(|(address, _)| address.as_str()).collect::<Vec<_>>().join(" ")
@@ -156,15 +172,16 @@ pub fn fill_group(plan: &mut Plan, survey: &Survey, exports: &Exports, wanted: O
         let what = if others.is_empty() { format!("serves {own}") } else { format!("sees {others}") };
         plan.step(host, format!("wait until it {what}"), &["await_disks", &own, &others]);
     }
+
     for (index, (host, disk)) in new.into_iter().enumerate() {
         let verb = if index == 0 && !clustered.contains(&name) { "vgcreate" } else { "vgextend" };
-        let may_choose = disk.id.is_empty() && !survey.needs_all_room;
-        let area = may_choose
-            .then(|| head(disk.bytes))
-            .filter(|head| *head != HEAD)
-            .map(|head| format!("{}k", (head >> 10) - 4));
-        let size = &Vec::from_iter(area.iter().flat_map(|area| ["--metadatasize", area]))[..];
-        let call = [&["vg-tool", verb][..], size, &[name, &disk.path]].concat();
+        let head = if disk.id.is_empty() && !survey.needs_all_room { head(disk.bytes) } else { HEAD };
+        let metadata_size = format!("{}k", (head >> 10) - 4);
+        let mut call = vec!["vg-tool", verb];
+        if head != HEAD {
+            call.extend(["--metadatasize", &metadata_size]);
+        }
+        call.extend([name, &disk.path]);
         plan.step(host, call.join(" "), &call);
     }
     // A host with a past may have a filter in lvm.conf that takes only its own disks.
@@ -180,7 +197,7 @@ mod tests {
 
     #[test]
     fn no_extent_reaches_into_the_last_mebibyte() {
-        for bytes in [64 << 20, LARGE].into_iter().flat_map(|size| (size..size + 2 * EXTENT).step_by(4096)) {
+        for bytes in [64 << 20, LARGE_DISK].into_iter().flat_map(|size| (size..size + 2 * EXTENT).step_by(4096)) {
             assert!((bytes - head(bytes)) % EXTENT >= TAIL, "{bytes}");
         }
     }

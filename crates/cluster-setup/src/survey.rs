@@ -105,9 +105,10 @@ pub fn members() -> Result<Survey> {
     Ok(survey)
 }
 
+/// Calls a function of `host.sh` that answers in JSON.
 pub fn ask<T: DeserializeOwned>(shell: &Shell, words: &[&str]) -> Result<T> {
-    serde_json::from_str(&shell.call(words)?)
-        .context("cannot parse the host's answer: root's .bashrc must print nothing")
+    let answer = shell.call(words)?;
+    serde_json::from_str(&answer).context("cannot parse the host's answer: root's .bashrc must print nothing")
 }
 
 impl Survey {
@@ -143,7 +144,7 @@ impl Survey {
 
     fn of_this_host() -> Result<Self> {
         let text = Shell::Local.call(&["print_conf"])?;
-        let conf = (!text.is_empty()).then(|| Conf::parse("/etc/cluster/cluster.conf", &text)).transpose()?;
+        let conf = if text.is_empty() { None } else { Some(Conf::parse("/etc/cluster/cluster.conf", &text)?) };
         let key = conf.as_ref().map_or(KEY.into(), |conf| conf.key().display().to_string());
         let cluster = conf.as_ref().map(|conf| conf.name.clone()).unwrap_or_default();
         let mut survey = Self { cluster, conf, key, ..Self::default() };
@@ -187,7 +188,7 @@ impl Survey {
         let Some(conf) = &self.conf else { return };
         let noted = Xml::last_id(&conf.text).map(|(id, _)| id);
         let last = conf.nodes.iter().map(|node| node.id.0).chain(noted).max().unwrap_or(0);
-        // Older versions have noted nothing, but a retired host's line is still in /etc/hosts.
+        // A cluster.conf may lack that note, but a retired host's line is still in /etc/hosts.
         let names: Vec<&str> = self.hosts.iter().map(|host| host.name.as_str()).collect();
         let taken = etc_hosts::addresses_of_others(&self.local().facts.etc_hosts, &names);
         let free = (last.saturating_add(1)..=u64::MAX)
@@ -200,11 +201,14 @@ impl Survey {
     pub fn visit_members(&mut self) -> Result<()> {
         for node in self.conf.iter().flat_map(|conf| conf.nodes.clone()).collect::<Vec<_>>() {
             if !self.skipped.contains(&node.name) && self.hosts.iter().all(|host| host.name != node.name) {
-                let way = self.way_past(&node);
+                let command = self.command_to_replace(&node);
                 let host = self.visit(Shell::Ssh(node.name.clone()));
-                let host = host.map_err(|error| match error.is::<No>() {
-                    true => error.context(format!("all nodes must be up: {}", node.name)),
-                    false => anyhow!("all nodes must be up: {}: {error:#}. If it is dead for good: {way}", node.name),
+                let host = host.map_err(|error| {
+                    if error.is::<No>() {
+                        error.context(format!("all nodes must be up: {}", node.name))
+                    } else {
+                        anyhow!("all nodes must be up: {}: {error:#}. If it is dead for good: {command}", node.name)
+                    }
                 })?;
                 require!(host.name == node.name, "{}: ssh to this name reaches another host, {}", node.name, host.name);
             }
@@ -213,11 +217,11 @@ impl Survey {
     }
 
     /// The command that replaces a dead node, with the new machine of this command if that is of its kind.
-    fn way_past(&self, dead: &ClusterNode) -> String {
+    fn command_to_replace(&self, dead: &ClusterNode) -> String {
         let is_free = self.replaced.is_none() && self.leaving.is_none();
-        let heir = self.hosts.iter().find(|host| host.is_new && host.is_witness == dead.witness && is_free);
+        let successor = self.hosts.iter().find(|host| host.is_new && host.is_witness == dead.witness && is_free);
         let unknown = if dead.witness { "NEW" } else { "NEW:/dev/NEW" };
-        format!("cluster-setup replace --write {} {}", dead.name, heir.map_or(unknown.into(), Host::as_named))
+        format!("cluster-setup replace --write {} {}", dead.name, successor.map_or(unknown.into(), Host::as_named))
     }
 
     pub fn visit_named(&mut self, Named { target, disks }: &Named) -> Result<&mut Host> {
@@ -228,14 +232,17 @@ impl Survey {
         let Host { name, facts, .. } = self.local();
         let key = facts.key.clone();
         let is_local = [name, &facts.hostname, facts.short_name()].contains(&target.as_str())
-            || facts.cards.iter().flat_map(|card| card.addresses()).any(|address| address.ip.to_string() == *target);
-        let own_group = self.own_group.clone().filter(|_| is_local).unwrap_or_default();
+            || facts.nics.iter().flat_map(|nic| nic.addresses()).any(|address| address.ip.to_string() == *target);
+        let own_group = if is_local { self.own_group.clone().unwrap_or_default() } else { String::new() };
+
         let host = if is_local { &mut self.hosts[0] } else { self.visit(Shell::Ssh(target.clone()))? };
         require!(!host.is_named, "is named twice: put commas between its disks");
         let role = if host.is_witness { "a witness" } else { "a host" };
         require!(host.is_new || host.is_witness == disks.is_empty(), "is in the cluster as {role} already");
-        (host.is_named, host.is_witness) = (true, disks.is_empty());
+        host.is_named = true;
+        host.is_witness = disks.is_empty();
         check_fit(host, &key)?;
+
         for path in disks {
             let disk: Disk = ask(&host.shell, &["disk_facts", path, &known, &own_group])?;
             require!(host.disks.iter().all(|other| other.path != disk.path), "{path}: is named twice");
@@ -252,15 +259,20 @@ impl Survey {
         let name = if facts.node.is_empty() { facts.short_name() } else { &facts.node };
         let name = args::name(name).ok().filter(|name| name != "localhost");
         let name = name.ok_or_else(|| No("the host needs a name: hostnamectl hostname NAME".into()))?;
+
         let mut host = Host { name, shell, facts, ..Host::default() };
         if let Some(node) = self.conf.as_ref().and_then(|conf| conf.find(&host.name).ok()) {
-            (host.name, host.id, host.is_witness) = (node.name.clone(), node.id.0, node.witness);
+            host.name = node.name.clone();
+            host.id = node.id.0;
+            host.is_witness = node.witness;
             host.is_alone = self.conf.as_ref().is_some_and(|conf| conf.nodes.len() == 1);
         } else {
             let known = self.conf.iter().flat_map(|conf| &conf.nodes).map(|node| node.id.0);
             let last = known.chain(self.hosts.iter().map(|host| host.id)).max().unwrap_or(0);
-            (host.id, host.is_new) = (last.saturating_add(1), true);
+            host.id = last.saturating_add(1);
+            host.is_new = true;
         }
+
         let is_unique = self.hosts.iter().all(|other| !other.name.eq_ignore_ascii_case(&host.name));
         require!(is_unique, "is named twice, or another host is called {} too", host.name);
         let index = self.hosts.len();

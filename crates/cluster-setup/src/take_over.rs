@@ -30,7 +30,8 @@ fn local_group(survey: &Survey) -> Option<&str> {
 
 /// Names all that stands in the way, now or when a second host comes.
 pub fn check(plan: &mut Plan, survey: &Survey) -> Result<()> {
-    let (Some(name), host) = (local_group(survey), survey.local()) else { return Ok(()) };
+    let Some(name) = local_group(survey) else { return Ok(()) };
+    let host = survey.local();
     let group: Group = ask(&host.shell, &["group_facts", name]).with_context(|| host.name.clone())?;
     require!(
         !group.has_root,
@@ -46,11 +47,13 @@ pub fn check(plan: &mut Plan, survey: &Survey) -> Result<()> {
     require!(group.disks.iter().all(is_named), "name all disks of {name}: {}:{}", host.name, group.disks.join(","));
 
     plan.obstacles.extend(group.uses);
-    let (mut said, mut linear) = (BTreeSet::new(), 0);
+    let (mut seen, mut linear) = (BTreeSet::new(), 0);
     for volume @ Volume { lv_full_name, segtype, .. } in &group.volumes {
-        let is_first = said.insert((lv_full_name, segtype));
+        let is_first = seen.insert((lv_full_name, segtype));
+        if !is_first || segtype == "thin-pool" {
+            continue;
+        }
         match volume.against_mirror() {
-            _ if !is_first || segtype == "thin-pool" => {}
             Some(why) => plan.notes.push(format!("{lv_full_name} will get no mirror, because it {why}.")),
             None => linear += 1,
         }
@@ -70,7 +73,10 @@ pub fn plan(plan: &mut Plan, survey: &Survey, held_back: &[Export], exports: &Ex
     if let Some(name) = local_group(survey) {
         plan.step(host, format!("deactivate the volumes of {name}, and make it clustered"), &["take_over", name]);
     }
-    held_back.iter().for_each(|export| export.plan(plan, host));
+    for export in held_back {
+        export.plan(plan, host);
+    }
+
     // An interrupted run may have got as far as the group or the exports.
     let is_served = |disk: &Disk| !disk.address.is_empty() && host.shell.call(&["is_served", &disk.address]).is_ok();
     if survey.disks_of_own_group().all(is_served) {

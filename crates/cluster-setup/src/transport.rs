@@ -39,10 +39,10 @@ pub fn prepare(plan: &mut Plan, hosts: &[(&Host, &Links)], transport: Transport)
             // The MTU is settled when there is a second host.
             Transport::Aoe if hosts.len() == 1 && !host.facts.connects_nvme() => {}
             Transport::Aoe if host.is_alone => {
-                plan.step(host, "suit AoE's window to the MTU", &["choose_aoe", &links.card]);
+                plan.step(host, "suit AoE's window to the MTU", &["choose_aoe", &links.nic]);
             }
             _ if host.facts.has_conf => {}
-            Transport::Aoe => plan.step(host, "suit AoE's window to the MTU", &["choose_aoe", &links.card]),
+            Transport::Aoe => plan.step(host, "suit AoE's window to the MTU", &["choose_aoe", &links.nic]),
             Transport::Nvme => {
                 host.shell.call(&["may_use_nvme"]).with_context(|| host.name.clone())?;
                 plan.step(host, "write nvme into /etc/cluster/transport", &["choose", "nvme"]);
@@ -68,20 +68,27 @@ pub fn convert(survey: &Survey, wanted: Transport) -> Result<Plan> {
         let own = Vec::from_iter(host.facts.exports().map(|(address, _)| address)).join(" ");
         let others = || survey.xen_hosts().filter(|other| other.id != host.id);
         host.shell.call(&["may_convert", &host.name, &wanted.to_string()]).with_context(|| host.name.clone())?;
-        others().try_for_each(|it| it.shell.call(&["may_lose", &own]).map(drop).with_context(|| it.name.clone()))?;
+        for other in others() {
+            other.shell.call(&["may_lose", &own]).with_context(|| other.name.clone())?;
+        }
+
         plan.step(
             host,
             "begin a maintenance once all copies are in sync, and wait until it is empty",
             &["vacate", &host.name],
         );
         plan.step(host, format!("close and drain {own}"), &["close_exports"]);
-        others().for_each(|other| plan.step(other, format!("wait until {own} is gone"), &["await_loss", &own]));
+        for other in others() {
+            plan.step(other, format!("wait until {own} is gone"), &["await_loss", &own]);
+        }
         plan.step(host, format!("export {own} over {wanted}"), &["open_exports", &wanted.to_string(), &own]);
-        others().for_each(|other| plan.step(other, format!("wait until it sees {own}"), &["await_disks", "", &own]));
+        for other in others() {
+            plan.step(other, format!("wait until it sees {own}"), &["await_disks", "", &own]);
+        }
         plan.step(host, "end the maintenance, and wait until all copies are in sync", &["come_back", &host.name]);
     }
     for (host, links) in hosts.iter().filter(|(host, _)| wanted == Transport::Aoe && host.facts.connects_nvme()) {
-        plan.step(host, "stop nvme-disks", &["choose_aoe", &links.card]);
+        plan.step(host, "stop nvme-disks", &["choose_aoe", &links.nic]);
     }
     Ok(plan)
 }
@@ -93,12 +100,12 @@ fn begin_nvme(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) -> Re
         !devices.any(|device| device.agent.ends_with("fence_aoemask")),
         "fence_aoemask fences only AoE: give the nodes other fence devices first"
     );
-    for (host, Links { card, address, .. }) in hosts {
+    for (host, Links { nic, address, .. }) in hosts {
         let name = &host.name;
         host.shell.call(&["may_use_nvme"]).with_context(|| name.clone())?;
         require!(
-            host.facts.exports().all(|(_, cards)| cards == card),
-            "{name}: NVMe/TCP would use only {card}, which has the node's address: export on that NIC alone; \
+            host.facts.exports().all(|(_, nics)| nics == nic),
+            "{name}: NVMe/TCP would use only {nic}, which has the node's address: export on that NIC alone; \
              to use several NICs, bond them"
         );
         let others = hosts.iter().filter(|(other, _)| other.id != host.id);
@@ -106,6 +113,8 @@ fn begin_nvme(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) -> Re
         let call = Vec::from_iter(["try_ways"].into_iter().chain(ways.iter().map(String::as_str)));
         plan.step(host, "try the ports of NVMe/TCP", &call);
     }
-    hosts.iter().for_each(|(host, _)| plan.step(host, "start nvme-disks", &["start_nvme"]));
+    for (host, _) in hosts {
+        plan.step(host, "start nvme-disks", &["start_nvme"]);
+    }
     Ok(())
 }

@@ -3,7 +3,7 @@
 
 choose() { put_lines "$transport_file" "$1"; }
 
-# choose_aoe CARD: a frame carries 1 KiB at MTU 1500 and 8.5 KiB at 9000, and the driver's window counts frames.
+# choose_aoe NIC: a frame carries 1 KiB at MTU 1500 and 8.5 KiB at 9000, and the driver's window counts frames.
 choose_aoe() {
     if [ -e "$transport_file" ]; then systemctl stop nvme-disks && rm "$transport_file"; fi
     read -r mtu <"/sys/class/net/$1/mtu"

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 
 use crate::args::Transport;
-use crate::network::{Card, Links};
+use crate::network::{Links, Nic};
 use crate::plan::Plan;
 use crate::require;
 use crate::survey::Host;
@@ -21,12 +21,16 @@ pub fn before_joining(plan: &mut Plan, hosts: &[(&Host, &Links)], port: u16, tra
             let mtu = own.mtu.min(theirs.mtu).min(if tries_jumbo { 1500 } else { u32::MAX });
             let mtu = if own.is_altnet || theirs.is_altnet { "-".to_owned() } else { mtu.to_string() };
             call.push(format!("{} {} {mtu} {ports}", own.toward(theirs), theirs.toward(own)));
-            call.extend(own.second.zip(theirs.second).map(|(from, to)| format!("{from} {to} - {port}")));
+            if let Some((from, to)) = own.second.zip(theirs.second) {
+                call.push(format!("{from} {to} - {port}"));
+            }
             names.push(other.name.as_str());
             if are_xen && !tries_jumbo && own.mtu < theirs.mtu {
-                let (name, card, mtu) = (&host.name, &own.card, theirs.mtu);
-                let note = format!("Give {card} of {name} the MTU {mtu} that other hosts have.");
-                plan.notes.extend((!plan.notes.contains(&note)).then_some(note));
+                let (name, nic, mtu) = (&host.name, &own.nic, theirs.mtu);
+                let note = format!("Give {nic} of {name} the MTU {mtu} that other hosts have.");
+                if !plan.notes.contains(&note) {
+                    plan.notes.push(note);
+                }
             }
         }
         if !names.is_empty() {
@@ -34,25 +38,34 @@ pub fn before_joining(plan: &mut Plan, hosts: &[(&Host, &Links)], port: u16, tra
             plan.step(host, format!("try full-size packets and the ports to {}", names.join(", ")), &call);
         }
     }
-    let new = || hosts.iter().filter(|(host, links)| tries_jumbo && has_no_mtu_yet(host, links));
-    new().for_each(|(host, links)| plan.step(host, "allow jumbo frames", &["allow_jumbo", &links.card]));
+    if tries_jumbo {
+        try_jumbo(plan, hosts);
+    }
+}
+
+fn try_jumbo(plan: &mut Plan, hosts: &[(&Host, &Links)]) {
+    let undecided = || hosts.iter().filter(|(host, links)| has_no_mtu_yet(host, links));
+    for (host, links) in undecided() {
+        plan.step(host, "allow jumbo frames", &["allow_jumbo", &links.nic]);
+    }
     let all = Vec::from_iter(hosts.iter().map(|(_, links)| links.address.ip.to_string())).join(" ");
-    new().for_each(|(host, it)| plan.step(host, "keep them if they reach all nodes", &["keep_jumbo", &it.card, &all]));
+    for (host, links) in undecided() {
+        plan.step(host, "keep them if they reach all nodes", &["keep_jumbo", &links.nic, &all]);
+    }
 }
 
 /// A single host has nobody to try jumbo frames with, so it does that when others come.
 fn has_no_mtu_yet(host: &Host, links: &Links) -> bool {
-    host.is_new || host.is_alone && host.shell.call(&["has_no_mtu", &links.card]).is_ok()
+    host.is_new || host.is_alone && host.shell.call(&["has_no_mtu", &links.nic]).is_ok()
 }
 
-/// Whether all members have jumbo frames, and the cards of all new hosts are ours to configure.
+/// Whether all members have jumbo frames, and the NICs of all new hosts are ours to configure.
 fn may_try_jumbo(hosts: &[(&Host, &Links)]) -> bool {
-    let is_ours = |host: &Host, links: &Links| links.is_unset || host.shell.call(&["configures", &links.card]).is_ok();
-    let may = |host, links: &Links| match has_no_mtu_yet(host, links) {
-        true => links.mtu >= 1500 && is_ours(host, links),
-        false => links.mtu == 9000,
+    let is_ours = |host: &Host, links: &Links| links.is_unset || host.shell.call(&["configures", &links.nic]).is_ok();
+    let allows_jumbo = |host, links: &Links| {
+        if has_no_mtu_yet(host, links) { links.mtu >= 1500 && is_ours(host, links) } else { links.mtu == 9000 }
     };
-    hosts.len() > 1 && hosts.iter().all(|(host, links)| may(host, links))
+    hosts.len() > 1 && hosts.iter().all(|(host, links)| allows_jumbo(host, links))
 }
 
 /// Connects to the daemons, because a firewall that rejects looks like a port without a daemon until then.
@@ -73,15 +86,16 @@ pub fn guard(plan: &mut Plan, hosts: &[(&Host, &Links)]) -> Result<()> {
     let xen = || hosts.iter().filter(|(host, _)| !host.is_witness);
     let mut is_shared = false;
     for (host, links) in xen() {
-        let cards = host.facts.exports().next().map_or(links.card.as_str(), |(_, cards)| cards);
-        let bridges = host.shell.call(&["bridges_beside", cards]).with_context(|| host.name.clone())?;
+        let nics = host.facts.exports().next().map_or(links.nic.as_str(), |(_, nics)| nics);
+        let bridges = host.shell.call(&["bridges_beside", nics]).with_context(|| host.name.clone())?;
         require!(
-            host.facts.has_conf || cards != "xenbr0" || !bridges.is_empty(),
+            host.facts.has_conf || nics != "xenbr0" || !bridges.is_empty(),
             "{}: xenbr0 is no Linux bridge, so its guests cannot be kept off the storage network: name another NIC",
             host.name
         );
         is_shared |= host.facts.has_guard && !host.facts.is_storage_apart || !bridges.is_empty();
     }
+
     // The guests of a member without the guard will come to the new hosts too.
     let is_unguarded = xen().any(|(host, _)| host.facts.has_conf && !host.facts.has_guard);
     for (host, _) in xen().filter(|(host, _)| !host.facts.has_guard || is_shared && host.facts.is_storage_apart) {
@@ -115,13 +129,13 @@ pub fn guard(plan: &mut Plan, hosts: &[(&Host, &Links)]) -> Result<()> {
 pub fn note_single_links(plan: &mut Plan, hosts: &[(&Host, &Links)]) {
     for (host, links) in hosts.iter().filter(|(host, _)| hosts.len() > 1 && (host.is_named || host.is_alone)) {
         let name = &host.name;
-        let has_second = |card: &&Card| card.addresses().any(|address| Some(address.ip) == links.second);
-        match host.facts.cards.iter().find(has_second) {
+        let has_second = |nic: &&Nic| nic.addresses().any(|address| Some(address.ip) == links.second);
+        match host.facts.nics.iter().find(has_second) {
             None => {
                 plan.notes
                     .push(format!("{name} has only one link to the other nodes: see altname in cluster.conf(5)."));
             }
-            Some(second) if host.shell.call(&["share_a_card", &links.card, &second.ifname]).is_ok() => {
+            Some(second) if host.shell.call(&["share_a_card", &links.nic, &second.ifname]).is_ok() => {
                 plan.notes.push(format!("Both links of {name} use the same NICs, so they fail together."));
             }
             Some(_) => {}

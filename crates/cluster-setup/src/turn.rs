@@ -16,12 +16,20 @@ const FILE: &str = "/run/cluster-setup.turn";
 pub fn take() -> Result<Option<Flock<File>>> {
     let Ok(file) = nines_sys::file::open_lock(FILE.as_ref()) else { return Ok(None) };
     let lock = Flock::lock(file, FlockArg::LockExclusiveNonblock).ok();
-    refuse_beside(lock.is_none().then_some("this host"))?;
+    if lock.is_none() {
+        return Err(busy("this host"));
+    }
     Ok(lock)
 }
 
 /// Refuses if another command has its turn on that host.
 pub fn refuse_beside(host: Option<&str>) -> Result<()> {
-    let Some(host) = host else { return Ok(()) };
-    Err(No(format!("another cluster-setup is at work on {host}: wait for its end, and type this command again")).into())
+    match host {
+        Some(host) => Err(busy(host)),
+        None => Ok(()),
+    }
+}
+
+fn busy(host: &str) -> anyhow::Error {
+    No(format!("another cluster-setup is at work on {host}: wait for its end, and type this command again")).into()
 }

@@ -14,9 +14,9 @@ use roxmltree::{Document, Node};
 
 /// The link that `host.sh` makes for the device of `xen_wdt`.
 pub const WATCHDOG: &str = "/dev/watchdog-xen";
-/// How long a new cluster waits before it cuts the power of a lost host. A card with 10GBASE-T may need most of that to
+/// How long a new cluster waits before it cuts the power of a lost host. A NIC with 10GBASE-T may need most of that to
 /// negotiate its link again.
-const FAIL_DELAY: Duration = Duration::from_secs(10);
+const POST_FAIL_DELAY: Duration = Duration::from_secs(10);
 const LAST_ID: &str = "<!-- cluster-setup has given out the ids up to ";
 
 /// The way from the root to an element: tags, each with the value of its attribute `name`, if that matters.
@@ -27,7 +27,7 @@ pub struct Xml(pub String);
 
 impl Xml {
     pub fn new(cluster: &str) -> Self {
-        let daemon = format!("<fence_daemon post_fail_delay=\"{}\"/>", FAIL_DELAY.as_secs());
+        let daemon = format!("<fence_daemon post_fail_delay=\"{}\"/>", POST_FAIL_DELAY.as_secs());
         Self(format!("<cluster name=\"{cluster}\" config_version=\"1\">\n  {daemon}\n  <clusternodes/>\n</cluster>\n"))
     }
 
@@ -42,7 +42,7 @@ impl Xml {
     fn note_id(&mut self, id: u64) -> Result<()> {
         if let Some((last, range)) = Self::last_id(&self.0) {
             self.0.replace_range(range, &last.max(id).to_string());
-        } else if let Some(start) = self.look(&[("clusternodes", None)], |nodes| nodes.range().start)? {
+        } else if let Some(start) = self.read_element(&[("clusternodes", None)], |nodes| nodes.range().start)? {
             self.0.insert_str(start, &format!("{LAST_ID}{id} -->\n  "));
         }
         Ok(())
@@ -54,19 +54,21 @@ impl Xml {
         let id = id.to_string();
         // Either all nodes have an id or none has.
         let first = [("clusternodes", None), ("clusternode", None)];
-        let has_ids = self.look(&first, |node| node.has_attribute("nodeid"))?.unwrap_or(true);
-        let more = [has_ids.then_some(("nodeid", id.as_str())), is_witness.then_some(("witness", "1"))];
-        let node = [("clusternodes", None), ("clusternode", Some(name))];
-        self.set(&node, &more.into_iter().flatten().collect::<Vec<_>>())?;
-        altname.into_iter().try_for_each(|altname| self.set_altname(name, altname))?;
-        for name in ["two_node", "expected_votes"] {
-            if let Some(range) =
-                self.look(&[("cman", None)], |cman| Some(cman.attribute_node(name)?.range()))?.flatten()
-            {
-                self.0.replace_range(self.with_blanks(range), "");
-            }
+        let has_ids = self.read_element(&first, |node| node.has_attribute("nodeid"))?.unwrap_or(true);
+        let mut attributes = Vec::new();
+        if has_ids {
+            attributes.push(("nodeid", id.as_str()));
         }
-        Ok(())
+        if is_witness {
+            attributes.push(("witness", "1"));
+        }
+        let node = [("clusternodes", None), ("clusternode", Some(name))];
+        self.set(&node, &attributes)?;
+        if let Some(altname) = altname {
+            self.set_altname(name, altname)?;
+        }
+        self.remove_attribute(&[("cman", None)], "two_node")?;
+        self.remove_attribute(&[("cman", None)], "expected_votes")
     }
 
     pub fn set_altname(&mut self, node: &str, altname: Ipv4Addr) -> Result<()> {
@@ -77,7 +79,19 @@ impl Xml {
     }
 
     fn remove(&mut self, path: Path<'_>) -> Result<()> {
-        if let Some(range) = self.look(path, |element| element.range())? {
+        if let Some(range) = self.read_element(path, |element| element.range())? {
+            self.0.replace_range(self.with_blanks(range), "");
+        }
+        Ok(())
+    }
+
+    fn attribute_range(&self, path: Path<'_>, name: &str) -> Result<Option<Range<usize>>> {
+        let range = self.read_element(path, |element| Some(element.attribute_node(name)?.range()))?;
+        Ok(range.flatten())
+    }
+
+    fn remove_attribute(&mut self, path: Path<'_>, name: &str) -> Result<()> {
+        if let Some(range) = self.attribute_range(path, name)? {
             self.0.replace_range(self.with_blanks(range), "");
         }
         Ok(())
@@ -86,11 +100,10 @@ impl Xml {
     /// Says whether the node is a witness on the second network.
     pub fn set_altnet(&mut self, name: &str, is_altnet: bool) -> Result<()> {
         let node = [("clusternodes", None), ("clusternode", Some(name))];
-        let attribute = |xml: &Self, name| xml.look(&node, |it| Some(it.attribute_node(name)?.range()));
-        if let Some(range) = attribute(self, "altnet")?.flatten() {
-            self.0.replace_range(self.with_blanks(range), "");
-        }
-        if let Some(range) = attribute(self, "witness")?.flatten().filter(|_| is_altnet) {
+        self.remove_attribute(&node, "altnet")?;
+        if let Some(range) = self.attribute_range(&node, "witness")?
+            && is_altnet
+        {
             self.0.insert_str(range.end, " altnet=\"1\"");
         }
         Ok(())
@@ -100,7 +113,8 @@ impl Xml {
         // A cluster that was made by hand may have its port and its key here.
         let cman = [("cman", None)];
         self.ensure(&cman, &[])?;
-        let start = self.look(&cman, |cman| cman.range().start)?.context("cannot find <cman> in cluster.conf")?;
+        let start =
+            self.read_element(&cman, |cman| cman.range().start)?.context("cannot find <cman> in cluster.conf")?;
         self.0.insert_str(start + "<cman".len(), " two_node=\"1\" expected_votes=\"1\"");
         Ok(())
     }
@@ -108,12 +122,13 @@ impl Xml {
     /// A starting cluster must wait for its hosts longer than the grace, also when that is raised for a pair.
     pub fn add_watchdog(&mut self, timeout: u64, grace: Duration, post_fail_delay: Duration) -> Result<()> {
         let longest = grace_of_pair(post_fail_delay).as_secs();
-        let times = [timeout, grace.as_secs()].map(|seconds| seconds.to_string());
-        self.set(&[("watchdog", None)], &[("device", WATCHDOG), ("timeout", &times[0]), ("quorum_grace", &times[1])])?;
+        let timeout = timeout.to_string();
+        let grace = grace.as_secs().to_string();
+        self.set(&[("watchdog", None)], &[("device", WATCHDOG), ("timeout", &timeout), ("quorum_grace", &grace)])?;
         let daemon = [("fence_daemon", None)];
         self.ensure(&daemon, &[])?;
         let place = |node: Node<'_, '_>| (!node.has_attribute("post_join_delay")).then(|| node.range().start);
-        if let Some(start) = self.look(&daemon, place)?.flatten() {
+        if let Some(start) = self.read_element(&daemon, place)?.flatten() {
             self.0.insert_str(start + "<fence_daemon".len(), &format!(" post_join_delay=\"{}\"", longest + 5));
         }
         Ok(())
@@ -144,7 +159,8 @@ impl Xml {
         Ok(methods.find(|method| method.devices.iter().any(|it| it.name == device)))
     }
 
-    fn look<T>(&self, path: Path<'_>, read: impl FnOnce(Node<'_, '_>) -> T) -> Result<Option<T>> {
+    /// Applies `read` to the element. `None`: there is no such element.
+    fn read_element<T>(&self, path: Path<'_>, read: impl FnOnce(Node<'_, '_>) -> T) -> Result<Option<T>> {
         let document = Document::parse(&self.0).context("cannot parse the new cluster.conf")?;
         let found = path.iter().try_fold(document.root_element(), |parent, (tag, name)| {
             parent
@@ -156,7 +172,7 @@ impl Xml {
 
     /// Adds the element, unless it exists.
     fn ensure(&mut self, path: Path<'_>, attributes: &[(&str, &str)]) -> Result<()> {
-        if self.look(path, |_| ())?.is_some() { Ok(()) } else { self.set(path, attributes) }
+        if self.read_element(path, |_| ())?.is_some() { Ok(()) } else { self.set(path, attributes) }
     }
 
     /// Adds the element with its parents, or replaces it.
@@ -165,12 +181,13 @@ impl Xml {
         let attributes = name.map(|name| ("name", name)).into_iter().chain(attributes.iter().copied());
         let attributes: String = attributes.map(|(name, value)| format!(" {name}=\"{}\"", escaped(value))).collect();
         let element = format!("<{tag}{attributes}/>");
-        if let Some(range) = self.look(path, |old| old.range())? {
+        if let Some(range) = self.read_element(path, |old| old.range())? {
             self.0.replace_range(range, &element);
             return Ok(());
         }
+
         self.ensure(parent, &[])?;
-        let found = self.look(parent, |parent| (parent.range().end, parent.tag_name().name().to_owned()))?;
+        let found = self.read_element(parent, |parent| (parent.range().end, parent.tag_name().name().to_owned()))?;
         let (end, parent_tag) = found.with_context(|| format!("cannot find where <{tag}> belongs in cluster.conf"))?;
         let (close, open) = match self.0[..end].strip_suffix("/>") {
             Some(before) => (before.len(), ">"),
@@ -182,6 +199,7 @@ impl Xml {
         Ok(())
     }
 
+    /// Extends the range over the white space before it.
     fn with_blanks(&self, range: Range<usize>) -> Range<usize> {
         self.0[..range.start].trim_end().len()..range.end
     }
@@ -207,7 +225,7 @@ mod tests {
         for id in 1..=3 {
             xml.add_node(&format!("n{id}"), id.into(), id == 3, Some(Ipv4Addr::new(192, 0, 2, id))).unwrap();
         }
-        xml.add_watchdog(10, Duration::from_secs(25), FAIL_DELAY).unwrap();
+        xml.add_watchdog(10, Duration::from_secs(25), POST_FAIL_DELAY).unwrap();
         assert_eq!(check(&xml.0, None).findings, []);
         let conf = Conf::parse("", &xml.0).unwrap();
         assert_eq!(

@@ -21,7 +21,7 @@ pub struct Parting {
     pvs: Vec<Pv>,
     /// Their addresses in the table of their host. An interrupted run may have left only these.
     exports: Vec<String>,
-    /// The ids of these, and of those in the other groups.
+    /// The ids of the disks that go, also of those in the other groups.
     pub ids: Vec<String>,
     /// The groups in which the old node has further disks, which `--vg` leaves out.
     pub other_groups: BTreeSet<String>,
@@ -34,22 +34,29 @@ impl Parting {
         if new.is_witness {
             return Ok(Self::default());
         }
-        let goes = new.is_new || new.name != old;
+        let machine_goes = new.is_new || new.name != old;
+
         // Only its own host can tell a dead disk from a dead link.
-        let all = if new.facts.has_joined && !goes { ask(&new.shell, &["pv_facts"])? } else { survey.pvs.clone() };
+        let all =
+            if new.facts.has_joined && !machine_goes { ask(&new.shell, &["pv_facts"])? } else { survey.pvs.clone() };
         let named = args.old.disks.first().map(|disk| id_of(new, disk)).transpose()?;
         let is_named = |id: &str| named.as_ref().is_some_and(|named| id.starts_with(named));
         let is_lost = |pv: &Pv| (pv.is_missing() || records.has_failed(&pv.id)) && records.may_have(old, &pv.id);
-        let exported = running.map(|host| host.shell.call(&["exported_ids"])).transpose()?.unwrap_or_default();
-        let is_olds = |pv: &Pv| records.host_of(&pv.id).map_or_else(|| exported.contains(&pv.id), |host| host == old);
-        let is_left = |pv: &Pv| goes && is_olds(pv) || records.left_by(&pv.id) == Some(old) && is_remote(pv);
+        let exported = match running {
+            Some(host) => host.shell.call(&["exported_ids"])?,
+            None => String::new(),
+        };
+        let is_of_old = |pv: &Pv| records.host_of(&pv.id).map_or_else(|| exported.contains(&pv.id), |host| host == old);
+        let is_left = |pv: &Pv| machine_goes && is_of_old(pv) || records.left_by(&pv.id) == Some(old) && is_remote(pv);
         let is_meant = |pv: &&Pv| if named.is_some() { is_named(&pv.id) } else { is_lost(pv) || is_left(pv) };
         let meant = all.iter().filter(is_meant).filter(|pv| new.disks.iter().all(|disk| disk.id != pv.id));
         let (pvs, others): (Vec<Pv>, Vec<Pv>) =
             meant.cloned().partition(|pv| args.vg.as_ref().is_none_or(|vg| *vg == pv.group));
-        let parts = |id: &str| is_named(id) || pvs.iter().any(|pv| pv.id == id);
+
+        let is_parting = |id: &str| is_named(id) || pvs.iter().any(|pv| pv.id == id);
         let labels = running.unwrap_or(new).facts.labels();
-        let exports = Vec::from_iter(labels.filter(|(_, id)| parts(id)).map(|(it, _)| it.to_owned()));
+        let exports = Vec::from_iter(labels.filter(|(_, id)| is_parting(id)).map(|(it, _)| it.to_owned()));
+
         let is_first_run = new.disks.iter().all(|disk| disk.group.is_empty());
         let is_new_machine = !new.facts.has_joined || new.disks.iter().all(|disk| !disk.address.is_empty());
         require!(
@@ -59,7 +66,7 @@ impl Parting {
         for pv in &pvs {
             let owner = records.host_of(&pv.id).unwrap_or(old);
             require!(
-                owner == old && (goes || is_left(pv) || !is_remote(pv)),
+                owner == old && (machine_goes || is_left(pv) || !is_remote(pv)),
                 "{} is not a disk of {old}: see vg-tool pvs -o +pv_host,pv_uuid",
                 pv.id
             );
@@ -69,8 +76,12 @@ impl Parting {
                 pv.group
             );
         }
+
+        let mut at_stake: Vec<&Pv> = pvs.iter().collect();
         // A node takes the disks of all groups with it.
-        let at_stake = Vec::from_iter(pvs.iter().chain(others.iter().filter(|_| goes)));
+        if machine_goes {
+            at_stake.extend(&others);
+        }
         for pv in at_stake.iter().filter(|pv| pv.is_missing() && !new.facts.has_joined) {
             let path = new.shell.call(&["find_pv", &pv.id])?;
             require!(
@@ -81,6 +92,7 @@ impl Parting {
             );
         }
         losses::check(survey, old, &at_stake, &all, records)?;
+
         let ids = Vec::from_iter(at_stake.iter().map(|pv| pv.id.clone()));
         let parting = Self { pvs, exports, ids, other_groups: others.into_iter().map(|pv| pv.group).collect() };
         if is_first_run {
@@ -133,6 +145,7 @@ impl Parting {
             plan.step(new, what, &["empty_disk", id, &targets]);
             plan.step(new, format!("vg-tool vgreduce {group} {path}"), &["remove_disk", group, id]);
         }
+
         let ids = Vec::from_iter(failed.iter().map(|pv| pv.id.as_str())).join(" ");
         let missing = Vec::from_iter(failed.iter().filter(|pv| pv.is_missing()).map(|pv| pv.id.as_str())).join(" ");
         let parts = || failed.iter().flat_map(|pv| &pv.volumes);
@@ -150,6 +163,7 @@ impl Parting {
                 plan.notes.push(format!("{domain} has only one copy until it runs again, and resyncs {volume}."));
             }
         }
+
         if !failed.is_empty() {
             plan.step(new, "wait until nothing needs the old disk", &["await_unneeded", &ids, &targets, &missing]);
         }
@@ -170,7 +184,7 @@ fn is_remote(pv: &Pv) -> bool {
     pv.path.starts_with("/dev/etherd/")
 }
 
-/// Whether an earlier replacement is through with this disk, and may have had to leave it in its group.
+/// Whether an earlier replacement has emptied this disk, and may have had to leave it in its group.
 fn is_spent(survey: &Survey, id: &str, records: &Records) -> bool {
     let is_exported = survey.hosts.iter().flat_map(|host| host.facts.labels()).any(|(_, label)| label == id);
     records.host_of(id).is_some_and(|host| records.state_of(host).is_none()) || records.has_failed(id) && !is_exported

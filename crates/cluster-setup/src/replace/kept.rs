@@ -19,7 +19,8 @@ pub fn adopt(survey: &mut Survey) -> Result<()> {
     let records = Records::read(survey.conf.as_ref())?;
     for host in &survey.hosts {
         for disk in host.disks.iter().filter(|disk| disk.is_kept()) {
-            let owner = records.host_of(&disk.id).or((!host.is_new).then_some(host.name.as_str()));
+            let member = if host.is_new { None } else { Some(host.name.as_str()) };
+            let owner = records.host_of(&disk.id).or(member);
             let node = owner.filter(|owner| records.state_of(owner).is_some());
             require!(
                 node.is_none() && survey.pvs.iter().any(|pv| pv.id == disk.id && pv.is_missing()),
@@ -66,18 +67,21 @@ pub fn against_devices(survey: &Survey, old: &ClusterNode, records: &Records) ->
     if devices.peek().is_none() {
         return Ok(None);
     }
-    if new.name != old.name || !has_same_cards(&records.macs_of(&old.name), &new.shell.call(&["macs"])?) {
+    if new.name != old.name || !has_same_nics(&records.macs_of(&old.name), &new.shell.call(&["macs"])?) {
         return Ok(Some(OTHER_MACHINE.into()));
     }
     // A switch's port stays off until the node has unfenced itself.
-    let can_tell = |device: &&Device| {
+    let can_report_power = |device: &&Device| {
         !is_a_person(&device.agent)
             && old.unfence.iter().all(|it| it.name != device.name)
             && Agents::from_env().metadata(&device.agent).ok().is_none_or(|it| it.offers("status"))
     };
-    let complaint =
-        |it: &Device| Some(format!("{}: {:#}", it.name, fencing::check_power(survey, it, &old.name).err()?));
-    Ok(devices.filter(can_tell).find_map(complaint))
+    for device in devices.filter(can_report_power) {
+        if let Err(error) = fencing::check_power(survey, device, &old.name) {
+            return Ok(Some(format!("{}: {error:#}", device.name)));
+        }
+    }
+    Ok(None)
 }
 
 /// Whether the named machine, which has the name of `node` but has never joined, must count as new for its fence devices.
@@ -103,7 +107,7 @@ pub fn moved_with_devices(survey: &Survey, name: &str, records: &Records) -> Res
     if !has_device {
         return Ok(None);
     }
-    // Once the node has joined from the new machine, its report has the new cards. Its keeper has noted the move then.
+    // Once the node has joined from the new machine, its report has the new NICs. Its keeper has noted the move then.
     let reported = Machine { cards: records.macs_of(name), ..Machine::default() };
     let present = host.shell.call(&["macs"])?.lines().map(str::to_owned).collect();
     let doubted = records.doubted_methods(name);
@@ -112,8 +116,8 @@ pub fn moved_with_devices(survey: &Survey, name: &str, records: &Records) -> Res
     Ok((is_doubted || reported.differs_from(&present)).then(|| node.clone()))
 }
 
-/// One card proves nothing, because it may have moved with the disk.
-fn has_same_cards(former: &BTreeSet<String>, present: &str) -> bool {
+/// One NIC proves nothing, because it may have moved with the disk.
+fn has_same_nics(former: &BTreeSet<String>, present: &str) -> bool {
     !former.is_empty() && lasting(former).iter().all(|mac| present.lines().any(|it| it == mac))
 }
 
@@ -122,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_is_the_same_only_with_all_its_cards() {
+    fn a_machine_is_the_same_only_with_all_its_nics() {
         for (former, present, wanted) in [
             ("00aa 3cbb 9ecc", "3cbb\n00aa\n9edd", true),
             ("00aa 3cbb 9ecc", "3cbb\n00ab\n9ecc", false),
@@ -131,7 +135,7 @@ mod tests {
             ("", "00aa", false),
         ] {
             let former = former.split_whitespace().map(String::from).collect();
-            assert_eq!(has_same_cards(&former, present), wanted, "{former:?} {present}");
+            assert_eq!(has_same_nics(&former, present), wanted, "{former:?} {present}");
         }
     }
 }

@@ -17,7 +17,9 @@ use crate::survey::{Survey, ask};
 pub fn check(survey: &Survey, old: &str, parting: &[&Pv], all: &[Pv], records: &Records) -> Result<()> {
     let is_away = (survey.replaced.is_some() || survey.leaving.is_some()) && survey.leaver().is_none();
     let (missing, readable): (Vec<&Pv>, Vec<&Pv>) = parting.iter().partition(|pv| pv.is_missing());
-    if let Some(host) = survey.leaver().filter(|_| !missing.is_empty()) {
+    if !missing.is_empty()
+        && let Some(host) = survey.leaver()
+    {
         let own: Vec<Pv> = ask(&host.shell, &["pv_facts"])?;
         require!(
             own.iter().all(|pv| pv.is_missing() || missing.iter().all(|it| it.id != pv.id)),
@@ -25,6 +27,7 @@ pub fn check(survey: &Survey, old: &str, parting: &[&Pv], all: &[Pv], records: &
              see cluster-stat"
         );
     }
+
     let still_serves = is_away && !readable.is_empty();
     let losses = Losses::of(if still_serves { parting } else { &missing }, all, records);
     if still_serves || is_away && !losses.is_empty() {
@@ -40,6 +43,7 @@ pub fn check(survey: &Survey, old: &str, parting: &[&Pv], all: &[Pv], records: &
             "{old} is no member, but still serves its disk.{has} Switch it off, and type this command again{way}"
         );
     }
+
     if !losses.other_hosts.is_empty() {
         let others = listed(&losses.other_hosts);
         bail!(No(format!(
@@ -62,9 +66,10 @@ pub fn check(survey: &Survey, old: &str, parting: &[&Pv], all: &[Pv], records: &
             losses.commands(records)
         )));
     }
+
     let working = readable.iter().filter(|pv| !records.has_failed(&pv.id));
     let ids = Vec::from_iter(working.map(|pv| pv.id.as_str())).join(" ");
-    let striped = if ids.is_empty() { ids } else { Shell::Local.call(&["striped", &ids])? };
+    let striped = if ids.is_empty() { String::new() } else { Shell::Local.call(&["striped", &ids])? };
     require!(
         striped.trim().is_empty(),
         "striped volumes cannot be moved: copy each with vg-tool clone, and remove the original: {}",
@@ -105,8 +110,12 @@ impl Losses {
             let current = Vec::from_iter(copies.iter().filter(|copy| copy.is_in_sync()).map(|copy| &copy.volume));
             if current.iter().all(|it| is_out(it)) {
                 let has_stale = copies.iter().any(|copy| !is_out(&copy.volume) && !copy.state.is_incomplete());
-                if has_stale { &mut losses.newest_writes } else { &mut losses.whole }
-                    .insert(whole_name(current[0]).into());
+                let name = whole_name(current[0]).to_owned();
+                if has_stale {
+                    losses.newest_writes.insert(name);
+                } else {
+                    losses.whole.insert(name);
+                }
                 let elsewhere = all.iter().filter(|pv| pv.is_missing() && !is_gone(pv));
                 let elsewhere = elsewhere.filter(|pv| current.iter().any(|it| pv.volumes.contains(it)));
                 losses.other_hosts.extend(elsewhere.filter_map(|pv| records.host_of(&pv.id)).map(String::from));
@@ -131,8 +140,12 @@ impl Losses {
             Some((domain, _)) => format!("xen-domctl create --accept-stale dead {domain}"),
             None => format!("vg-tool lvchange -aey --accept-stale dead {volume} && vg-tool lvchange -an {volume}"),
         };
-        let remove = (!self.whole.is_empty()).then(|| format!("vg-tool lvremove {}", listed(&self.whole)));
-        Vec::from_iter(remove.into_iter().chain(self.newest_writes.iter().map(accept))).join(" && ")
+        let mut commands = Vec::new();
+        if !self.whole.is_empty() {
+            commands.push(format!("vg-tool lvremove {}", listed(&self.whole)));
+        }
+        commands.extend(self.newest_writes.iter().map(accept));
+        commands.join(" && ")
     }
 }
 

@@ -24,9 +24,10 @@ use records::Records;
 pub fn plan(args: &Replacement) -> Result<Plan> {
     let mut survey = Survey::of_this_member()?;
     let records = Records::read(survey.conf.as_ref())?;
-    let name = &look(&mut survey, args, &records)?;
+    let name = &visit_hosts(&mut survey, args, &records)?;
     kept::disks(&mut survey, name, &records)?;
     let parting = disks::Parting::find(&survey, name, args, &records)?;
+
     let old = survey.replaced.clone().or_else(|| survey.leaving.clone());
     let is_for_machine = old.is_none() && !args.new.target.is_empty();
     survey.moved = if is_for_machine { kept::moved_with_devices(&survey, name, &records)? } else { None };
@@ -43,20 +44,27 @@ pub fn plan(args: &Replacement) -> Result<Plan> {
     let options = Hosts { hosts: Vec::new(), witness: None, network: args.network.clone(), vg, no_watchdog: true };
     let (mut plan, mut conf) = join::steps(&survey, &options, None)?;
     // A node that has died beside its successor only costs a vote, so it goes first.
-    if let Some(old) = survey.leaving.as_ref().filter(|_| survey.leaver().is_none()) {
+    if survey.leaver().is_none()
+        && let Some(old) = &survey.leaving
+    {
         node::retire(&mut plan, &survey, old, &mut conf)?;
     }
     parting.plan(&mut plan, &survey, &records);
     let stays = survey.leaver().is_some() && !parting.other_groups.is_empty();
-    if let Some(old) = survey.leaving.as_ref().filter(|_| survey.leaver().is_some() && !stays) {
+    if survey.leaver().is_some()
+        && !stays
+        && let Some(old) = &survey.leaving
+    {
         node::retire(&mut plan, &survey, old, &mut conf)?;
     }
     join::conclude(&mut plan, &survey, &conf);
 
     let new = &survey.named().name;
-    plan.losses.extend(against_devices.map(|why| {
-        format!("{new} does not get the fence devices of {name} ({why}). Give it its own: cluster-setup fence {new} AGENT ...")
-    }));
+    if let Some(why) = against_devices {
+        plan.losses.push(format!(
+            "{new} does not get the fence devices of {name} ({why}). Give it its own: cluster-setup fence {new} AGENT ..."
+        ));
+    }
     if old.is_some() || new != name {
         for other in survey.skipped.iter().filter(|other| *other != name) {
             plan.notes.push(format!(
@@ -77,7 +85,7 @@ pub fn plan(args: &Replacement) -> Result<Plan> {
 }
 
 /// Visits the new machine and the members, and notes whether a node goes. Returns the name of the old node.
-fn look(survey: &mut Survey, args: &Replacement, records: &Records) -> Result<String> {
+fn visit_hosts(survey: &mut Survey, args: &Replacement, records: &Records) -> Result<String> {
     require!(!survey.local().is_witness, "this host is a witness: run this on a host with a disk");
     let old = survey.conf.as_ref().and_then(|conf| conf.find(&args.old.target).ok()).cloned();
     let name = old.as_ref().map_or(&args.old.target, |node| &node.name);
@@ -89,8 +97,11 @@ fn look(survey: &mut Survey, args: &Replacement, records: &Records) -> Result<St
     let mut new = new.clone();
     if let Some(node) = old.as_ref().filter(|node| node.name == new.name && !new.is_new && !new.facts.has_log) {
         new.is_new = kept::is_another_machine(survey, node, records)?;
-        survey.hosts.iter_mut().filter(|host| host.is_named).for_each(|host| host.is_new = new.is_new);
+        for host in survey.hosts.iter_mut().filter(|host| host.is_named) {
+            host.is_new = new.is_new;
+        }
     }
+
     // Each of two dead nodes would wait for the other one's replacement.
     let is_dead = |name: &String| !matches!(records.state_of(name), Some(MemberState::Member | MemberState::Held));
     let nodes = survey.conf.iter().flat_map(|conf| &conf.nodes).map(|node| node.name.clone());
@@ -122,8 +133,10 @@ fn way_to(survey: &Survey, args: &Replacement, old: Option<&ClusterNode>, record
     let old = old.filter(|node| *target == args.old.target && node.name != survey.local().name);
     let second = |node: &ClusterNode| Some(node.resolve(0).ok()?[1].first()?.ip().to_string());
     let answers = |address: &String| Shell::Ssh(address.clone()).call(&["true"]).is_ok();
-    match old.and_then(|node| Some((node, second(node)?))) {
-        Some((node, second)) if !(records.is_member(&node.name) && answers(target)) && answers(&second) => second,
-        _ => target.clone(),
+    let Some(node) = old else { return target.clone() };
+    let Some(second) = second(node) else { return target.clone() };
+    if records.is_member(&node.name) && answers(target) {
+        return target.clone();
     }
+    if answers(&second) { second } else { target.clone() }
 }

@@ -32,6 +32,7 @@ pub fn choose_way(survey: &mut Survey, old: &ClusterNode, args: &Replacement, re
     require!(args.old.disks.is_empty(), "a new machine replaces all of {name}: leave out its disk");
     require!(!old.witness || new.is_witness, "{name} is a witness: name its successor without a disk");
     require!(old.witness || !new.is_witness, "{name} has disks: name its successor with one, as {}:/dev/sdb", new.name);
+
     let (is_member, is_held) = (records.is_member(name), records.state_of(name) == Some(MemberState::Held));
     require!(
         !is_held && (!is_member || !new.disks.iter().any(Disk::is_kept)),
@@ -53,13 +54,19 @@ pub fn choose_way(survey: &mut Survey, old: &ClusterNode, args: &Replacement, re
         }
     } else if records.has_locks(name) {
         // There is nothing to acknowledge while the cluster still waits for the node.
-        let way = match records.is_being_fenced(name) {
-            true => format!("if you are sure that it is off, type: cluster-fence --ack {name}"),
-            false => format!("fence it now: cluster-fence {name}"),
+        let way = if records.is_being_fenced(name) {
+            format!("if you are sure that it is off, type: cluster-fence --ack {name}")
+        } else {
+            format!("fence it now: cluster-fence {name}")
         };
         return Err(No(format!("{name} has locks, and is not fenced yet. Wait until it is fenced, or {way}")).into());
     }
-    *(if is_member || successor.is_some() { &mut survey.leaving } else { &mut survey.replaced }) = Some(old.clone());
+
+    if is_member || successor.is_some() {
+        survey.leaving = Some(old.clone());
+    } else {
+        survey.replaced = Some(old.clone());
+    }
     Ok(())
 }
 
@@ -67,11 +74,12 @@ pub fn choose_way(survey: &mut Survey, old: &ClusterNode, args: &Replacement, re
 pub fn retire(plan: &mut Plan, survey: &Survey, old: &ClusterNode, conf: &mut Conf) -> Result<()> {
     let (name, mut xml) = (&old.name, next_version(conf)?);
     xml.remove_node(old)?;
-    let less = plan.accept(xml)?;
-    if let Some(why) = conf.refuse_two_voters(&less) {
+    let smaller = plan.accept(xml)?;
+    if let Some(why) = conf.refuse_two_voters(&smaller) {
         return Err(No(format!("without {name}, {why}")).into());
     }
-    *conf = less;
+    *conf = smaller;
+
     let node = old.clone();
     let remove = move |xml: &mut Xml| xml.remove_node(&node);
     let Some(host) = survey.leaver() else {

@@ -36,28 +36,21 @@ impl Records {
         // This needs a majority, so what is read next is up to date too.
         let domains = Entry::all(&mut client)?;
         let (status, entries, locks) = records::snapshot(&mut client)?;
+
         let legs = entries.iter().filter_map(|entry| Some(Stored::read(entry)?.ok()?.mirror.legs));
         let mut mirrors = Vec::from_iter(legs.map(|legs| Vec::from_iter(legs.into_iter().map(|leg| leg.copy))));
         for halves in domains.iter().map(|entry| &entry.record.copies) {
             let arrays = BTreeSet::from_iter(halves.iter().map(|half| &half.array));
             mirrors.extend(arrays.iter().map(|it| halves.iter().filter(|half| half.array == **it).cloned().collect()));
         }
+
         let is_of_node = |entry: &&KeyEntry| status.members.iter().any(|node| entry.key == keys::reach(&node.name));
         let of_nodes = Vec::from_iter(entries.iter().filter(is_of_node).cloned());
         let [views, views_of_nodes] = [&entries, &of_nodes].map(|it| Views::all(&status, it, |_| Vec::new()));
-        let machines = client.keys(keys::MACHINES, true)?.1;
-        Ok(Self {
-            status,
-            locks,
-            fences: client.fences()?,
-            former,
-            views,
-            views_of_nodes,
-            entries,
-            machines,
-            domains,
-            mirrors,
-        })
+
+        let (_, machines) = client.keys(keys::MACHINES, true)?;
+        let fences = client.fences()?;
+        Ok(Self { status, locks, fences, former, views, views_of_nodes, entries, machines, domains, mirrors })
     }
 
     pub fn state_of(&self, node: &str) -> Option<MemberState> {
@@ -97,7 +90,7 @@ impl Records {
     /// The replaced node that has had this disk, unless a node has it now.
     pub fn left_by(&self, disk: &str) -> Option<&str> {
         let is_taken = self.views_of_nodes.values().any(|views| views.host_of(disk).is_some());
-        self.former.get(disk).filter(|_| !is_taken).map(String::as_str)
+        if is_taken { None } else { self.former.get(disk).map(String::as_str) }
     }
 
     /// Whether the disk is that host's, as far as that is known.
@@ -114,7 +107,8 @@ impl Records {
     pub fn address_of(&self, volume: &str) -> Option<&String> {
         let copies = self.mirrors.iter().flatten().map(|it| (&it.volume, &it.exports));
         let singles = self.domains.iter().flat_map(|it| &it.record.singles).map(|it| (&it.volume, &it.exports));
-        copies.chain(singles).find(|(name, exports)| *name == volume && exports.len() == 1)?.1.first()
+        let (_, exports) = copies.chain(singles).find(|(name, exports)| *name == volume && exports.len() == 1)?;
+        exports.first()
     }
 
     /// If the volume is a half of a guest's own mirror: that domain, and its host if it runs.

@@ -23,7 +23,7 @@ impl Xml {
         if ids.is_empty() {
             return Ok(());
         }
-        self.add_comment(name, &format!("{DISKS}{} {}", starred(old), ids.join(" ")))
+        self.add_comment(name, &format!("{DISKS}{} {}", escaped_for_comment(old), ids.join(" ")))
     }
 
     /// The former node of each disk that [`Self::note_disks`] has noted.
@@ -46,14 +46,14 @@ impl Xml {
     /// Gives the place of the node `old`, with its votes and its fence devices, to another machine.
     pub fn replace_node(&mut self, old: &str, (name, id): (&str, u64), altname: Option<Ipv4Addr>) -> Result<()> {
         self.note_id(id)?;
-        self.pass_on(old, name);
+        self.rename_successor(old, name);
         let node = [("clusternodes", None), ("clusternode", Some(old))];
         self.remove(&[node[0], node[1], ("altname", None)])?;
         if let Some(altname) = altname {
             self.set(&[node[0], node[1], ("altname", Some(&altname.to_string()))], &[])?;
         }
         for (attribute, value) in [("nodeid", id.to_string()), ("name", name.to_owned())] {
-            let range = self.look(&node, |it| Some(it.attribute_node(attribute)?.range_value()))?.flatten();
+            let range = self.read_element(&node, |it| Some(it.attribute_node(attribute)?.range_value()))?.flatten();
             let range = range.context(
                 "a node has no nodeid in cluster.conf: first give each node its id from `cluster-stat nodes' \
                  as nodeid: see cluster-conf(8)",
@@ -65,13 +65,13 @@ impl Xml {
 
     /// Notes that the node `name` is to take the place of `old`, and gives it the same votes.
     pub fn set_successor(&mut self, old: &ClusterNode, name: &str) -> Result<()> {
-        self.pass_on(&old.name, name);
+        self.rename_successor(&old.name, name);
         let nodes = ("clusternodes", None);
-        let start = self.look(&[nodes, ("clusternode", Some(name))], |node| node.range().start)?;
+        let start = self.read_element(&[nodes, ("clusternode", Some(name))], |node| node.range().start)?;
         if let Some(start) = start.filter(|_| old.votes == 0) {
             self.0.insert_str(start + "<clusternode".len(), " votes=\"0\"");
         }
-        self.add_comment(&old.name, &format!("{SUCCESSOR}{}", starred(name)))
+        self.add_comment(&old.name, &format!("{SUCCESSOR}{}", escaped_for_comment(name)))
     }
 
     /// The node that [`Self::set_successor`] has noted for the node `old`.
@@ -80,12 +80,12 @@ impl Xml {
             let mut comments = node.children().filter(Node::is_comment);
             comments.find_map(|it| conf.find(&it.text()?.strip_prefix(SUCCESSOR)?.trim().replace('*', "")).ok())
         };
-        Self(conf.text.clone()).look(&[("clusternodes", None), ("clusternode", Some(old))], noted).ok()??
+        Self(conf.text.clone()).read_element(&[("clusternodes", None), ("clusternode", Some(old))], noted).ok()??
     }
 
     /// A successor may itself be replaced before it has taken over.
-    fn pass_on(&mut self, old: &str, new: &str) {
-        let [old, new] = [old, new].map(|name| format!("{SUCCESSOR}{} ", starred(name)));
+    fn rename_successor(&mut self, old: &str, new: &str) {
+        let [old, new] = [old, new].map(|name| format!("{SUCCESSOR}{} ", escaped_for_comment(name)));
         self.0 = self.0.replace(&old, &new);
     }
 
@@ -110,7 +110,7 @@ impl Xml {
         for device in of.all_methods().flat_map(|method| &method.devices).chain(&of.unfence) {
             let name = Some(device.name.as_str());
             let is_use = |it: Node<'_, '_>| it.has_tag_name("device") && it.attribute("name") == name;
-            if self.look(&[], |root| root.descendants().any(is_use))? == Some(false) {
+            if self.read_element(&[], |root| root.descendants().any(is_use))? == Some(false) {
                 self.remove(&[("fencedevices", None), ("fencedevice", name)])?;
             }
         }
@@ -118,7 +118,7 @@ impl Xml {
     }
 }
 
-fn starred(name: &str) -> String {
+fn escaped_for_comment(name: &str) -> String {
     name.replace("--", "-*-").replace("--", "-*-")
 }
 
