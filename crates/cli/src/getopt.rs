@@ -77,9 +77,9 @@ impl Grammar<'_> {
                     line.operands.extend(rest.cloned());
                     break;
                 }
-                [b'-', b'-', name @ ..] => line.options.push(self.named(name, &mut rest)?),
+                [b'-', b'-', name @ ..] => line.options.push(self.parse_long(name, &mut rest)?),
                 [b'-', letters @ ..] if !letters.is_empty() => {
-                    self.lettered(letters, &mut rest, &mut line.options)?;
+                    self.parse_letters(letters, &mut rest, &mut line.options)?;
                 }
                 _ => line.operands.push(argument.clone()),
             }
@@ -87,17 +87,15 @@ impl Grammar<'_> {
         Ok(())
     }
 
-    fn named<'b>(&self, text: &[u8], rest: &mut impl Iterator<Item = &'b OsString>) -> Result<Opt, Wrong> {
+    fn parse_long<'b>(&self, text: &[u8], rest: &mut impl Iterator<Item = &'b OsString>) -> Result<Opt, Wrong> {
         let (name, given) = match text.iter().position(|byte| *byte == b'=') {
             Some(at) => (&text[..at], Some(&text[at + 1..])),
             None => (text, None),
         };
         let name = String::from_utf8_lossy(name).into_owned();
-        let takes = self.names.iter().find_map(|known| match known.strip_suffix(':') {
-            Some(known) => (known == name).then_some(true),
-            None => (*known == name).then_some(false),
-        });
-        let value = match (takes, given) {
+        let known = self.names.iter().find(|known| known.strip_suffix(':').unwrap_or(known) == name);
+        let takes_argument = known.map(|known| known.ends_with(':'));
+        let value = match (takes_argument, given) {
             (None, _) => {
                 let hint = crate::did_you_mean("--", &name, self.names.iter().map(|known| known.trim_end_matches(':')));
                 return Err(Wrong::Name(String::from_utf8_lossy(text).into_owned(), hint));
@@ -113,7 +111,7 @@ impl Grammar<'_> {
         Ok(Opt { name, value })
     }
 
-    fn lettered<'b>(
+    fn parse_letters<'b>(
         &self,
         letters: &[u8],
         rest: &mut impl Iterator<Item = &'b OsString>,
@@ -121,8 +119,10 @@ impl Grammar<'_> {
     ) -> Result<(), Wrong> {
         for (at, letter) in letters.iter().enumerate() {
             let letter = char::from(*letter);
-            let known = self.letters.find(letter).filter(|_| letter != ':');
-            let known = known.ok_or(Wrong::Letter(letter))?;
+            if letter == ':' {
+                return Err(Wrong::Letter(letter));
+            }
+            let known = self.letters.find(letter).ok_or(Wrong::Letter(letter))?;
             let name = letter.to_string();
             if !self.letters[known + 1..].starts_with(':') {
                 options.push(Opt { name, value: OsString::new() });

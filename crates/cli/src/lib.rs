@@ -7,9 +7,9 @@ mod boot;
 mod cause;
 mod clean;
 mod clock;
+mod destination;
 mod encoding;
 pub mod getopt;
-mod home;
 mod lines;
 mod log;
 pub mod pulse;
@@ -25,8 +25,8 @@ pub use boot::{NotYet, wait_until_there};
 pub use cause::cause;
 pub use clean::{clean, clean_json};
 pub use clock::{now, rest_after};
+pub use destination::LOG;
 pub use encoding::{decode, is_utf16};
-pub use home::LOG;
 pub use lines::each_line;
 pub use log::{log, never_wait_for_stderr, set_program, warn, warn_of_stranger};
 pub use nines_proto::ctl::age;
@@ -91,7 +91,10 @@ pub fn run(program: &'static str, main: impl FnOnce() -> anyhow::Result<Exit>) -
 /// As [`run`], for a `main` that takes the command line from [`parse`].
 pub fn run_parsed<P: clap::Parser>(program: &'static str, main: impl FnOnce(P) -> anyhow::Result<Exit>) -> ExitCode {
     set_program(program);
-    parse().map_or_else(|code| code, |args| run(program, || main(args)))
+    match parse() {
+        Ok(args) => run(program, || main(args)),
+        Err(code) => code,
+    }
 }
 
 /// Logs the error that ends the program.
@@ -100,7 +103,7 @@ pub fn report(error: &anyhow::Error) {
     // Look for the errno's message in the text, because many errors keep only the message of their cause.
     let is_denied = [Errno::EACCES, Errno::EPERM].iter().any(|errno| text.contains(errno.desc()));
     let hint = if is_denied && !nix::unistd::geteuid().is_root() { "; this needs root" } else { "" };
-    log::at(home::Priority::Error, format_args!("{text}{hint}"));
+    log::at(destination::Priority::Error, format_args!("{text}{hint}"));
 }
 
 /// Rewrites `PROGRAM help ARGS` as `PROGRAM ARGS --help`. Returns `None` for any other command line.
@@ -117,18 +120,23 @@ pub fn as_help(words: &[OsString]) -> Option<Vec<OsString>> {
 /// The command line was wrong or asked for help, which has been printed. The error is the exit code.
 pub fn parse<P: clap::Parser>() -> Result<P, ExitCode> {
     let words: Vec<_> = std::env::args_os().collect();
-    let parsed = P::try_parse_from(&words).or_else(|error| as_help(&words).map_or(Err(error), P::try_parse_from));
+    let mut parsed = P::try_parse_from(&words);
+    if parsed.is_err()
+        && let Some(words) = as_help(&words)
+    {
+        parsed = P::try_parse_from(words);
+    }
     parsed.map_err(|error| print(&error))
 }
 
 /// Prints clap's help, version or usage error, and returns the exit code for it.
 #[must_use]
 pub fn print(message: &clap::Error) -> ExitCode {
-    printed(&message.print(), message.use_stderr())
+    exit_code_after(&message.print(), message.use_stderr())
 }
 
 /// The exit code after printing a usage error (`is_usage`), or after printing the help or the version.
-fn printed(result: &io::Result<()>, is_usage: bool) -> ExitCode {
+fn exit_code_after(result: &io::Result<()>, is_usage: bool) -> ExitCode {
     match result {
         _ if is_usage => Exit::Error.into(),
         // The reader of the help may end early, as in `--help | head`.
@@ -161,8 +169,8 @@ mod tests {
 
     #[test]
     fn help_that_a_full_disk_does_not_take_is_a_failure() {
-        assert_eq!(printed(&Err(io::ErrorKind::StorageFull.into()), false), ExitCode::from(2));
-        assert_eq!(printed(&Err(io::ErrorKind::BrokenPipe.into()), false), ExitCode::SUCCESS);
-        assert_eq!(printed(&Ok(()), true), ExitCode::from(2));
+        assert_eq!(exit_code_after(&Err(io::ErrorKind::StorageFull.into()), false), ExitCode::from(2));
+        assert_eq!(exit_code_after(&Err(io::ErrorKind::BrokenPipe.into()), false), ExitCode::SUCCESS);
+        assert_eq!(exit_code_after(&Ok(()), true), ExitCode::from(2));
     }
 }

@@ -4,13 +4,17 @@ use std::io::{BufRead, BufReader, Read};
 
 /// The longest part of a line that is passed on in one piece, in bytes. Without a limit, one endless line could fill
 /// the memory.
-const LONGEST: u64 = 4096;
+const MAX_PIECE: u64 = 4096;
 
 /// Passes each line of `output` to `take`, without the end of the line, until `output` ends. A very long line comes in
 /// pieces.
 pub fn each_line(output: impl Read, mut take: impl FnMut(&str)) {
     let (mut reader, mut line) = (BufReader::new(output), Vec::new());
-    while matches!((&mut reader).take(LONGEST).read_until(b'\n', &mut line), Ok(1..)) {
+    loop {
+        let result = (&mut reader).take(MAX_PIECE).read_until(b'\n', &mut line);
+        if matches!(result, Ok(0) | Err(_)) {
+            return;
+        }
         take(String::from_utf8_lossy(&line).trim_end());
         line.clear();
     }

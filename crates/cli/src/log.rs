@@ -1,4 +1,4 @@
-//! Prints messages on stderr, after the program's name. A daemon writes them to its log: see [`Home`].
+//! Prints messages on stderr, after the program's name. A daemon writes them to its log: see [`Destination`].
 
 use std::fmt::Arguments;
 use std::os::fd::AsFd;
@@ -8,19 +8,20 @@ use std::time::{Duration, Instant};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use crate::home::{Home, Priority};
+use crate::destination::{Destination, Priority};
 
-static HOME: OnceLock<Home> = OnceLock::new();
+static DESTINATION: OnceLock<Destination> = OnceLock::new();
 static PROGRAM: OnceLock<&'static str> = OnceLock::new();
 static NEVER_WAITS: AtomicBool = AtomicBool::new(false);
-static LOST: AtomicU64 = AtomicU64::new(0);
+static LOST_LINES: AtomicU64 = AtomicU64::new(0);
 
 /// Sets the program's name, which begins every line of [`log`], and completes its PATH. Later calls change nothing.
 pub fn set_program(name: &'static str) {
-    if PROGRAM.set(name).is_ok() {
+    let is_first_call = PROGRAM.set(name).is_ok();
+    if is_first_call {
         nines_sys::proc::complete_path();
     }
-    HOME.get_or_init(Home::find);
+    DESTINATION.get_or_init(Destination::find);
 }
 
 /// After this call, [`log`] drops a line if writing it to stderr would block, and later logs how many were dropped.
@@ -49,16 +50,17 @@ pub fn warn(message: Arguments<'_>) {
 
 /// Like [`warn`], for what anybody can cause who reaches a port. Only 20 such lines in ten minutes are logged.
 pub fn warn_of_stranger(message: Arguments<'_>) {
-    const MOST: u32 = 20;
-    const PERIOD: Duration = Duration::from_secs(600);
-    static SPENT: Mutex<Option<(Instant, u32)>> = Mutex::new(None);
-    let mut spent = SPENT.lock().unwrap_or_else(PoisonError::into_inner);
-    spent.take_if(|(since, _)| since.elapsed() >= PERIOD);
-    let (_, count) = spent.get_or_insert_with(|| (Instant::now(), 0));
+    const MAX_LINES: u32 = 20;
+    const COUNTING_PERIOD: Duration = Duration::from_secs(600);
+    /// When the period began, and its lines so far.
+    static LOGGED: Mutex<Option<(Instant, u32)>> = Mutex::new(None);
+    let mut logged = LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
+    logged.take_if(|(since, _)| since.elapsed() >= COUNTING_PERIOD);
+    let (_, count) = logged.get_or_insert_with(|| (Instant::now(), 0));
     *count = count.saturating_add(1);
-    if *count < MOST {
+    if *count < MAX_LINES {
         warn(message);
-    } else if *count == MOST {
+    } else if *count == MAX_LINES {
         warn(format_args!("{message}; further refused callers are not logged for ten minutes"));
     }
 }
@@ -74,18 +76,21 @@ pub fn at(priority: Priority, message: Arguments<'_>) {
         }
     }
     line.push('\n');
-    let home = HOME.get().unwrap_or(&Home::Stderr);
-    if home.sends(priority, &line) {
+    let destination = DESTINATION.get().unwrap_or(&Destination::Stderr);
+
+    let is_sent = destination.send_to_syslog(priority, &line);
+    if is_sent {
         return;
     }
     if NEVER_WAITS.load(Ordering::Relaxed) && !is_writable(&std::io::stderr()) {
-        LOST.fetch_add(1, Ordering::Relaxed);
+        LOST_LINES.fetch_add(1, Ordering::Relaxed);
         return;
     }
-    if let lost @ 1.. = LOST.swap(0, Ordering::Relaxed) {
+    let lost = LOST_LINES.swap(0, Ordering::Relaxed);
+    if lost > 0 {
         line = format!("{program}{lost} lines are missing here, because standard error was blocked\n{line}");
     }
-    home.write(priority, &line);
+    destination.write(priority, &line);
 }
 
 #[cfg(test)]

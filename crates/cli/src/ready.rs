@@ -33,9 +33,11 @@ impl Ready {
     /// The descriptor is not open for writing, or there is no such socket.
     pub fn open(self) -> io::Result<Announcement> {
         // /proc/self/fd reopens the same pipe without taking ownership of a raw descriptor.
-        let open = |fd| File::options().write(true).open(format!("/proc/self/fd/{fd}"));
-        let pipe =
-            self.fd.map(|fd| open(fd).map_err(|error| unready(fd, &error)).map(|pipe| (fd, pipe))).transpose()?;
+        let mut pipe = None;
+        if let Some(fd) = self.fd {
+            let file = File::options().write(true).open(format!("/proc/self/fd/{fd}"));
+            pipe = Some((fd, file.map_err(|error| fd_error(fd, &error))?));
+        }
         let mut socket = None;
         if let Some(path) = std::env::var_os("NOTIFY_SOCKET").map(PathBuf::from)
             && path.is_absolute()
@@ -63,7 +65,7 @@ impl Announcement {
     /// Nobody reads the pipe, or the notify socket refuses the message.
     pub fn announce(self) -> io::Result<()> {
         if let Some((fd, mut pipe)) = self.pipe {
-            pipe.write_all(b"\n").map_err(|error| unready(fd, &error))?;
+            pipe.write_all(b"\n").map_err(|error| fd_error(fd, &error))?;
         }
         if let Some(socket) = self.socket {
             socket.send(b"READY=1")?;
@@ -72,6 +74,6 @@ impl Announcement {
     }
 }
 
-fn unready(fd: u32, error: &io::Error) -> io::Error {
+fn fd_error(fd: u32, error: &io::Error) -> io::Error {
     io::Error::other(format!("--ready-fd {fd}: {error}"))
 }

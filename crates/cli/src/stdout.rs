@@ -40,19 +40,19 @@ pub fn stdout() -> Stdout {
 
 impl Write for Stdout {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.write(bytes).map_err(named)
+        self.0.write(bytes).map_err(mark_closed)
     }
 
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.0.write_all(bytes).map_err(named)
+        self.0.write_all(bytes).map_err(mark_closed)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.0.flush().map_err(named)
+        self.0.flush().map_err(mark_closed)
     }
 }
 
-fn named(error: io::Error) -> io::Error {
+fn mark_closed(error: io::Error) -> io::Error {
     if error.kind() == io::ErrorKind::BrokenPipe { StdoutClosed.into() } else { error }
 }
 
@@ -71,7 +71,8 @@ fn wait(stdout: BorrowedFd<'_>, fds: &[BorrowedFd<'_>], until: Option<Instant>) 
     polled.extend(fds.iter().map(|fd| PollFd::new(*fd, PollFlags::POLLIN)));
     poll_until(&mut polled, until)?;
     let mut happened = polled.iter().map(|fd| fd.revents().is_some_and(|events| !events.is_empty()));
-    if happened.next() == Some(true) { Err(StdoutClosed.into()) } else { Ok(happened.collect()) }
+    let is_closed = happened.next() == Some(true);
+    if is_closed { Err(StdoutClosed.into()) } else { Ok(happened.collect()) }
 }
 
 #[cfg(test)]
@@ -83,9 +84,9 @@ mod tests {
     #[test]
     fn only_a_broken_pipe_of_standard_output_means_that_its_reader_has_gone() {
         let broken = || io::Error::from(io::ErrorKind::BrokenPipe);
-        assert!(is_stdout_closed(&anyhow::Error::from(named(broken())).context("list")));
+        assert!(is_stdout_closed(&anyhow::Error::from(mark_closed(broken())).context("list")));
         assert!(!is_stdout_closed(&anyhow::Error::from(broken()).context("stdout")));
-        let full = named(io::ErrorKind::StorageFull.into());
+        let full = mark_closed(io::ErrorKind::StorageFull.into());
         assert_eq!(full.kind(), io::ErrorKind::StorageFull);
         assert!(!is_stdout_closed(&full.into()));
     }

@@ -11,10 +11,10 @@ pub fn record<T: AsRef<str>>(fields: impl IntoIterator<Item = T>) -> String {
     fields.into_iter().map(field).collect::<Vec<_>>().join("\t")
 }
 
-/// Formats rows as aligned columns. `words` lists the indexes of the text columns, which are aligned to the left. The
+/// Formats rows as aligned columns. `text_columns` lists the indexes of those that are aligned to the left. The
 /// other columns contain numbers and are aligned to the right.
 #[must_use]
-pub fn aligned(rows: &[Vec<String>], words: &[usize]) -> String {
+pub fn aligned(rows: &[Vec<String>], text_columns: &[usize]) -> String {
     let cells: Vec<Vec<String>> =
         rows.iter().map(|row| row.iter().map(|cell| clean(cell).into_owned()).collect()).collect();
     let columns = cells.iter().map(Vec::len).max().unwrap_or(0);
@@ -25,8 +25,11 @@ pub fn aligned(rows: &[Vec<String>], words: &[usize]) -> String {
         let mut line = String::new();
         for (at, (cell, width)) in row.iter().zip(&widths).enumerate() {
             let gap = if at == 0 { "" } else { "  " };
-            let word = words.contains(&at);
-            line.push_str(&if word { format!("{gap}{cell:<width$}") } else { format!("{gap}{cell:>width$}") });
+            line.push_str(&if text_columns.contains(&at) {
+                format!("{gap}{cell:<width$}")
+            } else {
+                format!("{gap}{cell:>width$}")
+            });
         }
         text.push_str(line.trim_end());
         text.push('\n');

@@ -5,7 +5,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const MESSAGE_DELAY: Duration = Duration::from_secs(2);
 
 /// Runs `work`. If that takes more than two seconds and stderr is a terminal, logs that the program waits for `what`.
 pub fn saying_what_for<T>(what: impl FnOnce() -> String + Send, work: impl FnOnce() -> T) -> T {
@@ -16,7 +16,7 @@ pub fn saying_what_for<T>(what: impl FnOnce() -> String + Send, work: impl FnOnc
     thread::scope(|scope| {
         // If the thread cannot be started, the work is done without the message.
         let _ = thread::Builder::new().spawn_scoped(scope, move || {
-            if ended.recv_timeout(PATIENCE) == Err(RecvTimeoutError::Timeout) {
+            if ended.recv_timeout(MESSAGE_DELAY) == Err(RecvTimeoutError::Timeout) {
                 crate::log(format_args!("waiting for {}", what()));
             }
         });

@@ -1,10 +1,10 @@
-//! Chooses where a program's log lines go (their "home"), and whether each line gets a time or a priority.
+//! Chooses where a program's log lines go, and whether each line gets a time or a priority.
 
 use std::io::{Write, stderr};
 use std::os::unix::net::UnixDatagram;
 
 use nines_proto::ctl::utc;
-use nix::sys::stat::{SFlag, fstat, makedev};
+use nix::sys::stat::{FileStat, SFlag, fstat, makedev};
 
 /// The environment variable that chooses where log lines go: `syslog`, `time` or `stderr`.
 pub const LOG: &str = "FIVENINES_LOG";
@@ -21,7 +21,7 @@ pub enum Priority {
 }
 
 #[derive(Debug)]
-pub enum Home {
+pub enum Destination {
     Stderr,
     /// stderr is a file, so each line gets the time.
     Time,
@@ -31,33 +31,39 @@ pub enum Home {
     Syslog(UnixDatagram),
 }
 
-impl Home {
+fn is_journal(stderr: &FileStat) -> bool {
+    std::env::var("JOURNAL_STREAM").is_ok_and(|stream| stream == format!("{}:{}", stderr.st_dev, stderr.st_ino))
+}
+
+/// Detects a child of sysvinit: its stderr is /dev/console, and it has no controlling terminal.
+fn is_console_of_init(stderr: &FileStat) -> bool {
+    let is_console = stderr.st_mode & SFlag::S_IFMT.bits() == SFlag::S_IFCHR.bits() && stderr.st_rdev == makedev(5, 1);
+    is_console && std::fs::File::open("/dev/tty").is_err()
+}
+
+impl Destination {
     pub fn find() -> Self {
-        let (wanted, file) = (std::env::var(LOG).unwrap_or_default(), fstat(stderr()).ok());
-        let is_journal = |file: nix::libc::stat| {
-            std::env::var("JOURNAL_STREAM").is_ok_and(|stream| stream == format!("{}:{}", file.st_dev, file.st_ino))
-        };
-        // Detects a child of sysvinit: its stderr is /dev/console, and it has no controlling terminal.
-        let is_inits = |file: nix::libc::stat| {
-            let is_console =
-                file.st_mode & SFlag::S_IFMT.bits() == SFlag::S_IFCHR.bits() && file.st_rdev == makedev(5, 1);
-            is_console && std::fs::File::open("/dev/tty").is_err()
-        };
-        let syslog = || {
-            let socket = UnixDatagram::unbound().and_then(|socket| socket.set_nonblocking(true).map(|()| socket));
-            socket.map_or(Self::Stderr, Self::Syslog)
-        };
+        let wanted = std::env::var(LOG).unwrap_or_default();
+        let file = fstat(stderr()).ok();
         match wanted.as_str() {
-            "syslog" => syslog(),
+            "syslog" => Self::syslog(),
             "time" => Self::Time,
-            "" if file.is_some_and(is_journal) => Self::Journal,
-            "" if file.is_some_and(is_inits) => syslog(),
+            "" if file.as_ref().is_some_and(is_journal) => Self::Journal,
+            "" if file.as_ref().is_some_and(is_console_of_init) => Self::syslog(),
             _ => Self::Stderr,
         }
     }
 
+    fn syslog() -> Self {
+        let Ok(socket) = UnixDatagram::unbound() else { return Self::Stderr };
+        match socket.set_nonblocking(true) {
+            Ok(()) => Self::Syslog(socket),
+            Err(_) => Self::Stderr,
+        }
+    }
+
     /// Sends the text to syslog if the log goes there. Returns whether the text was sent.
-    pub fn sends(&self, priority: Priority, text: &str) -> bool {
+    pub fn send_to_syslog(&self, priority: Priority, text: &str) -> bool {
         let Self::Syslog(socket) = self else { return false };
         socket.send_to(format!("<{}>{}", DAEMON + priority as u8, text.trim_end()).as_bytes(), SYSLOG).is_ok()
     }
