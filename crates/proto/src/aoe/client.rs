@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::control::{Answer, Request};
 
 /// The longest accepted answer, in bytes. A thousand exports with long lists fit into it.
-const LONGEST: u64 = 64 << 20;
+const MAX_ANSWER: u64 = 64 << 20;
 
 /// Why a target has not answered.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -50,16 +50,16 @@ impl Client {
             io::ErrorKind::WouldBlock => Unanswered("does not answer".into()),
             _ => Unanswered(error.to_string()),
         };
-        let odd = |error: serde_json::Error| Unanswered(format!("not an answer of aoe-vblade: {error}"));
-        let mut line = serde_json::to_vec(request).map_err(odd)?;
+        let malformed = |error: serde_json::Error| Unanswered(format!("not an answer of aoe-vblade: {error}"));
+        let mut line = serde_json::to_vec(request).map_err(malformed)?;
         line.push(b'\n');
         self.stream.write_all(&line).map_err(failed)?;
         let mut line = Vec::new();
-        Read::by_ref(&mut self.answers).take(LONGEST).read_until(b'\n', &mut line).map_err(failed)?;
+        Read::by_ref(&mut self.answers).take(MAX_ANSWER).read_until(b'\n', &mut line).map_err(failed)?;
         if line.last() != Some(&b'\n') {
             return Err(Unanswered("closed the connection without an answer".into()));
         }
-        serde_json::from_slice(&line).map_err(odd)
+        serde_json::from_slice(&line).map_err(malformed)
     }
 }
 

@@ -82,7 +82,9 @@ impl Identity<'_> {
         let mut words = [0u16; 256];
         let cylinders = (self.sectors / (16 * 63)).min(16383) as u16;
         words[0] = 0x0040;
-        (words[1], words[3], words[6]) = (cylinders, 16, 63);
+        words[1] = cylinders;
+        words[3] = 16;
+        words[6] = 63;
         put_text(&mut words[SERIAL..20], self.serial);
         put_text(&mut words[FIRMWARE..MODEL], self.firmware);
         put_text(&mut words[MODEL..47], self.model);
@@ -91,11 +93,13 @@ impl Identity<'_> {
         words[49] = 1 << 9 | 1 << 8;
         words[50] = VALID;
         let lba28 = self.sectors.min(MAX_LBA28);
-        (words[60], words[61]) = (lba28 as u16, (lba28 >> 16) as u16);
+        words[60] = lba28 as u16;
+        words[61] = (lba28 >> 16) as u16;
         words[69] = match self.trim {
             Trim::None | Trim::Undetermined => 0,
             Trim::Zeroes => DETERMINISTIC | ZEROED,
         };
+
         // The disk follows the standards from ATA/ATAPI-4 to ACS-2.
         words[80] = 0x03f0;
         let cache = if self.write_cache { WRITE_CACHE } else { 0 };
@@ -106,6 +110,7 @@ impl Identity<'_> {
         words[86] = LBA48 | FLUSH;
         words[87] = VALID | NAMED;
         words[93] = 0x400b;
+
         let lba48 = self.sectors.min(MAX_LBA48);
         for (at, word) in words[100..103].iter_mut().enumerate() {
             *word = (lba48 >> (16 * at)) as u16;
@@ -119,16 +124,18 @@ impl Identity<'_> {
         }
         if self.trim != Trim::None {
             // Allow one sector of TRIM ranges in each command, because every frame has room for one sector.
-            (words[105], words[169]) = (1, 1);
+            words[105] = 1;
+            words[169] = 1;
         }
         if self.rotating == Some(false) {
             words[217] = 1;
         }
+
         let mut sector = [0; 512];
         for (bytes, word) in sector.as_chunks_mut::<2>().0.iter_mut().zip(words) {
             *bytes = word.to_le_bytes();
         }
-        seal(&mut sector);
+        update_checksum(&mut sector);
         sector
     }
 }
@@ -136,11 +143,11 @@ impl Identity<'_> {
 /// Writes the disk's identity into the sector. An initiator finds it only if the model name begins with `fivenines`.
 pub fn put_disk_id(sector: &mut Sector, id: DiskId) {
     sector[DISK].copy_from_slice(&id.number().to_le_bytes());
-    seal(sector);
+    update_checksum(sector);
 }
 
 /// Updates the sector's checksum.
-fn seal(sector: &mut Sector) {
+fn update_checksum(sector: &mut Sector) {
     sector[510] = SIGNATURE;
     sector[511] = sum(&sector[..511]).wrapping_neg();
 }
@@ -183,26 +190,26 @@ impl Identified {
             |from: usize, words: usize| (0..words).rev().fold(0, |value, at| value << 16 | u64::from(word(from + at)));
         let lba48 = (word(83) | word(86)) & LBA48 != 0;
         let physical = word(106);
-        let named = word(87) & (1 << 15 | VALID | NAMED) == VALID | NAMED;
+        let has_name = word(87) & (1 << 15 | VALID | NAMED) == VALID | NAMED;
         let trim = match (word(169) & 1 != 0, word(69) & (DETERMINISTIC | ZEROED) == DETERMINISTIC | ZEROED) {
             (false, _) => Trim::None,
             (true, false) => Trim::Undetermined,
             (true, true) => Trim::Zeroes,
         };
-        let known = physical & (1 << 15 | VALID | 1 << 13) == VALID | 1 << 13;
+        let has_physical_size = physical & (1 << 15 | VALID | 1 << 13) == VALID | 1 << 13;
         let model = text(&sector[2 * MODEL..94]);
         let disk = sector[DISK].iter().rev().fold(0, |number, byte| number << 8 | u128::from(*byte));
         Self {
             serial: text(&sector[2 * SERIAL..40]),
             firmware: text(&sector[2 * FIRMWARE..2 * MODEL]),
-            disk: DiskId::from_number(disk).filter(|_| model.starts_with(VENDOR)),
+            disk: if model.starts_with(VENDOR) { DiskId::from_number(disk) } else { None },
             model,
             sectors: if lba48 { number(100, 4) } else { number(60, 2) },
             lba48,
             write_cache: word(85) & WRITE_CACHE != 0,
             smart: word(82) & word(85) & SMART != 0,
-            physical_exponent: if known { (physical & 0x0f).to_le_bytes()[0] } else { 0 },
-            world_wide_name: named.then(|| (108..112).fold(0, |name, at| name << 16 | u64::from(word(at)))),
+            physical_exponent: if has_physical_size { (physical & 0x0f).to_le_bytes()[0] } else { 0 },
+            world_wide_name: has_name.then(|| (108..112).fold(0, |name, at| name << 16 | u64::from(word(at)))),
             trim,
             checksum_valid: (sector[510] == SIGNATURE).then(|| sum(sector) == 0),
         }

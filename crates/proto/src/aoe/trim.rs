@@ -34,9 +34,9 @@ impl<'a> Ranges<'a> {
     /// The ranges, in their order in the frame. Entries with a length of zero are padding and skipped.
     pub fn iter(self) -> impl Iterator<Item = Range> + Clone + 'a {
         let ranges = self.0.iter().map(|entry| {
-            let both = u64::from_le_bytes(*entry);
+            let packed = u64::from_le_bytes(*entry);
             let [.., low, high] = *entry;
-            Range { first: both & 0xffff_ffff_ffff, sectors: u16::from_le_bytes([low, high]) }
+            Range { first: packed & 0xffff_ffff_ffff, sectors: u16::from_le_bytes([low, high]) }
         });
         ranges.filter(|range| range.sectors > 0)
     }
@@ -50,9 +50,9 @@ impl<'a> Ranges<'a> {
             return false;
         }
         for (at, entry) in entries.iter_mut().enumerate() {
-            let both =
+            let packed =
                 ranges.get(at).map_or(0, |range| range.first & 0xffff_ffff_ffff | u64::from(range.sectors) << 48);
-            *entry = both.to_le_bytes();
+            *entry = packed.to_le_bytes();
         }
         true
     }

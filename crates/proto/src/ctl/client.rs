@@ -15,9 +15,9 @@ mod steer;
 pub use locks::{Granted, Whose};
 
 /// The maximum number of attempts of [`Client::snapshot`] to get consistent answers.
-const LOOKS: u32 = 5;
+const MAX_SNAPSHOT_ATTEMPTS: u32 = 5;
 /// The timeout for calls that wait for no other client. `cluster-join` answers or refuses them within milliseconds.
-const ANSWER: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One connection to `cluster-join`. Dropping it releases the locks taken over it, except sticky ones.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub struct Client {
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// Nothing listens on the socket.
-    #[error("{}: {}", path.display(), unreached(source))]
+    #[error("{}: {}", path.display(), connect_hint(source))]
     Connect { path: PathBuf, source: io::Error },
     /// The connection broke, and its locks are lost.
     #[error("{}: the connection to cluster-join broke", path.display())]
@@ -46,7 +46,7 @@ pub enum ClientError {
     Refused(Failure),
 }
 
-fn unreached(error: &io::Error) -> &'static str {
+fn connect_hint(error: &io::Error) -> &'static str {
     if error.kind() == io::ErrorKind::PermissionDenied { "cannot be opened" } else { "is cluster-join running?" }
 }
 
@@ -165,7 +165,8 @@ impl Client {
             if self.line.last() != Some(&b'\n') {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            let answer: Answer = serde_json::from_slice(&std::mem::take(&mut self.line))?;
+            let line = std::mem::take(&mut self.line);
+            let answer: Answer = serde_json::from_slice(&line)?;
             // The answer to an earlier call, whose caller no longer waits, may arrive first.
             if answer.id == id {
                 return Ok(answer);
@@ -176,7 +177,7 @@ impl Client {
     /// # Errors
     /// As [`Client::call`].
     pub fn status(&mut self) -> Result<Status, ClientError> {
-        match self.call(Request::Status, Some(ANSWER))? {
+        match self.call(Request::Status, Some(REPLY_TIMEOUT))? {
             Value::Status(status) => Ok(*status),
             other => Err(self.unexpected(&other)),
         }
@@ -191,14 +192,14 @@ impl Client {
     /// As [`Client::call`].
     pub fn snapshot(&mut self, prefix: &str) -> Result<(Status, Vec<KeyEntry>, Vec<LockState>), ClientError> {
         let mut former = self.status()?;
-        let mut look = 0;
+        let mut attempts = 0;
         loop {
             let (_, entries) = self.keys(prefix, true)?;
             let locks = self.locks()?;
             // Read the status last. Then, if a lock is free because its host has left, the status shows that too.
             let status = self.status()?;
-            look += 1;
-            if look == LOOKS || former.applied == status.applied {
+            attempts += 1;
+            if attempts == MAX_SNAPSHOT_ATTEMPTS || former.applied == status.applied {
                 return Ok((status, entries, locks));
             }
             former = status;

@@ -37,7 +37,9 @@ pub fn hindrance(status: &Status, entries: &[KeyEntry], home: &str, exports: &BT
         let mut names = status.members.iter().map(|member| &member.name).filter(|name| !name.is_empty());
         return names.find_map(|name| hindrance(status, entries, name, exports));
     }
-    status.members.iter().find(|member| member.name == home && member.state == MemberState::Member)?;
+    if !status.members.iter().any(|member| member.name == home && member.state == MemberState::Member) {
+        return None;
+    }
     let Denials { hosts, only, .. } = value_of(entries, &keys::denials(home))?;
     let have_answered = only.is_none_or(|only| exports.is_subset(&only));
     // Do not wait for a held node to be denied. Only hosts that hear the node see it as held, and `home` may not.

@@ -101,7 +101,7 @@ impl Enrolment {
         self.memory.saturating_add(self.memory / 128).saturating_add(self.vcpus).saturating_add(1)
     }
 
-    /// The bridges of the domain's network cards.
+    /// The bridges of the domain's NICs.
     pub fn bridges(&self) -> impl Iterator<Item = &str> {
         self.needs.iter().filter(|need| need.kind == "bridge").map(|need| need.name.as_str())
     }

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
 /// [`Group::moved`] has at most this many volumes, and this many letters of each id.
-const MOVED: usize = 128;
-const LETTERS: usize = 8;
+const MAX_MOVED: usize = 128;
+const ID_LETTERS: usize = 8;
 
 /// A metadata area counts as nearly full at this percentage. At the next one no new guest is enrolled, because the
 /// snapshots of backups and the rebuilds of lost copies need room there too.
@@ -98,7 +98,8 @@ pub struct Space {
 
 impl Space {
     pub fn add(&mut self, other: Self) {
-        (self.size, self.free) = (self.size.saturating_add(other.size), self.free.saturating_add(other.free));
+        self.size = self.size.saturating_add(other.size);
+        self.free = self.free.saturating_add(other.free);
     }
 }
 
@@ -152,17 +153,19 @@ impl Group {
     /// Notes that the metadata `begun` moves the volumes with these ids. It is made from the metadata `base`, so it
     /// also moves back the volumes that have moved after that.
     pub fn note_moved<'a>(&mut self, base: u32, volumes: impl Iterator<Item = &'a str>) {
-        self.moved.values_mut().filter(|seqno| **seqno > base).for_each(|seqno| *seqno = self.begun);
-        self.moved.extend(volumes.map(|id| (id.chars().take(LETTERS).collect(), self.begun)));
+        for seqno in self.moved.values_mut().filter(|seqno| **seqno > base) {
+            *seqno = self.begun;
+        }
+        self.moved.extend(volumes.map(|id| (id.chars().take(ID_LETTERS).collect(), self.begun)));
         let mut newest = Vec::from_iter(std::mem::take(&mut self.moved));
         newest.sort_by_key(|(_, seqno)| std::cmp::Reverse(*seqno));
-        self.moved = newest.into_iter().take(MOVED).collect();
+        self.moved = newest.into_iter().take(MAX_MOVED).collect();
     }
 
     /// Whether the volume with this id is known to have moved after the metadata `seqno`.
     #[must_use]
     pub fn has_moved(&self, volume: &str, seqno: u32) -> bool {
-        volume.get(..LETTERS).and_then(|id| self.moved.get(id)).is_some_and(|moved| *moved > seqno)
+        volume.get(..ID_LETTERS).and_then(|id| self.moved.get(id)).is_some_and(|moved| *moved > seqno)
     }
 }
 
@@ -196,7 +199,7 @@ mod tests {
             group.begun = seqno;
             group.note_moved(seqno - 1, [id(seqno).as_str()].into_iter());
         }
-        assert_eq!(group.moved.len(), MOVED);
+        assert_eq!(group.moved.len(), MAX_MOVED);
         assert!(group.has_moved(&id(200), 199) && !group.has_moved(&id(199), 199));
         group.begun = 201;
         group.note_moved(199, std::iter::empty());

@@ -12,9 +12,9 @@ use crate::ctl::{Client, ClientError, ErrorKind, KeyEntry};
 const PAGES: usize = 48;
 const PAGE: usize = 4 << 10;
 /// The longest text of an event, in characters.
-const LONGEST: usize = 200;
+const MAX_TEXT: usize = 200;
 /// In each round one of the competing writers succeeds.
-const TRIES: usize = 100;
+const MAX_TRIES: usize = 100;
 /// Stands in the place of a user for what nobody has typed.
 pub const KEEPER: &str = "xen-keeper";
 
@@ -68,7 +68,7 @@ impl Event {
     pub fn append(self, client: &mut Client) -> Result<(), ClientError> {
         let mut stored = Line::from(self);
         for text in [&mut stored.what, &mut stored.user, &mut stored.host] {
-            *text = text.chars().take(LONGEST).collect();
+            *text = text.chars().take(MAX_TEXT).collect();
         }
         let line = serde_json::to_string(&stored).unwrap_or_default();
         let mut tries = 0;
@@ -81,7 +81,7 @@ impl Event {
             tries += 1;
             match dropped.and_then(|()| client.replace(&key, Some(value), revision)) {
                 Err(ClientError::Refused(why))
-                    if matches!(why.kind, ErrorKind::Changed | ErrorKind::Unknown) && tries < TRIES => {}
+                    if matches!(why.kind, ErrorKind::Changed | ErrorKind::Unknown) && tries < MAX_TRIES => {}
                 written => return written.map(drop),
             }
         }

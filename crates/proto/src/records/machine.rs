@@ -8,7 +8,7 @@ use serde_json::Map;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Machine {
-    /// The Ethernet addresses of the cards that the machine has had, without colons.
+    /// The Ethernet addresses of the NICs that the machine has had, without colons.
     pub cards: BTreeSet<String>,
     /// The fingerprints of the fence methods that the node had when it came to this machine from another one.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -19,23 +19,23 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Whether a host with these cards may be another machine. One card that stays proves nothing, because it may have
-    /// moved with the disk. A card that is only added, or only dead or given to a guest, makes no other machine.
+    /// Whether a host with these NICs may be another machine. One NIC that stays proves nothing, because it may have
+    /// moved with the disk. A NIC that is only added, or only dead or given to a guest, makes no other machine.
     #[must_use]
-    pub fn differs_from(&self, cards: &BTreeSet<String>) -> bool {
-        let (former, present) = (lasting(&self.cards), lasting(cards));
+    pub fn differs_from(&self, nics: &BTreeSet<String>) -> bool {
+        let (former, present) = (lasting(&self.cards), lasting(nics));
         !former.is_subset(&present) && !present.is_subset(&former)
     }
 }
 
-/// The addresses by which a machine is known. One that no maker has given out, such as a bridge's, changes with the
+/// The addresses by which a machine is known. One that no vendor has assigned, such as a bridge's, changes with the
 /// installation or with each boot, and counts only if there is no other.
 #[must_use]
 pub fn lasting(addresses: &BTreeSet<String>) -> BTreeSet<String> {
     let first_byte = |address: &str| u8::from_str_radix(address.get(..2)?, 16).ok();
-    let is_makers = |address: &&String| first_byte(address).is_some_and(|byte| byte & 2 == 0);
-    let makers: BTreeSet<String> = addresses.iter().filter(is_makers).cloned().collect();
-    if makers.is_empty() { addresses.clone() } else { makers }
+    let is_from_vendor = |address: &&String| first_byte(address).is_some_and(|byte| byte & 2 == 0);
+    let from_vendor: BTreeSet<String> = addresses.iter().filter(is_from_vendor).cloned().collect();
+    if from_vendor.is_empty() { addresses.clone() } else { from_vendor }
 }
 
 #[cfg(test)]

@@ -87,11 +87,13 @@ impl Leg {
     /// Marks the leg as in sync or stale. The time and the reason are updated only if the state changes.
     pub fn mark(&mut self, current: bool, now: u64, why: &str) {
         self.copy.mark(State::in_sync_if(current), now, why);
-        self.rebuild &= !current;
-        self.rests &= !current;
-        self.rest.take_if(|_| current);
-        self.given_up.take_if(|_| current);
-        self.copy.lost_cache &= !current;
+        if current {
+            self.rebuild = false;
+            self.rests = false;
+            self.rest = None;
+            self.given_up = None;
+            self.copy.lost_cache = false;
+        }
     }
 }
 
@@ -212,7 +214,10 @@ impl Stored {
     /// The cluster has no majority, or a later version has written a record that this one cannot read.
     pub fn get(client: &mut Client, id: &str) -> Result<Self, String> {
         let (_, entry) = client.get(&format!("{MIRRORS}{id}"), false).map_err(|error| error.to_string())?;
-        entry.and_then(|entry| Self::read(&entry)).unwrap_or_else(|| Ok(Self { id: id.into(), ..Self::default() }))
+        match entry.as_ref().and_then(Self::read) {
+            Some(read) => read,
+            None => Ok(Self { id: id.into(), ..Self::default() }),
+        }
     }
 
     /// Parses a key. Returns `None` if the key is not the record of a mirrored volume, and an error if a later version

@@ -73,8 +73,10 @@ pub struct Keyed<T> {
 /// cluster-join does not answer.
 pub fn snapshot(client: &mut Client) -> Result<(Status, Vec<KeyEntry>, Vec<LockState>), ClientError> {
     let (status, mut entries, locks) = client.snapshot(keys::XEN)?;
-    entries.extend(client.keys(keys::GROUPS, true)?.1);
-    entries.extend(client.keys(keys::DAEMONS, true)?.1);
+    for prefix in [keys::GROUPS, keys::DAEMONS] {
+        let (_, more) = client.keys(prefix, true)?;
+        entries.extend(more);
+    }
     Ok((status, entries, locks))
 }
 

@@ -67,7 +67,7 @@ pub enum Hang {
     Unseen,
     /// The keeper's start of the domain, or the release before it, does not end.
     Starting,
-    /// A network card of the guest leads nowhere.
+    /// A NIC of the guest leads nowhere.
     Offline,
     /// The guest reboots again and again.
     Loops,
@@ -86,7 +86,7 @@ pub enum Hang {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Boot {
-    /// A boot has written to a disk. So a boot without any write or frame is stuck, and not calm.
+    /// A boot has written to a disk. So a boot without any write or frame is stuck, and not just idle.
     Writes,
     /// As `Writes`, and the last boot was stuck. A migration or a restart of the keeper does not end that.
     Stuck,
@@ -133,7 +133,7 @@ pub struct Place {
     pub boot: String,
 }
 
-/// [`CableMove::bridge`] if the host reached fewer disks than the others. Older versions print it as a bridge's name.
+/// [`CableMove::bridge`] if the host reached fewer disks than the others. It reads well in the place of a bridge's name.
 pub const STORAGE: &str = "the storage network";
 
 /// A migration that a keeper has ordered because the network cable of a bridge was unplugged, or see [`STORAGE`].
@@ -199,7 +199,7 @@ impl Ledger {
         self.outages.last().map_or(self.from, Outage::end)
     }
 
-    /// Version 0.6.0 ends the outage of such a guest, and leaves `boot` as it is.
+    /// `boot` counts only during an outage, because a keeper of 0.6.0 ends the outage and leaves `boot` as it is.
     #[must_use]
     pub fn is_stuck_in_boot(&self) -> bool {
         self.boot == Some(Boot::Stuck) && self.open.is_some()
@@ -213,7 +213,9 @@ impl Ledger {
         for stall in stalls {
             if stall.until.is_none_or(|until| until > self.last_end()) {
                 let from = self.open.map_or(stall.from, |open| open.from);
-                while self.outages.pop_if(|last| last.why == stall.why && last.from > from).is_some() {}
+                while self.outages.last().is_some_and(|last| last.why == stall.why && last.from > from) {
+                    self.outages.pop();
+                }
                 self = self.down(from, stall.why);
                 let Some(until) = stall.until else { break };
                 self = self.up(until);
@@ -241,7 +243,10 @@ impl Ledger {
         stalls.sort_by_key(|stall| stall.from);
         let open = self.open.take();
         let ledger = self.stalled(&stalls);
-        open.map_or_else(|| ledger.clone(), |open| ledger.down(open.from, open.why))
+        match open {
+            Some(open) => ledger.down(open.from, open.why),
+            None => ledger,
+        }
     }
 
     /// Returns the ledger with an open outage that began at the time `from`.
@@ -262,13 +267,16 @@ impl Ledger {
         ledger.listing(LISTED)
     }
 
-    /// Returns the ledger with all but the last `count` outages in the sums. So for the times on one copy.
+    /// Returns the ledger with all but the last `count` outages in the sums. The same is done to `one_copy`.
     #[must_use]
     pub fn listing(mut self, count: usize) -> Self {
         for oldest in self.outages.drain(..self.outages.len().saturating_sub(count)) {
             let end = oldest.end();
             match self.earlier.iter_mut().find(|sum| sum.why == oldest.why) {
-                Some(sum) => (sum.from, sum.seconds) = (end, sum.seconds.saturating_add(oldest.seconds)),
+                Some(sum) => {
+                    sum.from = end;
+                    sum.seconds = sum.seconds.saturating_add(oldest.seconds);
+                }
                 None => self.earlier.push(Outage { from: end, ..oldest }),
             }
         }
@@ -316,15 +324,17 @@ impl Ledger {
     #[must_use]
     pub fn share(&self, since: u64, now: u64) -> Share {
         let summed = self.earlier.iter().map(|sum| sum.from).max().unwrap_or(0);
-        let all = since <= self.from && summed <= now;
-        let from = if all { self.from } else { since.max(self.from).max(summed) };
+        let includes_sums = since <= self.from && summed <= now;
+        let from = if includes_sums { self.from } else { since.max(self.from).max(summed) };
         let mut away = BTreeMap::new();
         let mut add = |why: Why, seconds: u64| {
             let sum: &mut u64 = away.entry(why).or_default();
             *sum = sum.saturating_add(seconds);
         };
-        for sum in self.earlier.iter().filter(|_| all) {
-            add(sum.why, sum.seconds);
+        if includes_sums {
+            for sum in &self.earlier {
+                add(sum.why, sum.seconds);
+            }
         }
         let open = self.open.map(|open| (open.from, now, open.why));
         let ended = self.outages.iter().map(|outage| (outage.from, outage.end(), outage.why));

@@ -88,7 +88,11 @@ impl Disks {
         let mut next = Self { failed: &self.own | &self.failed, ..Self::default() };
         for (id, is_own) in read {
             next.failed.remove(&id);
-            if is_own { &mut next.own } else { &mut next.remote }.insert(id);
+            if is_own {
+                next.own.insert(id);
+            } else {
+                next.remote.insert(id);
+            }
         }
         next
     }
@@ -102,10 +106,15 @@ impl Disks {
         }
     }
 
-    /// Gives this view, which follows `former`, its time.
+    /// Sets `since` in this view, which follows `former`.
     pub fn date(&mut self, former: &Self, now: u64) {
-        let since = former.since.filter(|_| former.failed == self.failed).unwrap_or(now);
-        self.since = Some(since).filter(|_| !self.failed.is_empty());
+        self.since = if self.failed.is_empty() {
+            None
+        } else if self.failed == former.failed {
+            former.since.or(Some(now))
+        } else {
+            Some(now)
+        };
     }
 
     fn read(&self) -> impl Iterator<Item = &String> {
@@ -154,7 +163,7 @@ impl Views {
         let of_members = || reports.iter().filter(|(node, _)| members.contains(*node));
         let works: BTreeSet<_> = of_members().flat_map(|(_, disks)| &disks.own).collect();
         let has_host: BTreeSet<_> = reports.values().flat_map(|disks| disks.own.iter().chain(&disks.failed)).collect();
-        // The word of a disk's own host goes before that of the others, whose reports may be old. A disk without the
+        // The report of a disk's own host overrules those of the others, whose reports may be old. A disk without the
         // newest metadata does not count either: nobody can lose the group by it.
         let counts = |id: &&String| (works.contains(id) || !has_host.contains(id)) && !behind.contains(id);
         let counted = of_members().map(|(node, disks)| (node.clone(), disks.read().filter(counts).cloned().collect()));
@@ -191,19 +200,20 @@ impl Views {
 
     #[must_use]
     pub fn side(&self, node: &str) -> Side {
-        match () {
-            () if self.is_healthy(node) => Side::Healthy,
-            () if self.healthy().next().is_some() => Side::Odd,
-            () => Side::Tie,
+        if self.is_healthy(node) {
+            Side::Healthy
+        } else if self.healthy().next().is_some() {
+            Side::Odd
+        } else {
+            Side::Tie
         }
     }
 
     /// Whether `node` is known to miss a disk that works in the member `home`.
     #[must_use]
     pub fn misses_disk_of(&self, node: &str, home: &str) -> bool {
-        let theirs = self.reports.get(home).filter(|_| self.members.contains(home));
-        let misses = |own: &Disks, id: &String| !own.own.contains(id) && !own.remote.contains(id);
-        self.reports.get(node).zip(theirs).is_some_and(|(own, theirs)| theirs.own.iter().any(|id| misses(own, id)))
+        let (Some(own), Some(theirs)) = (self.reports.get(node), self.reports.get(home)) else { return false };
+        self.members.contains(home) && theirs.own.iter().any(|id| !own.own.contains(id) && !own.remote.contains(id))
     }
 
     /// The members that cannot read a disk of their own, each with its view.
@@ -218,7 +228,7 @@ impl Views {
     pub fn failed_since(&self, node: &str, volume: &str) -> Option<u64> {
         let short = volume[group_of(volume).len()..].get(..SHORT_ID).unwrap_or_default();
         let (_, disks) = self.failing().find(|(own, _)| *own == node)?;
-        disks.since.filter(|_| disks.own.is_empty() || disks.lost.contains(short))
+        if disks.own.is_empty() || disks.lost.contains(short) { disks.since } else { None }
     }
 
     /// The id of a physical volume of `node` on the disk with this serial number.
@@ -263,7 +273,10 @@ impl Views {
     #[must_use]
     pub fn host_of(&self, disk: &str) -> Option<&str> {
         let mut hosts = self.reports.iter().filter(|(_, of)| of.own.contains(disk) || of.failed.contains(disk));
-        hosts.next().filter(|_| hosts.next().is_none()).map(|(node, _)| node.as_str())
+        match (hosts.next(), hosts.next()) {
+            (Some((node, _)), None) => Some(node),
+            _ => None,
+        }
     }
 }
 

@@ -59,9 +59,10 @@ impl FromStr for Volume {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let named = text.split_once('/').filter(|(vg, lv)| is_lvm_name(vg) && is_lvm_name(lv));
-        let (vg, lv) = named.ok_or_else(|| format!("`{text}' is not VG/LV"))?;
-        Ok(Self { vg: vg.into(), lv: lv.into() })
+        match text.split_once('/') {
+            Some((vg, lv)) if is_lvm_name(vg) && is_lvm_name(lv) => Ok(Self { vg: vg.into(), lv: lv.into() }),
+            _ => Err(format!("`{text}' is not VG/LV")),
+        }
     }
 }
 

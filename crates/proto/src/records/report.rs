@@ -22,7 +22,7 @@ pub struct Report {
     /// The MiB by which domains ran smaller than they are enrolled. `room` includes them, but their ends do not free them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub short: BTreeMap<String, u64>,
-    /// The MAC addresses of this host's network cards. Other hosts use them to find out which host serves an AoE disk.
+    /// The MAC addresses of this host's NICs. Other hosts use them to find out which host serves an AoE disk.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub macs: BTreeSet<String>,
     /// Domains that this host could not start.
@@ -51,7 +51,7 @@ pub struct Report {
     /// Bridges that enrolled domains need, and whose network cables are all unplugged on this host.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unplugged: BTreeSet<String>,
-    /// What this host's processor offers to guests.
+    /// What this host's CPU offers to guests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu: Option<HostCpu>,
     /// The domains on this host that use CPU features which some other host lacks.
@@ -103,7 +103,7 @@ impl Report {
     /// This report as a keeper writes it at `time`.
     #[must_use]
     pub fn at(self, time: u64) -> Self {
-        let found = (!self.missing.is_empty() || !self.defects.is_empty()).then_some(time);
+        let found = if self.missing.is_empty() && self.defects.is_empty() { None } else { Some(time) };
         Self { time: Some(time), found, ..self }
     }
 
@@ -141,7 +141,7 @@ pub enum Part {
     Other,
 }
 
-/// Running domains that have booted with the same processor.
+/// Running domains that have booted with the same CPU.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tied {
     pub cpu: GuestCpu,
@@ -177,7 +177,7 @@ pub struct Refusal {
 /// Maps the words by which the transports know a host to its name: Ethernet addresses for AoE, and the name itself.
 #[must_use]
 pub fn hosts_by_owner(status: &Status, entries: &[KeyEntry]) -> BTreeMap<String, String> {
-    // A network card may have moved from a dead host to a member. Members come last, so that their reports win.
+    // A NIC may have moved from a dead host to a member. Members come last, so that their reports win.
     let mut members: Vec<_> = status.members.iter().collect();
     members.sort_by_key(|member| (matches!(member.state, MemberState::Member | MemberState::Lost), &member.name));
     let mut hosts = BTreeMap::new();

@@ -16,7 +16,7 @@ pub const MAPS_YIELD: usize = 75;
 pub const DANGER: usize = 90;
 const SLACK: usize = 2;
 
-/// What can be done without.
+/// What the cluster can do without.
 #[derive(Debug, Clone, Copy)]
 enum Spare {
     /// The pages of events, except this many.
@@ -27,8 +27,9 @@ enum Spare {
     Maps,
 }
 
-const LEAST: [Spare; 3] = [Spare::Outages(2), Spare::Events(1), Spare::Maps];
-const IN_ORDER: [Spare; 5] = [Spare::Events(8), Spare::Outages(10), LEAST[0], LEAST[1], LEAST[2]];
+const DEEPEST_CUTS: [Spare; 3] = [Spare::Outages(2), Spare::Events(1), Spare::Maps];
+const CUTS_IN_ORDER: [Spare; 5] =
+    [Spare::Events(8), Spare::Outages(10), DEEPEST_CUTS[0], DEEPEST_CUTS[1], DEEPEST_CUTS[2]];
 
 /// A shorter value for a key, or none.
 struct Cut {
@@ -37,7 +38,7 @@ struct Cut {
 }
 
 impl Cut {
-    fn saves(&self) -> usize {
+    fn saved_bytes(&self) -> usize {
         let KeyEntry { key, value, .. } = &self.entry;
         self.value.as_ref().map_or(key.len() + value.len(), |shorter| value.len().saturating_sub(shorter.len()))
     }
@@ -49,20 +50,25 @@ impl Spare {
         let removal = |entry| Cut { entry, value: None };
         let mut cuts: Vec<_> = match self {
             Self::Events(kept) => {
-                let mut pages = client.keys(HISTORY, true)?.1;
+                let (_, mut pages) = client.keys(HISTORY, true)?;
                 pages.truncate(pages.len().saturating_sub(kept));
                 return Ok(pages.into_iter().map(removal).collect());
             }
             Self::Outages(kept) => {
                 let shorten = |entry: KeyEntry| {
                     let ledger = serde_json::from_str::<Ledger>(&entry.value).ok()?.listing(kept);
-                    Some(Cut { value: Some(serde_json::to_string(&ledger).ok()?), entry }).filter(|cut| cut.saves() > 0)
+                    Some(Cut { value: Some(serde_json::to_string(&ledger).ok()?), entry })
+                        .filter(|cut| cut.saved_bytes() > 0)
                 };
-                client.keys(OUTAGES, true)?.1.into_iter().filter_map(shorten).collect()
+                let (_, ledgers) = client.keys(OUTAGES, true)?;
+                ledgers.into_iter().filter_map(shorten).collect()
             }
-            Self::Maps => client.keys(CHANGES, true)?.1.into_iter().map(removal).collect(),
+            Self::Maps => {
+                let (_, maps) = client.keys(CHANGES, true)?;
+                maps.into_iter().map(removal).collect()
+            }
         };
-        cuts.sort_by_key(|cut| std::cmp::Reverse(cut.saves()));
+        cuts.sort_by_key(|cut| std::cmp::Reverse(cut.saved_bytes()));
         Ok(cuts)
     }
 }
@@ -77,8 +83,9 @@ fn percent(bytes: usize) -> usize {
 /// cluster-join does not answer.
 pub fn needed(client: &mut Client, fill: Option<Fill>) -> Result<Option<usize>, ClientError> {
     let Some(mut fill) = fill.filter(|fill| fill.percent() >= WARNING) else { return Ok(None) };
-    for spare in LEAST {
-        fill.bytes = fill.bytes.saturating_sub(spare.cuts(client)?.iter().map(Cut::saves).sum());
+    for spare in DEEPEST_CUTS {
+        let cuts = spare.cuts(client)?;
+        fill.bytes = fill.bytes.saturating_sub(cuts.iter().map(Cut::saved_bytes).sum());
     }
     Ok(Some(fill.percent()).filter(|needed| *needed >= WARNING))
 }
@@ -94,18 +101,26 @@ pub fn takes_map(fill: Option<Fill>, bytes: usize) -> bool {
 /// # Errors
 /// The cluster has no majority, or another host has changed a key meanwhile: most likely it makes room too.
 pub fn make(client: &mut Client, mut bytes: usize) -> Result<(usize, usize), ClientError> {
-    let (before, mut history, mut maps) = (percent(bytes), 0, 0);
-    for spare in IN_ORDER {
+    let percent_before = percent(bytes);
+    let mut history = 0;
+    let mut maps = 0;
+    for spare in CUTS_IN_ORDER {
         let is_map = matches!(spare, Spare::Maps);
-        let (level, now) = if is_map { (MAPS_YIELD, percent(bytes)) } else { (HISTORY_YIELDS, before) };
-        if now < level || percent(bytes) < level - SLACK {
+        let level = if is_map { MAPS_YIELD } else { HISTORY_YIELDS };
+        // Maps go only if the keys are still too full without the history.
+        let is_too_full = if is_map { percent(bytes) >= level } else { percent_before >= level };
+        if !is_too_full || percent(bytes) < level - SLACK {
             continue;
         }
         for cut in spare.cuts(client)? {
-            let saved = cut.saves();
+            let saved = cut.saved_bytes();
             client.replace(&cut.entry.key, cut.value, cut.entry.revision)?;
             bytes = bytes.saturating_sub(saved);
-            (history, maps) = if is_map { (history, maps + 1) } else { (history + saved, maps) };
+            if is_map {
+                maps += 1;
+            } else {
+                history += saved;
+            }
             if percent(bytes) < level - SLACK {
                 break;
             }

@@ -8,7 +8,7 @@ pub const SCRUB_LOCK: &str = "S_";
 /// A domain is due for a scrub this many seconds after its last one.
 pub const SCRUB_EVERY: u64 = 30 * 86_400;
 /// The key space is small, so a record has at most this many volumes, and this many places of each.
-const RECORDED: usize = 3;
+const MAX_RECORDED: usize = 3;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scrub {
@@ -52,10 +52,11 @@ impl Located {
     #[must_use]
     pub fn new(time: u64, volumes: &[Differences]) -> Option<Self> {
         let shorten = |found: &Differences| {
-            let places = found.places.iter().take(RECORDED).cloned().collect();
+            let places = found.places.iter().take(MAX_RECORDED).cloned().collect();
             Differences { places, ..found.clone() }
         };
-        let volumes = Vec::from_iter(volumes.iter().filter(|found| found.different > 0).take(RECORDED).map(shorten));
+        let volumes =
+            Vec::from_iter(volumes.iter().filter(|found| found.different > 0).take(MAX_RECORDED).map(shorten));
         (!volumes.is_empty()).then_some(Self { time, volumes })
     }
 }

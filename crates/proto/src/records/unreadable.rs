@@ -74,7 +74,7 @@ impl Unreadable {
             if next.pages == former.pages {
                 return Ok(());
             }
-            let value = serde_json::to_string(&next).ok().filter(|_| !next.pages.is_empty());
+            let value = if next.pages.is_empty() { None } else { serde_json::to_string(&next).ok() };
             match client.replace(&format!("{UNREADABLE}{id}"), value, revision) {
                 Err(error) if error.refusal().is_some_and(|failure| failure.kind == ErrorKind::Changed) => {}
                 written => return written.map(drop),

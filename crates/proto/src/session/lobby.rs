@@ -25,21 +25,26 @@ pub struct Seat {
 }
 
 impl Lobby {
-    /// Takes a new connection from the address `from`. The handshake of a connection that is closed for it fails at once.
+    /// Takes a new connection from the address `from`. If that closes an older connection, its handshake fails at once.
     pub fn enter(&self, stream: &TcpStream, from: IpAddr) -> io::Result<Seat> {
-        let (stream, mut waiting) = (Arc::new(stream.try_clone()?), self.waiting());
+        let stream = Arc::new(stream.try_clone()?);
+        let mut waiting = self.waiting();
         waiting.push((from, Arc::clone(&stream)));
         if waiting.len() > SEATS {
-            let crowd = |at: &usize| waiting.iter().filter(|(address, _)| *address == waiting[*at].0).count();
-            let oldest = (0..waiting.len()).min_by_key(|at| Reverse(crowd(at))).unwrap_or(0);
-            close(&waiting.remove(oldest).1);
+            let with_same_address =
+                |at: &usize| waiting.iter().filter(|(address, _)| *address == waiting[*at].0).count();
+            let oldest = (0..waiting.len()).min_by_key(|at| Reverse(with_same_address(at))).unwrap_or(0);
+            let (_, evicted) = waiting.remove(oldest);
+            close(&evicted);
         }
         Ok(Seat { lobby: self.clone(), stream })
     }
 
     /// Closes all waiting connections, so that they cannot keep the daemon from ending.
     pub fn clear(&self) {
-        self.waiting().drain(..).for_each(|(_, stream)| close(&stream));
+        for (_, stream) in self.waiting().drain(..) {
+            close(&stream);
+        }
     }
 
     fn waiting(&self) -> MutexGuard<'_, Waiting> {

@@ -174,7 +174,7 @@ impl Sender {
             // The nonce cannot overflow: a session ends long before 2^64 messages.
             self.nonce += 1;
             self.wire[..2].copy_from_slice(&length_prefix(length)?);
-            self.stream.write_all(&self.wire[..length + 2]).map_err(explain)?;
+            self.stream.write_all(&self.wire[..length + 2]).map_err(explain_timeout)?;
             if is_last {
                 return Ok(());
             }
@@ -203,7 +203,8 @@ impl Receiver {
     /// reordered messages.
     pub fn receive(&mut self, limit: usize) -> io::Result<Option<Vec<u8>>> {
         let mut message = Vec::new();
-        Ok(self.receive_into(&mut message, limit)?.then_some(message))
+        let has_message = self.receive_into(&mut message, limit)?;
+        Ok(has_message.then_some(message))
     }
 
     /// Receives one message into memory that the caller already has. Returns whether there was a message.
@@ -214,7 +215,7 @@ impl Receiver {
         message.clear();
         loop {
             let Some(length) = read_length(&mut self.stream, message.is_empty())? else { return Ok(false) };
-            self.stream.read_exact(&mut self.wire[..length]).map_err(explain)?;
+            self.stream.read_exact(&mut self.wire[..length]).map_err(explain_timeout)?;
             let plain = self.state.read_message(self.nonce, &self.wire[..length], &mut self.plain);
             let plain = plain.map_err(|_| Refusal::Record)?;
             self.nonce += 1;
@@ -250,7 +251,8 @@ fn handshake(key: &Key, purpose: &str, initiator: bool) -> io::Result<HandshakeS
         .psk(0, key.bytes())
         .and_then(|builder| builder.prologue(purpose.as_bytes()))
         .map_err(noise_error)?;
-    if initiator { builder.build_initiator() } else { builder.build_responder() }.map_err(noise_error)
+    let state = if initiator { builder.build_initiator() } else { builder.build_responder() };
+    state.map_err(noise_error)
 }
 
 fn write_hello(stream: &mut impl Write, noise: &mut HandshakeState, hello: &[u8]) -> io::Result<()> {
@@ -260,7 +262,7 @@ fn write_hello(stream: &mut impl Write, noise: &mut HandshakeState, hello: &[u8]
     let mut wire = vec![0; MAX_HELLO + 128];
     let length = noise.write_message(hello, &mut wire[2..]).map_err(noise_error)?;
     wire[..2].copy_from_slice(&length_prefix(length)?);
-    stream.write_all(&wire[..length + 2]).map_err(explain)
+    stream.write_all(&wire[..length + 2]).map_err(explain_timeout)
 }
 
 fn read_wire(stream: &mut impl Read) -> io::Result<Vec<u8>> {
@@ -269,7 +271,7 @@ fn read_wire(stream: &mut impl Read) -> io::Result<Vec<u8>> {
         return Err(Refusal::Malformed.into());
     }
     let mut wire = vec![0; length];
-    stream.read_exact(&mut wire).map_err(explain)?;
+    stream.read_exact(&mut wire).map_err(explain_timeout)?;
     Ok(wire)
 }
 
@@ -297,18 +299,18 @@ fn read_length(stream: &mut impl Read, may_end: bool) -> io::Result<Option<usize
     let read = loop {
         match stream.read(&mut prefix) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            read => break read.map_err(explain)?,
+            read => break read.map_err(explain_timeout)?,
         }
     };
     if read == 0 {
         return if may_end { Ok(None) } else { Err(io::ErrorKind::UnexpectedEof.into()) };
     }
-    stream.read_exact(&mut prefix[read..]).map_err(explain)?;
+    stream.read_exact(&mut prefix[read..]).map_err(explain_timeout)?;
     Ok(Some(usize::from(u16::from_be_bytes(prefix))))
 }
 
 /// A socket reports the end of its time limit as "Resource temporarily unavailable". The error keeps its kind.
-fn explain(error: io::Error) -> io::Error {
+fn explain_timeout(error: io::Error) -> io::Error {
     if error.kind() == io::ErrorKind::WouldBlock { io::Error::new(error.kind(), "the peer is silent") } else { error }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{ANSWER, Client, ClientError};
+use super::{Client, ClientError, REPLY_TIMEOUT};
 use crate::ctl::{AuditRecord, KeyEntry, KeyEvent, KeyOwner, Request, Value};
 
 impl Client {
@@ -42,7 +42,7 @@ impl Client {
             Some(value) => Request::Put { key, value, if_revision, owner: KeyOwner::Cluster },
             None => Request::Delete { key, if_revision },
         };
-        self.revision(request, Some(ANSWER))
+        self.revision(request, Some(REPLY_TIMEOUT))
     }
 
     fn revision(&mut self, request: Request, deadline: Option<Duration>) -> Result<u64, ClientError> {
@@ -58,7 +58,7 @@ impl Client {
     /// # Errors
     /// As [`Client::call`].
     pub fn get(&mut self, key: &str, stale: bool) -> Result<(u64, Option<KeyEntry>), ClientError> {
-        match self.call(Request::Get { key: key.into(), stale }, Some(ANSWER))? {
+        match self.call(Request::Get { key: key.into(), stale }, Some(REPLY_TIMEOUT))? {
             Value::Key { revision, entry } => Ok((revision, entry)),
             other => Err(self.unexpected(&other)),
         }
@@ -70,7 +70,7 @@ impl Client {
     /// # Errors
     /// As [`Client::call`].
     pub fn keys(&mut self, prefix: &str, stale: bool) -> Result<(u64, Vec<KeyEntry>), ClientError> {
-        match self.call(Request::Keys { prefix: prefix.into(), stale }, Some(ANSWER))? {
+        match self.call(Request::Keys { prefix: prefix.into(), stale }, Some(REPLY_TIMEOUT))? {
             Value::Keys { revision, entries } => Ok((revision, entries)),
             other => Err(self.unexpected(&other)),
         }

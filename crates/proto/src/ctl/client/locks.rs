@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{ANSWER, Client, ClientError};
+use super::{Client, ClientError, REPLY_TIMEOUT};
 use crate::ctl::{LockState, Mode, Request, Value};
 
 /// The owner of a lock, which decides how long the lock lasts.
@@ -41,7 +41,7 @@ impl Client {
     /// # Errors
     /// As [`Client::call`].
     pub fn locks(&mut self) -> Result<Vec<LockState>, ClientError> {
-        match self.call(Request::Locks, Some(ANSWER))? {
+        match self.call(Request::Locks, Some(REPLY_TIMEOUT))? {
             Value::Locks(locks) => Ok(locks),
             other => Err(self.unexpected(&other)),
         }
@@ -51,9 +51,14 @@ impl Client {
     #[must_use]
     pub fn told_of_lock(socket: Option<&std::path::Path>, resource: &str) -> String {
         let locks = Self::connect(socket).and_then(|mut client| client.locks()).unwrap_or_default();
-        let holders = locks.into_iter().filter(|lock| lock.resource == resource).flat_map(|lock| lock.granted);
-        let told = |holder: crate::ctl::LockHolder| format!(", which {} holds ({})", holder.node, holder.note);
-        format!("the cluster's lock {resource}{}", holders.take(1).map(told).collect::<String>().replace(" ()", ""))
+        let mut holders = locks.into_iter().filter(|lock| lock.resource == resource).flat_map(|lock| lock.granted);
+        match holders.next() {
+            None => format!("the cluster's lock {resource}"),
+            Some(holder) if holder.note.is_empty() => {
+                format!("the cluster's lock {resource}, which {} holds", holder.node)
+            }
+            Some(holder) => format!("the cluster's lock {resource}, which {} holds ({})", holder.node, holder.note),
+        }
     }
 
     /// Takes a lock for this connection and returns its generation.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{ANSWER, Client, ClientError};
+use super::{Client, ClientError, REPLY_TIMEOUT};
 use crate::ctl::{ConfEntry, ConfStored, Fences, Request, Value};
 
 impl Client {
@@ -11,7 +11,7 @@ impl Client {
     /// # Errors
     /// As [`Client::call`].
     pub fn fences(&mut self) -> Result<Fences, ClientError> {
-        match self.call(Request::Fences, Some(ANSWER))? {
+        match self.call(Request::Fences, Some(REPLY_TIMEOUT))? {
             Value::Fences(fences) => Ok(fences),
             other => Err(self.unexpected(&other)),
         }
@@ -22,7 +22,7 @@ impl Client {
     /// # Errors
     /// As [`Client::call`].
     pub fn conf(&mut self, version: Option<u32>) -> Result<ConfEntry, ClientError> {
-        match self.call(Request::Conf { version }, Some(ANSWER))? {
+        match self.call(Request::Conf { version }, Some(REPLY_TIMEOUT))? {
             Value::Conf(entry) => Ok(entry),
             other => Err(self.unexpected(&other)),
         }
@@ -33,7 +33,7 @@ impl Client {
     /// # Errors
     /// As [`Client::call`].
     pub fn conf_history(&mut self) -> Result<Vec<ConfEntry>, ClientError> {
-        match self.call(Request::ConfHistory, Some(ANSWER))? {
+        match self.call(Request::ConfHistory, Some(REPLY_TIMEOUT))? {
             Value::ConfHistory(entries) => Ok(entries),
             other => Err(self.unexpected(&other)),
         }

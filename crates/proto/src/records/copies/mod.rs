@@ -109,9 +109,15 @@ impl Copy {
     /// Gives the copy this state, if it thereby becomes stale or in sync. Otherwise the first reason stays.
     pub fn mark(&mut self, state: State, now: u64, why: &str) {
         if self.is_in_sync() != state.is_in_sync() {
-            (self.state, self.since, self.why, self.overwrite) = (state, now, why.into(), false);
-            (self.attached, self.fill, self.furthest) = (None, None, None);
-            (self.lost_cache, self.was_complete) = (self.lost_cache && !state.is_in_sync(), false);
+            self.state = state;
+            self.since = now;
+            self.why = why.into();
+            self.overwrite = false;
+            self.attached = None;
+            self.fill = None;
+            self.furthest = None;
+            self.lost_cache &= !state.is_in_sync();
+            self.was_complete = false;
         }
     }
 
@@ -217,15 +223,20 @@ impl Record {
     pub fn with_spoiled(&self, id: &str, now: u64, why: &str) -> Self {
         let mut record = self.with(id, State::Stale, now, why);
         for copy in record.copies.iter_mut().filter(|copy| copy.id == id) {
-            let state = if copy.state.is_incomplete() { copy.state } else { State::Stale };
-            (copy.state, copy.overwrite, copy.why) = (state, true, why.into());
+            if !copy.state.is_incomplete() {
+                copy.state = State::Stale;
+            }
+            copy.overwrite = true;
+            copy.why = why.into();
         }
         record
     }
 
     fn with(&self, id: &str, state: State, now: u64, why: &str) -> Self {
         let mut record = self.clone();
-        record.copies.iter_mut().filter(|copy| copy.id == id).for_each(|copy| copy.mark(state, now, why));
+        for copy in record.copies.iter_mut().filter(|copy| copy.id == id) {
+            copy.mark(state, now, why);
+        }
         record
     }
 }
@@ -254,7 +265,8 @@ impl Entry {
     /// # Errors
     /// The cluster has no majority.
     pub fn all(client: &mut Client) -> Result<Vec<Self>, ClientError> {
-        Ok(client.keys(keys::COPIES, false)?.1.iter().filter_map(|entry| Self::read(entry).ok()).collect())
+        let (_, entries) = client.keys(keys::COPIES, false)?;
+        Ok(entries.iter().filter_map(|entry| Self::read(entry).ok()).collect())
     }
 
     /// An empty record for a domain that has none yet.
@@ -299,7 +311,8 @@ pub fn owner<'a>(entries: &'a [Entry], id: &str) -> Option<&'a Entry> {
 /// The cluster has no majority.
 pub fn entries(client: &mut Client) -> Result<(Vec<Entry>, Vec<String>), ClientError> {
     let (_, mut entries) = client.keys(keys::COPIES, false)?;
-    entries.extend(client.keys(keys::MIRRORS, false)?.1);
+    let (_, mirrors) = client.keys(keys::MIRRORS, false)?;
+    entries.extend(mirrors);
     Ok(with_legs(&entries))
 }
 
@@ -307,9 +320,16 @@ pub fn entries(client: &mut Client) -> Result<(Vec<Entry>, Vec<String>), ClientE
 /// must not be written back. Also returns a message for each record that cannot be read.
 #[must_use]
 pub fn with_legs(entries: &[KeyEntry]) -> (Vec<Entry>, Vec<String>) {
-    let (mut read, mut broken) = (Vec::new(), Vec::new());
-    let mirrors = entries.iter().filter_map(Stored::read);
-    let mirrors: Vec<_> = mirrors.filter_map(|stored| stored.map_err(|why| broken.push(why)).ok()).collect();
+    let mut broken = Vec::new();
+    let mut mirrors = Vec::new();
+    for stored in entries.iter().filter_map(Stored::read) {
+        match stored {
+            Ok(stored) => mirrors.push(stored),
+            Err(why) => broken.push(why),
+        }
+    }
+
+    let mut read = Vec::new();
     for entry in entries.iter().filter(|entry| entry.key.starts_with(keys::COPIES)) {
         match Entry::read(entry) {
             Ok(entry) => read.push(Entry { record: entry.record.with_legs(&mirrors), ..entry }),

@@ -7,26 +7,40 @@ use crate::records::mirrors::Mirror;
 impl Copy {
     /// Records that the copy is rebuilt on new, empty extents on the disks of the host `home`.
     pub fn rebuild_on(&mut self, home: &str, now: u64) {
-        self.state = if self.state == State::Replaced { self.state } else { State::Incomplete };
-        (self.home, self.since, self.why) = (home.into(), now, REBUILDING.into());
-        (self.attached, self.fill, self.furthest, self.taken_back) = (None, None, None, None);
+        if self.state != State::Replaced {
+            self.state = State::Incomplete;
+        }
+        self.home = home.into();
+        self.since = now;
+        self.why = REBUILDING.into();
+        self.attached = None;
+        self.fill = None;
+        self.furthest = None;
+        self.taken_back = None;
         self.was_complete = false;
         self.exports.clear();
     }
 
     fn replace(&mut self, now: u64) {
-        self.since = if self.is_in_sync() { now } else { self.since };
-        (self.state, self.attached, self.fill, self.why) = (State::Replaced, None, None, REPLACED.into());
+        if self.is_in_sync() {
+            self.since = now;
+        }
+        self.state = State::Replaced;
+        self.attached = None;
+        self.fill = None;
+        self.why = REPLACED.into();
         self.was_complete = false;
     }
 }
 
 impl Record {
     /// # Errors
-    /// No current copy of an array would be left.
+    /// No in-sync copy of an array would be left.
     pub fn after_replacing(&self, lost: &[String], now: u64) -> Result<Self, Last> {
         let mut next = self.clone();
-        next.copies.iter_mut().filter(|copy| lost.contains(&copy.id)).for_each(|copy| copy.replace(now));
+        for copy in next.copies.iter_mut().filter(|copy| lost.contains(&copy.id)) {
+            copy.replace(now);
+        }
         let has_source = |copy: &Copy| !lost.contains(&copy.id) || next.partners(copy).next().is_some();
         if next.copies.iter().all(has_source) { Ok(next) } else { Err(Last) }
     }
@@ -36,7 +50,7 @@ impl Mirror {
     /// As [`Self::after_replacing`], for legs that keep their extents. They can still give the bytes of a bad sector.
     ///
     /// # Errors
-    /// No current leg would be left.
+    /// No in-sync leg would be left.
     pub fn after_distrusting(&self, legs: &[String], now: u64) -> Result<Self, Last> {
         let mut next = self.after_replacing(legs, now)?;
         for (leg, former) in next.legs.iter_mut().zip(&self.legs) {
@@ -46,16 +60,18 @@ impl Mirror {
     }
 
     /// # Errors
-    /// No current leg would be left.
+    /// No in-sync leg would be left.
     pub fn after_replacing(&self, lost: &[String], now: u64) -> Result<Self, Last> {
-        let (mut next, mut any) = (self.clone(), false);
+        let mut next = self.clone();
+        let mut has_lost_leg = false;
         for leg in next.legs.iter_mut().filter(|leg| leg.parts().any(|id| lost.contains(id))) {
             leg.copy.replace(now);
-            (leg.rebuild, any) = (true, true);
+            leg.rebuild = true;
+            has_lost_leg = true;
         }
         // A volume of type `mirror` does a full resync only if its log is cleared.
-        next.log_is_old |= any || self.log.as_ref().is_some_and(|log| lost.contains(log));
-        if any && next.legs.iter().all(|leg| !leg.copy.is_in_sync()) { Err(Last) } else { Ok(next) }
+        next.log_is_old |= has_lost_leg || self.log.as_ref().is_some_and(|log| lost.contains(log));
+        if has_lost_leg && next.legs.iter().all(|leg| !leg.copy.is_in_sync()) { Err(Last) } else { Ok(next) }
     }
 }
 

@@ -8,7 +8,7 @@ use crate::ctl::age;
 /// The progress is noted in steps of this many percent, because each change of a record goes into the cluster's log.
 const STEP: u8 = 5;
 /// After this many seconds a smaller step is noted too, and the speed is measured from the last note.
-const SLOW: u64 = 60;
+const SLOW_STEP_SECONDS: u64 = 60;
 
 /// The progress of a guest that resyncs a copy. Times are in seconds since 1970.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ impl Resync {
         let step = percent.map(|percent| percent / STEP * STEP);
         match former {
             Some(Self { percent: Some(from), noted, .. })
-                if Some(from) < percent && now.saturating_sub(noted) > SLOW =>
+                if Some(from) < percent && now.saturating_sub(noted) > SLOW_STEP_SECONDS =>
             {
                 Self { percent, noted: now, began: noted, from }
             }

@@ -106,7 +106,8 @@ impl Copy {
 
     /// Makes a slow copy stale like any other, so that it is resynced, or rebuilt if its disk has failed meanwhile.
     pub fn end_rest(&mut self, now: u64) {
-        (self.state, self.since) = (State::Stale, now);
+        self.state = State::Stale;
+        self.since = now;
     }
 }
 
@@ -216,7 +217,10 @@ impl From<Copy> for Stored {
     fn from(copy: Copy) -> Self {
         let until = if let State::Slow { until } = copy.state { until } else { 0 };
         let Copy { since, lost_cache, was_complete, .. } = copy;
-        let name = copy.state.stored_name().or(lost_cache.then(|| copy.state.word()));
+        let name = match copy.state.stored_name() {
+            None if lost_cache => Some(copy.state.word()),
+            name => name,
+        };
         Self {
             current: copy.state.is_in_sync(),
             resync: copy.state.is_settling(),

@@ -16,7 +16,8 @@ use crate::ctl::KeyEntry;
 /// Returns the name of the lockspace from the name of a key or a lock.
 #[must_use]
 pub fn space_of(key: &str) -> Option<&str> {
-    Some(key.strip_prefix(DLM_SPACES)?.rsplit_once('/')?.0)
+    let (space, _node) = key.strip_prefix(DLM_SPACES)?.rsplit_once('/')?;
+    Some(space)
 }
 
 /// One membership of a host in a lockspace, for example from a mount to its umount.

@@ -41,15 +41,16 @@ impl Ranges {
     /// Replaces the owner's locks within the range by `wanted`. Adjacent locks of the same kind are merged.
     pub fn lock(&mut self, mut wanted: Range) {
         self.unlock(&wanted);
-        self.0.retain(|held| {
+        for held in std::mem::take(&mut self.0) {
             let touches =
                 held.end.checked_add(1) == Some(wanted.start) || wanted.end.checked_add(1) == Some(held.start);
-            let joins = touches && held.has_owner_of(&wanted) && held.exclusive == wanted.exclusive;
-            if joins {
-                (wanted.start, wanted.end) = (wanted.start.min(held.start), wanted.end.max(held.end));
+            if touches && held.has_owner_of(&wanted) && held.exclusive == wanted.exclusive {
+                wanted.start = wanted.start.min(held.start);
+                wanted.end = wanted.end.max(held.end);
+            } else {
+                self.0.push(held);
             }
-            !joins
-        });
+        }
         self.0.push(wanted);
     }
 

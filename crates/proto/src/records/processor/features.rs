@@ -1,4 +1,4 @@
-//! A set of processor features.
+//! A set of CPU features.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ use super::names::{NO_FEATURES, Register, WORDS, name};
 pub struct Features(Vec<u32>);
 
 impl Features {
-    /// The features of a processor whose registers have these values.
+    /// The features of a CPU whose registers have these values.
     pub fn read(value: impl Fn(Register) -> u32) -> Self {
         let word = |(word, (register, _)): (usize, &(Register, &str))| {
             let is_feature = |bit: &u32| name(word, *bit).is_none_or(|name| !NO_FEATURES.contains(&name));
@@ -39,7 +39,9 @@ impl Features {
 
     pub fn add(&mut self, other: &Self) {
         self.0.resize(self.0.len().max(other.0.len()), 0);
-        self.0.iter_mut().zip(&other.0).for_each(|(own, other)| *own |= other);
+        for (own, other) in self.0.iter_mut().zip(&other.0) {
+            *own |= other;
+        }
     }
 
     /// The line of a domain file that hides these features from the guest. `None`: xl has a name for none of them.
@@ -52,8 +54,8 @@ impl Features {
     /// The names of the features. A feature without a known name is named by its position, as in `xen-cpuid -v`.
     #[must_use]
     pub fn names(&self) -> Vec<String> {
-        let told = |(word, bit)| name(word, bit).map_or_else(|| format!("[{word:02}]<{bit}>"), str::to_owned);
-        self.bits().map(told).collect()
+        let label = |(word, bit)| name(word, bit).map_or_else(|| format!("[{word:02}]<{bit}>"), str::to_owned);
+        self.bits().map(label).collect()
     }
 
     fn bits(&self) -> impl Iterator<Item = (usize, u32)> {

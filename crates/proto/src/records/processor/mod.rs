@@ -1,4 +1,4 @@
-//! Describes the processors of hosts and guests, for a host's report, a migration and a saved domain.
+//! Describes the CPUs of hosts and guests, for a host's report, a migration and a saved domain.
 
 mod features;
 mod names;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub use features::Features;
 pub use names::Register;
 
-/// What a host's processor offers to guests.
+/// What a host's CPU offers to guests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostCpu {
     /// Such as `GenuineIntel`.
@@ -30,7 +30,7 @@ pub struct Offer {
     pub max: Features,
 }
 
-/// The processor that a guest has booted with.
+/// The CPU that a guest has booted with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuestCpu {
     pub vendor: String,
@@ -38,7 +38,7 @@ pub struct GuestCpu {
     pub features: Features,
 }
 
-/// Why a running guest cannot continue on a host's processor.
+/// Why a running guest cannot continue on a host's CPU.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Mismatch {
     /// The vendors differ. Their hypercall instructions differ too, and no setting hides that.
@@ -64,7 +64,7 @@ impl HostCpu {
         if pv { self.pv.as_ref() } else { self.hvm.as_ref() }
     }
 
-    /// Describes the processor of a guest on this host that sees the features `seen`. A `cpuid` setting may show the
+    /// Describes the CPU of a guest on this host that sees the features `seen`. A `cpuid` setting may show the
     /// guest another vendor or extra features. Both are ignored, so that an identical host never refuses the guest.
     #[must_use]
     pub fn guest(&self, pv: bool, seen: &Features) -> Option<GuestCpu> {

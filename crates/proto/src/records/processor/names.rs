@@ -1,9 +1,9 @@
-//! Where a processor reports each feature, and what xl calls it. The words are in the order of Xen's feature sets
+//! Where a CPU reports each feature, and what xl calls it. The words are in the order of Xen's feature sets
 //! (`public/arch-x86/cpufeatureset.h`). The names are those that Xen 4.17 or 4.20 can show to a guest.
 
 use Register::{Cpuid, Msr};
 
-/// A 32-bit register in which a processor reports features.
+/// A 32-bit register in which a CPU reports features.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Register {
     /// A CPUID result: the leaf, the subleaf (`u32::MAX` if there is none), and 0 to 3 for eax to edx.
@@ -57,7 +57,7 @@ pub const WORDS: [(Register, &str); 19] = [
     (Cpuid(0x8000_0021, ANY, ECX), "1:tsa-sq-no 2:tsa-l1-no"),
 ];
 
-/// Bits that describe the topology, the guest's own settings, or a flaw of the processor. No guest needs them.
+/// Bits that describe the topology, the guest's own settings, or a flaw of the CPU. No guest needs them.
 pub const NO_FEATURES: [&str; 10] =
     ["htt", "cmp-legacy", "osxsave", "ospke", "fdp-excp-only", "no-fpu-sel", "no-lmsl", "fs-gs-ns", "rsba", "rrsba"];
 
