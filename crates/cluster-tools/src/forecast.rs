@@ -23,6 +23,7 @@ pub fn before_leaving(client: &mut Client, remove: bool, force: bool) -> anyhow:
     if !force && situation.held.keys().any(|domain| situation.is_on(domain, node)) {
         return Ok(());
     }
+
     let forecast = if remove { removal(client, &situation, &fences) } else { Some(situation.forecast_without(node)) };
     let Some(forecast) = forecast else { return Ok(()) };
     tell(&format!("without {node}"), &forecast);
@@ -31,6 +32,7 @@ pub fn before_leaving(client: &mut Client, remove: bool, force: bool) -> anyhow:
             log(format_args!("{} is in maintenance, and counts as switched off", clean(host)));
         }
     }
+
     let has_watchdog = fences.nodes.iter().any(|node| node.bound.is_some());
     let stops = forecast.stops.iter().any(|it| forbids(&it.gap, remove, has_watchdog));
     if !force && (stops || !forecast.stops_at_reboot.is_empty()) {
@@ -57,13 +59,16 @@ fn forbids(gap: &Gap, remove: bool, has_watchdog: bool) -> bool {
 
 /// Before `text` becomes the configuration.
 pub fn before_update(client: &mut Client, text: &str) -> anyhow::Result<()> {
-    let (Some((situation, fences)), Ok(conf)) = (read(client), Conf::parse("", text)) else { return Ok(()) };
+    let Some((situation, fences)) = read(client) else { return Ok(()) };
+    let Ok(conf) = Conf::parse("", text) else { return Ok(()) };
     let forecast = situation.forecast_with(&layout(&conf, &fences), is_a_person);
     tell(&format!("with version {}", conf.version), &forecast);
-    let remedy = match () {
-        () if forecast.stops.iter().any(|it| it.gap == Gap::Stall) => "remove only nodes that are away",
-        () if !forecast.stops_at_reboot.is_empty() => conf.remedy_for_two_voters(),
-        () => return Ok(()),
+    let remedy = if forecast.stops.iter().any(|it| it.gap == Gap::Stall) {
+        "remove only nodes that are away"
+    } else if !forecast.stops_at_reboot.is_empty() {
+        conf.remedy_for_two_voters()
+    } else {
+        return Ok(());
     };
     bail!(No(format!("version {} of cluster.conf is not used, because guests would stop: {remedy}", conf.version)))
 }
@@ -73,13 +78,16 @@ pub fn answer(client: &mut Client) -> anyhow::Result<()> {
     let loss: Loss = serde_json::from_reader(std::io::stdin().lock())?;
     let lines = read_all(client).map(|(situation, _)| situation.forecast_after(&loss).lines());
     let mut out = nines_cli::stdout();
-    lines.iter().flatten().try_for_each(|line| writeln!(out, "{}", clean(line)))?;
+    for line in lines.iter().flatten() {
+        writeln!(out, "{}", clean(line))?;
+    }
     Ok(out.flush()?)
 }
 
 fn read_all(client: &mut Client) -> Option<(Situation, Fences)> {
     let (status, entries, locks) = records::snapshot(client).ok()?;
-    let (mut situation, fences) = (Situation::read(&status, &entries, &locks), client.fences().ok()?);
+    let mut situation = Situation::read(&status, &entries, &locks);
+    let fences = client.fences().ok()?;
     situation.learn_fencing(&fences, is_a_person);
     Some((situation, fences))
 }
@@ -94,8 +102,10 @@ fn read(client: &mut Client) -> Option<(Situation, Fences)> {
 /// `None`: the host cannot be removed, and the daemon says why.
 fn removal(client: &mut Client, situation: &Situation, fences: &Fences) -> Option<Forecast> {
     let id = NodeId(situation.nodes.get(&situation.node)?.id);
-    let text = cluster_conf::without(&client.conf(None).ok()?.text?, id).ok()?;
-    Some(situation.forecast_with(&layout(&Conf::parse("", &text).ok()?, fences), is_a_person))
+    let present = client.conf(None).ok()?.text?;
+    let text = cluster_conf::without(&present, id).ok()?;
+    let conf = Conf::parse("", &text).ok()?;
+    Some(situation.forecast_with(&layout(&conf, fences), is_a_person))
 }
 
 /// What the daemon would report with `conf`. A test in `now` stays valid for the same devices.
@@ -119,7 +129,9 @@ fn layout(conf: &Conf, now: &Fences) -> Layout {
 }
 
 fn tell(when: &str, forecast: &Forecast) {
-    forecast.lines().iter().for_each(|line| log(format_args!("{}: {}", clean(when), clean(line))));
+    for line in forecast.lines() {
+        log(format_args!("{}: {}", clean(when), clean(&line)));
+    }
 }
 
 #[cfg(test)]

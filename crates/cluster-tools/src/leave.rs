@@ -54,14 +54,21 @@ fn leave(args: &Args) -> anyhow::Result<Exit> {
         refuse_with_lockspaces()?;
     }
     crate::forecast::before_leaving(&mut client, args.remove, args.force)?;
+
     let timeout = Duration::from_secs(args.timeout);
     let until = Instant::now() + timeout;
     let mut domains = GivenUp::default();
     let marked = if args.force { domains.mark(&mut client, &node) } else { Ok(()) };
     // The list only serves the warnings below, so the host leaves without it too.
     let locks = if args.force { client.locks().unwrap_or_default() } else { Vec::new() };
-    let leave = || client.leave(args.remove, args.force, Some(timeout));
-    if let Err(error) = marked.and_then(|()| saying_what_for(|| "the other hosts to agree".into(), leave)) {
+    let left = match marked {
+        Ok(()) => saying_what_for(
+            || "the other hosts to agree".into(),
+            || client.leave(args.remove, args.force, Some(timeout)),
+        ),
+        Err(error) => Err(error),
+    };
+    if let Err(error) = left {
         let Some(refusal) = error.refusal().cloned() else {
             domains.may_stay();
             return Err(error.into());
@@ -69,6 +76,7 @@ fn leave(args: &Args) -> anyhow::Result<Exit> {
         domains.restore(&mut client);
         return refused(&mut client, &node, &refusal, args.json);
     }
+
     for Obstacle { name, note, .. } in obstacles(&node, &locks, &[]) {
         let note = if note.is_empty() { note } else { format!(" ({})", clean(&note)) };
         log(format_args!(
@@ -80,6 +88,7 @@ fn leave(args: &Args) -> anyhow::Result<Exit> {
     if args.wait {
         wait_for_end(&client, until)?;
     }
+
     let mut out = nines_cli::stdout();
     if args.json {
         writeln!(out, "{}", json!({"node": node, "left": true, "removed": args.remove}))?;
@@ -96,20 +105,22 @@ fn leave(args: &Args) -> anyhow::Result<Exit> {
 fn refuse_with_lockspaces() -> anyhow::Result<()> {
     match dlm_host::lockspaces().first() {
         Some(space) => {
-            bail!(No(format!("the lockspace {space} cannot be given up by force: {}", leave_lockspace(space))))
+            bail!(No(format!("the lockspace {space} cannot be given up by force: {}", how_to_leave_lockspace(space))))
         }
         None => Ok(()),
     }
 }
 
-fn leave_lockspace(space: &str) -> String {
+fn how_to_leave_lockspace(space: &str) -> String {
     format!("umount the file system {space}, or stop the program that uses it")
 }
 
 /// Waits until the daemon closes the connection, which it does when it ends.
 pub(crate) fn wait_for_end(client: &Client, until: Instant) -> anyhow::Result<()> {
     let mut fds = [PollFd::new(client.as_fd(), PollFlags::POLLIN)];
-    if !saying_what_for(|| "cluster-join to end".into(), || poll_until(&mut fds, Some(until))).context("poll")? {
+    let has_ended =
+        saying_what_for(|| "cluster-join to end".into(), || poll_until(&mut fds, Some(until))).context("poll")?;
+    if !has_ended {
         bail!("this host has left, but cluster-join has not ended yet");
     }
     Ok(())
@@ -147,7 +158,7 @@ fn obstacles(node: &str, locks: &[LockState], keys: &[KeyEntry]) -> Vec<Obstacle
     for lock in locks {
         for holder in lock.granted.iter().filter(|holder| holder.node == node) {
             let command = if holder.sticky {
-                release(&lock.resource, holder.session.as_deref())
+                release_command(&lock.resource, holder.session.as_deref())
             } else {
                 "end the program that holds it".into()
             };
@@ -155,19 +166,19 @@ fn obstacles(node: &str, locks: &[LockState], keys: &[KeyEntry]) -> Vec<Obstacle
         }
     }
     for key in keys.iter().filter(|key| key.owner.as_deref() == Some(node)) {
-        let command = space_of(&key.key).map_or_else(|| "stop the program that set it".into(), leave_lockspace);
+        let command = space_of(&key.key).map_or_else(|| "stop the program that set it".into(), how_to_leave_lockspace);
         list.push(Obstacle { kind: "key", name: key.key.clone(), note: String::new(), command });
     }
     list
 }
 
 /// The command that releases a lock. The lock's name tells which program took it.
-fn release(resource: &str, session: Option<&str>) -> String {
+fn release_command(resource: &str, session: Option<&str>) -> String {
     if let Some(domain) = domain_lock::domain(resource) {
         return format!("xen-domctl migrate --live {domain} NODE, or xen-domctl shutdown {domain}");
     }
     if let Some(space) = space_of(resource) {
-        return leave_lockspace(space);
+        return how_to_leave_lockspace(space);
     }
     // The lock of a volume is named by the UUIDs of its group and of the volume.
     if resource.len() == 64 && resource.bytes().all(|byte| byte.is_ascii_alphanumeric()) {

@@ -1,6 +1,6 @@
 //! `ccs_tool`: gives the cluster a new configuration.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context;
@@ -26,14 +26,18 @@ enum Verb {
     },
 }
 
+/// Returns the former version, and the new one.
+fn update(file: &Path) -> anyhow::Result<(u32, u32)> {
+    let mut client = Client::connect(None)?;
+    let from = client.status()?.config_version;
+    let to = distribute(&mut client, file)?;
+    Ok((from, to))
+}
+
 #[must_use]
 pub fn main() -> ExitCode {
     super::run("ccs_tool", |Args { verb: Verb::Update { file } }| {
-        let update = || {
-            let mut client = Client::connect(None)?;
-            anyhow::Ok((client.status()?.config_version, distribute(&mut client, &file)?))
-        };
-        let (from, to) = update().context("Failed to update config file")?;
+        let (from, to) = update(&file).context("Failed to update config file")?;
         super::print(&format!("Config file updated from version {from} to {to}\n\nUpdate complete.\n"))
     })
 }

@@ -77,6 +77,7 @@ fn show(args: &Args) -> anyhow::Result<Exit> {
         let me = status.members.iter().find(|member| member.name == status.node);
         return print(&format!("{}\n", me.map_or(0, |me| me.id)));
     }
+
     let mut report = Report::of(&status, &Situation::read(&status, &entries, &locks));
     if let Some(name) = &args.member {
         report.members.retain(|(member, _)| member.name == *name);
@@ -88,11 +89,15 @@ fn show(args: &Args) -> anyhow::Result<Exit> {
         report.members.clear();
         ensure!(!report.services.is_empty(), "{name}: no such enrolled domain, or no quorum");
     }
-    print(&match (args.xml, args.member.is_some() || args.service.is_some()) {
-        (true, _) => report.xml(),
-        (false, true) => report.tables(),
-        (false, false) => report.heading(nines_cli::now()) + &report.tables(),
-    })?;
+
+    let text = if args.xml {
+        report.xml()
+    } else if args.member.is_some() || args.service.is_some() {
+        report.tables()
+    } else {
+        report.heading(nines_cli::now()) + &report.tables()
+    };
+    print(&text)?;
     let is_offline = args.member.is_some() && report.members.iter().any(|(member, _)| !is_present(member));
     Ok(if is_offline { Exit::No } else { Exit::Ok })
 }
@@ -118,8 +123,12 @@ impl<'a> Report<'a> {
         let has_keeper = |member: &Member| situation.nodes.get(&member.name).is_some_and(|node| node.report.is_some());
         let members = status.members.iter().map(|member| (member, is_present(member) && has_keeper(member))).collect();
         // Without quorum no domains are listed, because they may have moved to other hosts.
-        let domains = situation.domains.keys().filter(|_| status.quorate);
-        Self { status, members, services: domains.map(|domain| service(situation, domain)).collect() }
+        let services = if status.quorate {
+            situation.domains.keys().map(|domain| service(situation, domain)).collect()
+        } else {
+            Vec::new()
+        };
+        Self { status, members, services }
     }
 
     fn heading(&self, now: u64) -> String {

@@ -16,7 +16,7 @@ use crate::stat::view::{self, View};
 use crate::{conf, leave};
 
 /// How long leaving the cluster may take, in seconds, if `-t` is not given.
-const LEAVE: u32 = 60;
+const LEAVE_TIMEOUT_SECONDS: u32 = 60;
 
 /// Join, leave and show the cluster with the commands of cman.
 #[derive(Debug, Parser)]
@@ -94,21 +94,21 @@ enum Field {
 pub fn main() -> ExitCode {
     super::run("cman_tool", |args: Args| {
         let connect = || Client::connect(None);
-        let show = |view| print(&view::take(&view, &mut connect()?, nines_cli::now())?.text);
         let until = deadline(args.time);
-        let wait = || Ok(if wait_for_membership(args.quorum, until)? { Exit::Ok } else { Exit::Code(2) });
         match &args.verb {
-            Verb::Join { name } if args.wait || args.quorum => join(name.as_deref()).and_then(|()| wait()),
-            Verb::Join { name } => join(name.as_deref()).map(|()| Exit::Ok),
+            Verb::Join { name } => {
+                join(name.as_deref())?;
+                if args.wait || args.quorum { wait(args.quorum, until) } else { Ok(Exit::Ok) }
+            }
             Verb::Leave { how } => {
                 let mut client = connect()?;
                 before_leaving(&mut client, false, how.iter().any(|word| word == "force"))?;
                 leave(&mut client, args.wait, args.time)
             }
-            Verb::Wait => wait(),
-            Verb::Status => show(View::Status),
+            Verb::Wait => wait(args.quorum, until),
+            Verb::Status => show(&View::Status),
             Verb::Nodes { addresses, name, fields } => nodes(&mut connect()?, *addresses, name.as_deref(), fields),
-            Verb::Services => show(View::Services),
+            Verb::Services => show(&View::Services),
             Verb::Version { reload: Some(number) } => reload(&mut connect()?, *number),
             Verb::Version { reload: None } => {
                 print(&format!("{} config {}\n", cman::VERSION, connect()?.status()?.config_version))
@@ -118,19 +118,33 @@ pub fn main() -> ExitCode {
     })
 }
 
+fn show(view: &View) -> anyhow::Result<Exit> {
+    let mut client = Client::connect(None)?;
+    print(&view::take(view, &mut client, nines_cli::now())?.text)
+}
+
+fn wait(quorum: bool, until: Option<Instant>) -> anyhow::Result<Exit> {
+    let is_member = wait_for_membership(quorum, until)?;
+    Ok(if is_member { Exit::Ok } else { Exit::Code(2) })
+}
+
 fn join(name: Option<&str>) -> anyhow::Result<()> {
     let socket = std::env::var("CLUSTER_SOCKET").ok();
-    let options = [("--socket", socket.as_deref()), ("--node", name)];
-    let arguments: Vec<_> =
-        options.into_iter().filter_map(|(option, value)| Some([option, value?])).flatten().collect();
+    let mut arguments = Vec::new();
+    if let Some(socket) = &socket {
+        arguments.extend(["--socket", socket]);
+    }
+    if let Some(name) = name {
+        arguments.extend(["--node", name]);
+    }
     let answers = || Client::connect(None).and_then(|mut client| client.status()).is_ok();
     start::ensure("cluster-join", &arguments, || Client::connect(None).is_ok(), answers)
 }
 
 fn leave(client: &mut Client, wait: bool, seconds: Option<u32>) -> anyhow::Result<Exit> {
-    let limit = Duration::from_secs(seconds.filter(|seconds| *seconds > 0).unwrap_or(LEAVE).into());
-    let until = Instant::now() + limit;
-    match client.leave(false, false, Some(limit)) {
+    let timeout = Duration::from_secs(seconds.filter(|seconds| *seconds > 0).unwrap_or(LEAVE_TIMEOUT_SECONDS).into());
+    let until = Instant::now() + timeout;
+    match client.leave(false, false, Some(timeout)) {
         Err(error) if error.refusal().is_some() => bail!("Can't leave cluster: {error}; see cluster-leave"),
         other => other?,
     }

@@ -16,7 +16,7 @@ use nix::sys::signal::{Signal, kill};
 use super::{deadline, is_present, print, start, wait_for_membership};
 
 /// How long cluster-dlm may take to end.
-const END: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Prepare this host for shared file systems, and show the fencing, with the commands of cman.
 #[derive(Debug, Parser)]
@@ -48,11 +48,7 @@ enum Verb {
 #[must_use]
 pub fn main() -> ExitCode {
     super::run("fence_tool", |args: Args| match args.verb {
-        Verb::Join if !wait_for_membership(true, deadline(Some(args.time)))? => Ok(Exit::No),
-        Verb::Join => {
-            let has_reached = |stage| move || presence::daemon(stage).is_ok_and(|pid| pid.is_some());
-            start::ensure("cluster-dlm", &[], has_reached(Stage::Runs), has_reached(Stage::Ready)).map(|()| Exit::Ok)
-        }
+        Verb::Join => join(args.time),
         Verb::Leave => leave().map(|()| Exit::Ok),
         Verb::Ls => {
             let mut client = Client::connect(None)?;
@@ -61,13 +57,24 @@ pub fn main() -> ExitCode {
     })
 }
 
+fn join(seconds: u32) -> anyhow::Result<Exit> {
+    let is_quorate = wait_for_membership(true, deadline(Some(seconds)))?;
+    if !is_quorate {
+        return Ok(Exit::No);
+    }
+    let has_reached = |stage| presence::daemon(stage).is_ok_and(|pid| pid.is_some());
+    start::ensure("cluster-dlm", &[], || has_reached(Stage::Runs), || has_reached(Stage::Ready))?;
+    Ok(Exit::Ok)
+}
+
 fn leave() -> anyhow::Result<()> {
     let spaces = dlm_host::lockspaces();
     ensure!(spaces.is_empty(), "cannot leave due to active systems: found dlm lockspace {}", spaces.join(", "));
     if let Some(pid) = presence::daemon(Stage::Runs)? {
         kill(pid, Signal::SIGTERM).context("cluster-dlm")?;
-        let has_ended = || presence::daemon(Stage::Runs).is_ok_and(|now| now != Some(pid));
-        ensure!(Polling::new(END, super::AGAIN).until(has_ended), "cluster-dlm has not ended: see its log");
+        let is_gone = || presence::daemon(Stage::Runs).is_ok_and(|now| now != Some(pid));
+        let has_ended = Polling::new(STOP_TIMEOUT, super::POLL_INTERVAL).until(is_gone);
+        ensure!(has_ended, "cluster-dlm has not ended: see its log");
     }
     Ok(())
 }

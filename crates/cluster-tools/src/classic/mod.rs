@@ -16,9 +16,9 @@ use nines_cli::{Exit, No, log};
 use nines_proto::ctl::{Client, Member, MemberState, Status};
 
 /// The polling interval while a command waits.
-const AGAIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// After this time, a waiting command prints what it waits for.
-const SILENCE: Duration = Duration::from_secs(3);
+const MESSAGE_DELAY: Duration = Duration::from_secs(3);
 
 fn run<A: clap::Parser>(program: &'static str, main: impl FnOnce(A) -> anyhow::Result<Exit>) -> ExitCode {
     nines_cli::set_program(program);
@@ -51,7 +51,8 @@ fn is_present(member: &Member) -> bool {
 /// Waits until this host is a member and, with `quorum`, until the cluster is quorate. Returns false on a timeout.
 fn wait_for_membership(quorum: bool, until: Option<Instant>) -> anyhow::Result<bool> {
     let mut client = Client::connect(None)?;
-    let mut tell = Some(Instant::now() + SILENCE);
+    let tell_at = Instant::now() + MESSAGE_DELAY;
+    let mut has_told = false;
     loop {
         let Status { quorate, reason, node, members, .. } = client.status()?;
         if quorate || !quorum && members.iter().any(|member| member.name == node && is_present(member)) {
@@ -62,9 +63,10 @@ fn wait_for_membership(quorum: bool, until: Option<Instant>) -> anyhow::Result<b
             log(format_args!("Timed-out waiting for cluster: {reason}"));
             return Ok(false);
         }
-        if tell.take_if(|tell| *tell <= now).is_some() {
+        if !has_told && tell_at <= now {
             log(format_args!("waiting for the cluster: {reason}"));
+            has_told = true;
         }
-        sleep(AGAIN);
+        sleep(POLL_INTERVAL);
     }
 }

@@ -11,15 +11,15 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use nines_sys::poll::Polling;
 
-use super::AGAIN;
+use super::POLL_INTERVAL;
 
 const LOGS: &str = "/var/log/cluster";
 /// How long init may take to start a daemon again.
-const RESPAWN: Duration = Duration::from_secs(5);
+const RESPAWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a daemon may take to become ready.
-const START: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// The most bytes of the daemon's log that are shown.
-const SHOWN: u64 = 4096;
+const MAX_LOG_SHOWN: u64 = 4096;
 
 /// Starts `program`, unless it `runs` already or init is about to respawn it. Then waits until `is_ready` is true.
 pub fn ensure(
@@ -29,18 +29,22 @@ pub fn ensure(
     is_ready: impl Fn() -> bool,
 ) -> anyhow::Result<()> {
     let inittab = fs::read_to_string("/etc/inittab").unwrap_or_default();
-    if Polling::new(if respawns(&inittab, program) { RESPAWN } else { Duration::ZERO }, AGAIN).until(&runs) {
-        return if Polling::new(START, AGAIN).until(is_ready) {
-            Ok(())
-        } else {
-            bail!("{program} runs, but is not ready: see its log")
-        };
+    let respawn_timeout = if respawns(&inittab, program) { RESPAWN_TIMEOUT } else { Duration::ZERO };
+    let is_running = Polling::new(respawn_timeout, POLL_INTERVAL).until(&runs);
+    if is_running {
+        let became_ready = Polling::new(START_TIMEOUT, POLL_INTERVAL).until(is_ready);
+        if !became_ready {
+            bail!("{program} runs, but is not ready: see its log");
+        }
+        return Ok(());
     }
+
     let directory = std::env::var_os("CLUSTER_LOGS").map_or_else(|| LOGS.into(), PathBuf::from);
     let path = directory.join(format!("{program}.log"));
     let open = || File::options().create(true).append(true).mode(0o640).open(&path);
     let mut log = fs::create_dir_all(&directory).and_then(|()| open()).with_context(|| path.display().to_string())?;
     let begin = log.seek(SeekFrom::End(0))?;
+
     let mut command = Command::new(program);
     command
         .args(arguments)
@@ -50,17 +54,20 @@ pub fn ensure(
         .stdout(log.try_clone()?)
         .stderr(log);
     let mut child = nines_sys::proc::in_new_session(&mut command).spawn().context(program.to_owned())?;
+
     // Our child exits if another instance of the daemon was started at the same time. Then we wait for that instance.
-    Polling::new(START, AGAIN).until(|| is_ready() || child.try_wait().is_ok_and(|status| status.is_some()) && !runs());
+    Polling::new(START_TIMEOUT, POLL_INTERVAL)
+        .until(|| is_ready() || child.try_wait().is_ok_and(|status| status.is_some()) && !runs());
     if is_ready() {
         return Ok(());
     }
-    let mut said = Vec::new();
+
+    let mut output = Vec::new();
     let mut log = File::open(&path)?;
     log.seek(SeekFrom::Start(begin))?;
-    log.take(SHOWN).read_to_end(&mut said)?;
+    log.take(MAX_LOG_SHOWN).read_to_end(&mut output)?;
     let what = if child.try_wait()?.is_some() { "has ended" } else { "runs, but is not ready" };
-    bail!("{program} {what}; {} has:\n{}", path.display(), String::from_utf8_lossy(&said).trim_end())
+    bail!("{program} {what}; {} has:\n{}", path.display(), String::from_utf8_lossy(&output).trim_end())
 }
 
 /// `PATH`, and after it the directory of this program.

@@ -8,6 +8,9 @@ use cluster_conf::check::{Agents, Severity};
 use cluster_conf::{Device, Method};
 use fence::describe::MetadataError;
 
+/// A lookup that fails after this long has waited for a name server.
+const SLOW_LOOKUP_TIME: Duration = Duration::from_secs(2);
+
 /// The agents of this host.
 #[derive(Debug)]
 pub struct Installed {
@@ -29,14 +32,15 @@ impl Agents for Installed {
             return None;
         }
         let asked = Instant::now();
-        match (name, 0).to_socket_addrs().map(|found| found.map(|address| address.ip()).collect::<Vec<_>>()) {
+        let resolved = (name, 0).to_socket_addrs();
+        match resolved.map(|found| found.map(|address| address.ip()).collect::<Vec<_>>()) {
             Ok(found) if found.iter().all(IpAddr::is_loopback) => Some(format!(
                 "{name} is {} on this host, where no other host can reach it: give it its real address in /etc/hosts",
                 found.first()?
             )),
             Ok(_) => None,
             Err(_) => {
-                self.looks_up.set(asked.elapsed() < Duration::from_secs(2));
+                self.looks_up.set(asked.elapsed() < SLOW_LOOKUP_TIME);
                 Some(format!("{name} has no address on this host: put it into /etc/hosts"))
             }
         }

@@ -14,7 +14,7 @@ use super::{agents::Installed, check as found, read, with_text};
 use crate::forecast::before_update;
 
 /// How long an update may take. Every member has to write it to its disk.
-const STORED: Duration = Duration::from_secs(60);
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn update(client: &mut Client, file: &Path, agents: bool, json: bool) -> anyhow::Result<Exit> {
     let text = read_newer(client, file, agents)?;
@@ -25,7 +25,7 @@ pub fn update(client: &mut Client, file: &Path, agents: bool, json: bool) -> any
 pub fn distribute(client: &mut Client, file: &Path) -> anyhow::Result<u32> {
     let text = read_newer(client, file, false)?;
     before_update(client, &text)?;
-    let (version, nodes) = client.conf_update(&text, Some(STORED))?;
+    let (version, nodes) = client.conf_update(&text, Some(UPDATE_TIMEOUT))?;
     for ConfStored { node, why, .. } in nodes.iter().filter(|node| !node.stored) {
         nines_cli::log(format_args!("{node} has not stored version {version} yet: {why}"));
     }
@@ -50,12 +50,12 @@ fn read_newer(client: &mut Client, file: &Path, agents: bool) -> anyhow::Result<
 
 pub fn rollback(client: &mut Client, version: u32, json: bool) -> anyhow::Result<Exit> {
     let (_, text) = with_text(client.conf(Some(version))?)?;
-    let now = client.status()?.config_version;
-    if version == now {
+    let present = client.status()?.config_version;
+    if version == present {
         bail!(No(format!("version {version} is the configuration already: nothing to roll back")));
     }
-    let Some(next) = now.checked_add(1) else {
-        bail!("config_version {now} is the highest possible, and cannot be raised")
+    let Some(next) = present.checked_add(1) else {
+        bail!("config_version {present} is the highest possible, and cannot be raised")
     };
     let text = cluster_conf::edit::with_version(&text, next)?;
     validate(Path::new(&format!("version {version}")), &text, false)?;
@@ -84,7 +84,7 @@ fn validate(name: &Path, text: &str, agents: bool) -> anyhow::Result<u32> {
 /// Sends the text to the cluster, and prints which nodes have stored it.
 fn commit(client: &mut Client, text: &str, json: bool) -> anyhow::Result<Exit> {
     before_update(client, text)?;
-    let (version, nodes) = client.conf_update(text, Some(STORED))?;
+    let (version, nodes) = client.conf_update(text, Some(UPDATE_TIMEOUT))?;
     let mut out = nines_cli::stdout();
     if json {
         writeln!(out, "{}", json!({"version": version, "nodes": nodes}))?;

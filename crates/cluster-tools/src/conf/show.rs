@@ -55,13 +55,20 @@ pub fn line(entry: &ConfEntry) -> String {
     record([&version.to_string(), &utc(*time), who, hash])
 }
 
+/// One of the two texts that are compared.
+struct Side {
+    name: String,
+    text: String,
+}
+
 pub fn diff(client: &mut Client, what: Option<&Path>, version: Option<u32>, json: bool) -> anyhow::Result<Exit> {
     let number = |path: &Path| path.to_str().and_then(|text| text.parse::<u32>().ok());
-    let mut stored = |version: Option<u32>| -> anyhow::Result<(String, String)> {
+    let mut stored = |version: Option<u32>| -> anyhow::Result<Side> {
         let (entry, text) = with_text(client.conf(version)?)?;
-        Ok((format!("version {}", entry.version), text))
+        Ok(Side { name: format!("version {}", entry.version), text })
     };
-    let file = |path: &Path| -> anyhow::Result<(String, String)> { Ok((path.display().to_string(), read(path)?)) };
+    let file =
+        |path: &Path| -> anyhow::Result<Side> { Ok(Side { name: path.display().to_string(), text: read(path)? }) };
     let (old, new) = match (what, version) {
         (Some(what), Some(new)) => {
             let what = number(what).with_context(|| format!("{}: not the number of a version", what.display()))?;
@@ -74,10 +81,11 @@ pub fn diff(client: &mut Client, what: Option<&Path>, version: Option<u32>, json
         (None, None) => (stored(None)?, file(&cluster_conf::file::path())?),
         (None, Some(_)) => bail!("name two versions to compare"),
     };
-    let shown = cluster_conf::diff::unified(&old.0, &old.1, &new.0, &new.1);
+
+    let shown = cluster_conf::diff::unified(&old.name, &old.text, &new.name, &new.text);
     let mut out = nines_cli::stdout();
     if json {
-        let object = json!({"old": old.0, "new": new.0, "equal": shown.is_empty(), "diff": shown});
+        let object = json!({"old": old.name, "new": new.name, "equal": shown.is_empty(), "diff": shown});
         writeln!(out, "{object}")?;
     } else {
         print(&mut out, &shown)?;
