@@ -18,7 +18,6 @@ pub fn picture(situation: &Situation, since: u64, failures: Option<f64>, now: u6
     let heads = ["domain", "since", "availability"].into_iter().chain(REASONS.map(Why::word)).chain(["one-copy"]);
     let mut rows = vec![heads.map(str::to_owned).collect::<Vec<_>>()];
     let mut picture = Picture { good: true, ..Picture::default() };
-    let outage = failures.and_then(|_| mean_host_outage(situation));
     for (domain, ledger) in &situation.ledgers {
         let share = ledger.value.share(since, now);
         let availability = share.availability();
@@ -32,11 +31,14 @@ pub fn picture(situation: &Situation, since: u64, failures: Option<f64>, now: u6
         let open = ledger.value.open.map_or("", |open| open.why.word());
         picture.facts.insert(domain.clone(), format!("{} outages {open}", ledger.value.outages.len()));
     }
+
     // Scripts count the columns, so `network` comes after `one-copy`.
-    rows.iter_mut().for_each(|row| row.swap(REASONS.len() + 2, REASONS.len() + 3));
+    for row in &mut rows {
+        row.swap(REASONS.len() + 2, REASONS.len() + 3);
+    }
     picture.text = aligned(&rows, &[0, 1]);
     if let Some(failures) = failures {
-        picture.text += &match outage {
+        picture.text += &match mean_host_outage(situation) {
             Some(outage) => format!(
                 "\nA host's failure has cost {} on average. If each host fails {failures} times a year: {}\n",
                 age(outage, 0),

@@ -56,17 +56,19 @@ pub struct Account {
 /// `findings` have the worst first.
 pub fn of(findings: &[Finding], notices: &[Finding], length: Length) -> Account {
     let absence_of = |finding: &Finding| absence(findings, finding.absent_host.as_deref()?);
+    // Each group has the findings of one absence, or else of one series.
     let mut groups: Vec<(Option<&Finding>, Vec<&Finding>)> = Vec::new();
     for finding in findings {
         let absence = absence_of(finding);
-        let is_its = |(other, members): &&mut (_, Vec<&Finding>)| {
+        let belongs_to = |(other, members): &&mut (_, Vec<&Finding>)| {
             *other == absence && (absence.is_some() || members[0].is_in_series_with(finding))
         };
-        match groups.iter_mut().find(is_its) {
+        match groups.iter_mut().find(belongs_to) {
             Some((_, members)) => members.push(finding),
             None => groups.push((absence, vec![finding])),
         }
     }
+
     let notes = |lines: Vec<Problem>| lines.into_iter().map(|line| line.note).collect();
     let mut problems = Vec::new();
     for (absence, members) in groups {

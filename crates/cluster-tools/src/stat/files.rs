@@ -14,8 +14,10 @@ use super::{metrics, page};
 /// function returns an error too.
 pub fn write(socket: Option<&Path>, html: Option<&PathBuf>, prometheus: Option<&PathBuf>) -> anyhow::Result<()> {
     let now = nines_cli::now();
-    let survey =
-        Client::connect(socket).map_err(anyhow::Error::from).and_then(|mut client| Survey::take(&mut client, now));
+    let survey = match Client::connect(socket) {
+        Ok(mut client) => Survey::take(&mut client, now),
+        Err(error) => Err(error.into()),
+    };
     if let Some(path) = html {
         let page = match &survey {
             Ok(survey) => page::html(survey),

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use nines_proto::records::Enrolment;
 use xen_host::load::{CARD, DISK, Device};
-use xen_host::row::parse_list;
+use xen_host::row::{Row, parse_list};
 use xen_host::xl::Xl;
 use xen_plan::{Board, Situation};
 
 use super::metrics::Metrics;
 
 /// An xl that hangs must not hold up the other metrics.
-const LIMIT: Duration = Duration::from_secs(20);
+const XL_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub fn add(out: &mut Metrics, situation: &Situation) {
     let board = Board::new(situation);
@@ -19,12 +19,14 @@ pub fn add(out: &mut Metrics, situation: &Situation) {
     for (node, _) in situation.nodes.iter().filter(|(name, node)| node.report.is_some() && situation.is_member(name)) {
         out.add("node_free_memory_bytes", &[("node", node)], board.free(node).saturating_mul(1 << 20));
     }
+
     let has_guests = situation.held.values().any(|holder| holder.node == situation.node);
-    let table = has_guests.then(|| parse_list(&Xl::from_env().program.ask(&["list", "-v"], LIMIT)?));
-    let mut guests = table.and_then(Result::ok).unwrap_or_default();
+    let mut guests = if has_guests { list_guests().unwrap_or_default() } else { Vec::new() };
     guests.retain(|row| situation.is_on(&row.name, &situation.node));
     out.family("domain_cpu_seconds_total", "Processor time of a guest of this host.");
-    guests.iter().for_each(|row| out.add("domain_cpu_seconds_total", &[("domain", &row.name)], row.time));
+    for row in &guests {
+        out.add("domain_cpu_seconds_total", &[("domain", &row.name)], row.time);
+    }
     for (kind, counters, devices) in [("disk", DISK, Device::disks()), ("card", CARD, Device::cards())] {
         for counter @ (what, ..) in counters {
             let name = format!("domain_{kind}_{what}_total");
@@ -36,15 +38,23 @@ pub fn add(out: &mut Metrics, situation: &Situation) {
             }
         }
     }
+
     add_limits(out, situation, "bytes", |enrolment| enrolment.disk_rate);
     add_limits(out, situation, "requests", |enrolment| enrolment.disk_iops.map(Into::into));
+}
+
+fn list_guests() -> anyhow::Result<Vec<Row>> {
+    let table = Xl::from_env().program.ask(&["list", "-v"], XL_TIMEOUT)?;
+    parse_list(&table)
 }
 
 fn add_limits(out: &mut Metrics, situation: &Situation, what: &str, limit: fn(&Enrolment) -> Option<u64>) {
     let name = format!("domain_disk_limit_{what}_per_second");
     out.family(&name, &format!("The most {what} that each disk of the enrolled domain may read, and write."));
     for (domain, enrolled) in &situation.domains {
-        limit(&enrolled.value).into_iter().for_each(|limit| out.add(&name, &[("domain", domain)], limit));
+        if let Some(limit) = limit(&enrolled.value) {
+            out.add(&name, &[("domain", domain)], limit);
+        }
     }
 }
 

@@ -27,36 +27,42 @@ impl Filter {
 }
 
 /// The time between two attempts to reach a daemon that has ended.
-const RETRY: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+
+/// The highest number and the latest time of some records.
+#[derive(Debug, Clone, Copy, Default)]
+struct Progress {
+    number: u64,
+    time: u64,
+}
 
 /// Prints the audit log. With `follow`, keeps printing new records, and reconnects after a restart of the daemon.
 pub fn run(socket: Option<&Path>, filter: &Filter, follow: bool, json: bool) -> anyhow::Result<Exit> {
     let mut client = Client::connect(socket)?;
     let mut out = nines_cli::stdout();
-    let (mut after, mut wait) = (0, false);
-    // `printed` is the highest number and the latest time of all records read so far. `before` is its value when the
-    // previous daemon ended, so that no record is printed twice.
-    let (mut printed, mut before) = ((0, 0), (0, 0));
+    let mut after = 0;
+    let mut is_at_end = false;
+    let mut read = Progress::default();
+    // How far the log was read when the previous daemon ended, so that no record is printed twice.
+    let mut printed = Progress::default();
     loop {
-        let records = match if wait { wait_for_records(&mut client, after)? } else { client.log(after, false, None) } {
-            Err(error) if follow && ended(&error) => {
+        let answer = if is_at_end { wait_for_records(&mut client, after)? } else { client.log(after, false, None) };
+        let records = match answer {
+            Err(error) if follow && has_daemon_ended(&error) => {
                 nines_cli::log(format_args!("{error:#}; waiting for cluster-join"));
                 // Disconnect: a new daemon may not start while clients of the previous daemon are connected.
                 drop(client);
-                client = loop {
-                    wait_readable(&[], Some(Instant::now() + RETRY))?;
-                    if let Ok(client) = Client::connect(socket) {
-                        break client;
-                    }
-                };
+                client = reconnect(socket)?;
                 // The whole log is read again, because a new cluster numbers its records from 1.
-                (after, before) = (0, printed);
+                after = 0;
+                printed = read;
                 continue;
             }
             answer => answer?,
         };
-        let new = |record: &&AuditRecord| record.number > before.0 || record.time > before.1;
-        for record in records.iter().filter(new).filter(|record| filter.matches(record)) {
+
+        let is_new = |record: &&AuditRecord| record.number > printed.number || record.time > printed.time;
+        for record in records.iter().filter(is_new).filter(|record| filter.matches(record)) {
             if json {
                 writeln!(out, "{}", serde_json::to_string(record)?)?;
             } else {
@@ -64,14 +70,25 @@ pub fn run(socket: Option<&Path>, filter: &Filter, follow: bool, json: bool) -> 
             }
         }
         out.flush()?;
+
         for record in &records {
-            printed = (printed.0.max(record.number), printed.1.max(record.time));
+            read.number = read.number.max(record.number);
+            read.time = read.time.max(record.time);
         }
         match records.iter().map(|record| record.number).max() {
             Some(last) if last > after => after = last,
             // All records have been printed.
-            _ if follow => wait = true,
+            _ if follow => is_at_end = true,
             _ => return Ok(Exit::Ok),
+        }
+    }
+}
+
+fn reconnect(socket: Option<&Path>) -> anyhow::Result<Client> {
+    loop {
+        wait_readable(&[], Some(Instant::now() + RECONNECT_DELAY))?;
+        if let Ok(client) = Client::connect(socket) {
+            return Ok(client);
         }
     }
 }
@@ -91,7 +108,7 @@ fn wait_for_records(client: &mut Client, after: u64) -> anyhow::Result<Result<Ve
 }
 
 /// Whether the error means that the daemon has ended or is stopping.
-fn ended(error: &ClientError) -> bool {
+fn has_daemon_ended(error: &ClientError) -> bool {
     matches!(error, ClientError::Broken { .. })
         || error.refusal().is_some_and(|refusal| refusal.kind == ErrorKind::Stopping)
 }
@@ -112,15 +129,13 @@ pub fn since(when: &str, now: u64) -> anyhow::Result<u64> {
             return Ok(now.saturating_sub(count.saturating_mul(seconds)));
         }
     }
+
     let (date, time) = when.trim().split_once([' ', 'T']).unwrap_or((when.trim(), ""));
     let numbers = |text: &str, by: char| -> Option<Vec<u64>> {
-        text.split(by).map(|part| part.parse().ok().filter(|_| part.len() <= 4)).collect()
+        text.split(by).map(|part| if part.len() <= 4 { part.parse().ok() } else { None }).collect()
     };
-    let (Some(date), Some(mut time)) =
-        (numbers(date, '-'), if time.is_empty() { Some(Vec::new()) } else { numbers(time, ':') })
-    else {
-        bail!(wrong())
-    };
+    let date = numbers(date, '-').with_context(wrong)?;
+    let mut time = if time.is_empty() { Vec::new() } else { numbers(time, ':').with_context(wrong)? };
     time.resize(time.len().max(3), 0);
     match (&date[..], &time[..]) {
         ([year @ 1970..=9999, month @ 1..=12, day @ 1..=31], [hour @ 0..=23, minute @ 0..=59, second @ 0..=60]) => {

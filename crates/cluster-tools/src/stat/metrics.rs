@@ -7,7 +7,7 @@ use nines_proto::ctl::MemberState;
 use nines_proto::records::Wanted;
 use nines_proto::records::copies::Copy;
 use nines_proto::records::groups::Group;
-use xen_plan::Gap;
+use xen_plan::{Gap, Situation};
 
 use super::availability::REASONS;
 use super::check::{self, Cause};
@@ -21,6 +21,10 @@ pub fn text(survey: Option<&Survey>) -> String {
     if let Some(survey) = survey {
         of_cluster(&mut out, survey);
         of_domains(&mut out, survey);
+        of_exposures(&mut out, &survey.situation);
+        of_outages(&mut out, survey);
+        of_backups(&mut out, survey);
+        of_copies(&mut out, survey);
         of_groups(&mut out, survey);
         super::load::add(&mut out, &survey.situation);
     }
@@ -44,6 +48,7 @@ fn of_cluster(out: &mut Metrics, survey: &Survey) {
         out.family(name, help);
         out.add(name, &[], value);
     }
+
     out.family("node_self", "1 for the node that reports these metrics.");
     out.add("node_self", &[("node", &status.node)], 1);
     out.family("node_member", "Whether the node is a member.");
@@ -74,6 +79,9 @@ fn of_domains(out: &mut Metrics, survey: &Survey) {
     for domain in situation.domains.keys() {
         out.add("domain_up", &[("domain", domain)], u8::from(situation.standing(domain).is_up()));
     }
+}
+
+fn of_exposures(out: &mut Metrics, situation: &Situation) {
     out.family("homeless_domains", "How many enrolled domains would find no host if this node were lost.");
     let exposures = situation.clone().exposures();
     let after = |node| exposures.iter().filter(move |exposure| exposure.lost.as_ref() == Some(node));
@@ -85,6 +93,10 @@ fn of_domains(out: &mut Metrics, survey: &Survey) {
         let domains: BTreeSet<_> = after(node).map(|exposure| &exposure.domain).collect();
         out.add("unprotected_domains", &[("node", node)], domains.len());
     }
+}
+
+fn of_outages(out: &mut Metrics, survey: &Survey) {
+    let situation = &survey.situation;
     out.family("domain_one_copy_seconds", "How long a mirror of the domain has had only one copy in sync.");
     for (domain, ledger) in &situation.ledgers {
         out.add("domain_one_copy_seconds", &[("domain", domain)], ledger.value.on_one_copy(0, survey.now));
@@ -103,6 +115,9 @@ fn of_domains(out: &mut Metrics, survey: &Survey) {
             out.add("domain_away_seconds", &[("domain", domain), ("why", why.word())], seconds);
         }
     }
+}
+
+fn of_backups(out: &mut Metrics, survey: &Survey) {
     out.family("domain_backup_age_seconds", "Time since the domain's last complete backup began.");
     for (domain, time) in survey.backups().filter_map(|(domain, backup)| Some((domain, backup.time?))) {
         out.add("domain_backup_age_seconds", &[("domain", domain)], survey.now.saturating_sub(time));
@@ -111,7 +126,10 @@ fn of_domains(out: &mut Metrics, survey: &Survey) {
     for (domain, time) in survey.backups().filter_map(|(domain, backup)| Some((domain, backup.verified?))) {
         out.add("domain_backup_verified_age_seconds", &[("domain", domain)], survey.now.saturating_sub(time));
     }
-    let mut of_copies = |name: &str, help: &str, value: &dyn Fn(&Copy) -> Option<f64>| {
+}
+
+fn of_copies(out: &mut Metrics, survey: &Survey) {
+    let mut of_each = |name: &str, help: &str, value: &dyn Fn(&Copy) -> Option<f64>| {
         out.family(name, help);
         for (domain, copies) in &survey.copies {
             for (copy, value) in copies.iter().filter_map(|copy| Some((copy, value(copy)?))) {
@@ -119,11 +137,11 @@ fn of_domains(out: &mut Metrics, survey: &Survey) {
             }
         }
     };
-    of_copies("copy_current", "Whether the volume has all data of the domain.", &|copy| Some(copy.is_in_sync().into()));
-    of_copies("copy_old_seconds", "How long the copy has been old.", &|copy| {
-        (!copy.is_in_sync()).then(|| survey.now.saturating_sub(copy.since) as f64)
+    of_each("copy_current", "Whether the volume has all data of the domain.", &|copy| Some(copy.is_in_sync().into()));
+    of_each("copy_old_seconds", "How long the copy has been old.", &|copy| {
+        if copy.is_in_sync() { None } else { Some(survey.now.saturating_sub(copy.since) as f64) }
     });
-    of_copies("copy_filled_ratio", "How much of the old copy the guest has filled, from 0 to 1.", &|copy| {
+    of_each("copy_filled_ratio", "How much of the old copy the guest has filled, from 0 to 1.", &|copy| {
         Some(f64::from(copy.percent()?) / 100.0)
     });
 }
@@ -131,7 +149,9 @@ fn of_domains(out: &mut Metrics, survey: &Survey) {
 fn of_groups(out: &mut Metrics, survey: &Survey) {
     let mut of_each = |name: &str, help: &str, value: &dyn Fn(&Group) -> f64| {
         out.family(name, help);
-        survey.situation.groups.values().for_each(|group| out.add(name, &[("group", &group.name)], value(group)));
+        for group in survey.situation.groups.values() {
+            out.add(name, &[("group", &group.name)], value(group));
+        }
     };
     of_each("group_size_bytes", "The size of the clustered volume group.", &|group| group.size as f64);
     of_each("group_free_bytes", "How much of it no volume has.", &|group| group.free as f64);

@@ -159,8 +159,10 @@ fn stat(args: Args) -> anyhow::Result<Exit> {
         if args.subject.is_some() {
             bail!("--html and --metrics cannot be used together with a view");
         }
-        return files::write(socket, args.html.as_ref(), args.metrics.as_ref()).map(|()| Exit::Ok);
+        files::write(socket, args.html.as_ref(), args.metrics.as_ref())?;
+        return Ok(Exit::Ok);
     }
+
     let view = match args.subject {
         Some(_) if args.locks => bail!("--locks cannot be used together with a view"),
         Some(Subject::Log { follow, since, kind, node }) => {
@@ -168,7 +170,10 @@ fn stat(args: Args) -> anyhow::Result<Exit> {
             let filter = log::Filter { since, kind, node };
             return log::run(socket, &filter, follow || args.watch.is_some(), args.json);
         }
-        Some(Subject::Forecast) => return crate::forecast::answer(&mut Client::connect(socket)?).map(|()| Exit::Ok),
+        Some(Subject::Forecast) => {
+            crate::forecast::answer(&mut Client::connect(socket)?)?;
+            return Ok(Exit::Ok);
+        }
         Some(Subject::Status) => View::Status,
         Some(Subject::Nodes { all }) => View::Nodes { all, versions: std::io::stdout().is_terminal() },
         Some(Subject::Services) => View::Services,
@@ -187,6 +192,7 @@ fn stat(args: Args) -> anyhow::Result<Exit> {
     if let Some(every) = args.watch {
         return watch::run(socket, &view, every, args.json);
     }
+
     let picture = view::take(&view, &mut Client::connect(socket)?, nines_cli::now())?;
     let mut out = nines_cli::stdout();
     if args.json {

@@ -16,7 +16,8 @@ pub fn wrapped(text: &str) -> String {
             && let Some(gap) = line[..end].trim_end().rfind(' ').filter(|gap| !line[..*gap].trim().is_empty())
         {
             out.extend([line[..gap].trim_end(), "\n", indent]);
-            (line, room) = (&line[gap + 1..], COLUMNS - indent.len());
+            line = &line[gap + 1..];
+            room = COLUMNS - indent.len();
         }
         out.extend([line, "\n"]);
     }

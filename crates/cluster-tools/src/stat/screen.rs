@@ -4,101 +4,121 @@ use std::fmt::Write;
 
 use cluster_conf::fence::is_a_person;
 use nines_cli::{age, clean};
-use nines_proto::ctl::{Fences, LinkState, Member, MemberState, Note, NoteKind, Role, Status, utc};
+use nines_proto::ctl::{
+    FenceNode, FenceOperation, Fences, LinkState, Member, MemberState, Note, NoteKind, Role, Status, utc,
+};
 
 use super::causes::{self, Problem};
 
 /// A node that has been away for more seconds is not just rebooting.
-const REBOOT: u64 = 900;
+const MAX_REBOOT_SECONDS: u64 = 900;
 
 /// The daemon's notes, and notes about further problems that the status shows.
 pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
     let mut notes = status.notes.clone();
-    let has_note = |name: &str| status.notes.iter().any(|note| note.node.as_deref() == Some(name));
-    // A note about the disk or the configuration of a host must not hide that it has died.
-    let is_explained = |name: &str| status.notes.iter().any(|note| explains_absence(note, name));
-    for operation in fences.pending.iter().filter(|operation| !is_explained(&operation.node)) {
-        let state = if operation.state.is_empty() { "" } else { ": " };
-        let what = format!(
-            "{} is being fenced for {} (operation {}, attempt {}){state}{}",
-            operation.node,
-            age(now, operation.asked),
-            operation.short_number(),
-            u64::from(operation.attempts) + 1,
-            operation.state
-        );
-        let note = Note::new(NoteKind::Lost, what).about(&operation.node);
-        let has_watchdog = fences.nodes.iter().any(|it| it.node == operation.node && it.armed && it.bound.is_some());
-        // The host may still write while its watchdog counts or the agents first run, and nobody needs to act.
-        notes.push(if operation.attempts == 0 || has_watchdog {
-            note
-        } else {
-            let what = format!("{}; switch it off, and only when it is certainly off, confirm that:", note.what);
-            Note { what, ..note }.with(format!("cluster-fence --ack {}", operation.node))
-        });
+    for operation in fences.pending.iter().filter(|operation| !is_explained(status, &operation.node)) {
+        notes.push(fencing_note(operation, fences, now));
     }
-    let pending = |name: &str| fences.pending.iter().any(|operation| operation.node == name);
-    let is_told = |member: &Member| match member.state {
-        MemberState::Lost | MemberState::Fenced | MemberState::Held => is_explained(&member.name),
-        MemberState::Member | MemberState::Left | MemberState::Absent => has_note(&member.name),
-    };
-    for member in status.members.iter().filter(|member| !is_told(member) && !pending(&member.name)) {
-        let name = &member.name;
-        let note = |kind: NoteKind, what: String| Note::new(kind, what).about(name);
-        match member.state {
-            MemberState::Member | MemberState::Left => {}
-            MemberState::Lost if status.quorate => {
-                let what =
-                    format!("{name} is lost: it has died or is cut off; it is fenced if it held a lock or a key");
-                notes.push(note(NoteKind::Lost, what));
-            }
-            MemberState::Lost => notes.push(note(NoteKind::Lost, format!("{name} is lost"))),
-            MemberState::Absent if *name == status.node && !status.quorate => {}
-            MemberState::Absent if member.links.iter().any(|link| link.up) => {
-                notes.push(note(NoteKind::Lost, format!("{name} is connected, and joins when there is a majority")));
-            }
-            MemberState::Absent => {
-                notes.push(note(NoteKind::Lost, format!("{name} has not joined: is cluster-join running there?")));
-            }
-            MemberState::Fenced if member.links.iter().any(|link| link.up) => {
-                notes.push(note(
-                    NoteKind::Lost,
-                    format!("{name} was fenced, and is heard again: it joins after a reboot"),
-                ));
-            }
-            MemberState::Fenced => {
-                let what = format!(
-                    "{name} has died or is cut off; it was fenced and has not come back: switch it on, or reboot it"
-                );
-                notes.push(note(NoteKind::Lost, what));
-            }
-            MemberState::Held => {
-                let command = format!("cluster-fence unfence {name}");
-                notes.push(note(NoteKind::Held, format!("{name} is kept out")).with(command));
-            }
-        }
+
+    let is_being_fenced = |member: &Member| fences.pending.iter().any(|operation| operation.node == member.name);
+    let others = || status.members.iter().filter(|member| !is_being_fenced(member));
+    for member in others().filter(|member| !has_note_of_daemon(status, member)) {
+        notes.extend(absence_note(status, member));
         // If a node is not a member, its links are down too. They need no notes of their own.
-        let down = member.links.iter().filter(|link| !link.up && member.state == MemberState::Member);
-        notes.extend(down.map(|link| link_note(member, link, now)));
-    }
-    for member in status.members.iter().filter(|member| status.quorate && !pending(&member.name)) {
-        let (name, disk) = (&member.name, if member.witness { "" } else { ":/dev/NEW" });
-        let is_away = matches!(member.state, MemberState::Lost | MemberState::Fenced);
-        let is_long = member.since.is_some_and(|since| now.saturating_sub(since) >= REBOOT);
-        let is_its = |note: &&mut Note| explains_absence(note, name) && note.command.is_none();
-        if let Some(note) = notes.iter_mut().find(is_its).filter(|_| is_away && is_long) {
-            note.what += "; if it is dead for good, give its place to a new machine";
-            note.command = Some(format!("cluster-setup replace --write {name} NEW{disk}"));
+        if member.state == MemberState::Member {
+            notes.extend(member.links.iter().filter(|link| !link.up).map(|link| link_note(member, link, now)));
         }
     }
-    let with_devices = fences.nodes.iter().filter(|node| !node.is_by_hand(is_a_person));
-    let failed = with_devices.filter_map(|node| Some((node, node.tested.as_ref().filter(|test| !test.good)?)));
-    for (node, test) in failed {
-        let what = format!("the last test of {}'s fence devices failed: {}", node.node, test.what);
-        let command = format!("cluster-fence test {}", node.node);
-        notes.push(Note::new(NoteKind::Devices, what).about(&node.node).with(command));
+    if status.quorate {
+        for member in others() {
+            advise_replacement(&mut notes, member, now);
+        }
     }
+
+    notes.extend(fences.nodes.iter().filter_map(failed_test_note));
     notes
+}
+
+/// Whether a note of the daemon says why the node is missing.
+fn is_explained(status: &Status, name: &str) -> bool {
+    status.notes.iter().any(|note| explains_absence(note, name))
+}
+
+fn has_note_of_daemon(status: &Status, member: &Member) -> bool {
+    match member.state {
+        // A note about the disk or the configuration of a host must not hide that it has died.
+        MemberState::Lost | MemberState::Fenced | MemberState::Held => is_explained(status, &member.name),
+        MemberState::Member | MemberState::Left | MemberState::Absent => {
+            status.notes.iter().any(|note| note.node.as_ref() == Some(&member.name))
+        }
+    }
+}
+
+fn fencing_note(operation: &FenceOperation, fences: &Fences, now: u64) -> Note {
+    let FenceOperation { node, state, attempts, .. } = operation;
+    let state = if state.is_empty() { String::new() } else { format!(": {state}") };
+    let what = format!(
+        "{node} is being fenced for {} (operation {}, attempt {}){state}",
+        age(now, operation.asked),
+        operation.short_number(),
+        u64::from(*attempts) + 1,
+    );
+    let has_watchdog = fences.nodes.iter().any(|it| it.node == *node && it.armed && it.bound.is_some());
+    // The host may still write while its watchdog counts or the agents first run, and nobody needs to act.
+    if *attempts == 0 || has_watchdog {
+        return Note::new(NoteKind::Lost, what).about(node);
+    }
+    let what = format!("{what}; switch it off, and only when it is certainly off, confirm that:");
+    Note::new(NoteKind::Lost, what).about(node).with(format!("cluster-fence --ack {node}"))
+}
+
+/// Says why a node is not a member. `None`: it is one, or nothing needs to be said.
+fn absence_note(status: &Status, member: &Member) -> Option<Note> {
+    let name = &member.name;
+    let is_heard = member.links.iter().any(|link| link.up);
+    let what = match member.state {
+        MemberState::Member | MemberState::Left => return None,
+        MemberState::Lost if status.quorate => {
+            format!("{name} is lost: it has died or is cut off; it is fenced if it held a lock or a key")
+        }
+        MemberState::Lost => format!("{name} is lost"),
+        MemberState::Absent if *name == status.node && !status.quorate => return None,
+        MemberState::Absent if is_heard => format!("{name} is connected, and joins when there is a majority"),
+        MemberState::Absent => format!("{name} has not joined: is cluster-join running there?"),
+        MemberState::Fenced if is_heard => format!("{name} was fenced, and is heard again: it joins after a reboot"),
+        MemberState::Fenced => {
+            format!("{name} has died or is cut off; it was fenced and has not come back: switch it on, or reboot it")
+        }
+        MemberState::Held => {
+            let note = Note::new(NoteKind::Held, format!("{name} is kept out")).about(name);
+            return Some(note.with(format!("cluster-fence unfence {name}")));
+        }
+    };
+    Some(Note::new(NoteKind::Lost, what).about(name))
+}
+
+/// Gives the note about a node that has been away for long the command that replaces it.
+fn advise_replacement(notes: &mut [Note], member: &Member, now: u64) {
+    let is_away = matches!(member.state, MemberState::Lost | MemberState::Fenced);
+    let is_long = member.since.is_some_and(|since| now.saturating_sub(since) >= MAX_REBOOT_SECONDS);
+    if !is_away || !is_long {
+        return;
+    }
+    let name = &member.name;
+    if let Some(note) = notes.iter_mut().find(|note| explains_absence(note, name) && note.command.is_none()) {
+        let disk = if member.witness { "" } else { ":/dev/NEW" };
+        note.what += "; if it is dead for good, give its place to a new machine";
+        note.command = Some(format!("cluster-setup replace --write {name} NEW{disk}"));
+    }
+}
+
+fn failed_test_note(node: &FenceNode) -> Option<Note> {
+    let test = node.tested.as_ref()?;
+    if test.good || node.is_by_hand(is_a_person) {
+        return None;
+    }
+    let what = format!("the last test of {}'s fence devices failed: {}", node.node, test.what);
+    Some(Note::new(NoteKind::Devices, what).about(&node.node).with(format!("cluster-fence test {}", node.node)))
 }
 
 /// The note about a link that is down.
@@ -125,8 +145,8 @@ pub enum Problems<'a> {
 pub fn text(status: &Status, fences: &Fences, problems: Problems<'_>, now: u64) -> String {
     let mut out = String::new();
     // Writing to a string does not fail.
-    let _ = write_head(&mut out, status, problems)
-        .and_then(|()| write_nodes(&mut out, status, fences, now, matches!(problems, Problems::Terminal(_))));
+    let _ = write_head(&mut out, status, problems);
+    let _ = write_nodes(&mut out, status, fences, now, matches!(problems, Problems::Terminal(_)));
     out
 }
 
@@ -139,10 +159,12 @@ fn write_head(out: &mut String, status: &Status, problems: Problems<'_>) -> std:
     }
     let (cluster, node) = (clean(&status.cluster), clean(&status.node));
     writeln!(out, "cluster  {cluster} (config {}), seen from {node}", status.config_version)?;
+
     let mut reason = status.reason.clone();
     let (label, count, without_quorum) = match problems {
         Problems::Pipe(notes) => ("well", notes.len(), "nothing is granted"),
         Problems::Terminal(problems) => {
+            // The reason may quote a whole note.
             for problem in problems {
                 reason = reason.map(|reason| reason.replace(&problem.note.what, "see below"));
             }
@@ -163,6 +185,7 @@ fn write_head(out: &mut String, status: &Status, problems: Problems<'_>) -> std:
     writeln!(out, "votes    {} of {}, {} needed", status.votes, status.votes_expected, status.votes_needed)?;
     let leader = status.leader.as_deref().unwrap_or("-");
     writeln!(out, "leader   {} (term {}, entry {})", clean(leader), status.term, status.applied)?;
+
     if count > 0 {
         writeln!(out, "\nto look at")?;
     }

@@ -16,7 +16,7 @@ use super::check::{self, Cause, Finding};
 use super::{screen, wrong_disks};
 
 /// How many records of the audit log are shown.
-const LOG: usize = 40;
+const LOG_RECORDS_SHOWN: usize = 40;
 
 #[derive(Debug, Default)]
 pub struct Survey {
@@ -62,7 +62,7 @@ impl Survey {
             let Some(last) = records.last() else { break };
             after = last.number;
             survey.log.extend(records);
-            let surplus = survey.log.len().saturating_sub(LOG);
+            let surplus = survey.log.len().saturating_sub(LOG_RECORDS_SHOWN);
             survey.log.drain(..surplus);
         }
         survey.log.reverse();
@@ -88,6 +88,7 @@ impl Survey {
         let absent = records.iter().map(|entry| (entry.domain.clone(), entry.record.absent.clone())).collect();
         let copies = records.into_iter().filter(|entry| !entry.record.copies.is_empty());
         let copies = with_resting(&situation, copies.map(|entry| (entry.domain, entry.record.copies)).collect());
+
         let disks = check::of_disks(&situation, &entries);
         let wrong_disks = wrong_disks::notes(&status, &entries);
         let backups = Backup::all(&entries);
@@ -100,6 +101,7 @@ impl Survey {
         let needed_keys = room::needed(client, status.fill)?;
         let alerts = check::of_alerts([&told.value, &check::own_record(client.socket())]);
         let proofs = check::of_proofs(client);
+
         let survey = Self {
             alerts,
             proofs,
@@ -215,6 +217,7 @@ fn with_resting(situation: &Situation, mut copies: BTreeMap<String, Vec<Copy>>) 
         own.retain(|copy| legs.iter().all(|leg| leg.id != copy.id));
         own.extend(legs.iter().cloned());
     }
+
     let resting = copies.iter_mut().filter(|(owner, _)| !situation.held.contains_key(*owner)).flat_map(|(_, it)| it);
     for copy in resting.filter(|copy| situation.is_away(copy)) {
         let away = situation.nodes.get(&copy.home).and_then(|node| node.since).unwrap_or(copy.since);

@@ -39,10 +39,9 @@ impl Table {
 pub fn locks(locks: &[LockState]) -> Table {
     let mut table = Table::default();
     for lock in locks {
-        let states = [("granted", &lock.granted), ("waiting", &lock.waiting)];
-        for (state, holder) in
-            states.into_iter().flat_map(|(state, list)| list.iter().map(move |holder| (state, holder)))
-        {
+        let granted = lock.granted.iter().map(|holder| ("granted", holder));
+        let waiting = lock.waiting.iter().map(|holder| ("waiting", holder));
+        for (state, holder) in granted.chain(waiting) {
             let LockHolder { node, mode, generation, since, note, .. } = holder;
             let offer = holder.offered_to.as_ref().map(|(node, offer)| format!("{node}:{offer}"));
             table.add([
@@ -82,8 +81,8 @@ pub fn fences(fences: &Fences) -> Table {
     for of in &fences.nodes {
         let FenceNode { node, methods, bound, tested, .. } = of;
         let tested = tested.as_ref().map(|test| {
-            let (how, good) =
-                (if test.really { "power-cycled" } else { "asked" }, if test.good { "good" } else { "bad" });
+            let how = if test.really { "power-cycled" } else { "asked" };
+            let good = if test.good { "good" } else { "bad" };
             format!("{good}, {how} {}: {}", utc(test.time), test.what)
         });
         let bound = bound.map(|bound| format!("{bound}s")).unwrap_or_default();

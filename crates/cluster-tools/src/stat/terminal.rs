@@ -53,7 +53,7 @@ impl Terminal {
 
     /// The keyboard, if there is one.
     pub fn keyboard(&self) -> Option<StdinLock<'static>> {
-        self.keys.is_some().then(|| self.input.lock())
+        if self.keys.is_some() { Some(self.input.lock()) } else { None }
     }
 
     /// Shows as much of `text` as fits on the screen.

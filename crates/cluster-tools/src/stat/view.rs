@@ -116,6 +116,7 @@ fn overview(client: &mut Client, is_terminal: bool, now: u64) -> anyhow::Result<
     let gists = changes::gists(status, fences, &findings, now);
     let mut notes = screen::notes(status, fences, now);
     notes.extend(findings.into_iter().map(|finding| finding.note));
+
     let tables = |is_terminal| {
         domains::text(&survey, is_terminal) + &domains::old_copies(&survey, is_terminal) + &domains::backups(&survey)
     };
@@ -132,6 +133,7 @@ fn overview(client: &mut Client, is_terminal: bool, now: u64) -> anyhow::Result<
         let notices = causes::notices_text(&notices.into_iter().map(|notice| notice.note).collect::<Vec<_>>());
         screen::text(status, fences, Problems::Pipe(&notes), now) + &tables(false) + &notices
     };
+
     let mut facts = changes::of_status(status, &notes);
     facts.extend(domains::facts(&survey));
     Ok(Picture { good: is_good(status), text, facts, gists, json: objects([&Status { notes, ..survey.status }])? })

@@ -18,13 +18,13 @@ use super::terminal::Terminal;
 use super::view::{self, View};
 
 /// The shortest pause between two refreshes.
-const PAUSE: Duration = Duration::from_millis(100);
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the daemon may take for an answer that does not wait for an event.
-const ANSWER: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many records of the audit log are shown below the overview.
-const RECENT: usize = 5;
+const RECORDS_SHOWN: usize = 5;
 /// Signals that end the program. Before that, the terminal has to be restored.
-const ENDS: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT];
+const FATAL_SIGNALS: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT];
 
 /// Watches until a signal or the key `q` ends the program.
 ///
@@ -33,7 +33,7 @@ const ENDS: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Sign
 pub fn run(socket: Option<&Path>, view: &View, every: Duration, json: bool) -> anyhow::Result<Exit> {
     let mut daemon = Daemon { socket: socket.map(Path::to_path_buf), client: None, log: None, recent: Vec::new() };
     // An error in the first query ends the program, so that the user notices a wrong socket path at once.
-    let first = daemon.look(view)?;
+    let first = daemon.refresh(view)?;
     if json || !io::stdout().is_terminal() {
         lines(&mut daemon, view, every, json, first)
     } else {
@@ -46,15 +46,23 @@ pub fn run(socket: Option<&Path>, view: &View, every: Duration, json: bool) -> a
 struct Daemon {
     socket: Option<PathBuf>,
     client: Option<Client>,
-    /// A second connection, which waits for the next record of the audit log. The tuple also has the id of the waiting
-    /// call and the number of the last known record.
-    log: Option<(Client, u64, u64)>,
+    log: Option<LogWatch>,
     /// The last records of the audit log, the oldest first.
     recent: Vec<AuditRecord>,
 }
 
+/// A second connection, which waits for the next record of the audit log.
+#[derive(Debug)]
+struct LogWatch {
+    client: Client,
+    /// The id of the waiting call.
+    id: u64,
+    /// The number of the last known record.
+    after: u64,
+}
+
 impl Daemon {
-    fn look(&mut self, view: &View) -> anyhow::Result<Picture> {
+    fn refresh(&mut self, view: &View) -> anyhow::Result<Picture> {
         let mut client = match self.client.take() {
             Some(client) => client,
             None => {
@@ -78,7 +86,7 @@ impl Daemon {
         let Ok(mut client) = Client::connect(self.socket.as_deref()) else { return };
         let mut after = 0;
         self.recent.clear();
-        while let Ok(records) = client.log(after, false, Some(ANSWER)) {
+        while let Ok(records) = client.log(after, false, Some(REPLY_TIMEOUT)) {
             match records.last() {
                 Some(last) if last.number > after => {
                     after = last.number;
@@ -94,8 +102,8 @@ impl Daemon {
 
     /// Receives the new records, and starts to wait for the next one.
     fn read_log(&mut self) {
-        let Some((mut client, id, after)) = self.log.take() else { return };
-        match client.wait_for(id, Some(ANSWER)) {
+        let Some(LogWatch { mut client, id, after }) = self.log.take() else { return };
+        match client.wait_for(id, Some(REPLY_TIMEOUT)) {
             Ok(Value::Log(records)) => {
                 self.log = ask(client, records.last().map_or(after, |last| last.number.max(after)));
                 self.remember(records);
@@ -103,13 +111,13 @@ impl Daemon {
             // If the daemon has ended, the next refresh detects that. If the daemon refuses to show its log, changes
             // are found only by the regular refreshes.
             Ok(_) | Err(ClientError::Refused(_) | ClientError::Broken { .. } | ClientError::Connect { .. }) => {}
-            Err(ClientError::Slow { .. }) => self.log = Some((client, id, after)),
+            Err(ClientError::Slow { .. }) => self.log = Some(LogWatch { client, id, after }),
         }
     }
 
     fn remember(&mut self, records: Vec<AuditRecord>) {
         self.recent.extend(records);
-        self.recent.drain(..self.recent.len().saturating_sub(RECENT));
+        self.recent.drain(..self.recent.len().saturating_sub(RECORDS_SHOWN));
     }
 }
 
@@ -122,9 +130,9 @@ fn timeline(records: &[AuditRecord], now: u64) -> String {
     if records.is_empty() { String::new() } else { format!("\n{}", aligned(&rows, &[0, 1, 2, 3])) }
 }
 
-fn ask(mut client: Client, after: u64) -> Option<(Client, u64, u64)> {
+fn ask(mut client: Client, after: u64) -> Option<LogWatch> {
     let id = client.ask(Request::Log { after, wait: true }).ok()?;
-    Some((client, id, after))
+    Some(LogWatch { client, id, after })
 }
 
 /// The events that have ended the wait.
@@ -141,12 +149,20 @@ fn wait(
     keys: Option<&io::StdinLock<'_>>,
     until: Instant,
 ) -> anyhow::Result<Woken> {
-    let fds =
-        [daemon.log.as_ref().map(|(client, _, _)| client.as_fd()), signals.map(AsFd::as_fd), keys.map(AsFd::as_fd)];
+    let fds = [daemon.log.as_ref().map(|log| log.client.as_fd()), signals.map(AsFd::as_fd), keys.map(AsFd::as_fd)];
     let fds: Vec<BorrowedFd<'_>> = fds.into_iter().flatten().collect();
     let mut ready = wait_readable(&fds, Some(until))?.into_iter();
-    let mut next = |there: bool| there && ready.next().unwrap_or(false);
-    Ok(Woken { log: next(daemon.log.is_some()), signals: next(signals.is_some()), keys: next(keys.is_some()) })
+    let mut woken = Woken::default();
+    if daemon.log.is_some() {
+        woken.log = ready.next() == Some(true);
+    }
+    if signals.is_some() {
+        woken.signals = ready.next() == Some(true);
+    }
+    if keys.is_some() {
+        woken.keys = ready.next() == Some(true);
+    }
+    Ok(woken)
 }
 
 /// Prints a line for each change. With `json`, prints all objects again after each change.
@@ -155,50 +171,54 @@ fn lines(daemon: &mut Daemon, view: &View, every: Duration, json: bool, first: P
     let mut trouble = Facts::new();
     let mut picture = Ok(first);
     loop {
-        let looked = Instant::now();
+        let refreshed_at = Instant::now();
         if let Ok(picture) = &mut picture {
             changes::ignore_counts(&before, picture);
         }
         let mut out = nines_cli::stdout();
         // If cluster-join does not answer, the last known facts stay. The error is reported as one more fact.
-        let blind = match &picture {
+        let new_trouble = match &picture {
             Ok(_) => Facts::new(),
             Err(error) => Facts::from([("cluster-join".to_owned(), format!("{error:#}"))]),
         };
         if json {
             match &picture {
-                Ok(picture) if picture.facts != before.facts || blind != trouble => {
-                    picture.json.iter().try_for_each(|line| writeln!(out, "{line}"))?;
+                Ok(picture) if picture.facts != before.facts || new_trouble != trouble => {
+                    for line in &picture.json {
+                        writeln!(out, "{line}")?;
+                    }
                 }
-                Err(error) if blind != trouble => {
+                Err(error) if new_trouble != trouble => {
                     writeln!(out, "{}", serde_json::json!({"error": format!("{error:#}")}))?;
                 }
                 _ => {}
             }
         } else {
-            changes::write(&mut out, nines_cli::now(), &trouble, &blind)?;
+            changes::write(&mut out, nines_cli::now(), &trouble, &new_trouble)?;
             if let Ok(picture) = &picture {
                 changes::write(&mut out, nines_cli::now(), &before.facts, &picture.facts)?;
             }
         }
         out.flush()?;
         drop(out);
-        trouble = blind;
+        trouble = new_trouble;
         if let Ok(picture) = picture {
             before = picture;
         }
-        if wait(daemon, None, None, looked + every)?.log {
+
+        let woken = wait(daemon, None, None, refreshed_at + every)?;
+        if woken.log {
             daemon.read_log();
-            std::thread::sleep(PAUSE.saturating_sub(looked.elapsed()));
+            std::thread::sleep(MIN_REFRESH_INTERVAL.saturating_sub(refreshed_at.elapsed()));
         }
-        picture = daemon.look(view);
+        picture = daemon.refresh(view);
     }
 }
 
 /// Shows the view on a full screen, until `q` or a signal.
 fn screen(daemon: &mut Daemon, view: &View, every: Duration, first: Picture) -> anyhow::Result<Exit> {
     let others = [Signal::SIGWINCH, Signal::SIGTSTP, Signal::SIGCONT];
-    let caught: Vec<Signal> = ENDS.into_iter().chain(others).collect();
+    let caught: Vec<Signal> = FATAL_SIGNALS.into_iter().chain(others).collect();
     let signals = nines_sys::proc::signal_fd(&caught).context("signalfd")?;
     let terminal = Terminal::new().context("terminal")?;
     let mut keys = terminal.keyboard();
@@ -206,12 +226,16 @@ fn screen(daemon: &mut Daemon, view: &View, every: Duration, first: Picture) -> 
     let mut text = first.text;
     let (mut seen, mut trouble) = (nines_cli::now(), None::<String>);
     loop {
-        let looked = Instant::now();
+        let refreshed_at = Instant::now();
         terminal.show(&framed(&text, every, nines_cli::now(), seen, trouble.as_deref())).context("terminal")?;
-        let woken = wait(daemon, Some(&signals), keys.as_ref(), looked + every)?;
-        if woken.keys && quits(keys.as_mut())? {
-            return Ok(if good { Exit::Ok } else { Exit::No });
+        let woken = wait(daemon, Some(&signals), keys.as_ref(), refreshed_at + every)?;
+        if woken.keys {
+            let is_quit = read_quit(keys.as_mut())?;
+            if is_quit {
+                return Ok(if good { Exit::Ok } else { Exit::No });
+            }
         }
+
         while let Some(signal) = signals.read_signal().context("signalfd")? {
             match i32::try_from(signal.ssi_signo).ok().and_then(|number| Signal::try_from(number).ok()) {
                 Some(Signal::SIGTSTP) => {
@@ -219,7 +243,7 @@ fn screen(daemon: &mut Daemon, view: &View, every: Duration, first: Picture) -> 
                     raise(Signal::SIGSTOP).context("stop")?;
                     terminal.enter().context("terminal")?;
                 }
-                Some(end) if ENDS.contains(&end) => {
+                Some(end) if FATAL_SIGNALS.contains(&end) => {
                     drop(keys);
                     drop(terminal);
                     return die(end);
@@ -227,17 +251,21 @@ fn screen(daemon: &mut Daemon, view: &View, every: Duration, first: Picture) -> 
                 _ => {}
             }
         }
+
         if woken.signals && !woken.log {
             // Redraw without a new query: the terminal may have been resized, but the cluster has not changed.
             continue;
         }
         if woken.log {
             daemon.read_log();
-            std::thread::sleep(PAUSE.saturating_sub(looked.elapsed()));
+            std::thread::sleep(MIN_REFRESH_INTERVAL.saturating_sub(refreshed_at.elapsed()));
         }
-        match daemon.look(view) {
+        match daemon.refresh(view) {
             Ok(picture) => {
-                (text, good, trouble, seen) = (picture.text, picture.good, None, nines_cli::now());
+                text = picture.text;
+                good = picture.good;
+                trouble = None;
+                seen = nines_cli::now();
             }
             Err(error) => {
                 trouble = Some(format!("{error:#}"));
@@ -256,8 +284,8 @@ fn framed(text: &str, every: Duration, now: u64, seen: u64, trouble: Option<&str
     format!("{head}\n\n{text}")
 }
 
-/// Whether the pressed keys end the program. The end of the input also ends it.
-fn quits(keys: Option<&mut io::StdinLock<'_>>) -> anyhow::Result<bool> {
+/// Reads the pressed keys, and returns whether they end the program. The end of the input also ends it.
+fn read_quit(keys: Option<&mut io::StdinLock<'_>>) -> anyhow::Result<bool> {
     let Some(keys) = keys else { return Ok(false) };
     let mut typed = [0; 64];
     let length = keys.read(&mut typed).context("keyboard")?;

@@ -1,6 +1,7 @@
 //! Findings about the alerts themselves. No alert tells of them, because each failure would then cause the next alert.
 
 use std::fs;
+use std::path::Path;
 
 use nines_proto::ctl::{Note, NoteKind};
 use nines_proto::records::Told;
@@ -14,7 +15,8 @@ const OLD_WEBHOOKS: [u32; 2] = [0x60c3_99f4, 0x1b3f_eb3f];
 
 /// cluster-setup leaves the folder empty on a node that cannot send mail. Without the folder, no alerts are meant.
 pub fn of_no_program(node: &str) -> Option<Finding> {
-    if !programs(&cluster_conf::file::notify_folder()).ok()?.is_empty() {
+    let programs = programs(&cluster_conf::file::notify_folder()).ok()?;
+    if !programs.is_empty() {
         return None;
     }
     let what = format!("{node} sends no alerts; for mail it needs a mailer, such as the package bsd-mailx");
@@ -25,28 +27,33 @@ pub fn of_no_program(node: &str) -> Option<Finding> {
 /// `records` are those of the cluster's alerts and of this host's own.
 pub fn of_alerts(records: [&Told; 2]) -> Vec<Finding> {
     let folder = cluster_conf::file::notify_folder();
-    let failure = |name: &String| {
-        let mut pending = records.iter().filter(|told| told.pending.contains(name));
-        let why = pending.find_map(|told| told.failed.get(name))?;
-        let what = format!("an alert has not been delivered, because {} fails: {why}", folder.join(name).display());
-        let address = if name == "mail" { "ADDRESS" } else { "URL" };
-        let command = match name.as_str() {
-            "mail" | "webhook" => format!("cluster-setup alerts --write {address}"),
-            _ => format!("cluster-stat --check --json | {}", folder.join(name).display()),
-        };
-        Some(Finding::warning(
-            Cause::Undelivered { program: name.clone() },
-            Note::new(NoteKind::Other, what).with(command),
-        ))
-    };
-    let mut findings = Vec::from_iter(programs(&folder).unwrap_or_default().iter().filter_map(failure));
-    let webhook = folder.join("webhook");
-    let text = fs::read_to_string(&webhook).unwrap_or_default();
-    let code = String::from_iter(text.split_inclusive('\n').filter(|line| !line.starts_with("to=")));
-    if OLD_WEBHOOKS.contains(&crc32fast::hash(code.as_bytes())) {
-        let what = "this host's webhook is that of an earlier version, which can lose an alert unnoticed";
-        let command = format!("sed -n s/^to=//p {} | cluster-setup alerts --write -", webhook.display());
-        findings.push(Finding::warning(Cause::OldWebhook, Note::new(NoteKind::Other, what).with(command)));
-    }
+    let programs = programs(&folder).unwrap_or_default();
+    let mut findings: Vec<_> = programs.iter().filter_map(|name| of_undelivered(&folder, name, records)).collect();
+    findings.extend(of_old_webhook(&folder.join("webhook")));
     findings
+}
+
+fn of_undelivered(folder: &Path, name: &str, records: [&Told; 2]) -> Option<Finding> {
+    let mut pending = records.iter().filter(|told| told.pending.contains(name));
+    let why = pending.find_map(|told| told.failed.get(name))?;
+    let path = folder.join(name);
+    let what = format!("an alert has not been delivered, because {} fails: {why}", path.display());
+    let command = match name {
+        "mail" => "cluster-setup alerts --write ADDRESS".to_owned(),
+        "webhook" => "cluster-setup alerts --write URL".to_owned(),
+        _ => format!("cluster-stat --check --json | {}", path.display()),
+    };
+    let note = Note::new(NoteKind::Other, what).with(command);
+    Some(Finding::warning(Cause::Undelivered { program: name.into() }, note))
+}
+
+fn of_old_webhook(webhook: &Path) -> Option<Finding> {
+    let text = fs::read_to_string(webhook).unwrap_or_default();
+    let code: String = text.split_inclusive('\n').filter(|line| !line.starts_with("to=")).collect();
+    if !OLD_WEBHOOKS.contains(&crc32fast::hash(code.as_bytes())) {
+        return None;
+    }
+    let what = "this host's webhook is that of an earlier version, which can lose an alert unnoticed";
+    let command = format!("sed -n s/^to=//p {} | cluster-setup alerts --write -", webhook.display());
+    Some(Finding::warning(Cause::OldWebhook, Note::new(NoteKind::Other, what).with(command)))
 }

@@ -7,7 +7,7 @@ use super::{Cause, Finding, Series};
 use crate::stat::survey::Survey;
 
 /// A nightly backup is overdue after this many seconds. That leaves a day for a long backup, and for further tries.
-const OVERDUE: u64 = 2 * 86_400;
+const BACKUP_OVERDUE_SECONDS: u64 = 2 * 86_400;
 
 pub fn of_backups(survey: &Survey) -> Vec<Finding> {
     let mut findings = of_overdue(survey);
@@ -17,6 +17,7 @@ pub fn of_backups(survey: &Survey) -> Vec<Finding> {
         let what = format!("a volume of {domain} has changed without a known write, so earlier backups are suspect");
         findings.push(Finding::warning(Cause::BackupSuspect, note(what, &format!("domu-restore --list {domain}"))));
     }
+
     let repository = &survey.repository;
     let last = repository.checked.iter().copied().max().or(repository.since);
     if survey.backups().all(|(_, backup)| backup.expected.is_none()) {
@@ -56,7 +57,7 @@ fn repository_since(survey: &Survey) -> Option<u64> {
 }
 
 fn of_overdue(survey: &Survey) -> Vec<Finding> {
-    let is_overdue = |since: u64| survey.now.saturating_sub(since) > OVERDUE;
+    let is_overdue = |since: u64| survey.now.saturating_sub(since) > BACKUP_OVERDUE_SECONDS;
     // A nightly run marks each guest that it does not skip. The runs of 0.6.0 leave the others without a mark.
     let nightly_runs = survey.backups.values().filter_map(|backup| backup.nightly).any(|time| !is_overdue(time));
     let unmarked_since = if nightly_runs { None } else { repository_since(survey) };

@@ -20,11 +20,13 @@ pub fn of_copies(survey: &Survey) -> Vec<Finding> {
             finding.with_counts().in_series(Series::NewCopy(discriminant(outlook)), format!("{domain} ({volume})")),
         );
     }
+
     for (owner, copies) in survey.mirrors() {
         for copy in copies.iter().filter(|copy| copy.state.is_stale()) {
             let rebuild = rebuilds.iter().find(|rebuild| rebuild.lost.as_ref() == Some(&copy.id));
             let is_away = survey.situation.nodes.contains_key(&copy.home) && !survey.situation.is_member(&copy.home);
-            let finding = of_stale(survey, owner, copy, rebuild).due_to(is_away.then_some(copy.home.as_str()));
+            let absent_host = if is_away { Some(copy.home.as_str()) } else { None };
+            let finding = of_stale(survey, owner, copy, rebuild).due_to(absent_host);
             let rebuild = rebuild.map(|rebuild| discriminant(&rebuild.outlook));
             let series = Series::StaleCopy { home: copy.home.clone(), why: copy.why.clone(), rebuild };
             findings.push(finding.in_series(series, format!("{owner} ({})", copy.volume)));
@@ -34,6 +36,7 @@ pub fn of_copies(survey: &Survey) -> Vec<Finding> {
             findings.push(warning(Cause::CannotStart { domain: owner.to_string() }, what));
         }
     }
+
     for (domain, absent) in survey.absent.iter().filter(|(domain, _)| domains.contains(domain.as_str())) {
         for (volume, count) in absent {
             let what = format!("{domain} has a degraded mirror on {volume}: its disks lack {count} of the members");

@@ -18,28 +18,38 @@ use super::{Cause, Finding};
 
 /// Reports of hosts that are no longer members are ignored.
 pub fn of_disks(situation: &Situation, entries: &[KeyEntry]) -> Vec<Finding> {
-    let of_volume = |(id, record): (String, Unreadable)| of_sectors(situation, &record, &other_legs(entries, &id));
-    let mut findings: Vec<_> = Unreadable::all(entries).into_iter().filter_map(of_volume).collect();
-    let mut stalls = BTreeMap::new();
-    for entry in entries {
-        let Some(node) = entry.key.strip_prefix(STALLS).filter(|node| situation.is_member(node)) else { continue };
-        // All hosts try a failing move, and a leg has two gates. One finding for each volume is enough.
-        for stall in serde_json::from_str::<Vec<Stall>>(&entry.value).unwrap_or_default() {
-            // Each host has its own names for disks.
-            let host = (stall.kind == Stalled::Flush).then_some(node);
-            stalls.entry((stall.kind, stall.volume.clone(), host)).or_insert_with(|| {
-                // A bad sector has its own finding, and its command lets the move go on.
-                let is_moving = |group: &Group| group.name == stall.volume && group.moves > 0;
-                of_stall(node, &stall, findings.is_empty() && situation.groups.values().any(is_moving))
-            });
+    let mut findings = Vec::new();
+    for (id, record) in Unreadable::all(entries) {
+        findings.extend(of_sectors(situation, &record, &other_legs(entries, &id)));
+    }
+    let has_bad_sector = !findings.is_empty();
+    findings.extend(entries.iter().filter_map(Unflushed::read).map(|record| of_lost_writes(&record)));
+    findings.extend(of_stalls(situation, entries, has_bad_sector));
+    for (id, views) in &situation.reach {
+        if let Some(group) = situation.groups.get(id) {
+            findings.extend(of_reach(group, views));
         }
     }
-    findings.extend(entries.iter().filter_map(Unflushed::read).map(|record| of_lost_writes(&record)));
-    findings.extend(stalls.into_values());
-    for (id, views) in &situation.reach {
-        findings.extend(situation.groups.get(id).into_iter().flat_map(|group| of_reach(group, views)));
-    }
     findings
+}
+
+/// All hosts try a failing move, and a leg has two gates. One finding for each volume is enough.
+fn of_stalls(situation: &Situation, entries: &[KeyEntry], has_bad_sector: bool) -> Vec<Finding> {
+    let mut findings = BTreeMap::new();
+    for entry in entries {
+        let Some(node) = entry.key.strip_prefix(STALLS).filter(|node| situation.is_member(node)) else { continue };
+        for stall in serde_json::from_str::<Vec<Stall>>(&entry.value).unwrap_or_default() {
+            // Each host has its own names for disks.
+            let host = if stall.kind == Stalled::Flush { Some(node) } else { None };
+            let is_moving = situation.groups.values().any(|group| group.name == stall.volume && group.moves > 0);
+            // A bad sector has its own finding, and its command lets the move go on.
+            let may_abort = is_moving && !has_bad_sector;
+            findings
+                .entry((stall.kind, stall.volume.clone(), host))
+                .or_insert_with(|| of_stall(node, &stall, may_abort));
+        }
+    }
+    findings.into_values().collect()
 }
 
 fn of_reach(Group { name, unwritable, .. }: &Group, views: &Views) -> Vec<Finding> {
@@ -108,23 +118,21 @@ fn of_sectors(
     let (first, whole) = (pages.first()?, whole_name(volume));
     let more = if pages.len() > 1 { format!(" and at {} more places", pages.len() - 1) } else { String::new() };
     let what = format!("{volume} has a bad sector at byte {first}{more}, and no other copy has given its data");
-    let note = |more: String| Note::new(NoteKind::Disk, clean(&format!("{what}{more}")));
-    let (others, rebuilt): (Vec<&Copy>, Vec<_>) = others.iter().partition(|leg| leg.has_had_all());
+
+    let (complete, rebuilt): (Vec<&Copy>, Vec<_>) = others.iter().partition(|leg| leg.has_had_all());
     let is_away = |group: &Group| group.rebuilds > 0 && group.behind.iter().any(|id| !group.unwritable.contains(id));
-    let note = if let Some(Copy { volume, home, .. }) = others.iter().find(|leg| situation.is_away(leg)) {
-        note(format!("; {volume} may have it, so bring its disk in {home} back")).with("vg-tool pvs -o +pv_host")
+    let list_disks = "vg-tool pvs -o +pv_host".to_owned();
+    let (advice, command) = if let Some(leg) = complete.iter().find(|leg| situation.is_away(leg)) {
+        (format!("; {} may have it, so bring its disk in {} back", leg.volume, leg.home), list_disks)
     } else if let Some(leg) = rebuilt.iter().find(|leg| situation.groups.get(group_of(&leg.id)).is_some_and(is_away)) {
-        note(format!("; the disk that {} had before its rebuild may have it", leg.volume))
-            .with("vg-tool pvs -o +pv_host")
+        (format!("; the disk that {} had before its rebuild may have it", leg.volume), list_disks)
     } else {
-        let stale = others.iter().filter(|leg| !leg.is_in_sync()).max_by_key(|leg| leg.since);
-        note(
-            stale
-                .map(|leg| format!("; this offers that of {} as of {}", leg.volume, utc(leg.since)))
-                .unwrap_or_default(),
-        )
-        .with(format!("vg-tool lvchange --zero-unreadable {}", clean(whole)))
+        let stale = complete.iter().filter(|leg| !leg.is_in_sync()).max_by_key(|leg| leg.since);
+        let offer = stale.map(|leg| format!("; this offers that of {} as of {}", leg.volume, utc(leg.since)));
+        (offer.unwrap_or_default(), format!("vg-tool lvchange --zero-unreadable {}", clean(whole)))
     };
+
+    let note = Note::new(NoteKind::Disk, clean(&format!("{what}{advice}"))).with(command);
     let finding = Finding::critical(Cause::Unreadable { volume: clean(whole).into() }, note);
     Some(Finding { subject: volume.clone(), ..finding.with_counts() })
 }
@@ -135,81 +143,67 @@ fn of_lost_writes(Unflushed { volume, disk, host, time, .. }: &Unflushed) -> Fin
          be lost, so check the guest's data. Only then end this report, with vg-tool lvchange --clear-unflushed {volume}",
         utc(*time)
     );
-    let command = format!("on {}: dmesg", clean(host));
-    Finding::critical(
-        Cause::Unflushed { node: clean(host).into() },
-        Note::new(NoteKind::Disk, clean(&what)).with(command),
-    )
+    let note = Note::new(NoteKind::Disk, clean(&what)).with(format!("on {}: dmesg", clean(host)));
+    Finding::critical(Cause::Unflushed { node: clean(host).into() }, note)
 }
 
-fn of_stall(node: &str, Stall { kind, volume, detail }: &Stall, may_abort: bool) -> Finding {
-    let (volume, detail) = (clean(volume), clean(detail));
+fn of_stall(node: &str, stall: &Stall, may_abort: bool) -> Finding {
+    let volume = clean(&stall.volume).into_owned();
+    let detail = clean(&stall.detail);
     let disk = if detail.is_empty() { "its disk".to_owned() } else { format!("its disk in {detail}") };
     let note = |what: String, command: String| Note::new(NoteKind::Disk, what).about(node).with(command);
-    match kind {
+    let dmesg = format!("on {node}: dmesg");
+    match stall.kind {
         Stalled::Gate => {
             let what = format!("{volume} waits on {node} for {disk}; it goes on when that disk is back");
-            Finding::critical(
-                Cause::Waits { volume: volume.to_string() },
-                note(what, format!("on {node}: vg-tool pvs")),
-            )
+            Finding::critical(Cause::Waits { volume }, note(what, format!("on {node}: vg-tool pvs")))
         }
         Stalled::Driver => {
             let what = format!("{volume} waits on {node}, because {disk} neither ends nor fails its requests");
-            Finding::critical(Cause::Waits { volume: volume.to_string() }, note(what, format!("on {node}: dmesg")))
+            Finding::critical(Cause::Waits { volume }, note(what, dmesg))
         }
         Stalled::Change => {
             let what = format!("{volume} waits on {node} for a vg-tool that changes it; a slow disk may hold that up");
-            Finding::critical(Cause::Waits { volume: volume.to_string() }, note(what, format!("on {node}: dmesg")))
+            Finding::critical(Cause::Waits { volume }, note(what, dmesg))
         }
         Stalled::Slow => {
             let what = format!("a write to {volume} on {node} takes over ten seconds, because {disk} is slow");
             let host = if detail.is_empty() { node } else { &detail };
-            Finding::warning(Cause::SlowWrites { volume: volume.to_string() }, note(what, format!("on {host}: dmesg")))
+            Finding::warning(Cause::SlowWrites { volume }, note(what, format!("on {host}: dmesg")))
         }
         Stalled::Resync => {
             let what = format!(
                 "the resync of {volume} on {node} stands still; vg-keeper looks for a bad sector, and begins again"
             );
-            Finding::warning(
-                Cause::Stalled { volume: volume.to_string() },
-                note(what, format!("on {node}: vg-tool lvs -a -o +copy_state")),
-            )
+            let command = format!("on {node}: vg-tool lvs -a -o +copy_state");
+            Finding::warning(Cause::Stalled { volume }, note(what, command))
         }
         Stalled::Work => {
             let what = format!("a move or a rebuild in {volume} keeps failing on {node}: {detail}");
             let command = if may_abort { "vg-tool pvmove --abort".into() } else { format!("on {node}: vg-tool pvs") };
-            Finding::warning(Cause::Stalled { volume: volume.to_string() }, note(what, command))
+            Finding::warning(Cause::Stalled { volume }, note(what, command))
         }
-        Stalled::Flush => {
-            let (cause, what) = (
-                Cause::Unflushed { node: node.to_string() },
-                format!("the disk {volume} has failed to flush its cache on {node}"),
-            );
-            let note = |fate: String| {
-                note(
-                    format!("{what}{fate}. Then remove {UNFLUSHED} there to end this report"),
-                    format!("on {node}: dmesg"),
-                )
-            };
-            if detail.is_empty() {
-                return Finding::warning(
-                    cause,
-                    note(", so its copies are overwritten from the others; replace it".into()),
-                );
-            }
-            let fate =
-                format!(", and had the only copy of {detail}: flushed writes may be lost, so check the guest's data");
-            Finding::critical(cause, note(fate))
-        }
+        Stalled::Flush => of_failed_flush(node, &volume, &detail),
         Stalled::Other => {
             let what = format!("{volume} stands still on {node}; a later version of vg-keeper knows why");
-            Finding::warning(
-                Cause::Stalled { volume: volume.to_string() },
-                note(what, format!("on {node}: cluster-stat")),
-            )
+            Finding::warning(Cause::Stalled { volume }, note(what, format!("on {node}: cluster-stat")))
         }
     }
+}
+
+/// `unmirrored` names the volumes whose only copy was on the disk.
+fn of_failed_flush(node: &str, disk: &str, unmirrored: &str) -> Finding {
+    let effect = if unmirrored.is_empty() {
+        "so its copies are overwritten from the others; replace it".to_owned()
+    } else {
+        format!("and had the only copy of {unmirrored}: flushed writes may be lost, so check the guest's data")
+    };
+    let what = format!(
+        "the disk {disk} has failed to flush its cache on {node}, {effect}. Then remove {UNFLUSHED} there to end this report"
+    );
+    let note = Note::new(NoteKind::Disk, what).about(node).with(format!("on {node}: dmesg"));
+    let cause = Cause::Unflushed { node: node.into() };
+    if unmirrored.is_empty() { Finding::warning(cause, note) } else { Finding::critical(cause, note) }
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use super::Cause;
 use crate::stat::survey::Survey;
 
 /// Warn if a volume group has fewer percent free than this. A backup's snapshot needs a tenth of its volume's size.
-const LEAST_FREE: u64 = 10;
+const MIN_FREE_PERCENT: u64 = 10;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
@@ -124,7 +124,8 @@ pub fn all(survey: &Survey) -> Vec<Finding> {
     findings
 }
 
-/// The findings for a terminal and the page, which say "healthy" only if `--check` says OK. Their heads have the other two.
+/// The findings for a terminal and the page, which say "healthy" only if `--check` says OK. Dangers and a lost quorum
+/// are left out, because both show these in their first lines.
 pub fn overview(survey: &Survey) -> Vec<Finding> {
     let mut findings = all(survey);
     findings.retain(|finding| !matches!(finding.cause, Cause::Danger | Cause::NoQuorum));
@@ -239,23 +240,17 @@ pub fn of_hangs(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn of_keys(survey: &Survey) -> Option<Finding> {
-    let note = |what: String| Note::new(NoteKind::Domain, what).with("xen-domctl remove --volumes UNUSED-GUEST");
-    match (survey.status.fill.map_or(0, Fill::percent), survey.needed_keys) {
-        (stored @ room::DANGER.., _) => Some(
-            Finding::critical(
-                Cause::KeysFull,
-                note(format!("the cluster's keys are {stored} % full, so a failover may not be recorded"))
-                    .with("systemctl status xen-keeper"),
-            )
-            .with_counts(),
-        ),
-        (_, needed) => {
-            let (needed, most) = (needed?, room::NO_NEW_GUESTS);
-            let what =
-                format!("{needed} % of the cluster's keys are needed, and from {most} % on no guest is enrolled");
-            Some(Finding::warning(Cause::KeysFull, note(what)).with_counts())
-        }
+    let stored = survey.status.fill.map_or(0, Fill::percent);
+    if stored >= room::DANGER {
+        let what = format!("the cluster's keys are {stored} % full, so a failover may not be recorded");
+        let note = Note::new(NoteKind::Domain, what).with("systemctl status xen-keeper");
+        return Some(Finding::critical(Cause::KeysFull, note).with_counts());
     }
+    let needed = survey.needed_keys?;
+    let most = room::NO_NEW_GUESTS;
+    let what = format!("{needed} % of the cluster's keys are needed, and from {most} % on no guest is enrolled");
+    let note = Note::new(NoteKind::Domain, what).with("xen-domctl remove --volumes UNUSED-GUEST");
+    Some(Finding::warning(Cause::KeysFull, note).with_counts())
 }
 
 fn of_groups(survey: &Survey) -> Vec<Finding> {
@@ -268,15 +263,16 @@ fn of_groups(survey: &Survey) -> Vec<Finding> {
             let absent_host = survey.absent_hosts().find(|host| group.hosts.contains_key(*host));
             findings.push(Finding::warning(Cause::DiskAway { group: name.to_string() }, note).due_to(absent_host));
         }
-        let mut warn = |cause: Cause, what: String, command: String| {
-            findings.push(Finding::warning(cause, Note::new(NoteKind::Disk, what).with(command)));
-        };
-        if let Some(free) = group.free.saturating_mul(100).checked_div(group.size).filter(|free| *free < LEAST_FREE) {
-            warn(Cause::GroupFull { group: name.clone() }, format!("{name} has {free} % free"), "vg-tool pvs".into());
+        if let Some(free) = group.free.saturating_mul(100).checked_div(group.size)
+            && free < MIN_FREE_PERCENT
+        {
+            let note = Note::new(NoteKind::Disk, format!("{name} has {free} % free")).with("vg-tool pvs");
+            findings.push(Finding::warning(Cause::GroupFull { group: name.clone() }, note));
         }
         if group.metadata >= METADATA_WARNING {
             let what = format!("the metadata of {name} takes {} % of its smallest area", group.metadata);
-            warn(Cause::MetadataFull { group: name.clone() }, what, "vg-tool pvs -o +pv_mda_size".into());
+            let note = Note::new(NoteKind::Disk, what).with("vg-tool pvs -o +pv_mda_size");
+            findings.push(Finding::warning(Cause::MetadataFull { group: name.clone() }, note));
         }
     }
     findings

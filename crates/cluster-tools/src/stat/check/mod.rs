@@ -39,7 +39,7 @@ pub use protection::{of_protection, of_readiness};
 pub use volumes::of_volumes;
 
 /// How many findings the summary line spells out.
-const NAMED: usize = 3;
+const SPELLED_OUT: usize = 3;
 /// The exit status UNKNOWN of a Nagios plugin: the state could not be determined.
 pub const UNKNOWN: u8 = 3;
 
@@ -82,21 +82,18 @@ impl Verdict {
     /// # Errors
     /// This user may not use the control socket. A daemon that does not answer is a finding, not an error.
     fn take(socket: Option<&Path>, purpose: Purpose) -> anyhow::Result<Self> {
-        let client = Client::connect(socket).map_err(anyhow::Error::from);
-        Ok(match client.and_then(|mut client| Survey::without_log(&mut client, nines_cli::now())) {
-            Err(error) if is_denied(&error) => return Err(error),
-            Ok(survey) if purpose == Purpose::Alert => Self::of(&Survey { alerts: Vec::new(), ..survey }),
-            Ok(survey) => Self::of(&survey),
-            Err(error) => {
-                let note = Note::new(NoteKind::Other, format!("{error:#}"));
-                let node = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
-                Self { node, ..Self::default() }.with(
-                    vec![Finding::critical(Cause::NoDaemon, note).local()],
-                    "",
-                    &Survey::default(),
-                )
-            }
-        })
+        match read_survey(socket) {
+            Ok(survey) if purpose == Purpose::Alert => Ok(Self::of(&Survey { alerts: Vec::new(), ..survey })),
+            Ok(survey) => Ok(Self::of(&survey)),
+            Err(error) if is_denied(&error) => Err(error),
+            Err(error) => Ok(Self::without_daemon(&error)),
+        }
+    }
+
+    fn without_daemon(error: &anyhow::Error) -> Self {
+        let finding = Finding::critical(Cause::NoDaemon, Note::new(NoteKind::Other, format!("{error:#}"))).local();
+        let node = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
+        Self { node, ..Self::default() }.with(vec![finding], "", &Survey::default())
     }
 
     fn of(survey: &Survey) -> Self {
@@ -108,7 +105,7 @@ impl Verdict {
             cluster: status.cluster.clone(),
             node: status.node.clone(),
             figures: format!(" | votes={votes};;;0;{expected} domains={up};;;0;{enrolled} stale_copies={stale};;;0"),
-            told: (status.quorate && !survey.has_mixed_releases()).then(|| survey.told.clone()),
+            told: if status.quorate && !survey.has_mixed_releases() { Some(survey.told.clone()) } else { None },
             notices: notices(survey),
             failovers: notices::failovers(survey),
             is_mixed: survey.has_mixed_releases(),
@@ -119,7 +116,7 @@ impl Verdict {
 
     /// Adds the findings, and sets the level and the summary. `otherwise` is the summary if there is no finding.
     fn with(self, findings: Vec<Finding>, otherwise: &str, survey: &Survey) -> Self {
-        let mut parts: Vec<_> = findings.iter().take(NAMED).map(|finding| finding.note.what.clone()).collect();
+        let mut parts: Vec<_> = findings.iter().take(SPELLED_OUT).map(|finding| finding.note.what.clone()).collect();
         if parts.is_empty() {
             parts.push(otherwise.into());
             // "OK" must not promise that a guest would survive its host.
@@ -127,9 +124,10 @@ impl Verdict {
         }
         // A mail's subject has only the beginning of the summary.
         let failovers = causes::lines(&notices::of_failovers(survey), Length::Screen);
-        parts.splice(1..1, failovers.into_iter().take(NAMED).map(|line| line.note.what));
-        parts.extend(findings.get(NAMED..).and_then(the_others));
+        parts.splice(1..1, failovers.into_iter().take(SPELLED_OUT).map(|line| line.note.what));
+        parts.extend(findings.get(SPELLED_OUT..).and_then(see_also));
         let summary = clean(&parts.join("; ")).to_string();
+
         let account = causes::of(&findings, &self.notices, Length::Short);
         let problems = if findings.is_empty() { format!("{otherwise}\n") } else { causes::text(&account.problems) };
         let notices = causes::notices_text(&account.notices);
@@ -143,6 +141,11 @@ impl Verdict {
     }
 }
 
+fn read_survey(socket: Option<&Path>) -> anyhow::Result<Survey> {
+    let mut client = Client::connect(socket)?;
+    Survey::without_log(&mut client, nines_cli::now())
+}
+
 /// Whether the permissions of the control socket keep this user out.
 fn is_denied(error: &anyhow::Error) -> bool {
     let mut causes = error.chain().filter_map(|cause| cause.downcast_ref::<std::io::Error>());
@@ -150,7 +153,7 @@ fn is_denied(error: &anyhow::Error) -> bool {
 }
 
 /// The end of a summary, which only names the findings. `None`: there are none.
-fn the_others(findings: &[Finding]) -> Option<String> {
+fn see_also(findings: &[Finding]) -> Option<String> {
     let name =
         |finding: &Finding| if finding.series.is_some() { finding.subject.clone() } else { finding.cause.to_string() };
     let names: Vec<_> = findings.iter().map(name).collect();

@@ -10,9 +10,9 @@ use super::{Cause, Finding, Series, alerts, backups};
 use crate::stat::survey::Survey;
 
 /// For how many seconds a failover is told of, once the lost host is back.
-const RECENT: u64 = 86_400;
+const FAILOVER_NEWS_SECONDS: u64 = 86_400;
 /// See [`Failovers::count`].
-const TOGETHER: u64 = 3600;
+const SAME_EVENT_SECONDS: u64 = 3600;
 
 pub fn notices(survey: &Survey) -> Vec<Finding> {
     let mut notices = of_failovers(survey);
@@ -42,37 +42,40 @@ fn of_unenrolled(survey: &Survey) -> Vec<Finding> {
 pub fn of_one_host(survey: &Survey) -> Option<Finding> {
     let situation = &survey.situation;
     let is_for_guests = !situation.domains.is_empty() || situation.nodes.values().any(|node| node.report.is_some());
+    if !situation.is_alone() || !is_for_guests {
+        return None;
+    }
     let what = format!("nothing is redundant yet: {} is the only host", situation.node);
     let note = Note::new(NoteKind::Domain, what).with("cluster-setup add --write HOST:DISK --witness HOST");
-    (situation.is_alone() && is_for_guests).then(|| Finding::notice(Cause::OneHost, note))
+    Some(Finding::notice(Cause::OneHost, note))
 }
 
 pub fn of_failovers(survey: &Survey) -> Vec<Finding> {
+    recent_failovers(survey).map(|(domain, failover)| of_failover(survey, domain, failover)).collect()
+}
+
+fn of_failover(survey: &Survey, domain: &str, Failover { time, from, to }: Failover) -> Finding {
     let situation = &survey.situation;
-    let notice = |(domain, Failover { time, from, to }): (&str, Failover)| {
-        // A twin goes on without a boot.
-        let verb = if situation.wants_twin(domain) { "has failed over to" } else { "has booted on" };
-        let loss = if from == to { "that host was down".into() } else { format!("the loss of {from}") };
-        let host = situation.held.get(domain).map(|holder| holder.node.clone());
-        let place = match &host {
-            Some(host) if *host == to => String::new(),
-            Some(host) => format!(", and is on {host} now"),
-            None => ", and does not run now".into(),
-        };
-        let what = format!("{domain} {verb} {to} after {loss}, {} ago{place}", age(survey.now, time));
-        let notice = Finding::notice(Cause::Failover { domain: domain.to_string() }, Note::new(NoteKind::Domain, what));
-        notice
-            .due_to(is_still_away(survey, &from, time).then_some(&from))
-            .in_series(Series::Failover { from, to, host }, domain)
+    // A twin goes on without a boot.
+    let verb = if situation.wants_twin(domain) { "has failed over to" } else { "has booted on" };
+    let loss = if from == to { "that host was down".into() } else { format!("the loss of {from}") };
+    let host = situation.held.get(domain).map(|holder| holder.node.clone());
+    let place = match &host {
+        Some(host) if *host == to => String::new(),
+        Some(host) => format!(", and is on {host} now"),
+        None => ", and does not run now".into(),
     };
-    recent_failovers(survey).map(notice).collect()
+    let what = format!("{domain} {verb} {to} after {loss}, {} ago{place}", age(survey.now, time));
+    let notice = Finding::notice(Cause::Failover { domain: domain.to_string() }, Note::new(NoteKind::Domain, what));
+    let absent_host = if is_still_away(survey, &from, time) { Some(from.as_str()) } else { None };
+    notice.due_to(absent_host).in_series(Series::Failover { from, to, host }, domain)
 }
 
 /// What an alert remembers of the failovers that it tells of. `None`: there are none.
 pub fn failovers(survey: &Survey) -> Option<Failovers> {
     let times: Vec<_> = recent_failovers(survey).map(|(_, failover)| failover.time).collect();
     let newest = *times.iter().max()?;
-    Some(Failovers { newest, count: times.iter().filter(|time| newest - **time < TOGETHER).count() })
+    Some(Failovers { newest, count: times.iter().filter(|time| newest - **time < SAME_EVENT_SECONDS).count() })
 }
 
 fn recent_failovers(survey: &Survey) -> impl Iterator<Item = (&str, Failover)> {
@@ -80,7 +83,9 @@ fn recent_failovers(survey: &Survey) -> impl Iterator<Item = (&str, Failover)> {
     // A start that is still in the plan may yet fail.
     let started = situation.domains.keys().filter(|domain| !situation.plan.value.starts.contains_key(*domain));
     let all = started.filter_map(|domain| Some((domain.as_str(), situation.failover(domain)?)));
-    all.filter(|(_, it)| survey.now.abs_diff(it.time) < RECENT || is_still_away(survey, &it.from, it.time))
+    all.filter(|(_, it)| {
+        survey.now.abs_diff(it.time) < FAILOVER_NEWS_SECONDS || is_still_away(survey, &it.from, it.time)
+    })
 }
 
 /// Whether the present absence of `host` had begun at `time`.

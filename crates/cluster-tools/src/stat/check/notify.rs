@@ -25,17 +25,17 @@ use serde::Serialize;
 use super::{Finding, Purpose, Verdict};
 
 /// How long a change must last to be reported. This hides the intermediate steps of an election or a failover.
-const SETTLING: Duration = Duration::from_secs(5);
-/// Findings that keep changing are reported after this many times [`SETTLING`].
-const MOST_WAITS: usize = 6;
+const SETTLE_TIME: Duration = Duration::from_secs(5);
+/// Findings that keep changing are reported after this many times [`SETTLE_TIME`].
+const MAX_SETTLE_WAITS: usize = 6;
 /// The timeout for one alert program.
-const LIMIT: Duration = Duration::from_secs(30);
+const PROGRAM_TIMEOUT: Duration = Duration::from_secs(30);
 /// After this many seconds, the programs that have not succeeded are run again.
-const AGAIN: u64 = 300;
+const RETRY_SECONDS: u64 = 300;
 /// After this many seconds, findings that have lasted are reported again.
-const REMINDER: u64 = 86_400;
+const REMINDER_SECONDS: u64 = 86_400;
 /// The characters of an error that are recorded, because the size of a key is limited.
-const LONGEST_ERROR: usize = 200;
+const MAX_ERROR_LENGTH: usize = 200;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -61,51 +61,60 @@ struct Event<'a> {
 pub fn notify(socket: Option<&Path>) -> anyhow::Result<Exit> {
     let folder = cluster_conf::file::notify_folder();
     let programs = programs(&folder).with_context(|| folder.display().to_string())?;
-    let path = Client::path(socket);
-    let file = own_file(&path);
-    let due = |verdict: &Verdict| {
-        let shared =
-            verdict.told.as_ref().and_then(|told| next(verdict, Scope::Cluster, &told.value, &programs, now()));
-        (shared, next(verdict, Scope::Host, &own_record(&path), &programs, now()))
-    };
     if programs.is_empty() {
         return Ok(Exit::Ok);
     }
+    let path = Client::path(socket);
+    let for_cluster =
+        |verdict: &Verdict| next(verdict, Scope::Cluster, &verdict.told.as_ref()?.value, &programs, now());
+    let for_host = |verdict: &Verdict| next(verdict, Scope::Host, &own_record(&path), &programs, now());
+
     let mut verdict = Verdict::take(socket, Purpose::Alert)?;
-    for _ in 0..MOST_WAITS {
-        if due(&verdict) == (None, None) {
+    for _ in 0..MAX_SETTLE_WAITS {
+        if for_cluster(&verdict).is_none() && for_host(&verdict).is_none() {
             return Ok(Exit::Ok);
         }
-        thread::sleep(SETTLING);
-        let former = std::mem::replace(&mut verdict, Verdict::take(socket, Purpose::Alert)?);
+        thread::sleep(SETTLE_TIME);
+        let former = verdict;
+        verdict = Verdict::take(socket, Purpose::Alert)?;
         if mark(former.findings.iter()) == mark(verdict.findings.iter()) && former.failovers == verdict.failovers {
             break;
         }
     }
-    let (shared, local) = due(&verdict);
+
+    let shared = for_cluster(&verdict);
+    let local = for_host(&verdict);
     let mut is_told = true;
     if let Some((told, former)) = shared.zip(verdict.told.as_ref()) {
         let mut revision = former.revision;
-        is_told &= tell(&folder, &verdict, Scope::Cluster, told, |told| {
-            match Client::connect(socket)?.replace(TOLD, Some(serde_json::to_string(told)?), revision) {
-                Ok(next) => revision = next,
-                // Another host has changed the key first, so that host sends the notification.
-                Err(ClientError::Refused(_)) => return Ok(false),
-                Err(error) => return Err(error.into()),
-            }
-            Ok(true)
-        })?;
+        is_told &= tell(&folder, &verdict, Scope::Cluster, told, |told| record_in_key(socket, told, &mut revision))?;
     }
     if let Some(told) = local {
         is_told &= tell(&folder, &verdict, Scope::Host, told, |told| {
-            file.parent().map_or(Ok(()), fs::create_dir_all)?;
-            let text = serde_json::to_string(told)?;
-            replace(&file, 0o644, |file| file.write_all(text.as_bytes()))
-                .with_context(|| file.display().to_string())?;
+            record_in_file(&own_file(&path), told)?;
             Ok(true)
         })?;
     }
     Ok(if is_told { Exit::Ok } else { Exit::No })
+}
+
+/// Returns false if another host has changed the key first. That host then sends the notification.
+fn record_in_key(socket: Option<&Path>, told: &Told, revision: &mut u64) -> anyhow::Result<bool> {
+    let mut client = Client::connect(socket)?;
+    match client.replace(TOLD, Some(serde_json::to_string(told)?), *revision) {
+        Ok(next) => *revision = next,
+        Err(ClientError::Refused(_)) => return Ok(false),
+        Err(error) => return Err(error.into()),
+    }
+    Ok(true)
+}
+
+fn record_in_file(path: &Path, told: &Told) -> anyhow::Result<()> {
+    if let Some(folder) = path.parent() {
+        fs::create_dir_all(folder)?;
+    }
+    let text = serde_json::to_string(told)?;
+    replace(path, 0o644, |file| file.write_all(text.as_bytes())).with_context(|| path.display().to_string())
 }
 
 fn own_file(socket: &Path) -> PathBuf {
@@ -149,8 +158,9 @@ pub(super) fn next(
     let level = findings().map(|finding| finding.level).max().unwrap_or_default();
     let tells_failovers = verdict.is_mixed == (scope == Scope::Host);
     let failovers = if tells_failovers { verdict.failovers.max(former.failovers) } else { former.failovers };
+
     let is_news = (mark, level, failovers) != (former.mark, former.level, former.failovers);
-    let has_lasted = level != Level::Ok && now.abs_diff(former.first.unwrap_or(former.time)) >= REMINDER;
+    let has_lasted = level != Level::Ok && now.abs_diff(former.first.unwrap_or(former.time)) >= REMINDER_SECONDS;
     let former = former.clone();
     if is_news || has_lasted {
         let pending = programs.clone();
@@ -165,9 +175,13 @@ pub(super) fn next(
             ..former
         });
     }
-    let is_late = now.abs_diff(former.time) >= AGAIN && !former.pending.is_disjoint(programs);
+
+    let is_late = now.abs_diff(former.time) >= RETRY_SECONDS && !former.pending.is_disjoint(programs);
+    if !is_late {
+        return None;
+    }
     let first = former.first.or(Some(former.time));
-    is_late.then(|| Told { time: now, first, pending: &former.pending & programs, ..former })
+    Some(Told { time: now, first, pending: &former.pending & programs, ..former })
 }
 
 /// Runs the pending programs, unless `record` returns false. The event is first recorded with all programs pending, so
@@ -179,9 +193,11 @@ fn tell(
     mut told: Told,
     mut record: impl FnMut(&Told) -> anyhow::Result<bool>,
 ) -> anyhow::Result<bool> {
-    if !record(&told)? {
+    let is_ours_to_tell = record(&told)?;
+    if !is_ours_to_tell {
         return Ok(true);
     }
+
     let event = Event { time: told.time, scope, before: told.before, report: &verdict.report, verdict };
     let event = serde_json::to_string(&event)? + "\n";
     told.failed.clear();
@@ -191,9 +207,10 @@ fn tell(
             // The error is shown on the status page, and another program might print its secret.
             let why =
                 if ["mail", "webhook"].contains(&name.as_str()) { format!("{why:#}") } else { "see the log".into() };
-            told.failed.insert(name.clone(), why.chars().take(LONGEST_ERROR).collect());
+            told.failed.insert(name.clone(), why.chars().take(MAX_ERROR_LENGTH).collect());
         }
     }
+
     told.pending.retain(|name| told.failed.contains_key(name));
     record(&told)?;
     Ok(told.pending.is_empty())
@@ -205,7 +222,7 @@ fn run(program: &Path, event: &str) -> anyhow::Result<()> {
     let mut running = Running::start(&mut command, event.into(), 0)?;
     // Exim delivers a mail from a child, after mail(1) has ended.
     running.may_leave_children = true;
-    let status = running.wait(Instant::now() + LIMIT)?.context("took too long")?;
+    let status = running.wait(Instant::now() + PROGRAM_TIMEOUT)?.context("took too long")?;
     anyhow::ensure!(status.success(), "{status}: {}", running.last_line());
     Ok(())
 }

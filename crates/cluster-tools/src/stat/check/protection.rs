@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use nines_cli::age;
 use nines_proto::ctl::{MemberState, Note, NoteKind};
-use nines_proto::records::{FailingDisk, Part, SCRUB_EVERY};
+use nines_proto::records::{FailingDisk, Part, Report, SCRUB_EVERY};
 use xen_plan::{Exposure, Gap, Situation};
 
 use super::backups::of_backups;
@@ -13,7 +13,7 @@ use crate::stat::causes::{NAMES, listed};
 use crate::stat::survey::Survey;
 
 /// A scrub is overdue after this many seconds. The timer runs daily, and a scrub can be interrupted.
-const OVERDUE: u64 = SCRUB_EVERY + SCRUB_EVERY / 2;
+const SCRUB_OVERDUE_SECONDS: u64 = SCRUB_EVERY + SCRUB_EVERY / 2;
 
 pub fn of_protection(survey: &Survey) -> Vec<Finding> {
     let situation = &survey.situation;
@@ -29,9 +29,13 @@ pub fn of_readiness(survey: &Survey, host: &str) -> Option<Finding> {
         let note = Note::new(NoteKind::Domain, format!("{why}, so no domain starts there")).about(host);
         Finding::warning(Cause::NoStarts { node: host.to_string() }, note.with(format!("on {host}: {command}")))
     };
-    let is_killed = survey.keeper_has_ended && host == survey.situation.node;
-    let killed = || is_killed.then(|| finding(format!("xen-keeper does not run on {host}")).local());
-    survey.situation.unready(host).map(finding).or_else(killed)
+    if let Some(why) = survey.situation.unready(host) {
+        return Some(finding(why));
+    }
+    if survey.keeper_has_ended && host == survey.situation.node {
+        return Some(finding(format!("xen-keeper does not run on {host}")).local());
+    }
+    None
 }
 
 fn of_homes(situation: &Situation) -> Vec<Finding> {
@@ -56,60 +60,67 @@ fn of_failovers(survey: &Survey) -> Vec<Finding> {
     let situation = &survey.situation;
     // During a failover it is not known yet where its domains will be.
     let is_settled = situation.quorate && situation.held.values().all(|holder| situation.is_member(&holder.node));
-    let exposures = if is_settled { situation.clone().exposures() } else { [].into() };
+    if !is_settled {
+        return Vec::new();
+    }
     let mut groups: Vec<(Cause, Vec<Exposure>)> = Vec::new();
-    for exposure in exposures {
-        let (domain, lost) = (&exposure.domain, exposure.lost.as_deref());
-        let cause = match (&exposure.gap, lost) {
-            (Gap::Volume(_), _) => Cause::CannotStart { domain: domain.to_string() },
-            // Other findings say that the domain does not run, that there is one host, or that its mirror is degraded.
-            (_, None) | (Gap::Alone, _) => continue,
-            (Gap::Data(volume), _) if is_degraded(situation, domain, volume) == Some(true) => continue,
-            (Gap::Data(_), Some(host)) => Cause::NoMirror { node: host.to_string() },
-            (Gap::UnknownHome(_), _) => Cause::HomeUnknown,
-            (Gap::Stall, Some(host)) if situation.is_pair => Cause::NoFencing { node: host.to_string() },
-            (Gap::Majority | Gap::Stall, Some(host)) => Cause::NoMajority { node: host.to_string() },
-            (Gap::Fencing | Gap::Power, Some(host)) => Cause::NoFencing { node: host.to_string() },
-            (Gap::Unready(_), Some(host)) => Cause::NoFailover { node: host.to_string() },
-            (Gap::Devices, Some(host)) => Cause::NoDevices { node: host.to_string() },
-            (Gap::Host, Some(host)) => Cause::NoRoom { node: host.to_string() },
-        };
+    for exposure in situation.clone().exposures() {
+        let Some(cause) = cause_of(situation, &exposure) else { continue };
         match groups.iter_mut().find(|(known, _)| *known == cause) {
             Some((_, group)) => group.push(exposure),
             None => groups.push((cause, vec![exposure])),
         }
     }
     groups.sort_by_cached_key(|(cause, _)| cause.to_string());
-    let finding = |(cause, all): (Cause, Vec<Exposure>)| {
-        let first = all.first()?;
-        let others: BTreeSet<_> = all.iter().map(|it| it.domain.as_str()).filter(|it| *it != first.domain).collect();
-        let others: Vec<_> = others.into_iter().collect();
-        let more = if others.is_empty() { String::new() } else { format!(", likewise {}", listed(&others, NAMES)) };
-        let note = Note::new(NoteKind::Domain, format!("{first}{more}"));
-        let absent_voter = survey.absent_hosts().find(|host| situation.voters.contains(*host));
-        let command = match &first.gap {
-            // The finding about the absent voter has the command.
-            Gap::Majority | Gap::Stall if absent_voter.is_some() => {
-                return Some(Finding::warning(cause, note).due_to(absent_voter));
-            }
-            Gap::Fencing | Gap::Power if situation.voters.len() > 2 => {
-                format!("cluster-setup fence --write {} AGENT NAME=VALUE...", first.lost.as_ref()?)
-            }
-            Gap::Majority | Gap::Stall | Gap::Fencing | Gap::Power => {
-                "cluster-setup add --write --witness HOST".to_owned()
-            }
-            Gap::Data(volume) if is_degraded(situation, &first.domain, volume).is_some() => {
-                format!("vg-tool pvmove -n {volume} ITS-DISK DISK-OF-ANOTHER-HOST")
-            }
-            Gap::Data(volume) => format!("vg-tool lvconvert -m 1 {volume}"),
-            Gap::UnknownHome(_) => "vg-tool pvs -o +pv_host".to_owned(),
-            _ => format!("xen-domctl explain {}", first.domain),
-        };
-        let absent_host =
-            survey.absent_hosts().find(|host| first.gap == Gap::Host && has_room_with(situation, host, first));
-        Some(Finding::warning(cause, note.with(command)).due_to(absent_host))
+    groups.into_iter().filter_map(|(cause, all)| of_exposures(survey, cause, &all)).collect()
+}
+
+/// `None`: other findings say that the domain does not run, that there is one host, or that its mirror is degraded.
+fn cause_of(situation: &Situation, Exposure { domain, lost, gap, .. }: &Exposure) -> Option<Cause> {
+    Some(match (gap, lost.clone()) {
+        (Gap::Volume(_), _) => Cause::CannotStart { domain: domain.clone() },
+        (_, None) | (Gap::Alone, _) => return None,
+        (Gap::Data(volume), _) if is_degraded(situation, domain, volume) == Some(true) => return None,
+        (Gap::Data(_), Some(node)) => Cause::NoMirror { node },
+        (Gap::UnknownHome(_), _) => Cause::HomeUnknown,
+        (Gap::Stall, Some(node)) if situation.is_pair => Cause::NoFencing { node },
+        (Gap::Majority | Gap::Stall, Some(node)) => Cause::NoMajority { node },
+        (Gap::Fencing | Gap::Power, Some(node)) => Cause::NoFencing { node },
+        (Gap::Unready(_), Some(node)) => Cause::NoFailover { node },
+        (Gap::Devices, Some(node)) => Cause::NoDevices { node },
+        (Gap::Host, Some(node)) => Cause::NoRoom { node },
+    })
+}
+
+/// One finding for all exposures with this cause. It tells of the first, and names the domains of the others.
+fn of_exposures(survey: &Survey, cause: Cause, all: &[Exposure]) -> Option<Finding> {
+    let situation = &survey.situation;
+    let first = all.first()?;
+    let others: BTreeSet<_> = all.iter().map(|it| it.domain.as_str()).filter(|it| *it != first.domain).collect();
+    let others: Vec<_> = others.into_iter().collect();
+    let more = if others.is_empty() { String::new() } else { format!(", likewise {}", listed(&others, NAMES)) };
+    let note = Note::new(NoteKind::Domain, format!("{first}{more}"));
+
+    let absent_voter = survey.absent_hosts().find(|host| situation.voters.contains(*host));
+    let command = match &first.gap {
+        // The finding about the absent voter has the command.
+        Gap::Majority | Gap::Stall if absent_voter.is_some() => {
+            return Some(Finding::warning(cause, note).due_to(absent_voter));
+        }
+        Gap::Fencing | Gap::Power if situation.voters.len() > 2 => {
+            format!("cluster-setup fence --write {} AGENT NAME=VALUE...", first.lost.as_ref()?)
+        }
+        Gap::Majority | Gap::Stall | Gap::Fencing | Gap::Power => "cluster-setup add --write --witness HOST".to_owned(),
+        Gap::Data(volume) if is_degraded(situation, &first.domain, volume).is_some() => {
+            format!("vg-tool pvmove -n {volume} ITS-DISK DISK-OF-ANOTHER-HOST")
+        }
+        Gap::Data(volume) => format!("vg-tool lvconvert -m 1 {volume}"),
+        Gap::UnknownHome(_) => "vg-tool pvs -o +pv_host".to_owned(),
+        _ => format!("xen-domctl explain {}", first.domain),
     };
-    groups.into_iter().filter_map(finding).collect()
+    let absent_host =
+        survey.absent_hosts().find(|host| first.gap == Gap::Host && has_room_with(situation, host, first));
+    Some(Finding::warning(cause, note.with(command)).due_to(absent_host))
 }
 
 /// Whether the return of the absent `host` would end this lack of room.
@@ -126,70 +137,69 @@ fn of_scrubs(situation: &Situation, now: u64) -> Vec<Finding> {
         let scrub = format!("xen-domctl scrub {domain}");
         let last = situation.scrubs.get(domain);
         let since = last.map(|last| last.time).or(situation.ledgers.get(domain).map(|ledger| ledger.value.from));
-        if let Some(since) = since.filter(|since| now.saturating_sub(*since) > OVERDUE) {
+        if let Some(since) = since.filter(|since| now.saturating_sub(*since) > SCRUB_OVERDUE_SECONDS) {
             let note = Note::new(NoteKind::Disk, format!("{domain} was not scrubbed for {}", age(now, since)));
-            findings.push(
-                Finding::warning(Cause::ScrubOverdue, note.with(&scrub))
-                    .with_counts()
-                    .in_series(Series::ScrubOverdue, domain),
-            );
+            let finding = Finding::warning(Cause::ScrubOverdue, note.with(&scrub));
+            findings.push(finding.with_counts().in_series(Series::ScrubOverdue, domain));
         }
-        let mut warn = |cause: Cause, what: String, command: &str| {
-            findings.push(Finding::warning(cause, Note::new(NoteKind::Disk, what).with(command.to_owned())));
-        };
-        if let Some(last) = last.filter(|last| last.unexplained > 0) {
+
+        let Some(last) = last else { continue };
+        if last.unexplained > 0 {
             let what = format!("the last scrub of {domain} found {} KiB that differ", last.unexplained.div_ceil(1024));
             // Only a person can choose the right copy, so the advice is never the repair itself.
-            warn(
-                Cause::ScrubDiffers,
-                what,
-                &if last.volumes().is_empty() { scrub.clone() } else { format!("{scrub} --last") },
-            );
+            let command = if last.volumes().is_empty() { scrub.clone() } else { format!("{scrub} --last") };
+            findings.push(Finding::warning(Cause::ScrubDiffers, Note::new(NoteKind::Disk, what).with(command)));
         }
-        for volume in last.iter().flat_map(|last| &last.unreadable) {
-            warn(Cause::ScrubUnreadable, format!("the last scrub of {domain} could not read all of {volume}"), &scrub);
+        for volume in &last.unreadable {
+            let what = format!("the last scrub of {domain} could not read all of {volume}");
+            findings.push(Finding::warning(Cause::ScrubUnreadable, Note::new(NoteKind::Disk, what).with(&scrub)));
         }
     }
     findings
 }
 
+fn reports_of_members(situation: &Situation) -> impl Iterator<Item = (&String, &Report)> {
+    let members = situation.nodes.iter().filter(|(_, node)| node.state == MemberState::Member);
+    members.filter_map(|(name, node)| Some((name, &node.report.as_ref()?.value)))
+}
+
 fn of_reports(situation: &Situation) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let members = situation.nodes.iter().filter(|(_, node)| node.state == MemberState::Member);
-    let reports = members.filter_map(|(name, node)| Some((name, &node.report.as_ref()?.value)));
-    for (host, report) in reports.clone() {
-        // A disk of a group is replaced with our command. Others, such as the system's, are not.
-        let replacement = |serial: Option<&str>| {
-            let serial = serial?;
-            let id = situation.reach.values().find_map(|views| views.with_serial(host, serial))?;
-            Some(super::disks::replacement(host, id))
-        };
+    for (host, report) in reports_of_members(situation) {
         for disk in report.failing_disks.iter().map(|stored| FailingDisk::parse(stored)) {
             let what = format!("SMART says that {disk} of {host} is failing");
-            let command =
-                replacement(disk.serial()).unwrap_or_else(|| format!("on {host}: smartctl -a {}", disk.arguments));
-            findings.push(Finding::warning(
-                Cause::DiskFailing { node: host.to_string() },
-                Note::new(NoteKind::Disk, what).about(host).with(command),
-            ));
+            let command = replacement(situation, host, disk.serial())
+                .unwrap_or_else(|| format!("on {host}: smartctl -a {}", disk.arguments));
+            let note = Note::new(NoteKind::Disk, what).about(host).with(command);
+            findings.push(Finding::warning(Cause::DiskFailing { node: host.clone() }, note));
         }
         for defect in &report.defects {
-            let note = Note::new(NoteKind::Other, format!("on {host}, {}", defect.what)).about(host);
             // On another host the command would show or change the wrong thing.
-            let command = replacement(defect.serial()).unwrap_or_else(|| format!("on {host}: {}", defect.command));
-            findings.push(
-                Finding::warning(Cause::Defect { cause: defect.cause.clone(), node: host.clone() }, note.with(command))
-                    .with_counts(),
-            );
+            let command = replacement(situation, host, defect.serial())
+                .unwrap_or_else(|| format!("on {host}: {}", defect.command));
+            let note = Note::new(NoteKind::Other, format!("on {host}, {}", defect.what)).about(host).with(command);
+            let cause = Cause::Defect { cause: defect.cause.clone(), node: host.clone() };
+            findings.push(Finding::warning(cause, note).with_counts());
         }
     }
-    // One wrong clock appears in the reports of several hosts, so only the largest difference is reported.
-    let clocks = reports.flat_map(|(host, report)| report.clocks.iter().map(move |(other, by)| (*by, other, host)));
-    if let Some((by, other, host)) = clocks.max_by_key(|(by, ..)| by.unsigned_abs()) {
-        let (ahead, behind) = if by > 0 { (other, host) } else { (host, other) };
-        let what = format!("the clock of {ahead} is {} ahead of that of {behind}", age(by.unsigned_abs(), 0));
-        let finding = Finding::warning(Cause::Clocks, Note::new(NoteKind::Other, what).with("timedatectl"));
-        findings.push(Finding { subject: format!("{ahead} {behind}"), ..finding.with_counts() });
-    }
+    findings.extend(of_clocks(situation));
     findings
+}
+
+/// The command that replaces the disk with this serial number. `None`: it is in no group, like the system's disk.
+fn replacement(situation: &Situation, host: &str, serial: Option<&str>) -> Option<String> {
+    let serial = serial?;
+    let id = situation.reach.values().find_map(|views| views.with_serial(host, serial))?;
+    Some(super::disks::replacement(host, id))
+}
+
+/// One wrong clock appears in the reports of several hosts, so only the largest difference is reported.
+fn of_clocks(situation: &Situation) -> Option<Finding> {
+    let differences = reports_of_members(situation)
+        .flat_map(|(host, report)| report.clocks.iter().map(move |(other, by)| (*by, other, host)));
+    let (by, other, host) = differences.max_by_key(|(by, ..)| by.unsigned_abs())?;
+    let (ahead, behind) = if by > 0 { (other, host) } else { (host, other) };
+    let what = format!("the clock of {ahead} is {} ahead of that of {behind}", age(by.unsigned_abs(), 0));
+    let finding = Finding::warning(Cause::Clocks, Note::new(NoteKind::Other, what).with("timedatectl"));
+    Some(Finding { subject: format!("{ahead} {behind}"), ..finding.with_counts() })
 }

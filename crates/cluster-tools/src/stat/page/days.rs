@@ -10,7 +10,7 @@ use super::markup::Markup;
 /// How many days the strip has, including today.
 pub const DAYS: u64 = 30;
 /// A day with more seconds of downtime than this gets the colour of long outages.
-const LONG: u64 = 300;
+const LONG_OUTAGE_SECONDS: u64 = 300;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Day {
@@ -41,7 +41,7 @@ fn day(ledger: &Ledger, day: u64, now: u64) -> Day {
         _ if share.seconds == 0 => ("none", "nothing is known".into()),
         0 if share.away.contains_key(&Why::Planned) => ("planned", "planned".into()),
         0 => ("good", "no outage".into()),
-        _ => (if lost > LONG { "bad" } else { "short" }, format!("down for {} ({away})", age(lost, 0))),
+        _ => (if lost > LONG_OUTAGE_SECONDS { "bad" } else { "short" }, format!("down for {} ({away})", age(lost, 0))),
     };
     Day { class, what }
 }
