@@ -171,35 +171,22 @@ pub struct Member {
     /// The host's boot id (`/proc/sys/kernel/random/boot_id`).
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub boot: String,
-    /// The release of the node's `cluster-join`, or [`Self::OLD`]. Absent if this host has no greeting of it.
+    /// The release of the node's `cluster-join`. Absent if this host has no greeting of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
 }
 
 impl Member {
-    /// Stands for the releases that do not tell their number.
-    pub const OLD: &str = "<0.4.0";
-
     /// Whether the node is known to run another release than this program.
     #[must_use]
     pub fn has_other_release(&self) -> bool {
         self.version.as_ref().is_some_and(|version| version != env!("CARGO_PKG_VERSION"))
     }
 
-    /// Whether the node is known to run a release before 0.5.0.
-    #[must_use]
-    pub fn is_before_0_5(&self) -> bool {
-        self.version.as_ref().is_some_and(|version| version == Self::OLD || version.starts_with("0.4."))
-    }
-
-    #[must_use]
-    pub fn is_before_0_6(&self) -> bool {
-        self.is_before_0_5() || self.version.as_ref().is_some_and(|version| version.starts_with("0.5."))
-    }
-
+    /// Whether the node is known to run 0.6, the only earlier release that can be a member.
     #[must_use]
     pub fn is_before_0_7(&self) -> bool {
-        self.is_before_0_6() || self.version.as_ref().is_some_and(|version| version.starts_with("0.6."))
+        self.version.as_ref().is_some_and(|version| version.starts_with("0.6."))
     }
 }
 
