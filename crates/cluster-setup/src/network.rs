@@ -204,7 +204,10 @@ fn find_nic<'a>(host: &'a Host, name: &str) -> Result<&'a Nic> {
 
 /// The links of a host that is in cluster.conf already. A named one gets an address of ours back on `nic`.
 fn configured(survey: &Survey, host: &Host, nic: Option<&str>) -> Result<Option<Links>> {
-    let Some(conf) = survey.conf.as_ref().filter(|_| !host.is_new) else { return Ok(None) };
+    if host.is_new {
+        return Ok(None);
+    }
+    let Some(conf) = &survey.conf else { return Ok(None) };
     let resolved = conf.find(&host.name)?.resolve(conf.port)?;
     let is_on = |ring: usize, ip: Ipv4Addr| resolved[ring].iter().any(|socket| socket.ip() == IpAddr::V4(ip));
     let second = addresses(host).map(|(_, address)| address.ip).find(|ip| is_on(1, *ip));

@@ -13,9 +13,17 @@ pub struct GivenUp(Vec<Domain>);
 #[derive(Debug)]
 struct Domain {
     name: String,
-    /// The revision of the domain's key after the marking, and its value before. If the request got no answer, the
-    /// revision is the old one. `None`: the domain was not marked, because it is not enrolled or should not run.
-    former: Option<(u64, String)>,
+    /// `None`: the domain was not marked, because it is not enrolled or should not run.
+    undo: Option<Undo>,
+}
+
+/// What takes a mark back.
+#[derive(Debug)]
+struct Undo {
+    /// The revision of the domain's key after the marking. If the request got no answer, it is the old one.
+    revision: u64,
+    /// The key's value before the marking.
+    former: String,
 }
 
 impl GivenUp {
@@ -30,8 +38,10 @@ impl GivenUp {
             refuse_arrivals(&locks, node)?;
             let held = locks.iter().filter_map(domain_lock::held).filter(|(_, holder)| holder.node == node);
             let held: Vec<_> = held.map(|(name, _)| name).collect();
+
             let gone = self.0.extract_if(.., |domain| !held.contains(&domain.name.as_str())).collect();
             Self(gone).restore(client);
+
             let new: Vec<_> = held.into_iter().filter(|name| self.0.iter().all(|known| known.name != *name)).collect();
             if new.is_empty() {
                 return Ok(());
@@ -48,7 +58,7 @@ impl GivenUp {
             let (_, entry) = client.get(&key, false)?;
             let marked = entry.as_ref().and_then(|entry| given_up(&entry.value, node));
             let (Some(entry), Some(marked)) = (entry, marked) else {
-                self.0.push(Domain { name: name.to_owned(), former: None });
+                self.0.push(Domain { name: name.to_owned(), undo: None });
                 return Ok(());
             };
             let (revision, result) = match client.replace(&key, Some(marked), entry.revision) {
@@ -63,14 +73,14 @@ impl GivenUp {
                 // The request got no answer, but the mark may have been written anyway.
                 Err(error) => (entry.revision, Err(error)),
             };
-            self.0.push(Domain { name: name.to_owned(), former: Some((revision, entry.value)) });
+            self.0.push(Domain { name: name.to_owned(), undo: Some(Undo { revision, former: entry.value }) });
             return result;
         }
     }
 
     /// Removes the marks when the host stays in the cluster, so that the domains are kept running as before.
     pub fn restore(self, client: &mut Client) {
-        for (name, (revision, former)) in self.marked() {
+        for (name, Undo { revision, former }) in self.marked() {
             if let Err(error) = client.replace(&keys::domain(&name), Some(former), revision) {
                 log(format_args!(
                     "{name}: is still marked as given up ({error}), so the cluster does not keep it running; enroll it \
@@ -100,8 +110,8 @@ impl GivenUp {
         }
     }
 
-    fn marked(self) -> impl Iterator<Item = (String, (u64, String))> {
-        self.0.into_iter().filter_map(|domain| Some((domain.name, domain.former?)))
+    fn marked(self) -> impl Iterator<Item = (String, Undo)> {
+        self.0.into_iter().filter_map(|domain| Some((domain.name, domain.undo?)))
     }
 }
 

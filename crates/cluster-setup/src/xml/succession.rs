@@ -68,7 +68,9 @@ impl Xml {
         self.rename_successor(&old.name, name);
         let nodes = ("clusternodes", None);
         let start = self.read_element(&[nodes, ("clusternode", Some(name))], |node| node.range().start)?;
-        if let Some(start) = start.filter(|_| old.votes == 0) {
+        if old.votes == 0
+            && let Some(start) = start
+        {
             self.0.insert_str(start + "<clusternode".len(), " votes=\"0\"");
         }
         self.add_comment(&old.name, &format!("{SUCCESSOR}{}", escaped_for_comment(name)))

@@ -1,4 +1,4 @@
-//! Makes the tables of many guests fit a terminal when something is wrong: guests that fare alike share a line. Output to a
+//! Makes the tables of many guests fit a terminal when something is wrong: guests in the same state share a line. Output to a
 //! pipe or a file, and JSON, have everything.
 
 use std::collections::BTreeMap;
@@ -34,12 +34,14 @@ pub fn tables(survey: &Survey) -> String {
         };
         alike.entry((host, copies, state)).or_default().push(clean(domain).to_string());
     }
+
     let mut rows = vec![["  domains", "host", "copies", "state"].map(str::to_owned).to_vec()];
     for ((host, copies, state), names) in alike {
         let who =
             if names.len() > FEW { format!("{} and {} more", names[0], names.len() - 1) } else { names.join(", ") };
         rows.push(vec![format!("  {who}"), host.into(), copies, state.into()]);
     }
+
     let resyncs = survey
         .old_copies()
         .filter_map(|it| Some(format!("  {}: {}\n", clean(&it.volume), it.progress_for(Wording::People)?)));

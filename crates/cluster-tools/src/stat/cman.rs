@@ -110,7 +110,10 @@ pub fn nodes(status: &Status, all: bool, versions: bool) -> String {
     let end = |name: &str, version: &str| if versions { format!("{name:width$}  {version}") } else { name.to_owned() };
     let mut out = format!("Node  Sts   Inc   Joined               {}\n", end("Name", "Version"));
     for member in &status.members {
-        let joined = member.since.filter(|_| member.state == MemberState::Member).map(utc).unwrap_or_default();
+        let joined = match member.since {
+            Some(since) if member.state == MemberState::Member => utc(since),
+            _ => String::new(),
+        };
         let joined = joined.get(..19).unwrap_or_default();
         let Member { id, incarnation, name, .. } = member;
         let name = end(name, member.version.as_deref().unwrap_or("-"));

@@ -164,47 +164,55 @@ impl Survey {
     /// hosts that accept no domains.
     pub fn findings_on_domains(&self) -> Vec<Finding> {
         let situation = &self.situation;
-        let mut notes: Vec<_> =
-            self.wrong_disks.iter().map(|it| Finding::warning(Cause::WrongDisk, it.clone())).collect();
-        for domain in situation.domains.keys() {
-            let explain = format!("xen-domctl explain {domain}");
-            let note = |what: String| Note::new(NoteKind::Domain, format!("{domain} {what}"));
-            let standing = situation.standing(domain);
-            let detail = standing.detail();
-            let note = match standing {
-                Standing::Waits(_) => note(format!("does not run: {detail}")).with(explain),
-                // The text already names the command.
-                Standing::GivenUp(Off::Ended { .. }) => note(format!("does not run: {detail}")),
-                // A try is no recovery.
-                Standing::Starts { .. } | Standing::Up { .. } if situation.keeps_failing(domain) => {
-                    note(format!("has failed to run, and is being tried again {detail}")).with(explain)
-                }
-                _ => continue,
-            };
-            notes.push(check::of_down(situation, domain, note));
-        }
-        notes.extend(check::of_hangs(self));
-        notes.extend(self.disks.iter().cloned().chain(check::of_copies(self)));
-        for (name, node) in &situation.nodes {
-            if node.is_in_maintenance() {
-                let note = Note::new(NoteKind::Domain, format!("{name} is in maintenance, and takes no domains"));
-                let note = note.about(name).with(format!("xen-domctl maintenance {name}"));
-                notes.push(Finding::warning(Cause::Maintenance { node: name.to_string() }, note));
-            } else if let Some(finding) = check::of_readiness(self, name) {
-                notes.push(finding);
-            } else if let Some(why) = situation.fault(name) {
-                let note = Note::new(NoteKind::Domain, format!("{name} is the last choice for domains: {why}"));
-                notes.push(Finding::warning(Cause::NoStarts { node: name.to_string() }, note.about(name)));
+        let mut findings = Vec::new();
+        findings.extend(self.wrong_disks.iter().map(|note| Finding::warning(Cause::WrongDisk, note.clone())));
+        findings.extend(situation.domains.keys().filter_map(|domain| self.finding_on_start(domain)));
+        findings.extend(check::of_hangs(self));
+        findings.extend(self.disks.iter().cloned());
+        findings.extend(check::of_copies(self));
+        findings.extend(situation.nodes.iter().filter_map(|(name, node)| self.finding_on_host(name, node)));
+        findings.extend(check::of_daemons(situation));
+        findings.extend(check::of_protection(self));
+        findings.extend(check::of_guests(self));
+        findings.extend(check::of_volumes(situation));
+        findings.extend(check::of_keys(self));
+        findings.extend(self.alerts.iter().cloned());
+        findings.extend(self.proofs.iter().cloned());
+        findings
+    }
+
+    /// A finding if the enrolled domain should run, and its start does not come or keeps failing.
+    fn finding_on_start(&self, domain: &str) -> Option<Finding> {
+        let explain = format!("xen-domctl explain {domain}");
+        let note = |what: String| Note::new(NoteKind::Domain, format!("{domain} {what}"));
+        let standing = self.situation.standing(domain);
+        let detail = standing.detail();
+        let note = match standing {
+            Standing::Waits(_) => note(format!("does not run: {detail}")).with(explain),
+            // The text already names the command.
+            Standing::GivenUp(Off::Ended { .. }) => note(format!("does not run: {detail}")),
+            // A try is no recovery.
+            Standing::Starts { .. } | Standing::Up { .. } if self.situation.keeps_failing(domain) => {
+                note(format!("has failed to run, and is being tried again {detail}")).with(explain)
             }
+            _ => return None,
+        };
+        Some(check::of_down(&self.situation, domain, note))
+    }
+
+    /// A finding if the host takes no domains, or only as the last choice.
+    fn finding_on_host(&self, name: &str, node: &xen_plan::Node) -> Option<Finding> {
+        if node.is_in_maintenance() {
+            let note = Note::new(NoteKind::Domain, format!("{name} is in maintenance, and takes no domains"));
+            let note = note.about(name).with(format!("xen-domctl maintenance {name}"));
+            return Some(Finding::warning(Cause::Maintenance { node: name.into() }, note));
         }
-        notes.extend(check::of_daemons(situation));
-        notes.extend(check::of_protection(self));
-        notes.extend(check::of_guests(self));
-        notes.extend(check::of_volumes(situation));
-        notes.extend(check::of_keys(self));
-        notes.extend(self.alerts.iter().cloned());
-        notes.extend(self.proofs.iter().cloned());
-        notes
+        if let Some(finding) = check::of_readiness(self, name) {
+            return Some(finding);
+        }
+        let why = self.situation.fault(name)?;
+        let note = Note::new(NoteKind::Domain, format!("{name} is the last choice for domains: {why}"));
+        Some(Finding::warning(Cause::NoStarts { node: name.into() }, note.about(name)))
     }
 }
 

@@ -74,18 +74,26 @@ impl Event {
         let mut tries = 0;
         loop {
             let (_, pages) = client.keys(HISTORY, true)?;
-            let (key, value, revision) = next_write(pages.last(), &line);
-            let surplus = (pages.len() + usize::from(revision == 0)).saturating_sub(PAGES);
-            let dropped =
-                pages[..surplus].iter().try_for_each(|old| client.replace(&old.key, None, old.revision).map(drop));
             tries += 1;
-            match dropped.and_then(|()| client.replace(&key, Some(value), revision)) {
+            match write_line(client, &pages, &line) {
                 Err(ClientError::Refused(why))
                     if matches!(why.kind, ErrorKind::Changed | ErrorKind::Unknown) && tries < MAX_TRIES => {}
-                written => return written.map(drop),
+                written => return written,
             }
         }
     }
+}
+
+/// Adds the line to the last of `pages`, or to a new page. The oldest pages go first if there would be too many.
+fn write_line(client: &mut Client, pages: &[KeyEntry], line: &str) -> Result<(), ClientError> {
+    let (key, value, revision) = next_write(pages.last(), line);
+    let is_new_page = revision == 0;
+    let surplus = (pages.len() + usize::from(is_new_page)).saturating_sub(PAGES);
+    for old in &pages[..surplus] {
+        client.replace(&old.key, None, old.revision)?;
+    }
+    client.replace(&key, Some(value), revision)?;
+    Ok(())
 }
 
 /// The key that gets the line, its new value, and its present revision.

@@ -6,9 +6,9 @@ use nines_proto::records::history::{Event, Happening};
 use super::markup::Markup;
 use crate::stat::survey::Survey;
 
-const MOST: usize = 40;
+const MAX_LINES: usize = 40;
 /// A change such as a new node is recorded in several steps, within this many seconds.
-const AT_ONCE: u64 = 60;
+const SAME_CHANGE_SECONDS: u64 = 60;
 
 struct Line<'a> {
     time: u64,
@@ -21,10 +21,12 @@ pub fn add(page: &mut Markup, survey: &Survey) {
     let guests = survey.history.iter().rev().map(of_guest);
     let mut lines = Vec::from_iter(guests.chain(survey.log.iter().filter_map(of_host)));
     lines.sort_by_key(|line| std::cmp::Reverse(line.time));
-    lines
-        .dedup_by(|a, b| a.class == "off" && (a.subject, &a.what) == (b.subject, &b.what) && b.time - a.time < AT_ONCE);
+    lines.dedup_by(|a, b| {
+        a.class == "off" && (a.subject, &a.what) == (b.subject, &b.what) && b.time - a.time < SAME_CHANGE_SECONDS
+    });
+
     page.add("<section><h2>What happened</h2><ol class=log>\n");
-    for Line { time, class, subject, what } in lines.into_iter().take(MOST) {
+    for Line { time, class, subject, what } in lines.into_iter().take(MAX_LINES) {
         page.add("<li><time>").text(utc(time)).add("</time> <b class=").add(class).add(">").text(subject);
         page.add("</b> <span>").text(what).add("</span></li>\n");
     }

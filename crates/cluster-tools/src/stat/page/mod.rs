@@ -18,7 +18,7 @@ use super::survey::Survey;
 use markup::Markup;
 
 const DAY: u64 = 86_400;
-const PERCENT_AFTER: u64 = 7 * DAY;
+const MIN_SECONDS_FOR_PERCENT: u64 = 7 * DAY;
 const STYLE: &str = include_str!("style.css");
 
 /// The page about the cluster.
@@ -159,9 +159,11 @@ fn domain(page: &mut Markup, survey: &Survey, name: &str) {
             (class, if standing.is_up() { standing.detail() } else { standing.to_string() })
         }
     };
+
     let ledger = situation.ledgers.get(name);
     page.add(if ledger.is_some() { "<li>" } else { "<li class=plain>" });
     page.add("<p class=\"name ").add(class).add("\"><b>").text(name).add("</b> <span>").text(what).add("</span></p>");
+
     page.add("<p class=copies>");
     for copy in survey.copies.get(name).into_iter().flatten() {
         let (class, what) = match copy.state {
@@ -179,13 +181,16 @@ fn domain(page: &mut Markup, survey: &Survey, name: &str) {
         page.add("<span class=").add(class).add(">").text(&copy.volume).text(what).add("</span> ");
     }
     page.add("</p>");
+
     if let Some(ledger) = ledger {
         days::add(page, &ledger.value, survey.now);
         let since = survey.now.saturating_sub(days::DAYS * DAY);
         let share = ledger.value.share(since, survey.now);
         page.add("<p class=nines>");
         // A percentage says little about a young guest.
-        if let Some(availability) = share.availability().filter(|_| share.seconds >= PERCENT_AFTER) {
+        if share.seconds >= MIN_SECONDS_FOR_PERCENT
+            && let Some(availability) = share.availability()
+        {
             page.text(percent(availability)).add("<br>");
         }
         let down = if share.lost() == 0 {
@@ -224,20 +229,26 @@ fn host(page: &mut Markup, survey: &Survey, member: &Member, board: &Board<'_>) 
         page.add(", in maintenance");
     }
     page.add("</span></p>");
-    for link in member.links.iter().filter(|_| member.state == MemberState::Member) {
-        page.add(if link.up { "<p class=link>" } else { "<p class=\"link warning\">" });
-        page.text(format_args!("link to {} is {}", link.address, if link.up { "up" } else { "down" })).add("</p>");
-    }
-    if let Some(report) = node.and_then(|node| node.report.as_ref()).filter(|_| member.state == MemberState::Member) {
-        let (room, free) = (report.value.room, board.free(&member.name));
-        page.add("<p class=memory><progress max=").number(room.max(1)).add(" value=").number(room.saturating_sub(free));
-        page.add("></progress> ").text(format_args!("{free} of {room} MiB are free for guests")).add("</p>");
+    if member.state == MemberState::Member {
+        links_and_memory(page, survey, member, board);
     }
     page.add("<p class=guests>");
     for (domain, _) in situation.held.iter().filter(|(_, holder)| holder.node == member.name) {
         page.add("<span>").text(domain).add("</span> ");
     }
     page.add("</p></li>\n");
+}
+
+fn links_and_memory(page: &mut Markup, survey: &Survey, member: &Member, board: &Board<'_>) {
+    for link in &member.links {
+        page.add(if link.up { "<p class=link>" } else { "<p class=\"link warning\">" });
+        page.text(format_args!("link to {} is {}", link.address, if link.up { "up" } else { "down" })).add("</p>");
+    }
+    if let Some(report) = survey.situation.nodes.get(&member.name).and_then(|node| node.report.as_ref()) {
+        let (room, free) = (report.value.room, board.free(&member.name));
+        page.add("<p class=memory><progress max=").number(room.max(1)).add(" value=").number(room.saturating_sub(free));
+        page.add("></progress> ").text(format_args!("{free} of {room} MiB are free for guests")).add("</p>");
+    }
 }
 
 #[cfg(test)]
