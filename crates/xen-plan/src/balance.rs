@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use nines_proto::records::Wanted;
+use nines_proto::records::{Enrolment, Wanted};
 
 use crate::place::Board;
 use crate::situation::Situation;
@@ -24,39 +24,28 @@ impl Situation {
     #[must_use]
     pub fn balance(&self) -> Vec<Proposal> {
         let mut board = Board::new(self);
-        // No domain can move away from a host that is lost.
-        let settled =
-            |name: &str| self.held.get(name).is_some_and(|holder| !holder.moving && self.is_member(&holder.node));
-        let running = self
-            .domains
-            .iter()
-            .filter(|(name, of)| of.value.state == Wanted::Up && settled(name) && !self.is_asked_to_end(name));
-        let mut running: Vec<_> = running.map(|(name, keyed)| (name.as_str(), &keyed.value)).collect();
-        // Of two that are to run apart, the one moves that prefers another host. Then large domains come first, because
-        // small ones fit more easily into the memory that is left.
-        running.sort_by_key(|(name, enrolment)| {
-            let is_content = enrolment.prefer.first().is_none_or(|best| self.is_on(name, best));
-            (is_content, !enrolment.prefer.is_empty(), Reverse(enrolment.takes()), *name)
-        });
         let mut proposals = Vec::new();
-        for (domain, enrolment) in running {
+        for (domain, enrolment) in self.domains_to_balance() {
             let Some(from) = board.take(domain, enrolment) else { continue };
             let to = board.choose(domain, enrolment).unwrap_or(from);
-            let (now, then) = (board.rank(domain, enrolment, from), board.rank(domain, enrolment, to));
+            let here = board.rank(domain, enrolment, from);
+            let there = board.rank(domain, enrolment, to);
+
             // A move evens out the memory only if `to`, with the domain, has at least as much free memory as `from` has
             // without the domain. A smaller difference is not worth a migration.
-            let evens = then == now && board.free(to) >= board.free(from).saturating_add(enrolment.takes());
-            let why = if now.unplugged && !then.unplugged {
+            let evens = there == here && board.free(to) >= board.free(from).saturating_add(enrolment.takes());
+            let is_better = there < here;
+            let why = if here.unplugged && !there.unplugged {
                 format!("its cable is out on {from}")
-            } else if then < now && (then.misses_data, then.odd) < (now.misses_data, now.odd) {
+            } else if is_better && (there.misses_data, there.odd) < (here.misses_data, here.odd) {
                 format!("{from} misses disks that {to} reaches")
-            } else if then < now && now.faulty && !then.faulty {
+            } else if is_better && here.faulty && !there.faulty {
                 format!("starts have failed on {from}")
-            } else if then < now && then.near < now.near {
+            } else if is_better && there.conflicts < here.conflicts {
                 format!("is to run apart from a domain on {from}")
-            } else if then < now && then.liked < now.liked {
+            } else if is_better && there.preference < here.preference {
                 format!("{to} is preferred")
-            } else if then < now {
+            } else if is_better {
                 format!("its data is on the disks of {to}")
             } else if evens {
                 format!("{to} has more memory left")
@@ -64,11 +53,30 @@ impl Situation {
                 board.put(domain, enrolment, from);
                 continue;
             };
+
             board.put(domain, enrolment, to);
-            let (domain, from, to) = (domain.to_owned(), from.to_owned(), to.to_owned());
-            let restores_rule = (then.near, then.liked) < (now.near, now.liked);
-            proposals.push(Proposal { domain, from, to, why, restores_rule });
+            let restores_rule = (there.conflicts, there.preference) < (here.conflicts, here.preference);
+            proposals.push(Proposal { domain: domain.into(), from: from.into(), to: to.into(), why, restores_rule });
         }
         proposals
+    }
+
+    /// The domains that could move now, in the order in which they may choose a host.
+    fn domains_to_balance(&self) -> Vec<(&str, &Enrolment)> {
+        let mut domains = Vec::new();
+        for (name, enrolled) in &self.domains {
+            // No domain can move away from a host that is lost.
+            let is_settled = self.held.get(name).is_some_and(|holder| !holder.moving && self.is_member(&holder.node));
+            if enrolled.value.state == Wanted::Up && is_settled && !self.is_asked_to_end(name) {
+                domains.push((name.as_str(), &enrolled.value));
+            }
+        }
+        // If two domains are to run apart, the one that prefers another host should move. Then large domains come first,
+        // because small ones fit more easily into the memory that is left.
+        domains.sort_by_key(|(name, enrolment)| {
+            let is_content = enrolment.prefer.first().is_none_or(|best| self.is_on(name, best));
+            (is_content, !enrolment.prefer.is_empty(), Reverse(enrolment.takes()), *name)
+        });
+        domains
     }
 }

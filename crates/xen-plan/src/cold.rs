@@ -16,6 +16,12 @@ impl Node {
     fn present_boot(&self) -> Option<&Boot> {
         self.reported_boot().filter(|boot| boot.id == self.boot)
     }
+
+    /// Whether this member still waits for `host` to boot, or has rebooted and not reported yet.
+    fn may_wait_for(&self, host: &str) -> bool {
+        let Some(boot) = self.reported_boot() else { return false };
+        boot.id != self.boot || (boot.waits_until.is_some() && boot.unmet.contains(host))
+    }
 }
 
 /// How long domains wait for a host after a cold start, in seconds.
@@ -30,12 +36,8 @@ impl Situation {
     /// The host that must boot before the domain starts, because it has a copy of the domain's data. If a member has
     /// reached that host since the member booted, this is no cold start, and the domain does not wait.
     pub(crate) fn awaited(&self, domain: &str) -> Option<&str> {
-        let waits = |member: &Node, name: &str| {
-            let boot = member.reported_boot();
-            boot.is_some_and(|boot| boot.id != member.boot || boot.waits_until.is_some() && boot.unmet.contains(name))
-        };
         let mut unmet = self.nodes.iter().filter(|(_, node)| !node.met).map(|(name, _)| name.as_str());
-        unmet.find(|name| self.has_copy(domain, name, true) && self.present().all(|member| waits(member, name)))
+        unmet.find(|name| self.has_copy(domain, name, true) && self.present().all(|member| member.may_wait_for(name)))
     }
 
     /// When the last host went down, if this ledger's domain was still running before all hosts were off.
@@ -48,7 +50,8 @@ impl Situation {
         }
         let times: Vec<_> = boots().map(|boot| boot.off).collect::<Option<_>>()?;
         let from = times.iter().map(|(from, _)| *from).max()?;
-        times.iter().all(|(_, until)| from.max(ledger.last_end()) < *until).then_some(from)
+        let were_all_off = times.iter().all(|(_, until)| from.max(ledger.last_end()) < *until);
+        were_all_off.then_some(from)
     }
 
     /// Whether this host's report is from its present boot.

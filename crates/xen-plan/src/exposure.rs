@@ -1,4 +1,4 @@
-//! The ways in which a domain can stay down, and their words.
+//! The ways in which a domain can stay down, and how they are described.
 
 use std::fmt;
 

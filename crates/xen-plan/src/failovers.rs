@@ -23,7 +23,7 @@ impl Situation {
         let is_failover = match first_reason(ledger) {
             Some(Why::Host) => has_rebooted || former.state != MemberState::Member,
             // No keeper has seen the loss. A lock from before the fencing has come by a migration.
-            None | Some(Why::Unknown) => has_rebooted || is_fenced && Some(holder.since) >= former.since,
+            None | Some(Why::Unknown) => has_rebooted || (is_fenced && Some(holder.since) >= former.since),
             Some(_) => false,
         };
         is_failover.then(|| Failover { time: holder.since, from: place.host.clone(), to: holder.node.clone() })
@@ -38,7 +38,8 @@ fn first_reason(ledger: &Ledger) -> Option<Why> {
         if matches!(why, Why::Host | Why::Planned) || outage.from.saturating_add(outage.seconds) < from {
             break;
         }
-        (from, why) = (outage.from, outage.why);
+        from = outage.from;
+        why = outage.why;
     }
     Some(why)
 }

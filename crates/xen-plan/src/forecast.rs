@@ -28,7 +28,7 @@ pub struct Forecast {
 pub struct Layout {
     pub voters: BTreeSet<String>,
     pub two_node: bool,
-    /// It has all nodes.
+    /// The fence devices of all nodes, also of those that do not vote.
     pub fences: Fences,
 }
 
@@ -37,10 +37,10 @@ impl Forecast {
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let mut lines = summary(&self.stops);
-        lines.extend(self.stops_at_reboot.first().map(|first| {
-            let (host, domain) = (first.lost.as_deref().unwrap_or_default(), &first.domain);
-            format!("each reboot of {host} takes the majority, which stops {domain}")
-        }));
+        if let Some(first) = self.stops_at_reboot.first() {
+            let host = first.lost.as_deref().unwrap_or_default();
+            lines.push(format!("each reboot of {host} takes the majority, which stops {}", first.domain));
+        }
         if self.ends_majority && self.stops.iter().all(|stop| stop.gap != Gap::Stall) {
             lines.push("the other hosts have no majority, so no domain can start, move or fail over".into());
         }
@@ -49,6 +49,7 @@ impl Forecast {
     }
 }
 
+/// One line for each kind of gap.
 fn summary(exposures: &[Exposure]) -> Vec<String> {
     let mut all = Vec::from_iter(exposures);
     all.sort_by_key(|exposure| &exposure.gap);
@@ -57,6 +58,10 @@ fn summary(exposures: &[Exposure]) -> Vec<String> {
         domains => format!("{} and {} more", kind[0], domains - 1),
     };
     all.chunk_by(|a, b| discriminant(&a.gap) == discriminant(&b.gap)).map(line).collect()
+}
+
+fn data_loss(domain: &str, volume: &str) -> Exposure {
+    Exposure { domain: domain.into(), lost: None, gap: Gap::Data(whole_name(volume).into()) }
 }
 
 impl Situation {
@@ -70,9 +75,9 @@ impl Situation {
     /// Only [`Forecast::stops`] of [`Self::forecast_without`].
     #[must_use]
     pub fn stops_without(&self, host: &str) -> Vec<Exposure> {
-        let (present, first) =
-            (self.voters.iter().filter(|it| self.is_member(it)).count(), self.going_before(host).len());
-        let is_spare = self.has_spare_vote && (first == 0 || present - first > self.voters.len() / 2 + 1);
+        let present = self.present_voters();
+        let going = self.going_before(host).len();
+        let is_spare = self.has_spare_vote && (going == 0 || present - going > self.majority());
         // The host of a pair that leaves gives up its vote.
         let ends_majority = self.is_member(host) && self.voters.contains(host) && !is_spare && !self.is_pair;
         self.stops(&[host], ends_majority)
@@ -96,11 +101,14 @@ impl Situation {
         let stays = |name: &str| layout.fences.nodes.iter().any(|node| node.node == name);
         let removed = Vec::from_iter(self.nodes.keys().map(String::as_str).filter(|name| !stays(name)));
         let mut next = self.clone();
-        removed.iter().for_each(|host| next.switch_off(host));
+        for host in &removed {
+            next.switch_off(host);
+        }
+
         // A node gets its vote only when it has caught up.
         let votes = |name: &&String| self.voters.contains(*name) || self.is_member(name);
         next.voters = layout.voters.iter().filter(votes).cloned().collect();
-        let is_larger = layout.voters.len() > 2 || self.is_pair && layout.fences.nodes.len() > 2;
+        let is_larger = layout.voters.len() > 2 || (self.is_pair && layout.fences.nodes.len() > 2);
         next.is_pair = next.voters.len() == 2 && (layout.two_node || is_larger);
         next.count_votes();
         next.learn_fencing(&layout.fences, is_person);
@@ -111,10 +119,10 @@ impl Situation {
         let could_reboot = self.is_pair || self.voters.len() > 2;
         if could_reboot && next.voters.len() == 2 && !next.is_pair && next.fencing.has_watchdog {
             for host in &next.voters {
-                let others = self.held.keys().filter(|domain| !self.is_on(domain, host));
-                let stall =
-                    |domain: &String| Exposure { domain: domain.clone(), lost: Some(host.clone()), gap: Gap::Stall };
-                forecast.stops_at_reboot.extend(others.map(stall));
+                for domain in self.held.keys().filter(|domain| !self.is_on(domain, host)) {
+                    let stall = Exposure { domain: domain.clone(), lost: Some(host.clone()), gap: Gap::Stall };
+                    forecast.stops_at_reboot.push(stall);
+                }
             }
         }
         forecast
@@ -123,32 +131,43 @@ impl Situation {
     /// What would follow from a change of a volume group. [`Forecast::stops`] also has domains that could not start again.
     #[must_use]
     pub fn forecast_after(&self, loss: &Loss) -> Forecast {
-        let (mut next, mut stops) = (self.clone(), BTreeSet::new());
-        let mut ends = |domain: &String, volume: &str| {
-            if self.held.contains_key(domain) || self.domains.contains_key(domain) {
-                stops.insert(Exposure {
-                    domain: domain.clone(),
-                    lost: None,
-                    gap: Gap::Data(whole_name(volume).into()),
-                });
-            }
-        };
-        let rehome = |id: &String, home: &mut String| loss.moved.get(id).into_iter().for_each(|to| home.clone_from(to));
-        for (domain, copies) in &mut next.copies {
-            let gone = Vec::from_iter(copies.extract_if(.., |copy| loss.gone.contains(&copy.id)));
-            let is_left = |array: &String| copies.iter().any(|copy| copy.array == *array && copy.is_in_sync());
-            gone.iter().filter(|copy| !is_left(&copy.array)).for_each(|copy| ends(domain, &copy.volume));
-            copies.iter_mut().for_each(|copy| rehome(&copy.id, &mut copy.home));
-        }
-        for (domain, singles) in &mut next.singles {
-            singles.extract_if(.., |it| loss.gone.contains(&it.id)).for_each(|single| ends(domain, &single.volume));
-            singles.iter_mut().for_each(|single| rehome(&single.id, &mut single.home));
-        }
+        let mut next = self.clone();
+        let mut stops = next.apply_loss(loss);
+        stops.retain(|stop| self.held.contains_key(&stop.domain) || self.domains.contains_key(&stop.domain));
         // Most changes concern no domain, and judging a large cluster takes time.
         if next == *self {
             return Forecast::default();
         }
         Forecast { stops: Vec::from_iter(stops), ..self.forecast(&next) }
+    }
+
+    /// Removes the volumes that are gone, and gives moved ones their new homes. Returns the domains that lose data.
+    fn apply_loss(&mut self, loss: &Loss) -> BTreeSet<Exposure> {
+        let mut stops = BTreeSet::new();
+        for (domain, copies) in &mut self.copies {
+            let gone: Vec<_> = copies.extract_if(.., |copy| loss.gone.contains(&copy.id)).collect();
+            for lost in gone {
+                if !copies.iter().any(|copy| copy.array == lost.array && copy.is_in_sync()) {
+                    stops.insert(data_loss(domain, &lost.volume));
+                }
+            }
+            for copy in copies {
+                if let Some(home) = loss.moved.get(&copy.id) {
+                    copy.home.clone_from(home);
+                }
+            }
+        }
+        for (domain, singles) in &mut self.singles {
+            for lost in singles.extract_if(.., |single| loss.gone.contains(&single.id)) {
+                stops.insert(data_loss(domain, &lost.volume));
+            }
+            for single in singles {
+                if let Some(home) = loss.moved.get(&single.id) {
+                    single.home.clone_from(home);
+                }
+            }
+        }
+        stops
     }
 
     /// What would follow if `host` were fenced now, with the domains that it has.
@@ -163,8 +182,9 @@ impl Situation {
     fn forecast(&self, next: &Self) -> Forecast {
         let mut forecast = Forecast { ends_majority: self.quorate && !next.quorate, ..Forecast::default() };
         if next.quorate {
-            forecast.risks =
-                next.clone().exposures_in_detail().difference(&self.clone().exposures_in_detail()).cloned().collect();
+            let after = next.clone().exposures_in_detail();
+            let before = self.clone().exposures_in_detail();
+            forecast.risks = after.difference(&before).cloned().collect();
         }
         forecast
     }
@@ -184,7 +204,8 @@ impl Situation {
     fn without(&self, host: &str) -> Self {
         let mut next = self.clone();
         next.switch_off(host);
-        if self.is_pair && next.voters.remove(host) {
+        if self.is_pair && self.voters.contains(host) {
+            next.voters.remove(host);
             next.is_pair = false;
         }
         next.count_votes();
@@ -193,11 +214,21 @@ impl Situation {
 
     fn switch_off(&mut self, host: &str) {
         self.held.retain(|_, holder| holder.node != host);
-        self.nodes.entry(host.to_owned()).and_modify(|node| node.state = MemberState::Left);
+        if let Some(node) = self.nodes.get_mut(host) {
+            node.state = MemberState::Left;
+        }
     }
 
     fn count_votes(&mut self) {
-        let (present, needed) = (self.voters.iter().filter(|it| self.is_member(it)).count(), self.voters.len() / 2 + 1);
-        (self.quorate, self.has_spare_vote) = (present >= needed, present > needed);
+        self.quorate = self.present_voters() >= self.majority();
+        self.has_spare_vote = self.present_voters() > self.majority();
+    }
+
+    fn present_voters(&self) -> usize {
+        self.voters.iter().filter(|voter| self.is_member(voter)).count()
+    }
+
+    fn majority(&self) -> usize {
+        self.voters.len() / 2 + 1
     }
 }

@@ -33,7 +33,7 @@ impl Situation {
         self.report(&self.held.get(domain)?.node)?.hung.get(domain).copied()
     }
 
-    /// If the domain hangs: where and how, and the command that helps. That never ends a guest which may still work.
+    /// If the domain hangs: where and how, and the command that helps. The command never ends a guest that may still work.
     #[must_use]
     pub fn hang(&self, domain: &str) -> Option<(String, String)> {
         let host = &self.held.get(domain)?.node;
@@ -51,12 +51,17 @@ impl Situation {
             None => format!("xen-domctl destroy {domain} && xen-domctl create {domain}"),
         };
         let console = format!("xen-domctl console {domain}");
-        let hung = &self.report(host)?.hung;
-        // A report has room for only some of the guests on a bridge without a link.
+        let report = self.report(host)?;
         let mut bridges = self.wanted(domain).into_iter().flat_map(|enrolment| enrolment.bridges());
-        let is_unplugged = bridges.any(|bridge| self.report(host).is_some_and(|it| it.unplugged.contains(bridge)));
-        let likewise = || hung.values().find(|hang| is_unplugged && **hang == Hang::Offline);
-        let (how, command) = match hung.get(domain).or_else(likewise)? {
+        let is_unplugged = bridges.any(|bridge| report.unplugged.contains(bridge));
+        let hang = match report.hung.get(domain) {
+            Some(hang) => *hang,
+            // A report has room for only some of the guests on a bridge without a link.
+            None if is_unplugged && report.hung.values().any(|hang| *hang == Hang::Offline) => Hang::Offline,
+            None => return None,
+        };
+
+        let (how, command) = match hang {
             Hang::Offline if is_unplugged => ("its bridge has no way to the network", format!("ssh {host} ip link")),
             Hang::Offline => ("its network port is down, or in no bridge", format!("ssh {host} ip link")),
             Hang::Suspended => ("a failed save or migration has left it suspended", restart),

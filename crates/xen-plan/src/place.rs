@@ -26,7 +26,7 @@ pub enum Hindrance {
     Refused(String),
     /// The host lacks something that each boot of the domain needs.
     Lacks(String),
-    /// The running guest cannot continue on the host's processor. A fresh boot there would work.
+    /// The running guest cannot continue on the host's CPU. A fresh boot there would work.
     Processor(Mismatch),
     /// The host has too little memory left. Both numbers are in MiB.
     NoRoom {
@@ -68,9 +68,9 @@ pub(crate) struct Rank {
     /// See [`Situation::is_odd_for`].
     pub odd: bool,
     /// How many domains on the host have an anti-affinity rule (`--apart`) with this domain.
-    pub near: usize,
+    pub conflicts: usize,
     /// The position of the host in the domain's list of preferred hosts.
-    pub liked: usize,
+    pub preference: usize,
     /// No current copy of the domain's data is on the host's own disks.
     pub far: bool,
 }
@@ -93,11 +93,11 @@ impl<'a> Board<'a> {
     /// Creates a placement with each domain on the host that holds its lock.
     #[must_use]
     pub fn new(situation: &'a Situation) -> Self {
-        Self::without(situation, &situation.plan.value.silent)
+        Self::with_silent(situation, &situation.plan.value.silent)
     }
 
     /// As [`Self::new`], with these silent hosts instead of those in the present plan.
-    pub(crate) fn without(situation: &'a Situation, silent: &'a BTreeMap<String, u64>) -> Self {
+    pub(crate) fn with_silent(situation: &'a Situation, silent: &'a BTreeMap<String, u64>) -> Self {
         let room = |name: &str| {
             let Some(report) = situation.report(name) else { return 0 };
             let gone = report.short.iter().filter(|(domain, _)| !situation.is_on(domain, name));
@@ -110,6 +110,7 @@ impl<'a> Board<'a> {
             apart: BTreeMap::new(),
             silent,
         };
+
         for (name, enrolled) in &situation.domains {
             for other in &enrolled.value.apart {
                 board.apart.entry(other).or_default().push(name);
@@ -144,7 +145,9 @@ impl<'a> Board<'a> {
     /// Places the domain on `node`, and subtracts its memory from that host's room.
     pub fn put(&mut self, domain: &'a str, enrolment: &Enrolment, node: &'a str) {
         self.places.insert(domain, node);
-        if let Some(room) = self.room.get_mut(node).filter(|_| !self.situation.has_twin_on(domain, node)) {
+        if !self.situation.has_twin_on(domain, node)
+            && let Some(room) = self.room.get_mut(node)
+        {
             *room = room.saturating_sub(enrolment.takes());
         }
     }
@@ -152,7 +155,9 @@ impl<'a> Board<'a> {
     /// Removes the domain from the placement, and returns the host that it was on.
     pub(crate) fn take(&mut self, domain: &str, enrolment: &Enrolment) -> Option<&'a str> {
         let node = self.places.remove(domain)?;
-        if let Some(room) = self.room.get_mut(node).filter(|_| !self.situation.has_twin_on(domain, node)) {
+        if !self.situation.has_twin_on(domain, node)
+            && let Some(room) = self.room.get_mut(node)
+        {
             *room = room.saturating_add(enrolment.takes());
         }
         Some(node)
@@ -178,6 +183,7 @@ impl<'a> Board<'a> {
         if self.silent.get(node) == Some(&report.revision) {
             return Some(Hindrance::Silent);
         }
+
         let report = &report.value;
         if report.xl_fails {
             return Some(Hindrance::NoXl);
@@ -188,7 +194,7 @@ impl<'a> Board<'a> {
         if let Some(need) = enrolment.needs.iter().find(|need| report.lacks.contains(need)) {
             return Some(Hindrance::Lacks(format!("{} {}", need.what, need.name)));
         }
-        // Crashes are no reason to give a guest whatever another host has at the addresses of its PCI cards.
+        // Crashes are no reason to give a guest whatever another host has at the addresses of its PCI devices.
         let has_devices = || enrolment.prefer.iter().any(|host| host == node) || report.crash_loops.contains(domain);
         if enrolment.devices && !has_devices() && self.situation.has_crash_loop(domain) {
             return Some(Hindrance::Lacks("devices that are known to suit it: see --prefer".into()));
@@ -244,8 +250,8 @@ impl<'a> Board<'a> {
             unplugged: self.situation.unplugged(enrolment, node).is_some(),
             faulty: self.situation.fault(node).is_some(),
             odd: self.situation.is_odd_for(domain, node),
-            near: apart.filter(|other| self.places.get(*other) == Some(&node)).count(),
-            liked: enrolment.prefer.iter().position(|liked| liked == node).unwrap_or(usize::MAX),
+            conflicts: apart.filter(|other| self.places.get(*other) == Some(&node)).count(),
+            preference: enrolment.prefer.iter().position(|host| host == node).unwrap_or(usize::MAX),
             far: !self.situation.has_copy(domain, node, true),
         }
     }

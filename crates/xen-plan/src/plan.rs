@@ -10,7 +10,7 @@ use crate::situation::Situation;
 
 /// Size limit of the plan in bytes, because a key holds only 16 KiB. Domains that do not fit are planned after the
 /// others have started.
-const LONGEST: usize = 10 << 10;
+const MAX_PLAN_LENGTH: usize = 10 << 10;
 
 /// Inputs for the plan that only this keeper knows, because they are not in the cluster's keys yet.
 #[derive(Debug, Clone, Default)]
@@ -26,7 +26,7 @@ pub(crate) struct Insight {
 impl Situation {
     /// The plan that should be valid now. It equals the present plan if nothing has to change.
     pub(crate) fn next_plan(&self, insight: &Insight) -> Plan {
-        self.plan_within(insight, LONGEST)
+        self.plan_within(insight, MAX_PLAN_LENGTH)
     }
 
     pub(crate) fn plan_within(&self, insight: &Insight, longest: usize) -> Plan {
@@ -37,32 +37,29 @@ impl Situation {
         silent.extend(insight.stalled.iter().filter_map(|node| Some((node.clone(), reported(node)?))));
 
         let mut starts = BTreeMap::new();
-        let mut board = Board::without(self, &silent).with_arrivals(None);
+        let mut board = Board::with_silent(self, &silent).with_arrivals(None);
         for (domain, node) in &former.starts {
             let Some(enrolment) = self.wanted(domain) else { continue };
-            let stays = if self.held.contains_key(domain) {
-                self.is_on(domain, node) && !insight.started.contains(domain)
-            } else {
-                let able = board.hindrance(domain, enrolment, node).is_none() && !self.starts_nothing(node);
-                if able {
-                    board.put(domain, enrolment, node);
+            if self.held.contains_key(domain) {
+                if self.is_on(domain, node) && !insight.started.contains(domain) {
+                    starts.insert(domain.clone(), node.clone());
                 }
-                able
-            };
-            if stays {
+            } else if board.hindrance(domain, enrolment, node).is_none() && !self.starts_nothing(node) {
+                board.put(domain, enrolment, node);
                 starts.insert(domain.clone(), node.clone());
             }
         }
+
         let is_due = |domain: &str| !starts.contains_key(domain) && !insight.postponed.contains(domain);
         let mut waiting: Vec<_> = self.waiting().filter(|(domain, _)| is_due(domain)).collect();
         // Large domains come first, because small ones fit into the memory that is left.
         waiting.sort_by_key(|(domain, enrolment)| {
             (enrolment.best_effort, enrolment.class, Reverse(enrolment.memory), *domain)
         });
-        let mut length: usize = starts.iter().map(|(domain, node)| domain.len() + node.len() + 6).sum();
+        let mut length: usize = starts.iter().map(|(domain, node)| entry_length(domain, node)).sum();
         for (domain, enrolment) in waiting {
             let Some(node) = self.host_for_start(&board, domain, enrolment) else { continue };
-            length += domain.len() + node.len() + 6;
+            length += entry_length(domain, node);
             if length > longest {
                 break;
             }
@@ -82,4 +79,9 @@ impl Situation {
             .or_else(|| board.choose_except(domain, enrolment, |node| self.starts_nothing(node)))
             .or_else(|| board.choose(domain, enrolment))
     }
+}
+
+/// The bytes that one start takes in the plan's JSON.
+fn entry_length(domain: &str, node: &str) -> usize {
+    domain.len() + node.len() + r#""":"","#.len()
 }

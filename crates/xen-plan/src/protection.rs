@@ -12,6 +12,13 @@ use crate::exposure::{Exposure, Gap};
 use crate::plan::Insight;
 use crate::situation::{Holder, Situation};
 
+/// Why a host would not start a domain, although it has what the domain needs.
+struct Unready {
+    domain: String,
+    host: String,
+    why: String,
+}
+
 impl Situation {
     /// The domains that would fit on no host, now or after the loss of a host, if this domain were enrolled as well.
     #[must_use]
@@ -33,11 +40,13 @@ impl Situation {
     /// All ways in which a domain would stay down, now or after the loss of one host. Best-effort domains do not count.
     #[must_use]
     pub fn exposures(self) -> BTreeSet<Exposure> {
-        let only = self.is_alone().then(|| self.node.clone());
+        if !self.is_alone() {
+            return self.exposures_in_detail();
+        }
         // The loss of the only host takes everything, which is one reason and not many.
-        let sum_up =
-            |it: Exposure| if only.is_some() && it.lost == only { Exposure { gap: Gap::Alone, ..it } } else { it };
-        self.exposures_in_detail().into_iter().map(sum_up).collect()
+        let only = Some(self.node.clone());
+        let all = self.exposures_in_detail().into_iter();
+        all.map(|it| if it.lost == only { Exposure { gap: Gap::Alone, ..it } } else { it }).collect()
     }
 
     pub(crate) fn exposures_in_detail(mut self) -> BTreeSet<Exposure> {
@@ -49,14 +58,18 @@ impl Situation {
         self.destinations.clear();
         let placed = self.plan_all();
         let mut all: BTreeSet<_> = self.homeless(&placed, None).chain(self.without_volumes()).collect();
+
+        // From here on, the waiting domains count as started.
         let waiting: Vec<_> = self.waiting().map(|(name, _)| name.to_owned()).collect();
         for name in waiting {
-            match placed.starts.get(&name) {
-                Some(node) => drop(self.held.insert(name, Holder { node: node.clone(), since: 0, moving: false })),
-                None => drop(self.domains.remove(&name)),
+            if let Some(node) = placed.starts.get(&name) {
+                self.held.insert(name, Holder { node: node.clone(), since: 0, moving: false });
+            } else {
+                self.domains.remove(&name);
             }
         }
         self.plan.value = Plan::default();
+
         for lost in self.nodes.keys().filter(|name| self.is_member(name)) {
             for (domain, enrolment) in self.kept() {
                 let gaps = self.gaps(domain, enrolment, lost);
@@ -86,22 +99,25 @@ impl Situation {
         all.filter(|(_, enrolment)| enrolment.state == Wanted::Up && !enrolment.best_effort)
     }
 
+    /// The waiting domains to which `placed` gives no host.
     fn homeless<'a>(&'a self, placed: &'a Plan, lost: Option<&'a str>) -> impl Iterator<Item = Exposure> {
         let left = self.waiting().filter(|(name, of)| !of.best_effort && !placed.starts.contains_key(*name));
         left.map(move |(name, _)| Exposure { domain: name.to_owned(), lost: lost.map(str::to_owned), gap: Gap::Host })
     }
 
-    /// The domains that have a place in `placed`, and none if only the hosts count that are ready for them.
+    /// The domains that have a place in `placed`, but would have none if hosts that are not ready did not count.
     fn stranded(mut self, placed: &Plan, lost: &str) -> Vec<Exposure> {
         let mut reasons = Vec::new();
         for (domain, enrolment) in self.waiting() {
-            let hosts = self.nodes.keys().filter(|host| self.is_member(host));
-            let why =
-                |host: &String| Some((domain.to_owned(), host.clone(), self.unready_for(host, domain, enrolment)?));
-            reasons.extend(hosts.filter_map(why));
+            for host in self.nodes.keys().filter(|host| self.is_member(host)) {
+                if let Some(why) = self.unready_for(host, domain, enrolment) {
+                    reasons.push(Unready { domain: domain.to_owned(), host: host.clone(), why });
+                }
+            }
         }
         let Some(first) = reasons.first() else { return Vec::new() };
-        for (domain, host, _) in &reasons {
+
+        for Unready { domain, host, .. } in &reasons {
             if let Some(report) = self.nodes.get_mut(host).and_then(|node| node.report.as_mut()) {
                 report.value.refused.insert(domain.clone(), Refusal::default());
             }
@@ -109,8 +125,8 @@ impl Situation {
         let explained = |exposure: Exposure| {
             let host = placed.starts.get(&exposure.domain)?;
             // A domain without a reason of its own has lost its place to one that has a reason.
-            let (.., why) = reasons.iter().find(|it| it.0 == exposure.domain && it.1 == *host).unwrap_or(first);
-            Some(Exposure { gap: Gap::Unready(why.clone()), ..exposure })
+            let reason = reasons.iter().find(|it| it.domain == exposure.domain && it.host == *host).unwrap_or(first);
+            Some(Exposure { gap: Gap::Unready(reason.why.clone()), ..exposure })
         };
         self.homeless(&self.plan_all(), Some(lost)).filter_map(explained).collect()
     }
@@ -133,10 +149,12 @@ impl Situation {
         let stalls = !is_there && self.needs_majority(domain, lost);
         let ends_majority = self.voters.contains(lost) && !self.has_spare_vote;
         // The survivor of a pair has no majority until it has fenced its peer.
-        let awaits_fencing = is_there || stalls && ends_majority && self.is_pair;
+        let awaits_fencing = is_there || (stalls && ends_majority && self.is_pair);
         let by_hand = self.fencing.by_hand.contains(lost);
         let has_devices = || !enrolment.devices || enrolment.prefer.iter().any(|host| host != lost);
-        let holder = self.held.get(domain).filter(|_| !is_there && self.has_copy(domain, lost, true));
+        let loses_only_a_copy = !is_there && self.has_copy(domain, lost, true);
+        let holder = if loses_only_a_copy { self.held.get(domain) } else { None };
+
         let gaps = [
             (is_there && ends_majority && !self.is_pair).then_some(Gap::Majority),
             (stalls && ends_majority && (by_hand || !self.is_pair)).then_some(Gap::Stall),
@@ -160,7 +178,9 @@ impl Situation {
         let is_safe = |copy: &Copy| !copy.home.is_empty() && copy.home != lost && !self.is_away(copy);
         let copies = current().map(|copy| (&copy.volume, &copy.id, &copy.home, Some(copy)));
         let singles = self.unmirrored(domain).map(|single| (&single.volume, &single.id, &single.home, None::<&Copy>));
-        let gap = |(volume, id, home, copy): (&String, &String, &String, Option<&Copy>)| {
+
+        let mut gaps = Vec::new();
+        for (volume, id, home, copy) in copies.chain(singles) {
             let is_partner = |other: &&Copy| copy.is_some_and(|copy| other.array == copy.array) && other.id != *id;
             let partners: Vec<&Copy> = current().filter(is_partner).collect();
             let has_safe = partners.iter().copied().any(is_safe);
@@ -168,17 +188,22 @@ impl Situation {
                 let is_shared = self.reach.get(group_of(id)).is_some_and(|views| views.is_shared(lost));
                 // A partner without a home is being moved. Whether that one may be on `lost` too is asked below.
                 let has_moving = partners.iter().any(|other| other.home.is_empty());
-                return (!has_safe && !has_moving && !is_shared).then(|| Gap::Data(volume.clone()));
+                if !has_safe && !has_moving && !is_shared {
+                    gaps.push(Gap::Data(volume.clone()));
+                }
+                continue;
             }
             // A volume that moves, or lies on several hosts, has no home. An unknown target has its address instead.
-            let (is_unknown, may_be_there) = if home.is_empty() {
-                (!has_safe && (in_doubt || partners.is_empty()), self.has_disk(lost, group_of(id)))
+            let may_be_there = if home.is_empty() {
+                !has_safe && (in_doubt || partners.is_empty()) && self.has_disk(lost, group_of(id)).unwrap_or(in_doubt)
             } else {
-                (!self.nodes.contains_key(home), self.may_have_unknown_disk(lost, group_of(id)))
+                !self.nodes.contains_key(home) && self.may_have_unknown_disk(lost, group_of(id)).unwrap_or(in_doubt)
             };
-            (is_unknown && may_be_there.unwrap_or(in_doubt)).then(|| Gap::UnknownHome(volume.clone()))
-        };
-        copies.chain(singles).filter_map(gap).collect()
+            if may_be_there {
+                gaps.push(Gap::UnknownHome(volume.clone()));
+            }
+        }
+        gaps
     }
 
     fn plan_all(&self) -> Plan {

@@ -65,7 +65,11 @@ impl Situation {
     /// Why the member `host` would start no domain, even if the plan gave it one.
     #[must_use]
     pub fn unready(&self, host: &str) -> Option<String> {
-        let (node, report) = (self.nodes.get(host).filter(|_| self.is_member(host))?, self.report(host)?);
+        if !self.is_member(host) {
+            return None;
+        }
+        let node = self.nodes.get(host)?;
+        let report = self.report(host)?;
         if node.has_report_of_former_boot() || report.missing.contains(&Part::XenKeeper) {
             return Some(format!("xen-keeper does not run on {host}"));
         }
@@ -108,7 +112,7 @@ impl Situation {
         let groups = self
             .groups
             .iter()
-            .filter(move |(id, _)| hosts().any(|it| self.may_have_unknown_disk(it.0, id) == Some(true)));
+            .filter(move |(id, _)| hosts().any(|(host, _)| self.may_have_unknown_disk(host, id) == Some(true)));
         let homes = groups.flat_map(|(_, group)| group.hosts.keys().map(|home| (group.name.as_str(), home.as_str())));
         homes.filter(|(_, home)| !self.nodes.contains_key(*home))
     }

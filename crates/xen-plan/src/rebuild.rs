@@ -18,15 +18,15 @@ use crate::place::{Board, Hindrance};
 use crate::situation::Situation;
 
 /// Limit of concurrent resyncs that read from one host's disks. The same limit applies to those that write to them.
-const AT_ONCE: usize = 2;
+const MAX_CONCURRENT_RESYNCS: usize = 2;
 /// A failed disk in a working host is given up after this many seconds, because it is unlikely to come back.
-const DISK_FAILED: u64 = 300;
+const FAILED_DISK_DELAY: u64 = 300;
 /// A copy that is lost during its rebuild is given up after this many seconds, because it has little data to save.
-const UNFINISHED: u64 = 30;
+const UNFINISHED_COPY_DELAY: u64 = 30;
 /// A copy that has got new extents counts as working for this many seconds, while its resync has yet to begin.
-const BEGINS: u64 = 600;
-/// A resync without progress for this many seconds no longer counts toward [`AT_ONCE`]. Its source may be dead.
-const STALLED: u64 = 6 * 3600;
+const RESYNC_START_TIMEOUT: u64 = 600;
+/// A resync without progress for this many seconds no longer counts toward [`MAX_CONCURRENT_RESYNCS`]. Its source may be dead.
+const RESYNC_STALL_TIMEOUT: u64 = 6 * 3600;
 
 /// A missing copy of a domain's data, and what will be done about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,8 +96,9 @@ struct Lack<'a> {
     /// The id of the mirror, which is the same for all its copies.
     array: &'a str,
     size: u64,
-    /// `taken`: the hosts with other copies. `sources`: those of them that are reachable and have a copy in sync.
+    /// The hosts with other copies.
     taken: Vec<&'a str>,
+    /// Those of them that are reachable and have a copy in sync.
     sources: Vec<&'a str>,
     /// Why the plan gives this copy no host yet.
     obstacle: Option<Outlook>,
@@ -128,26 +129,26 @@ impl Situation {
         let (mut lacks, mut load) = (Vec::new(), Load::default());
         let exists = |domain: &&String| self.held.contains_key(*domain) || self.domains.contains_key(*domain);
         for domain in self.copies.keys().filter(exists).chain(self.loose.keys()) {
-            self.find_lacks(domain, (now, ordered == Some(domain)), &mut lacks, &mut load);
+            self.find_lacks(domain, now, ordered == Some(domain), &mut lacks, &mut load);
         }
         lacks.sort_by_key(|lack| {
             (lack.sources.len(), lack.enrolment.map_or(u32::MAX, |it| it.class), lack.size, lack.domain)
         });
         let board = LazyCell::new(|| Board::new(self));
-        let plan = |lack: Lack<'_>, outlook| Rebuild {
-            domain: lack.domain.to_owned(),
-            volume: lack.volume.to_owned(),
-            lost: lack.lost.map(|copy| copy.id.clone()),
-            outlook,
-        };
+
         let mut rebuilds = Vec::new();
         for lack in lacks {
             let outlook = match (&lack.obstacle, self.destinations(&lack, &load)) {
-                (Some(Outlook::Waits(_)) | None, Err(none)) => none,
+                (Some(Outlook::Waits(_)) | None, Err(no_destination)) => no_destination,
                 (Some(obstacle), _) => obstacle.clone(),
                 (None, Ok(hosts)) => self.choose(&lack, hosts, &board, &mut load, ordered == Some(lack.domain)),
             };
-            rebuilds.push(plan(lack, outlook));
+            rebuilds.push(Rebuild {
+                domain: lack.domain.to_owned(),
+                volume: lack.volume.to_owned(),
+                lost: lack.lost.map(|copy| copy.id.clone()),
+                outlook,
+            });
         }
         rebuilds
     }
@@ -180,8 +181,8 @@ impl Situation {
     #[must_use]
     pub fn is_away(&self, copy: &Copy) -> bool {
         let is_shared = self.reach.get(group_of(&copy.id)).is_some_and(|views| views.is_shared(&copy.home));
-        self.nodes.contains_key(&copy.home) && !self.is_member(&copy.home) && !is_shared
-            || self.failed_since(copy).is_some()
+        let is_host_away = self.nodes.contains_key(&copy.home) && !self.is_member(&copy.home);
+        (is_host_away && !is_shared) || self.failed_since(copy).is_some()
     }
 
     /// Since when the copy's host, which answers, has been unable to read a disk of the copy.
@@ -192,7 +193,7 @@ impl Situation {
 
     /// Whether the copy's disk works, so that it needs a resync at most.
     fn is_in_use(&self, copy: &Copy, now: u64) -> bool {
-        let has_begun = copy.state.is_incomplete() && now.abs_diff(copy.since) < BEGINS;
+        let has_begun = copy.state.is_incomplete() && now.abs_diff(copy.since) < RESYNC_START_TIMEOUT;
         let is_attached = !copy.state.is_stale() || copy.fill.is_some() || copy.attached.is_some();
         !self.is_away(copy) && (is_attached || has_begun || copy.state.is_slow())
     }
@@ -201,7 +202,8 @@ impl Situation {
     fn find_lacks<'a>(
         &'a self,
         domain: &'a str,
-        (now, is_ordered): (u64, bool),
+        now: u64,
+        is_ordered: bool,
         lacks: &mut Vec<Lack<'a>>,
         load: &mut Load<'a>,
     ) {
@@ -213,56 +215,66 @@ impl Situation {
         let wanted = wanted.map(|wanted| loose.map_or(wanted, |legs| wanted.min(legs.len())));
         let runs = self.rebuilder(domain).is_some();
         let lack = |volume, id, size, taken, sources: Vec<_>| {
-            let obstacle = match () {
-                () if sources.is_empty() => Some(Outlook::NoSource),
-                () => (!runs).then_some(Outlook::Stopped),
+            let obstacle = if sources.is_empty() {
+                Some(Outlook::NoSource)
+            } else if !runs {
+                Some(Outlook::Stopped)
+            } else {
+                None
             };
             Lack { domain, enrolment, volume, lost: None, id, array: id, size, taken, sources, obstacle }
         };
-        for single in self.unmirrored(domain).filter(|_| wanted.is_some_and(|wanted| wanted > 1)) {
-            let home = vec![single.home.as_str()];
-            lacks.push(lack(&single.volume, &single.id, single.size, home.clone(), home));
+
+        if wanted.is_some_and(|wanted| wanted > 1) {
+            for single in self.unmirrored(domain) {
+                let home = vec![single.home.as_str()];
+                lacks.push(lack(&single.volume, &single.id, single.size, home.clone(), home));
+            }
         }
+
         let mut mirrors: BTreeMap<&str, Vec<&Copy>> = BTreeMap::new();
         let volume_of = |copy: &'a Copy| if loose.is_some() { domain } else { self.volume_of(domain, copy) };
         // The legs of a stopped domain are among the loose ones.
         let is_own =
             |copy: &&'a Copy| self.held.contains_key(domain) || loose.is_some() || volume_of(copy) == copy.volume;
         let copies = loose.or_else(|| self.copies.get(domain)).into_iter().flatten().filter(is_own);
-        copies.for_each(|copy| mirrors.entry(&copy.array).or_default().push(copy));
+        for copy in copies {
+            mirrors.entry(&copy.array).or_default().push(copy);
+        }
+
         for copies in mirrors.into_values() {
             let (working, lost): (Vec<&Copy>, Vec<_>) = copies.iter().partition(|copy| self.is_in_use(copy, now));
-            let homes =
-                |copies: &mut dyn Iterator<Item = &&'a Copy>| copies.map(|copy| &*copy.home).collect::<Vec<_>>();
-            let sources = homes(&mut working.iter().filter(|copy| copy.is_in_sync()));
-            let is_resyncing = |copy: &&&Copy| {
-                let has_begun = copy.fill.is_some() || copy.state.is_incomplete() && copy.taken_back != Some(false);
-                !copy.is_in_sync()
-                    && has_begun
-                    && now.abs_diff(copy.fill.map_or(copy.since, |fill| fill.noted)) < STALLED
-            };
+            let sources: Vec<&str> = working.iter().filter(|copy| copy.is_in_sync()).map(|copy| &*copy.home).collect();
             // md reads from the first copy that is in sync.
-            if let Some(source) = sources.first().filter(|_| runs) {
-                working.iter().filter(is_resyncing).for_each(|copy| load.add(source, &copy.home));
+            if runs && let Some(source) = sources.first() {
+                for copy in working.iter().filter(|copy| is_resyncing(copy, now)) {
+                    load.add(source, &copy.home);
+                }
             }
+
             let size = copies.iter().map(|copy| copy.size).max().unwrap_or(0);
-            let of = |copy: &'a Copy, lost: Option<&Copy>| {
-                let taken = homes(&mut copies.iter().filter(|other| lost.is_none_or(|lost| other.id != lost.id)));
+            let lack_of = |copy: &'a Copy, lost: Option<&Copy>| {
+                let others = copies.iter().filter(|other| lost.is_none_or(|lost| other.id != lost.id));
+                let taken = others.map(|other| other.home.as_str()).collect();
                 Lack { array: &copy.array, ..lack(volume_of(copy), &copy.id, size, taken, sources.clone()) }
             };
             let missing = wanted.unwrap_or(copies.len()).saturating_sub(working.len());
             for copy in lost.iter().take(missing) {
-                let lack = of(copy, Some(copy));
+                let lack = lack_of(copy, Some(copy));
                 let usual = if loose.is_some() { REBUILD_AFTER } else { NEVER };
                 let after = enrolment.map_or(usual, |enrolment| enrolment.rebuild_after.unwrap_or(REBUILD_AFTER));
-                let obstacle = lack.obstacle.or_else(|| self.delay(copy, after, now).filter(|_| !is_ordered));
+                let obstacle = match lack.obstacle {
+                    None if !is_ordered => self.delay(copy, after, now),
+                    obstacle => obstacle,
+                };
                 lacks.push(Lack { lost: Some(copy), obstacle, ..lack });
             }
             // A leg is added only to a mirror that is in sync, and one at a time.
             if missing > 0 && sources.len() == copies.len() {
-                let lack = of(copies[0], None);
+                let lack = lack_of(copies[0], None);
                 let is_guests = lack.volume == copies[0].volume;
-                lacks.push(Lack { obstacle: is_guests.then_some(Outlook::GuestOnly).or(lack.obstacle), ..lack });
+                let obstacle = if is_guests { Some(Outlook::GuestOnly) } else { lack.obstacle };
+                lacks.push(Lack { obstacle, ..lack });
             }
         }
     }
@@ -273,16 +285,21 @@ impl Situation {
         if host.is_some_and(crate::Node::is_in_maintenance) {
             return Some(Outlook::Maintenance(copy.home.clone()));
         }
-        let after = match () {
-            () if after >= NEVER => return Some(Outlook::ByHand),
-            () if copy.state.is_incomplete() => after.min(UNFINISHED),
-            () if self.is_member(&copy.home) => after.min(DISK_FAILED),
-            () => after,
+        if after >= NEVER {
+            return Some(Outlook::ByHand);
+        }
+        let after = if copy.state.is_incomplete() {
+            after.min(UNFINISHED_COPY_DELAY)
+        } else if self.is_member(&copy.home) {
+            after.min(FAILED_DISK_DELAY)
+        } else {
+            after
         };
         // Ignore timestamps far in the future. They come from a wrong clock, and must not delay the rebuild.
         let times = [Some(copy.since), host.and_then(|host| host.since), self.failed_since(copy)].into_iter().flatten();
         let since = times.filter(|time| *time <= now.saturating_add(after)).max().unwrap_or(0);
-        Some(since.saturating_add(after).saturating_sub(now)).filter(|left| *left > 0).map(Outlook::Waits)
+        let left = since.saturating_add(after).saturating_sub(now);
+        (left > 0).then_some(Outlook::Waits(left))
     }
 
     /// The hosts that could take the copy, each with its free bytes.
@@ -293,11 +310,14 @@ impl Situation {
         let hosts = self.groups.get(group).into_iter().flat_map(|group| &group.hosts).filter(|(host, _)| is_fit(host));
         let given = |host: &str| load.given.get(&(group, host)).copied().unwrap_or(0);
         let mut hosts: Vec<_> = hosts.map(|(host, space)| (&**host, space.free.saturating_sub(given(host)))).collect();
-        let none = if hosts.is_empty() { Outlook::NoHost } else { Outlook::NoRoom };
+        if hosts.is_empty() {
+            return Err(Outlook::NoHost);
+        }
         // A leg also needs an extent for its bitmap.
         let is_half = lack.lost.is_some_and(|copy| copy.volume == lack.volume);
-        hosts.retain(|(_, free)| *free >= lack.size.saturating_add((!is_half).into()).max(1));
-        if hosts.is_empty() { Err(none) } else { Ok(hosts) }
+        let needed = if is_half { lack.size.max(1) } else { lack.size.saturating_add(1) };
+        hosts.retain(|(_, free)| *free >= needed);
+        if hosts.is_empty() { Err(Outlook::NoRoom) } else { Ok(hosts) }
     }
 
     /// Chooses the host with the most free disk space. Hosts that could also run the domain are preferred.
@@ -309,20 +329,24 @@ impl Situation {
         load: &mut Load<'a>,
         is_ordered: bool,
     ) -> Outlook {
+        let enrolment = if self.loose.contains_key(lack.domain) { None } else { lack.enrolment };
         let cannot_run = |host: &str| {
-            let enrolment = lack.enrolment.filter(|_| !self.loose.contains_key(lack.domain));
             let hindrance = enrolment.and_then(|enrolment| board.hindrance(lack.domain, enrolment, host));
             hindrance.is_some_and(|it| !matches!(it, Hindrance::Processor(_))) && !self.is_on(lack.domain, host)
         };
         let count = |counts: &BTreeMap<&str, usize>, host: &str| counts.get(host).copied().unwrap_or(0);
         let source = lack.sources.first().copied().unwrap_or_default();
-        if load.mirrors.contains(&(lack.domain, lack.array)) || !is_ordered && count(&load.reads, source) >= AT_ONCE {
+        let is_source_busy = !is_ordered && count(&load.reads, source) >= MAX_CONCURRENT_RESYNCS;
+        if is_source_busy || load.mirrors.contains(&(lack.domain, lack.array)) {
             return Outlook::Queued;
         }
-        let any_could_run = hosts.iter().any(|(host, _)| !cannot_run(host));
-        hosts.retain(|(host, _)| !(any_could_run && cannot_run(host)));
-        hosts.retain(|(host, _)| is_ordered || count(&load.writes, host) < AT_ONCE);
+
+        if hosts.iter().any(|(host, _)| !cannot_run(host)) {
+            hosts.retain(|(host, _)| !cannot_run(host));
+        }
+        hosts.retain(|(host, _)| is_ordered || count(&load.writes, host) < MAX_CONCURRENT_RESYNCS);
         let Some((host, _)) = hosts.into_iter().min_by_key(|(_, free)| Reverse(*free)) else { return Outlook::Queued };
+
         load.mirrors.insert((lack.domain, lack.array));
         if self.will_rebuild(lack.domain) {
             let given = load.given.entry((group_of(lack.id), host)).or_default();
@@ -343,4 +367,11 @@ impl Situation {
         let report = host.filter(|host| !host.is_in_maintenance()).and_then(|host| host.report.as_ref());
         report.is_some_and(|report| report.value.time.is_some() && !report.value.not_rebuilt.contains(domain))
     }
+}
+
+/// Whether a resync of the copy has begun, and has made progress lately.
+fn is_resyncing(copy: &Copy, now: u64) -> bool {
+    let has_begun = copy.fill.is_some() || (copy.state.is_incomplete() && copy.taken_back != Some(false));
+    let last_progress = copy.fill.map_or(copy.since, |fill| fill.noted);
+    !copy.is_in_sync() && has_begun && now.abs_diff(last_progress) < RESYNC_STALL_TIMEOUT
 }

@@ -10,8 +10,9 @@ impl Situation {
     #[must_use]
     pub fn copies_to_scrub(&self, domain: &str) -> Vec<&Copy> {
         let recorded = self.copies.get(domain).into_iter().flatten();
-        let Some(enrolled) = self.domains.get(domain).filter(|_| !self.held.contains_key(domain)) else {
-            return recorded.collect();
+        let enrolled = match self.domains.get(domain) {
+            Some(enrolled) if !self.held.contains_key(domain) => enrolled,
+            _ => return recorded.collect(),
         };
         let volumes = &enrolled.value.volumes;
         let halves = recorded.filter(|copy| volumes.contains(&copy.volume));

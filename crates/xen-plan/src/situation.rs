@@ -38,6 +38,19 @@ pub struct Node {
 }
 
 impl Node {
+    fn read(member: &Member, entries: &[KeyEntry]) -> Self {
+        Self {
+            id: member.id,
+            state: member.state,
+            since: member.since,
+            boot: member.boot.clone(),
+            met: member.links.is_empty() || member.links.iter().any(|link| link.up || link.since.is_some()),
+            report: None,
+            maintenance: None,
+            daemons: Daemons::of(member, entries),
+        }
+    }
+
     #[must_use]
     pub fn is_in_maintenance(&self) -> bool {
         self.maintenance.as_ref().is_some_and(|maintenance| maintenance.value.on)
@@ -104,16 +117,6 @@ impl Situation {
     /// Builds the situation from the answers of cluster-join. `entries` are those of [`nines_proto::records::snapshot`].
     #[must_use]
     pub fn read(status: &Status, entries: &[KeyEntry], locks: &[LockState]) -> Self {
-        let node = |member: &Member| Node {
-            id: member.id,
-            state: member.state,
-            since: member.since,
-            boot: member.boot.clone(),
-            met: member.links.is_empty() || member.links.iter().any(|link| link.up || link.since.is_some()),
-            report: None,
-            maintenance: None,
-            daemons: Daemons::of(member, entries),
-        };
         // The daemon counts the vote of a node that has left for as long as its last message is fresh.
         let staying = status.members.iter().filter(|it| it.role == Role::Voter && it.state == MemberState::Member);
         let mut situation = Self {
@@ -123,61 +126,98 @@ impl Situation {
             is_pair: status.pair,
             voters: status.members.iter().filter(|it| it.role == Role::Voter).map(|it| it.name.clone()).collect(),
             witnesses: status.members.iter().filter(|it| it.witness).map(|it| it.name.clone()).collect(),
-            nodes: status.members.iter().map(|member| (member.name.clone(), node(member))).collect(),
+            nodes: status.members.iter().map(|member| (member.name.clone(), Node::read(member, entries))).collect(),
             ..Self::default()
         };
-        let mut mirrors = Vec::new();
-        for entry in entries {
-            if let Some(id) = entry.key.strip_prefix(keys::MIRRORS) {
-                let stored = |mirror: Mirror| Stored { id: id.into(), revision: entry.revision, mirror };
-                mirrors.extend(situation.parse(entry).map(stored));
-            }
-        }
+
+        let mirrors = situation.read_mirrors(entries);
         for entry in entries {
             situation.add(entry, &mirrors);
         }
-        let kept = |name: &String| situation.domains.contains_key(name);
-        let strays = situation.ledgers.iter().filter(|(name, _)| !kept(name));
-        let strays: Vec<_> = strays.map(|(name, ledger)| (keys::outages(name), ledger.revision)).collect();
-        situation.strays.extend(strays);
-        let is_gone = |name: &str| !situation.copies.contains_key(name);
-        let scrubs = entries.iter().filter(|entry| entry.key.strip_prefix(keys::SCRUBS).is_some_and(is_gone));
-        let scrubs: Vec<_> = scrubs.map(|entry| (entry.key.clone(), entry.revision)).collect();
-        situation.strays.extend(scrubs);
-        let hosts = LazyCell::new(|| hosts_by_owner(status, entries));
-        for group in situation.groups.values_mut() {
-            for (host, space) in std::mem::take(&mut group.hosts) {
-                group.hosts.entry(hosts.get(&host).cloned().unwrap_or(host)).or_default().add(space);
+        situation.name_hosts_of_disks(status, entries);
+        let behind = |id: &str| situation.groups.get(id).map(|group| group.behind.clone()).unwrap_or_default();
+        situation.reach = Views::all(status, entries, behind);
+        situation.add_locks(locks);
+        situation.find_loose(&mirrors);
+        situation.find_strays(entries);
+        situation
+    }
+
+    fn read_mirrors(&mut self, entries: &[KeyEntry]) -> Vec<Stored> {
+        let mut mirrors = Vec::new();
+        for entry in entries {
+            if let Some(id) = entry.key.strip_prefix(keys::MIRRORS)
+                && let Some(mirror) = self.parse::<Mirror>(entry)
+            {
+                mirrors.push(Stored { id: id.into(), revision: entry.revision, mirror });
             }
         }
-        // vg-keeper records an AoE address if the disk's host has not reported its NICs yet.
-        let copies = situation.copies.values_mut().flatten().map(|copy| &mut copy.home);
-        for home in copies.chain(situation.singles.values_mut().flatten().map(|single| &mut single.home)) {
-            if !situation.nodes.contains_key(home)
+        mirrors
+    }
+
+    /// vg-keeper records an AoE address if the disk's host has not reported its NICs yet. This puts the host in its place.
+    fn name_hosts_of_disks(&mut self, status: &Status, entries: &[KeyEntry]) {
+        let hosts = LazyCell::new(|| hosts_by_owner(status, entries));
+        for group in self.groups.values_mut() {
+            for (owner, space) in std::mem::take(&mut group.hosts) {
+                let host = hosts.get(&owner).cloned().unwrap_or(owner);
+                group.hosts.entry(host).or_default().add(space);
+            }
+        }
+        let of_copies = self.copies.values_mut().flatten().map(|copy| &mut copy.home);
+        let of_singles = self.singles.values_mut().flatten().map(|single| &mut single.home);
+        for home in of_copies.chain(of_singles) {
+            if !self.nodes.contains_key(home)
                 && let Some(host) = hosts.get(home)
             {
                 home.clone_from(host);
             }
         }
-        let behind = |id: &str| situation.groups.get(id).map(|group| group.behind.clone()).unwrap_or_default();
-        situation.reach = Views::all(status, entries, behind);
+    }
+
+    fn add_locks(&mut self, locks: &[LockState]) {
         for (domain, holder) in locks.iter().filter_map(held) {
-            situation.destinations.extend(holder.offered_to.clone().map(|(to, _)| (domain.to_owned(), to)));
-            let moving = holder.offered_to.is_some();
-            let holder = Holder { node: holder.node.clone(), since: holder.since, moving };
-            situation.held.insert(domain.to_owned(), holder);
+            if let Some((to, _)) = &holder.offered_to {
+                self.destinations.insert(domain.to_owned(), to.clone());
+            }
+            let holder = Holder { node: holder.node.clone(), since: holder.since, moving: holder.offered_to.is_some() };
+            self.held.insert(domain.to_owned(), holder);
         }
-        let singles = situation.held.keys().filter_map(|domain| situation.singles.get(domain)).flatten();
+    }
+
+    /// Fills [`Self::loose`].
+    fn find_loose(&mut self, mirrors: &[Stored]) {
+        let singles = self.held.keys().filter_map(|domain| self.singles.get(domain)).flatten();
         let used: BTreeSet<_> = singles.map(|single| &single.id).collect();
         for Stored { mirror, .. } in mirrors.iter().filter(|stored| !used.contains(&stored.id)) {
-            let name = mirror.legs.first().map(|leg| whole_name(&leg.copy.volume).to_owned());
-            situation.loose.extend(name.map(|name| (name, mirror.legs.iter().map(|leg| leg.copy.clone()).collect())));
+            let Some(first) = mirror.legs.first() else { continue };
+            let legs = mirror.legs.iter().map(|leg| leg.copy.clone()).collect();
+            self.loose.insert(whole_name(&first.copy.volume).to_owned(), legs);
         }
-        let is_over = |name: &str| !situation.held.contains_key(name) && situation.wanted(name).is_none();
-        let twins = entries.iter().filter(|entry| entry.key.strip_prefix(keys::TWINS).is_some_and(is_over));
-        let twins: Vec<_> = twins.map(|entry| (entry.key.clone(), entry.revision)).collect();
-        situation.strays.extend(twins);
-        situation
+    }
+
+    /// Adds the keys of former domains to [`Self::strays`].
+    fn find_strays(&mut self, entries: &[KeyEntry]) {
+        for (name, ledger) in &self.ledgers {
+            if !self.domains.contains_key(name) {
+                self.strays.push((keys::outages(name), ledger.revision));
+            }
+        }
+        for entry in entries {
+            if let Some(name) = entry.key.strip_prefix(keys::SCRUBS)
+                && !self.copies.contains_key(name)
+            {
+                self.strays.push((entry.key.clone(), entry.revision));
+            }
+        }
+        for entry in entries {
+            if let Some(name) = entry.key.strip_prefix(keys::TWINS)
+                && !self.held.contains_key(name)
+                && self.wanted(name).is_none()
+            {
+                self.strays.push((entry.key.clone(), entry.revision));
+            }
+        }
     }
 
     fn add(&mut self, entry: &KeyEntry, mirrors: &[Stored]) {
@@ -229,9 +269,13 @@ impl Situation {
     }
 
     fn parse<T: DeserializeOwned>(&mut self, entry: &KeyEntry) -> Option<T> {
-        serde_json::from_str(&entry.value)
-            .map_err(|error| self.unreadable.push(format!("{}: cannot be read: {error}", entry.key)))
-            .ok()
+        match serde_json::from_str(&entry.value) {
+            Ok(value) => Some(value),
+            Err(error) => {
+                self.unreadable.push(format!("{}: cannot be read: {error}", entry.key));
+                None
+            }
+        }
     }
 
     /// Whether the key is there and cannot be read. A later version may have written it.
@@ -323,7 +367,7 @@ impl Situation {
     /// The record of a domain that is saved and should stay saved. A restore first sets an enrolled domain to `Up`.
     #[must_use]
     pub fn stays_saved(&self, domain: &str) -> Option<&Saved> {
-        self.saved.get(domain).filter(|_| self.wanted(domain).is_none())
+        if self.wanted(domain).is_some() { None } else { self.saved.get(domain) }
     }
 
     /// Whether `stop` or `restart` waits for the end of the domain's present run.
@@ -354,6 +398,11 @@ impl Situation {
         let mark = self.needs_mark();
         let others = self.nodes.iter().filter(|(name, node)| **name != self.node && node.state == MemberState::Member);
         others.filter_map(|(_, node)| node.report.as_ref()).all(|report| report.value.checked == mark)
+    }
+
+    /// Whether this host's keeper writes the plan. It also does the other jobs that one keeper does for all.
+    pub(crate) fn is_first_planner(&self) -> bool {
+        self.planners().first() == Some(&self.node.as_str())
     }
 
     /// The hosts whose keepers take part in planning, in the order of their ids. The first one writes the plan.

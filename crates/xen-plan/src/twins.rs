@@ -14,22 +14,27 @@ impl Situation {
     /// # Errors
     /// Why there is none.
     pub fn twin_host(&self, domain: &str) -> Result<&str, String> {
-        let (board, enrolment) = (Board::new(self), self.wanted(domain).ok_or("it is not to run")?);
+        let enrolment = self.wanted(domain).ok_or("it is not to run")?;
         if self.held.get(domain).is_some_and(|holder| self.is_in_maintenance(&holder.node)) {
             return Err("its host is in maintenance".into());
         }
-        let host = board.choose_except(domain, enrolment, |node| self.is_on(domain, node));
+        let host = Board::new(self).choose_except(domain, enrolment, |node| self.is_on(domain, node));
         host.ok_or_else(|| format!("no other host can take it; see xen-domctl explain {domain}"))
     }
 
     /// Why the domain's twin on `host` is to be given up. Without a majority that cannot be done.
     #[must_use]
     pub fn why_no_twin(&self, domain: &str, host: &str) -> Option<String> {
-        match () {
-            () if !self.quorate => None,
-            () if !self.wants_twin(domain) => Some("it needs none any more".into()),
-            () if !self.is_member(host) => Some(format!("{host} is away")),
-            () => self.is_in_maintenance(host).then(|| format!("{host} is in maintenance")),
+        if !self.quorate {
+            None
+        } else if !self.wants_twin(domain) {
+            Some("it needs none any more".into())
+        } else if !self.is_member(host) {
+            Some(format!("{host} is away"))
+        } else if self.is_in_maintenance(host) {
+            Some(format!("{host} is in maintenance"))
+        } else {
+            None
         }
     }
 

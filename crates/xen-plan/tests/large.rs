@@ -26,7 +26,7 @@ fn a_thousand_domains_on_sixteen_hosts_are_planned_in_a_moment() {
     let waiting = situation.waiting().count();
     assert_eq!(waiting, 62);
     let started = Instant::now();
-    let decisions = Keeper::default().look(Duration::ZERO, &situation, &Here { time: EPOCH, ..Here::default() });
+    let decisions = Keeper::default().decide(Duration::ZERO, &situation, &Here { time: EPOCH, ..Here::default() });
     let took = started.elapsed();
     println!("{waiting} domains planned in {took:?}");
     assert_eq!(decisions.len(), 1, "{decisions:?}");

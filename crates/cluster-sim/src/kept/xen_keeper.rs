@@ -40,7 +40,7 @@ impl World {
         self.report_reach(id, &status);
         let here = self.here(id, &situation);
         let now = self.uptime();
-        for decision in self.host(id).kept.xen_keeper.look(now, &situation, &here) {
+        for decision in self.host(id).kept.xen_keeper.decide(now, &situation, &here) {
             self.trace.note(self.time, || format!("n{id}: xen-keeper decides {decision:?}"));
             match decision {
                 Decision::Write { change, revision } => {

@@ -1,9 +1,12 @@
-//! The growing pause between this host's tries to run one domain. A pause ends early when there is a reason for hope.
+//! The growing pause between this host's tries to run one domain. A pause ends early when the cluster changes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{View, longer};
+use super::{View, growing_pause};
+
+/// A report lists at most this many domains for each kind of pause, because the size of a key is limited.
+pub const MAX_PUBLISHED: usize = 24;
 
 #[derive(Debug, Clone, Default)]
 pub struct Backoff {
@@ -21,7 +24,7 @@ pub struct Backoff {
 impl Backoff {
     /// Begins the next pause. The first one lasts for `first`, and each further one twice as long as the one before.
     pub fn extend(&mut self, now: Duration, first: Duration) {
-        self.until = now + longer(first, self.tries);
+        self.until = now + growing_pause(first, self.tries);
         self.tries = self.tries.saturating_add(1);
         self.announced = None;
     }
@@ -45,7 +48,7 @@ impl Backoff {
 
     /// Returns whether the former tries still count. They do not after a person has changed the domain's enrolment, or
     /// has written it again with `xen-domctl start`.
-    pub fn look(&mut self, view: View<'_>, domain: &str) -> bool {
+    pub fn update(&mut self, view: View<'_>, domain: &str) -> bool {
         let situation = view.situation;
         let Some(enrolled) = situation.domains.get(domain) else { return false };
         // A host that joins may bring what was missing, and one that is lost may have had the domain.
@@ -56,6 +59,11 @@ impl Backoff {
         self.members = Some(members);
         let left = self.until.saturating_sub(view.now);
         self.announced.get_or_insert(view.here.time.saturating_add(left.as_secs()));
-        situation.wanted(domain).is_some() && *self.revision.get_or_insert(enrolled.revision) == enrolled.revision
+
+        if situation.wanted(domain).is_none() {
+            return false;
+        }
+        let first_revision = *self.revision.get_or_insert(enrolled.revision);
+        first_revision == enrolled.revision
     }
 }

@@ -10,16 +10,23 @@ use nines_proto::records::outages::CLOCKS;
 use super::View;
 
 /// A new report's time is compared only if the previous look was this recent. Otherwise the report may be old.
-const WATCHING: Duration = Duration::from_secs(20);
+const MAX_LOOK_GAP: Duration = Duration::from_secs(20);
 /// A report is written at least this often, in seconds, so that a clock that drifts is noticed.
-const DAILY: u64 = 86_400;
+const REPORT_PERIOD: u64 = 86_400;
 /// The longest time between two reports, in seconds, while another host says that this host's clock differs.
-const DOUBTED: u64 = 600;
+const DOUBTED_REPORT_PERIOD: u64 = 600;
+
+/// This host's two clocks at one moment.
+#[derive(Debug, Clone, Copy)]
+struct Reading {
+    uptime: Duration,
+    /// In seconds since 1970.
+    time: u64,
+}
 
 #[derive(Debug, Clone, Default)]
 pub struct Clocks {
-    /// The time of the last look, by the monotonic clock and by the wall clock.
-    looked: Option<(Duration, u64)>,
+    last_look: Option<Reading>,
     /// The time in each host's report at that look.
     times: BTreeMap<String, Option<u64>>,
     ahead: BTreeMap<String, i64>,
@@ -35,32 +42,49 @@ impl Clocks {
 
     /// Whether the other hosts need a new report with this host's time. `own` is its present report.
     pub fn is_due(&self, view: View<'_>, own: &Report) -> bool {
-        let reports = view.situation.nodes.values().filter_map(|node| node.report.as_ref());
-        let is_doubted = reports.into_iter().any(|report| report.value.clocks.contains_key(&view.situation.node));
-        let lasts = if is_doubted { DOUBTED } else { DAILY };
-        own.time.is_none_or(|time| time.abs_diff(view.here.time) >= lasts || self.was_set == Some(time))
+        let mut reports = view.situation.nodes.values().filter_map(|node| node.report.as_ref());
+        let is_doubted = reports.any(|report| report.value.clocks.contains_key(&view.situation.node));
+        let period = if is_doubted { DOUBTED_REPORT_PERIOD } else { REPORT_PERIOD };
+        own.time.is_none_or(|time| time.abs_diff(view.here.time) >= period || self.was_set == Some(time))
     }
 
-    pub fn look(&mut self, view: View<'_>) {
-        let (situation, time) = (view.situation, view.here.time);
-        let time_of = |name: &String| situation.report(name)?.time;
-        let last = self.looked.replace((view.now, time)).map(|(then, time)| (view.now.saturating_sub(then), time));
-        if last.is_some_and(|(passed, then)| then.saturating_add(passed.as_secs()).abs_diff(time) > CLOCKS / 2) {
-            (self.was_set, self.ahead) = (time_of(&situation.node), BTreeMap::new());
-        }
-        let is_watching = last.is_some_and(|(passed, _)| passed <= WATCHING);
-        let times: BTreeMap<_, _> = situation.nodes.keys().map(|name| (name.clone(), time_of(name))).collect();
-        for (name, theirs) in times.iter().filter(|(name, _)| is_watching && **name != situation.node) {
-            let Some(theirs) = theirs.filter(|_| self.times.get(name) != Some(theirs)) else { continue };
-            let ahead = i64::try_from(i128::from(theirs) - i128::from(time)).unwrap_or(i64::MAX);
-            if ahead.unsigned_abs() <= CLOCKS {
-                self.ahead.remove(name);
-            // Small changes are not published. Otherwise two hosts would answer each other's reports for ever.
-            } else if self.ahead.get(name).is_none_or(|known| known.abs_diff(ahead) > CLOCKS) {
-                self.ahead.insert(name.clone(), ahead);
+    pub fn compare(&mut self, view: View<'_>) {
+        let situation = view.situation;
+        let time = view.here.time;
+        let reported_time = |name: &String| situation.report(name)?.time;
+        let times: BTreeMap<_, _> = situation.nodes.keys().map(|name| (name.clone(), reported_time(name))).collect();
+
+        if let Some(last) = self.last_look {
+            let passed = view.now.saturating_sub(last.uptime);
+            let has_jumped = last.time.saturating_add(passed.as_secs()).abs_diff(time) > CLOCKS / 2;
+            if has_jumped {
+                self.was_set = reported_time(&situation.node);
+                self.ahead.clear();
+            }
+            for (name, theirs) in &times {
+                let is_new = passed <= MAX_LOOK_GAP && self.times.get(name) != Some(theirs);
+                if is_new
+                    && *name != situation.node
+                    && let Some(theirs) = theirs
+                {
+                    self.note_skew(name, *theirs, time);
+                }
             }
         }
+
         self.ahead.retain(|name, _| situation.is_member(name));
         self.times = times;
+        self.last_look = Some(Reading { uptime: view.now, time });
+    }
+
+    fn note_skew(&mut self, host: &str, theirs: u64, ours: u64) {
+        let ahead = i64::try_from(i128::from(theirs) - i128::from(ours)).unwrap_or(i64::MAX);
+        // Small changes are not published. Otherwise two hosts would answer each other's reports for ever.
+        let has_changed = self.ahead.get(host).is_none_or(|known| known.abs_diff(ahead) > CLOCKS);
+        if ahead.unsigned_abs() <= CLOCKS {
+            self.ahead.remove(host);
+        } else if has_changed {
+            self.ahead.insert(host.to_owned(), ahead);
+        }
     }
 }

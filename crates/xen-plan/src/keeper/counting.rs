@@ -16,9 +16,9 @@ use crate::place::Board;
 use crate::situation::Situation;
 
 /// Limit of ledger writes per look. A lost host causes many such writes, and the failovers are more urgent.
-const MOST: usize = 20;
+const MAX_WRITES: usize = 20;
 /// A ledger write that was refused is retried after this time.
-const AGAIN: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// What a keeper knows of a domain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,14 +33,29 @@ enum Seen {
     InBoot(u64),
 }
 
+#[derive(Debug, Clone)]
+struct Loss {
+    /// The id of the boot in which the host was lost.
+    boot: String,
+    /// In seconds since 1970.
+    since: u64,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Attempt {
+    /// The revision that the write should replace.
+    revision: u64,
+    at: Duration,
+}
+
 #[derive(Debug, Clone, Default)]
 pub struct Counting {
-    /// For each domain, the host that held its lock at the last look, and the boot id of that host.
-    holders: BTreeMap<String, (String, String)>,
-    /// For each host that was lost, the boot in which that happened, and since when it was lost.
-    lost: BTreeMap<String, (String, u64)>,
-    /// The last attempt to write each domain's outages: the revision that it should replace, and when it was made.
-    tried: BTreeMap<String, (u64, Duration)>,
+    /// For each domain, the host that held its lock at the last look.
+    holders: BTreeMap<String, Place>,
+    /// The hosts that were lost.
+    lost: BTreeMap<String, Loss>,
+    /// The last attempt to write each domain's ledger.
+    tried: BTreeMap<String, Attempt>,
     /// Whether a ledger still has to be written, so that the keeper must look again soon.
     waits: bool,
 }
@@ -54,28 +69,34 @@ impl Counting {
     /// already.
     pub fn note_lost(&mut self, situation: &Situation) {
         for (name, node) in &situation.nodes {
-            let is_known = self.lost.get(name).is_some_and(|(boot, _)| *boot == node.boot);
-            match (node.state, node.since) {
-                (MemberState::Member, _) if is_known => drop(self.lost.remove(name)),
-                (MemberState::Member, _) | (_, None) => {}
-                (_, Some(since)) if !is_known => drop(self.lost.insert(name.clone(), (node.boot.clone(), since))),
-                (_, Some(_)) => {}
+            let is_known = self.lost.get(name).is_some_and(|loss| loss.boot == node.boot);
+            let is_member = node.state == MemberState::Member;
+            if is_member && is_known {
+                self.lost.remove(name);
+            } else if !is_member
+                && !is_known
+                && let Some(since) = node.since
+            {
+                self.lost.insert(name.clone(), Loss { boot: node.boot.clone(), since });
             }
         }
     }
 
-    pub fn look(&mut self, view: View<'_>, hangs: &Hangs) -> Vec<Decision> {
+    /// The writes that bring the ledgers up to date.
+    pub fn decide(&mut self, view: View<'_>, hangs: &Hangs) -> Vec<Decision> {
         let situation = view.situation;
         self.holders.retain(|domain, _| situation.domains.contains_key(domain));
         self.tried.retain(|domain, _| situation.domains.contains_key(domain));
-        let is_first = situation.planners().first() == Some(&situation.node.as_str());
+        let is_first = situation.is_first_planner();
         let board = LazyCell::new(|| Board::new(situation));
         let hindered = |domain: &str, enrolment: &Enrolment| match situation.plan.value.starts.get(domain) {
             None if board.lacks_room(domain, enrolment) => Some(Seen::Down(view.here.time, Why::NoRoom)),
             None if is_planned(situation, domain) && board.choose(domain, enrolment).is_none() => Some(Seen::Stuck),
             _ => None,
         };
-        let (mut decisions, published) = (Vec::new(), hangs.published(view.now));
+        let published = hangs.published(view.now);
+
+        let mut decisions = Vec::new();
         self.waits = false;
         for domain in situation.domains.keys().filter(|domain| !situation.is_unreadable(&keys::outages(domain))) {
             let ledger = situation.ledgers.get(domain);
@@ -85,21 +106,20 @@ impl Counting {
             let seen = hung(view, hangs, domain)
                 .or_else(|| held_up(view, *published.get(domain)?, domain))
                 .or_else(|| self.see(view, domain, is_first, hindered));
-            if let Some(now) = seen.and_then(|seen| next(view, domain, ledger, seen)) {
+            if let Some(now) = seen.and_then(|seen| next_ledger(view, domain, ledger, seen)) {
                 let tried = self.tried.get(domain);
-                if decisions.len() == MOST
-                    || tried.is_some_and(|(of, then)| *of == revision && view.now < *then + AGAIN)
-                {
+                let was_refused = tried.is_some_and(|it| it.revision == revision && view.now < it.at + RETRY_DELAY);
+                if decisions.len() == MAX_WRITES || was_refused {
                     self.waits = true;
                     continue;
                 }
-                self.tried.insert(domain.clone(), (revision, view.now));
+                self.tried.insert(domain.clone(), Attempt { revision, at: view.now });
                 let now = Box::new(now);
                 decisions.push(Decision::Write { change: Change::Ledger { domain: domain.clone(), now }, revision });
             }
             if let Some(holder) = situation.held.get(domain) {
                 let boot = situation.nodes.get(&holder.node).map(|node| node.boot.clone()).unwrap_or_default();
-                self.holders.insert(domain.clone(), (holder.node.clone(), boot));
+                self.holders.insert(domain.clone(), Place { host: holder.node.clone(), boot });
             }
         }
         decisions
@@ -114,14 +134,7 @@ impl Counting {
         hindered: impl Fn(&str, &Enrolment) -> Option<Seen>,
     ) -> Option<Seen> {
         let (situation, time) = (view.situation, view.here.time);
-        let lost = |node: &String, in_boot: Option<&String>| {
-            // If the host is back in another boot, only domains of the former boot were lost.
-            let is_away = !situation.is_member(node);
-            let (_, since) = self.lost.get(node).filter(|(boot, _)| is_away || Some(boot) == in_boot)?;
-            Some(Seen::Down(*since, Why::Host))
-        };
-        let former = || self.holders.get(domain).and_then(|(node, boot)| lost(node, Some(boot)));
-        let left = || former().unwrap_or(Seen::Down(time, Why::Unknown));
+        let left = || self.lost_with_former_host(situation, domain).unwrap_or(Seen::Down(time, Why::Unknown));
         match situation.held.get(domain) {
             Some(holder) if situation.stays_saved(domain).is_some() => {
                 (holder.node == situation.node).then_some(Seen::Down(time, Why::Planned))
@@ -137,12 +150,13 @@ impl Counting {
                 }
             },
             _ if !is_first => None,
-            Some(holder) => lost(&holder.node, None),
+            Some(holder) => self.lost_with(situation, &holder.node, None),
             None => Some(match situation.domains.get(domain).map(|enrolled| &enrolled.value)? {
                 // Record the original cause before `NoRoom`, because only that cause has the start time of the outage.
                 enrolment @ Enrolment { state: Wanted::Up, .. } => {
                     let is_noted = situation.ledgers.get(domain).is_some_and(|ledger| ledger.value.open.is_some());
-                    is_noted.then(|| hindered(domain, enrolment)).flatten().unwrap_or_else(left)
+                    let hindrance = if is_noted { hindered(domain, enrolment) } else { None };
+                    hindrance.unwrap_or_else(left)
                 }
                 // `xen-domctl enroll` has set this state only temporarily. The outage keeps its recorded reason.
                 Enrolment { why: Reason::BeingEnrolled, .. } => return None,
@@ -152,6 +166,19 @@ impl Counting {
                 Enrolment { state: Wanted::GivenUp, .. } => Seen::Down(time, Why::Unknown),
             }),
         }
+    }
+
+    /// The outage of a domain that was on `host`, if that host was lost. `boot` is the boot in which it had the domain.
+    fn lost_with(&self, situation: &Situation, host: &str, boot: Option<&String>) -> Option<Seen> {
+        let loss = self.lost.get(host)?;
+        // If the host is back in another boot, only domains of the former boot were lost.
+        let is_affected = !situation.is_member(host) || boot == Some(&loss.boot);
+        is_affected.then_some(Seen::Down(loss.since, Why::Host))
+    }
+
+    fn lost_with_former_host(&self, situation: &Situation, domain: &str) -> Option<Seen> {
+        let former = self.holders.get(domain)?;
+        self.lost_with(situation, &former.host, Some(&former.boot))
     }
 }
 
@@ -179,7 +206,7 @@ fn hung(view: View<'_>, hangs: &Hangs, domain: &str) -> Option<Seen> {
 fn held_up(view: View<'_>, hang: Hang, domain: &str) -> Option<Seen> {
     let situation = view.situation;
     let is_due =
-        view.work.is_starting(domain) || situation.wanted(domain).is_some() && situation.is_asked_to_end(domain);
+        view.work.is_starting(domain) || (situation.wanted(domain).is_some() && situation.is_asked_to_end(domain));
     let seen = if is_planned(situation, domain) { Seen::Stuck } else { Seen::Down(view.here.time, Why::Unknown) };
     (is_due && matches!(hang, Hang::Starting | Hang::Dying)).then_some(seen)
 }
@@ -193,7 +220,7 @@ fn why(cause: Cause) -> Why {
 }
 
 /// The new ledger, if what the keeper has seen changes it. A ledger begins with the domain's first run.
-fn next(view: View<'_>, domain: &str, ledger: Option<&Ledger>, seen: Seen) -> Option<Ledger> {
+fn next_ledger(view: View<'_>, domain: &str, ledger: Option<&Ledger>, seen: Seen) -> Option<Ledger> {
     match seen {
         Seen::Up(since) => {
             let host = view.situation.node.clone();
@@ -202,7 +229,8 @@ fn next(view: View<'_>, domain: &str, ledger: Option<&Ledger>, seen: Seen) -> Op
                 ledger.map_or_else(|| Ledger::begin(view.here.time), |ledger| running(view, domain, ledger, since));
             let now = now.with_one_copy(view.situation.on_one_copy_since(domain), view.here.time);
             let now = Ledger { boot: view.signs(domain).boot(now.boot), ..now };
-            Some(Ledger { place, failover: view.situation.failover(domain), ..now }).filter(|now| Some(now) != ledger)
+            let now = Ledger { place, failover: view.situation.failover(domain), ..now };
+            (Some(&now) != ledger).then_some(now)
         }
         Seen::Stuck => Some(ledger?.up(view.here.time).down(view.here.time, Why::Unknown)),
         Seen::InBoot(from) => Some(signs::stuck(ledger?, from)).filter(|now| Some(now) != ledger),
@@ -227,14 +255,16 @@ fn running(view: View<'_>, domain: &str, ledger: &Ledger, since: u64) -> Ledger 
     let stalls = view.here.stalls.get(domain).map_or(&[][..], Vec::as_slice);
     let is_part = |stall: &Stall, open: Open| stall.why == open.why && stall.until.is_none_or(|end| end > open.from);
     let may_be_host = ledger.open.is_none_or(|open| matches!(open.why, Why::Host | Why::Unknown));
-    let up = |from: u64| view.signs(domain).booted.filter(|booted| (from..time).contains(booted)).unwrap_or(time);
-    let ledger = match (ledger.open, view.situation.all_off_since(ledger).filter(|_| may_be_host)) {
+    let end_of = |from: u64| view.signs(domain).booted.filter(|booted| (from..time).contains(booted)).unwrap_or(time);
+    let all_off_since = if may_be_host { view.situation.all_off_since(ledger) } else { None };
+
+    let ledger = match (ledger.open, all_off_since) {
         // All hosts were off, so no keeper could record the beginning of this outage.
-        (open, Some(off)) => ledger.down(open.map_or(off, |open| open.from.min(off)), Why::Host).up(up(off)),
+        (open, Some(off)) => ledger.down(open.map_or(off, |open| open.from.min(off)), Why::Host).up(end_of(off)),
         // The host already had the lock before the outage. So the host was only silent, and the domain went on running.
         (Some(open), _) if open.why == Why::Host && since.saturating_add(CLOCKS) < open.from => ledger.cancelled(),
         (Some(open), _) if stalls.iter().any(|stall| is_part(stall, open)) => ledger.clone(),
-        (Some(open), _) => ledger.up(up(open.from)),
+        (Some(open), _) => ledger.up(end_of(open.from)),
         (None, _) => ledger.corrected(time).unwrap_or_else(|| ledger.clone()),
     };
     ledger.stalled(stalls)

@@ -7,17 +7,15 @@ use std::time::Duration;
 use nines_proto::records::Refusal;
 
 use super::View;
-use super::backoff::Backoff;
+use super::backoff::{Backoff, MAX_PUBLISHED};
 use super::ended::Ended;
 
-/// It follows the quick restarts of [`Ended`].
+/// The first pause follows the quick restarts of [`Ended`].
 const FIRST_PAUSE: Duration = Duration::from_secs(120);
 /// A guest that has run for this time since its last start is no longer reported as failing.
-const HOPEFUL: Duration = Duration::from_secs(180);
+const RECOVERY_TIME: Duration = Duration::from_secs(180);
 /// A crash loop is over when the guest has run for this time, on any host.
-const STEADY: Duration = Duration::from_secs(600);
-/// At most this many crash loops are published, because the size of a key is limited.
-const PUBLISHED: usize = 24;
+const STEADY_TIME: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Clone, Default)]
 struct CrashLoop {
@@ -43,7 +41,7 @@ enum Run {
 #[derive(Debug, Clone, Default)]
 pub struct CrashLoops {
     loops: BTreeMap<String, CrashLoop>,
-    has_looked: bool,
+    has_adopted: bool,
     now: Duration,
 }
 
@@ -52,14 +50,14 @@ impl CrashLoops {
         !self.loops.is_empty()
     }
 
-    pub fn look(&mut self, view: View<'_>, ended: &Ended) {
-        let (situation, now) = (view.situation, view.now);
+    pub fn update(&mut self, view: View<'_>, ended: &Ended) {
+        let now = view.now;
         self.now = now;
-        if !std::mem::replace(&mut self.has_looked, true)
-            && let Some(report) = situation.report(&situation.node)
-        {
-            self.loops = report.crash_loops.iter().map(|domain| (domain.clone(), CrashLoop::default())).collect();
+        if !self.has_adopted {
+            self.adopt(view);
+            self.has_adopted = true;
         }
+
         for domain in view.here.domains.keys().filter(|domain| view.has_crashed(domain)) {
             if ended.is_exhausted(domain) || self.loops.contains_key(domain) {
                 self.loops.entry(domain.clone()).or_default().count_crash(now);
@@ -67,8 +65,15 @@ impl CrashLoops {
         }
         self.loops.retain(|domain, crash_loop| {
             crash_loop.follow(view, domain);
-            crash_loop.backoff.look(view, domain) && crash_loop.age(now) < STEADY
+            let still_counts = crash_loop.backoff.update(view, domain);
+            still_counts && crash_loop.age(now) < STEADY_TIME
         });
+    }
+
+    /// Takes over the crash loops that an earlier keeper of this host has published.
+    fn adopt(&mut self, view: View<'_>) {
+        let Some(report) = view.situation.report(&view.situation.node) else { return };
+        self.loops = report.crash_loops.iter().map(|domain| (domain.clone(), CrashLoop::default())).collect();
     }
 
     /// Records that this keeper has started the domain. The guest may crash before a look has seen it run.
@@ -80,24 +85,24 @@ impl CrashLoops {
 
     /// Whether this host must not start the domain now. While it runs elsewhere, this host stays a place for its failover.
     pub fn refuses(&self, domain: &str) -> bool {
-        let refuses = |it: &CrashLoop| matches!(it.run, Run::Crashed | Run::Down) && it.backoff.pauses(self.now);
-        self.loops.get(domain).is_some_and(refuses)
+        let Some(crash_loop) = self.loops.get(domain) else { return false };
+        matches!(crash_loop.run, Run::Crashed | Run::Down) && crash_loop.backoff.pauses(self.now)
     }
 
     pub fn refusals(&self) -> impl Iterator<Item = (String, Refusal)> {
         let refusal = || Refusal { why: "it keeps crashing there".into(), failures: 0 };
         let refused = self.loops.keys().filter(|domain| self.refuses(domain));
-        refused.take(PUBLISHED).map(move |domain| (domain.clone(), refusal()))
+        refused.take(MAX_PUBLISHED).map(move |domain| (domain.clone(), refusal()))
     }
 
     /// See [`nines_proto::records::Report::retries`].
     pub fn retries(&self) -> impl Iterator<Item = (String, u64)> {
-        let failing = self.loops.iter().take(PUBLISHED).filter(|(_, it)| it.is_failing(self.now));
+        let failing = self.loops.iter().take(MAX_PUBLISHED).filter(|(_, it)| it.is_failing(self.now));
         failing.map(|(domain, it)| (domain.clone(), it.backoff.next_try()))
     }
 
     pub fn published(&self) -> BTreeSet<String> {
-        self.loops.keys().take(PUBLISHED).cloned().collect()
+        self.loops.keys().take(MAX_PUBLISHED).cloned().collect()
     }
 }
 
@@ -129,6 +134,6 @@ impl CrashLoop {
     }
 
     fn is_failing(&self, now: Duration) -> bool {
-        !matches!(self.run, Run::Elsewhere { .. }) && self.age(now) < HOPEFUL
+        !matches!(self.run, Run::Elsewhere { .. }) && self.age(now) < RECOVERY_TIME
     }
 }

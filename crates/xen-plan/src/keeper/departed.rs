@@ -18,7 +18,7 @@ pub struct Departed {
 }
 
 impl Departed {
-    pub fn look(&mut self, view: View<'_>) -> Vec<Decision> {
+    pub fn decide(&mut self, view: View<'_>) -> Vec<Decision> {
         let situation = view.situation;
         let has_left = |node: &String| {
             let state = situation.nodes.get(node).map(|node| node.state);

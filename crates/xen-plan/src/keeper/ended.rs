@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use nines_proto::records::{Reason, Wanted};
 
-use super::{Cause, Decision, Found, Outcome, REST, View, longer};
+use super::{Cause, Decision, Found, Outcome, RETRY_DELAY, View, growing_pause};
 
 /// The pauses before the first, the second and the third restart.
-const PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(10), Duration::from_secs(60)];
+const RESTART_DELAYS: [Duration; 3] = [Duration::ZERO, Duration::from_secs(10), Duration::from_secs(60)];
 /// A restart stops counting toward a crash loop after this time.
-const MEMORY: Duration = Duration::from_secs(600);
+const RESTART_WINDOW: Duration = Duration::from_secs(600);
 /// How long the keeper waits before it handles an ended domain, because a person's command may be working on it. The
 /// keeper does not wait if the domain should run and the cause of its end is known.
-const SETTLED: Duration = Duration::from_secs(10);
+const SETTLE_TIME: Duration = Duration::from_secs(10);
 
 /// How long a migrating domain may seem to have ended. The last steps of a migration take no longer.
-const MOVED: Duration = Duration::from_secs(60);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Default)]
 pub struct Ended {
@@ -49,59 +49,56 @@ impl Ended {
 
     /// Whether the domain has had all its quick restarts on this host.
     pub fn is_exhausted(&self, domain: &str) -> bool {
-        self.restarts.get(domain).is_some_and(|times| times.len() >= PAUSES.len())
+        self.restarts.get(domain).is_some_and(|times| times.len() >= RESTART_DELAYS.len())
     }
 
     /// `is_refused` says whether this host must not start a domain now.
-    pub fn look(&mut self, view: View<'_>, is_refused: impl Fn(&str) -> bool) -> Vec<Decision> {
+    pub fn decide(&mut self, view: View<'_>, is_refused: impl Fn(&str) -> bool) -> Vec<Decision> {
         let (situation, now) = (view.situation, view.now);
-        let ended = |domain: &str| match view.here.domains.get(domain) {
-            Some(Found::Ended(cause)) if view.is_here(domain) && situation.stays_saved(domain).is_none() => {
-                Some(*cause)
-            }
-            _ => None,
-        };
         // Keep the state while a command runs: during a restart, xl already lists the domain as running.
-        let is_here = |domain: &String| ended(domain).is_some() || view.work.is_on(domain);
-        self.since.retain(|domain, _| is_here(domain));
-        self.stuck.retain(|domain, _| is_here(domain));
+        let is_pending = |domain: &String| cause_of_end(view, domain).is_some() || view.work.is_on(domain);
+        self.since.retain(|domain, _| is_pending(domain));
+        self.stuck.retain(|domain, _| is_pending(domain));
         self.restarts.retain(|domain, times| {
-            times.retain(|then| now.saturating_sub(*then) < MEMORY);
+            times.retain(|then| now.saturating_sub(*then) < RESTART_WINDOW);
             !times.is_empty() && situation.domains.contains_key(domain)
         });
+
         let mut decisions = Vec::new();
         for (domain, enrolled) in &situation.domains {
-            let Some(cause) = ended(domain) else { continue };
+            let Some(cause) = cause_of_end(view, domain) else { continue };
             if !view.work.is_free(domain, now) {
                 continue;
             }
-            let age = now.saturating_sub(*self.since.entry(domain.clone()).or_insert(now));
+            let noticed = *self.since.entry(domain.clone()).or_insert(now);
+            let age = now.saturating_sub(noticed);
             // While a domain is being moved, it can seem to have ended.
-            if view.is_moving(domain) && age < MOVED {
+            if view.is_moving(domain) && age < HANDOVER_TIMEOUT {
                 continue;
             }
             let decision = match enrolled.value.state {
                 // For a restart the keepers choose a host again, because the domain may need more memory now.
-                _ if situation.is_asked_to_end(domain) && (cause != Cause::Unknown || age >= SETTLED) => {
+                _ if situation.is_asked_to_end(domain) && (cause != Cause::Unknown || age >= SETTLE_TIME) => {
                     Some(release(domain, "it was asked to shut down"))
                 }
                 Wanted::Up => {
                     let may_start = !is_refused(domain) && !view.is_in_maintenance();
-                    self.decide(domain, cause, age, may_start)
+                    self.decide_for_wanted(domain, cause, age, may_start)
                 }
-                Wanted::Stopped | Wanted::GivenUp => (age >= SETTLED).then(|| release(domain, "it is not to run")),
+                Wanted::Stopped | Wanted::GivenUp => (age >= SETTLE_TIME).then(|| release(domain, "it is not to run")),
             };
             decisions.extend(decision);
         }
         decisions
     }
 
-    fn decide(&self, domain: &str, cause: Cause, age: Duration, may_start: bool) -> Option<Decision> {
+    /// What to do about an ended domain that should run. `age` is the time since its end was noticed.
+    fn decide_for_wanted(&self, domain: &str, cause: Cause, age: Duration, may_start: bool) -> Option<Decision> {
         let start = || Decision::Start { domain: domain.to_owned() };
         match cause {
             Cause::PoweredOff => return Some(stop(domain, &Reason::PoweredOff)),
             Cause::Destroyed => return Some(stop(domain, &Reason::EndedWithXl)),
-            Cause::Unknown if age < SETTLED => return None,
+            Cause::Unknown if age < SETTLE_TIME => return None,
             Cause::Rebooted | Cause::Crashed | Cause::Unknown => {}
         }
         if !may_start {
@@ -112,7 +109,7 @@ impl Ended {
         }
         let times = self.restarts.get(domain).map_or(0, Vec::len);
         // The pauses before further restarts are those of a crash loop, during which `may_start` is false.
-        PAUSES.get(times).is_none_or(|pause| age >= *pause).then(start)
+        RESTART_DELAYS.get(times).is_none_or(|pause| age >= *pause).then(start)
     }
 
     /// Records the outcome of a start. A start counts as a restart if the domain had ended on this host.
@@ -127,7 +124,17 @@ impl Ended {
     pub fn not_released(&mut self, domain: &str) -> Duration {
         let times = self.stuck.entry(domain.to_owned()).or_default();
         *times += 1;
-        longer(REST, *times - 1)
+        growing_pause(RETRY_DELAY, *times - 1)
+    }
+}
+
+/// Why the domain has ended on this host. `None`: it has not, or it is saved.
+fn cause_of_end(view: View<'_>, domain: &str) -> Option<Cause> {
+    match view.here.domains.get(domain) {
+        Some(Found::Ended(cause)) if view.is_here(domain) && view.situation.stays_saved(domain).is_none() => {
+            Some(*cause)
+        }
+        _ => None,
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::View;
 
 /// A report lists the domains of a faulty host only up to this many, because the size of a key is limited.
-const LISTED: usize = 32;
+const MAX_LISTED: usize = 32;
 
 #[derive(Debug, Clone, Default)]
 pub struct Fault {
@@ -22,16 +22,19 @@ impl Fault {
     }
 
     pub fn still_runs(&self) -> Option<BTreeSet<String>> {
-        self.known.as_ref().filter(|known| !self.why.is_empty() && known.len() <= LISTED).cloned()
+        self.known.as_ref().filter(|known| !self.why.is_empty() && known.len() <= MAX_LISTED).cloned()
     }
 
     /// `failed` are the domains whose start has failed here. If two of them run elsewhere, this host is at fault. The
     /// fault is cleared, and this returns true, when a domain starts here or migrates to this host.
-    pub fn look<'a>(&mut self, view: View<'_>, failed: impl Iterator<Item = &'a String>) -> bool {
-        let known = self.known.take().unwrap_or_else(|| self.take_over(view));
+    pub fn update<'a>(&mut self, view: View<'_>, failed: impl Iterator<Item = &'a String>) -> bool {
+        let known = self.known.take().unwrap_or_else(|| self.adopt(view));
         // Without xl, domains seem to be gone, and would seem new afterwards.
-        let running = view.here.domains.keys().filter(|domain| view.runs_here(domain));
-        let running = if view.here.xl_fails { known.clone() } else { running.cloned().collect() };
+        let running = if view.here.xl_fails {
+            known.clone()
+        } else {
+            view.here.domains.keys().filter(|domain| view.runs_here(domain)).cloned().collect()
+        };
         let is_mended = !self.why.is_empty() && !running.is_subset(&known);
         self.known = Some(running);
         if is_mended {
@@ -50,7 +53,7 @@ impl Fault {
 
     /// Takes over the fault that an earlier keeper of this host has reported, and returns the domains that it knew. If it
     /// has not listed them, none of those that are here counts as new.
-    fn take_over(&mut self, view: View<'_>) -> BTreeSet<String> {
+    fn adopt(&mut self, view: View<'_>) -> BTreeSet<String> {
         let situation = view.situation;
         let Some((report, own)) = situation.report(&situation.node).zip(situation.nodes.get(&situation.node)) else {
             return BTreeSet::new();

@@ -11,16 +11,16 @@ use super::ended::Ended;
 use super::{Decision, View};
 
 /// How long a symptom must last before it counts as a hang.
-const LASTING: Duration = Duration::from_secs(10);
-/// Replaces [`LASTING`] for the symptoms that every reboot has.
-const REBOOT: Duration = Duration::from_secs(60);
+const HANG_THRESHOLD: Duration = Duration::from_secs(10);
+/// Replaces [`HANG_THRESHOLD`] for the symptoms that every reboot has.
+const REBOOT_THRESHOLD: Duration = Duration::from_secs(60);
 /// A start that takes longer stands still.
-const START: Duration = Duration::from_secs(60);
+const START_THRESHOLD: Duration = Duration::from_secs(60);
 /// Such a start is still reported for this long after its end. If a disk is slow, vg-keeper needs a minute of the guest's
 /// writes to find it, and the check must not say OK in between.
-const AFTER_START: Duration = Duration::from_secs(90);
+const SLOW_START_RETENTION: Duration = Duration::from_secs(90);
 /// At most this many hangs are published, because the size of a key is limited.
-const PUBLISHED: usize = 24;
+const MAX_PUBLISHED: usize = 24;
 
 /// A sign that a domain may hang.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,15 +84,22 @@ impl Hangs {
             || self.slow_start.is_some()
     }
 
-    pub fn look(&mut self, view: View<'_>, ended: &Ended) -> Vec<Decision> {
+    /// Follows the symptoms of this host's domains, and returns the commands that end hung ones.
+    pub fn decide(&mut self, view: View<'_>, ended: &Ended) -> Vec<Decision> {
         let now = view.now;
         if !self.has_adopted {
             self.adopt(view);
             self.has_adopted = true;
         }
         self.note_starts(view);
-        self.xl_fails_since = view.here.xl_fails.then(|| self.xl_fails_since.unwrap_or(now));
-        let symptom = |domain: &str| view.here.symptoms.get(domain).filter(|it| counts(view, ended, domain, it.hang));
+        if view.here.xl_fails {
+            self.xl_fails_since.get_or_insert(now);
+        } else {
+            self.xl_fails_since = None;
+        }
+
+        let symptom =
+            |domain: &str| view.here.symptoms.get(domain).filter(|it| is_unexplained(view, ended, domain, it.hang));
         self.cases.retain(|domain, case| view.work.is_ending(domain) || symptom(domain) == Some(&case.symptom));
         let mut decisions = Vec::new();
         for domain in view.here.symptoms.keys() {
@@ -113,7 +120,7 @@ impl Hangs {
     fn adopt(&mut self, view: View<'_>) {
         let Some(report) = view.situation.own_report() else { return };
         if report.xl_fails {
-            self.xl_fails_since = Some(view.now.saturating_sub(LASTING));
+            self.xl_fails_since = Some(view.now.saturating_sub(HANG_THRESHOLD));
         }
         if let Some(defect) = report.defects.iter().find(|defect| defect.cause == DefectCause::SlowStart) {
             self.slow_start = Some(SlowStart { defect: defect.clone(), ended: view.now });
@@ -122,20 +129,25 @@ impl Hangs {
 
     /// Notes the commands that are under way, also those that this look has begun.
     pub fn note_starts(&mut self, view: View<'_>) {
-        let commands = view.work.commands.iter().filter(|(domain, _)| view.situation.wanted(domain).is_some());
-        let starts =
-            commands.filter(|(_, command)| matches!(command, Decision::Start { .. } | Decision::Release { .. }));
-        let since = |domain: &String| self.starting.get(domain).copied().unwrap_or(view.now);
-        let starting = starts.map(|(domain, _)| (domain.clone(), since(domain))).collect();
-        // The last look is the last proof that a start was under way. The keeper itself may have been held up since.
-        let last_look = std::mem::replace(&mut self.last_look, view.now);
-        for (domain, since) in std::mem::replace(&mut self.starting, starting) {
-            let taken = last_look.saturating_sub(since);
-            if taken >= START && !self.starting.contains_key(&domain) && view.runs_here(&domain) {
+        let mut former = std::mem::take(&mut self.starting);
+        for (domain, command) in &view.work.commands {
+            let leads_to_start = matches!(command, Decision::Start { .. } | Decision::Release { .. });
+            if leads_to_start && view.situation.wanted(domain).is_some() {
+                let since = former.remove(domain).unwrap_or(view.now);
+                self.starting.insert(domain.clone(), since);
+            }
+        }
+
+        // The other commands have ended.
+        for (domain, since) in former {
+            // The last look is the last proof that a start was under way. The keeper itself may have been held up since.
+            let taken = self.last_look.saturating_sub(since);
+            if taken >= START_THRESHOLD && view.runs_here(&domain) {
                 self.slow_start = Some(SlowStart::new(&domain, taken, view.now));
             }
         }
-        self.slow_start.take_if(|start| view.now >= start.ended + AFTER_START);
+        self.slow_start.take_if(|start| view.now >= start.ended + SLOW_START_RETENTION);
+        self.last_look = view.now;
     }
 
     pub fn defect(&self) -> Option<Defect> {
@@ -151,16 +163,19 @@ impl Hangs {
 
     pub fn published(&self, now: Duration) -> BTreeMap<String, Hang> {
         let hung = self.cases.keys().filter_map(|domain| Some((domain.clone(), self.of(domain, now)?.0)));
-        let late =
-            self.starting.iter().filter(|(domain, since)| now >= **since + START && self.of(domain, now).is_none());
+        let late = self
+            .starting
+            .iter()
+            .filter(|(domain, since)| now >= **since + START_THRESHOLD && self.of(domain, now).is_none());
         let all = hung.chain(late.map(|(domain, _)| (domain.clone(), Hang::Starting)));
-        // One cable cuts many domains off. The first stands for all, so the rest must not crowd other hangs out.
+        // One cable cuts many domains off. One of them stands for all, so the rest must not crowd other hangs out.
         let (mut offline, others): (Vec<_>, Vec<_>) = all.partition(|(_, hang)| *hang == Hang::Offline);
-        offline.pop().into_iter().chain(others).chain(offline).take(PUBLISHED).collect()
+        let example = offline.pop();
+        example.into_iter().chain(others).chain(offline).take(MAX_PUBLISHED).collect()
     }
 
     pub fn xl_fails(&self, now: Duration) -> bool {
-        self.xl_fails_since.is_some_and(|since| now >= since + LASTING)
+        self.xl_fails_since.is_some_and(|since| now >= since + HANG_THRESHOLD)
     }
 }
 
@@ -171,11 +186,11 @@ fn is_reported(view: View<'_>, domain: &str, hang: Hang) -> bool {
 
 /// How long a symptom must last before it counts as a hang.
 fn counts_after(hang: Hang) -> Duration {
-    if matches!(hang, Hang::Silent | Hang::ShutDown) { REBOOT } else { LASTING }
+    if matches!(hang, Hang::Silent | Hang::ShutDown) { REBOOT_THRESHOLD } else { HANG_THRESHOLD }
 }
 
 /// Whether a symptom has no other explanation.
-fn counts(view: View<'_>, ended: &Ended, domain: &str, hang: Hang) -> bool {
+fn is_unexplained(view: View<'_>, ended: &Ended, domain: &str, hang: Hang) -> bool {
     let is_explained = match hang {
         Hang::Silent => {
             let mut stalls = view.here.stalls.get(domain).into_iter().flatten();
@@ -204,7 +219,7 @@ fn counts(view: View<'_>, ended: &Ended, domain: &str, hang: Hang) -> bool {
 fn restart_after(view: View<'_>, domain: &str, hang: Hang) -> Option<Duration> {
     let enrolment = view.situation.wanted(domain)?;
     match hang {
-        Hang::Suspended => Some(LASTING),
+        Hang::Suspended => Some(HANG_THRESHOLD),
         Hang::Silent => enrolment.probe_restart.map(|seconds| Duration::from_secs(seconds.into())),
         Hang::ShutDown
         | Hang::Dying

@@ -45,13 +45,13 @@ use report::Reporting;
 pub use signs::Signs;
 
 /// Longest reason that is written to a key, in characters.
-const WHY: usize = 200;
+const MAX_REASON: usize = 200;
 /// After a command has failed or was refused, no command is run for that domain for this time.
-const REST: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// A domain whose lock has been on offer for longer than this no longer counts as migrating.
-const MOVING: Duration = Duration::from_secs(3600);
+const OFFER_LIFETIME: Duration = Duration::from_secs(3600);
 /// Longest pause between two tries.
-const LONGEST: Duration = Duration::from_secs(600);
+const LONGEST_PAUSE: Duration = Duration::from_secs(600);
 
 /// What a keeper sees on its own host.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -66,13 +66,13 @@ pub struct Here {
     pub missing: BTreeSet<Part>,
     /// The value of [`Situation::needs_mark`] at the time when `lacks` was computed.
     pub checked: u32,
-    /// The Ethernet addresses of this host's cards, as in [`Report`].
+    /// The Ethernet addresses of this host's NICs, as in [`Report`].
     pub macs: BTreeSet<String>,
     /// The bridges that should lead to the network, and do not.
     pub unplugged: BTreeSet<String>,
-    /// The processor features that this host offers to guests. `None`: Xen does not report them.
+    /// The CPU features that this host offers to guests. `None`: Xen does not report them.
     pub cpu: Option<HostCpu>,
-    /// The processor features that each running domain has booted with.
+    /// The CPU features that each running domain has booted with.
     pub guest_cpus: BTreeMap<String, GuestCpu>,
     /// Domains that run, but whose guests have neither written nor sent anything yet, or have not answered their probe.
     pub booting: BTreeSet<String>,
@@ -198,7 +198,7 @@ pub enum Outcome {
 
 impl Outcome {
     fn shortened(self) -> Self {
-        let short = |why: String| why.chars().take(WHY).collect();
+        let short = |why: String| why.chars().take(MAX_REASON).collect();
         match self {
             Self::Done => Self::Done,
             Self::Refused(why) => Self::Refused(short(why)),
@@ -219,7 +219,21 @@ struct Work {
 
 impl Work {
     fn begin(&mut self, decisions: &[Decision]) {
-        self.commands.extend(decisions.iter().filter_map(|command| Some((command.domain()?.clone(), command.clone()))));
+        for decision in decisions {
+            if let Some(domain) = decision.domain() {
+                self.commands.insert(domain.clone(), decision.clone());
+            }
+        }
+    }
+
+    /// Forgets the pauses that are over, and follows the offers of locks.
+    fn update(&mut self, now: Duration, situation: &Situation) {
+        self.resting.retain(|_, until| *until > now);
+        let is_offered = |domain: &String| situation.held.get(domain).is_some_and(|holder| holder.moving);
+        self.offered.retain(|domain, _| is_offered(domain));
+        for domain in situation.held.keys().filter(|domain| is_offered(domain)) {
+            self.offered.entry(domain.clone()).or_insert(now);
+        }
     }
 
     fn is_on(&self, domain: &str) -> bool {
@@ -278,7 +292,7 @@ impl View<'_> {
         self.situation.is_started(domain) && !self.is_here(domain)
     }
 
-    /// Whether the domain has ended on this host against everybody's wish, and nothing has been done about it yet.
+    /// Whether the domain has ended on this host although nobody wanted that, and nothing has been done about it yet.
     fn has_crashed(&self, domain: &str) -> bool {
         matches!(self.here.domains.get(domain), Some(Found::Ended(Cause::Crashed | Cause::Unknown)))
             && self.is_here(domain)
@@ -290,7 +304,7 @@ impl View<'_> {
     /// Whether the domain is being migrated. An old lock offer does not count, because a killed migration leaves its
     /// offer open. This is safe: while a migration still runs, xen-domctl refuses other commands for the domain.
     fn is_moving(&self, domain: &str) -> bool {
-        self.work.offered.get(domain).is_some_and(|since| self.now < *since + MOVING)
+        self.work.offered.get(domain).is_some_and(|since| self.now < *since + OFFER_LIFETIME)
     }
 
     fn signs(&self, domain: &str) -> Signs {
@@ -335,47 +349,50 @@ impl Keeper {
     }
 
     /// Decides what to do now. Without a majority there is nothing to do, because no lock could be taken.
-    pub fn look(&mut self, now: Duration, situation: &Situation, here: &Here) -> Vec<Decision> {
+    pub fn decide(&mut self, now: Duration, situation: &Situation, here: &Here) -> Vec<Decision> {
         self.counting.note_lost(situation);
         if !situation.quorate || !situation.is_member(&situation.node) {
             // Restart the timers, because a link or a guest may come back unnoticed while there is no quorum.
-            (self.cables, self.hangs) = Default::default();
+            self.cables = Cables::default();
+            self.hangs = Hangs::default();
             return Vec::new();
         }
-        self.work.resting.retain(|_, until| *until > now);
-        let is_offered = |domain: &String| situation.held.get(domain).is_some_and(|holder| holder.moving);
-        self.work.offered.retain(|domain, _| is_offered(domain));
-        for domain in situation.held.keys().filter(|domain| is_offered(domain)) {
-            self.work.offered.entry(domain.clone()).or_insert(now);
-        }
+        self.work.update(now, situation);
+
         // These commands are recorded at once, so that no migration of a hung domain begins below.
-        let mut decisions = self.hangs.look(View { now, situation, here, work: &self.work }, &self.ended);
+        let mut decisions = self.hangs.decide(View { now, situation, here, work: &self.work }, &self.ended);
         self.work.begin(&decisions);
+
         let view = View { now, situation, here, work: &self.work };
-        self.crash_loops.look(view, &self.ended);
-        self.order.look(view);
-        self.refusals.look(view);
-        if self.fault.look(view, self.refusals.failed()) {
+        self.crash_loops.update(view, &self.ended);
+        self.order.update(view);
+        self.refusals.update(view);
+        let is_mended = self.fault.update(view, self.refusals.failed());
+        if is_mended {
             self.refusals.forget_failures();
         }
-        decisions.extend(self.departed.look(view));
+
+        decisions.extend(self.departed.decide(view));
         let troubles = self.troubles(now);
-        decisions.extend(self.reporting.look(view, troubles));
-        decisions.extend(self.planning.look(view, &self.order, &self.departed));
-        let is_refused = |domain: &str| self.refusals.has(domain) || self.crash_loops.refuses(domain);
-        decisions.extend(self.ended.look(view, is_refused));
-        decisions.extend(saved::look(view));
-        decisions.extend(starts::look(view, &self.order, is_refused, &self.departed));
-        let for_maintenance = self.moves.look(view);
-        decisions.extend(self.cables.look(view, for_maintenance.is_none()));
+        decisions.extend(self.reporting.decide(view, troubles));
+        decisions.extend(self.planning.decide(view, &self.order, &self.departed));
+
+        let is_refused = |domain: &str| self.refusals.refuses(domain) || self.crash_loops.refuses(domain);
+        decisions.extend(self.ended.decide(view, is_refused));
+        decisions.extend(saved::decide(view));
+        decisions.extend(starts::decide(view, &self.order, is_refused, &self.departed));
+
+        let for_maintenance = self.moves.decide(view);
+        decisions.extend(self.cables.decide(view, for_maintenance.is_none()));
         decisions.extend(for_maintenance);
         // Begin a rebuild only while no start or other new command is pending, because those are more urgent.
         if decisions.iter().all(|decision| decision.domain().is_none()) && self.work.starts() == 0 {
-            decisions.extend(self.rebuilds.look(view));
+            decisions.extend(self.rebuilds.decide(view));
         }
+
         decisions.extend(forget_stray(situation));
         // Outages are recorded last, because no other action depends on them.
-        decisions.extend(self.counting.look(view, &self.hangs));
+        decisions.extend(self.counting.decide(view, &self.hangs));
         self.work.begin(&decisions);
         self.hangs.note_starts(View { now, situation, here, work: &self.work });
         decisions
@@ -384,7 +401,7 @@ impl Keeper {
     /// The part of this host's report that says what goes wrong here.
     fn troubles(&self, now: Duration) -> Report {
         Report {
-            refused: self.refusals.published().into_iter().chain(self.crash_loops.refusals()).collect(),
+            refused: self.refusals.refusals().chain(self.crash_loops.refusals()).collect(),
             retries: self.refusals.retries().chain(self.crash_loops.retries()).collect(),
             no_starts: self.fault.why().to_owned(),
             still_runs: self.fault.still_runs(),
@@ -436,7 +453,7 @@ impl Keeper {
         let outcome = outcome.shortened();
         if outcome != Outcome::Done {
             let is_stuck = matches!(command, Decision::Release { .. });
-            let rest = if is_stuck { self.ended.not_released(domain) } else { REST };
+            let rest = if is_stuck { self.ended.not_released(domain) } else { RETRY_DELAY };
             self.work.resting.insert(domain.to_owned(), now + rest);
         }
         match command {
@@ -455,8 +472,8 @@ impl Keeper {
 }
 
 /// The pause after failed try `number`, counted from 0. Each pause is twice as long as the one before.
-fn longer(first: Duration, number: u32) -> Duration {
-    (first * 2u32.pow(number.min(10))).min(LONGEST)
+fn growing_pause(first: Duration, number: u32) -> Duration {
+    (first * 2u32.pow(number.min(10))).min(LONGEST_PAUSE)
 }
 
 /// Marks a domain as given up for the reason `why`. `None`: the domain is not to run anyway.
@@ -470,6 +487,5 @@ fn give_up(situation: &Situation, domain: &str, why: Reason) -> Option<Decision>
 /// keeper that writes the plan does this.
 fn forget_stray(situation: &Situation) -> Option<Decision> {
     let (key, revision) = situation.strays.first()?;
-    let is_first = situation.planners().first() == Some(&situation.node.as_str());
-    is_first.then(|| Decision::Write { change: Change::Forget(key.clone()), revision: *revision })
+    situation.is_first_planner().then(|| Decision::Write { change: Change::Forget(key.clone()), revision: *revision })
 }

@@ -10,14 +10,20 @@ use super::{Change, Decision, Found, Outcome, View};
 use crate::place::Board;
 
 /// How often the keeper tries to move a domain back, with pauses of 5 seconds.
-const TRIES: u32 = 6;
+const MAX_RETURN_TRIES: u32 = 6;
 /// How long a move back waits for the former host's copies to resync. Some guests do not resync by themselves.
-const RESYNCED: Duration = Duration::from_secs(600);
+const RESYNC_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long the keeper does not migrate a domain whose lock is on offer to another host. The wait is limited because an
 /// aborted migration can leave its offer open. Trying is safe: xen-domctl refuses while the first migration still runs.
-const OFFER: Duration = Duration::from_secs(60);
+const OFFER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The reasons of all failed moves together have at most this many bytes, because the size of a key is limited.
-const REASONS: usize = 6 << 10;
+const MAX_REASONS_LENGTH: usize = 6 << 10;
+
+#[derive(Debug, Clone)]
+struct Return {
+    to: String,
+    tries: u32,
+}
 
 #[derive(Debug, Clone, Default)]
 pub struct Moves {
@@ -27,9 +33,9 @@ pub struct Moves {
     tried: BTreeMap<String, BTreeSet<String>>,
     /// Domains that must move back after a maintenance, each with its former host.
     returning: BTreeMap<String, String>,
-    /// For each domain that moves back, its host and the number of tries. Several tries may be needed, because a host
-    /// that has just booted does not run all its daemons yet.
-    tries: BTreeMap<String, (String, u32)>,
+    /// For each domain that moves back, the tries so far. Several may be needed, because a host that has just booted
+    /// does not run all its daemons yet.
+    tries: BTreeMap<String, Return>,
     /// For each domain, since when it has been waiting for the resync of its copies on its former host.
     waiting: BTreeMap<String, Duration>,
 }
@@ -37,19 +43,20 @@ pub struct Moves {
 impl Moves {
     pub fn ended(&mut self, domain: &str, to: String, outcome: Outcome) {
         let returned = self.tries.remove(domain);
-        if let Outcome::Refused(why) | Outcome::Failed(why) = outcome {
-            match returned {
-                Some((node, tries)) if tries < TRIES => {
-                    self.tries.insert(domain.to_owned(), (node.clone(), tries));
-                    self.returning.insert(domain.to_owned(), node);
-                }
-                Some(_) => {}
-                None => drop(self.failed.insert(domain.to_owned(), Moved { to, failed: why })),
+        let (Outcome::Refused(why) | Outcome::Failed(why)) = outcome else { return };
+        match returned {
+            Some(back) if back.tries < MAX_RETURN_TRIES => {
+                self.returning.insert(domain.to_owned(), back.to.clone());
+                self.tries.insert(domain.to_owned(), back);
+            }
+            Some(_) => {}
+            None => {
+                self.failed.insert(domain.to_owned(), Moved { to, failed: why });
             }
         }
     }
 
-    pub fn look(&mut self, view: View<'_>) -> Option<Decision> {
+    pub fn decide(&mut self, view: View<'_>) -> Option<Decision> {
         let situation = view.situation;
         let own = situation.nodes.get(&situation.node)?.maintenance.as_ref();
         if let Some(own) = own.filter(|own| own.value.on) {
@@ -59,6 +66,12 @@ impl Moves {
         }
         self.failed.clear();
         self.tried.clear();
+        self.move_back(view)
+    }
+
+    /// Migrates the domains back that finished maintenances have moved to this host, one at a time.
+    fn move_back(&mut self, view: View<'_>) -> Option<Decision> {
+        let situation = view.situation;
         let nodes = situation.nodes.iter();
         let over = nodes.filter_map(|(name, node)| Some((name, node.maintenance.as_ref().filter(|of| !of.value.on)?)));
         let mut over = over.peekable();
@@ -69,6 +82,7 @@ impl Moves {
         self.returning.retain(|domain, node| view.is_here(domain) && !situation.is_in_maintenance(node));
         self.tries.retain(|domain, _| view.is_here(domain) || view.work.is_on(domain));
         self.waiting.retain(|domain, _| view.is_here(domain));
+
         let noted = |domain: &str, node: &str| {
             let maintenance = situation.nodes.get(node).and_then(|node| node.maintenance.as_ref());
             maintenance.is_some_and(|maintenance| maintenance.value.moves.contains_key(domain))
@@ -78,7 +92,10 @@ impl Moves {
             self.returning.remove(&domain);
             // Do not count a try while the destination receives another domain, which can take an hour.
             let is_busy = situation.destinations.iter().any(|(other, node)| *node == to && !view.is_here(other));
-            self.tries.entry(domain.clone()).or_insert((to.clone(), 0)).1 += u32::from(!is_busy);
+            let back = self.tries.entry(domain.clone()).or_insert(Return { to: to.clone(), tries: 0 });
+            if !is_busy {
+                back.tries += 1;
+            }
             return Some(Decision::Move { domain, to });
         }
         over.find_map(|(node, maintenance)| self.bring_back(view, node, maintenance))
@@ -94,6 +111,7 @@ impl Moves {
             let change = Change::Maintenance { node: situation.node.clone(), now };
             Some(Decision::Write { change, revision: own.revision })
         };
+
         // While a domain's lock is offered, another migration may be under way. Then a refused move does not count as
         // failed.
         let is_offered = |domain: &String| situation.held.get(domain).is_some_and(|holder| holder.moving);
@@ -106,16 +124,19 @@ impl Moves {
         for (domain, moved) in moves.iter().chain(&self.failed).filter(|(_, moved)| !moved.failed.is_empty()) {
             self.tried.entry(domain.clone()).or_default().insert(moved.to.clone());
         }
+
         // This host moves one domain at a time, so any offer of its own is left from a move that has failed.
         let board = Board::new(situation).with_arrivals(Some(&situation.node));
         if let Some((domain, moved)) = self.failed.first_key_value() {
-            let room = REASONS / moves.len().max(view.here.domains.len());
+            let room = MAX_REASONS_LENGTH / moves.len().max(view.here.domains.len());
             let failed = moved.failed.char_indices().take_while(|(at, _)| *at <= room).map(|(_, letter)| letter);
             let last = Moved { failed: failed.collect(), to: moved.to.clone() };
             // Other domains go before a retry: a move can fail slowly, and a host that shuts down has little time.
             let others_wait = view.here.domains.keys().any(|other| !moves.contains_key(other) && movable(view, other));
-            return note(domain, self.next_move(view, &board, domain).filter(|_| !others_wait).unwrap_or(last));
+            let retry = if others_wait { None } else { self.next_move(view, &board, domain) };
+            return note(domain, retry.unwrap_or(last));
         }
+
         if view.work.moves() > 0 {
             return None;
         }
@@ -147,7 +168,7 @@ impl Moves {
     /// that it was moved to, queues its migration back.
     fn bring_back(&mut self, view: View<'_>, node: &str, maintenance: &Keyed<Maintenance>) -> Option<Decision> {
         let situation = view.situation;
-        let cleans_up = situation.planners().first() == Some(&situation.node.as_str());
+        let cleans_up = situation.is_first_planner();
         let board = Board::new(situation);
         let done = maintenance.value.moves.iter().find(|(domain, moved)| {
             let holder = situation.held.get(*domain);
@@ -156,19 +177,11 @@ impl Moves {
                 // Only the domain's host knows whether a move is still under way.
                 return if holder.is_some_and(|holder| holder.moving) { movable(view, domain) } else { cleans_up };
             }
-            let stranger = Enrolment::default();
-            let enrolment = situation.domains.get(*domain).map_or(&stranger, |enrolled| &enrolled.value);
-            let is_late = |since: &mut Duration| view.now.saturating_sub(*since) >= RESYNCED;
-            let is_whole = !situation.has_copy(domain, node, false)
-                || is_late(self.waiting.entry((*domain).clone()).or_insert(view.now));
-            let is_able = is_whole
-                && board.hindrance(domain, enrolment, node).is_none()
-                && situation.fault(node).is_none()
-                && situation.unplugged(enrolment, node).is_none()
-                && !situation.is_odd_for(domain, node);
-            view.work.moves() == 0 && movable(view, domain) && is_able
+            let can_return = self.can_return(view, &board, domain, node);
+            can_return && view.work.moves() == 0 && movable(view, domain)
         });
         let (domain, moved) = done?;
+
         if moved.failed.is_empty() && movable(view, domain) && moved.to == situation.node {
             self.returning.insert(domain.clone(), node.to_owned());
         }
@@ -177,13 +190,30 @@ impl Moves {
         let change = Change::Maintenance { node: node.to_owned(), now };
         Some(Decision::Write { change, revision: maintenance.revision })
     }
+
+    /// Whether `node` is ready to take the domain back. The first call begins the wait for the resync of its copies.
+    fn can_return(&mut self, view: View<'_>, board: &Board<'_>, domain: &str, node: &str) -> bool {
+        let situation = view.situation;
+        if situation.has_copy(domain, node, false) {
+            let since = *self.waiting.entry(domain.to_owned()).or_insert(view.now);
+            if view.now.saturating_sub(since) < RESYNC_TIMEOUT {
+                return false;
+            }
+        }
+        let stranger = Enrolment::default();
+        let enrolment = situation.domains.get(domain).map_or(&stranger, |enrolled| &enrolled.value);
+        board.hindrance(domain, enrolment, node).is_none()
+            && situation.fault(node).is_none()
+            && situation.unplugged(enrolment, node).is_none()
+            && !situation.is_odd_for(domain, node)
+    }
 }
 
 /// Whether the domain runs on this host and nothing else is being done with it.
 pub fn movable(view: View<'_>, domain: &str) -> bool {
-    let is_offered = view.work.offered.get(domain).is_some_and(|since| view.now < *since + OFFER);
+    let is_offered = view.work.offered.get(domain).is_some_and(|since| view.now < *since + OFFER_TIMEOUT);
     let is_free = !is_offered && view.work.is_free(domain, view.now);
-    // The choice of the destination uses this host's report, so the report must list the guests' processors first.
+    // The choice of the destination uses this host's report, so the report must list the guests' CPUs first.
     view.runs_here(domain)
         && view.is_here(domain)
         && is_free

@@ -15,12 +15,11 @@ pub struct Order {
 }
 
 impl Order {
-    pub fn look(&mut self, view: View<'_>) {
+    pub fn update(&mut self, view: View<'_>) {
         let (situation, now) = (view.situation, view.now);
-        let up = |domain: &str| situation.is_started(domain);
-        self.down.retain(|domain, _| situation.wanted(domain).is_some() && !up(domain));
+        self.down.retain(|domain, _| situation.wanted(domain).is_some() && !situation.is_started(domain));
         self.turn = u32::MAX;
-        for domain in situation.domains.keys().filter(|domain| !up(domain)) {
+        for domain in situation.domains.keys().filter(|domain| !situation.is_started(domain)) {
             let Some(enrolment) = situation.wanted(domain) else { continue };
             let since = *self.down.entry(domain.clone()).or_insert(now);
             // A guest that keeps crashing would hold the others' failovers up again and again.

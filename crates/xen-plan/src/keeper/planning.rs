@@ -8,16 +8,16 @@ use super::departed::Departed;
 use super::order::Order;
 use super::{Change, Decision, View};
 use crate::plan::Insight;
-use crate::situation::Node;
+use crate::situation::{Node, Situation};
 
 /// If the first host does not write a new plan, the others do it in turn. Each one waits this much longer than the one
 /// before it.
-const TURN: Duration = Duration::from_secs(2);
+const TURN_DELAY: Duration = Duration::from_secs(2);
 /// If a host does not begin to start its planned domains within this time, they are planned for other hosts.
-const PATIENCE: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// A host that joined less than this time ago may still be booting, so its planned domains are not reassigned. After a
 /// power cut all hosts boot, and the fastest host must not get all domains.
-const BOOT: Duration = Duration::from_secs(60);
+const BOOT_GRACE: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Default)]
 pub struct Planning {
@@ -34,10 +34,10 @@ impl Planning {
         self.outdated.is_some() || !self.idle.is_empty()
     }
 
-    pub fn look(&mut self, view: View<'_>, order: &Order, departed: &Departed) -> Option<Decision> {
+    pub fn decide(&mut self, view: View<'_>, order: &Order, departed: &Departed) -> Option<Decision> {
         let (situation, now) = (view.situation, view.now);
         let started = started(view);
-        let is_mine = !started.is_empty();
+        let has_started = !started.is_empty();
         let cold = situation.waiting().map(|(domain, _)| domain).filter(|domain| situation.awaited(domain).is_some());
         let insight = Insight {
             started,
@@ -50,27 +50,26 @@ impl Planning {
             self.outdated = None;
             return None;
         }
+
         let since = match self.outdated {
             Some((of, since)) if of == revision => since,
             _ => now,
         };
         self.outdated = Some((revision, since));
-        let planners = situation.planners();
-        let mut before = planners.iter().filter(|node| !insight.stalled.contains(**node));
-        let turn = before.position(|node| *node == situation.node).unwrap_or(planners.len());
-        let turn = TURN * u32::try_from(turn).unwrap_or(u32::MAX);
+        let delay = delay_of_turn(situation, &insight.stalled);
         // Only this host knows which domains it has started, so it does not wait for its turn.
-        let due = is_mine || now.saturating_sub(since) >= turn;
+        let due = has_started || now.saturating_sub(since) >= delay;
         due.then_some(Decision::Write { change: Change::Plan(next), revision })
     }
 
-    /// Finds the hosts that have begun none of their planned starts for [`PATIENCE`], although the starts are due.
+    /// Finds the hosts that have begun none of their planned starts for [`START_TIMEOUT`], although the starts are due.
     fn stalled(&mut self, view: View<'_>, order: &Order) -> BTreeSet<String> {
         let situation = view.situation;
         self.joined.retain(|node, _| situation.is_member(node));
         for node in situation.nodes.keys().filter(|node| situation.is_member(node)) {
             self.joined.entry(node.clone()).or_insert(view.now);
         }
+
         let mut due: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         let mut busy = BTreeSet::from([situation.node.as_str()]);
         for (domain, node) in &situation.plan.value.starts {
@@ -81,18 +80,28 @@ impl Planning {
             }
         }
         due.retain(|node, _| !busy.contains(node));
+
         self.idle.retain(|node, (domains, _)| due.get(node.as_str()) == Some(domains));
         for (node, domains) in due {
             self.idle.entry(node.to_owned()).or_insert((domains, view.now));
         }
+
         let late = self.idle.iter().filter(|(node, (_, since))| {
-            let booted = self.joined.get(*node).map_or(view.now, |joined| *joined + BOOT);
+            let booted = self.joined.get(*node).map_or(view.now, |joined| *joined + BOOT_GRACE);
             // A host that has had its time to boot, and whose keeper has not reported since, has no keeper.
             let has_no_keeper = situation.nodes.get(*node).is_some_and(Node::has_report_of_former_boot);
-            view.now >= booted && (has_no_keeper || view.now >= *since + PATIENCE)
+            view.now >= booted && (has_no_keeper || view.now >= *since + START_TIMEOUT)
         });
         late.map(|(node, _)| node.clone()).collect()
     }
+}
+
+/// How long this keeper leaves the writing of the plan to those before it.
+fn delay_of_turn(situation: &Situation, stalled: &BTreeSet<String>) -> Duration {
+    let planners = situation.planners();
+    let mut working = planners.iter().filter(|node| !stalled.contains(**node));
+    let turn = working.position(|node| *node == situation.node).unwrap_or(planners.len());
+    TURN_DELAY * u32::try_from(turn).unwrap_or(u32::MAX)
 }
 
 /// The planned domains that this host has started, to be removed from the plan. They are removed together when all

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::moves::movable;
-use super::{Decision, Outcome, View, longer};
+use super::{Decision, Outcome, View, growing_pause};
 use crate::rebuild::Outlook;
 
 /// Delay before the first retry of a command that has rebuilt nothing, for example because the disk is not lost.
-const AGAIN: Duration = Duration::from_secs(10);
+const FIRST_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// A report lists at most this many domains, because the size of a key is limited.
-const PUBLISHED: usize = 32;
+const MAX_PUBLISHED: usize = 32;
 
 #[derive(Debug, Clone, Default)]
 pub struct Rebuilds {
@@ -22,22 +22,25 @@ impl Rebuilds {
     pub fn ended(&mut self, now: Duration, domain: &str, outcome: &Outcome) {
         let count = self.tries.remove(domain).map_or(0, |(count, _)| count);
         if *outcome != Outcome::Done {
-            self.tries.insert(domain.to_owned(), (count.saturating_add(1), now + longer(AGAIN, count)));
+            self.tries
+                .insert(domain.to_owned(), (count.saturating_add(1), now + growing_pause(FIRST_RETRY_DELAY, count)));
         }
     }
 
     pub fn failed(&self) -> BTreeSet<String> {
-        self.tries.keys().take(PUBLISHED).cloned().collect()
+        self.tries.keys().take(MAX_PUBLISHED).cloned().collect()
     }
 
-    pub fn look(&mut self, view: View<'_>) -> Option<Decision> {
+    pub fn decide(&mut self, view: View<'_>) -> Option<Decision> {
         let is_loose = |owner: &str| view.situation.loose.contains_key(owner);
         let is_own = |owner: &str| view.situation.rebuilder(owner) == Some(&view.situation.node);
         self.tries.retain(|domain, _| is_own(domain));
-        let has_none = view.here.domains.is_empty() && !view.situation.loose.keys().any(|volume| is_own(volume));
-        if has_none || view.is_in_maintenance() || view.work.rebuilds() > 0 {
+        let has_nothing_to_rebuild =
+            view.here.domains.is_empty() && !view.situation.loose.keys().any(|volume| is_own(volume));
+        if has_nothing_to_rebuild || view.is_in_maintenance() || view.work.rebuilds() > 0 {
             return None;
         }
+
         let mut due = view.situation.rebuilds(view.here.time, None);
         self.tries.retain(|domain, _| due.iter().any(|rebuild| rebuild.domain == *domain));
         due.retain(|rebuild| matches!(rebuild.outlook, Outlook::Due(_)) && is_own(&rebuild.domain));

@@ -7,14 +7,12 @@ use std::time::Duration;
 
 use nines_proto::records::Refusal;
 
-use super::backoff::Backoff;
+use super::backoff::{Backoff, MAX_PUBLISHED};
 use super::{Outcome, View};
 
 const FIRST_PAUSE: Duration = Duration::from_secs(10);
 /// Failures are forgotten after this time.
-const MEMORY: Duration = Duration::from_secs(600);
-/// At most this many refusals are published, because the size of a key is limited.
-const PUBLISHED: usize = 24;
+const FAILURE_WINDOW: Duration = Duration::from_secs(600);
 
 /// A domain that this host could not start, and that has not run anywhere since.
 #[derive(Debug, Clone, Default)]
@@ -39,7 +37,7 @@ impl Refusals {
     }
 
     /// Whether this host must not try to start the domain now.
-    pub fn has(&self, domain: &str) -> bool {
+    pub fn refuses(&self, domain: &str) -> bool {
         self.tried.get(domain).is_some_and(|tried| tried.backoff.pauses(self.now))
     }
 
@@ -65,7 +63,7 @@ impl Refusals {
         tried.backoff.extend(now, FIRST_PAUSE);
     }
 
-    pub fn look(&mut self, view: View<'_>) {
+    pub fn update(&mut self, view: View<'_>) {
         let (situation, now) = (view.situation, view.now);
         self.now = now;
         let up: BTreeSet<_> = situation.held.keys().filter(|domain| situation.is_started(domain)).cloned().collect();
@@ -74,16 +72,22 @@ impl Refusals {
             // A domain has ended, and may have freed the memory or the volume that a refused start lacked.
             Some(before) if !before.is_subset(&up) => {
                 let refused = self.tried.iter_mut().filter(|(domain, _)| !self.failures.contains_key(*domain));
-                refused.for_each(|(_, tried)| tried.backoff.cut_short(now));
+                for (_, tried) in refused {
+                    tried.backoff.cut_short(now);
+                }
             }
             Some(_) => {}
         }
         self.up = Some(up);
+
         // Another host's try ends no pause here. Otherwise the hosts would take turns without any pause.
         let runs = |domain: &str| view.runs_here(domain) || view.runs_elsewhere(domain);
-        self.tried.retain(|domain, tried| tried.backoff.look(view, domain) && !runs(domain));
+        self.tried.retain(|domain, tried| {
+            let still_counts = tried.backoff.update(view, domain);
+            still_counts && !runs(domain)
+        });
         self.failures.retain(|domain, times| {
-            times.retain(|then| now.saturating_sub(*then) < MEMORY);
+            times.retain(|then| now.saturating_sub(*then) < FAILURE_WINDOW);
             // Forget the failures of a domain that runs here now.
             !times.is_empty() && situation.wanted(domain).is_some() && !view.runs_here(domain)
         });
@@ -111,16 +115,16 @@ impl Refusals {
     }
 
     /// The domains that this host does not try to start now, and why. The other hosts have to know them to make a plan.
-    pub fn published(&self) -> BTreeMap<String, Refusal> {
-        let told = |(domain, tried): (&String, &Tried)| {
+    pub fn refusals(&self) -> impl Iterator<Item = (String, Refusal)> {
+        let refused = self.tried.iter().filter(|(domain, _)| self.refuses(domain));
+        refused.take(MAX_PUBLISHED).map(|(domain, tried)| {
             let failures = self.failures.get(domain).map_or(0, Vec::len);
             (domain.clone(), Refusal { why: tried.why.clone(), failures })
-        };
-        self.tried.iter().filter(|(domain, _)| self.has(domain)).take(PUBLISHED).map(told).collect()
+        })
     }
 
     /// See [`nines_proto::records::Report::retries`].
     pub fn retries(&self) -> impl Iterator<Item = (String, u64)> {
-        self.tried.iter().take(PUBLISHED).map(|(domain, tried)| (domain.clone(), tried.backoff.next_try()))
+        self.tried.iter().take(MAX_PUBLISHED).map(|(domain, tried)| (domain.clone(), tried.backoff.next_try()))
     }
 }

@@ -10,17 +10,17 @@ use super::clocks::Clocks;
 use super::{Change, Decision, Found, View};
 
 /// A change of a host's room (its memory for enrolled domains) is published only if it is at least this many MiB.
-const SMALL: u64 = 64;
+const MIN_CHANGE: u64 = 64;
 /// On a large host, the smallest published change is the host's room divided by this number.
-const PART: u64 = 50;
+const MIN_CHANGE_DIVISOR: u64 = 50;
 /// How long a change of the memory for domains must last before it is published. While a domain is being built, its
 /// memory is neither free nor counted as the domain's.
-const LASTING: Duration = Duration::from_secs(20);
+const SETTLE_TIME: Duration = Duration::from_secs(20);
 /// Size limit of the report's list of needs that this host lacks, in bytes, because the size of a key is limited.
-const LACKS: usize = 6 << 10;
+const MAX_LACKS_LENGTH: usize = 6 << 10;
 /// A report lists at most this many domains that are not enrolled, and as many that run smaller than they are enrolled,
 /// because the size of a key is limited.
-const LISTED: usize = 32;
+const MAX_LISTED: usize = 32;
 
 #[derive(Debug, Clone, Default)]
 pub struct Reporting {
@@ -41,15 +41,17 @@ impl Reporting {
     }
 
     /// `troubles` has the fields that other parts of the keeper supply.
-    pub fn look(&mut self, view: View<'_>, troubles: Report) -> Option<Decision> {
+    pub fn decide(&mut self, view: View<'_>, troubles: Report) -> Option<Decision> {
         let situation = view.situation;
-        self.clocks.look(view);
+        self.clocks.compare(view);
         let former = situation.nodes.get(&situation.node)?.report.as_ref();
         let measured = room(view);
         let changed = match former {
             None => Some(measured?),
             Some(former) => {
-                self.lasting(view.now, former.value.room, measured.filter(|_| view.work.commands.is_empty()))
+                // A command under way changes the free memory only for a while.
+                let reliable = if view.work.commands.is_empty() { measured } else { None };
+                self.settled_room(view.now, former.value.room, reliable)
             }
         };
         let revision = former.map_or(0, |former| former.revision);
@@ -58,8 +60,11 @@ impl Reporting {
             (None, Some(former)) => (former.room, former.strangers.clone(), former.short.clone()),
             _ => (changed?, strangers(view), short(view)),
         };
-        let boot = situation.next_boot(view.now.as_secs(), view.here.last_alive.map(|from| (from, view.here.time)));
+
+        let off = view.here.last_alive.map(|from| (from, view.here.time));
+        let boot = situation.next_boot(view.now.as_secs(), off);
         self.waits = boot.as_ref().is_some_and(|boot| boot.waits_until.is_some());
+
         let is_needed =
             |name: &&String| situation.domains.values().any(|of| of.value.bridges().any(|bridge| bridge == *name));
         let report = Report {
@@ -68,7 +73,7 @@ impl Reporting {
             short,
             macs: view.here.macs.clone(),
             missing: view.here.missing.clone(),
-            lacks: lacks(&view.here.lacks),
+            lacks: lacks_that_fit(&view.here.lacks),
             checked: view.here.checked,
             unplugged: view.here.unplugged.iter().filter(is_needed).cloned().collect(),
             cpu: view.here.cpu.clone(),
@@ -82,38 +87,44 @@ impl Reporting {
             unknown: former.map(|former| former.unknown.clone()).unwrap_or_default(),
             ..troubles
         };
+
         // The plan lists this host as silent, so it gets no domains until its keeper reports again.
         let missed = situation.plan.value.silent.get(&situation.node) == Some(&revision);
-        let news = former != Some(&report) || missed || self.clocks.is_due(view, &report);
+        let is_due = former != Some(&report) || missed || self.clocks.is_due(view, &report);
         let report = report.at(view.here.time);
-        news.then(|| Decision::Write { change: Change::Report(Box::new(report)), revision })
+        is_due.then(|| Decision::Write { change: Change::Report(Box::new(report)), revision })
     }
 
-    /// The measured room, if it has differed enough from the published room for at least [`LASTING`].
-    fn lasting(&mut self, now: Duration, published: u64, measured: Option<u64>) -> Option<u64> {
+    /// The measured room, if it has differed enough from the published room for at least [`SETTLE_TIME`].
+    fn settled_room(&mut self, now: Duration, published: u64, measured: Option<u64>) -> Option<u64> {
         let measured = measured.unwrap_or(published);
-        if measured.abs_diff(published) < SMALL.max(published / PART) {
+        if measured.abs_diff(published) < MIN_CHANGE.max(published / MIN_CHANGE_DIVISOR) {
             self.differs = None;
-        } else if now.saturating_sub(*self.differs.get_or_insert(now)) >= LASTING {
-            return Some(measured);
+            return None;
         }
-        None
+        let since = *self.differs.get_or_insert(now);
+        (now.saturating_sub(since) >= SETTLE_TIME).then_some(measured)
     }
 }
 
-fn lacks(lacks: &[Need]) -> Vec<Need> {
+/// As many of `lacks` as fit into a report.
+fn lacks_that_fit(lacks: &[Need]) -> Vec<Need> {
+    let mut fitting = Vec::new();
     let mut length = 0;
-    let fits = |need: &&Need| {
+    for need in lacks {
         length += need.kind.len() + need.what.len() + need.name.len() + 40;
-        length <= LACKS
-    };
-    lacks.iter().take_while(fits).cloned().collect()
+        if length > MAX_LACKS_LENGTH {
+            break;
+        }
+        fitting.push(need.clone());
+    }
+    fitting
 }
 
 /// The domains that run here and are not enrolled.
 fn strangers(view: View<'_>) -> BTreeSet<String> {
     let running = view.here.domains.keys().filter(|domain| view.runs_here(domain));
-    running.filter(|domain| !view.situation.domains.contains_key(*domain)).take(LISTED).cloned().collect()
+    running.filter(|domain| !view.situation.domains.contains_key(*domain)).take(MAX_LISTED).cloned().collect()
 }
 
 /// See [`Report::short`]. xl lists no memory for a domain that it is still building.
@@ -124,7 +135,7 @@ fn short(view: View<'_>) -> BTreeMap<String, u64> {
         }
         _ => None,
     };
-    view.here.domains.iter().filter_map(lacks).filter(|(_, lacks)| *lacks >= SMALL).take(LISTED).collect()
+    view.here.domains.iter().filter_map(lacks).filter(|(_, lacks)| *lacks >= MIN_CHANGE).take(MAX_LISTED).collect()
 }
 
 /// This host's room: the free memory plus that of the enrolled domains here. `None`: xl does not report free memory.

@@ -14,7 +14,7 @@ pub struct Signs {
 }
 
 impl Signs {
-    /// When the outage of a guest began that has ended by `now`. Time that has a known cause keeps it.
+    /// When the outage of an ended guest began. Time that is booked under a known cause stays booked there.
     pub(super) fn end_began(self, ledger: Option<&Ledger>, now: u64) -> u64 {
         let has_cause = ledger.and_then(|ledger| ledger.open).is_some_and(|open| open.why != Why::Unknown);
         if has_cause { now } else { self.down_since.unwrap_or(now) }

@@ -1,4 +1,4 @@
-//! Compares the processors of all hosts, and finds the features to hide so that guests can migrate to every host.
+//! Compares the CPUs of all hosts, and finds the features to hide so that guests can migrate to every host.
 
 use std::collections::BTreeMap;
 
@@ -6,16 +6,16 @@ use nines_proto::records::processor::Features;
 
 use crate::situation::Situation;
 
-/// How the hosts' processors differ. Absent hosts count with their last report.
+/// How the hosts' CPUs differ. Absent hosts count with their last report.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Level {
     /// For each host, the features that it lacks but that a guest gets when it boots on another host.
     pub lacks: BTreeMap<String, Features>,
     /// The union of the features in `lacks`.
     pub hide: Features,
-    /// The vendor of each host's processor, if they are not all the same.
+    /// The vendor of each host's CPU, if they are not all the same.
     pub vendors: BTreeMap<String, String>,
-    /// The hosts whose keepers do not report their processors.
+    /// The hosts whose keepers do not report their CPUs.
     pub unknown: Vec<String>,
     /// The running domains that cannot move to every host.
     pub tied: Vec<String>,
@@ -38,6 +38,7 @@ impl Situation {
                 }
             }
         }
+
         let is_unknown = |node: &&String| self.report(node).is_some_and(|report| report.cpu.is_none());
         level.unknown = self.nodes.keys().filter(is_unknown).cloned().collect();
         let is_tied = |domain: &&String| self.nodes.keys().any(|node| self.mismatch(domain, node).is_some());

@@ -1,5 +1,5 @@
-//! Whether a running guest can continue on another host's processor. A guest detects the features once, at boot. Xen
-//! also migrates it to a processor that lacks some of them, and the guest then faults when it uses a missing feature.
+//! Whether a running guest can continue on another host's CPU. A guest detects the features once, at boot. Xen
+//! also migrates it to a CPU that lacks some of them, and the guest then faults when it uses a missing feature.
 
 mod level;
 
@@ -13,18 +13,18 @@ pub use level::Level;
 
 /// Size limit, in bytes, of a report's list of the domains that cannot migrate to every host, because the size of a key
 /// is limited. A domain that is cut from the list is still refused by an unsuitable destination.
-const TIED: usize = 4 << 10;
-/// The most bytes that one [`GuestCpu`] takes in the list that [`TIED`] limits.
-const CPU: usize = 250;
+const MAX_TIED_LENGTH: usize = 4 << 10;
+/// The most bytes that one [`GuestCpu`] takes in the list that [`MAX_TIED_LENGTH`] limits.
+const MAX_CPU_LENGTH: usize = 250;
 
 impl Situation {
-    /// The hosts whose keepers have reported their processors.
+    /// The hosts whose keepers have reported their CPUs.
     fn cpus(&self) -> impl Iterator<Item = (&String, &HostCpu)> {
         self.nodes.keys().filter_map(|node| Some((node, self.report(node)?.cpu.as_ref()?)))
     }
 
-    /// Why the domain cannot migrate to the processor of `node`. `None` also for a domain that is stopped or whose host
-    /// is lost, because a fresh boot works on any processor.
+    /// Why the domain cannot migrate to the CPU of `node`. `None` also for a domain that is stopped or whose host
+    /// is lost, because a fresh boot works on any CPU.
     #[must_use]
     pub fn mismatch(&self, domain: &str, node: &str) -> Option<Mismatch> {
         let from = &self.held.get(domain)?.node;
@@ -35,16 +35,18 @@ impl Situation {
         self.report(node)?.cpu.as_ref()?.mismatch(&tied.cpu)
     }
 
-    /// This host's guests that need processor features which some host lacks. With identical hosts the list is empty,
+    /// This host's guests that need CPU features which some host lacks. With identical hosts the list is empty,
     /// so their reports do not change when a domain starts or moves.
     pub(crate) fn tied(&self, guests: &BTreeMap<String, GuestCpu>) -> Vec<Tied> {
         let (mut all, mut length) = (Vec::<Tied>::new(), 0);
         for (domain, cpu) in guests.iter().filter(|(_, cpu)| self.cpus().any(|(_, host)| host.mismatch(cpu).is_some()))
         {
             let same = all.iter_mut().find(|tied| tied.cpu == *cpu);
-            length += domain.len() + 3 + if same.is_some() { 0 } else { CPU };
+            length += domain.len() + 3 + if same.is_some() { 0 } else { MAX_CPU_LENGTH };
+            if length > MAX_TIED_LENGTH {
+                break;
+            }
             match same {
-                _ if length > TIED => break,
                 Some(tied) => tied.domains.push(domain.clone()),
                 None => all.push(Tied { cpu: cpu.clone(), domains: vec![domain.clone()] }),
             }

@@ -325,7 +325,7 @@ impl World {
             let now = self.now + host.clock;
             if let Some(keeper) = host.keeper.as_mut().filter(|_| host.paused <= self.now) {
                 decided
-                    .extend(keeper.look(now, &situation, &here).into_iter().map(|decision| (name.clone(), decision)));
+                    .extend(keeper.decide(now, &situation, &here).into_iter().map(|decision| (name.clone(), decision)));
             }
         }
         for (name, decision) in decided {
