@@ -18,7 +18,7 @@ const RETENTION: u64 = 600;
 /// What the devices of one domain have shown. All times are in seconds since 1970.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Activity {
-    /// When it first and last had a disk or a network card.
+    /// When it first and last had a disk or a NIC.
     pub first_seen: u64,
     pub last_seen: u64,
     /// It ran before this keeper did, so its first write may have been long before it was seen.
@@ -106,9 +106,9 @@ fn read_counts() -> BTreeMap<u32, Counts> {
         counts.writes = counts.writes.saturating_add(writes);
         counts.reads = counts.reads.saturating_add(disk.count(READS).unwrap_or(0));
     }
-    for card in Device::cards() {
-        let counts = domains.entry(card.id).or_default();
-        counts.frames = counts.frames.saturating_add(card.count(SENT_PACKETS).unwrap_or(0));
+    for nic in Device::cards() {
+        let counts = domains.entry(nic.id).or_default();
+        counts.frames = counts.frames.saturating_add(nic.count(SENT_PACKETS).unwrap_or(0));
     }
     domains
 }

@@ -13,7 +13,7 @@ use xen_host::boot_files::folder;
 use crate::stalls::Stalls;
 
 /// Time between two timestamps. The recorded outage of a power cut can be too long by up to this time.
-const PAUSE: Duration = Duration::from_secs(10);
+const WRITE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The last timestamp, in seconds since 1970.
 pub fn read() -> Option<u64> {
@@ -27,11 +27,13 @@ pub fn keep_writing(stalls: Stalls) {
         let (folder, mut has_failed) = (folder(), false);
         loop {
             let written = if stalls.is_sealed() { Ok(()) } else { write(&folder) };
-            if let (Err(error), false) = (&written, has_failed) {
+            if let Err(error) = &written
+                && !has_failed
+            {
                 log(format_args!("{}: {error}", folder.display()));
             }
             has_failed = written.is_err();
-            thread::sleep(PAUSE);
+            thread::sleep(WRITE_INTERVAL);
         }
     });
 }

@@ -9,9 +9,9 @@ use nines_proto::records::outages::{LISTED, Stall, Why};
 use crate::activity::Activity;
 
 /// After this time without a write or a frame, a guest is stuck, or counts as booted.
-pub const LONG: Duration = Duration::from_secs(120);
+pub const BOOT_TIMEOUT: Duration = Duration::from_secs(120);
 /// A guest without a xen-blkback disk counts as booted after this time, once a listing has shown its domain as built.
-const SHORT: Duration = Duration::from_secs(10);
+const UNSEEN_BOOT_TIME: Duration = Duration::from_secs(10);
 
 /// What one look has shown of a guest's domain.
 #[derive(Debug, Clone, Copy, Default)]
@@ -92,10 +92,11 @@ impl Booting {
 
     /// `former` is the activity of the domain [`Self::id`]. Returns when the boot has ended, in seconds since 1970, if this
     /// look is the first to show that and the time is known.
-    pub fn look(&mut self, evidence: Evidence, former: Option<Activity>) -> Option<u64> {
+    pub fn update(&mut self, evidence: Evidence, former: Option<Activity>) -> Option<u64> {
         if self.id() != Some(evidence.id) && self.phase().is_some() && !evidence.is_resumed && self.reboot.is_none() {
             self.reboot = former.map(|former| Stall { from: former.last_seen, until: None, why: Why::Unknown });
         }
+
         let phase = if evidence.was_stuck {
             Phase::Stuck
         } else if evidence.was_silent {
@@ -109,17 +110,25 @@ impl Booting {
         if !evidence.is_built && evidence.activity.is_some_and(|activity| activity.has_disks) {
             run.since = evidence.uptime;
         }
+
         let (phase, booted) = judge(run, evidence);
         self.run = Some(Run { phase, has_ended: false, ..run });
         if phase == Phase::Booted {
-            if let Some((reboot, until)) = self.reboot.take().zip(booted) {
-                let why = if self.is_ordered { Why::Planned } else { reboot.why };
-                self.reboots.push(Stall { until: Some(until.max(reboot.from)), why, ..reboot });
-                self.reboots.drain(..self.reboots.len().saturating_sub(LISTED));
+            self.end_reboot(booted);
+            if evidence.is_built {
+                self.is_ordered = false;
             }
-            self.is_ordered &= !evidence.is_built;
         }
         booted
+    }
+
+    /// Records the reboot that is under way, if the time of its end is known.
+    fn end_reboot(&mut self, booted: Option<u64>) {
+        let Some(reboot) = self.reboot.take() else { return };
+        let Some(until) = booted else { return };
+        let why = if self.is_ordered { Why::Planned } else { reboot.why };
+        self.reboots.push(Stall { until: Some(until.max(reboot.from)), why, ..reboot });
+        self.reboots.drain(..self.reboots.len().saturating_sub(LISTED));
     }
 }
 
@@ -131,7 +140,7 @@ fn judge(run: Run, evidence: Evidence) -> (Phase, Option<u64>) {
         return (Phase::Booted, None);
     }
     if let Some(answers) = evidence.answers {
-        return booted_if(answers || age >= LONG);
+        return booted_if(answers || age >= BOOT_TIMEOUT);
     }
     let activity = evidence.activity.unwrap_or_default();
     if let Some(first) = activity.first_write.into_iter().chain(activity.first_frame).min() {
@@ -142,8 +151,9 @@ fn judge(run: Run, evidence: Evidence) -> (Phase, Option<u64>) {
     } else if evidence.is_resumed {
         booted_if(evidence.is_built)
     } else if !activity.has_disks {
-        booted_if(age >= if evidence.is_built { SHORT } else { LONG })
-    } else if age < LONG {
+        let boot_time = if evidence.is_built { UNSEEN_BOOT_TIME } else { BOOT_TIMEOUT };
+        booted_if(age >= boot_time)
+    } else if age < BOOT_TIMEOUT {
         (Phase::Boots, None)
     } else if evidence.is_writer {
         (Phase::Stuck, None)
@@ -155,7 +165,7 @@ fn judge(run: Run, evidence: Evidence) -> (Phase, Option<u64>) {
 
 /// Whether this boot is one of a guest that can be expected to write in each boot.
 pub fn has_written_early(activity: Activity) -> bool {
-    let is_early = |first: u64| first.saturating_sub(activity.first_seen) < LONG.as_secs();
+    let is_early = |first: u64| first.saturating_sub(activity.first_seen) < BOOT_TIMEOUT.as_secs();
     !activity.was_running && activity.first_write.is_some_and(is_early)
 }
 
@@ -182,7 +192,7 @@ mod tests {
     fn follow<const N: usize>(looks: [Evidence; N]) -> [(Phase, Option<u64>); N] {
         let mut booting = Booting::default();
         looks.map(|evidence| {
-            let booted = booting.look(evidence, None);
+            let booted = booting.update(evidence, None);
             (booting.phase().unwrap(), booted)
         })
     }
@@ -233,13 +243,13 @@ mod tests {
     fn a_reboot_lasts_from_the_end_of_one_domain_to_the_first_write_of_another() {
         let active = |time| Activity { first_write: Some(time), last_seen: 50, ..SILENT };
         let mut booting = Booting::default();
-        booting.look(writer(5, active(4)), None);
-        booting.look(Evidence { id: 2, ..writer(53, SILENT) }, Some(active(4)));
-        booting.look(Evidence { id: 3, ..writer(70, active(69)) }, Some(SILENT));
+        booting.update(writer(5, active(4)), None);
+        booting.update(Evidence { id: 2, ..writer(53, SILENT) }, Some(active(4)));
+        booting.update(Evidence { id: 3, ..writer(70, active(69)) }, Some(SILENT));
         booting.note_order();
-        booting.look(Evidence { id: 4, ..writer(90, active(88)) }, Some(Activity { last_seen: 80, ..SILENT }));
+        booting.update(Evidence { id: 4, ..writer(90, active(88)) }, Some(Activity { last_seen: 80, ..SILENT }));
         booting.note_end();
-        booting.look(Evidence { id: 5, ..writer(99, active(98)) }, Some(SILENT));
+        booting.update(Evidence { id: 5, ..writer(99, active(98)) }, Some(SILENT));
         let reboots = [(50, 69, Why::Unknown), (80, 88, Why::Planned)];
         assert_eq!(booting.stalls(), reboots.map(|(from, until, why)| Stall { from, until: Some(until), why }));
     }

@@ -10,7 +10,7 @@ use xen_host::notes::{Mark, RunDir, noted_at};
 use xen_plan::Cause;
 
 /// How much of the log's end is read, in bytes.
-const END: u64 = 16 << 10;
+const TAIL_LENGTH: u64 = 16 << 10;
 /// `SHUTDOWN_watchdog`.
 const WATCHDOG: u8 = 4;
 
@@ -54,9 +54,9 @@ fn newest_log(folder: &Path, domain: &str, started: SystemTime) -> Option<String
 fn end_of(log: &Path) -> std::io::Result<String> {
     let mut file = File::open(log)?;
     let length = file.metadata()?.len();
-    file.seek(SeekFrom::Start(length.saturating_sub(END)))?;
+    file.seek(SeekFrom::Start(length.saturating_sub(TAIL_LENGTH)))?;
     let mut bytes = Vec::new();
-    file.take(END).read_to_end(&mut bytes)?;
+    file.take(TAIL_LENGTH).read_to_end(&mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 

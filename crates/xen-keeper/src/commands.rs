@@ -71,8 +71,11 @@ impl Domctl {
     pub fn spawn(&self, arguments: &[&str], news: Sender<News>, tell: impl FnOnce(Outcome) -> News + Send + 'static) {
         log(format_args!("xen-domctl {}", arguments.join(" ")));
         let command = self.command(arguments);
-        // The send fails only while the program ends.
-        thread::spawn(move || drop(news.send(tell(run(command)))));
+        thread::spawn(move || {
+            let outcome = run(command);
+            // The send fails only while the program ends.
+            let _ = news.send(tell(outcome));
+        });
     }
 }
 

@@ -12,10 +12,10 @@ use xen_host::disk_limit::{self, CGROUPS, Limit};
 use xen_host::notes::RunDir;
 use xen_host::program::Program;
 
-const LOOK: Duration = Duration::from_millis(500);
-/// After this many looks xl has certainly started the qemu of a domain.
-const BUILT: u32 = 512;
-const XENSTORE: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// After this many scans xl has certainly started the qemu of a domain.
+const MAX_QEMU_SCANS: u32 = 512;
+const XENSTORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The cluster's domains that have a limit, by name. Those of other hosts can arrive here at any time.
 pub type Wanted = BTreeMap<String, Limited>;
@@ -34,19 +34,21 @@ type Present = BTreeMap<u32, (String, Limit)>;
 pub struct DiskLimits {
     orders: Sender<Wanted>,
     ordered: Option<Wanted>,
-    /// `None` until the thread's first look.
+    /// `None` until the thread's first scan.
     defects: Arc<Mutex<Option<Vec<Defect>>>>,
 }
 
 impl DiskLimits {
     /// `tell` is called when the defect has changed.
     pub fn start(tell: impl Fn() + Send + 'static) -> Self {
-        let ((orders, inbox), defects) = (mpsc::channel(), Arc::<Mutex<Option<_>>>::default());
-        let place = Arc::clone(&defects);
+        let (orders, inbox) = mpsc::channel();
+        let defects = Arc::new(Mutex::new(None));
+        let shared = Arc::clone(&defects);
         thread::spawn(move || {
             keep(&inbox, |found| {
-                let found = Vec::from_iter(found);
-                if place.lock().unwrap_or_else(PoisonError::into_inner).replace(found.clone()) != Some(found) {
+                let found: Vec<Defect> = found.into_iter().collect();
+                let former = shared.lock().unwrap_or_else(PoisonError::into_inner).replace(found.clone());
+                if former != Some(found) {
                     tell();
                 }
             });
@@ -55,12 +57,15 @@ impl DiskLimits {
     }
 
     pub fn want(&mut self, wanted: Wanted) {
-        if self.ordered.as_ref() != Some(&wanted) && self.orders.send(wanted.clone()).is_ok() {
+        if self.ordered.as_ref() == Some(&wanted) {
+            return;
+        }
+        if self.orders.send(wanted.clone()).is_ok() {
             self.ordered = Some(wanted);
         }
     }
 
-    /// `reported` is from this host's last report, and stands until the first look.
+    /// `reported` is from this host's last report, and stands until the first scan.
     pub fn defects(&self, reported: Vec<Defect>) -> Vec<Defect> {
         self.defects.lock().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or(reported)
     }
@@ -69,22 +74,31 @@ impl DiskLimits {
 fn keep(orders: &Receiver<Wanted>, report: impl Fn(Option<Defect>)) {
     let (mut servers, mut wanted, mut is_idle) = (Servers::default(), Wanted::new(), true);
     loop {
-        match orders.recv_timeout(if is_idle { Duration::MAX } else { LOOK }) {
+        match orders.recv_timeout(if is_idle { Duration::MAX } else { POLL_INTERVAL }) {
             Ok(order) => wanted = order,
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
         let present = present(&wanted, &RunDir::from_env());
         let by_domain = if present.is_empty() { BTreeMap::new() } else { servers.find(&present) };
-        let apply = |(id, (name, limit)): (&u32, &(String, Limit))| {
-            let applied = || by_domain.get(id).map_or(Ok(()), |pids| disk_limit::apply(*id, *limit, pids));
-            Some((name.clone(), disk_limit::check().and_then(|()| applied()).err()?))
-        };
-        report(defect(&Vec::from_iter(present.iter().filter_map(apply))));
+        let mut failures = Vec::new();
+        for (id, (name, limit)) in &present {
+            if let Err(error) = apply(*id, *limit, by_domain.get(id).map(Vec::as_slice)) {
+                failures.push((name.clone(), error));
+            }
+        }
+        report(defect(&failures));
+
         // A domain that ends waits for the requests that its limit holds.
         let has_leftovers = disk_limit::end_others(|id| by_domain.contains_key(&id));
         is_idle = wanted.is_empty() && !has_leftovers;
     }
+}
+
+/// `servers` is `None` while no process serves the domain's disks.
+fn apply(id: u32, limit: Limit, servers: Option<&[u32]>) -> anyhow::Result<()> {
+    disk_limit::check()?;
+    servers.map_or(Ok(()), |pids| disk_limit::apply(id, limit, pids))
 }
 
 /// The keeper lists a domain only seconds after a migration or a restore. But these note its id before the guest runs on.
@@ -118,8 +132,15 @@ fn defect(failures: &[(String, anyhow::Error)]) -> Option<Defect> {
 struct Servers {
     /// For each process that has been looked at: its domain, if it is a thread of xen-blkback.
     threads: BTreeMap<u32, Option<u32>>,
-    /// The qemu of each domain, and the number of looks so far.
-    qemus: BTreeMap<u32, (Option<u32>, u32)>,
+    /// The qemu of each domain.
+    qemus: BTreeMap<u32, Qemu>,
+}
+
+#[derive(Default)]
+struct Qemu {
+    pid: Option<u32>,
+    /// How many scans there have been since the domain appeared.
+    scans: u32,
 }
 
 impl Servers {
@@ -127,35 +148,48 @@ impl Servers {
     fn find(&mut self, wanted: &Present) -> BTreeMap<u32, Vec<u32>> {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let pids: BTreeSet<u32> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+        self.find_threads(&pids);
+        self.find_qemus(&pids, wanted);
+
+        let mut found = BTreeMap::<u32, Vec<u32>>::new();
+        for (pid, served) in &self.threads {
+            if let Some(id) = served.filter(|id| wanted.contains_key(id)) {
+                found.entry(id).or_default().push(*pid);
+            }
+        }
+        for (id, qemu) in &self.qemus {
+            if let Some(pid) = qemu.pid {
+                found.entry(*id).or_default().push(pid);
+            }
+        }
+        found
+    }
+
+    fn find_threads(&mut self, pids: &BTreeSet<u32>) {
         self.threads.retain(|pid, _| pids.contains(pid));
-        for pid in &pids {
+        for pid in pids {
             // A new thread of the kernel has its parent's name at first.
-            let stat = || fs::read_to_string(format!("/proc/{pid}/stat")).ok().filter(|it| !it.contains("(kthreadd)"));
             if !self.threads.contains_key(pid)
-                && let Some(stat) = stat()
+                && let Ok(stat) = fs::read_to_string(format!("/proc/{pid}/stat"))
+                && !stat.contains("(kthreadd)")
             {
                 self.threads.insert(*pid, served_domain(&stat));
             }
         }
-        let mut found = BTreeMap::<u32, Vec<u32>>::new();
-        for (pid, id) in
-            self.threads.iter().filter_map(|(pid, id)| Some((*pid, id.filter(|it| wanted.contains_key(it))?)))
-        {
-            found.entry(id).or_default().push(pid);
-        }
+    }
+
+    fn find_qemus(&mut self, pids: &BTreeSet<u32>, wanted: &Present) {
         self.qemus.retain(|id, _| wanted.contains_key(id));
         for id in wanted.keys() {
-            let (qemu, looks) = self.qemus.entry(*id).or_default();
-            *looks = looks.saturating_add(1);
+            let qemu = self.qemus.entry(*id).or_default();
+            qemu.scans = qemu.scans.saturating_add(1);
             // While xl builds the domain, its qemu may not run yet. Most domains never get one.
-            if qemu.is_none() && looks.is_power_of_two() && *looks <= BUILT {
-                *qemu = qemu_of(*id);
+            if qemu.pid.is_none() && qemu.scans.is_power_of_two() && qemu.scans <= MAX_QEMU_SCANS {
+                qemu.pid = qemu_of(*id);
             }
             // Another process may get the pid of one that has ended.
-            qemu.take_if(|pid| !pids.contains(pid));
-            qemu.iter().for_each(|pid| found.entry(*id).or_default().push(*pid));
+            qemu.pid.take_if(|pid| !pids.contains(pid));
         }
-        found
     }
 }
 
@@ -163,13 +197,18 @@ impl Servers {
 /// not the parent 2.
 fn served_domain(stat: &str) -> Option<u32> {
     let (name, rest) = stat.split_once('(')?.1.rsplit_once(')')?;
-    name.split_once('.')?.0.parse().ok().filter(|_| rest.split_whitespace().nth(1) == Some("2"))
+    let parent = rest.split_whitespace().nth(1)?;
+    if parent != "2" {
+        return None;
+    }
+    let (id, _disk) = name.split_once('.')?;
+    id.parse().ok()
 }
 
 /// libxl writes this key, and the guest cannot.
 fn qemu_of(id: u32) -> Option<u32> {
     let key = format!("/local/domain/{id}/image/device-model-pid");
-    Program::named("xenstore-read").ask(&[&key], XENSTORE).ok()?.trim().parse().ok()
+    Program::named("xenstore-read").ask(&[&key], XENSTORE_TIMEOUT).ok()?.trim().parse().ok()
 }
 
 #[test]

@@ -7,9 +7,9 @@ use std::time::Duration;
 use xen_plan::{Holder, Situation};
 
 /// After each step of a failover, the periodic listing is postponed by this time. Listings for other reasons are not.
-const HURRY: Duration = Duration::from_secs(15);
+const FAILOVER_POSTPONEMENT: Duration = Duration::from_secs(15);
 /// No listing is put off for longer than this.
-const LONGEST: Duration = Duration::from_secs(60);
+const MAX_POSTPONEMENT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub struct Freshness {
@@ -17,7 +17,7 @@ pub struct Freshness {
     listed: Option<(Duration, BTreeMap<String, Holder>)>,
     /// The domains that should run but are down, and for each whether some host holds its lock.
     down: Vec<(String, bool)>,
-    hurries_until: Duration,
+    postponed_until: Duration,
 }
 
 impl Freshness {
@@ -32,25 +32,25 @@ impl Freshness {
         self.listed = Some((now, locks.collect()));
     }
 
-    /// Whether a new listing is due: this host's locks have changed, or the last listing is older than `lasts` (longer
+    /// Whether a new listing is due: this host's locks have changed, or the last listing is older than `max_age` (longer
     /// during a failover). The locks of busy domains are ignored, because a listing follows the end of each command.
     pub fn is_due(
         &mut self,
         now: Duration,
         situation: &Situation,
-        lasts: Duration,
+        max_age: Duration,
         is_busy: impl Fn(&str) -> bool,
     ) -> bool {
         let down = down(situation);
         if down != self.down {
-            self.hurries_until = if down.is_empty() { now } else { now + HURRY };
+            self.postponed_until = if down.is_empty() { now } else { now + FAILOVER_POSTPONEMENT };
             self.down = down;
         }
         let Some((then, locks)) = &self.listed else { return true };
         let counts = |(domain, _): &(&String, &Holder)| !is_busy(domain);
-        let old = *then + lasts;
+        let expiry = *then + max_age;
         own_locks(situation).filter(counts).ne(locks.iter().filter(counts))
-            || now >= self.hurries_until.clamp(old, old + LONGEST)
+            || now >= self.postponed_until.clamp(expiry, expiry + MAX_POSTPONEMENT)
     }
 }
 

@@ -1,34 +1,29 @@
 //! What this host knows of its domains and of itself.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::mpsc::Sender;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use nines_proto::records::history::{Event, Happening, KEEPER};
-use nines_proto::records::outages::{Hang, Why};
+use nines_proto::records::history::Event;
+use nines_proto::records::outages::Hang;
 use nines_proto::records::{Defect, DefectCause, Need};
 use xen_host::disk_limit::Limit;
 use xen_host::memory::Memory;
-use xen_host::notes::{Mark, RunDir};
-use xen_host::{arrivals, monitor, needs, standby};
-use xen_plan::{Cause, Found, Here, Situation, Symptom};
+use xen_host::notes::RunDir;
+use xen_host::{arrivals, needs};
+use xen_plan::{Found, Here, Situation, Symptom};
 
-use crate::activity::Activities;
-use crate::booting::{self, Phase};
 use crate::commands::Domctl;
+use crate::cpus::Cpus;
 use crate::disk_limits::{self, DiskLimits, Limited};
+use crate::guests::{Guests, Look};
 use crate::listing::{self, Listed, found};
-use crate::lives::{Life, Sight};
 use crate::news::News;
 use crate::ports::Ports;
-use crate::probes::{Answers, Probes};
-use crate::processors::Processors;
-use crate::reported::Reported;
+use crate::probes::Probes;
 use crate::scarcity::Scarcity;
-use crate::shutdowns::Shutdowns;
-use crate::signs::{self, Facts};
 use crate::smart::{Health, Smart};
 use crate::stalls::Stalls;
 use crate::trials::Trials;
@@ -45,20 +40,8 @@ pub struct Host {
     trouble: Option<String>,
     /// Set while xl does not answer.
     awaits_xl: Option<JoinHandle<()>>,
-    /// The ids of the domains whose guests have answered their probe at least once.
-    answered: BTreeSet<u32>,
-    /// The ids of the domains that xl has finished building.
-    built: BTreeSet<u32>,
-    /// Whether a guest has stopped answering its probe.
-    has_silent: bool,
-    /// Whether the guests have been looked at since the keeper's start.
-    has_looked: bool,
-    activities: Activities,
-    lives: BTreeMap<String, Life>,
-    /// What the guests' history lacks so far.
-    pub events: Vec<Event>,
-    shutdowns: Shutdowns,
-    processors: Processors,
+    guests: Guests,
+    cpus: Cpus,
     stalls: Stalls,
     probes: Probes,
     ports: Ports,
@@ -78,15 +61,8 @@ impl Host {
             free: None,
             trouble: None,
             awaits_xl: None,
-            answered: BTreeSet::new(),
-            built: BTreeSet::new(),
-            has_silent: false,
-            has_looked: false,
-            activities: Activities::watch(sender.clone()),
-            lives: BTreeMap::new(),
-            events: Vec::new(),
-            shutdowns: Shutdowns::default(),
-            processors: Processors::default(),
+            guests: Guests::new(sender),
+            cpus: Cpus::default(),
             stalls,
             probes: Probes::new(sender.clone()),
             ports: news::watch_ports(sender.clone()),
@@ -108,17 +84,18 @@ impl Host {
             return Ok(());
         }
         let Some(domains) = listing::list(domctl, situation)? else {
-            (self.domains, self.free) = (Vec::new(), None);
+            self.domains.clear();
+            self.free = None;
             self.trouble = Some("no domain can start here: xl list does not answer; does xenstored run?".into());
             self.awaits_xl = Some(listing::await_xl(news.clone()));
             return Ok(());
         };
-        (self.domains, self.awaits_xl) = (domains, None);
+        self.domains = domains;
+        self.awaits_xl = None;
+
         let ids: BTreeSet<u32> = self.domains.iter().filter_map(|listed| listed.id).collect();
-        self.answered.retain(|id| ids.contains(id));
-        self.built.retain(|id| ids.contains(id));
-        self.processors
-            .look(self.domains.iter().filter_map(|listed| Some((&*listed.name, listed.id?, listed.is_built()))));
+        self.guests.retain_ids(&ids);
+        self.cpus.update(self.domains.iter().filter_map(|listed| Some((&*listed.name, listed.id?, listed.is_built()))));
         (self.free, self.trouble) = match free_memory(situation) {
             Ok(free) => (Some(free), None),
             Err(error) => (None, Some(format!("no domain can start here: {error:#}"))),
@@ -138,7 +115,12 @@ impl Host {
 
     /// Whether a guest is paused, or has stopped answering its probe. It must be polled: no event reports a pause, or its end.
     pub fn has_silent(&self) -> bool {
-        self.has_silent
+        self.guests.has_silent()
+    }
+
+    /// Removes the oldest event that the guests' history lacks, and returns it.
+    pub fn take_event(&mut self) -> Option<Event> {
+        self.guests.take_event()
     }
 
     /// The domains that needed `xen-domctl tend` at the last listing.
@@ -147,7 +129,7 @@ impl Host {
     }
 
     /// Combines the last listing with fresh data from files. Starts a program only for a new VLAN.
-    pub fn look(&mut self, situation: &Situation, now: Duration) -> Here {
+    pub fn observe(&mut self, situation: &Situation, now: Duration) -> Here {
         self.vlans.provide(situation, now);
         let breaks = self.ports.breaks();
         let (failing_disks, defects) = self.faults(situation);
@@ -159,17 +141,17 @@ impl Host {
             time: nines_cli::now(),
             macs: network::addresses(),
             unplugged: breaks.bridges,
-            cpu: self.processors.host(),
-            guest_cpus: self.processors.guests(),
+            cpu: self.cpus.host(),
+            guest_cpus: self.cpus.guests(),
             last_alive: self.last_alive,
             failing_disks,
             defects,
             ..Here::default()
         };
         if self.awaits_xl.is_some() {
-            return self.look_without_xl(situation, here);
+            return self.observe_without_xl(situation, here);
         }
-        self.look_at_guests(situation, now, &breaks.domains, &mut here);
+        self.observe_guests(situation, now, &breaks.domains, &mut here);
         self.disk_limits.want(limited_domains(situation, &self.domains));
         here
     }
@@ -186,6 +168,7 @@ impl Host {
         if situation.quorate {
             self.trials.begin();
         }
+
         let is_of_trials = |it: &Defect| it.cause.is_of_trials();
         let tried = self.trials.defects(reported().filter(is_of_trials).collect());
         let unlimited = self.disk_limits.defects(reported().filter(|it| it.cause == DefectCause::Unlimited).collect());
@@ -193,111 +176,22 @@ impl Host {
     }
 
     /// `portless` has the ids of the domains with a port that leads nowhere.
-    fn look_at_guests(&mut self, situation: &Situation, now: Duration, portless: &BTreeSet<u32>, here: &mut Here) {
+    fn observe_guests(&mut self, situation: &Situation, now: Duration, portless: &BTreeSet<u32>, here: &mut Here) {
         here.domains.extend(self.domains.iter().filter_map(|it| Some((it.name.clone(), found(it, cause::of)?))));
         // A probe goes on through a reboot.
-        let running = here.domains.iter().filter(|(_, it)| matches!(it, Found::Running { .. }));
-        let probes = self.probes.look(
-            running.filter_map(|(name, _)| Some((name.clone(), situation.wanted(name)?.probe?))).collect(),
-            situation,
-        );
-        self.lives.retain(|name, _| situation.is_on(name, &situation.node));
-        self.has_silent = false;
-        let is_first_look = !std::mem::replace(&mut self.has_looked, true);
-        for listed in &self.domains {
-            let (name, time, mut symptom) = (&listed.name, here.time, listed.symptom());
-            let reported = Reported::of(situation, name);
-            let inherited = if self.lives.contains_key(name) { None } else { reported.hang };
-            let life = self.lives.entry(name.clone()).or_insert_with(|| Life::begin(reported, time));
-            let mut is_cut_off = self.stalls.is_sealed();
-            life.asked = situation.is_asked_to_end(name).then(|| life.asked.unwrap_or(time));
-            let is_deaf = life.is_deaf(time);
-            self.built.extend(listed.id.filter(|_| listed.is_built() || inherited == Some(Hang::Paused)));
-            let is_marked = RunDir::from_env().marked(name, Mark::Paused).is_some();
-            // xl also lists a domain as paused while it builds it. A migration slows its guest by pauses, and a save pauses it.
-            let has_run = is_marked || listed.id.is_some_and(|id| self.built.contains(&id));
-            let is_paused = has_run && listed.runs() && !listed.is_built() && !RunDir::from_env().is_guarded(name);
-            self.has_silent |= is_marked || is_paused;
-            let is_wanted = situation.wanted(name).is_some() || life.asked.is_some();
-            symptom = symptom.or((is_paused && is_wanted).then_some(Symptom { hang: Hang::Paused, restartable: None }));
-            symptom = symptom.or((is_deaf && listed.runs()).then_some(Symptom { hang: Hang::Deaf, restartable: None }));
-            let mut stalls = probes.get(name).map(|answers| answers.stalls.clone()).unwrap_or_default();
-            // A silence that begins with the shutdown is planned, and no symptom.
-            let planned = stalls.last_mut().filter(|it| !is_deaf && life.asked.is_some_and(|asked| it.from >= asked));
-            let answers = probes.get(name).filter(|_| planned.is_none());
-            planned.into_iter().for_each(|stall| stall.why = Why::Planned);
-            let is_up = answers.is_some_and(|answers| answers.is_up);
-            let silence = stalls.last().filter(|it| it.until.is_none()).map_or(0, |it| time.saturating_sub(it.from));
-            if let Some(id) = listed.id {
-                let mut bridges = situation.wanted(name).into_iter().flat_map(|it| it.bridges());
-                // The host's own probe passes no cable, but it does pass a port.
-                if listed.runs() && (portless.contains(&id) && !is_up || bridges.any(|it| here.unplugged.contains(it)))
-                {
-                    (symptom, is_cut_off) =
-                        (symptom.or(Some(Symptom { hang: Hang::Offline, restartable: None })), true);
-                }
-                self.answered.extend(is_up.then_some(id));
-                if answers.is_some_and(Answers::is_down) {
-                    // If the guest has never answered, the probe's address may be wrong, or fsck may be running.
-                    let restartable = self.answered.get(&id).copied();
-                    self.has_silent |= restartable.is_some();
-                    symptom = symptom.or(listed.is_built().then_some(Symptom { hang: Hang::Silent, restartable }));
-                }
-                stalls.extend(self.stalls.of(id));
-                // Checkpoints use the same entry of xenstore as this request, so the twin goes first.
-                let is_free = || !RunDir::from_env().is_guarded(name) && !standby::holds_output(name);
-                if life.asked.is_some() && listed.runs() && is_free() {
-                    self.shutdowns.ask(name, id);
-                }
-            }
-            let found = here.domains.get(name).copied();
-            let obeys = !listed.is_built() && !life.loops() && RunDir::from_env().is_guarded(name);
-            let has_crashed = found == Some(Found::Ended(Cause::Crashed));
-            let by_watchdog = has_crashed && (listed.is_ended_by_watchdog() || cause::is_watchdog(name));
-            let sight =
-                Sight { uptime: now, time, id: listed.id, found, answers: is_up, obeys, is_cut_off, by_watchdog };
-            let ledger = situation.ledgers.get(name).map(|ledger| &ledger.value);
-            let facts = Facts {
-                name,
-                ledger,
-                is_built: listed.is_built(),
-                answers: answers.map(|_| is_up),
-                is_first_look,
-                was_silent: inherited == Some(Hang::Silent),
-            };
-            let former_phase = life.booting.phase();
-            here.signs.insert(name.clone(), signs::look(&mut life.booting, &self.activities, sight, facts));
-            let phase = life.booting.phase();
-            // Further boots do not excuse a long silence.
-            if listed.id.is_some() && phase.is_some_and(|it| it != Phase::Booted) && silence < booting::LONG.as_secs() {
-                here.booting.insert(name.clone());
-            }
-            if phase == Some(Phase::Stuck) && listed.is_built() {
-                symptom = symptom.or(Some(Symptom { hang: Hang::Boot, restartable: None }));
-            }
-            let has_got_stuck = former_phase == Some(Phase::Boots) && phase == Some(Phase::Stuck);
-            for what in life.look(sight).into_iter().chain(has_got_stuck.then_some(Happening::StuckInBoot)) {
-                nines_cli::log(format_args!("{name}: {what}"));
-                let (domain, host) = (name.clone(), situation.node.clone());
-                self.events.push(Event { time, domain, host, user: KEEPER.into(), what });
-            }
-            if life.loops() {
-                symptom = Some(Symptom { hang: Hang::Loops, restartable: None });
-                here.booting.remove(name);
-            }
-            stalls.extend(life.stalls());
-            stalls.sort_by_key(|stall| (stall.from, stall.why));
-            here.stalls.insert(name.clone(), stalls);
-            here.symptoms
-                .extend(symptom.filter(|symptom| !is_worked_on(listed, *symptom)).map(|it| (name.clone(), it)));
-        }
+        let running = here.domains.iter().filter(|(_, found)| matches!(found, Found::Running { .. }));
+        let addresses = running.filter_map(|(name, _)| Some((name.clone(), situation.wanted(name)?.probe?)));
+        let probes = self.probes.update(addresses.collect(), situation);
+
+        let look = Look { situation, uptime: now, probes: &probes, portless, stalls: &self.stalls };
+        self.guests.observe(&self.domains, look, here);
     }
 
     /// Guests run on without xenstored, but then only their probes show it.
-    fn look_without_xl(&mut self, situation: &Situation, mut here: Here) -> Here {
+    fn observe_without_xl(&mut self, situation: &Situation, mut here: Here) -> Here {
         let own = || situation.held.keys().filter(|domain| situation.is_on(domain, &situation.node));
         let probe = |domain: &String| Some((domain.clone(), situation.wanted(domain)?.probe?));
-        let probes = self.probes.look(own().filter_map(probe).collect(), situation);
+        let probes = self.probes.update(own().filter_map(probe).collect(), situation);
         for domain in own() {
             if probes.get(domain).is_some_and(|answers| answers.is_up) {
                 here.domains.insert(domain.clone(), Found::Running { memory: 0 });
@@ -329,25 +223,19 @@ fn free_memory(situation: &Situation) -> anyhow::Result<u64> {
     Ok(strangers.fold(before, |free, arrival| free.saturating_sub(arrival.reserved)))
 }
 
-/// Whether a command or an xl is at work on the domain, which explains why its guest stands still.
-fn is_worked_on(listed: &Listed, symptom: Symptom) -> bool {
-    let is_copied = match symptom.hang {
-        Hang::Suspended => monitor::is_being_copied,
-        Hang::Silent => monitor::is_leaving,
-        _ => return false,
-    };
-    RunDir::from_env().is_guarded(&listed.name) || symptom.restartable.is_some_and(|id| is_copied(&listed.name, id))
-}
-
 /// The things that enrolled domains need and this host does not have. Each thing is listed once.
 fn lacks(situation: &Situation) -> Vec<Need> {
     let mut lacks: Vec<Need> = Vec::new();
-    let mut here: Vec<&Need> = Vec::new();
+    let mut present: Vec<&Need> = Vec::new();
     for need in situation.domains.values().flat_map(|enrolled| &enrolled.value.needs) {
-        if here.contains(&need) || lacks.contains(need) {
+        if present.contains(&need) || lacks.contains(need) {
             continue;
         }
-        if needs::is_here(need) { here.push(need) } else { lacks.push(need.clone()) }
+        if needs::is_here(need) {
+            present.push(need);
+        } else {
+            lacks.push(need.clone());
+        }
     }
     lacks
 }

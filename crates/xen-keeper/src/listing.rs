@@ -16,10 +16,10 @@ use crate::commands::Domctl;
 use crate::news::{News, tell};
 
 /// How long `xen-domctl list` may take. xl may need a minute, and the command also waits for a rebooting domain.
-const LIMIT: Duration = Duration::from_secs(180);
-const OUTPUT: usize = 16 << 20;
+const LIST_TIMEOUT: Duration = Duration::from_secs(180);
+const MAX_OUTPUT: usize = 16 << 20;
 /// Time between two tries to get an answer from xl.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A line of `xen-domctl list --cluster --json`.
 #[derive(Debug, Default, Deserialize)]
@@ -80,9 +80,10 @@ pub fn list(domctl: &Domctl, situation: &Situation) -> anyhow::Result<Option<Vec
     let what = "xen-domctl list --cluster";
     let mut command = domctl.command(&["list", "--cluster", "--json"]);
     // stderr is discarded, because `xen-domctl` would repeat the same warnings at each look.
-    let output = child::output(command.stderr(Stdio::null()), OUTPUT, LIMIT).context(what)?;
+    let output = child::output(command.stderr(Stdio::null()), MAX_OUTPUT, LIST_TIMEOUT).context(what)?;
     let Some((status, output)) = output else { return Ok(None) };
     ensure!(status.success(), "{what}: has failed");
+
     let read = |line| serde_json::from_str(line).with_context(|| format!("{what}: {line}"));
     let text = String::from_utf8_lossy(&output);
     let mut domains: Vec<Listed> = text.lines().map(read).collect::<Result<_, _>>()?;
@@ -92,14 +93,14 @@ pub fn list(domctl: &Domctl, situation: &Situation) -> anyhow::Result<Option<Vec
 
 /// `xl list` reads the names of the domains from xenstored.
 fn xl_answers() -> bool {
-    Xl::from_env().program.ask(&["list"], LIMIT).is_ok()
+    Xl::from_env().program.ask(&["list"], LIST_TIMEOUT).is_ok()
 }
 
 /// Starts a thread that ends when xl answers again. Without xenstored each xl hangs, and the main loop must not.
 pub fn await_xl(news: Sender<News>) -> JoinHandle<()> {
     thread::spawn(move || {
         loop {
-            thread::sleep(AGAIN);
+            thread::sleep(RETRY_DELAY);
             if xl_answers() {
                 return tell(&news);
             }
@@ -107,6 +108,7 @@ pub fn await_xl(news: Sender<News>) -> JoinHandle<()> {
     })
 }
 
+/// Whether the domain runs or has ended. `cause` is asked for one that xl no longer lists.
 pub fn found(listed: &Listed, cause: impl Fn(&str) -> Cause) -> Option<Found> {
     if !listed.running? && listed.half_moved.is_none() {
         return Some(Found::Ended(cause(&listed.name)));

@@ -9,15 +9,16 @@ use xen_plan::{Cause, Found};
 
 use crate::booting::Booting;
 use crate::reported::Reported;
-use crate::stalls::update;
+use crate::stalls;
 
 /// This many short runs in a row are a loop. An HVM Linux reboots after a panic, so Xen reports no crash.
-const LOOP: u32 = 4;
-const SHORT: Duration = Duration::from_secs(180);
+const LOOP_RUNS: u32 = 4;
+const SHORT_RUN: Duration = Duration::from_secs(180);
 /// A loop is over when a run has lasted twice as long as its longest, and at least this long.
-const CALM: Duration = Duration::from_secs(30);
+const MIN_STEADY_RUN: Duration = Duration::from_secs(30);
 /// The history gets this many reboots of a guest in an hour, because all guests share its room.
-const TOLD: usize = 6;
+const MAX_TOLD_REBOOTS: usize = 6;
+const HOUR: Duration = Duration::from_secs(3600);
 /// A guest that was asked to shut down hangs after this many seconds.
 const SHUTDOWN_TIMEOUT: u64 = 300;
 
@@ -63,9 +64,16 @@ pub struct Life {
 #[derive(Debug, Clone, Copy)]
 struct Series {
     count: u32,
-    /// How many of the last ones have answered no probe, and when the first of those began. Only they count as downtime.
-    silent: Option<(u32, u64)>,
+    silent: Option<SilentRuns>,
     longest: Duration,
+}
+
+/// The last runs of a series, which have answered no probe. Only they count as downtime.
+#[derive(Debug, Clone, Copy)]
+struct SilentRuns {
+    count: u32,
+    /// When the first one began, in seconds since 1970.
+    since: u64,
 }
 
 impl Life {
@@ -75,10 +83,10 @@ impl Life {
         match reported.hang {
             Some(Hang::Deaf) => life.asked = Some(time.saturating_sub(SHUTDOWN_TIMEOUT)),
             Some(Hang::Loops) => {
-                let silent = reported.down_since.map(|since| (LOOP, since));
+                let silent = reported.down_since.map(|since| SilentRuns { count: LOOP_RUNS, since });
                 // Nothing says how long the runs were, so only a run that is not short ends the loop.
-                life.series = Some(Series { count: LOOP, silent, longest: SHORT });
-                update(&mut life.loops, time, reported.down_since, Why::Unknown);
+                life.series = Some(Series { count: LOOP_RUNS, silent, longest: SHORT_RUN });
+                stalls::update(&mut life.loops, time, reported.down_since, Why::Unknown);
             }
             _ => {}
         }
@@ -91,50 +99,86 @@ impl Life {
     }
 
     /// Returns an event for the guest's history.
-    pub fn look(&mut self, sight: Sight) -> Option<Happening> {
-        update(&mut self.cuts, sight.time, sight.is_cut_off.then_some(sight.time), Why::Network);
-        let had_crashed = std::mem::replace(&mut self.has_crashed, sight.found == Some(Found::Ended(Cause::Crashed)));
+    pub fn update(&mut self, sight: Sight) -> Option<Happening> {
+        stalls::update(&mut self.cuts, sight.time, sight.is_cut_off.then_some(sight.time), Why::Network);
+        let had_crashed = self.has_crashed;
+        self.has_crashed = sight.found == Some(Found::Ended(Cause::Crashed));
         if sight.has_ended() {
             self.run = None;
             self.end_series(sight.time);
             let what = if sight.by_watchdog { Happening::EndedByWatchdog } else { Happening::Crashed };
             return (self.has_crashed && !had_crashed).then_some(what);
         }
-        let run = *self.run.get_or_insert(sight.id.map(|_| sight)?);
-        let (age, was_looping) = (sight.uptime.saturating_sub(run.uptime), self.loops());
-        let calm = self.series.filter(|_| was_looping).map_or(SHORT, |it| (2 * it.longest).clamp(CALM, SHORT));
-        if sight.obeys || age >= calm {
+
+        // During a reboot, xl does not list the domain.
+        let id = sight.id?;
+        let run = *self.run.get_or_insert(sight);
+        let age = sight.uptime.saturating_sub(run.uptime);
+        let was_looping = self.loops();
+        let is_short = age < self.steady_run();
+        if sight.obeys || !is_short {
             self.end_series(run.time);
-        } else if sight.answers && self.series.as_mut().is_some_and(|series| series.silent.take().is_some()) {
-            update(&mut self.loops, run.time, None, Why::Unknown);
+        } else if sight.answers {
+            self.end_silence(run.time);
         }
-        if sight.id == run.id {
+        if run.id == Some(id) {
             self.run = Some(Sight { answers: run.answers || sight.answers, obeys: run.obeys || sight.obeys, ..run });
             return None;
         }
+
+        // The domain has a new id, so the guest has rebooted.
         self.run = Some(Sight { answers: false, obeys: false, ..sight });
-        if age < calm && !run.obeys {
-            let series = self.series.get_or_insert(Series { count: 0, silent: None, longest: age });
-            (series.count, series.longest) = (series.count.saturating_add(1), series.longest.max(age));
-            let (silent, since) = series.silent.unwrap_or((0, run.time));
-            series.silent = (!run.answers).then_some((silent.saturating_add(1), since));
-            let since = series.silent.filter(|(silent, _)| *silent >= LOOP).map(|(_, since)| since);
-            update(&mut self.loops, sight.time, since, Why::Unknown);
+        if is_short && !run.obeys {
+            self.count_short_run(run, age, sight.time);
         }
-        self.told.retain(|then| sight.uptime.saturating_sub(*then).as_secs() < 3600);
-        let is_told = !was_looping && self.told.len() < TOLD;
-        self.told.extend(is_told.then_some(sight.uptime));
-        is_told.then(|| if self.loops() { Happening::RebootLoop } else { Happening::Rebooted })
+        self.told.retain(|then| sight.uptime.saturating_sub(*then) < HOUR);
+        if was_looping || self.told.len() >= MAX_TOLD_REBOOTS {
+            return None;
+        }
+        self.told.push(sight.uptime);
+        Some(if self.loops() { Happening::RebootLoop } else { Happening::Rebooted })
+    }
+
+    /// How long a run must last to end the series of short ones.
+    fn steady_run(&self) -> Duration {
+        match self.series {
+            Some(series) if self.loops() => (2 * series.longest).clamp(MIN_STEADY_RUN, SHORT_RUN),
+            _ => SHORT_RUN,
+        }
+    }
+
+    /// Adds a run to the series. It has lasted for `length`, and has ended at `time`.
+    fn count_short_run(&mut self, run: Sight, length: Duration, time: u64) {
+        let series = self.series.get_or_insert(Series { count: 0, silent: None, longest: length });
+        series.count = series.count.saturating_add(1);
+        series.longest = series.longest.max(length);
+        if run.answers {
+            series.silent = None;
+        } else {
+            let silent = series.silent.get_or_insert(SilentRuns { count: 0, since: run.time });
+            silent.count = silent.count.saturating_add(1);
+        }
+        let down_since = series.silent.filter(|silent| silent.count >= LOOP_RUNS).map(|silent| silent.since);
+        stalls::update(&mut self.loops, time, down_since, Why::Unknown);
+    }
+
+    /// Ends the downtime of the series at `time`.
+    fn end_silence(&mut self, time: u64) {
+        if let Some(series) = &mut self.series
+            && series.silent.is_some()
+        {
+            series.silent = None;
+            stalls::update(&mut self.loops, time, None, Why::Unknown);
+        }
     }
 
     fn end_series(&mut self, time: u64) {
-        if self.series.take().is_some_and(|series| series.silent.is_some()) {
-            update(&mut self.loops, time, None, Why::Unknown);
-        }
+        self.end_silence(time);
+        self.series = None;
     }
 
     pub fn loops(&self) -> bool {
-        self.series.is_some_and(|series| series.count >= LOOP)
+        self.series.is_some_and(|series| series.count >= LOOP_RUNS)
     }
 
     pub fn stalls(&self) -> impl Iterator<Item = &Stall> {
@@ -154,12 +198,12 @@ mod tests {
     fn a_loop_counts_from_its_first_short_run_to_the_boot_that_lasts() {
         let mut life = Life::default();
         let told = Vec::from_iter(
-            [0, 1000, 1010, 1020, 1030, 1040, 1050].into_iter().zip(1..).map(|(time, id)| life.look(at(time, id))),
+            [0, 1000, 1010, 1020, 1030, 1040, 1050].into_iter().zip(1..).map(|(time, id)| life.update(at(time, id))),
         );
         assert_eq!(told[4..], [Some(Happening::Rebooted), Some(Happening::RebootLoop), None]);
-        life.look(at(1079, 7));
+        life.update(at(1079, 7));
         assert!(life.loops());
-        life.look(at(1080, 7));
+        life.update(at(1080, 7));
         assert_eq!(Vec::from_iter(life.stalls().map(|it| (it.from, it.until))), [(1000, Some(1050))]);
     }
 
@@ -167,10 +211,10 @@ mod tests {
     fn a_reported_loop_goes_on_until_a_run_lasts() {
         let mut life = Life::begin(Reported { hang: Some(Hang::Loops), down_since: Some(400) }, 1000);
         for (time, id) in [(1000, 7), (1100, 8), (1279, 8)] {
-            assert_eq!(life.look(at(time, id)), None, "the history has the loop already");
+            assert_eq!(life.update(at(time, id)), None, "the history has the loop already");
             assert!(life.loops());
         }
-        life.look(at(1280, 8));
+        life.update(at(1280, 8));
         assert!(!life.loops());
         assert_eq!(life.stalls().map(|it| (it.from, it.until)).collect::<Vec<_>>(), [(400, Some(1100))]);
     }
@@ -179,11 +223,11 @@ mod tests {
     fn a_loop_of_runs_that_answer_is_told_and_its_downtime_is_left_to_the_probe() {
         let mut life = Life::default();
         for id in 1..6 {
-            life.look(at(u64::from(id) * 20, id));
-            life.look(Sight { answers: true, ..at(u64::from(id) * 20 + 10, id) });
+            life.update(at(u64::from(id) * 20, id));
+            life.update(Sight { answers: true, ..at(u64::from(id) * 20 + 10, id) });
         }
         assert_eq!((life.loops(), life.stalls().count()), (true, 0));
-        life.look(Sight { answers: true, ..at(140, 5) });
+        life.update(Sight { answers: true, ..at(140, 5) });
         assert!(!life.loops());
     }
 
@@ -192,8 +236,8 @@ mod tests {
         for (obeys, found) in [(true, None), (false, Some(Found::Ended(Cause::Crashed)))] {
             let mut life = Life::default();
             for id in 1..10 {
-                life.look(at(id.into(), id));
-                let told = [(); 2].map(|()| life.look(Sight { obeys, found, ..at(id.into(), id) }));
+                life.update(at(id.into(), id));
+                let told = [(); 2].map(|()| life.update(Sight { obeys, found, ..at(id.into(), id) }));
                 assert_eq!((told, life.stalls().count()), ([found.map(|_| Happening::Crashed), None], 0));
                 assert!(!life.loops());
             }

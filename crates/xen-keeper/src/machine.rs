@@ -1,5 +1,5 @@
 //! Voids the proofs of this node's fence devices if its system has moved to another machine. The devices would switch the
-//! former one, and report success while the guests run on here. A move takes a boot, so one look at the start is enough.
+//! former one, and report success while the guests run on here. A move takes a boot, so one check at the start is enough.
 
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -30,21 +30,23 @@ pub fn check_in_background(socket: Option<PathBuf>) {
 }
 
 fn check(socket: Option<&Path>) -> Result<()> {
-    let cards = lasting(&network::card_addresses());
-    if cards.is_empty() {
+    let nics = lasting(&network::nic_addresses());
+    if nics.is_empty() {
         return Ok(());
     }
+
     let mut client = Client::connect(socket)?;
     let node = client.status()?.node;
     let key = keys::machine(&node);
     let entry = client.get(&key, false)?.1;
     let former: Machine = entry.as_ref().and_then(|it| serde_json::from_str(&it.value).ok()).unwrap_or_default();
-    let present = if former.differs_from(&cards) {
+
+    let present = if former.differs_from(&nics) {
         // The record comes last, because it is the sign that this is done.
         let methods = void_proofs(&mut client, &node)?;
-        Machine { cards, doubted: methods.iter().map(Method::fingerprint).collect(), ..former.clone() }
+        Machine { cards: nics, doubted: methods.iter().map(Method::fingerprint).collect(), ..former.clone() }
     } else {
-        Machine { cards: &former.cards | &cards, ..former.clone() }
+        Machine { cards: &former.cards | &nics, ..former.clone() }
     };
     if present != former {
         client.replace(&key, Some(serde_json::to_string(&present)?), entry.map_or(0, |it| it.revision))?;

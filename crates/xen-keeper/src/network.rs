@@ -1,4 +1,4 @@
-//! This host's network cards, and whether they have a link.
+//! This host's NICs, and whether they have a link.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 pub const INTERFACES: &str = "/sys/class/net";
 /// Files that name the interfaces of this host's AoE target and of its aoe driver.
 const STORAGE: [&str; 2] = ["/etc/cluster/exports", "/sys/module/aoe/parameters/aoe_iflist"];
-/// The most addresses of other interfaces than cards, because the size of a key is limited.
-const MOST: usize = 32;
+/// The most addresses of other interfaces than NICs, because the size of a key is limited.
+const MAX_OTHER_ADDRESSES: usize = 32;
 
 /// The Ethernet addresses that this host's AoE frames can come from, as the aoe driver writes them.
 pub fn addresses() -> BTreeSet<String> {
@@ -17,43 +17,46 @@ pub fn addresses() -> BTreeSet<String> {
     addresses_in(Path::new(INTERFACES), &String::from_utf8_lossy(&storage).replace('\0', ""))
 }
 
-/// The cards' own addresses, which a bond hides behind one that may move with the system. A container has no cards, and
+/// The NICs' own addresses, which a bond hides behind one that may move with the system. A container has no NICs, and
 /// is known by its [`addresses`].
-pub fn card_addresses() -> BTreeSet<String> {
-    let own = |(_, card): (String, PathBuf)| {
-        let present = card_address(&card)?;
-        let permanent = fs::read_to_string(card.join("bonding_slave/perm_hwaddr"));
+pub fn nic_addresses() -> BTreeSet<String> {
+    let own = |(_, nic): (String, PathBuf)| {
+        let present = nic_address(&nic)?;
+        let permanent = fs::read_to_string(nic.join("bonding_slave/perm_hwaddr"));
         Some(permanent.map_or(present, |text| text.trim().replace(':', "")))
     };
-    let cards: BTreeSet<String> = entries(Path::new(INTERFACES)).filter_map(own).collect();
-    if cards.is_empty() { addresses() } else { cards }
+    let nics: BTreeSet<String> = entries(Path::new(INTERFACES)).filter_map(own).collect();
+    if nics.is_empty() { addresses() } else { nics }
 }
 
-/// The addresses of the cards, of the interfaces that `storage` names, and of the bridges, bonds and VLANs above a
-/// card. Other interfaces are left out, because several hosts may use the same address for them.
+/// The addresses of the NICs, of the interfaces that `storage` names, and of the bridges, bonds and VLANs above a
+/// NIC. Other interfaces are left out, because several hosts may use the same address for them.
 fn addresses_in(interfaces: &Path, storage: &str) -> BTreeSet<String> {
     let words =
         || storage.lines().flat_map(|line| line.split([' ', '\t', '\r', ',', '"']).take_while(|word| *word != "#"));
-    let (cards, others): (Vec<_>, Vec<_>) = entries(interfaces).partition(|(_, path)| card_address(path).is_some());
+    let (nics, others): (Vec<_>, Vec<_>) = entries(interfaces).partition(|(_, path)| nic_address(path).is_some());
     let (named, mut others): (Vec<_>, Vec<_>) =
         others.into_iter().partition(|(name, _)| words().any(|word| word == name));
     others.retain(|(_, path)| has_carrier(path).is_some());
     others.sort();
-    let others = named.into_iter().chain(others).take(MOST);
-    cards.into_iter().chain(others).filter_map(|(_, path)| address(&path)).collect()
+    let others = named.into_iter().chain(others).take(MAX_OTHER_ADDRESSES);
+    nics.into_iter().chain(others).filter_map(|(_, path)| address(&path)).collect()
 }
 
-/// The bridges that do not lead to the network, although they have a card or have had one. A bridge that has never had
+/// The bridges that do not lead to the network, although they have a NIC or have had one. A bridge that has never had
 /// one is private on purpose. The folder `wired` has a file for each of the others.
 pub fn unplugged(interfaces: &Path, wired: &Path) -> BTreeSet<String> {
     let mut unplugged = BTreeSet::from_iter(entries(wired).map(|(name, _)| name));
     for (name, bridge) in entries(interfaces).filter(|(_, interface)| interface.join("bridge").exists()) {
         let Some(has_carrier) = has_carrier(&bridge) else { continue };
-        if !unplugged.remove(&name) {
+        let was_wired = unplugged.remove(&name);
+        if !was_wired {
             // The next look tries again.
             let _ = fs::create_dir_all(wired).and_then(|()| fs::write(wired.join(&name), ""));
         }
-        unplugged.extend((!has_carrier).then_some(name));
+        if !has_carrier {
+            unplugged.insert(name);
+        }
     }
     // It may have become a bridge of Open vSwitch.
     unplugged.retain(|name| !interfaces.join(name).exists() || interfaces.join(name).join("bridge").exists());
@@ -65,30 +68,31 @@ fn is_blocked(port: &Path) -> bool {
     fs::read_to_string(port.join("brport/state")).is_ok_and(|state| state.trim() != "3")
 }
 
-/// Whether the interface reaches the network through a card. `None`: it has no card. A bridge, a bond and a VLAN have a
+/// Whether the interface reaches the network through a NIC. `None`: it has no NIC. A bridge, a bond and a VLAN have a
 /// link `lower_NAME` to each interface below them.
 fn has_carrier(interface: &Path) -> Option<bool> {
     let lower = entries(interface).filter(|(name, _)| name.starts_with("lower_"));
     let is_bridge = interface.join("bridge").exists();
     let passes = |(_, lower): (_, PathBuf)| Some(has_carrier(&lower)? && !(is_bridge && is_blocked(&lower)));
-    let below = card_address(interface).is_some() || lower.filter_map(passes).max()?;
+    let below = nic_address(interface).is_some() || lower.filter_map(passes).max()?;
     // The file cannot be read while the interface is set down.
     Some(below && fs::read_to_string(interface.join("carrier")).is_ok_and(|carrier| carrier.trim() == "1"))
 }
 
-/// The Ethernet address of the interface, if it is a card.
-fn card_address(interface: &Path) -> Option<String> {
-    address(interface).filter(|_| interface.join("device").exists() && !is_guests(interface))
+/// The Ethernet address of the interface, if it is a NIC.
+fn nic_address(interface: &Path) -> Option<String> {
+    let is_nic = interface.join("device").exists() && !leads_to_guest(interface);
+    if is_nic { address(interface) } else { None }
 }
 
-/// Whether this is the host's end of a guest's card.
-fn is_guests(interface: &Path) -> bool {
+/// Whether this is the host's end of a guest's NIC.
+fn leads_to_guest(interface: &Path) -> bool {
     fs::read_to_string(interface.join("device/nodename")).is_ok_and(|name| name.starts_with("backend/"))
 }
 
 fn address(interface: &Path) -> Option<String> {
     let address = fs::read_to_string(interface.join("address")).ok()?.trim().replace(':', "");
-    // Xen gives the first to the host's end of every guest's network card. The second is that of lo.
+    // Xen gives the first to the host's end of every guest's NIC. The second is that of lo.
     (!["feffffffffff", "000000000000", ""].contains(&address.as_str())).then_some(address)
 }
 

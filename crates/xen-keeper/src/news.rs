@@ -25,13 +25,15 @@ use crate::disk_limits::DiskLimits;
 use crate::ports::Ports;
 
 /// Time between two tries to reach cluster-join.
-const AGAIN: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// Time between two tries to reach xenstored.
-const LATER: Duration = Duration::from_secs(60);
+const XENSTORE_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// Delay of the second check that follows the end of a domain, see [`watch_domains`].
-const SECOND_LOOK: Duration = Duration::from_secs(1);
-/// Time between two looks at the clock.
-const CLOCK: Duration = Duration::from_secs(1);
+const REPEAT_DELAY: Duration = Duration::from_secs(1);
+/// How often the devices are listed while a guest has a twin.
+const DEVICE_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Time between two readings of the clock.
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The prefix of all keys about domains: ours, vg-keeper's, and `xen-domctl/NAME`, which changes when a domain starts.
 const KEYS: &str = "xen";
 /// The keys that change once or more for each guest when a host dies or returns.
@@ -64,13 +66,13 @@ pub struct Ended {
 
 /// Watches the cluster's keys and its audit log, which records when hosts join, are lost and are fenced.
 pub fn watch_cluster(socket: Option<&Path>, news: &Sender<News>) {
-    for watch in [keys, log] {
+    for watch in [watch_keys, watch_log] {
         let (socket, news) = (socket.map(Path::to_path_buf), news.clone());
-        thread::spawn(move || repeat(socket.as_deref(), &news, watch));
+        thread::spawn(move || keep_watching(socket.as_deref(), &news, watch));
     }
 }
 
-fn repeat(
+fn keep_watching(
     socket: Option<&Path>,
     news: &Sender<News>,
     watch: fn(&mut Client, &Sender<News>) -> Result<(), ClientError>,
@@ -78,11 +80,11 @@ fn repeat(
     loop {
         // `watch` returns only with an error. The main thread logs it if cluster-join does not answer.
         let _ = Client::connect(socket).and_then(|mut client| watch(&mut client, news));
-        thread::sleep(AGAIN);
+        thread::sleep(RECONNECT_DELAY);
     }
 }
 
-fn keys(client: &mut Client, news: &Sender<News>) -> Result<(), ClientError> {
+fn watch_keys(client: &mut Client, news: &Sender<News>) -> Result<(), ClientError> {
     let (mut revision, _) = client.get(KEYS, true)?;
     tell(news);
     loop {
@@ -94,7 +96,7 @@ fn keys(client: &mut Client, news: &Sender<News>) -> Result<(), ClientError> {
     }
 }
 
-fn log(client: &mut Client, news: &Sender<News>) -> Result<(), ClientError> {
+fn watch_log(client: &mut Client, news: &Sender<News>) -> Result<(), ClientError> {
     let mut last = 0;
     loop {
         let records = client.log(last, false, None)?;
@@ -117,26 +119,32 @@ pub fn tell(news: &Sender<News>) {
 
 /// Watches xenstore for domains that end. `works` is true while the watch is active; without the watch, an end is
 /// noticed only at the next periodic check. Domains often end together, and an event between two runs of xenstore-watch
-/// is lost. So each event is reported a second time after `SECOND_LOOK`.
+/// is lost. So each event is reported a second time after `REPEAT_DELAY`.
 pub fn watch_domains(news: Sender<News>, works: Arc<AtomicBool>) {
     thread::spawn(move || {
         loop {
             // xenstore-watch gets one event as soon as it starts. The second event means that a domain has ended.
             let watching = wait_for_events("1");
             works.store(watching, Ordering::Relaxed);
-            if watching && (watch_back_ends() || wait_for_events("2")) {
+            let has_ended = watching && wait_for_end();
+            if has_ended {
                 let _ = news.send(News::Released);
                 let news = news.clone();
                 thread::spawn(move || {
-                    thread::sleep(SECOND_LOOK);
+                    thread::sleep(REPEAT_DELAY);
                     let _ = news.send(News::Released);
                 });
             } else {
                 works.store(false, Ordering::Relaxed);
-                thread::sleep(LATER);
+                thread::sleep(XENSTORE_RETRY_DELAY);
             }
         }
     });
+}
+
+/// Waits until a domain may have ended. False: the watch has failed.
+fn wait_for_end() -> bool {
+    if watch_back_ends() { true } else { wait_for_events("2") }
 }
 
 /// xenstore reports each checkpoint of xen-standby like the end of a domain. So while a guest of this host has a twin, this
@@ -144,9 +152,12 @@ pub fn watch_domains(news: Sender<News>, works: Arc<AtomicBool>) {
 fn watch_back_ends() -> bool {
     let has_twin = || RunDir::from_env().with_mark(Mark::Standby).is_ok_and(|names| !names.is_empty());
     let devices = || Vec::from_iter(std::fs::read_dir(BACK_ENDS).into_iter().flatten().flatten().map(|it| it.path()));
-    let Some(known) = has_twin().then(devices) else { return false };
+    if !has_twin() {
+        return false;
+    }
+    let known = devices();
     while has_twin() && devices() == known {
-        thread::sleep(SECOND_LOOK / 4);
+        thread::sleep(DEVICE_POLL_INTERVAL);
     }
     true
 }
@@ -172,10 +183,12 @@ pub fn watch_clock(news: Sender<News>) {
     let mut time = nines_cli::now();
     thread::spawn(move || {
         loop {
-            thread::sleep(CLOCK);
-            if std::mem::replace(&mut time, nines_cli::now()).abs_diff(time) > CLOCKS {
+            thread::sleep(CLOCK_POLL_INTERVAL);
+            let now = nines_cli::now();
+            if now.abs_diff(time) > CLOCKS {
                 tell(&news);
             }
+            time = now;
         }
     });
 }

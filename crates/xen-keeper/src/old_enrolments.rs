@@ -10,7 +10,7 @@ use xen_plan::{Change, Decision, Situation};
 
 /// The writes that complete the enrolments. If several keepers try the same write, one of them succeeds.
 pub fn writes(situation: &Situation) -> impl Iterator<Item = Decision> {
-    situation.domains.iter().filter(|_| situation.quorate).filter_map(|(domain, enrolled)| {
+    situation.domains.iter().filter_map(|(domain, enrolled)| {
         let change = Change::Enrolment { domain: domain.clone(), now: Box::new(completed(&enrolled.value)?) };
         Some(Decision::Write { change, revision: enrolled.revision })
     })
@@ -19,10 +19,12 @@ pub fn writes(situation: &Situation) -> impl Iterator<Item = Decision> {
 /// `None`: nothing is to be added.
 fn completed(old: &Enrolment) -> Option<Enrolment> {
     let has = |what: &str| old.needs.iter().any(|need| need.what.starts_with(what));
+    let is_complete = !old.volumes.is_empty() && (has("device model") || !has("firmware"));
     // A running `xen-domctl enroll` gives up if its draft changes.
-    if !old.volumes.is_empty() && (has("device model") || !has("firmware")) || old.why == Reason::BeingEnrolled {
+    if is_complete || old.why == Reason::BeingEnrolled {
         return None;
     }
+
     let domain = notes::parse(old.file.as_bytes(), Path::new(""), |_| true).ok()?;
     let mut new = Enrolment { devices: needs::devices(&domain).next().is_some(), ..old.clone() };
     if old.volumes.is_empty() {

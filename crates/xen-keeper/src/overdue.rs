@@ -13,7 +13,7 @@ use nines_proto::records::domain_lock;
 use xen_plan::{COLD_START, Situation};
 
 /// How long the lock request waits, in milliseconds. A fencing that has begun continues after the request ends.
-const WAIT_MS: u64 = 10_000;
+const LOCK_TIMEOUT_MS: u64 = 10_000;
 
 /// For each lost host with enrolled domains, the time of the keeper's next lock request.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ impl Overdue {
     }
 
     /// Returns one domain of each lost host that should have been fenced by now. The caller requests its lock.
-    pub fn look(&mut self, now: Duration, situation: &Situation) -> Vec<String> {
+    pub fn take_due(&mut self, now: Duration, situation: &Situation) -> Vec<String> {
         let is_lost = |host: &str| situation.nodes.get(host).is_some_and(|node| node.state == MemberState::Lost);
         let wanted = situation.held.iter().filter(|(domain, _)| situation.wanted(domain).is_some());
         // Skip a domain that needs the lost host's disks: fencing the booting host would not help it.
@@ -33,6 +33,7 @@ impl Overdue {
         let mut lost: BTreeMap<_, _> = wanted.map(|(domain, holder)| (&holder.node, domain)).collect();
         lost.retain(|host, _| **host != situation.node && is_lost(host));
         self.0.retain(|host, _| lost.contains_key(host));
+
         let next = now + Duration::from_secs(COLD_START);
         let mut overdue = Vec::new();
         for (host, domain) in lost {
@@ -52,7 +53,8 @@ pub fn ask_for(socket: Option<PathBuf>, domain: &str) {
     let resource = domain_lock::resource(domain);
     thread::spawn(move || {
         // Only the request matters, not its result. The lock ends with the connection.
-        let _ = Client::connect(socket.as_deref())
-            .and_then(|mut client| client.lock(&resource, Mode::Cr, Some(WAIT_MS), "xen-keeper waits for a fencing"));
+        let _ = Client::connect(socket.as_deref()).and_then(|mut client| {
+            client.lock(&resource, Mode::Cr, Some(LOCK_TIMEOUT_MS), "xen-keeper waits for a fencing")
+        });
     });
 }

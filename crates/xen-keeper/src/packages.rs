@@ -15,9 +15,16 @@ const STATUS: &str = "/var/lib/dpkg/status";
 
 #[derive(Debug)]
 pub struct Packages {
-    /// The inputs of the last list: the files, their canonical paths, and the time of dpkg's last change.
-    seen: Option<(Needed, Vec<Option<PathBuf>>, Option<SystemTime>)>,
+    /// The inputs of the last list.
+    seen: Option<Inputs>,
     writer: Sender<Needed>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Inputs {
+    needed: Needed,
+    canonical_paths: Vec<Option<PathBuf>>,
+    dpkg_changed: Option<SystemTime>,
 }
 
 impl Packages {
@@ -36,17 +43,15 @@ impl Packages {
         Self { seen: None, writer }
     }
 
-    pub fn look(&mut self, situation: &Situation) {
-        // Without quorum this host may not know any enrolment yet, so the list stays as it is.
-        if !situation.quorate {
-            return;
-        }
+    /// Call this only with quorum. Without it, this host may not know any enrolment yet.
+    pub fn update(&mut self, situation: &Situation) {
         let needed = boot_files::needed(&situation.domains);
-        let places = needed.keys().map(|file| fs::canonicalize(file).ok()).collect();
-        let now = (needed, places, fs::metadata(STATUS).and_then(|status| status.modified()).ok());
+        let canonical_paths = needed.keys().map(|file| fs::canonicalize(file).ok()).collect();
+        let dpkg_changed = fs::metadata(STATUS).and_then(|status| status.modified()).ok();
+        let now = Inputs { needed, canonical_paths, dpkg_changed };
         if self.seen.as_ref() != Some(&now) {
             // The send cannot fail, because the thread lives as long as the sender.
-            let _ = self.writer.send(now.0.clone());
+            let _ = self.writer.send(now.needed.clone());
             self.seen = Some(now);
         }
     }

@@ -12,26 +12,36 @@ use nines_proto::records::{Part, Report, keys};
 use replica::KeeperLock;
 
 /// How long the keeper's end may wait for the cluster.
-const LAST_REPORT: Duration = Duration::from_secs(1);
+const LAST_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub fn missing() -> BTreeSet<Part> {
     // cluster-join keeps this file up to date. The device is not opened, because that would arm it.
     let conf = file::read(&file::path()).ok().and_then(|text| Conf::parse("", &text).ok());
     let lacks_watchdog = conf.and_then(|conf| conf.watchdog).is_some_and(|it| !Path::new(&it.device).exists());
-    let parts = [(Part::Watchdog, lacks_watchdog), (Part::VgKeeper, !KeeperLock::is_running())];
-    parts.into_iter().filter_map(|(part, is_missing)| is_missing.then_some(part)).collect()
+    let mut missing = BTreeSet::new();
+    if lacks_watchdog {
+        missing.insert(Part::Watchdog);
+    }
+    if !KeeperLock::is_running() {
+        missing.insert(Part::VgKeeper);
+    }
+    missing
 }
 
 /// Adds to this host's report that its keeper has ended, because the report outlives it. The next keeper removes that.
 pub fn report_end(socket: Option<PathBuf>) {
     let (sender, ended) = mpsc::channel();
-    thread::spawn(move || sender.send(mark(socket.as_deref())));
-    let _ = ended.recv_timeout(LAST_REPORT);
+    thread::spawn(move || sender.send(mark_as_ended(socket.as_deref())));
+    let _ = ended.recv_timeout(LAST_REPORT_TIMEOUT);
 }
 
-fn mark(socket: Option<&Path>) -> Option<u64> {
+fn mark_as_ended(socket: Option<&Path>) -> Option<u64> {
     let mut client = Client::connect(socket).ok()?;
-    let key = keys::host(&client.status().ok().filter(|status| status.quorate)?.node);
+    let status = client.status().ok()?;
+    if !status.quorate {
+        return None;
+    }
+    let key = keys::host(&status.node);
     let entry = client.get(&key, true).ok()?.1?;
     let report = serde_json::from_str::<Report>(&entry.value).ok()?.ended();
     client.replace(&key, Some(serde_json::to_string(&report).ok()?), entry.revision).ok()

@@ -1,5 +1,5 @@
 //! Watches the way from each guest's port to the host's cable, and puts a port back that has lost its bridge. `ifdown`
-//! removes a bridge, and `ifup` gives the new one only its card.
+//! removes a bridge, and `ifup` gives the new one only its NIC.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -14,10 +14,11 @@ use xen_host::{boot_files, bridges};
 
 use crate::network::{INTERFACES, entries, unplugged};
 
-const LOOK: Duration = Duration::from_secs(1);
-const XENSTORE: Duration = Duration::from_secs(5);
-/// A port is put back at this look without a bridge. Xen's script takes it out just before it removes it.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const XENSTORE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A port is put back when this many polls have found it without a bridge. Xen's script takes it out just before it removes it.
 const FIRST_TRY: u32 = 2;
+const IFF_UP: u32 = 1;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Breaks {
@@ -31,10 +32,17 @@ pub struct Breaks {
 struct Port {
     /// Where it was last seen, or else where Xen's script has put it. `None`: it is new, or routed.
     bridge: Option<String>,
-    /// How many looks in a row have found it in no bridge.
+    /// How many polls in a row have found it in no bridge.
     loose: u32,
     /// What the log has last said about it.
     said: String,
+}
+
+/// A guest's NIC.
+#[derive(Debug, Clone, Copy)]
+struct Nic {
+    domain: u32,
+    number: u32,
 }
 
 #[derive(Debug)]
@@ -44,15 +52,15 @@ impl Ports {
     /// `tell` is called when the breaks have changed.
     pub fn watch(tell: impl Fn() + Send + 'static) -> Self {
         let mut ports = BTreeMap::new();
-        let found = Arc::new(Mutex::new(look(&mut ports)));
+        let found = Arc::new(Mutex::new(tend_all(&mut ports)));
         let place = Arc::clone(&found);
         thread::spawn(move || {
             loop {
-                thread::sleep(LOOK);
-                let breaks = look(&mut ports);
-                if std::mem::replace(&mut *place.lock().unwrap_or_else(PoisonError::into_inner), breaks.clone())
-                    != breaks
-                {
+                thread::sleep(POLL_INTERVAL);
+                let breaks = tend_all(&mut ports);
+                let former =
+                    std::mem::replace(&mut *place.lock().unwrap_or_else(PoisonError::into_inner), breaks.clone());
+                if former != breaks {
                     tell();
                 }
             }
@@ -65,14 +73,17 @@ impl Ports {
     }
 }
 
-/// `ports` go by the index of their interface, because a later card may get the same name and another bridge.
-fn look(ports: &mut BTreeMap<String, Port>) -> Breaks {
+/// `ports` go by the index of their interface, because a later NIC may get the same name and another bridge.
+fn tend_all(ports: &mut BTreeMap<String, Port>) -> Breaks {
     let (mut former, mut domains) = (std::mem::take(ports), BTreeSet::new());
     for (name, folder) in entries(Path::new(INTERFACES)) {
-        let Some(card) = card_of(&name) else { continue };
+        let Some(nic) = nic_of(&name) else { continue };
         let index = read(&folder.join("ifindex"));
         let mut port = former.remove(&index).unwrap_or_default();
-        domains.extend((!port.tend(&name, &folder, card)).then_some(card.0));
+        let is_sound = port.tend(&name, &folder, nic);
+        if !is_sound {
+            domains.insert(nic.domain);
+        }
         ports.insert(index, port);
     }
     Breaks { bridges: unplugged(Path::new(INTERFACES), &boot_files::folder().join("wired")), domains }
@@ -80,8 +91,9 @@ fn look(ports: &mut BTreeMap<String, Port>) -> Breaks {
 
 impl Port {
     /// Returns whether the port is as it should be.
-    fn tend(&mut self, name: &str, folder: &Path, card: (u32, u32)) -> bool {
-        let is_up = u32::from_str_radix(read(&folder.join("flags")).trim_start_matches("0x"), 16).unwrap_or(0) & 1 == 1;
+    fn tend(&mut self, name: &str, folder: &Path, nic: Nic) -> bool {
+        let flags = u32::from_str_radix(read(&folder.join("flags")).trim_start_matches("0x"), 16).unwrap_or(0);
+        let is_up = flags & IFF_UP != 0;
         if let Ok(master) = fs::read_link(folder.join("master")) {
             *self = Self { bridge: master.file_name().map(|it| it.to_string_lossy().into()), ..Self::default() };
             return is_up;
@@ -90,15 +102,17 @@ impl Port {
         if !is_up {
             return self.bridge.is_none();
         }
+
         self.loose = self.loose.saturating_add(1);
         if self.loose < FIRST_TRY {
             return true;
         }
         // A routed port stays without a bridge, so xenstore is asked ever more seldom.
         if self.bridge.is_none() && self.loose.is_power_of_two() {
-            self.bridge = recorded_bridge(card);
+            self.bridge = recorded_bridge(nic);
         }
         let Some(bridge) = &self.bridge else { return true };
+
         let result = bridges::put_back(name, bridge);
         let told = match &result {
             Ok(()) => format!("{name} had lost its bridge, and is in {bridge} again"),
@@ -112,20 +126,20 @@ impl Port {
     }
 }
 
-/// The id of the domain and the number of its card, if this is a guest's port. An emulated card has a second one.
-fn card_of(interface: &str) -> Option<(u32, u32)> {
+/// The NIC that this interface leads to, if it is a guest's port. An emulated NIC has a second port.
+fn nic_of(interface: &str) -> Option<Nic> {
     let name = interface.strip_suffix("-emu").unwrap_or(interface);
     let numbers = |text: &str, prefix: &str| {
-        let (domain, card) = text.strip_prefix(prefix)?.split_once(['.', '/'])?;
-        domain.parse().ok().zip(card.parse().ok())
+        let (domain, number) = text.strip_prefix(prefix)?.split_once(['.', '/'])?;
+        Some(Nic { domain: domain.parse().ok()?, number: number.parse().ok()? })
     };
     let renamed = || numbers(&read(&Path::new(INTERFACES).join(name).join("device/nodename")), "backend/vif/");
     numbers(name, "vif").or_else(renamed)
 }
 
-fn recorded_bridge((domain, card): (u32, u32)) -> Option<String> {
-    let keys = ["script", "bridge"].map(|key| format!("backend/vif/{domain}/{card}/{key}"));
-    let values = Program::named("xenstore-read").ask(&[&keys[0], &keys[1]], XENSTORE).ok()?;
+fn recorded_bridge(Nic { domain, number }: Nic) -> Option<String> {
+    let keys = ["script", "bridge"].map(|key| format!("backend/vif/{domain}/{number}/{key}"));
+    let values = Program::named("xenstore-read").ask(&[&keys[0], &keys[1]], XENSTORE_TIMEOUT).ok()?;
     Some(values.split_once("/vif-bridge\n")?.1.trim_end().into())
 }
 

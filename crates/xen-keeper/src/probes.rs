@@ -17,7 +17,7 @@ use crate::reported::Reported;
 use crate::stalls;
 
 /// Time between two connection attempts, and the timeout of each.
-const PAUSE: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The results of probing one guest.
 #[derive(Debug, Clone, Default)]
@@ -43,9 +43,12 @@ impl Answers {
     /// Records a probe that began at `time`, in seconds since 1970. Returns whether the keeper must be woken. A single
     /// failure does not count, because it may be a lost packet.
     fn note(&mut self, time: u64, is_up: bool) -> bool {
-        let has_returned = !std::mem::replace(&mut self.is_up, is_up) && is_up;
-        let failed = std::mem::replace(&mut self.failed, (!is_up).then_some(time));
-        stalls::update(&mut self.stalls, time, failed.filter(|_| !is_up), Why::Unknown) || has_returned
+        let has_returned = is_up && !self.is_up;
+        let down_since = if is_up { None } else { self.failed };
+        self.is_up = is_up;
+        self.failed = if is_up { None } else { Some(time) };
+        let has_changed = stalls::update(&mut self.stalls, time, down_since, Why::Unknown);
+        has_changed || has_returned
     }
 }
 
@@ -62,37 +65,44 @@ impl Probes {
     }
 
     /// Probes only the `wanted` domains from now on. Returns the results so far for each of them.
-    pub fn look(&mut self, wanted: Vec<(String, SocketAddr)>, situation: &Situation) -> BTreeMap<String, Answers> {
+    pub fn update(&mut self, wanted: Vec<(String, SocketAddr)>, situation: &Situation) -> BTreeMap<String, Answers> {
         self.probes.retain(|probe, _| wanted.contains(probe));
-        let look = |(domain, address): (String, SocketAddr)| {
-            let answers = self.probes.entry((domain.clone(), address)).or_insert_with(|| {
-                let answers = match Reported::of(situation, &domain) {
-                    Reported { hang: Some(Hang::Silent), down_since } => {
-                        Answers::silent_since(down_since.unwrap_or_else(nines_cli::now))
-                    }
-                    _ => Answers::default(),
-                };
-                let answers = Arc::new(Mutex::new(answers));
-                let (place, news) = (Arc::downgrade(&answers), self.news.clone());
-                let name = domain.clone();
-                thread::spawn(move || probe(&name, address, &place, &news));
-                answers
-            });
-            (domain, answers.lock().unwrap_or_else(PoisonError::into_inner).clone())
-        };
-        wanted.into_iter().map(look).collect()
+        let mut results = BTreeMap::new();
+        for (domain, address) in wanted {
+            let entry = self.probes.entry((domain.clone(), address));
+            let answers = entry.or_insert_with(|| start(&domain, address, situation, self.news.clone()));
+            results.insert(domain, answers.lock().unwrap_or_else(PoisonError::into_inner).clone());
+        }
+        results
     }
+}
+
+/// Starts the thread of a probe. It ends when the result is dropped.
+fn start(domain: &str, address: SocketAddr, situation: &Situation, news: Sender<News>) -> Arc<Mutex<Answers>> {
+    let reported = Reported::of(situation, domain);
+    let answers = if reported.hang == Some(Hang::Silent) {
+        Answers::silent_since(reported.down_since.unwrap_or_else(nines_cli::now))
+    } else {
+        Answers::default()
+    };
+    let answers = Arc::new(Mutex::new(answers));
+    let place = Arc::downgrade(&answers);
+    let domain = domain.to_owned();
+    thread::spawn(move || probe(&domain, address, &place, &news));
+    answers
 }
 
 fn probe(domain: &str, address: SocketAddr, place: &Weak<Mutex<Answers>>, news: &Sender<News>) {
     while let Some(answers) = place.upgrade() {
-        let limit = if standby::holds_output(domain) { standby::LONGEST_HOLD } else { PAUSE };
-        let (time, is_up) = (nines_cli::now(), TcpStream::connect_timeout(&address, limit).is_ok());
-        if answers.lock().unwrap_or_else(PoisonError::into_inner).note(time, is_up) {
+        let limit = if standby::holds_output(domain) { standby::LONGEST_HOLD } else { PROBE_INTERVAL };
+        let time = nines_cli::now();
+        let is_up = TcpStream::connect_timeout(&address, limit).is_ok();
+        let has_news = answers.lock().unwrap_or_else(PoisonError::into_inner).note(time, is_up);
+        if has_news {
             tell(news);
         }
         drop(answers);
-        thread::sleep(PAUSE);
+        thread::sleep(PROBE_INTERVAL);
     }
 }
 

@@ -49,9 +49,12 @@ impl Rings {
 
 impl Guest {
     fn refresh(&mut self, id: u32) {
-        if let Some(Ok(found)) = self.lookup.take_if(|thread| thread.is_finished()).map(JoinHandle::join) {
+        let finished = self.lookup.take_if(|thread| thread.is_finished());
+        if let Some(Ok(found)) = finished.map(JoinHandle::join) {
             let has_failed_before = matches!(self.found, Some(Err(_)));
-            if let (Err(error), false) = (&found, has_failed_before) {
+            if let Err(error) = &found
+                && !has_failed_before
+            {
                 log(format_args!("domain {id}: cannot see whether it waits for its suspended volume: {error:#}"));
             }
             self.found = Some(found);

@@ -1,4 +1,4 @@
-//! Has history and the maps of changes give way when the keys fill up, see [`nines_proto::records::room`]. This has a thread
+//! Deletes old history and changed-block maps when the keys fill up, see [`nines_proto::records::room`]. This has a thread
 //! of its own, because it may write a key for each guest.
 
 use std::path::{Path, PathBuf};
@@ -9,8 +9,8 @@ use nines_cli::log;
 use nines_proto::ctl::{Client, ClientError};
 use nines_proto::records::room;
 
-const LOOK: Duration = Duration::from_secs(5);
-/// After all that could give way has done so, the keys are read again when they have grown by this many bytes.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// When nothing is left to delete, the keys are read again when they have grown by this many bytes.
 const GROWTH: usize = 16 << 10;
 
 pub fn keep(socket: Option<PathBuf>) {
@@ -18,14 +18,14 @@ pub fn keep(socket: Option<PathBuf>) {
         let mut least = 0;
         loop {
             // The main loop logs it if cluster-join does not answer. A lost race is tried again.
-            least = look(socket.as_deref(), least).unwrap_or(0);
-            thread::sleep(LOOK);
+            least = make_room(socket.as_deref(), least).unwrap_or(0);
+            thread::sleep(POLL_INTERVAL);
         }
     });
 }
 
 /// Takes and returns the bytes that the keys had when room was last made.
-fn look(socket: Option<&Path>, least: usize) -> Result<usize, ClientError> {
+fn make_room(socket: Option<&Path>, least: usize) -> Result<usize, ClientError> {
     let mut client = Client::connect(socket)?;
     let status = client.status()?;
     let Some(fill) = status.fill.filter(|fill| status.quorate && fill.bytes >= least + GROWTH) else {

@@ -15,50 +15,76 @@ const LEVELS: [(u64, DefectCause); 2] = [(4, HostFull), (10, HostTight)];
 /// A cause ends only this many percent above its level, so that it does not flap.
 const MARGIN: u64 = 2;
 
-/// The cause that each thing had at the last look.
+/// An amount of memory or of disk space, in bytes.
+#[derive(Debug, Clone, Copy)]
+struct Room {
+    free: u64,
+    all: u64,
+}
+
+/// Something that can run out.
+struct Resource {
+    /// `None`: it cannot be measured.
+    room: Option<Room>,
+    name: String,
+    /// The command that shows it.
+    command: String,
+}
+
+/// The cause that each resource had at the last look.
 #[derive(Debug, Default)]
 pub struct Scarcity([Option<DefectCause>; 3]);
 
 impl Scarcity {
     pub fn defects(&mut self) -> Vec<Defect> {
-        let disk = |folder: &Path| {
-            let bytes = statvfs(folder)
-                .ok()
-                .map(|it| [it.blocks_free(), it.blocks()].map(|n| n.saturating_mul(it.fragment_size())));
-            (bytes, format!("the disk of {}", folder.display()), format!("df -h {}", folder.display()))
-        };
-        let things = [
-            disk(&xen_host::monitor::log_folder()),
-            disk("/etc/lvm".as_ref()),
-            (memory(), "domain 0's memory".into(), "free -m".into()),
-        ];
-        let defects = things.into_iter().zip(&mut self.0).filter_map(|((bytes, name, command), former)| {
-            *former = bytes.and_then(|bytes| cause(bytes, former.as_ref()));
-            Some(Defect { cause: former.clone()?, what: format!("{name} is nearly full"), command })
-        });
-        defects.collect()
+        let resources = [disk(&xen_host::monitor::log_folder()), disk("/etc/lvm".as_ref()), memory()];
+        let mut defects = Vec::new();
+        for (Resource { room, name, command }, former) in resources.into_iter().zip(&mut self.0) {
+            *former = room.and_then(|room| cause(room, former.as_ref()));
+            if let Some(cause) = former.clone() {
+                defects.push(Defect { cause, what: format!("{name} is nearly full"), command });
+            }
+        }
+        defects
     }
 }
 
-/// The available bytes, and all.
-fn memory() -> Option<[u64; 2]> {
-    let text = fs::read_to_string("/proc/meminfo").ok()?;
-    let bytes = |name| Some(text.split_once(name)?.1.split_whitespace().next()?.parse::<u64>().ok()? << 10);
-    Some([bytes("MemAvailable:")?, bytes("MemTotal:")?])
+fn disk(folder: &Path) -> Resource {
+    let room = statvfs(folder).ok().map(|it| Room {
+        free: it.blocks_free().saturating_mul(it.fragment_size()),
+        all: it.blocks().saturating_mul(it.fragment_size()),
+    });
+    Resource { room, name: format!("the disk of {}", folder.display()), command: format!("df -h {}", folder.display()) }
 }
 
-fn cause([free, all]: [u64; 2], former: Option<&DefectCause>) -> Option<DefectCause> {
+fn memory() -> Resource {
+    let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let bytes = |name| Some(text.split_once(name)?.1.split_whitespace().next()?.parse::<u64>().ok()? << 10);
+    let room = bytes("MemAvailable:").zip(bytes("MemTotal:")).map(|(free, all)| Room { free, all });
+    Resource { room, name: "domain 0's memory".into(), command: "free -m".into() }
+}
+
+fn cause(Room { free, all }: Room, former: Option<&DefectCause>) -> Option<DefectCause> {
     let percent = free.saturating_mul(100).checked_div(all.min(PLENTY))?;
-    LEVELS.into_iter().find(|(level, cause)| percent < level + MARGIN * u64::from(former == Some(cause))).map(|it| it.1)
+    for (level, cause) in LEVELS {
+        let margin = if former == Some(&cause) { MARGIN } else { 0 };
+        if percent < level + margin {
+            return Some(cause);
+        }
+    }
+    None
 }
 
 #[test]
 fn a_warning_comes_first_and_does_not_flap() {
     let mut former = None;
     let causes = [300, 250, 300, 100, 150, 160, 310].map(|free: u64| {
-        former = cause([free << 20, 1 << 40], former.as_ref());
+        former = cause(Room { free: free << 20, all: 1 << 40 }, former.as_ref());
         former.clone()
     });
     assert_eq!(causes, [None, Some(HostTight), Some(HostTight), Some(HostFull), Some(HostFull), Some(HostTight), None]);
-    assert_eq!([cause([20 << 20, 100 << 20], None), cause([0, 0], None)], [None, None]);
+    assert_eq!(
+        [cause(Room { free: 20 << 20, all: 100 << 20 }, None), cause(Room { free: 0, all: 0 }, None)],
+        [None, None]
+    );
 }

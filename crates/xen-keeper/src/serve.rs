@@ -32,23 +32,23 @@ use crate::stalls::Stalls;
 use crate::tending::Tending;
 
 /// Longest wait of the main loop while a timer runs, or while xenstored does not report the ends of domains.
-const TICK: Duration = Duration::from_secs(3);
+const BUSY_INTERVAL: Duration = Duration::from_secs(3);
 /// Longest wait of the main loop while no timer runs and events report all changes.
-const IDLE: Duration = Pulse::LONGEST_WAIT;
+const IDLE_INTERVAL: Duration = Pulse::LONGEST_WAIT;
 /// How long a listing of this host is cached. A change of free memory causes no event, so it may be seen this late.
-const LISTING: Duration = Duration::from_secs(60);
-/// Replaces [`LISTING`] while the keeper checks whether a change of the free memory lasts.
-const MEASURING: Duration = Duration::from_secs(10);
+const LISTING_MAX_AGE: Duration = Duration::from_secs(60);
+/// Replaces [`LISTING_MAX_AGE`] while the keeper checks whether a change of the free memory lasts.
+const MEASURING_MAX_AGE: Duration = Duration::from_secs(10);
 /// Events often come in bursts, as when a host is fenced. So the main loop waits for this long a pause between events.
-const PAUSE: Duration = Duration::from_millis(30);
+const BURST_GAP: Duration = Duration::from_millis(30);
 /// The main loop runs at the latest this long after the first event of a burst.
-const SWARM: Duration = Duration::from_millis(300);
+const LONGEST_BURST: Duration = Duration::from_millis(300);
 /// A look reads all guests' keys. So news that can wait does so for this many times the length of the last look, and is
 /// taken together with what follows.
-const GATHER: u32 = 10;
+const GATHER_FACTOR: u32 = 10;
 const LONGEST_GATHER: Duration = Duration::from_secs(10);
 /// Starts that began together end at about the same time. Those within this time share one look.
-const TOGETHER: Duration = Duration::from_secs(1);
+const START_GATHER_TIME: Duration = Duration::from_secs(1);
 
 /// Runs until a signal asks it to end.
 pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<Exit> {
@@ -65,6 +65,7 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
     crate::room::keep(socket.clone());
     crate::machine::check_in_background(socket.clone());
     let notifier = Notifier::start(socket.clone());
+
     let mut serving = Serving {
         domctl: Domctl::from_env(socket.clone()),
         socket: socket.clone(),
@@ -81,10 +82,11 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
         cost: Duration::ZERO,
         sender,
     };
+
     let mut ready = Some(Ready::new(ready_fd));
     let mut pulse = Pulse::start("xen-keeper", serving.socket.as_deref());
     loop {
-        match serving.look() {
+        match serving.run_once() {
             Ok(trouble) => {
                 serving.report(trouble.as_deref().unwrap_or_default());
                 if let Some(ready) = ready.take() {
@@ -94,9 +96,10 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
             }
             Err(error) => serving.report(&format!("{error:#}")),
         }
-        notifier.look();
+        notifier.wake();
         pulse.beat();
-        if !serving.wait(&news)? {
+        let goes_on = serving.wait(&news)?;
+        if !goes_on {
             pulse.end();
             parts::report_end(serving.socket.take());
             return Ok(Exit::Ok);
@@ -128,54 +131,71 @@ struct Serving {
 
 impl Serving {
     /// One pass of the main loop: reads the state and starts what the keeper decides. Returns any non-fatal problem.
-    fn look(&mut self) -> anyhow::Result<Option<String>> {
+    fn run_once(&mut self) -> anyhow::Result<Option<String>> {
         // Connect again for each pass, because a restarted cluster-join kills the clients of its previous run.
         let socket = self.socket.clone();
         let connect = || Client::connect(socket.as_deref());
         let mut client = connect()?;
         let asked = Instant::now();
-        let mut now = situation(&mut client)?;
-        let (begun, reading) = (uptime()?, asked.elapsed());
-        if self.must_list(begun, &now) {
+        let mut situation = read_situation(&mut client)?;
+        let begun = uptime()?;
+        let reading = asked.elapsed();
+        if self.must_list(begun, &situation) {
             drop(client);
-            self.host.list(&self.domctl, &now, &self.sender)?;
-            self.freshness.renew(begun, &now);
+            self.host.list(&self.domctl, &situation, &self.sender)?;
+            self.freshness.renew(begun, &situation);
             // The cluster's locks are read again after the listing. So a domain that ends meanwhile is noticed at the
             // next look, and a domain that has just arrived is not taken for one that has ended.
             client = connect()?;
-            now = situation(&mut client)?;
+            situation = read_situation(&mut client)?;
         }
-        // The last timestamp from before the boot must not be overwritten until this host's report contains it.
-        if let Some(stalls) = self.until_alive.take_if(|_| now.quorate && now.has_reported_boot()) {
-            alive::keep_writing(stalls);
-        }
-        for domain in self.overdue.look(uptime()?, &now) {
-            overdue::ask_for(socket.clone(), &domain);
-        }
-        let untended = self.host.untended().map(str::to_owned).chain(interrupted()).collect();
-        for domain in self.tending.look(uptime()?, untended) {
-            let name = domain.clone();
-            self.domctl.spawn(&["tend", &name], self.sender.clone(), |outcome| News::Tended(Ended { domain, outcome }));
-        }
-        let here = self.host.look(&now, uptime()?);
+        self.start_chores(&situation)?;
+
+        let here = self.host.observe(&situation, uptime()?);
         let deciding = Instant::now();
-        let decisions = self.keeper.look(uptime()?, &now, &here);
+        let decisions = self.keeper.decide(uptime()?, &situation, &here);
         self.cost = reading + deciding.elapsed();
-        let has_twin = |it: &Decision| matches!(it, Decision::Start { domain } if now.twins.contains_key(domain));
+        let has_twin = |it: &Decision| matches!(it, Decision::Start { domain } if situation.twins.contains_key(domain));
         self.starts_twin = decisions.iter().any(has_twin);
+
         let mut refused = None;
         carry_out(
             &decisions,
-            |decision| write(&mut client, &now, decision, &mut refused),
+            |decision| write(&mut client, &situation, decision, &mut refused),
             |command| self.domctl.begin(command, self.sender.clone()),
         )?;
-        old_enrolments::writes(&now).try_for_each(|decision| write(&mut client, &now, &decision, &mut refused))?;
-        self.packages.look(&now);
-        while now.quorate && !self.host.events.is_empty() {
-            self.host.events.remove(0).append(&mut client).context("cannot add an event to the history")?;
+        if situation.quorate {
+            for decision in old_enrolments::writes(&situation) {
+                write(&mut client, &situation, &decision, &mut refused)?;
+            }
+            self.packages.update(&situation);
+            while let Some(event) = self.host.take_event() {
+                event.append(&mut client).context("cannot add an event to the history")?;
+            }
         }
+
         let trouble = self.host.trouble().map(str::to_owned).or(refused);
-        Ok(trouble.or_else(|| hang(&now)).or(now.unreadable.into_iter().next()))
+        Ok(trouble.or_else(|| hang(&situation)).or(situation.unreadable.into_iter().next()))
+    }
+
+    /// Starts the work that needs no decision of the keeper: the heartbeat, overdue fencings, and `xen-domctl tend`.
+    fn start_chores(&mut self, situation: &Situation) -> anyhow::Result<()> {
+        // The last timestamp from before the boot must not be overwritten until this host's report contains it.
+        if situation.quorate
+            && situation.has_reported_boot()
+            && let Some(stalls) = self.until_alive.take()
+        {
+            alive::keep_writing(stalls);
+        }
+        for domain in self.overdue.take_due(uptime()?, situation) {
+            overdue::ask_for(self.socket.clone(), &domain);
+        }
+        let untended = self.host.untended().map(str::to_owned).chain(interrupted()).collect();
+        for domain in self.tending.take_due(uptime()?, untended) {
+            let name = domain.clone();
+            self.domctl.spawn(&["tend", &name], self.sender.clone(), |outcome| News::Tended(Ended { domain, outcome }));
+        }
+        Ok(())
     }
 
     /// Whether the last listing of this host cannot be used again.
@@ -187,16 +207,17 @@ impl Serving {
         if unsettled.iter().any(|domain| situation.domains.contains_key(*domain)) {
             self.freshness.expire();
         }
+
         let is_calm = unsettled.is_empty()
             && !self.host.has_silent()
             && self.host.trouble().is_none()
             && self.hears_ends.load(Ordering::Relaxed);
-        let lasts = match (is_calm, self.keeper.measures_room()) {
+        let max_age = match (is_calm, self.keeper.measures_room()) {
             (false, _) => Duration::ZERO,
-            (true, true) => MEASURING,
-            (true, false) => LISTING,
+            (true, true) => MEASURING_MAX_AGE,
+            (true, false) => LISTING_MAX_AGE,
         };
-        self.freshness.is_due(now, situation, lasts, is_busy)
+        self.freshness.is_due(now, situation, max_age, is_busy)
     }
 
     /// Logs a problem, unless it is the same as the last one. An empty text means that the problem is gone.
@@ -215,13 +236,14 @@ impl Serving {
             && !self.tending.counts_time()
             && self.trouble.is_empty();
         let starts_twin = std::mem::take(&mut self.starts_twin);
-        let gather = (self.cost * GATHER).clamp(PAUSE, LONGEST_GATHER);
-        let mut limit = if is_idle && !starts_twin { IDLE } else { TICK };
+        let gather = (self.cost * GATHER_FACTOR).clamp(BURST_GAP, LONGEST_GATHER);
+        let mut limit = if is_idle && !starts_twin { IDLE_INTERVAL } else { BUSY_INTERVAL };
         let mut latest = Instant::now() + limit;
+
         loop {
             match news.recv_timeout(limit.min(latest.saturating_duration_since(Instant::now()))) {
                 Ok(News::Stop) => return Ok(false),
-                // That start writes many keys while clients wait, and a look at each would take the processor from it.
+                // That start writes many keys while clients wait, and a look at each would take the CPU from it.
                 Ok(News::Changed | News::Written | News::Noted) if starts_twin => continue,
                 Ok(News::Noted) => {
                     latest = latest.min(Instant::now() + gather);
@@ -229,7 +251,7 @@ impl Serving {
                 }
                 // Each start changes the plan and this host's report, and its end brings a look anyway.
                 Ok(News::Written) if self.keeper.is_starting() => {
-                    latest = latest.min(Instant::now() + gather.min(TICK));
+                    latest = latest.min(Instant::now() + gather.min(BUSY_INTERVAL));
                     continue;
                 }
                 Ok(News::Changed | News::Written) => {}
@@ -246,13 +268,14 @@ impl Serving {
                         restarts::write(self.keeper.restarts());
                     }
                     if self.keeper.is_starting() {
-                        latest = latest.min(Instant::now() + gather.min(TOGETHER));
+                        latest = latest.min(Instant::now() + gather.min(START_GATHER_TIME));
                         continue;
                     }
                 }
                 Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => return Ok(true),
             }
-            (limit, latest) = (PAUSE, latest.min(Instant::now() + SWARM));
+            limit = BURST_GAP;
+            latest = latest.min(Instant::now() + LONGEST_BURST);
         }
     }
 }
@@ -309,12 +332,14 @@ fn note_give_up(client: &mut Client, situation: &Situation, change: &Change) {
         let host = situation.node.clone();
         let what = Happening::GivenUp { why: now.why.clone() };
         let event = Event { time: nines_cli::now(), domain: domain.clone(), host, user: KEEPER.into(), what };
-        event.append(client).unwrap_or_else(|error| log(format_args!("{domain}: cannot write its history: {error}")));
+        if let Err(error) = event.append(client) {
+            log(format_args!("{domain}: cannot write its history: {error}"));
+        }
     }
 }
 
 /// Reads what this host knows of the cluster's domains. This needs no majority.
-fn situation(client: &mut Client) -> Result<Situation, ClientError> {
+fn read_situation(client: &mut Client) -> Result<Situation, ClientError> {
     let (status, entries, locks) = records::snapshot(client)?;
     Ok(Situation::read(&status, &entries, &locks))
 }

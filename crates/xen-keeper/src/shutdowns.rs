@@ -8,9 +8,9 @@ use nines_cli::log;
 use xen_host::xl::Xl;
 
 /// A guest that boots misses a request, so it is repeated.
-const AGAIN: Duration = Duration::from_secs(10);
+const REPEAT_DELAY: Duration = Duration::from_secs(10);
 /// xl waits a minute for the guest to acknowledge.
-const LIMIT: Duration = Duration::from_secs(90);
+const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The last request, by xl's id of the domain.
 #[derive(Debug, Default)]
@@ -22,10 +22,12 @@ impl Shutdowns {
         self.0.entry(id).or_insert_with(|| {
             let name = name.to_owned();
             thread::spawn(move || {
-                if let Err(error) = Xl::from_env().program.ask(&["shutdown", "-F", &id.to_string()], LIMIT) {
+                if let Err(error) =
+                    Xl::from_env().program.ask(&["shutdown", "-F", &id.to_string()], ACKNOWLEDGE_TIMEOUT)
+                {
                     log(format_args!("{name}: {error:#}; the guest will be asked again to shut down"));
                 }
-                thread::sleep(AGAIN);
+                thread::sleep(REPEAT_DELAY);
             })
         });
     }

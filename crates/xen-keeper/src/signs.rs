@@ -10,8 +10,8 @@ use crate::lives::Sight;
 
 /// The seconds after which the watchdog of guest-setup ends a guest. The host cannot read a guest's own setting.
 const WATCHDOG_TIMEOUT: u64 = 120;
-/// The end of a domain is seen when its devices go. On a busy host that can be so many seconds later.
-const TEARDOWN: u64 = 15;
+/// The end of a domain is seen when its devices go. On a busy host that can be this many seconds later.
+const TEARDOWN_TIME: u64 = 15;
 
 /// What else is known of the guest at a look.
 #[derive(Debug, Clone, Copy)]
@@ -28,7 +28,7 @@ pub struct Facts<'a> {
 }
 
 /// Updates `booting`, and returns what the guest's account needs.
-pub fn look(booting: &mut Booting, activities: &Activities, sight: Sight, facts: Facts<'_>) -> Signs {
+pub fn update(booting: &mut Booting, activities: &Activities, sight: Sight, facts: Facts<'_>) -> Signs {
     let former = booting.id().and_then(|id| activities.of(id));
     if sight.has_ended() {
         booting.note_end();
@@ -39,6 +39,7 @@ pub fn look(booting: &mut Booting, activities: &Activities, sight: Sight, facts:
     if sight.obeys {
         booting.note_order();
     }
+
     let Some(id) = sight.id else { return Signs::default() };
     let has_booted = booting.id() == Some(id) && booting.phase() == Some(Phase::Booted);
     let is_resumed = !has_booted && RunDir::from_env().resumed_id(facts.name) == Some(id);
@@ -54,7 +55,8 @@ pub fn look(booting: &mut Booting, activities: &Activities, sight: Sight, facts:
         was_stuck: (is_resumed || facts.is_first_look) && facts.ledger.is_some_and(Ledger::is_stuck_in_boot),
         was_silent: facts.was_silent,
     };
-    let booted = booting.look(evidence, former);
+    let booted = booting.update(evidence, former);
+
     let began = booting.reboots_since().or(activity.map(|activity| activity.first_seen));
     // A write soon after a migration says nothing about the guest's boots.
     let has_written_early =
@@ -62,11 +64,11 @@ pub fn look(booting: &mut Booting, activities: &Activities, sight: Sight, facts:
     Signs { down_since: if booting.phase() == Some(Phase::Stuck) { began } else { None }, booted, has_written_early }
 }
 
-/// When a guest began to hang that its watchdog has `ended`. A calm guest's last sign may be much older than its
+/// When the hang began that the watchdog has `ended`. A calm guest's last sign may be much older than its
 /// hang, but the guest has fed the watchdog since.
 fn hang_began(last_sign: Option<u64>, ended: u64) -> u64 {
     let last_fed = ended.saturating_sub(WATCHDOG_TIMEOUT);
-    last_sign.filter(|sign| last_fed.saturating_sub(*sign) <= TEARDOWN).unwrap_or(last_fed).min(ended)
+    last_sign.filter(|sign| last_fed.saturating_sub(*sign) <= TEARDOWN_TIME).unwrap_or(last_fed).min(ended)
 }
 
 #[cfg(test)]

@@ -14,10 +14,10 @@ use serde_json::Value;
 use crate::news::{News, tell};
 
 /// With a disk after it, this command shows what SMART knows.
-const SHOW: &str = "smartctl -a ";
-const EVERY: Duration = Duration::from_secs(3600);
+const SHOW_COMMAND: &str = "smartctl -a ";
+const SCAN_INTERVAL: Duration = Duration::from_secs(3600);
 /// Timeout for smartctl. It is long because a failing disk may answer slowly.
-const LIMIT: Duration = Duration::from_secs(60);
+const SMARTCTL_TIMEOUT: Duration = Duration::from_secs(60);
 /// smartctl's exit status for a disk that sleeps, or cannot be opened.
 const UNREAD: i32 = 2;
 /// The bit of its exit status for a command that the disk has failed. Some disks always fail one, and answer the others.
@@ -25,12 +25,12 @@ const COMMAND_FAILED: i32 = 1 << 2;
 /// The bit of its exit status for "DISK FAILING".
 const FAILING: i32 = 1 << 3;
 /// A report lists at most this many disks, because the size of a key is limited.
-const MOST: usize = 16;
+const MAX_DISKS: usize = 16;
 /// An SSD is worn when it has used this many percent of its rated writes.
-const WORN: u64 = 90;
+const WORN_PERCENT: u64 = 90;
 /// The ATA attributes whose value counts an SSD's life down from 100. Their numbers differ between vendors.
 /// `Media_Wearout_Indicator` is not among them, because some vendors count it up.
-const LIFE: [&str; 3] = ["Wear_Leveling_Count", "SSD_Life_Left", "Percent_Lifetime_Remain"];
+const LIFE_ATTRIBUTES: [&str; 3] = ["Wear_Leveling_Count", "SSD_Life_Left", "Percent_Lifetime_Remain"];
 
 #[derive(Debug, Clone, Default)]
 pub struct Health {
@@ -64,7 +64,7 @@ impl Smart {
                 let found = scan();
                 *place.lock().unwrap_or_else(PoisonError::into_inner) = found;
                 tell(&news);
-                thread::sleep(EVERY);
+                thread::sleep(SCAN_INTERVAL);
             }
         });
         Self(found)
@@ -79,9 +79,11 @@ impl Smart {
             silent.iter().any(|it| disk == Some(&it.disk) && finding.contains(&it.model))
         };
         health.failing.extend(reported.failing.into_iter().filter(|it| stands(it.split(" # ").next(), it)));
-        health.worn.extend(reported.worn.into_iter().filter(|it| stands(it.command.strip_prefix(SHOW), &it.what)));
-        health.failing.truncate(MOST);
-        health.worn.truncate(MOST);
+        health
+            .worn
+            .extend(reported.worn.into_iter().filter(|it| stands(it.command.strip_prefix(SHOW_COMMAND), &it.what)));
+        health.failing.truncate(MAX_DISKS);
+        health.worn.truncate(MAX_DISKS);
         health
     }
 }
@@ -89,7 +91,8 @@ impl Smart {
 /// `None` if smartctl could not start, did not end in time, or crashed. If it is not installed, its answer is empty.
 fn smartctl(arguments: &[&str]) -> Option<(i32, String)> {
     let mut command = Command::new("smartctl");
-    let (status, output) = match child::output(command.args(arguments).stderr(Stdio::null()), 1 << 20, LIMIT) {
+    let (status, output) = match child::output(command.args(arguments).stderr(Stdio::null()), 1 << 20, SMARTCTL_TIMEOUT)
+    {
         Err(error) if error.kind() == ErrorKind::NotFound => Default::default(),
         ended => ended.ok()??,
     };
@@ -111,7 +114,7 @@ fn scan() -> Option<Scan> {
         if status & FAILING != 0 {
             found.failing.push(named(" # "));
         } else if let Some(wear) = wear(&answer) {
-            let (what, command) = (format!("SMART says that {} {wear}", named(" ")), format!("{SHOW}{disk}"));
+            let (what, command) = (format!("SMART says that {} {wear}", named(" ")), format!("{SHOW_COMMAND}{disk}"));
             found.worn.push(Defect { cause: DefectCause::DiskWorn, what, command });
         } else if status == UNREAD || (status & COMMAND_FAILED != 0 && !has_attributes(&answer)) {
             silent.push(Silent { disk, model: model.unwrap_or_default() });
@@ -140,12 +143,13 @@ fn wear(answer: &str) -> Option<String> {
     if let Some(count) = pending.filter(|count| *count > 0) {
         return Some(format!("has sectors that it cannot read ({count} pending)"));
     }
-    let life = table().filter(|row| LIFE.iter().any(|name| row["name"] == *name));
+
+    let life = table().filter(|row| LIFE_ATTRIBUTES.iter().any(|name| row["name"] == *name));
     // Some SSDs have the value 0 from their first day.
     let ata = life.filter_map(|row| row["value"].as_u64()).filter(|left| *left > 0).map(|left| 100 - left.min(100));
     let nvme = answer["nvme_smart_health_information_log"]["percentage_used"].as_u64();
     let used = ata.chain(nvme).chain(answer["scsi_percentage_used_endurance_indicator"].as_u64()).max()?;
-    (used >= WORN).then(|| format!("has used {used} % of its rated writes"))
+    (used >= WORN_PERCENT).then(|| format!("has used {used} % of its rated writes"))
 }
 
 #[cfg(test)]

@@ -17,9 +17,9 @@ use crate::news::{News, tell};
 use crate::rings::Rings;
 
 /// How often the disks' statistics are read.
-const PAUSE: Duration = Duration::from_millis(500);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// A disk counts as stalled after this many further samples without progress.
-const LOOKS: u32 = 2;
+const STALLED_SAMPLES: u32 = 2;
 
 /// The stalls of this host's guests.
 #[derive(Debug, Clone, Default)]
@@ -37,14 +37,17 @@ impl Stalls {
                 let mut disks = devices.read(Path::new("/sys"));
                 count_queued(&mut disks, |disk| rings.has_requests(disk.domain, disk.number));
                 rings.retain(|id| disks.iter().any(|disk| disk.domain == id && disk.is_suspended));
+
                 let is_sealed = fs::metadata(&seal).is_ok_and(|file| file.len() > 0);
                 let mut guests = guests.lock().unwrap_or_else(PoisonError::into_inner);
-                let was_sealed = std::mem::replace(&mut guests.is_sealed, is_sealed);
-                if guests.look(nines_cli::now(), &disks) || is_sealed != was_sealed {
+                let was_sealed = guests.is_sealed;
+                guests.is_sealed = is_sealed;
+                let has_changed = guests.sample(nines_cli::now(), &disks);
+                if has_changed || is_sealed != was_sealed {
                     tell(&news);
                 }
                 drop(guests);
-                thread::sleep(PAUSE);
+                thread::sleep(SAMPLE_INTERVAL);
             }
         });
     }
@@ -79,7 +82,7 @@ struct Busy {
     counted: u64,
     under_way: u64,
     since: u64,
-    looks: u32,
+    samples: u32,
 }
 
 impl Busy {
@@ -100,23 +103,24 @@ struct Guests {
 
 impl Guests {
     /// Returns whether a stall has begun or ended. `time` is in seconds since 1970.
-    fn look(&mut self, time: u64, disks: &[Disk]) -> bool {
+    fn sample(&mut self, time: u64, disks: &[Disk]) -> bool {
         let former = std::mem::take(&mut self.busy);
         let mut waiting = BTreeMap::new();
         for disk in disks.iter().filter(|disk| disk.under_way > 0) {
-            let new = Busy { counted: disk.counted, under_way: disk.under_way, since: time, looks: 0 };
+            let new = Busy { counted: disk.counted, under_way: disk.under_way, since: time, samples: 0 };
             let busy = match former.get(&disk.folder) {
                 Some(busy) if busy.is_stuck(disk) => {
-                    Busy { looks: busy.looks.saturating_add(1), since: busy.since, ..new }
+                    Busy { samples: busy.samples.saturating_add(1), since: busy.since, ..new }
                 }
                 _ => new,
             };
             self.busy.insert(disk.folder.clone(), busy);
-            if busy.looks >= LOOKS {
+            if busy.samples >= STALLED_SAMPLES {
                 waiting.insert(disk.domain, busy.since);
                 self.stalls.entry(disk.domain).or_default();
             }
         }
+
         self.stalls.retain(|domain, _| disks.iter().any(|disk| disk.domain == *domain));
         let mut has_changed = false;
         for (domain, stalls) in &mut self.stalls {
@@ -199,7 +203,7 @@ mod tests {
             for time in times {
                 let mut disks = devices.read(sys.path());
                 count_queued(&mut disks, |disk| (disk.domain, disk.number) == (7, 51712) && has_requests);
-                guests.look(time, &disks);
+                guests.sample(time, &disks);
             }
         }
         assert_eq!(guests.stalls[&7], [Stall { from: 20, until: Some(30), why: Why::Storage }]);
@@ -214,7 +218,7 @@ mod tests {
         let mut devices = Devices::default();
         let mut look = |time, writes: u64, under_way: u64| {
             write("dev/block/254:26", "stat", &format!(" 5 0 40 3 {writes} 0 8 9 {under_way} 9 9 0 0 0 0 0 0\n"));
-            guests.look(time, &devices.read(sys.path()))
+            guests.sample(time, &devices.read(sys.path()))
         };
         assert!(!(0..5).any(|time| look(time, 0, 0)), "the disk is idle");
         assert!(!(5..10).any(|time| look(time, time, 4)), "the disk works");

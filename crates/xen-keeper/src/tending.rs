@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use xen_plan::Outcome;
 
-/// The delay before the first retry. Each further delay is twice as long, up to [`LONGEST`].
-const FIRST: Duration = Duration::from_secs(5);
-const LONGEST: Duration = Duration::from_secs(60);
+/// The delay before the first retry. Each further delay is twice as long, up to [`MAX_RETRY_DELAY`].
+const FIRST_RETRY_DELAY: Duration = Duration::from_secs(5);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub struct Tending(BTreeMap<String, Try>);
@@ -22,19 +22,27 @@ struct Try {
 
 impl Tending {
     /// Takes the domains that need tending, and returns those for which a command is to begin now.
-    pub fn look(&mut self, now: Duration, mut domains: Vec<String>) -> Vec<String> {
+    pub fn take_due(&mut self, now: Duration, domains: Vec<String>) -> Vec<String> {
         self.0.retain(|domain, tried| tried.next.is_none() || domains.contains(domain));
-        domains.retain(|domain| {
+        let mut due = Vec::new();
+        for domain in domains {
             let tried = self.0.entry(domain.clone()).or_insert(Try { next: Some(now), pause: Duration::ZERO });
-            tried.next.take_if(|next| *next <= now).is_some()
-        });
-        domains
+            if tried.next.is_some_and(|next| next <= now) {
+                tried.next = None;
+                due.push(domain);
+            }
+        }
+        due
     }
 
     pub fn ended(&mut self, now: Duration, domain: &str, outcome: &Outcome) {
         if let Some(tried) = self.0.get_mut(domain) {
             // Pause after a success too, so that a command that found nothing to do is not repeated at once.
-            tried.pause = if *outcome == Outcome::Done { FIRST } else { (tried.pause * 2).clamp(FIRST, LONGEST) };
+            tried.pause = if *outcome == Outcome::Done {
+                FIRST_RETRY_DELAY
+            } else {
+                (tried.pause * 2).clamp(FIRST_RETRY_DELAY, MAX_RETRY_DELAY)
+            };
             tried.next = Some(now + tried.pause);
         }
     }
@@ -54,14 +62,14 @@ mod tests {
         let mut begun = Vec::new();
         for second in 0..100 {
             let now = Duration::from_secs(second);
-            if !tending.look(now, vec!["web".into(), "web".into()]).is_empty() {
-                assert!(tending.look(now, vec!["web".into()]).is_empty());
+            if !tending.take_due(now, vec!["web".into(), "web".into()]).is_empty() {
+                assert!(tending.take_due(now, vec!["web".into()]).is_empty());
                 tending.ended(now, "web", &Outcome::Refused(String::new()));
                 begun.push(second);
             }
         }
         assert_eq!(begun, [0, 5, 15, 35, 75]);
-        tending.look(Duration::from_secs(100), Vec::new());
+        tending.take_due(Duration::from_secs(100), Vec::new());
         assert!(!tending.counts_time());
     }
 }

@@ -15,17 +15,17 @@ use nines_sys::child;
 use crate::news::{News, tell};
 
 /// The pause after a change. It grows while nothing changes, because each run sends test packets to all hosts.
-const SHORTEST: Duration = Duration::from_secs(5);
+const MIN_PAUSE: Duration = Duration::from_secs(5);
 /// With the time of the trials themselves, this stays below ten minutes.
-const LONGEST: Duration = Duration::from_secs(480);
+const MAX_PAUSE: Duration = Duration::from_secs(480);
 /// The longest pause while there is a defect, so that its warning ends soon after the repair.
-const UNTIL_MENDED: Duration = Duration::from_secs(300);
+const MAX_PAUSE_WITH_DEFECT: Duration = Duration::from_secs(300);
 /// Each trial of a host that does not answer takes some seconds.
-const LIMIT: Duration = Duration::from_secs(600);
-/// A report has at most this many of them, because the size of a key is limited.
-const MOST: usize = 8;
+const RUN_TIMEOUT: Duration = Duration::from_secs(600);
+/// A report has at most this many defects, because the size of a key is limited.
+const MAX_DEFECTS: usize = 8;
 /// The causes of faults on the way to another host.
-const OF_WAYS: [DefectCause; 2] = [DefectCause::Mtu, DefectCause::Port];
+const NETWORK_CAUSES: [DefectCause; 2] = [DefectCause::Mtu, DefectCause::Port];
 
 #[derive(Debug, Clone, PartialEq)]
 struct Run {
@@ -38,7 +38,7 @@ struct Run {
 
 impl Run {
     fn clears(&self, defect: &Defect) -> bool {
-        let was_tried = self.is_finished && (self.tried_all_ways || !OF_WAYS.contains(&defect.cause));
+        let was_tried = self.is_finished && (self.tried_all_ways || !NETWORK_CAUSES.contains(&defect.cause));
         was_tried && !self.defects.contains(defect)
     }
 }
@@ -62,13 +62,17 @@ impl Trials {
         let Some(news) = self.news.take() else { return };
         let (place, socket) = (Arc::clone(&self.runs), self.socket.clone());
         thread::spawn(move || {
-            let (mut former, mut pause) = (None, SHORTEST);
+            let (mut former, mut pause) = (None, MIN_PAUSE);
             loop {
                 if let Some(latest) = run(socket.as_deref()) {
-                    let longest =
-                        if latest.defects.is_empty() && latest.tried_all_ways { LONGEST } else { UNTIL_MENDED };
-                    pause = if former.as_ref() == Some(&latest) { longest.min(pause * 3) } else { SHORTEST };
-                    let runs = former.replace(latest.clone()).map(|former| [former, latest]);
+                    let longest = if latest.defects.is_empty() && latest.tried_all_ways {
+                        MAX_PAUSE
+                    } else {
+                        MAX_PAUSE_WITH_DEFECT
+                    };
+                    pause = if former.as_ref() == Some(&latest) { longest.min(pause * 3) } else { MIN_PAUSE };
+                    let runs = former.map(|former| [former, latest.clone()]);
+                    former = Some(latest);
                     *place.lock().unwrap_or_else(PoisonError::into_inner) = runs;
                     tell(&news);
                 }
@@ -83,8 +87,11 @@ impl Trials {
         let runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
         let Some([former, latest]) = &*runs else { return reported };
         let found = latest.defects.iter().filter(|it| former.defects.contains(it) || reported.contains(it));
-        let unproven = |it: &&Defect| !(latest.defects.contains(it) || former.clears(it) && latest.clears(it));
-        found.chain(reported.iter().filter(unproven)).take(MOST).cloned().collect()
+        let unproven = |it: &&Defect| {
+            let is_mended = former.clears(it) && latest.clears(it);
+            !is_mended && !latest.defects.contains(it)
+        };
+        found.chain(reported.iter().filter(unproven)).take(MAX_DEFECTS).cloned().collect()
     }
 }
 
@@ -92,7 +99,7 @@ impl Trials {
 fn run(socket: Option<&Path>) -> Option<Run> {
     let were_up = all_ways_are_up(socket);
     let mut command = Command::new("node-setup");
-    let (status, output) = match child::output(command.arg("--trials").stderr(Stdio::null()), 1 << 16, LIMIT) {
+    let (status, output) = match child::output(command.arg("--trials").stderr(Stdio::null()), 1 << 16, RUN_TIMEOUT) {
         Err(error) if error.kind() == ErrorKind::NotFound => Default::default(),
         ended => ended.ok()??,
     };
@@ -120,9 +127,9 @@ mod tests {
     fn ports_that_could_not_be_tried_do_not_crowd_out_a_new_fault() {
         let defect =
             |cause: &str, n: usize| Defect { cause: cause.into(), what: n.to_string(), command: String::new() };
-        let ports: Vec<_> = (0..MOST).map(|n| defect("port", n)).collect();
+        let ports: Vec<_> = (0..MAX_DEFECTS).map(|n| defect("port", n)).collect();
         let run = Run { defects: vec![defect("unguarded", 0)], is_finished: true, tried_all_ways: false };
         let trials = Trials { runs: Arc::new(Mutex::new(Some([run.clone(), run.clone()]))), socket: None, news: None };
-        assert_eq!(trials.defects(ports.clone()), [&run.defects, &ports[..MOST - 1]].concat());
+        assert_eq!(trials.defects(ports.clone()), [&run.defects, &ports[..MAX_DEFECTS - 1]].concat());
     }
 }

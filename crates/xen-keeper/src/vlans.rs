@@ -8,12 +8,18 @@ use xen_host::bridges;
 use xen_plan::Situation;
 
 /// Time between two tries for a bridge.
-const AGAIN: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+struct Failure {
+    at: Duration,
+    why: String,
+}
 
 #[derive(Debug, Default)]
 pub struct Vlans {
-    /// When each bridge has last failed, and why.
-    failed: BTreeMap<String, (Duration, String)>,
+    /// The last failure of each bridge that could not be made.
+    failed: BTreeMap<String, Failure>,
     /// The administrator's own bridges. One of ours would be in the way when `ifup` brings such a bridge back.
     foreign: BTreeSet<String>,
 }
@@ -22,18 +28,21 @@ impl Vlans {
     pub fn provide(&mut self, situation: &Situation, now: Duration) {
         let mut failed = std::mem::take(&mut self.failed);
         for bridge in BTreeSet::from_iter(situation.domains.values().flat_map(|enrolled| enrolled.value.bridges())) {
-            self.foreign.extend(bridges::is_foreign(bridge).then(|| bridge.to_owned()));
+            if bridges::is_foreign(bridge) {
+                self.foreign.insert(bridge.to_owned());
+            }
             if self.foreign.contains(bridge) {
                 continue;
             }
             let failure = match failed.remove(bridge) {
-                Some(last) if now < last.0 + AGAIN => last,
+                Some(last) if now < last.at + RETRY_DELAY => last,
                 last => {
                     let Err(error) = bridges::provide(bridge) else { continue };
-                    if last.is_none_or(|(_, said)| said != format!("{error:#}")) {
-                        log(format_args!("{error:#}"));
+                    let why = format!("{error:#}");
+                    if last.is_none_or(|last| last.why != why) {
+                        log(format_args!("{why}"));
                     }
-                    (now, format!("{error:#}"))
+                    Failure { at: now, why }
                 }
             };
             self.failed.insert(bridge.into(), failure);

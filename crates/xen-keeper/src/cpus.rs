@@ -1,4 +1,4 @@
-//! The processor features of this host and its guests. They change only at a boot, so each is queried once.
+//! The CPU features of this host and its guests. They change only at a boot, so each is queried once.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use nines_proto::records::processor::{GuestCpu, HostCpu};
 use xen_host::processor;
 
 #[derive(Debug, Default)]
-pub struct Processors {
+pub struct Cpus {
     host: Option<HostCpu>,
     /// The guests' features, by the domain's name and id. A guest that reboots gets a new id.
     guests: BTreeMap<(String, u32), GuestCpu>,
@@ -15,9 +15,9 @@ pub struct Processors {
     trouble: String,
 }
 
-impl Processors {
+impl Cpus {
     /// Updates the cache from this host's domains: each has its name, its id, and whether xl has finished building it.
-    pub fn look<'a>(&mut self, domains: impl Iterator<Item = (&'a str, u32, bool)>) {
+    pub fn update<'a>(&mut self, domains: impl Iterator<Item = (&'a str, u32, bool)>) {
         if self.host.is_none() {
             self.host = self.logged(processor::of_host());
         }
@@ -25,8 +25,11 @@ impl Processors {
         let mut known = std::mem::take(&mut self.guests);
         for (name, id, is_built) in domains {
             let key = (name.to_owned(), id);
-            let ask = || is_built.then(|| self.logged(processor::of_guest(&host, name, id))).flatten();
-            if let Some(cpu) = known.remove(&key).or_else(ask) {
+            let cpu = match known.remove(&key) {
+                None if is_built => self.logged(processor::of_guest(&host, name, id)),
+                cached => cached,
+            };
+            if let Some(cpu) = cpu {
                 self.guests.insert(key, cpu);
             }
         }
