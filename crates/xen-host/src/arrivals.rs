@@ -31,18 +31,22 @@ pub struct Arrival {
 
 /// The arrivals that are under way. Runs xl only if there are any.
 pub fn under_way(run: &RunDir) -> anyhow::Result<Vec<Arrival>> {
-    let read = |domain: String| {
-        let file = File::open(run.path_of(&domain, Mark::Arriving)).ok()?;
-        let (file, _) = Flock::lock(file, FlockArg::LockSharedNonblock).err()?;
-        Some(Arrival { domain, reserved: io::read_to_string(file).ok()?.parse().ok()?, taken: 0 })
-    };
-    let mut arrivals: Vec<_> = run.with_mark(Mark::Arriving).into_iter().flatten().filter_map(read).collect();
+    let marked = run.with_mark(Mark::Arriving).unwrap_or_default();
+    let mut arrivals: Vec<_> = marked.into_iter().filter_map(|domain| read_reservation(run, domain)).collect();
     let rows = if arrivals.is_empty() { Vec::new() } else { Xl::from_env().list_as_it_is()? };
     for arrival in &mut arrivals {
         let row = rows.iter().find(|row| row.name == incoming(&arrival.domain));
         arrival.taken = row.map_or(0, |row| row.memory.min(arrival.reserved));
     }
     Ok(arrivals)
+}
+
+/// `None`: the process that has made the reservation has ended.
+fn read_reservation(run: &RunDir, domain: String) -> Option<Arrival> {
+    let file = File::open(run.path_of(&domain, Mark::Arriving)).ok()?;
+    let Err((file, _)) = Flock::lock(file, FlockArg::LockSharedNonblock) else { return None };
+    let reserved = io::read_to_string(file).ok()?.parse().ok()?;
+    Some(Arrival { domain, reserved, taken: 0 })
 }
 
 /// The least that a guest of `memory` MiB takes of its host: Xen needs a page for each MiB.
@@ -82,7 +86,8 @@ impl Reservation {
     pub fn make(run: &RunDir, domain: &str, memory: u64) -> anyhow::Result<Self> {
         let _one_at_a_time = run.lock_hidden("arrivals.lock")?;
         // In this order, a page that arrives in between counts twice rather than not at all.
-        let (arrivals, host) = (under_way(run)?, Memory::of_host()?);
+        let arrivals = under_way(run)?;
+        let host = Memory::of_host()?;
         check(&arrivals, host, memory)?;
         if host.balloons {
             nines_cli::log(format_args!("{domain}: {ONE_AT_A_TIME}"));

@@ -19,8 +19,8 @@ use nines_sys::file::replace;
 const TABLE: &str = "boot-files";
 const APT_CONF: &str = "apt.conf";
 /// Timeout for dpkg-query, which reads the file lists of all packages.
-const LIMIT: Duration = Duration::from_secs(120);
-const OUTPUT: usize = 1 << 20;
+const DPKG_TIMEOUT: Duration = Duration::from_secs(120);
+const MAX_OUTPUT: usize = 1 << 20;
 
 /// The domains that boot from each file.
 pub type Needed = BTreeMap<String, BTreeSet<String>>;
@@ -57,6 +57,7 @@ pub fn table(needed: &Needed) -> anyhow::Result<String> {
     let sources: Vec<_> = needed.keys().map(|file| sources(Path::new(file))).collect();
     let owned = search(&sources.iter().flatten().collect())?;
     let former = fs::read_to_string(folder().join(TABLE)).unwrap_or_default();
+
     let mut table = String::new();
     for ((file, domains), sources) in needed.iter().zip(&sources) {
         let mut packages: BTreeSet<_> = owners(&owned, sources).collect();
@@ -78,11 +79,13 @@ pub fn protect(table: &str) -> anyhow::Result<()> {
     for package in table.lines().flat_map(packages_in).collect::<BTreeSet<_>>() {
         writeln!(apt, "APT::NeverAutoRemove:: \"^{}$\";", package.replace('.', "[.]").replace('+', "[+]"))?;
     }
+
     for (name, text) in [(APT_CONF, &*apt), (TABLE, table)] {
         let path = folder().join(name);
         if !fs::read_to_string(&path).is_ok_and(|former| former == text) {
-            let write = |()| replace(&path, 0o644, |file| file.write_all(text.as_bytes()));
-            fs::create_dir_all(folder()).and_then(write).with_context(|| path.display().to_string())?;
+            let named = || path.display().to_string();
+            fs::create_dir_all(folder()).with_context(named)?;
+            replace(&path, 0o644, |file| file.write_all(text.as_bytes())).with_context(named)?;
         }
     }
     Ok(())
@@ -119,7 +122,7 @@ fn search(paths: &BTreeSet<&String>) -> anyhow::Result<String> {
     }
     let mut command = Command::new("dpkg-query");
     command.arg("--search").args(paths).env("LC_ALL", "C").stderr(Stdio::null());
-    match child::output(&mut command, OUTPUT, LIMIT) {
+    match child::output(&mut command, MAX_OUTPUT, DPKG_TIMEOUT) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
         // Exit status 1 only means that some path belongs to no package.
         Ok(Some((status, output))) if matches!(status.code(), Some(0 | 1)) => {
@@ -127,7 +130,10 @@ fn search(paths: &BTreeSet<&String>) -> anyhow::Result<String> {
         }
         Ok(Some((status, _))) => bail!("cannot find the kernels' packages with dpkg-query --search: {status}"),
         Ok(None) => {
-            bail!("cannot find the kernels' packages with dpkg-query --search: not done after {} s", LIMIT.as_secs())
+            bail!(
+                "cannot find the kernels' packages with dpkg-query --search: not done after {} s",
+                DPKG_TIMEOUT.as_secs()
+            )
         }
         Err(error) => Err(error).context("cannot run dpkg-query"),
     }

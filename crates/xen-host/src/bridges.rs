@@ -1,7 +1,7 @@
 //! Makes the bridge of a VLAN when a guest needs it, and keeps a guest's MTU from changing that of its bridge.
 //!
 //! Xen's script has no VLANs. So each VLAN has a bridge of its own, whose name says all about it: `xenbr0v30` is VLAN 30
-//! on the card of `xenbr0`. A host that cannot make it lacks a bridge, and never puts the guest into another network.
+//! on the NIC of `xenbr0`. A host that cannot make it lacks a bridge, and never puts the guest into another network.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ const VLANS: &str = "/proc/net/vlan/config";
 /// The interface group that tells our bridges from those of the administrator.
 const GROUP: &str = "99999";
 const LONGEST_NAME: usize = 15;
-const LIMIT: Duration = Duration::from_secs(30);
+const IP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The untagged bridge and the VLAN that a bridge's name stands for.
 #[must_use]
@@ -44,7 +44,7 @@ fn read(interface: &Path, file: &str) -> String {
 }
 
 fn ip(words: &[&str]) -> anyhow::Result<()> {
-    Program::named("ip").ask(&[&["link"], words].concat(), LIMIT).map(drop)
+    Program::named("ip").ask(&[&["link"], words].concat(), IP_TIMEOUT).map(drop)
 }
 
 /// Keeps other processes from changing a bridge meanwhile.
@@ -62,7 +62,8 @@ fn uplinks(interfaces: &Path, bridge: &str) -> Vec<String> {
 /// Whether this bridge exists, and somebody else has made it.
 #[must_use]
 pub fn is_foreign(bridge: &str) -> bool {
-    !["", GROUP].contains(&&*read(&path(bridge), "netdev_group"))
+    let group = read(&path(bridge), "netdev_group");
+    !group.is_empty() && group != GROUP
 }
 
 /// Whether this is a bridge of ours that leads nowhere. A VLAN's interface goes away with the bond below it.
@@ -73,16 +74,19 @@ pub fn is_unfinished(bridge: &str) -> bool {
 
 /// Makes or completes the bridge, if its name is that of a VLAN.
 pub fn provide(bridge: &str) -> anyhow::Result<()> {
-    let is_due = || !path(bridge).exists() || is_unfinished(bridge);
-    let Some((base, id)) = vlan_of(bridge).filter(|(base, _)| exists(base) && is_due()) else { return Ok(()) };
+    let Some((base, id)) = vlan_of(bridge) else { return Ok(()) };
+    let is_complete = path(bridge).exists() && !is_unfinished(bridge);
+    if is_complete || !exists(base) {
+        return Ok(());
+    }
     let _lock = lock()?;
     make(bridge, base, &id.to_string()).with_context(|| format!("cannot set up VLAN {id} of {base}"))
 }
 
 fn make(bridge: &str, base: &str, id: &str) -> anyhow::Result<()> {
     ensure!(bridge.len() <= LONGEST_NAME, "{bridge} is too long for the name of a bridge");
-    let (card, port) = port_for(Path::new(INTERFACES), &fs::read_to_string(VLANS).unwrap_or_default(), base, id)?;
-    for (name, kind) in [(&*port, &["link", &card, "type", "vlan", "id", id][..]), (bridge, &["type", "bridge"])] {
+    let (nic, port) = port_for(Path::new(INTERFACES), &fs::read_to_string(VLANS).unwrap_or_default(), base, id)?;
+    for (name, kind) in [(&*port, &["link", &nic, "type", "vlan", "id", id][..]), (bridge, &["type", "bridge"])] {
         if !path(name).exists() {
             ip(&[&["add", "name", name, "group", GROUP], kind].concat())?;
         }
@@ -94,7 +98,7 @@ fn make(bridge: &str, base: &str, id: &str) -> anyhow::Result<()> {
     ip(&["set", "dev", &port, "master", bridge])
 }
 
-/// The card of the bridge `base`, and the name for the VLAN's interface on it. That interface takes all frames of its
+/// The NIC of the bridge `base`, and the name for the VLAN's interface on it. That interface takes all frames of its
 /// VLAN, so nobody else on this host may be using them.
 fn port_for(interfaces: &Path, vlans: &str, base: &str, id: &str) -> anyhow::Result<(String, String)> {
     const REMEDY: &str = "make a bridge for the VLAN on each host, and name that bridge";
@@ -102,17 +106,15 @@ fn port_for(interfaces: &Path, vlans: &str, base: &str, id: &str) -> anyhow::Res
         read(&interfaces.join(base), "bridge/vlan_filtering") != "1",
         "the bridge {base} filters VLANs itself: {REMEDY}"
     );
-    let [card] = &uplinks(interfaces, base)[..] else { bail!("the bridge {base} has no NIC, or several: {REMEDY}") };
-    let port = format!("vlan{id}-{}", read(&interfaces.join(card), "ifindex"));
+    let [nic] = &uplinks(interfaces, base)[..] else { bail!("the bridge {base} has no NIC, or several: {REMEDY}") };
+    let port = format!("vlan{id}-{}", read(&interfaces.join(nic), "ifindex"));
     for line in vlans.lines() {
         let [name, own, lower] = line.split('|').map(str::trim).collect::<Vec<_>>()[..] else { continue };
-        ensure!(name != card, "the bridge {base} is in VLAN {own} already: {REMEDY}");
-        ensure!(
-            name == port || own != id || lower != card && lower != base,
-            "this host uses VLAN {id} on its interface {name}: {REMEDY}"
-        );
+        let is_same_vlan = own == id && (lower == nic || lower == base);
+        ensure!(name != nic, "the bridge {base} is in VLAN {own} already: {REMEDY}");
+        ensure!(name == port || !is_same_vlan, "this host uses VLAN {id} on its interface {name}: {REMEDY}");
     }
-    Ok((card.clone(), port))
+    Ok((nic.clone(), port))
 }
 
 /// Puts a guest's port into the bridge that it was in.
@@ -127,26 +129,29 @@ pub fn put_back(port: &str, bridge: &str) -> anyhow::Result<()> {
     ip(&["set", "dev", port, "master", bridge])
 }
 
-/// The largest packet that passes the bridge and its cards.
+/// The largest packet that passes the bridge and its NICs.
 #[must_use]
 pub fn carries(bridge: &str) -> Option<u32> {
-    uplinks(Path::new(INTERFACES), bridge).iter().filter_map(|card| mtu(card)).chain(mtu(bridge)).min()
+    uplinks(Path::new(INTERFACES), bridge).iter().filter_map(|nic| mtu(nic)).chain(mtu(bridge)).min()
 }
 
 fn mtu(bridge: &str) -> Option<u32> {
     read(&path(bridge), "mtu").parse().ok()
 }
 
-/// Prepares for a card of this MTU. A bridge takes the least MTU of its ports until its own was changed once, so the card
+/// Prepares for a NIC of this MTU. A bridge takes the least MTU of its ports until its own was changed once, so the NIC
 /// would lower that of the host, and of the guests that start later.
-pub fn keep_mtu(bridge: &str, of_card: u32) -> anyhow::Result<()> {
+pub fn keep_mtu(bridge: &str, nic_mtu: u32) -> anyhow::Result<()> {
     if !exists(bridge) {
         return Ok(());
     }
     let _lock = lock()?;
-    let Some(own) = mtu(bridge).filter(|own| *own > of_card) else { return Ok(()) };
+    let Some(own) = mtu(bridge).filter(|own| *own > nic_mtu) else { return Ok(()) };
     // A step down would lower the host's VLANs on the bridge for good.
-    [own + 1, own].into_iter().try_for_each(|size| ip(&["set", "dev", bridge, "mtu", &size.to_string()]))
+    for size in [own + 1, own] {
+        ip(&["set", "dev", bridge, "mtu", &size.to_string()])?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -66,14 +66,31 @@ fn make(cgroup: &Path) -> anyhow::Result<()> {
     fs::create_dir(cgroup).with_context(|| cgroup.display().to_string())
 }
 
-/// Locks the byte of the domain `id` in a file, until the result is dropped. That keeps [`apply`] and [`lift`] apart.
-fn turn(id: u32, waits: bool) -> anyhow::Result<Option<File>> {
+/// A lock keeps [`apply`] and [`lift`] apart.
+#[derive(Debug, Clone, Copy)]
+enum Purpose {
+    /// The lock is exclusive, and is not waited for.
+    Apply,
+    /// The lock is shared, and is waited for.
+    Lift,
+}
+
+/// Locks the byte of the domain `id` in a file, until the result is dropped. `None`: another process has it.
+fn lock(id: u32, purpose: Purpose) -> anyhow::Result<Option<File>> {
     let file = open_lock(&RunDir::open()?.hidden("limits.lock"))?;
-    let l_type = if waits { libc::F_RDLCK } else { libc::F_WRLCK }.try_into()?;
-    let byte = libc::flock { l_type, l_whence: 0, l_start: id.into(), l_len: 1, l_pid: 0 };
-    match fcntl(&file, if waits { FcntlArg::F_OFD_SETLKW(&byte) } else { FcntlArg::F_OFD_SETLK(&byte) }) {
+    let byte = libc::flock { l_type: 0, l_whence: 0, l_start: id.into(), l_len: 1, l_pid: 0 };
+    let locked = match purpose {
+        Purpose::Apply => {
+            fcntl(&file, FcntlArg::F_OFD_SETLK(&libc::flock { l_type: libc::F_WRLCK.try_into()?, ..byte }))
+        }
+        Purpose::Lift => {
+            fcntl(&file, FcntlArg::F_OFD_SETLKW(&libc::flock { l_type: libc::F_RDLCK.try_into()?, ..byte }))
+        }
+    };
+    match locked {
+        Ok(_) => Ok(Some(file)),
         Err(Errno::EAGAIN) => Ok(None),
-        locked => Ok(locked.map(|_| Some(file))?),
+        Err(errno) => Err(errno.into()),
     }
 }
 
@@ -82,23 +99,32 @@ fn turn(id: u32, waits: bool) -> anyhow::Result<Option<File>> {
 /// # Errors
 /// The kernel refuses.
 pub fn apply(id: u32, limit: Limit, servers: &[u32]) -> anyhow::Result<()> {
-    let Some(_turn) = turn(id, false)? else { return Ok(()) };
+    let Some(_lock) = lock(id, Purpose::Apply)? else { return Ok(()) };
     let cgroup = cgroup(id);
     if !cgroup.exists() {
         make(&cgroup)?;
     }
-    let read = |file| fs::read_to_string(cgroup.join(file)).unwrap_or_default();
-    let (limits, members) = (read("io.max"), read("cgroup.procs"));
-    let lines = devices(id).into_iter().map(|device| ("io.max", limit.line(&device), &limits));
-    let pids = servers.iter().map(|pid| ("cgroup.procs", pid.to_string(), &members));
-    for (file, line, _) in lines.chain(pids).filter(|(_, line, known)| known.lines().all(|it| it != line)) {
-        match write(&cgroup, file, &line) {
-            // The disk or the thread has just gone.
-            Err(error) if matches!(code(&error), Some(libc::ENODEV | libc::ESRCH)) => {}
-            result => result?,
-        }
+    let limits = fs::read_to_string(cgroup.join("io.max")).unwrap_or_default();
+    let members = fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
+    for device in devices(id) {
+        add_line(&cgroup, "io.max", &limits, &limit.line(&device))?;
+    }
+    for pid in servers {
+        add_line(&cgroup, "cgroup.procs", &members, &pid.to_string())?;
     }
     Ok(())
+}
+
+/// Writes a line to a file of the cgroup, unless the file's `content` has it.
+fn add_line(cgroup: &Path, file: &str, content: &str, line: &str) -> anyhow::Result<()> {
+    if content.lines().any(|known| known == line) {
+        return Ok(());
+    }
+    match write(cgroup, file, line) {
+        // The disk or the thread has just gone.
+        Err(error) if matches!(code(&error), Some(libc::ENODEV | libc::ESRCH)) => Ok(()),
+        result => result,
+    }
 }
 
 fn code(error: &anyhow::Error) -> Option<i32> {
@@ -116,11 +142,13 @@ fn devices(id: u32) -> Vec<String> {
 /// The kernel limits no partition, only its disk.
 fn whole_disk(device: String) -> String {
     let folder = Path::new("/sys/dev/block").join(&device);
-    let whole = folder.join("partition").exists().then(|| fs::read_to_string(folder.join("../dev")).ok());
-    whole.flatten().map_or(device, |numbers| numbers.trim_end().into())
+    if !folder.join("partition").exists() {
+        return device;
+    }
+    fs::read_to_string(folder.join("../dev")).map_or(device, |numbers| numbers.trim_end().into())
 }
 
-fn let_go(cgroup: &Path) -> anyhow::Result<()> {
+fn remove_limits(cgroup: &Path) -> anyhow::Result<()> {
     let limits = fs::read_to_string(cgroup.join("io.max")).unwrap_or_default();
     let mut devices = limits.lines().filter_map(|line| line.split(' ').next());
     devices.try_for_each(|device| write(cgroup, "io.max", &Limit::default().line(device)))
@@ -129,7 +157,7 @@ fn let_go(cgroup: &Path) -> anyhow::Result<()> {
 /// While this value exists, xen-keeper does not apply a domain's limit.
 #[derive(Debug)]
 pub struct Lifted {
-    _turn: Option<File>,
+    _lock: Option<File>,
 }
 
 /// The domain `id` has no limit until the result is dropped.
@@ -137,16 +165,20 @@ pub struct Lifted {
 /// # Errors
 /// The kernel refuses.
 pub fn lift(id: u32) -> anyhow::Result<Lifted> {
-    let turn = turn(id, true)?;
-    let_go(&cgroup(id))?;
-    Ok(Lifted { _turn: turn })
+    let lock = lock(id, Purpose::Lift)?;
+    remove_limits(&cgroup(id))?;
+    Ok(Lifted { _lock: lock })
 }
 
 /// Ends the limits of all domains but those that `stays` names. Returns whether a cgroup is left to remove later.
 pub fn end_others(stays: impl Fn(u32) -> bool) -> bool {
     let ids =
         fs::read_dir(PARENT).into_iter().flatten().flatten().filter_map(|it| it.file_name().to_str()?.parse().ok());
-    // A cgroup cannot be removed until its threads have ended.
-    let end = |cgroup: &PathBuf| let_go(cgroup).is_err() || fs::remove_dir(cgroup).is_err();
-    ids.filter(|id| !stays(*id)).map(cgroup).filter(end).count() > 0
+    let mut has_leftovers = false;
+    for cgroup in ids.filter(|id| !stays(*id)).map(cgroup) {
+        // A cgroup cannot be removed until its threads have ended.
+        let removed = remove_limits(&cgroup).and_then(|()| Ok(fs::remove_dir(&cgroup)?));
+        has_leftovers |= removed.is_err();
+    }
+    has_leftovers
 }

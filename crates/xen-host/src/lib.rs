@@ -20,7 +20,7 @@
 //! load        counts what a guest reads, writes and sends
 //! memory      how much memory is free
 //! arrivals    reserves memory for the domains that migrate to this host
-//! processor   the processor's features
+//! processor   the CPU's features
 //! presence    whether the daemons run, for `xend`
 //! ```
 #![forbid(unsafe_code)]

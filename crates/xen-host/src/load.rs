@@ -11,7 +11,7 @@ pub const READS: Counter = ("reads", "rd_req", 1);
 pub const WRITES: Counter = ("writes", "wr_req", 1);
 pub const SENT_PACKETS: Counter = ("sent_packets", "rx_packets", 1);
 pub const DISK: [Counter; 4] = [("read_bytes", "rd_sect", 512), ("written_bytes", "wr_sect", 512), READS, WRITES];
-/// What the host's end of a card sends, the guest receives.
+/// What the host's end of a NIC sends, the guest receives.
 pub const CARD: [Counter; 4] = [
     ("received_bytes", "tx_bytes", 1),
     ("sent_bytes", "rx_bytes", 1),
@@ -19,7 +19,7 @@ pub const CARD: [Counter; 4] = [
     SENT_PACKETS,
 ];
 
-/// A disk or a network card of the domain `id`.
+/// A disk or a NIC of the domain `id`.
 #[derive(Debug)]
 pub struct Device {
     pub id: u32,
@@ -38,7 +38,7 @@ impl Device {
         Self::all("/sys/class/net", "vif")
     }
 
-    /// The entries such as `vbd-7-51712` and `vif7.0`. A card with another name has the device `vif-7-0`.
+    /// The entries such as `vbd-7-51712` and `vif7.0`. A NIC with another name has the device `vif-7-0`.
     fn all(folder: &str, prefix: &str) -> Vec<Self> {
         let device = |folder: PathBuf| {
             let named = fs::read_link(folder.join("device")).unwrap_or_else(|_| folder.clone());

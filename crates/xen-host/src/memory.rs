@@ -9,11 +9,11 @@ use crate::file::{self, Value};
 use crate::xl::Xl;
 
 /// Timeout for xl. It normally answers within milliseconds, but needs seconds on an emulated machine under load.
-const LIMIT: Duration = Duration::from_secs(60);
+const XL_TIMEOUT: Duration = Duration::from_secs(60);
 const XL_CONF: &str = "/etc/xen/xl.conf";
 /// Memory of domain 0 that does not count as free, in MiB. By default xl shrinks domain 0 to make room for a new
 /// domain, and would leave it only 128 MiB.
-const DOMAIN_0: u64 = 1024;
+const DOMAIN_0_RESERVE: u64 = 1024;
 
 /// How much longer than for a small domain Xen may take to build or destroy one of `memory` MiB: two seconds a GiB.
 /// Xen handles the memory of a migrated domain page by page, and scrubs each page before another domain gets it.
@@ -54,7 +54,7 @@ impl Memory {
 /// How many of its `own` MiB domain 0 can give away. It has booted with the host's `total` memory, and Linux keeps 64
 /// bytes for each of those pages, and their page tables.
 fn spare(own: u64, total: u64) -> u64 {
-    own.saturating_sub(DOMAIN_0 + total / 50)
+    own.saturating_sub(DOMAIN_0_RESERVE + total / 50)
 }
 
 /// Whether xl shrinks domain 0 for new domains (Xen 4.17 `tools/xl/xl.c`, `auto_autoballoon`).
@@ -70,7 +70,7 @@ fn balloons(xl_conf: &[u8], command_line: &str) -> bool {
 }
 
 fn xl(arguments: &[&str]) -> anyhow::Result<String> {
-    Xl::from_env().program.ask(arguments, LIMIT)
+    Xl::from_env().program.ask(arguments, XL_TIMEOUT)
 }
 
 #[cfg(test)]

@@ -64,7 +64,8 @@ fn operand<'a>(arguments: &'a str, verbs: &[&str]) -> Option<&'a str> {
         let word = words.next()?;
         let Some(letters) = word.strip_prefix('-') else { return Some(word) };
         // These options take a value.
-        if !letters.starts_with('-') && letters.split_once(['C', 'N', 'i', 's']).is_some_and(|it| it.1.is_empty()) {
+        let value_follows = letters.split_once(['C', 'N', 'i', 's']).is_some_and(|(_, value)| value.is_empty());
+        if value_follows && !letters.starts_with('-') {
             words.next();
         }
     }

@@ -55,7 +55,7 @@ pub fn is_here(need: &Need) -> bool {
         // The name comes from another host, and a slash could lead out of the folder. Such a name counts as present.
         "bridge" => {
             need.name.contains('/')
-                || Path::new("/sys/class/net").join(&need.name).exists() && !bridges::is_unfinished(&need.name)
+                || (Path::new("/sys/class/net").join(&need.name).exists() && !bridges::is_unfinished(&need.name))
         }
         "mtu" => mtu_in(need).is_none_or(|(mtu, bridge)| bridges::carries(bridge).is_none_or(|own| own >= mtu)),
         _ => true,
@@ -64,18 +64,26 @@ pub fn is_here(need: &Need) -> bool {
 
 /// The name of such a need is `9000 on xenbr0`.
 fn mtu_in(need: &Need) -> Option<(u32, &str)> {
-    let (mtu, bridge) = need.name.split_once(" on ").filter(|_| need.kind == "mtu" && !need.name.contains('/'))?;
+    if need.kind != "mtu" || need.name.contains('/') {
+        return None;
+    }
+    let (mtu, bridge) = need.name.split_once(" on ")?;
     Some((mtu.parse().ok()?, bridge))
 }
 
 /// Prepares this host's bridges for a guest with these needs.
 pub fn provide(needs: &[Need]) -> anyhow::Result<()> {
-    needs.iter().filter(|need| need.kind == "bridge").try_for_each(|need| bridges::provide(&need.name))?;
-    needs.iter().filter_map(mtu_in).try_for_each(|(mtu, bridge)| bridges::keep_mtu(bridge, mtu))
+    for need in needs.iter().filter(|need| need.kind == "bridge") {
+        bridges::provide(&need.name)?;
+    }
+    for (mtu, bridge) in needs.iter().filter_map(mtu_in) {
+        bridges::keep_mtu(bridge, mtu)?;
+    }
+    Ok(())
 }
 
 /// A message that names the missing thing, and says how to get it onto the host `node`.
-fn told(need: &Need, node: &str) -> String {
+fn describe(need: &Need, node: &str) -> String {
     let Need { kind, what, name } = need;
     let how = match kind.as_str() {
         "file" if [QEMU, SEABIOS].contains(&&**name) => "there: apt-get install qemu-system-xen seabios".into(),
@@ -109,7 +117,7 @@ pub fn keeping(domain: &Domain, former: &[Need]) -> Vec<Need> {
     needs.extend(of_emulation(domain).into_iter().chain(of_cards(&domain.vifs())));
     // A host without the bridge does not report that it lacks the MTU, but it does not have that MTU either.
     let has_bridge = |need: &Need| mtu_in(need).is_none_or(|(_, bridge)| bridges::carries(bridge).is_some());
-    needs.retain(|need| former.contains(need) || is_here(need) && has_bridge(need));
+    needs.retain(|need| former.contains(need) || (is_here(need) && has_bridge(need)));
     needs.dedup();
     needs
 }
@@ -138,13 +146,13 @@ pub fn of_cards(vifs: &[String]) -> Vec<Need> {
     needs
 }
 
-/// The value of `key` in the specification of a network card.
+/// The value of `key` in the specification of a NIC.
 #[must_use]
 pub fn vif_value<'a>(vif: &'a str, key: &str) -> Option<&'a str> {
     vif.split(',').find_map(|part| part.trim().strip_prefix(key)?.strip_prefix('=')).map(str::trim)
 }
 
-/// The bridge that a network card is connected to on this host.
+/// The bridge that a NIC is connected to on this host.
 #[must_use]
 pub fn bridge_of(vif: &str) -> Option<String> {
     match (vif_value(vif, "bridge"), vif_value(vif, "script")) {
@@ -155,7 +163,7 @@ pub fn bridge_of(vif: &str) -> Option<String> {
     }
 }
 
-/// Whether this host routes for a network card, with one of Xen's own scripts.
+/// Whether this host routes for a NIC, with one of Xen's own scripts.
 #[must_use]
 pub fn is_routed(vif: &str) -> bool {
     let default = || text_in(&fs::read(XL_CONF).unwrap_or_default(), "vif.default.script");
@@ -173,7 +181,10 @@ fn text_in(xl_conf: &[u8], key: &str) -> Option<String> {
 /// The bridge from xl.conf(5), which xl uses if the domain file gives a vif neither a bridge nor a script.
 fn default_bridge(xl_conf: &[u8]) -> Option<String> {
     let text = |key| text_in(xl_conf, key);
-    text("vif.default.script").is_none().then(|| text("vif.default.bridge").unwrap_or_else(|| "xenbr0".into()))
+    if text("vif.default.script").is_some() {
+        return None;
+    }
+    Some(text("vif.default.bridge").unwrap_or_else(|| "xenbr0".into()))
 }
 
 /// The files that each boot of `domain` reads.
@@ -204,7 +215,7 @@ pub fn of_disks(paths: &[String]) -> Vec<Need> {
 /// A message for the administrator that lists which `needs` this host, `node`, lacks. `None`: it lacks nothing.
 #[must_use]
 pub fn missing(needs: &[Need], node: &str) -> Option<String> {
-    let lacking: Vec<_> = needs.iter().filter(|need| !is_here(need)).map(|need| told(need, node)).collect();
+    let lacking: Vec<_> = needs.iter().filter(|need| !is_here(need)).map(|need| describe(need, node)).collect();
     (!lacking.is_empty()).then(|| lacking.join("; "))
 }
 

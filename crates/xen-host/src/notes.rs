@@ -20,7 +20,8 @@ use crate::file::{self, MAX_FILE};
 
 const RUN: &str = "/run/xen-domctl";
 /// How long a command waits for a guard that is marked as brief: see [`Guard::mark_brief`].
-const BRIEF: Duration = Duration::from_secs(60);
+const BRIEF_GUARD_TIMEOUT: Duration = Duration::from_secs(60);
+const GUARD_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The folder of the notes. `$XEN_DOMCTL_RUN` replaces it.
 #[derive(Debug, Clone)]
@@ -120,7 +121,7 @@ impl RunDir {
         let named = || path.display().to_string();
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(&path);
         // flock(2) cannot wait with a time limit.
-        let (mut file, polling) = (file.with_context(named)?, Polling::new(BRIEF, Duration::from_millis(100)));
+        let (mut file, polling) = (file.with_context(named)?, Polling::new(BRIEF_GUARD_TIMEOUT, GUARD_POLL_INTERVAL));
         // Give up only after seeing the lock without the brief mark twice in a row. The first time, the holder may not
         // have set its mark yet, or `is_guarded` may hold the lock for a moment.
         let mut was_unmarked = false;
@@ -128,15 +129,17 @@ impl RunDir {
             file = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
                 Ok(lock) => {
                     lock.set_len(0).with_context(named)?;
-                    return crate::standby::await_end(self, domain).map(|()| Guard(lock));
+                    crate::standby::await_end(self, domain)?;
+                    return Ok(Guard(lock));
                 }
                 Err((file, Errno::EWOULDBLOCK)) => file,
                 Err((_, errno)) => return Err(anyhow!(errno).context(named())),
             };
             let is_unmarked = file.metadata().with_context(named)?.len() == 0;
-            if std::mem::replace(&mut was_unmarked, is_unmarked) && is_unmarked || !polling.again() {
+            if (was_unmarked && is_unmarked) || !polling.again() {
                 return Err(No(format!("{domain}: another xen-domctl on this host is at work on this domain")).into());
             }
+            was_unmarked = is_unmarked;
         }
     }
 

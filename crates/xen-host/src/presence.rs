@@ -21,7 +21,7 @@ use crate::notes::RunDir;
 /// A daemon that `xend` has started has this variable in its environment.
 pub const BY_XEND: &str = "STARTED_BY_XEND";
 /// How often a stopped daemon checks for `xend start`, in milliseconds.
-const AGAIN: u16 = 250;
+const POLL_INTERVAL_MS: u16 = 250;
 
 /// The daemons that replace Xen's former xend daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +81,9 @@ impl Daemon {
         }
         loop {
             while stop_file(&run).exists() {
-                if poll(&mut [PollFd::new(signals.as_fd(), PollFlags::POLLIN)], PollTimeout::from(AGAIN))? > 0 {
+                if poll(&mut [PollFd::new(signals.as_fd(), PollFlags::POLLIN)], PollTimeout::from(POLL_INTERVAL_MS))?
+                    > 0
+                {
                     return Ok(None);
                 }
             }
@@ -97,9 +99,10 @@ impl Daemon {
     /// Whether the daemon has run in this boot, and does not work now. False if this user may not look.
     #[must_use]
     pub fn has_ended(self) -> bool {
-        let (file, mut region) = (File::open(self.path(&RunDir::from_env())), region(F_WRLCK, Byte::Works));
-        file.is_ok_and(|file| fcntl(&file, FcntlArg::F_GETLK(&mut region)).is_ok())
-            && c_int::from(region.l_type) == F_UNLCK
+        let Ok(file) = File::open(self.path(&RunDir::from_env())) else { return false };
+        let mut region = region(F_WRLCK, Byte::Works);
+        let asked = fcntl(&file, FcntlArg::F_GETLK(&mut region));
+        asked.is_ok() && c_int::from(region.l_type) == F_UNLCK
     }
 
     fn path(self, run: &RunDir) -> PathBuf {

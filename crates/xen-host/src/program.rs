@@ -22,10 +22,12 @@ const MAX_OUTPUT: u64 = 16 << 20;
 /// Longest output of [`Program::ask`], in bytes.
 const MAX_ANSWER: usize = 1 << 20;
 /// Time between SIGTERM and SIGKILL.
-const GRACE: Duration = Duration::from_secs(5);
+const KILL_DELAY: Duration = Duration::from_secs(5);
 /// How long to wait for the end of stderr after the program has ended. A daemon that the program left behind may keep
 /// stderr open.
-const AFTERMATH: Duration = Duration::from_secs(1);
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
+/// A warning is logged only once within this time.
+const REPEAT_WINDOW: Duration = Duration::from_secs(60);
 /// xl prints these errors whenever we cancel a migration. We hide them, because they wrongly blame the destination.
 const ECHOES: [&str; 2] = ["Target reports startup failure", "due to problems at target"];
 
@@ -105,7 +107,7 @@ impl Program {
         let mut running = Process::start(command, self.label).with_context(what)?;
         let output = running.group.leader.stdout.take().map(collect);
         let status = running.finish(limit, stop).with_context(what)?;
-        let output = match output.map(|output| output.recv_timeout(AFTERMATH)) {
+        let output = match output.map(|output| output.recv_timeout(OUTPUT_TIMEOUT)) {
             Some(Ok(result)) => result.with_context(what)?,
             Some(Err(_)) if status.success() => bail!("{}: has exited, but its output never ended", what()),
             _ => Vec::new(),
@@ -151,7 +153,7 @@ impl Process {
     pub fn wait(&mut self) -> io::Result<ExitStatus> {
         let status = self.group.leader.wait()?;
         if let Some(relayed) = self.relayed.take() {
-            let _ = relayed.recv_timeout(AFTERMATH);
+            let _ = relayed.recv_timeout(OUTPUT_TIMEOUT);
         }
         Ok(status)
     }
@@ -181,12 +183,12 @@ impl Process {
         }
     }
 
-    /// Ends its process group: SIGTERM first, SIGKILL after [`GRACE`].
+    /// Ends its process group: SIGTERM first, SIGKILL after [`KILL_DELAY`].
     ///
     /// # Errors
     /// The kernel refuses to wait for it.
     pub fn end(&mut self) -> anyhow::Result<ExitStatus> {
-        self.group.terminate(GRACE)?;
+        self.group.terminate(KILL_DELAY)?;
         Ok(self.wait()?)
     }
 
@@ -210,7 +212,7 @@ fn collect(stdout: impl Read + Send + 'static) -> Receiver<io::Result<Vec<u8>>> 
 fn is_repeated(text: &str) -> bool {
     static RECENT: Mutex<Vec<(String, Instant)>> = Mutex::new(Vec::new());
     let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
-    recent.retain(|(_, at)| at.elapsed() < Duration::from_secs(60));
+    recent.retain(|(_, at)| at.elapsed() < REPEAT_WINDOW);
     let is_known = recent.iter().any(|(known, _)| known == text);
     if !is_known && text.starts_with("  WARNING: ") && recent.len() < 64 {
         recent.push((text.to_owned(), Instant::now()));
@@ -224,7 +226,8 @@ fn relay(stderr: impl Read + Send + 'static, label: &'static str) -> Receiver<()
         each_line(stderr, |line| {
             // libxl overwrites its progress line with carriage returns; only the last text counts.
             let text = line.rsplit('\r').next().unwrap_or_default();
-            if !text.is_empty() && !ECHOES.iter().any(|echo| text.contains(echo)) && !is_repeated(text) {
+            let is_hidden = text.is_empty() || ECHOES.iter().any(|echo| text.contains(echo));
+            if !is_hidden && !is_repeated(text) {
                 log(format_args!("{label}: {text}"));
             }
         });

@@ -13,7 +13,7 @@ pub struct Row {
     pub vcpus: u32,
     /// Six letters or dashes: running, blocked, paused, shut down, the reason for the shutdown, dying.
     pub state: String,
-    /// Seconds of processor time.
+    /// Seconds of CPU time.
     pub time: f64,
     /// The domain keeps its UUID when it is renamed, reboots or migrates.
     pub uuid: String,
@@ -92,7 +92,9 @@ fn parse_row(line: &str) -> Option<Row> {
     let (time, state, vcpus, memory, id) = (last()?, last()?, last()?, last()?, last()?);
     let name = rest.trim();
     let letters = state.len() == 6 && state.bytes().all(|c| b"-rbpscwSd?".contains(&c));
-    (letters && !name.is_empty()).then_some(())?;
+    if !letters || name.is_empty() || uuid.len() != 36 {
+        return None;
+    }
     Some(Row {
         name: name.into(),
         id: id.parse().ok()?,
@@ -100,7 +102,7 @@ fn parse_row(line: &str) -> Option<Row> {
         vcpus: vcpus.parse().ok()?,
         state: state.into(),
         time: time.parse().ok().filter(|time: &f64| time.is_finite())?,
-        uuid: Some(uuid).filter(|uuid| uuid.len() == 36)?.into(),
+        uuid: uuid.into(),
     })
 }
 

@@ -13,7 +13,7 @@ use crate::program::Program;
 const OPTIONS: [&str; 4] = ["--scope", "--quiet", "--collect", "--property=DefaultDependencies=no"];
 /// systemd 254 and later may replace `$NAME` in a file's name. Earlier versions do not, and refuse this option.
 const LITERALLY: &str = "--expand-environment=no";
-const LIMIT: Duration = Duration::from_secs(30);
+const SYSTEMD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// `xl`, so that the processes which it leaves behind for `domain` outlive the caller's session.
 #[must_use]
@@ -27,7 +27,7 @@ pub fn around(xl: &Program, domain: &str) -> Program {
     let description = format!("--description=Xen domain {domain}");
     for more in [&[LITERALLY, &description, "--"][..], &[&description, "--"]] {
         let options = [&OPTIONS, more].concat();
-        if Program::named("true").run_by(&runner, &options).ask(&[], LIMIT).is_ok() {
+        if Program::named("true").run_by(&runner, &options).ask(&[], SYSTEMD_TIMEOUT).is_ok() {
             return xl.run_by(&runner, &options);
         }
     }

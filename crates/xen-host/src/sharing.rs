@@ -29,7 +29,13 @@ impl NoSearch {
         let disks = Vec::from_iter(domain.disks.iter().filter_map(|disk| disk.path()));
         let file = RunDir::from_env().hidden(&format!("{}.sh", domain.name));
         let are_unused = !disks.is_empty() && disks.iter().all(|disk| is_unused(disk) == Some(true));
-        Self(Some(file).filter(|file| are_unused && fs::write(file, NO_GUESTS).is_ok()))
+        if !are_unused {
+            return Self(None);
+        }
+        match fs::write(&file, NO_GUESTS) {
+            Ok(()) => Self(Some(file)),
+            Err(_) => Self(None),
+        }
     }
 
     #[must_use]
@@ -42,7 +48,9 @@ impl NoSearch {
 impl Drop for NoSearch {
     fn drop(&mut self) {
         // If the file stays, reboots leave the search out too.
-        let _ = self.0.as_ref().map(fs::remove_file);
+        if let Some(file) = &self.0 {
+            let _ = fs::remove_file(file);
+        }
     }
 }
 
@@ -50,5 +58,9 @@ impl Drop for NoSearch {
 fn is_unused(disk: &Path) -> Option<bool> {
     let device = fs::metadata(disk).ok()?.rdev();
     let uuid = fs::read_to_string(format!("/sys/dev/block/{}:{}/dm/uuid", major(device), minor(device))).ok()?;
-    Some(uuid.starts_with("LVM-") && Control::open().ok()?.status(By::Uuid(uuid.trim_end())).ok()??.open_count == 0)
+    if !uuid.starts_with("LVM-") {
+        return Some(false);
+    }
+    let status = Control::open().ok()?.status(By::Uuid(uuid.trim_end())).ok()??;
+    Some(status.open_count == 0)
 }

@@ -27,14 +27,15 @@ use crate::row::{Row, incoming};
 use crate::xl::Xl;
 
 /// How long it may take to give a twin up.
-const LIMIT: Duration = Duration::from_secs(180);
+const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(180);
 /// How long a twin may take to start. Each of xl's hotplug scripts may take 40 s.
-const START: Duration = Duration::from_secs(90);
+const START_TIMEOUT: Duration = Duration::from_secs(90);
+/// How long a guest's output may wait for its twin.
 pub const LONGEST_HOLD: Duration = Duration::from_secs(16);
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const RUNS: &str = "runs";
 /// The most memory of a guest with a twin, in MiB. Each renewal copies all of it.
-const LARGEST: u64 = 4096;
+const MAX_MEMORY: u64 = 4096;
 /// Devices whose output cannot be held, beside those of the host.
 const UNHELD: [&str; 10] = ["channel", "p9", "pvcalls", "usbctrl", "vdispl", "vfb", "virtio", "vkb", "vsnd", "vtpm"];
 
@@ -45,7 +46,7 @@ pub fn check(domain: &Domain) -> Result<(), No> {
         Some(key) => Err(No(format!(
             "--standby cannot hold the output of the devices in `{key}' back until the twin is in sync"
         ))),
-        None if domain.memory() > LARGEST => Err(No(format!("--standby is for guests of up to {LARGEST} MiB"))),
+        None if domain.memory() > MAX_MEMORY => Err(No(format!("--standby is for guests of up to {MAX_MEMORY} MiB"))),
         None if !domain.may_be_linux() => Err(No("--standby needs Linux in the guest".into())),
         None => Ok(()),
     }
@@ -56,10 +57,14 @@ pub fn check(domain: &Domain) -> Result<(), No> {
 /// # Errors
 /// The domain's file shows that it cannot have a twin.
 pub fn disks(domain: &Domain) -> Result<Vec<&Path>, No> {
-    let is_own = domain.disks.iter().all(|disk| disk.access == Access::Write) && !domain.disks.is_empty();
-    match domain.disks.iter().map(|disk| disk.path()).collect::<Option<_>>().filter(|_| is_own) {
-        _ if domain.is_hvm() || domain.is_pv() => Err(No("--standby needs a guest of the type pvh".into())),
-        paths => paths.ok_or_else(|| No("--standby needs a disk, and none that is read-only or shared".into())),
+    if domain.is_hvm() || domain.is_pv() {
+        return Err(No("--standby needs a guest of the type pvh".into()));
+    }
+    let are_own = !domain.disks.is_empty() && domain.disks.iter().all(|disk| disk.access == Access::Write);
+    let paths: Option<Vec<_>> = domain.disks.iter().map(|disk| disk.path()).collect();
+    match paths {
+        Some(paths) if are_own => Ok(paths),
+        _ => Err(No("--standby needs a disk, and none that is read-only or shared".into())),
     }
 }
 
@@ -71,7 +76,7 @@ pub fn holds_output(name: &str) -> bool {
 
 /// Waits until the domain has no twin on another host, and its output is not held.
 pub(crate) fn await_end(run: &RunDir, name: &str) -> anyhow::Result<()> {
-    let has_ended = Polling::new(LIMIT, LOOK).until(|| !run.path_of(name, Mark::Standby).exists());
+    let has_ended = Polling::new(GIVE_UP_TIMEOUT, POLL_INTERVAL).until(|| !run.path_of(name, Mark::Standby).exists());
     ensure!(has_ended, "{name}: cannot end its standby twin; that needs xen-standby, and a majority");
     Ok(())
 }
@@ -96,7 +101,7 @@ pub fn twin_id(name: &str) -> anyhow::Result<Option<u32>> {
 pub fn clear_away(run: &RunDir, name: &str) -> anyhow::Result<()> {
     if let Some(id) = twin_id(name)? {
         // Its xl may be doing the same.
-        let _ = Xl::from_env().program.ask(&["destroy", &id.to_string()], LIMIT);
+        let _ = Xl::from_env().program.ask(&["destroy", &id.to_string()], GIVE_UP_TIMEOUT);
         ensure!(twin_id(name)?.is_none(), "{name}: its twin with id {id} cannot be destroyed");
     }
     notes::remove(&socket(run, name))?;
@@ -119,22 +124,27 @@ pub fn ask(run: &RunDir, name: &str, guard: &Guard, id: Option<&str>) -> anyhow:
     if run.marked(name, Mark::Twin).is_none() {
         return Ok(false);
     }
-    let answer = UnixStream::connect(socket(run, name)).and_then(|mut stream| {
-        nines_sys::fds::send(&stream, &[guard.as_fd()])?;
-        stream.write_all(id.unwrap_or_default().as_bytes())?;
-        stream.shutdown(Shutdown::Write)?;
-        // Kill xen-standby if it hangs. Otherwise it could still write to the volumes after the guest has booted.
-        if !poll_until(&mut [PollFd::new(stream.as_fd(), PollFlags::POLLIN)], Some(Instant::now() + START))?
-            && let pid @ 1.. = getsockopt(&stream, PeerCredentials)?.pid()
-        {
-            kill(Pid::from_raw(pid), Signal::SIGKILL)?;
-        }
-        io::read_to_string(stream)
-    });
-    if answer.is_ok_and(|answer| answer == RUNS) {
+    if call(&socket(run, name), guard, id.unwrap_or_default()).is_ok_and(|answer| answer == RUNS) {
         return Ok(true);
     }
-    clear_away(run, name).map(|()| false)
+    clear_away(run, name)?;
+    Ok(false)
+}
+
+/// Sends the guard and the id to xen-standby, and returns its answer.
+fn call(socket: &Path, guard: &Guard, id: &str) -> io::Result<String> {
+    let mut stream = UnixStream::connect(socket)?;
+    nines_sys::fds::send(&stream, &[guard.as_fd()])?;
+    stream.write_all(id.as_bytes())?;
+    stream.shutdown(Shutdown::Write)?;
+
+    let deadline = Instant::now() + START_TIMEOUT;
+    let has_answered = poll_until(&mut [PollFd::new(stream.as_fd(), PollFlags::POLLIN)], Some(deadline))?;
+    // Kill xen-standby if it hangs. Otherwise it could still write to the volumes after the guest has booted.
+    if !has_answered && let pid @ 1.. = getsockopt(&stream, PeerCredentials)?.pid() {
+        kill(Pid::from_raw(pid), Signal::SIGKILL)?;
+    }
+    io::read_to_string(stream)
 }
 
 /// Opens the socket of a new twin.

@@ -64,7 +64,8 @@ pub fn is_socket(path: &Path) -> bool {
 pub fn with_socket(run: &RunDir, domain: &Domain) -> Option<Domain> {
     let address = address(run, &domain.uuid()?);
     let mut changed = domain.clone();
-    if let Some(Value::List(items)) = domain.get("vfb").filter(|_| !domain.is_hvm())
+    if !domain.is_hvm()
+        && let Some(Value::List(items)) = domain.get("vfb")
         && let Some(Value::Text(first)) = items.first().map(|item| &item.value)
     {
         // Only the first frame buffer gets VNC, and the keys outside the list are then ignored.
@@ -73,6 +74,7 @@ pub fn with_socket(run: &RunDir, domain: &Domain) -> Option<Domain> {
         changed.set("vfb", Value::List(items));
         return Some(changed);
     }
+
     let plain =
         |key: &str| domain.get(key).map(|value| domain.text(key).map_or_else(|| value.to_string(), str::to_owned));
     let has_console = match plain("vnc") {

@@ -22,20 +22,20 @@ use crate::row::{Row, incoming, parse_list};
 use crate::{monitor, pygrub, scope, vnc};
 
 /// Timeout for a query to xl, which takes seconds on an emulated machine under load.
-const ASK: Duration = Duration::from_secs(60);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long xl may take to build or remove a small domain. Each hotplug script alone may take 40 s.
-const BUILD: Duration = Duration::from_secs(300);
+const BUILD_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long xl may take to copy a domain's memory. This is practically unlimited, because sizes and disks vary.
-const COPY: Duration = Duration::from_secs(7 * 24 * 3600);
+const COPY_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 /// How often `xl list` is polled while a domain ends or reboots. xl sends no event for either.
-const POLL: Duration = Duration::from_millis(100);
-const LONGEST_REST: Duration = Duration::from_secs(5);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a rebooting domain may be missing from `xl list`. The gap is longer while other domains are being built.
-const REBOOT: Duration = Duration::from_secs(60);
+const REBOOT_TIMEOUT: Duration = Duration::from_secs(60);
 /// After this time, a person at a terminal is told what the command waits for.
-const LONG: Duration = Duration::from_secs(4);
+const NOTICE_DELAY: Duration = Duration::from_secs(4);
 /// How long a destroyed domain may still be listed.
-const STILL_LISTED: Duration = Duration::from_secs(30);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A part of what `xl list -l` says of a domain. xl leaves out what has its default value.
 #[derive(Debug, Default, Deserialize)]
@@ -63,10 +63,10 @@ pub fn utf8(path: &Path) -> anyhow::Result<&str> {
     path.to_str().ok_or_else(|| anyhow!("{}: the path is not UTF-8", path.display()))
 }
 
-/// Sleeps between two looks. On a busy host a look is slow, and would take the processor from the hotplug scripts that are
-/// waited for, which xl kills after 40 s. So looking gets a quarter of the time.
-fn rest_after(look: Instant) {
-    std::thread::sleep((3 * look.elapsed()).clamp(POLL, LONGEST_REST));
+/// Sleeps between two polls. On a busy host a poll is slow, and would take the CPU from the hotplug scripts that are
+/// waited for, which xl kills after 40 s. So polling gets a quarter of the time.
+fn rest_after(polled: Instant) {
+    std::thread::sleep((3 * polled.elapsed()).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
 }
 
 /// xl, or the program that `$XL` names.
@@ -93,9 +93,9 @@ impl Xl {
         Ok(rows)
     }
 
-    /// As [`Self::list`], with what xen-standby does.
+    /// As [`Self::list`], but with the twins, and with guests that are suspended for a checkpoint shown as such.
     pub fn list_as_it_is(&self) -> anyhow::Result<Vec<Row>> {
-        let output = self.program.run(&["list", "-v"], ASK, None)?;
+        let output = self.program.run(&["list", "-v"], QUERY_TIMEOUT, None)?;
         parse_list(&String::from_utf8_lossy(&output)).context("cannot parse the output of xl list")
     }
 
@@ -107,37 +107,39 @@ impl Xl {
 
     /// All domains of this host. If the domain `identity` is rebooting, first waits until xl lists it again.
     pub fn list_with(&self, identity: &Identity) -> anyhow::Result<Vec<Row>> {
-        Ok(self.look_for(identity)?.0)
+        let (rows, _) = self.list_after_reboot(identity)?;
+        Ok(rows)
     }
 
-    /// As [`Self::list_with`], and when the last look began.
-    fn look_for(&self, identity: &Identity) -> anyhow::Result<(Vec<Row>, Instant)> {
+    /// As [`Self::list_with`], and when the last poll began.
+    fn list_after_reboot(&self, identity: &Identity) -> anyhow::Result<(Vec<Row>, Instant)> {
         let name = &identity.name;
         let (asked, mut told) = (Instant::now(), false);
         loop {
-            let look = Instant::now();
+            let polled = Instant::now();
             // Look for xl's monitor process before listing. If there is none, an unlisted domain will not come back.
             let monitor = monitor::of(name)?;
             let mut rows = self.list_as_it_is()?;
             // A twin has a monitor process too, once it has its devices.
-            let has_twin = crate::standby::hide(&mut rows).iter().any(|twin| twin.name == incoming(name));
+            let twins = crate::standby::hide(&mut rows);
+            let has_twin = twins.iter().any(|twin| twin.name == incoming(name));
             match monitor {
                 Some(pid) if !has_twin && identity.among(&rows).is_empty() => {
-                    if asked.elapsed() >= LONG && !told {
+                    if asked.elapsed() >= NOTICE_DELAY && !told {
                         log(format_args!("{name}: reboots; waiting until it is back"));
                         told = true;
                     }
-                    if asked.elapsed() >= REBOOT {
-                        let seconds = REBOOT.as_secs();
+                    if asked.elapsed() >= REBOOT_TIMEOUT {
+                        let seconds = REBOOT_TIMEOUT.as_secs();
                         bail!(
                             "{name}: reboots, and is not back after {seconds} s; xl's process {pid} is to start it: try \
                              again, or end that process"
                         );
                     }
                 }
-                _ => return Ok((rows, look)),
+                _ => return Ok((rows, polled)),
             }
-            rest_after(look);
+            rest_after(polled);
         }
     }
 
@@ -164,9 +166,11 @@ impl Xl {
     pub fn create(&self, domain: &Domain, config: &Path, guard: &Guard, stop: BorrowedFd<'_>) -> anyhow::Result<()> {
         let no_search = crate::sharing::NoSearch::of(domain);
         let xl = Self { program: no_search.applied_to(&self.program) };
-        let (xl, limit) = (xl.for_start_of(&domain.name), BUILD + allowance(domain.memory()));
+        let xl = xl.for_start_of(&domain.name);
+        let limit = BUILD_TIMEOUT + allowance(domain.memory());
         let create =
             |config: &Path| xl.program.run_with(guard.as_input()?, &["create", utf8(config)?], limit, Some(stop));
+
         let run = RunDir::from_env();
         let Some(private) = vnc::with_socket(&run, domain) else { return create(config).map(drop) };
         let config = run.hidden(&format!("{}.xl", domain.name));
@@ -180,7 +184,7 @@ impl Xl {
 
     /// Changes a domain. xl inherits the guard, so that no other command sees the change half done.
     pub fn change(&self, arguments: &[&str], guard: &Guard) -> anyhow::Result<()> {
-        self.program.run_with(guard.as_input()?, arguments, BUILD, None).map(drop)
+        self.program.run_with(guard.as_input()?, arguments, BUILD_TIMEOUT, None).map(drop)
     }
 
     /// Copies a domain's memory to a file or from it. `arguments` come before the file. Without `stop`, xl is never ended.
@@ -191,7 +195,7 @@ impl Xl {
         guard: &Guard,
         stop: Option<BorrowedFd<'_>>,
     ) -> anyhow::Result<()> {
-        self.program.run_with(guard.as_input()?, &[arguments, &[utf8(file)?]].concat(), COPY, stop).map(drop)
+        self.program.run_with(guard.as_input()?, &[arguments, &[utf8(file)?]].concat(), COPY_TIMEOUT, stop).map(drop)
     }
 
     /// Asks the guest to shut down or to reboot, as `verb` says, and waits until it has shut down. With `-F`, xl
@@ -200,13 +204,13 @@ impl Xl {
         self.program.run(&[verb, "-w", "-F", &id.to_string()], limit, Some(stop)).map(drop)
     }
 
-    /// The disks and the network cards that the domain has now.
+    /// The disks and the NICs that the domain has now.
     pub fn devices(&self, id: u32) -> anyhow::Result<Devices> {
         #[derive(Deserialize)]
         struct Listed {
             config: Devices,
         }
-        let output = self.program.run(&["list", "-l", &id.to_string()], ASK, None)?;
+        let output = self.program.run(&["list", "-l", &id.to_string()], QUERY_TIMEOUT, None)?;
         let mut listed: Vec<Listed> =
             serde_json::from_slice(&output).context("cannot parse the output of xl list -l")?;
         let mut devices = listed.pop().ok_or_else(|| anyhow!("xl list -l: knows nothing of the domain {id}"))?.config;
@@ -216,17 +220,17 @@ impl Xl {
 
     /// Attaches a disk to a running domain.
     pub fn attach(&self, id: u32, disk: &str) -> anyhow::Result<()> {
-        self.program.run(&["block-attach", &id.to_string(), disk], BUILD, None).map(drop)
+        self.program.run(&["block-attach", &id.to_string(), disk], BUILD_TIMEOUT, None).map(drop)
     }
 
     /// Detaches a disk from a running domain.
     pub fn detach(&self, id: u32, vdev: &str) -> anyhow::Result<()> {
-        self.program.run(&["block-detach", &id.to_string(), vdev], BUILD, None).map(drop)
+        self.program.run(&["block-detach", &id.to_string(), vdev], BUILD_TIMEOUT, None).map(drop)
     }
 
     /// Pauses the domain, and returns whether it is paused now. xl's exit status does not show this.
     pub fn pause(&self, id: u32) -> anyhow::Result<bool> {
-        self.program.run(&["pause", &id.to_string()], ASK, None)?;
+        self.program.run(&["pause", &id.to_string()], QUERY_TIMEOUT, None)?;
         self.is_paused(id)
     }
 
@@ -235,7 +239,7 @@ impl Xl {
     }
 
     pub fn rename(&self, id: u32, name: &str) -> anyhow::Result<()> {
-        self.program.run(&["rename", &id.to_string(), name], ASK, None).map(drop)
+        self.program.run(&["rename", &id.to_string(), name], QUERY_TIMEOUT, None).map(drop)
     }
 
     /// Destroys the copies left over from a start or a migration. Logs each copy, because no user has asked for this.
@@ -265,28 +269,24 @@ impl Xl {
                     // A failed `xl destroy` is reported only if the domain is still listed in the end, because the
                     // domain may have ended by itself.
                     if let Err(error) =
-                        self.program.run(&["destroy", &row.id.to_string()], BUILD + allowance(row.memory), None)
+                        self.program.run(&["destroy", &row.id.to_string()], BUILD_TIMEOUT + allowance(row.memory), None)
                     {
                         failure = Err(error);
                     }
-                    until = Instant::now() + STILL_LISTED + allowance(row.memory);
+                    until = Instant::now() + REMOVAL_TIMEOUT + allowance(row.memory);
                 }
             }
             if Instant::now() >= until {
-                return failure.and_then(|()| {
-                    bail!(
-                        "{}: xl still lists it over {} s after it was destroyed",
-                        identity.name,
-                        STILL_LISTED.as_secs()
-                    )
-                });
+                failure?;
+                let seconds = REMOVAL_TIMEOUT.as_secs();
+                bail!("{}: xl still lists it over {seconds} s after it was destroyed", identity.name);
             }
-            std::thread::sleep(POLL);
+            std::thread::sleep(MIN_POLL_INTERVAL);
         }
     }
 
     pub fn unpause(&self, id: u32) -> anyhow::Result<()> {
-        self.program.run(&["unpause", &id.to_string()], BUILD, None).map(drop)
+        self.program.run(&["unpause", &id.to_string()], BUILD_TIMEOUT, None).map(drop)
     }
 
     /// Looks at the domain's copies until `is_done`, at most for `limit`. Returns them as they were seen last.
@@ -298,12 +298,12 @@ impl Xl {
     ) -> anyhow::Result<Vec<Row>> {
         let began = Instant::now();
         loop {
-            let (all, look) = self.look_for(identity)?;
+            let (all, polled) = self.list_after_reboot(identity)?;
             let rows = identity.among(&all);
             if is_done(&rows)? || began.elapsed() >= limit {
                 return Ok(rows);
             }
-            rest_after(look);
+            rest_after(polled);
         }
     }
 }

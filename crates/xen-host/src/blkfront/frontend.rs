@@ -17,10 +17,10 @@ use super::ring::{Pending, Ring};
 /// Where the kernel lists the devices that it serves to guests.
 pub const BACK_ENDS: &str = "/sys/bus/xen-backend/devices";
 /// How long xenstored may take to answer.
-const LIMIT: Duration = Duration::from_secs(20);
+const XENSTORE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Longest listing, in bytes. xenstored allows a guest 1,000 keys of 2 KiB, and each byte may be escaped.
 const MAX_LISTING: usize = 8 << 20;
-/// Maximum number of queues of one disk. A guest has at most one queue for each of its processors.
+/// Maximum number of queues of one disk. A guest has at most one queue for each of its CPUs.
 pub const MAX_QUEUES: u32 = 512;
 /// The largest order of a ring: it has at most `2^MAX_ORDER` pages (`XENBUS_MAX_RING_GRANT_ORDER`).
 const MAX_ORDER: u32 = 4;
@@ -68,10 +68,15 @@ impl Frontend {
         if keys.get("state") != Some(&CONNECTED) {
             return None;
         }
-        let pages = 1 << Some(number("ring-page-order").unwrap_or(0)).filter(|order| *order <= MAX_ORDER)?;
+
+        let order = number("ring-page-order").unwrap_or(0);
+        if order > MAX_ORDER {
+            return None;
+        }
+        let pages = 1 << order;
         let ring = |queue: &str| {
             // For a ring of one page, Linux writes `ring-ref` instead of `ring-ref0`.
-            let only = number(&format!("{queue}ring-ref")).filter(|_| pages == 1);
+            let only = if pages == 1 { number(&format!("{queue}ring-ref")) } else { None };
             (0..pages)
                 .map(|page| only.or_else(|| number(&format!("{queue}ring-ref{page}"))))
                 .collect::<Option<Vec<_>>>()
@@ -126,11 +131,10 @@ impl Frontend {
 pub fn xenstore(verb: &str, arguments: &[String]) -> anyhow::Result<String> {
     let program = format!("xenstore-{verb}");
     let mut command = Command::new(&program);
-    match child::output(command.args(arguments).stderr(Stdio::inherit()), MAX_LISTING, LIMIT)
-        .context(program.clone())?
-    {
+    command.args(arguments).stderr(Stdio::inherit());
+    match child::output(&mut command, MAX_LISTING, XENSTORE_TIMEOUT).context(program.clone())? {
         Some((status, output)) if status.success() => Ok(String::from_utf8_lossy(&output).into_owned()),
         Some((status, _)) => bail!("{program}: {status}"),
-        None => bail!("{program}: not done after {} s", LIMIT.as_secs()),
+        None => bail!("{program}: not done after {} s", XENSTORE_TIMEOUT.as_secs()),
     }
 }

@@ -1,5 +1,5 @@
 //! Keeps the number of queues of each disk the same when a guest resumes. By default a host offers one queue for each
-//! processor of its domain 0, and the guest takes up to four.
+//! CPU of its domain 0, and the guest takes up to four.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,7 +10,7 @@ use super::frontend::{MAX_QUEUES, xenstore};
 use crate::notes::RunDir;
 
 /// The kernel parameter that limits the number of queues of this host's back ends.
-const LIMIT: &str = "/sys/module/xen_blkback/parameters/max_queues";
+const KERNEL_LIMIT: &str = "/sys/module/xen_blkback/parameters/max_queues";
 
 /// The number of queues of each disk, by the disk's number in xenstore.
 pub type Queues = BTreeMap<u32, u32>;
@@ -23,8 +23,9 @@ pub fn offer(id: u32, queues: &Queues) -> anyhow::Result<()> {
     }
     // The lock keeps a concurrent migration or restore from lowering the limit that this process has raised.
     let _lock = RunDir::open()?.lock_hidden("queues.lock")?;
-    if fs::read_to_string(LIMIT).context(LIMIT)?.trim().parse::<u32>().context(LIMIT)? < most {
-        fs::write(LIMIT, most.to_string()).context(LIMIT)?;
+    let limit: u32 = fs::read_to_string(KERNEL_LIMIT).context(KERNEL_LIMIT)?.trim().parse().context(KERNEL_LIMIT)?;
+    if limit < most {
+        fs::write(KERNEL_LIMIT, most.to_string()).context(KERNEL_LIMIT)?;
     }
     let pairs = queues.iter().flat_map(|(device, count)| {
         [format!("/local/domain/0/backend/vbd/{id}/{device}/multi-queue-max-queues"), count.to_string()]

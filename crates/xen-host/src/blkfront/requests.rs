@@ -23,13 +23,15 @@ pub struct Requests {
     last: Option<(u64, u64)>,
     /// At least this many writes have followed the last flush.
     since_flush: u64,
-    /// How often the rings were emptied since then, and the value of `since_flush` at the last time.
-    emptied: (u64, u64),
+    /// How often the rings were emptied since then, each time after further writes.
+    emptied: u64,
+    /// The value of `since_flush` when they were last emptied.
+    since_flush_when_emptied: u64,
 }
 
 impl Requests {
     /// Reads the counters of the back end with this folder in sysfs.
-    pub fn look(&mut self, back_end: &Path) {
+    pub fn sample(&mut self, back_end: &Path) {
         let read = |name: &str| fs::read_to_string(back_end.join("statistics").join(name)).ok()?.trim().parse().ok();
         // Writes are read first, so a flush between the reads is not missed.
         self.note(read("wr_req").zip(read("f_req")));
@@ -37,7 +39,9 @@ impl Requests {
 
     fn note(&mut self, now: Option<(u64, u64)>) {
         match self.last.zip(now) {
-            Some((last, now)) if last.1 == now.1 => self.since_flush += now.0.saturating_sub(last.0),
+            Some(((former_writes, former_flushes), (writes, flushes))) if flushes == former_flushes => {
+                self.since_flush += writes.saturating_sub(former_writes);
+            }
             _ => *self = Self::default(),
         }
         self.last = now;
@@ -46,7 +50,10 @@ impl Requests {
     /// All requests of the suspended guest are answered. If it has written since the last time, that counts as a full
     /// ring in each queue, also in those that it does not use.
     pub fn note_emptied(&mut self) {
-        self.emptied = (self.emptied.0 + u64::from(self.since_flush > self.emptied.1), self.since_flush);
+        if self.since_flush > self.since_flush_when_emptied {
+            self.emptied += 1;
+        }
+        self.since_flush_when_emptied = self.since_flush;
     }
 
     /// Whether the guest can resume while `pending` is in flight. `slots` is the number of slots in its rings.
@@ -55,7 +62,7 @@ impl Requests {
         match pending {
             Pending::Harmless => true,
             Pending::Read => !avoids_reads,
-            Pending::Write => self.since_flush >= RINGFULS * slots || self.emptied.0 >= RINGFULS,
+            Pending::Write => self.since_flush >= RINGFULS * slots || self.emptied >= RINGFULS,
             Pending::Flush | Pending::Unanswered => false,
         }
     }

@@ -22,7 +22,7 @@ pub enum Pending {
     Harmless,
     /// A read. Xen does not see the back end write into a page that stays mapped, so a copy of the guest may have the
     /// response without the data. The guest repeats the read there, unless it takes the response first. It does that if
-    /// one processor got the interrupt just as another one disabled it (`check_irq_resend`).
+    /// one CPU got the interrupt just as another one disabled it (`check_irq_resend`).
     Read,
     /// A write. The ring does not show whether it belongs to a flush.
     Write,
@@ -44,7 +44,7 @@ impl Ring<'_> {
     /// How many requests can be in flight.
     #[must_use]
     pub fn slots(self) -> usize {
-        (self.bytes.len().saturating_sub(HEADER) / self.slot()).checked_ilog2().map_or(0, |power| 1 << power)
+        (self.bytes.len().saturating_sub(HEADER) / self.slot_size()).checked_ilog2().map_or(0, |power| 1 << power)
     }
 
     /// The kinds of requests that are still in flight from the suspended guest's point of view.
@@ -73,7 +73,8 @@ impl Ring<'_> {
             return Some([Pending::Unanswered].into());
         }
         let kinds = (0..count).map(|index| {
-            match self.bytes[HEADER + taken.wrapping_add(index) as usize % slots * self.slot() + 8] {
+            let slot = taken.wrapping_add(index) as usize % slots;
+            match self.bytes[HEADER + slot * self.slot_size() + 8] {
                 DISCARD => Pending::Harmless,
                 READ => Pending::Read,
                 WRITE => Pending::Write,
@@ -84,7 +85,7 @@ impl Ring<'_> {
     }
 
     /// The size of a slot, which is that of a request.
-    fn slot(self) -> usize {
+    fn slot_size(self) -> usize {
         if self.is_32_bit { 108 } else { 112 }
     }
 }

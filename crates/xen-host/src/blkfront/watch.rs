@@ -1,7 +1,8 @@
 //! Decides whether a suspended guest can safely resume with new disk rings, as it must after a migration or restore.
 
 use std::fs::File;
-use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::path::PathBuf;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use crate::row::Row;
 /// How often one command suspends a guest before it gives up.
 pub const TRIES: u32 = 8;
 /// How often the back ends' request counters are polled. The kernel does not report when they change.
-const LOOK: Duration = Duration::from_millis(100);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The error message after the last try has failed.
 pub const MID_FLUSH: &str = "each time, the guest was suspended in the middle of a flush, from which Linux cannot \
@@ -62,16 +63,8 @@ impl Watch {
             .with_context(|| format!("cannot open {} (modprobe xen-gntdev?)", gntdev::DEVICE))?;
         let folders: Vec<_> = disks.iter().map(|disk| disk.back_end(id)).collect();
         let (stop, stopped) = mpsc::channel();
-        let thread = thread::Builder::new().name("requests".into()).spawn(move || {
-            let mut disks = vec![Requests::default(); folders.len()];
-            let mut look = || disks.iter_mut().zip(&folders).for_each(|(disk, folder)| disk.look(folder));
-            look();
-            while stopped.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout) {
-                look();
-            }
-            look();
-            disks
-        })?;
+        let thread =
+            thread::Builder::new().name("requests".into()).spawn(move || count_requests(&folders, &stopped))?;
         Ok(Self { id, disks, avoids_reads, counter: Some(Counter { gntdev, stop, thread }) })
     }
 
@@ -95,5 +88,20 @@ impl Watch {
             }
         }
         Ok(true)
+    }
+}
+
+/// Samples the back ends in these folders until the sender of `stopped` is dropped, and once more then.
+fn count_requests(folders: &[PathBuf], stopped: &Receiver<()>) -> Vec<Requests> {
+    let mut disks = vec![Requests::default(); folders.len()];
+    let mut is_last = false;
+    loop {
+        for (disk, folder) in disks.iter_mut().zip(folders) {
+            disk.sample(folder);
+        }
+        if is_last {
+            return disks;
+        }
+        is_last = stopped.recv_timeout(SAMPLE_INTERVAL) != Err(RecvTimeoutError::Timeout);
     }
 }

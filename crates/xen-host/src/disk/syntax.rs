@@ -114,17 +114,14 @@ impl Parameters {
             "direct-io-safe" | "discard" | "no-discard" | "colo" | "no-colo" | "trusted" | "untrusted" => {}
             _ if self.target.is_none() => self.target = Some(place),
             _ if !self.prefixed && self.format.is_none() => {
-                if self.target.as_ref().is_some_and(Range::is_empty) && self.vdev_and_type(word)? {
+                if self.target.as_ref().is_some_and(Range::is_empty) && word.contains(':') {
+                    self.vdev_and_type(word)?;
                     self.format = Some("empty".into());
                 } else {
                     self.format(word)?;
                 }
             }
-            _ if !self.has_vdev => {
-                if !self.vdev_and_type(word)? {
-                    self.vdev(word)?;
-                }
-            }
+            _ if !self.has_vdev => self.vdev_and_type(word)?,
             _ if !self.has_access => {
                 self.has_access = true;
                 self.access(word, place)?;
@@ -169,12 +166,11 @@ impl Parameters {
         Ok(())
     }
 
-    /// Reads `VDEV:TYPE`. Returns whether the word has that form.
-    fn vdev_and_type(&mut self, word: &str) -> Result<bool, String> {
-        let Some((vdev, kind)) = word.rsplit_once(':') else { return Ok(false) };
+    /// Reads `VDEV` or `VDEV:TYPE`.
+    fn vdev_and_type(&mut self, word: &str) -> Result<(), String> {
+        let Some((vdev, kind)) = word.rsplit_once(':') else { return self.vdev(word) };
         self.vdev(vdev)?;
-        self.devtype(kind)?;
-        Ok(true)
+        self.devtype(kind)
     }
 
     fn devtype(&mut self, value: &str) -> Result<(), String> {

@@ -11,7 +11,10 @@ fn parts(vdev: &str) -> Option<(&'static str, u32, u32)> {
     let (letters, digits) = name.split_at(name.find(|it: char| !it.is_ascii_lowercase()).unwrap_or(name.len()));
     // As the columns of a spreadsheet: a is 1, and aa is 27.
     let disk = letters.bytes().try_fold(0u32, |sum, it| sum.checked_mul(26)?.checked_add(u32::from(it - b'a') + 1))?;
-    let partition = if digits.is_empty() { 0 } else { digits.parse().ok().filter(|_| !digits.starts_with('0'))? };
+    if digits.starts_with('0') {
+        return None;
+    }
+    let partition = if digits.is_empty() { 0 } else { digits.parse().ok()? };
     ((1..=disks).contains(&disk) && partition <= partitions).then_some((prefix, disk, partition))
 }
 
@@ -33,9 +36,9 @@ fn number(text: &str) -> Option<u32> {
 pub fn check(vdev: &str) -> Result<(), String> {
     let numbered = || {
         let (disk, partition) = vdev.strip_prefix('d')?.split_once('p')?;
-        (number(disk)? < 1 << 20 && number(partition)? < 256).then_some(())
+        Some(number(disk)? < 1 << 20 && number(partition)? < 256)
     };
-    if parts(vdev).is_some() || numbered().is_some() || number(vdev).is_some_and(|it| i32::try_from(it).is_ok()) {
+    if parts(vdev).is_some() || numbered() == Some(true) || number(vdev).is_some_and(|it| i32::try_from(it).is_ok()) {
         return Ok(());
     }
     Err(format!("Xen cannot start a guest with a disk named `{vdev}': use a name such as xvdb or xvdb1"))
@@ -45,12 +48,19 @@ pub fn check(vdev: &str) -> Result<(), String> {
 /// As [`check`]. Or one of `others` is a partition of the new disk, or the other way round: Linux shows only one of the two.
 pub fn check_beside<'a>(vdev: &str, mut others: impl Iterator<Item = &'a str>) -> Result<(), String> {
     check(vdev)?;
-    let overlaps = |other: &&str| {
-        parts(vdev).zip(parts(other)).is_some_and(|(a, b)| (a.0, a.1) == (b.0, b.1) && (a.2 == 0) != (b.2 == 0))
-    };
-    others.find(overlaps).map_or(Ok(()), |other| {
-        Err(format!("a guest cannot have both {other} and {vdev}, a disk and its partition: use another letter"))
-    })
+    match others.find(|other| overlap(vdev, other)) {
+        Some(other) => {
+            Err(format!("a guest cannot have both {other} and {vdev}, a disk and its partition: use another letter"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Whether one name is that of a disk, and the other that of one of its partitions.
+fn overlap(one: &str, other: &str) -> bool {
+    let Some((prefix, disk, partition)) = parts(one) else { return false };
+    let Some((other_prefix, other_disk, other_partition)) = parts(other) else { return false };
+    prefix == other_prefix && disk == other_disk && (partition == 0) != (other_partition == 0)
 }
 
 #[cfg(test)]

@@ -95,6 +95,7 @@ impl<'a> Boot<'a> {
             (None, None) => {}
             given => return Ok(given),
         }
+
         let is_on = |assignment: &&Assignment| match &assignment.value {
             Value::List(items) => !items.is_empty(),
             Value::Number(number) => *number != 0,
@@ -116,7 +117,8 @@ impl<'a> Boot<'a> {
 
     fn kernel(&self, is_hvm: bool) -> Result<Vec<(&'static str, String)>, SyntaxError> {
         let has_loader = self.find("bootloader").is_some();
-        let Some(kernel) = self.find("kernel").filter(|_| !(is_hvm && self.has_firmware_as_kernel())) else {
+        let kernel = if is_hvm && self.has_firmware_as_kernel() { None } else { self.find("kernel") };
+        let Some(kernel) = kernel else {
             let missing = SyntaxError::new(At { line: 1, column: 1 }, "a domain needs a `kernel'");
             return if is_hvm || has_loader { Ok(Vec::new()) } else { Err(missing) };
         };
@@ -126,9 +128,12 @@ impl<'a> Boot<'a> {
         if let Some((key, path)) = files.iter().find(|(_, path)| !has_loader && self.lacks(path)) {
             return Err(SyntaxError::new(self.find(key).unwrap_or(kernel).value_at, format!("{path}: no such {key}")));
         }
-        let is_here = |path: &PathBuf| self.exists.is_some_and(|exists| exists(path));
-        let paired = paired_ramdisk(Path::new(&files[0].1)).filter(|path| files.len() == 1 && is_here(path));
-        files.extend(paired.map(|path| ("ramdisk", path.display().to_string())));
+        if self.find("ramdisk").is_none()
+            && let Some(paired) = paired_ramdisk(Path::new(text(kernel)?))
+            && self.exists.is_some_and(|exists| exists(&paired))
+        {
+            files.push(("ramdisk", paired.display().to_string()));
+        }
         Ok(files)
     }
 
@@ -149,6 +154,7 @@ impl<'a> Boot<'a> {
             let parts = [root, ip.map(|ip| format!("ip={ip}")), nfs, self.text("extra")?.map(str::to_owned)];
             parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
         };
+
         // The kernel passes all arguments after `--` to init, so `console=` must come before that.
         let end = format!(" {line} ").find(" -- ").unwrap_or(line.len());
         let has_console = line[..end].split_ascii_whitespace().any(|word| word.starts_with("console="));
@@ -169,14 +175,15 @@ impl<'a> Boot<'a> {
         let mut fields = keys.map(|key| self.network(key).unwrap_or_default());
         // `ip` may be more than an address: a complete value for the kernel's `ip=`, such as `dhcp`.
         let is_complete = match ip {
-            Some(ip) => ip.parse::<Ipv4Addr>().is_err() || dhcp.is_none() && fields.concat().is_empty(),
+            Some(ip) => ip.parse::<Ipv4Addr>().is_err() || (dhcp.is_none() && fields.concat().is_empty()),
             None => dhcp.is_none(),
         };
         if is_complete || only_as_given {
             return Ok(ip.map(str::to_owned));
         }
-        if fields[4].is_empty() {
-            fields[4] = "eth0";
+        let [.., interface] = &mut fields;
+        if interface.is_empty() {
+            *interface = "eth0";
         }
         Ok(Some(format!("{}:{}:{}", ip.unwrap_or_default(), fields.join(":"), dhcp.unwrap_or("off"))))
     }

@@ -9,7 +9,7 @@ use crate::file::Value;
 use crate::needs::vif_value;
 
 /// Xen's `HVM_MAX_VCPUS`.
-const MOST_PROCESSORS: i64 = 128;
+const MAX_VCPUS: i64 = 128;
 /// For `cap` and `cpu_weight`, libxl takes this value as "not set".
 const UNSET: i64 = -1;
 
@@ -21,7 +21,7 @@ impl Domain {
     /// # Errors
     /// Why Xen would not start the domain.
     pub fn check_buildable(&self) -> Result<(), String> {
-        self.check_processors()?;
+        self.check_cpus()?;
         self.check_disk_names()?;
         self.check_memory_layout()?;
         if self.is_hvm() {
@@ -50,13 +50,13 @@ impl Domain {
     }
 
     /// The ranges are those of `sched_credit2_domain_set` in libxl_sched.c.
-    fn check_processors(&self) -> Result<(), String> {
-        let processors = self.integer("vcpus").max(self.integer("maxvcpus")).unwrap_or(1);
-        if !self.is_pv() && processors > MOST_PROCESSORS {
-            return Err(format!("Xen gives a guest at most {MOST_PROCESSORS} CPUs"));
+    fn check_cpus(&self) -> Result<(), String> {
+        let cpus = self.integer("vcpus").max(self.integer("maxvcpus")).unwrap_or(1);
+        if !self.is_pv() && cpus > MAX_VCPUS {
+            return Err(format!("Xen gives a guest at most {MAX_VCPUS} CPUs"));
         }
         // vnuma can raise the number of CPUs.
-        let most = if self.lists("vnuma") { i64::MAX } else { processors.saturating_mul(100) };
+        let most = if self.lists("vnuma") { i64::MAX } else { cpus.saturating_mul(100) };
         if let Some(cap) = self.integer("cap").filter(|cap| !(UNSET..=most).contains(cap)) {
             return Err(format!(
                 "Xen cannot start it with cap={cap}: the range is 0 to {most}, which is 100 for each CPU"
@@ -82,18 +82,18 @@ impl Domain {
     /// `libxl__domain_config_setdefault` in libxl_create.c. With `maxmem` above `memory`, a guest that is not PV gets its
     /// pages on demand.
     fn check_memory_layout(&self) -> Result<(), String> {
-        let has_cards = self.lists("pci");
+        let has_pci = self.lists("pci");
         let is_disabled = self.text("passthrough") == Some("disabled");
-        refuse_if(has_cards && is_disabled, "`pci' contradicts passthrough=disabled")?;
+        refuse_if(has_pci && is_disabled, "`pci' contradicts passthrough=disabled")?;
         if self.is_pv() {
             return refuse_if(self.lists("vnuma"), "Xen gives a PV guest no `vnuma'");
         }
-        refuse_if(has_cards && !self.is_hvm(), "Xen gives a PVH guest no `pci' cards: use type=hvm or type=pv")?;
+        refuse_if(has_pci && !self.is_hvm(), "Xen gives a PVH guest no `pci' cards: use type=hvm or type=pv")?;
         let has_mode = matches!(self.text("altp2m"), Some("mixed" | "external" | "limited"));
-        let has_altp2m = has_mode || self.is_hvm() && self.is_on("altp2mhvm");
+        let has_altp2m = has_mode || (self.is_hvm() && self.is_on("altp2mhvm"));
         refuse_if(has_altp2m && self.is_on("nestedhvm"), "Xen cannot combine `nestedhvm' with `altp2m'")?;
         let is_on_demand = self.integer("memory").zip(self.integer("maxmem")).is_some_and(|(size, most)| size < most);
-        let needs_all_pages = [("pci", has_cards), ("vnuma", self.lists("vnuma")), ("altp2m", has_altp2m)];
+        let needs_all_pages = [("pci", has_pci), ("vnuma", self.lists("vnuma")), ("altp2m", has_altp2m)];
         match needs_all_pages.into_iter().find(|(_, is_used)| *is_used && is_on_demand) {
             Some((key, _)) => Err(format!("with `{key}', Xen needs maxmem to be the same as memory")),
             None => Ok(()),
@@ -153,7 +153,7 @@ impl Domain {
     }
 
     fn check_usb(&self) -> Result<(), String> {
-        let redirected = self.integer("spiceusbredirection").filter(|_| self.is_on("spice")).unwrap_or(0);
+        let redirected = if self.is_on("spice") { self.integer("spiceusbredirection").unwrap_or(0) } else { 0 };
         let version = self.integer("usbversion").unwrap_or(0);
         let has_old_keys = self.is_on("usb") || self.text("usbdevice").is_some() || self.lists("usbdevice");
         refuse_if(

@@ -59,7 +59,7 @@ impl Domain {
         self.text(SYSTEM).is_none_or(|system| system == "linux")
     }
 
-    /// xl's specifications of the network cards.
+    /// xl's specifications of the NICs.
     #[must_use]
     pub fn vifs(&self) -> Vec<String> {
         let Some(Value::List(items)) = self.get("vif") else { return Vec::new() };
@@ -121,7 +121,8 @@ impl Domain {
     /// # Errors
     /// As [`Disk::parse`].
     pub fn add_disk(&mut self, specification: &str) -> Result<(), String> {
-        Disk::parse(specification).map(|disk| self.push_disk(disk))
+        self.push_disk(Disk::parse(specification)?);
+        Ok(())
     }
 
     pub fn push_disk(&mut self, disk: Disk) {

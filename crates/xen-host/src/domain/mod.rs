@@ -92,7 +92,6 @@ impl Domain {
             set("uuid", uuid.value.clone());
         }
         let mut warnings = Vec::new();
-        let mut unknown_keys = Vec::new();
         for (key, value) in (Boot { file, exists, warnings: &mut warnings }).settings()? {
             set(key, Value::Text(value));
         }
@@ -102,13 +101,15 @@ impl Domain {
             }
         }
         if let Some(vif) = find("vif") {
-            let is_ignored = |card| vif_value(card, "vlan").is_some() && vif_value(card, "script").is_none();
-            let cause = "Xen's vif-bridge ignores `vlan'; for VLAN 30 of xenbr0, write bridge=xenbr0v30";
-            warnings.extend(
-                texts(vif)?.iter().filter(|card| is_ignored(card.0)).map(|card| SyntaxError::new(card.1, cause)),
-            );
+            for (nic, at) in texts(vif)? {
+                if vif_value(nic, "vlan").is_some() && vif_value(nic, "script").is_none() {
+                    let cause = "Xen's vif-bridge ignores `vlan'; for VLAN 30 of xenbr0, write bridge=xenbr0v30";
+                    warnings.push(SyntaxError::new(at, cause));
+                }
+            }
             set("vif", vif.value.clone());
         }
+
         let disks = disks_of(file)?;
         if !disks.is_empty() {
             set("disk", Value::list(disks.iter().map(|disk| disk.specification.as_str())));
@@ -117,43 +118,8 @@ impl Domain {
             set(SHARED, shared);
         }
         let timeouts = find(TIMEOUTS).map(|assignment| timeouts(assignment, &disks)).transpose()?.unwrap_or_default();
-        for assignment in file.iter().filter(|a| !LEADING.contains(&a.key.as_str())) {
-            match assignment.key.as_str() {
-                key if ARGUMENTS.contains(&key) => {}
-                // xend took the number of interfaces from `nics`. xl counts the entries of `vif` instead.
-                "nics" | TIMEOUTS => {}
-                SYSTEM => match text(assignment)?.to_ascii_lowercase().as_str() {
-                    system @ ("linux" | "windows" | "other") => {
-                        settings.push((SYSTEM.into(), Value::Text(system.into())));
-                    }
-                    _ => {
-                        return Err(SyntaxError::new(
-                            assignment.value_at,
-                            "`guest_os' must be linux, windows or other",
-                        ));
-                    }
-                },
-                "cpu_cap" if find("cap").is_none() => settings.push(("cap".into(), assignment.value.clone())),
-                // xend's -1 means any processor, which is xl's default.
-                "cpu" if matches!(assignment.value, Value::Number(number) if number < 0) => {}
-                "cpu" if find("cpus").is_none() => {
-                    settings.push(("cpus".into(), Value::Text(assignment.value.to_string().replace('"', ""))));
-                }
-                key if key.starts_with("on_") && text(assignment).is_ok_and(|what| what == "rename-restart") => {
-                    let cause =
-                        format!("`{key}': rename-restart is not supported: the old domain would keep the disks");
-                    return Err(SyntaxError::new(assignment.value_at, cause));
-                }
-                key if known_to_xl(key) => settings.push((key.to_owned(), assignment.value.clone())),
-                // A later Xen may know this key. xl ignores an unknown key, but refuses a key with capital letters.
-                key if key.starts_with(|c: char| c.is_ascii_lowercase()) && key == key.to_ascii_lowercase() => {
-                    settings.push((key.to_owned(), assignment.value.clone()));
-                    unknown_keys.push(key.to_owned());
-                    warnings.push(SyntaxError::new(assignment.at, format!("xl 4.20 does not know `{key}'; passed on")));
-                }
-                key => warnings.push(SyntaxError::new(assignment.at, format!("xl does not know `{key}'; ignored"))),
-            }
-        }
+        let unknown_keys = pass_on_others(file, &mut settings, &mut warnings)?;
+
         let mut domain = Self { name: name_text.to_owned(), disks, timeouts, settings, warnings, unknown_keys };
         if domain.boots_by_uefi() && find("bios_path_override").is_none() {
             let cause = "Debian's OVMF does not run on Xen: name another in `bios_path_override', see domu-new(8)";
@@ -172,6 +138,51 @@ impl Domain {
         }
         out
     }
+}
+
+/// Adds the keys that are not among the [`LEADING`] ones to `settings`, under the names that xl knows. Returns those of
+/// them that xl does not know.
+fn pass_on_others(
+    file: &[Assignment],
+    settings: &mut Vec<(String, Value)>,
+    warnings: &mut Vec<SyntaxError>,
+) -> Result<Vec<String>, SyntaxError> {
+    let mut unknown_keys = Vec::new();
+    let find = |key: &str| file.iter().find(|assignment| assignment.key == key);
+    for assignment in file.iter().filter(|it| !LEADING.contains(&it.key.as_str())) {
+        match assignment.key.as_str() {
+            key if ARGUMENTS.contains(&key) => {}
+            // xend took the number of interfaces from `nics`. xl counts the entries of `vif` instead.
+            "nics" | TIMEOUTS => {}
+            SYSTEM => match text(assignment)?.to_ascii_lowercase().as_str() {
+                system @ ("linux" | "windows" | "other") => {
+                    settings.push((SYSTEM.into(), Value::Text(system.into())));
+                }
+                _ => {
+                    return Err(SyntaxError::new(assignment.value_at, "`guest_os' must be linux, windows or other"));
+                }
+            },
+            "cpu_cap" if find("cap").is_none() => settings.push(("cap".into(), assignment.value.clone())),
+            // xend's -1 means any CPU, which is xl's default.
+            "cpu" if matches!(assignment.value, Value::Number(number) if number < 0) => {}
+            "cpu" if find("cpus").is_none() => {
+                settings.push(("cpus".into(), Value::Text(assignment.value.to_string().replace('"', ""))));
+            }
+            key if key.starts_with("on_") && text(assignment).is_ok_and(|what| what == "rename-restart") => {
+                let cause = format!("`{key}': rename-restart is not supported: the old domain would keep the disks");
+                return Err(SyntaxError::new(assignment.value_at, cause));
+            }
+            key if known_to_xl(key) => settings.push((key.to_owned(), assignment.value.clone())),
+            // A later Xen may know this key. xl ignores an unknown key, but refuses a key with capital letters.
+            key if key.starts_with(|c: char| c.is_ascii_lowercase()) && key == key.to_ascii_lowercase() => {
+                settings.push((key.to_owned(), assignment.value.clone()));
+                unknown_keys.push(key.to_owned());
+                warnings.push(SyntaxError::new(assignment.at, format!("xl 4.20 does not know `{key}'; passed on")));
+            }
+            key => warnings.push(SyntaxError::new(assignment.at, format!("xl does not know `{key}'; ignored"))),
+        }
+    }
+    Ok(unknown_keys)
 }
 
 /// Refuses a name that could be a path or an option, or that xl uses during a migration.
@@ -199,10 +210,11 @@ pub fn check_name(name: &str) -> Result<(), String> {
 fn check_uuid(uuid: &str) -> Result<(), String> {
     let parts: Vec<_> = uuid.split('-').map(str::len).collect();
     let plain = uuid.bytes().all(|c| c == b'-' || c.is_ascii_hexdigit());
-    let known = plain && parts == [8, 4, 4, 4, 12];
-    known
-        .then_some(())
-        .ok_or_else(|| format!("`{uuid}' is not a UUID: leave it out, and the domain gets a permanent one"))
+    if plain && parts == [8, 4, 4, 4, 12] {
+        Ok(())
+    } else {
+        Err(format!("`{uuid}' is not a UUID: leave it out, and the domain gets a permanent one"))
+    }
 }
 
 fn text(assignment: &Assignment) -> Result<&str, SyntaxError> {

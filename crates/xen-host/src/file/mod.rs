@@ -135,8 +135,9 @@ pub fn edit_strings(text: &str, mut edit: impl FnMut(&str, &str) -> Option<Strin
                 let Some(new) = edit(&key, &old) else { continue };
                 let quoted = Value::Text(new).to_string();
                 let keeps_single_quotes = text[span.clone()].starts_with('\'') && !quoted.contains(['\'', '\\']);
+                let quoted = if keeps_single_quotes { quoted.replace('"', "'") } else { quoted };
                 edited += &text[copied..span.start];
-                edited += &if keeps_single_quotes { quoted.replace('"', "'") } else { quoted };
+                edited += &quoted;
                 copied = span.end;
             }
             _ => {}
@@ -181,7 +182,7 @@ fn assignments_of(text: &str, key: &str) -> Vec<Range<usize>> {
             Token::Close => depth = depth.saturating_sub(1),
             _ => {}
         }
-        if let Some(last) = spans.last_mut().filter(|_| is_inside) {
+        if is_inside && let Some(last) = spans.last_mut() {
             last.end = span.end;
         }
     }
@@ -213,12 +214,8 @@ fn list(lexer: &mut Lexer, opened: At, depth: usize) -> Result<Value, SyntaxErro
                 separated = false;
             }
             (token, at) => {
-                return Err(SyntaxError::new(
-                    at,
-                    format!("expected {} in the list, found {token}", {
-                        if separated { "a value" } else { "`,' or `]'" }
-                    }),
-                ));
+                let expected = if separated { "a value" } else { "`,' or `]'" };
+                return Err(SyntaxError::new(at, format!("expected {expected} in the list, found {token}")));
             }
         }
     }

@@ -1,5 +1,5 @@
 //! Measures the last part of a migration's pause. The guest runs on its new host, but serves nobody until it has connected
-//! its disks and network cards again.
+//! its disks and NICs again.
 
 use std::fs;
 use std::path::Path;
@@ -10,23 +10,24 @@ use super::Pause;
 use crate::blkfront::frontend::BACK_ENDS;
 
 /// A guest may have no driver for a device. Then that device never connects.
-const LIMIT: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often the back ends are polled. The kernel does not report when their state changes.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns the time from now until the domain `id` has connected its last device, or the limit if it connects none.
 /// `None`: the domain is gone.
 pub fn measure(id: u32) -> Option<Pause> {
-    until_connected(LIMIT, || states(Path::new(BACK_ENDS), id))
+    until_connected(CONNECT_TIMEOUT, || states(Path::new(BACK_ENDS), id))
 }
 
-fn until_connected(limit: Duration, mut look: impl FnMut() -> Vec<bool>) -> Option<Pause> {
+fn until_connected(limit: Duration, mut read_states: impl FnMut() -> Vec<bool>) -> Option<Pause> {
     let (since, mut most, mut pause) = (Instant::now(), 0, None);
     loop {
-        let states = look();
+        let states = read_states();
         let connected = states.iter().filter(|is_connected| **is_connected).count();
         if connected > most {
-            (most, pause) = (connected, Some(Pause::since(since)));
+            most = connected;
+            pause = Some(Pause::since(since));
         }
         if connected == states.len() {
             return pause;
@@ -34,11 +35,11 @@ fn until_connected(limit: Duration, mut look: impl FnMut() -> Vec<bool>) -> Opti
         if since.elapsed() >= limit {
             return pause.or_else(|| Some(Pause::since(since)));
         }
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// For each disk and card of the domain, whether it is connected.
+/// For each disk and NIC of the domain, whether it is connected.
 fn states(back_ends: &Path, id: u32) -> Vec<bool> {
     let prefixes = ["vbd", "vif"].map(|kind| format!("{kind}-{id}-"));
     let entries = fs::read_dir(back_ends).into_iter().flatten().flatten();
@@ -56,15 +57,18 @@ mod tests {
     #[test]
     fn the_pause_lasts_until_the_last_device_has_connected() {
         let mut looks = [[false, false], [true, false], [true, false], [true, true]].into_iter();
-        let pause = until_connected(LIMIT, || looks.next().unwrap().into()).unwrap();
-        assert!(pause.length >= 3 * LOOK, "{pause:?}");
+        let pause = until_connected(CONNECT_TIMEOUT, || looks.next().unwrap().into()).unwrap();
+        assert!(pause.length >= 3 * POLL_INTERVAL, "{pause:?}");
     }
 
     #[test]
     fn a_device_that_never_connects_does_not_count() {
-        let limit = 5 * LOOK;
+        let limit = 5 * POLL_INTERVAL;
         assert!(until_connected(limit, || vec![true, false]).unwrap().length < limit);
-        assert!(until_connected(LOOK, || vec![false]).unwrap().length >= LOOK, "unless no other does");
+        assert!(
+            until_connected(POLL_INTERVAL, || vec![false]).unwrap().length >= POLL_INTERVAL,
+            "unless no other does"
+        );
         assert!(until_connected(Duration::MAX, Vec::new).is_none(), "the domain is gone");
     }
 

@@ -10,19 +10,19 @@ use crate::stream::{Edge, FULL_BATCH, Record};
 
 const LIVE_ROUNDS: usize = 5;
 /// xl suspends the guest after a round with fewer pages than this.
-const TINY: u64 = 50;
+const TINY_ROUND: u64 = 50;
 /// Without a limit, a guest is slowed if its last round would take longer than this.
-const AIM: Duration = Duration::from_secs(2);
-/// A guest keeps this fraction of its processors at least, so that it still answers and feeds its watchdog.
+const TARGET_PAUSE: Duration = Duration::from_secs(2);
+/// A guest keeps this fraction of its CPUs at least, so that it still answers and feeds its watchdog.
 const SLOWEST: u32 = 32;
 /// Replaces [`SLOWEST`] in the second round, which is long and says little about the later ones.
 const SLOWEST_AT_FIRST: u32 = 4;
 /// During a shorter round the guest may write no page. xl then suspends it, and the stream does not show that.
-const QUICK: Duration = Duration::from_secs(1);
+const QUICK_ROUND: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Advice {
-    /// Divide the guest's processor time by this number. 1 gives it all back.
+    /// Divide the guest's CPU time by this number. 1 gives it all back.
     Slow(u32),
     /// The pause would pass its limit.
     CallOff,
@@ -85,7 +85,8 @@ impl Rounds {
                 }
                 let round = self.rounds.last_mut()?;
                 round.pages += u64::from(count);
-                (round.last_page, round.is_complete) = (last, count < FULL_BATCH);
+                round.last_page = last;
+                round.is_complete = count < FULL_BATCH;
                 // A full record does not fit into the pipe. So xl still writes it, and has not suspended the guest.
                 if !round.is_complete && self.suspended.is_none() {
                     return self.advise(now);
@@ -98,17 +99,21 @@ impl Rounds {
                     self.end_round();
                 }
             }
-            // The processors' state follows the last round. This corrects the guess after a round without any page.
+            // The CPUs' state follows the last round. This corrects the guess after a round without any page.
             Edge::Start(_) => self.suspended = self.rounds.last().map(|round| round.began),
             Edge::End(_) => {}
         }
-        // A guest needs its processors to suspend quickly.
-        (self.suspended.is_some() && std::mem::replace(&mut self.divisor, 1) > 1).then_some(Advice::Slow(1))
+        // A guest needs its CPUs to suspend quickly.
+        if self.suspended.is_some() && self.divisor > 1 {
+            self.divisor = 1;
+            return Some(Advice::Slow(1));
+        }
+        None
     }
 
     fn end_round(&mut self) {
-        self.has_had_quick_round |= self.rounds.last().is_some_and(|round| round.ended - round.began < QUICK);
-        let last_live = self.rounds.last().filter(|round| self.rounds.len() == LIVE_ROUNDS || round.pages < TINY);
+        self.has_had_quick_round |= self.rounds.last().is_some_and(|round| round.ended - round.began < QUICK_ROUND);
+        let last_live = self.rounds.last().filter(|round| self.rounds.len() == LIVE_ROUNDS || round.pages < TINY_ROUND);
         self.suspended = self.suspended.or(last_live.map(|round| round.ended));
     }
 
@@ -121,8 +126,9 @@ impl Rounds {
         if self.count() == LIVE_ROUNDS && self.limit.is_some_and(|limit| forecast > limit) {
             return Some(Advice::CallOff);
         }
+
         // The other half of a limit is for setting up the guest's devices.
-        let aim = self.limit.map_or(AIM, |limit| limit / 2);
+        let aim = self.limit.map_or(TARGET_PAUSE, |limit| limit / 2);
         let slowest = if self.count() == 2 { SLOWEST_AT_FIRST } else { SLOWEST };
         let before = self.divisor;
         while self.divisor < slowest && forecast > aim * (self.divisor / round.divisor) {

@@ -13,11 +13,11 @@ use crate::notes::{Mark, RunDir};
 use crate::row::Row;
 use crate::xl::Xl;
 
-const LIMIT: Duration = Duration::from_secs(60);
-/// Time between two looks at the guest's processor time, until it is slowed.
-const SAMPLE: Duration = Duration::from_secs(10);
+const XL_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time between two samples of the guest's CPU time, until it is slowed.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How much processor time a domain may have, in percent of one processor. 0: any.
+/// How much CPU time a domain may have, in percent of one CPU. 0: any.
 #[derive(Debug, Serialize, Deserialize)]
 struct Cap {
     id: u32,
@@ -29,7 +29,7 @@ struct Cap {
 impl Cap {
     fn of(xl: &Xl, id: u32) -> anyhow::Result<Self> {
         let read = |verb: &str| {
-            let table = xl.program.ask(&[verb, "-d", &id.to_string()], LIMIT).ok()?;
+            let table = xl.program.ask(&[verb, "-d", &id.to_string()], XL_TIMEOUT).ok()?;
             Some(Self { id, verb: verb.into(), percent: table.split_whitespace().last()?.parse().ok()? })
         };
         let cap = ["sched-credit2", "sched-credit"].into_iter().find_map(read);
@@ -37,7 +37,7 @@ impl Cap {
     }
 
     fn set(&self, xl: &Xl, percent: u32) -> anyhow::Result<()> {
-        xl.program.ask(&[&self.verb, "-d", &self.id.to_string(), "-c", &percent.to_string()], LIMIT).map(drop)
+        xl.program.ask(&[&self.verb, "-d", &self.id.to_string(), "-c", &percent.to_string()], XL_TIMEOUT).map(drop)
     }
 }
 
@@ -48,7 +48,8 @@ pub struct Throttle(Option<(Sender<u32>, JoinHandle<()>)>);
 impl Throttle {
     /// `row` is the domain in a fresh listing.
     pub fn new(xl: Xl, run: RunDir, name: String, row: &Row) -> std::io::Result<Self> {
-        let ((orders, ordered), first) = (mpsc::channel(), (Instant::now(), row.clone()));
+        let (orders, ordered) = mpsc::channel();
+        let first = (Instant::now(), row.clone());
         let thread = thread::Builder::new().name("throttle".into()).spawn(move || {
             if let Err(error) = slow(&xl, &run, &name, first, &ordered) {
                 log(format_args!("{name}: cannot be slowed: {error:#}"));
@@ -60,7 +61,7 @@ impl Throttle {
         Ok(Self(Some((orders, thread))))
     }
 
-    /// Divides the guest's processor time by `divisor`. 1 ends the slowing for good.
+    /// Divides the guest's CPU time by `divisor`. 1 ends the slowing for good.
     pub fn set(&self, divisor: u32) {
         if let Some((orders, _)) = &self.0 {
             let _ = orders.send(divisor);
@@ -71,35 +72,51 @@ impl Throttle {
 impl Drop for Throttle {
     fn drop(&mut self) {
         self.set(1);
-        let _ = self.0.take().map(|(_, thread)| thread.join());
+        if let Some((orders, thread)) = self.0.take() {
+            drop(orders);
+            let _ = thread.join();
+        }
     }
 }
 
 type Sample = (Instant, Row);
 
 fn slow(xl: &Xl, run: &RunDir, name: &str, first: Sample, ordered: &Receiver<u32>) -> anyhow::Result<()> {
-    let id = first.1.id;
+    let (_, Row { id, .. }) = first;
     let sample = || xl.list().ok()?.into_iter().find(|row| row.id == id).map(|row| (Instant::now(), row));
-    let [mut older, mut newer] = [first.clone(), first];
+    let mut older = first.clone();
+    let mut newer = first;
     let divisor = loop {
-        match ordered.recv_timeout(SAMPLE) {
+        match ordered.recv_timeout(SAMPLE_INTERVAL) {
             Ok(divisor @ 2..) => break divisor,
-            Err(RecvTimeoutError::Timeout) => older = sample().map_or(older, |now| std::mem::replace(&mut newer, now)),
+            Err(RecvTimeoutError::Timeout) => {
+                if let Some(newest) = sample() {
+                    older = newer;
+                    newer = newest;
+                }
+            }
             _ => return Ok(()),
         }
     };
-    let (used, own) = (used(&older, &sample().unwrap_or(newer)), Cap::of(xl, id)?);
+
+    let used = used(&older, &sample().unwrap_or(newer));
+    let own = Cap::of(xl, id)?;
     run.mark(name, Mark::Slowed, &serde_json::to_string(&own)?)?;
     let whole = if own.percent == 0 { used } else { used.min(own.percent) };
-    let newest = [divisor].into_iter().chain(ordered).map(|divisor| ordered.try_iter().last().unwrap_or(divisor));
-    for divisor in newest.take_while(|divisor| *divisor > 1) {
+
+    for order in std::iter::once(divisor).chain(ordered) {
+        // Only the newest order counts.
+        let divisor = ordered.try_iter().last().unwrap_or(order);
+        if divisor <= 1 {
+            break;
+        }
         own.set(xl, (whole / divisor).max(1))?;
         log(format_args!("{name}: changes its memory too fast: slowed to 1/{divisor} of its CPU time"));
     }
     Ok(())
 }
 
-/// The percentage of a processor that the guest has used, and at least 100. Xen's cap is one budget for all processors of
+/// The percentage of a CPU that the guest has used, and at least 100. Xen's cap is one budget for all CPUs of
 /// a guest, so a share of their number would not touch a guest that leaves most of them idle.
 fn used((then, before): &Sample, (now, after): &Sample) -> u32 {
     // xl rounds to tenths of a second.
@@ -131,7 +148,7 @@ mod tests {
     fn only_the_busy_processors_count() {
         let (then, text) = (Instant::now(), String::new);
         let row = |time| Row { name: text(), id: 1, memory: 0, vcpus: 16, state: text(), time, uuid: text() };
-        let after = |time| used(&(then, row(50.0)), &(then + SAMPLE, row(time)));
+        let after = |time| used(&(then, row(50.0)), &(then + SAMPLE_INTERVAL, row(time)));
         assert_eq!([0.0, 50.0, 60.0, 90.15, 999.0].map(after), [100, 100, 100, 400, 1600]);
     }
 }

@@ -1,4 +1,4 @@
-//! Asks Xen for the processor features of this host and its guests. Xen remembers the features that a guest has booted
+//! Asks Xen for the CPU features of this host and its guests. Xen remembers the features that a guest has booted
 //! with, after applying `cpuid`, across migrations and restores.
 
 pub mod policy;
@@ -13,10 +13,10 @@ use crate::notes::RunDir;
 use crate::program::Program;
 
 /// Timeout for xen-cpuid. It normally answers within milliseconds, but needs seconds on a loaded, emulated machine.
-const LIMIT: Duration = Duration::from_secs(30);
+const CPUID_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn xen_cpuid(arguments: &[&str]) -> anyhow::Result<String> {
-    Program::from_env("XEN_CPUID", "xen-cpuid").ask(arguments, LIMIT)
+    Program::from_env("XEN_CPUID", "xen-cpuid").ask(arguments, CPUID_TIMEOUT)
 }
 
 /// # Errors
@@ -25,7 +25,7 @@ pub fn of_host() -> anyhow::Result<HostCpu> {
     policy::host(&xen_cpuid(&["--policy"])?).context("xen-cpuid --policy")
 }
 
-/// The processor of the domain that runs on `host` with this id.
+/// The CPU of the domain that runs on `host` with this id.
 ///
 /// # Errors
 /// As [`of_host`], or this host has no note of the domain.
@@ -37,12 +37,12 @@ pub fn of_guest(host: &HostCpu, name: &str, id: u32) -> anyhow::Result<GuestCpu>
     host.guest(pv, &seen).context("xen-cpuid --policy lists no CPU features for guests of this domain's type")
 }
 
-/// The processor features of a domain that is about to leave this host. On failure, only logs and returns `None`.
+/// The CPU features of a domain that is about to leave this host. On failure, only logs and returns `None`.
 pub fn to_travel_with(name: &str, id: u32) -> Option<GuestCpu> {
     of_host().and_then(|host| of_guest(&host, name, id)).inspect_err(|error| warn(name, error)).ok()
 }
 
-/// Refuses a guest that cannot run on the processor of this host, `node`. `guest` is `None` if its features
+/// Refuses a guest that cannot run on the CPU of this host, `node`. `guest` is `None` if its features
 /// could not be read where it ran before.
 pub fn admit(name: &str, guest: Option<&GuestCpu>, node: &str) -> Result<(), No> {
     let compare = |guest| of_host().inspect_err(|error| warn(name, error)).ok()?.mismatch(guest);

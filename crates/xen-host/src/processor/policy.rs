@@ -51,11 +51,15 @@ fn find(text: &str, name: &str) -> anyhow::Result<Option<Policy>> {
     let announced = counts.strip_suffix(" MSRs").and_then(|counts| counts.rsplit(' ').next()?.parse().ok());
     let (mut policy, mut msrs) = (Policy::default(), None);
     for line in lines.take_while(|line| line.starts_with(' ')) {
+        let not_understood = || format!("{title}: `{}' is not understood", line.trim());
         match line.split_whitespace().collect::<Vec<_>>()[..] {
             ["CPUID:" | "MSRs:"] | ["leaf", ..] => {}
             ["index", "->", "value"] => msrs = Some(0_usize),
-            [place, "->", value] if policy.add(place, value).is_some() => msrs = msrs.map(|count| count + 1),
-            _ => bail!("{title}: `{}' is not understood", line.trim()),
+            [place, "->", value] => {
+                policy.add(place, value).with_context(not_understood)?;
+                msrs = msrs.map(|count| count + 1);
+            }
+            _ => bail!(not_understood()),
         }
     }
     ensure!(announced.is_some() && msrs == announced, "{title}: is not complete");
@@ -64,7 +68,7 @@ fn find(text: &str, name: &str) -> anyhow::Result<Option<Policy>> {
 
 impl Policy {
     fn add(&mut self, place: &str, value: &str) -> Option<()> {
-        let word = |digits: &str| u32::from_str_radix(digits, 16).ok().filter(|_| digits.len() == 8);
+        let word = |digits: &str| if digits.len() == 8 { u32::from_str_radix(digits, 16).ok() } else { None };
         if let Some((leaf, subleaf)) = place.split_once(':') {
             let values: [u32; 4] = value.split(':').map(word).collect::<Option<Vec<_>>>()?.try_into().ok()?;
             let (leaf, subleaf) = (word(leaf)?, word(subleaf)?);

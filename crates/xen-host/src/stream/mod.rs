@@ -90,13 +90,15 @@ impl Reader {
     /// The stream has another format.
     pub fn advance(&mut self, bytes: &mut &[u8]) -> Result<Option<Edge>, Unknown> {
         loop {
-            self.skip -= take(bytes, usize::try_from(self.skip).unwrap_or(usize::MAX)).len() as u64;
+            let skipped = take(bytes, usize::try_from(self.skip).unwrap_or(usize::MAX));
+            self.skip -= skipped.len() as u64;
             if self.skip > 0 {
                 return Ok(None);
             }
             if let Some(record) = self.open.take() {
                 return Ok(Some(Edge::End(record)));
             }
+
             let length = match self.part {
                 Part::XlHeader => 48,
                 Part::LibxlHeader => 16,
@@ -109,7 +111,10 @@ impl Reader {
             if self.held.len() < length {
                 return Ok(None);
             }
-            let parsed = parse(std::mem::replace(&mut self.part, Part::Nothing), &self.held);
+
+            let parsed = parse(self.part, &self.held);
+            // After an error, the rest of the stream is ignored.
+            self.part = Part::Nothing;
             self.held.clear();
             (self.open, self.skip, self.part) = parsed?;
             if let Some(record) = self.open {
