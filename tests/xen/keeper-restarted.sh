@@ -9,11 +9,13 @@ value() { ctl 1 "{\"id\":1,\"op\":\"get\",\"key\":\"$1\"}" | jq -c '.ok.key.entr
 # change KEY FILTER
 change() { ctl 1 "$(value "$1" | jq -c --arg key "$1" "$2"' | {id: 1, op: "put", key: $key, value: tojson}')" >"$tmp/out"; }
 report=xen/host/$net.1
+is_locked() { ! flock --shared --nonblock "$1" true; }
 # reports FILTER
 reports() { value "$report" | jq -e "$1" >/dev/null; }
 
 cluster_of 1
-set -- deaf vg/spare loops vg/template paused xen/guest silent vg/blenke-web-00_mirror0
+set -- deaf vg/spare loops vg/template paused xen/guest silent vg/blenke-web-00_mirror0 \
+    starting vg/blenke-web-00_mirror1
 while [ $# -gt 0 ]; do
     guest "$1" 64 "$2"
     on 1 xen-domctl create "$tmp/$1.cfg"
@@ -28,7 +30,12 @@ wait_for 10 reports '.missing | index("xen-keeper")'
 : >"$tmp/h1/xl/deaf"
 change xen/domain/deaf ".asked = $(on 1 xen-domctl list --cluster --json | jq 'select(.name == "deaf").since')"
 sed -i 's/-b----/--p---/' "$tmp/h1/xl/domains/paused"
-hung='{"deaf":"deaf","loops":"loops","paused":"paused","silent":"silent"}'
+# The command of a start has the domain's guard.
+# shellcheck disable=SC2016 # expanded by that sh
+start guard.log sh -c 'exec 9>>"$1"; flock 9; exec sleep 600' sh "$tmp/h1/run/starting.lock"
+guard=$pid
+wait_for 10 is_locked "$tmp/h1/run/starting.lock"
+hung='{"deaf":"deaf","loops":"loops","paused":"paused","silent":"silent","starting":"starting"}'
 change "$report" ".hung = $hung"
 
 echo 'the first report of the next keeper has them all'
@@ -37,6 +44,7 @@ wait_for 10 reports '.time'
 equal 'its hangs' "$(value "$report" | jq -c .hung)" "$hung"
 
 echo 'a hang ends when the guest works again'
+end "$guard"
 start probe.log python3 -m http.server --bind "$net.1" --directory "$tmp/agents" $((port + 1))
 sed -i 's/--p---/-b----/' "$tmp/h1/xl/domains/paused"
 wait_for 10 reports '.hung | keys == ["deaf", "loops"]'

@@ -142,6 +142,8 @@ impl Guests {
         let name = &listed.name;
         let time = here.time;
         life.asked = if situation.is_asked_to_end(name) { life.asked.or(Some(time)) } else { None };
+        // The command outlives its keeper, and has the domain's guard until it ends.
+        life.has_stuck_start = life.has_stuck_start && RunDir::from_env().is_guarded(name);
 
         let is_paused = self.check_pause(listed, inherited);
         let probed = Probed::of(look.probes.get(name), life, time);
@@ -203,6 +205,8 @@ impl Guests {
             without_restart(Hang::Loops)
         } else if let Some(symptom) = listed.symptom() {
             Some(symptom)
+        } else if life.has_stuck_start {
+            without_restart(Hang::Starting)
         } else if is_paused && is_wanted {
             without_restart(Hang::Paused)
         } else if life.is_deaf(time) && listed.runs() {

@@ -56,6 +56,8 @@ pub struct Life {
     told: Vec<Duration>,
     /// Since when the guest is asked to shut down, in seconds since 1970.
     pub asked: Option<u64>,
+    /// A start that an earlier keeper has begun still stands still.
+    pub has_stuck_start: bool,
     pub booting: Booting,
     loops: Vec<Stall>,
     cuts: Vec<Stall>,
@@ -82,6 +84,7 @@ impl Life {
         let mut life = Self::default();
         match reported.hang {
             Some(Hang::Deaf) => life.asked = Some(time.saturating_sub(SHUTDOWN_TIMEOUT)),
+            Some(Hang::Starting) => life.has_stuck_start = true,
             Some(Hang::Loops) => {
                 let silent = reported.down_since.map(|since| SilentRuns { count: LOOP_RUNS, since });
                 // Nothing says how long the runs were, so only a run that is not short ends the loop.
