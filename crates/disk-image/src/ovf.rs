@@ -22,7 +22,7 @@ pub struct Hardware {
     /// In MiB.
     pub memory: Option<u64>,
     pub vcpus: Option<u64>,
-    pub cards: Vec<Card>,
+    pub cards: Vec<Nic>,
     pub firmware: Option<Firmware>,
     pub is_windows: bool,
     /// What the guest will lack.
@@ -36,7 +36,7 @@ pub enum Firmware {
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub struct Card {
+pub struct Nic {
     pub mac: Option<String>,
     pub network: String,
     pub is_unplugged: bool,
@@ -123,13 +123,13 @@ pub fn parse(text: &str) -> anyhow::Result<(Hardware, Vec<Drive>)> {
 }
 
 /// `adapter` is from VirtualBox's own section. In the `item` it names only the kind of network, such as `Bridged`.
-fn nic<'a>(item: Node<'a, 'a>, adapter: Option<Node<'a, 'a>>) -> anyhow::Result<Card> {
+fn nic<'a>(item: Node<'a, 'a>, adapter: Option<Node<'a, 'a>>) -> anyhow::Result<Nic> {
     let of_adapter = |name| attribute(adapter?, name);
     let own = ["Address", "MACAddress"].into_iter().map(|name| field(item, name)).find(|mac| !mac.is_empty());
     let mac = own.or(of_adapter("MACAddress"));
     let mac = mac.map(|mac| ethernet_address(mac).with_context(|| format!("`{}' is not a MAC address", shown(mac))));
     let name = adapter.and_then(|it| it.children().find_map(|child| attribute(child, "name"))).unwrap_or_default();
-    Ok(Card {
+    Ok(Nic {
         mac: mac.transpose()?,
         network: shown(format!("{} {name}", field(item, "Connection")).trim()),
         is_unplugged: ["AutomaticAllocation", "Linked"].iter().any(|name| field(item, name) == "false")

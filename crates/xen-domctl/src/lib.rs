@@ -5,7 +5,6 @@
 
 mod args;
 pub mod backup;
-mod cards;
 mod cluster;
 mod cmd;
 mod context;
@@ -19,6 +18,7 @@ mod image;
 mod making;
 mod migrate;
 mod names;
+mod nics;
 mod pause;
 mod progress;
 mod question;

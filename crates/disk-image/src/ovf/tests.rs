@@ -6,7 +6,7 @@ const SHOP: &str = include_str!("../../../../tests/golden/domu/shop.ovf");
 #[test]
 fn the_default_size_is_read_with_the_disks_in_the_order_of_their_bus() {
     let (hardware, drives) = parse(SHOP).unwrap();
-    let cards = vec![Card { mac: Some("00:50:56:9a:0b:0c".into()), network: "VM Network".into(), is_unplugged: false }];
+    let cards = vec![Nic { mac: Some("00:50:56:9a:0b:0c".into()), network: "VM Network".into(), is_unplugged: false }];
     let firmware = Some(Firmware::Bios);
     assert_eq!(hardware, Hardware { memory: Some(192), vcpus: Some(2), cards, firmware, ..Hardware::default() });
     let drive = |name: &str| Drive { file: Some((name.into(), None)), capacity: 8 << 20 };
@@ -77,7 +77,7 @@ fn ovirt_marks_the_disk_that_boots_and_has_its_own_names_for_a_card_and_the_firm
         <Item><ResourceType>10</ResourceType><MACAddress>56:6f:00:00:00:01</MACAddress><Linked>false</Linked></Item>
         </VirtualHardwareSection></VirtualSystem></Envelope>";
     let (hardware, drives) = parse(text).unwrap();
-    let cards = vec![Card { mac: Some("56:6f:00:00:00:01".into()), network: String::new(), is_unplugged: true }];
+    let cards = vec![Nic { mac: Some("56:6f:00:00:00:01".into()), network: String::new(), is_unplugged: true }];
     let (firmware, left_out) = (Some(Firmware::Uefi), vec!["Secure Boot".into()]);
     assert_eq!(hardware, Hardware { cards, firmware, left_out, ..Hardware::default() });
     assert_eq!([drives[0].capacity, drives[1].capacity], [8, 4]);

@@ -28,10 +28,10 @@ use crate::enrolled::strangers::Arrival;
 use crate::migrate::source::drain::await_bare_disks;
 use crate::names::look_up;
 use crate::volume::{Active, CLOSE_TIMEOUT, Surveyed, UNFINISHED, use_own_names, uses};
-use crate::{cards, enrolled, guest_md, unfinished, whereabouts, xendomains};
+use crate::{enrolled, guest_md, nics, unfinished, whereabouts, xendomains};
 
 /// Time between two checks whether volumes are open.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The options with which the administrator accepts data loss in order to start a domain.
 #[derive(Debug, Default, clap::Args)]
@@ -46,6 +46,75 @@ pub struct Losses {
 
 /// Starts the domain that a file describes, and returns its name.
 pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result<String> {
+    let mut domain = read_domain(context, file)?;
+    xendomains::warn();
+
+    crate::backup::lock::call_off_for_start(context, &domain.name);
+    let run = RunDir::open()?;
+    unfinished::take_over_rename_to(context, &run, &domain.name)?;
+    let guard = run.guard(&domain.name)?;
+    unfinished::take_over(context, &run, &domain.name, &guard)?;
+
+    // xl is asked first: if it does not answer, nothing has been changed yet.
+    let identity = Identity::of(&run, &domain.name)?;
+    let mut table = context.xl.list_with(&identity)?;
+    if context.kept && !identity.among(&table).is_empty() {
+        enrolled::clear_ended(context, &identity)?;
+        table = context.xl.list_with(&identity)?;
+    }
+    refuse_running(&table, &identity)?;
+    context.check_room(&run, &domain.name, domain.memory())?;
+
+    let mut cluster = context.cluster()?;
+    if losses.accept_stale.is_some() {
+        cluster.refuse_protected(&domain.name, "losing its newest writes")?;
+    }
+    let arrival = Arrival { name: &domain.name, host: None, memory: domain.memory() };
+    let crowding = arrival.admit(context, &mut cluster)?;
+
+    let uuid = match domain.uuid() {
+        Some(uuid) => uuid,
+        None => cluster.uuid_of(&domain.name)?,
+    };
+    domain.set_uuid(&uuid);
+    nics::fix_addresses(&mut domain, &uuid);
+    nics::prepare(&domain.name, &domain.vifs())?;
+    if run.config(&domain.name).exists() && !identity.has_uuid() {
+        refuse_open(context, &domain, "was the domain renamed? See xl list, and end it with xl destroy")?;
+    } else if identity.has_zombie(&table) {
+        refuse_open(context, &domain, "Xen cannot remove the domain's last run; see fivenines-trouble(7)")?;
+        await_bare_disks(&domain, CLOSE_TIMEOUT)?;
+    }
+    let identity = identity.with(Some(uuid));
+    refuse_running(&table, &identity)?;
+
+    if losses.discard_saved {
+        cluster.take_saved(&domain.name)?;
+    } else {
+        if !context.kept {
+            cluster.refuse_saved(&domain.name)?;
+        }
+        // Either the lock is free, or this host still has it because the domain has ended by itself.
+        cluster.take(&domain.name)?;
+    }
+
+    let mut started = Started { guard: &guard, active: Vec::new(), halfway: false };
+    if let Err(error) = started.start(context, &mut cluster, &mut domain, &run, losses) {
+        return match started.undo(context, &mut cluster, &identity, &run) {
+            Ok(()) => Err(error),
+            Err(undo) => Err(anyhow!("{error:#}; the unfinished start could not be undone: {undo:#}")),
+        };
+    }
+
+    nics::announce(&domain);
+    if let Some(crowding) = crowding {
+        crowding.publish(&mut cluster);
+    }
+    Ok(domain.name)
+}
+
+/// Reads and checks the enrolled file of the domain that `file` names, or else that file.
+fn read_domain(context: &Context, file: &Path) -> anyhow::Result<Domain> {
     let (path, bytes) = if let Some(enrolled) = enrolled::file(context, file)? {
         enrolled
     } else {
@@ -60,6 +129,7 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
     for warning in &domain.warnings {
         log(format_args!("{}:{warning}", path.display()));
     }
+
     // For a keeper, only Xen itself decides.
     if !context.kept {
         domain.check_buildable().map_err(|why| No(format!("{}: {}", domain.name, clean(&why))))?;
@@ -67,60 +137,7 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
     if is_emulated() {
         domain.suit_emulation();
     }
-    xendomains::warn();
-    crate::backup::lock::call_off_for_start(context, &domain.name);
-    let run = RunDir::open()?;
-    unfinished::take_over_rename_to(context, &run, &domain.name)?;
-    let guard = run.guard(&domain.name)?;
-    unfinished::take_over(context, &run, &domain.name, &guard)?;
-    // xl is asked first: if it does not answer, nothing has been changed yet.
-    let identity = Identity::of(&run, &domain.name)?;
-    let mut table = context.xl.list_with(&identity)?;
-    if context.kept && !identity.among(&table).is_empty() {
-        enrolled::clear_ended(context, &identity)?;
-        table = context.xl.list_with(&identity)?;
-    }
-    refuse_running(&table, &identity)?;
-    context.check_room(&run, &domain.name, domain.memory())?;
-    let mut cluster = context.cluster()?;
-    if losses.accept_stale.is_some() {
-        cluster.refuse_protected(&domain.name, "losing its newest writes")?;
-    }
-    let arrival = Arrival { name: &domain.name, host: None, memory: domain.memory() };
-    let crowding = arrival.admit(context, &mut cluster)?;
-    let uuid = domain.uuid().map_or_else(|| cluster.uuid_of(&domain.name), Ok)?;
-    domain.set_uuid(&uuid);
-    cards::fix_addresses(&mut domain, &uuid);
-    cards::prepare(&domain.name, &domain.vifs())?;
-    if run.config(&domain.name).exists() && !identity.has_uuid() {
-        refuse_open(context, &domain, "was the domain renamed? See xl list, and end it with xl destroy")?;
-    } else if identity.has_zombie(&table) {
-        refuse_open(context, &domain, "Xen cannot remove the domain's last run; see fivenines-trouble(7)")?;
-        await_bare_disks(&domain, CLOSE_TIMEOUT)?;
-    }
-    let identity = identity.with(Some(uuid));
-    refuse_running(&table, &identity)?;
-    if losses.discard_saved {
-        cluster.take_saved(&domain.name)?;
-    } else {
-        if !context.kept {
-            cluster.refuse_saved(&domain.name)?;
-        }
-        // Either the lock is free, or this host still has it because the domain has ended by itself.
-        cluster.take(&domain.name)?;
-    }
-    let mut started = Started { guard: &guard, active: Vec::new(), halfway: false };
-    let Err(error) = started.start(context, &mut cluster, &mut domain, &run, losses) else {
-        cards::announce(&domain);
-        if let Some(crowding) = crowding {
-            crowding.publish(&mut cluster);
-        }
-        return Ok(domain.name);
-    };
-    match started.undo(context, &mut cluster, &identity, &run) {
-        Ok(()) => Err(error),
-        Err(undo) => Err(anyhow!("{error:#}; the unfinished start could not be undone: {undo:#}")),
-    }
+    Ok(domain)
 }
 
 /// Whether QEMU emulates this host. Reads only the start of /proc/cpuinfo, because all of it is slow on a large host.
@@ -148,10 +165,10 @@ pub fn create_for_keeper(context: &Context, file: &Path) -> anyhow::Result<Exit>
 }
 
 fn was_lost(context: &Context, name: &str) -> bool {
-    let entry = context.cluster().ok().and_then(|mut cluster| cluster.client.get(&keys::outages(name), true).ok()?.1);
-    entry
-        .and_then(|entry| serde_json::from_str::<Ledger>(&entry.value).ok()?.open)
-        .is_some_and(|open| open.why == Why::Host)
+    let Ok(mut cluster) = context.cluster() else { return false };
+    let Ok((_, Some(entry))) = cluster.client.get(&keys::outages(name), true) else { return false };
+    let Ok(ledger) = serde_json::from_str::<Ledger>(&entry.value) else { return false };
+    ledger.open.is_some_and(|open| open.why == Why::Host)
 }
 
 /// Refuses a domain that is on this host already, under any name.
@@ -160,19 +177,19 @@ pub fn refuse_running(table: &[Row], identity: &Identity) -> anyhow::Result<()> 
     let Some(row) = rows.first() else { return Ok(()) };
     let (name, called, id) = (&identity.name, &row.name, row.id);
     // If xl's monitor process still runs, it is about to remove or restart the domain that has shut down.
-    let left = row.is_half_moved() || row.state.contains('s') && monitor::of(name)?.is_none();
-    Err(No(if left {
+    let is_left_over = row.is_half_moved() || (row.state.contains('s') && monitor::of(name)?.is_none());
+    let why = if is_left_over {
         format!("{name}: is here already, and not started again: {}", whereabouts::here(name, row))
     } else {
         format!("{name}: runs here already, as {called} with id {id}")
-    })
-    .into())
+    };
+    Err(No(why).into())
 }
 
 /// Refuses a domain whose volumes are open on this host. For a domain that was started without a UUID and renamed
 /// since, open volumes are the only sign that it still runs. For a zombie they mean that writes may be under way.
 fn refuse_open(context: &Context, domain: &Domain, why: &str) -> anyhow::Result<()> {
-    let polling = Polling::new(CLOSE_TIMEOUT, LOOK);
+    let polling = Polling::new(CLOSE_TIMEOUT, POLL_INTERVAL);
     loop {
         let surveyed = context.vg_tool.survey(domain)?;
         let written = |surveyed: &&Surveyed| surveyed.on.open && domain.disks[surveyed.disk].access == Access::Write;
@@ -208,14 +225,20 @@ impl Started<'_> {
         losses: &Losses,
     ) -> anyhow::Result<()> {
         let stop = context.signals.as_fd();
-        let twin = enrolled::twin::claim(cluster, run, &domain.name)?.filter(|_| losses.accept_stale.is_none());
-        let twin = twin.map(|(id, former)| {
+        let mut twin = None;
+        let claimed = enrolled::twin::claim(cluster, run, &domain.name)?;
+        if let Some((id, former)) = claimed
+            && losses.accept_stale.is_none()
+        {
             *domain = former;
-            id
-        });
+            twin = Some(id);
+        }
+
         let mut copies = cluster.copies_of(&domain.name)?;
-        let denials = copies.as_ref().map(|entry| wait_for_denials(cluster, &entry.record));
-        let mut missing = denials.transpose()?.unwrap_or_default();
+        let mut missing = match &copies {
+            Some(entry) => wait_for_denials(cluster, &entry.record)?,
+            None => HashMap::new(),
+        };
         let recorded = copies.as_ref().map_or(&[][..], |entry| &entry.record.copies);
         let (surveyed, removed) = context.vg_tool.survey_degraded(domain, recorded)?;
         if let Some(Surveyed { on, .. }) = surveyed.iter().find(|disk| disk.on.tags.iter().any(|tag| tag == UNFINISHED))
@@ -228,6 +251,7 @@ impl Started<'_> {
         use_own_names(domain, &surveyed);
         let volumes = uses(domain, &surveyed);
         self.clear_former(context, &domain.name, run, &volumes)?;
+
         enrolled::admit(context, cluster, &domain.name)?;
         if losses.discard_saved {
             cluster.discard_saved(&domain.name)?;
@@ -238,16 +262,21 @@ impl Started<'_> {
             }
             return Err(error);
         }
+
         let record = registry::entry_of(domain, volumes.clone());
         let node = cluster.client.status()?.node;
         // If a running domain has no entry in the cluster, its note on this host tells its volumes.
         let noted = |held: &Held| {
-            let domain = run.read(&held.domain).ok().flatten().filter(|_| held.holder.node == node)?;
+            if held.holder.node != node {
+                return None;
+            }
+            let domain = run.read(&held.domain).ok()??;
             let volumes = context.vg_tool.uses(&domain).unwrap_or_default();
             Some(registry::entry_of(&domain, volumes))
         };
         cluster.claim(&domain.name, &record, noted)?;
         guest_md::admit(cluster, domain, &surveyed, copies.as_mut())?;
+
         run.unmark(&domain.name, Mark::Paused)?;
         run.unmark(&domain.name, Mark::Hung)?;
         run.write(&domain.name, &domain.to_xl())?;
@@ -269,8 +298,10 @@ impl Started<'_> {
                 (entry, losses.accept_stale.as_deref()),
             )?;
         }
+
         let config = run.write(&domain.name, &domain.to_xl())?;
-        if enrolled::twin::resume(context, run, &domain.name, self.guard, twin.as_deref())? {
+        let has_resumed = enrolled::twin::resume(context, run, &domain.name, self.guard, twin.as_deref())?;
+        if has_resumed {
             xen_host::pygrub::warn_of_twin(domain);
             return Ok(());
         }
@@ -312,13 +343,18 @@ impl Started<'_> {
                 }
                 continue;
             }
+
             // Remember the volume for `undo` before lvchange runs, because an interrupted lvchange may activate it.
             if !self.active.contains(used) {
                 self.active.push(used.clone());
             }
             let stop = Some(context.signals.as_fd());
             let is_half = record.is_some_and(|record| record.copy(&used.id).is_some());
-            if let Some(reason) = stale.filter(|_| on.mirrored && used.access == Access::Write && !is_half) {
+            if let Some(reason) = stale
+                && on.mirrored
+                && used.access == Access::Write
+                && !is_half
+            {
                 // The guest has no other copy of this volume. So use the stale leg; the domain cannot start without it.
                 context.vg_tool.accept_stale(used, reason, stop)?;
                 continue;

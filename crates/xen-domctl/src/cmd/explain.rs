@@ -24,8 +24,8 @@ pub fn explain(context: &Context, name: &str) -> anyhow::Result<Exit> {
         let left = time.saturating_sub(now());
         writeln!(out, "{name}: the next try is in {left} s, on {host}; xen-domctl start {name} tries now")?;
     }
-    if let Some(reason) = Some(&situation).filter(|situation| !situation.quorate) {
-        writeln!(out, "{}: nothing starts while the cluster has no majority", reason.node)?;
+    if !situation.quorate {
+        writeln!(out, "{}: nothing starts while the cluster has no majority", situation.node)?;
     }
     if let Some(moved) = situation.ledgers.get(name).and_then(|ledger| ledger.value.cable_move.as_ref()) {
         let CableMove { time, from, to, bridge } = moved;
@@ -36,6 +36,7 @@ pub fn explain(context: &Context, name: &str) -> anyhow::Result<Exit> {
         let told = format!("a move to {to} was ordered, because {why}");
         writeln!(out, "{name}: {}: {}", utc(*time), clean(&told))?;
     }
+
     let board = Board::new(&situation);
     for node in situation.nodes.keys() {
         let is_odd = situation.is_odd_for(name, node);
@@ -52,11 +53,9 @@ pub fn explain(context: &Context, name: &str) -> anyhow::Result<Exit> {
         };
         writeln!(out, "{node:<16} {}", clean(&told))?;
     }
-    for rebuild in situation
-        .rebuilds(now(), None)
-        .iter()
-        .filter(|it| situation.domain_of(&it.domain).unwrap_or(&it.domain) == name)
-    {
+
+    let rebuilds = situation.rebuilds(now(), None);
+    for rebuild in rebuilds.iter().filter(|it| situation.domain_of(&it.domain).unwrap_or(&it.domain) == name) {
         writeln!(out, "{name}: {} lacks a copy; {}", clean(&rebuild.volume), clean(&rebuild.outlook.to_string()))?;
     }
     for exposure in cluster.exposures(name)? {

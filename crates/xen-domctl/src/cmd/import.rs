@@ -10,11 +10,11 @@ use nines_cli::{Exit, No, log};
 use nines_proto::records::Volume;
 use serde_json::json;
 
-use super::set::card;
-use crate::cards;
+use super::set::nic;
 use crate::context::Context;
 use crate::making::hosts::{Pv, groups, hosts};
 use crate::making::{Making, New, check_name_is_free};
+use crate::nics;
 
 /// Checks the images, and prints the machine that they make. With `inspects`, also the system on its first disk.
 pub fn print_machine(work: &Path, images: &[PathBuf], inspects: bool) -> anyhow::Result<Exit> {
@@ -33,14 +33,14 @@ pub fn print_machine(work: &Path, images: &[PathBuf], inspects: bool) -> anyhow:
     Ok(Exit::Ok)
 }
 
-/// Checks a NIC, prepares its bridge, and prints its specification. `values` are those of [`card::KEYS`], or empty.
-pub fn print_card(name: &str, values: &[String]) -> anyhow::Result<Exit> {
+/// Checks a NIC, prepares its bridge, and prints its specification. `values` are those of [`nic::KEYS`], or empty.
+pub fn print_nic(name: &str, values: &[String]) -> anyhow::Result<Exit> {
     let mut vif = String::new();
-    for (key, value) in card::KEYS.iter().zip(values).filter(|(_, value)| !value.is_empty()) {
-        let value = card::checked(key, value).map_err(|why| anyhow!("--{key} {value}: {why}"))?;
-        vif = card::with(&vif, key, Some(&value));
+    for (key, value) in nic::KEYS.iter().zip(values).filter(|(_, value)| !value.is_empty()) {
+        let value = nic::checked(key, value).map_err(|why| anyhow!("--{key} {value}: {why}"))?;
+        vif = nic::with(&vif, key, Some(&value));
     }
-    if let Some(missing) = cards::prepare_named(name, std::slice::from_ref(&vif))? {
+    if let Some(missing) = nics::prepare_named(name, std::slice::from_ref(&vif))? {
         // A plain bridge may be made later, or exist only on other hosts.
         ensure!(values.get(1).is_none_or(String::is_empty), No(missing));
         log(format_args!("{missing}"));

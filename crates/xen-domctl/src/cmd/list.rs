@@ -19,11 +19,12 @@ use crate::context::Context;
 /// Lists the domains with these names or ids, or all if there are none.
 pub fn local(context: &Context, wanted: &[String], json: bool) -> anyhow::Result<Exit> {
     let mut rows = context.xl.list()?;
-    let is = |row: &Row, typed: &String| row.name == *typed || row.id.to_string() == *typed;
-    if let Some(missing) = wanted.iter().find(|typed| !rows.iter().any(|row| is(row, typed))) {
+    let is_named = |row: &Row, typed: &String| row.name == *typed || row.id.to_string() == *typed;
+    if let Some(missing) = wanted.iter().find(|typed| !rows.iter().any(|row| is_named(row, typed))) {
         return Err(No(format!("{missing}: does not run on this host; see xen-domctl list --cluster")).into());
     }
-    rows.retain(|row| wanted.is_empty() || wanted.iter().any(|typed| is(row, typed)));
+    rows.retain(|row| wanted.is_empty() || wanted.iter().any(|typed| is_named(row, typed)));
+
     let mut out = nines_cli::stdout();
     if json {
         for row in &rows {
@@ -104,10 +105,17 @@ pub fn entries(context: &Context) -> anyhow::Result<Vec<Entry>> {
         let reason = status.reason.as_deref().unwrap_or("no reason given");
         log(format_args!("not quorate: {reason}; this is the last state this host has seen"));
     }
+
     let held = cluster.domains()?;
     // xl adds only details of this host's domains. A witness has neither, and the list is useful without them.
     let has_domains = held.iter().any(|held| held.holder.node == status.node);
-    let rows = has_domains.then(|| context.xl.list().map_err(|error| log(format_args!("{error:#}"))).ok()).flatten();
+    let mut rows = None;
+    if has_domains {
+        match context.xl.list() {
+            Ok(listed) => rows = Some(listed),
+            Err(error) => log(format_args!("{error:#}")),
+        }
+    }
     // From Xen 4.20 on, xl's process also stays with the suspended copy that a migration leaves.
     let has_left = |name: &str| rows.iter().flatten().any(|row| row.name == away(name));
     let reboots = |name: &str| !has_left(name) && monitor::of(name).is_ok_and(|monitor| monitor.is_some());
@@ -118,12 +126,13 @@ pub fn entries(context: &Context) -> anyhow::Result<Vec<Entry>> {
         rows.into_iter().find(|row| !row.is_half_moved())
     };
     let mut entries = merge(held, &status.node, rows.is_some().then_some(&find), reboots);
+
     let situation = cluster.situation()?;
     for entry in entries.iter_mut().filter(|entry| entry.id.is_some()) {
         let is_enrolled = situation.domains.contains_key(&entry.name);
         let is_left_offered = entry.offered_to.is_some() && !run.is_guarded(&entry.name);
         entry.untended = find(&entry.name).is_some_and(|row| {
-            tend::due(&run, &entry.name, &row, is_enrolled).is_some() || is_left_offered && tend::has_stayed(&row)
+            tend::due(&run, &entry.name, &row, is_enrolled).is_some() || (is_left_offered && tend::has_stayed(&row))
         });
     }
     for entry in entries.iter_mut().filter(|entry| entry.running.is_some() && entry.id.is_none()) {
@@ -133,10 +142,11 @@ pub fn entries(context: &Context) -> anyhow::Result<Vec<Entry>> {
     }
     add_enrolled(&mut entries, &situation);
     add_saved(&mut entries, &situation);
+
     let (_, registry) = cluster.client.keys(keys::REGISTRY, true)?;
     for entry in entries.iter_mut().filter(|entry| entry.running.is_none()) {
         let key = keys::registry(&entry.name);
-        let record = registry.binary_search_by(|it| it.key.cmp(&key)).ok().filter(|_| !entry.host.is_empty());
+        let record = if entry.host.is_empty() { None } else { registry.binary_search_by(|it| it.key.cmp(&key)).ok() };
         let started = record.and_then(|at| serde_json::from_str::<Registration>(&registry[at].value).ok()?.memory);
         entry.memory = started.or(situation.domains.get(&entry.name).map(|enrolled| enrolled.value.memory));
     }
@@ -192,11 +202,11 @@ fn merge(
 ) -> Vec<Entry> {
     held.into_iter()
         .map(|Held { domain, holder }| {
-            let here = find.filter(|_| holder.node == node);
+            let here = if holder.node == node { find } else { None };
             let row = here.and_then(|find| find(&domain));
             Entry {
                 running: here.map(|_| row.is_some() || reboots(&domain)),
-                ended: row.as_ref().filter(|row| row.has_ended() && !reboots(&domain)).map(|_| true),
+                ended: row.as_ref().is_some_and(|row| row.has_ended() && !reboots(&domain)).then_some(true),
                 name: domain,
                 host: holder.node,
                 since: holder.since,

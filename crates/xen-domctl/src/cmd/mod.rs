@@ -98,12 +98,13 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
     if let Command::Set(changes) = &args.command {
         set::refuse_slip(&context, changes)?;
     }
-    if !args.here
-        && !matches!(args.command, Command::Backup { .. })
-        && let Some(exit) = on_its_host(&context, &args.command)?
-    {
+
+    // A backup finds its domain's host by itself.
+    let may_travel = !args.here && !matches!(args.command, Command::Backup { .. });
+    if may_travel && let Some(exit) = on_its_host(&context, &args.command)? {
         return Ok(exit);
     }
+
     make_way(&context, &args.command);
     // Afterwards an id may name no domain.
     let noted = args.command.domain_to_note().and_then(|typed| match typed.parse::<u32>() {
@@ -112,7 +113,10 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
     });
     let done = run(&context, args.command, args.here);
     // A refusal has changed nothing, but a guest may still obey a command that has failed.
-    if let Some(domain) = noted.filter(|_| !done.as_ref().is_err_and(|it| it.is::<No>() || it.is::<ClientError>())) {
+    let is_refused = done.as_ref().is_err_and(|error| error.is::<No>() || error.is::<ClientError>());
+    if let Some(domain) = noted
+        && !is_refused
+    {
         if done.is_ok() {
             history::typed(&context, &domain);
         } else {
@@ -191,7 +195,7 @@ fn run(context: &Context, command: Command, is_here: bool) -> anyhow::Result<Exi
         Command::Balance { data, dry_run, json } => balance::balance(context, data, dry_run, json),
         Command::Cpuid { json } => cpuid::cpuid(context, json),
         Command::NewMachine { look, work, images } => import::print_machine(&work, &images, look),
-        Command::NewCard { name, values } => import::print_card(&name, &values),
+        Command::NewCard { name, values } => import::print_nic(&name, &values),
         Command::NewDomain { making, step } => import::make(context, &making, &step),
         Command::BootFiles => boot_files::show(context),
         Command::Maintenance(order) => maintenance::maintenance(context, &order),
@@ -265,8 +269,11 @@ fn move_to(context: &Context, domain: &str, typed: &str, options: &Options) -> a
     {
         backup::lock::call_off(context, "migrate", domain);
     }
+
     let exit = migrate::migrate(context, domain, node, options)?;
-    if let Some(crowding) = crowding.filter(|_| exit == Exit::Ok) {
+    if let Some(crowding) = crowding
+        && exit == Exit::Ok
+    {
         crowding.publish(&mut context.cluster()?);
     }
     if context.kept {
@@ -281,7 +288,10 @@ fn help(xl: &Xl, command: Option<&str>) -> anyhow::Result<Exit> {
     }
     let words = std::env::args_os().take(1).chain(command.map(Into::into)).chain(["--help".into()]);
     match Args::try_parse_from(words) {
-        Err(help) => write!(nines_cli::stdout(), "{help}").map(|()| Exit::Ok).map_err(Into::into),
+        Err(help) => {
+            write!(nines_cli::stdout(), "{help}")?;
+            Ok(Exit::Ok)
+        }
         Ok(_) => Err(passthrough::pass(xl, &[command.unwrap_or_default().into()])),
     }
 }

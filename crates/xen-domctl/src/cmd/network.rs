@@ -12,7 +12,7 @@ pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Resul
     // A domain file has commas between the parts, and xl's command line has none.
     let parts: Vec<_> =
         words.iter().flat_map(|word| word.split(',')).map(str::trim).filter(|part| !part.is_empty()).collect();
-    crate::cards::prepare(&running.name, &[parts.join(",")])?;
+    crate::nics::prepare(&running.name, &[parts.join(",")])?;
     let attached = context.xl.change(&[&["network-attach", &running.id()][..], &parts].concat(), &running.guard);
     attached.with_context(|| format!("{}: cannot attach the NIC", running.name))?;
     let mut vifs = running.domain.vifs();

@@ -55,7 +55,7 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
     cluster.refuse_maintenance(name, &node)?;
     let crowding = Arrival { name, host: None, memory: domain.memory() }.admit(context, &mut cluster)?;
     write_cache::check(&trailer.caches).map_err(|why| No(format!("{name}: {why}")))?;
-    crate::cards::prepare(name, &domain.vifs())?;
+    crate::nics::prepare(name, &domain.vifs())?;
 
     cluster.take_saved(name)?;
     // Check again under the lock: another host may have restored the domain before it released the lock.

@@ -45,6 +45,7 @@ pub fn show(context: &Context, name: &str, only_file: bool, json: bool) -> anyho
         write!(out, "{}", definition.text)?;
         return Ok(Exit::Ok);
     }
+
     let (situation, domain) = (cluster.situation()?, &definition.domain);
     let host = situation.held.get(name).map(|holder| holder.node.as_str());
     let is_other = |key: &str| !["name", "memory", "vcpus", "disk", "vif"].contains(&key);
@@ -71,7 +72,9 @@ pub fn show(context: &Context, name: &str, only_file: bool, json: bool) -> anyho
     if json {
         writeln!(out, "{}", serde_json::to_string(&shown)?)?;
     } else {
-        shown.lines().iter().try_for_each(|(key, value)| writeln!(out, "{key:<12} {}", clean(value)))?;
+        for (key, value) in shown.lines() {
+            writeln!(out, "{key:<12} {}", clean(&value))?;
+        }
     }
     Ok(Exit::Ok)
 }

@@ -21,7 +21,7 @@ use crate::{enrolled, unfinished, whereabouts};
 
 /// How long xl's monitor process may take to remove a domain that has shut down. libxl gives a device 10 s to close,
 /// and 40 s to each of its scripts, of which an HVM guest's NIC has two.
-const TEAR_DOWN: Duration = Duration::from_secs(100);
+const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(100);
 
 /// Shuts a domain down. With `again`, an enrolled domain is not marked as stopped; [`destroy`] does the same.
 pub fn shutdown(context: &Context, name: &str, limit: Duration, again: bool) -> anyhow::Result<Exit> {
@@ -51,6 +51,7 @@ fn ask(context: &Context, identity: &Identity, limit: Duration) -> anyhow::Resul
         ))
         .into());
     }
+
     let started = Instant::now();
     if let Err(error) = context.xl.ask_guest("shutdown", row.id, limit, context.signals.as_fd()) {
         // xl's failure does not matter if the domain has ended meanwhile.
@@ -60,6 +61,7 @@ fn ask(context: &Context, identity: &Identity, limit: Duration) -> anyhow::Resul
             return Err(error.context(format!("{name}: has not shut down after {seconds} s: {seen}{end}")));
         }
     }
+
     // The guest is off already, so a signal comes too late to call the shutdown off.
     let left = await_removal(context, &identity.seen_as(&row), &row, || false)?;
     match left.first() {
@@ -79,7 +81,7 @@ pub fn await_removal(
     ended: &Row,
     gives_up: impl Fn() -> bool,
 ) -> anyhow::Result<Vec<Row>> {
-    context.xl.wait(identity, TEAR_DOWN + allowance(ended.memory), |rows| {
+    context.xl.wait(identity, TEARDOWN_TIMEOUT + allowance(ended.memory), |rows| {
         let is_gone = rows.iter().all(|row| row.id != ended.id);
         Ok(is_gone || gives_up() || monitor::of(&identity.name)?.is_none())
     })
@@ -110,10 +112,11 @@ pub fn release_ended(context: &Context, name: &str, state: Wanted, why: &Reason)
     if is_saved {
         guard.mark_brief()?;
     }
-    stop(context, (&run, &name), None, is_saved, |cluster, identity| {
+    let exit = stop(context, (&run, &name), None, is_saved, |cluster, identity| {
         enrolled::release_ended(context, cluster, identity, state, why)
-    })
-    .inspect(|_| crate::history::happened(context, &name, Happening::Off { why: why.clone() }))
+    })?;
+    crate::history::happened(context, &name, Happening::Off { why: why.clone() });
+    Ok(exit)
 }
 
 /// `xen-domctl release`: releases the lock of a saved domain. The domain stays saved.
@@ -139,13 +142,16 @@ fn stop(
 ) -> anyhow::Result<Exit> {
     let mut cluster = context.cluster()?;
     let identity = Identity::of(run, name)?;
-    if let Some(command) = command
-        && enrolled::cancel(&mut cluster, name, command)?
-    {
-        return Ok(Exit::Ok);
+    if let Some(command) = command {
+        let is_done = enrolled::cancel(&mut cluster, name, command)?;
+        if is_done {
+            return Ok(Exit::Ok);
+        }
     }
+
     context.require_ours(&mut cluster, &identity)?;
     end(&mut cluster, &identity)?;
+
     if !was_saved && !run.config(name).exists() {
         let note = run.config(name);
         log(format_args!("{name}: its configuration is not in {}; its volumes stay as they are", note.display()));

@@ -17,9 +17,9 @@ use crate::context::Context;
 use crate::enrolled::room::warn_if_crowded;
 use crate::history;
 
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long all hosts may refuse the domain before the command gives up. One may be just freeing memory.
-const REFUSED: Duration = Duration::from_secs(15);
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, clap::Args)]
 pub struct Order {
@@ -74,9 +74,11 @@ fn write(cluster: &mut Cluster, order: &Order, wish: Wish, began: Instant) -> an
             bail!(No(format!("{name}: is {}", saved.told())));
         }
         refuse_paused(&situation, name)?;
+
         // A guest that is shutting down cannot be called back, so a start then becomes a restart, unless the guest is deaf.
         let takes_back = wish == Wish::Start && situation.is_deaf(name);
-        let ending = holder.filter(|_| wish != Wish::Start || situation.is_asked_to_end(name) && !takes_back);
+        let must_end = wish != Wish::Start || (situation.is_asked_to_end(name) && !takes_back);
+        let ending = if must_end { holder } else { None };
         if let Some(holder) = ending.filter(|holder| situation.is_member(&holder.node)) {
             check_keeper(&situation, name, &holder.node)?;
             if wish == Wish::Restart {
@@ -84,10 +86,11 @@ fn write(cluster: &mut Cluster, order: &Order, wish: Wish, began: Instant) -> an
             }
             if holder.moving {
                 ensure!(began.elapsed().as_secs() < order.wait, No(format!("{name}: is moving: try again")));
-                sleep(LOOK);
+                sleep(POLL_INTERVAL);
                 continue;
             }
         }
+
         let (state, why) = match wish {
             Wish::Stop => {
                 let command = format!("stop, by {} on {}", history::login_user(), situation.node);
@@ -98,7 +101,8 @@ fn write(cluster: &mut Cluster, order: &Order, wish: Wish, began: Instant) -> an
         let asked = ending.map(|holder| holder.since);
         // A new revision of the enrolment ends the keepers' pauses between their tries.
         let retries = wish != Wish::Stop && !situation.is_started(name) && situation.refusal(name).is_some();
-        if former.state == state && !retries && (asked.is_none() && !takes_back || asked == former.asked) {
+        let is_asked_already = (asked.is_none() && !takes_back) || asked == former.asked;
+        if former.state == state && !retries && is_asked_already {
             return Ok((false, asked));
         }
         let value = serde_json::to_string(&Enrolment { state, why, asked, ..former.clone() })?;
@@ -137,13 +141,14 @@ fn check_place(situation: &Situation, name: &str, enrolment: &Enrolment) -> Resu
     let mut after = situation.clone();
     after.held.remove(name);
     // The room of its host does not have the memory of a guest that was just enrolled.
-    for report in
-        after.nodes.values_mut().flat_map(|node| &mut node.report).filter(|it| it.value.strangers.contains(name))
-    {
+    let reports = after.nodes.values_mut().flat_map(|node| &mut node.report);
+    for report in reports.filter(|report| report.value.strangers.contains(name)) {
         report.value.room = report.value.room.saturating_add(enrolment.takes());
     }
-    refusal(&after, name, enrolment)
-        .map_or(Ok(()), |why| Err(No(format!("{name}: is left running, because {}", clean(&why)))))
+    match refusal(&after, name, enrolment) {
+        Some(why) => Err(No(format!("{name}: is left running, because {}", clean(&why)))),
+        None => Ok(()),
+    }
 }
 
 fn refusal(situation: &Situation, name: &str, enrolment: &Enrolment) -> Option<String> {
@@ -159,9 +164,9 @@ fn watch(
     mut asked: Option<u64>,
     began: Instant,
 ) -> anyhow::Result<Option<String>> {
-    let (name, mut told, mut hoped, mut has_moved) = (&order.domain, String::new(), Instant::now(), false);
+    let (name, mut told, mut last_unrefused, mut has_moved) = (&order.domain, String::new(), Instant::now(), false);
     loop {
-        let (look, mut cluster) = (Instant::now(), context.cluster()?);
+        let (poll_began, mut cluster) = (Instant::now(), context.cluster()?);
         let situation = cluster.situation()?;
         let (enrolment, holder) = (&enrolled(&situation, name)?.value, situation.held.get(name));
         let standing = situation.standing(name);
@@ -173,6 +178,7 @@ fn watch(
             No(format!("{name}: {reason}{}", clean(&standing.to_string())))
         );
         refuse_paused(&situation, name)?;
+
         has_moved &= holder.is_some();
         let (outage, mut is_refused) = (situation.ledgers.get(name).and_then(|ledger| ledger.value.open), false);
         let state = match holder {
@@ -183,7 +189,8 @@ fn watch(
             }
             // A start or a move was under way.
             Some(_) if wish == Wish::Stop || has_moved => {
-                (asked, has_moved) = (write(&mut cluster, order, wish, began)?.1, false);
+                (_, asked) = write(&mut cluster, order, wish, began)?;
+                has_moved = false;
                 continue;
             }
             Some(holder) if standing.is_up() && (is_planned || outage.is_some_and(|it| it.why == Why::Crash)) => {
@@ -195,20 +202,26 @@ fn watch(
                 format!("{} {}", standing.word(), standing.detail())
             }
             None if is_planned => format!("{} {}", standing.word(), standing.detail()),
-            None => refusal(&situation, name, enrolment)
-                .inspect(|_| is_refused = true)
-                .unwrap_or_else(|| "waits for its turn".into()),
+            None => {
+                let refusal = refusal(&situation, name, enrolment);
+                is_refused = refusal.is_some();
+                refusal.unwrap_or_else(|| "waits for its turn".into())
+            }
         };
         drop(cluster);
-        hoped = if is_refused { hoped } else { look };
-        if hoped.elapsed() >= REFUSED && is_refused || began.elapsed().as_secs() >= order.wait {
+
+        if !is_refused {
+            last_unrefused = poll_began;
+        }
+        let stays_refused = is_refused && last_unrefused.elapsed() >= REFUSAL_TIMEOUT;
+        if stays_refused || began.elapsed().as_secs() >= order.wait {
             bail!(No(format!("{name}: {}; the cluster goes on trying: see xen-domctl explain {name}", clean(&state))));
         }
-        if told != state && began.elapsed() >= 4 * LOOK {
+        if told != state && began.elapsed() >= 4 * POLL_INTERVAL {
             log(format_args!("{name}: {}", clean(&state)));
             told = state;
         }
-        // Looking must not take a busy host's CPU from the start.
-        sleep(LOOK.max(3 * look.elapsed()));
+        // Polling must not take a busy host's CPU from the start.
+        sleep(POLL_INTERVAL.max(3 * poll_began.elapsed()));
     }
 }

@@ -15,7 +15,7 @@ use crate::gates::held_volume;
 use crate::migrate::source::killed::withdraw_offer;
 
 /// How long a guest has for its last chance to answer.
-const LAST_PROBE: Duration = Duration::from_secs(1);
+const LAST_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// `id` is the domain's id in xl's table. The domain must be suspended, unless its probe `is_silent`.
 pub fn end_hung(context: &Context, typed: &str, id: u32, is_silent: bool) -> anyhow::Result<Exit> {
@@ -35,16 +35,18 @@ pub fn end_hung(context: &Context, typed: &str, id: u32, is_silent: bool) -> any
     if let Some(held) = held_volume(&context.vg_tool.uses(&run.require(&name)?)?) {
         return refuse(&format!("{}: requests wait for its disk", held.volume));
     }
+
     let mut cluster = context.cluster()?;
     // The keeper may have been held up since its probe. And the guard has ended a twin, which may have been all that kept
     // the guest silent.
-    let timeout = if was_held { standby::LONGEST_HOLD } else { LAST_PROBE };
+    let timeout = if was_held { standby::LONGEST_HOLD } else { LAST_PROBE_TIMEOUT };
     if (was_held || is_silent)
         && let Some(probe) = cluster.enrolment(&name, true)?.and_then(|enrolled| enrolled.value.probe)
         && TcpStream::connect_timeout(&probe, timeout).is_ok()
     {
         return refuse("it answers its probe again");
     }
+
     withdraw_offer(&mut cluster, &name)?;
     cluster.require_ours(&name)?;
     log(format_args!("{name}: {why}; destroying it, so that it starts again"));

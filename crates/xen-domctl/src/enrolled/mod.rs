@@ -51,9 +51,9 @@ impl Cluster {
             return Ok(());
         }
         loop {
-            let (Some(Keyed { revision, value }), Some(holder)) =
-                (self.enrolment(domain, false)?, self.holder(domain)?)
-            else {
+            let enrolled = self.enrolment(domain, false)?;
+            let holder = self.holder(domain)?;
+            let (Some(Keyed { revision, value }), Some(holder)) = (enrolled, holder) else {
                 return Ok(());
             };
             let value = Enrolment { asked: Some(holder.since), ..value };

@@ -20,11 +20,14 @@ pub fn stopping(
     let Some(command) = command else { return end() };
     let enrolled = cluster.enrolment(name, true).ok().flatten().is_some();
     let why = Reason::Typed { command: command.into() };
-    let marked = enrolled
-        && cluster.want(name, Wanted::Stopped, &why).unwrap_or_else(|error| {
-            log(format_args!("{name}: could not be marked as stopped: {error:#}"));
-            false
-        });
+    let mut marked = false;
+    if enrolled {
+        match cluster.want(name, Wanted::Stopped, &why) {
+            Ok(has_changed) => marked = has_changed,
+            Err(error) => log(format_args!("{name}: could not be marked as stopped: {error:#}")),
+        }
+    }
+
     let ended = end();
     if ended.is_err()
         && marked
@@ -42,7 +45,8 @@ pub fn cancel(cluster: &mut Cluster, name: &str, command: &str) -> anyhow::Resul
     if cluster.holder(name)?.is_some() || cluster.enrolment(name, true)?.is_none() {
         return Ok(false);
     }
-    if !cluster.want(name, Wanted::Stopped, &Reason::Typed { command: command.into() })? {
+    let has_changed = cluster.want(name, Wanted::Stopped, &Reason::Typed { command: command.into() })?;
+    if !has_changed {
         return Ok(false);
     }
     // A keeper may have begun to start the domain just before.

@@ -30,8 +30,10 @@ pub fn login_user() -> String {
 
 /// A word of a command line, up to the name of a setting such as `vncpasswd=`.
 pub fn without_password(word: &str) -> String {
-    let found = word.split_once("passw").filter(|(_, rest)| rest.contains('='));
-    found.map_or_else(|| word.into(), |(start, _)| format!("{start}passw..."))
+    match word.split_once("passw") {
+        Some((start, rest)) if rest.contains('=') => format!("{start}passw..."),
+        _ => word.into(),
+    }
 }
 
 /// Notes that this program's command line has changed the domain.
@@ -51,8 +53,10 @@ fn note_command(context: &Context, domain: &str, has_failed: bool) {
         command = command + " " + &without_password(word);
     }
     let by = env::var(TYPED_BY).unwrap_or_default();
-    let (host, user) =
-        by.split_once(' ').map_or_else(|| (None, login_user()), |(host, user)| (Some(host), user.into()));
+    let (host, user) = match by.split_once(' ') {
+        Some((host, user)) => (Some(host), user.into()),
+        None => (None, login_user()),
+    };
     note(context, domain, host, user, Happening::Typed { command, has_failed });
 }
 
@@ -84,12 +88,15 @@ pub fn show(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Resu
         let after = events.iter().rposition(|event| event.time <= setback.time);
         events.insert(after.map_or(0, |index| index + 1), setback);
     }
+
     let mut out = nines_cli::stdout();
     if let Some(domain) = domain {
         anyhow::ensure!(!events.is_empty(), No(format!("{}: has no history; see xen-domctl history", clean(domain))));
     }
     if json {
-        events.iter().try_for_each(|event| writeln!(out, "{}", serde_json::to_string(event)?))?;
+        for event in &events {
+            writeln!(out, "{}", serde_json::to_string(event)?)?;
+        }
     } else {
         let or_dash = |host: String| if host.is_empty() { "-".into() } else { host };
         let rows =

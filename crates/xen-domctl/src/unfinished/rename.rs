@@ -33,10 +33,12 @@ pub fn finish(context: &Context, run: &RunDir, identity: &Identity, to: &str, wa
             }
             taken => taken?,
         }
+
         domain.set_name(to);
         run.write(to, &domain.to_xl())?;
         xen_host::vnc::make_link(run, &domain)?;
         rename_here(context, run, identity, to)?;
+
         let record = cluster.registered(name)?;
         if record.revision > 0 {
             cluster.register(to, &record.value)?;
@@ -110,13 +112,16 @@ fn move_enrolment(cluster: &mut Cluster, name: &str, to: &str, was_up: bool) -> 
         }
         cluster.replace(keys::domain(name), None, revision)?;
     }
+
     let names_it = |enrolment: &Enrolment| enrolment.apart.iter().any(|apart| apart == name);
     loop {
         let mut domains = cluster.situation()?.domains.into_iter();
         let Some((other, Keyed { revision, mut value })) = domains.find(|(_, other)| names_it(&other.value)) else {
             return Ok(());
         };
-        value.apart.iter_mut().filter(|apart| *apart == name).for_each(|apart| to.clone_into(apart));
+        for apart in value.apart.iter_mut().filter(|apart| *apart == name) {
+            to.clone_into(apart);
+        }
         cluster.replace(keys::domain(&other), Some(serde_json::to_string(&value)?), revision)?;
     }
 }

@@ -38,9 +38,9 @@ use crate::volume::{Removed, Surveyed};
 use files::DomainFile;
 
 /// How long the other hosts may take to check whether they have what the domain needs, such as files and bridges.
-const CHECK: Duration = Duration::from_secs(10);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The polling interval for the answers of the other hosts.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Where the text of a domain file comes from.
 #[derive(Debug, Clone, Copy)]
@@ -59,18 +59,21 @@ pub fn enroll_all(context: &Context, files: &[PathBuf], rules: &Rules) -> anyhow
     let read: Vec<_> = files.iter().map(|file| DomainFile::read(context, file)).collect();
     let (mut left, mut has_failed) = (Vec::new(), false);
     for (typed, file) in files.iter().zip(&read) {
-        let mut report = |error: &anyhow::Error| {
-            nines_cli::report(error);
-            has_failed |= !error.is::<No>();
-        };
-        match file {
-            _ if context.is_interrupted() => {}
-            Err(error) => report(error),
-            Ok(file) => match file.refuse_namesake(read.iter().flatten()).and_then(|()| enroll(context, file, rules)) {
-                Ok(_) => continue,
-                Err(error) => report(&error),
-            },
+        if context.is_interrupted() {
+            left.push(typed.display().to_string());
+            continue;
         }
+        let enrolled;
+        let error = match file {
+            Err(error) => error,
+            Ok(file) => {
+                enrolled = file.refuse_namesake(read.iter().flatten()).and_then(|()| enroll(context, file, rules));
+                let Err(error) = &enrolled else { continue };
+                error
+            }
+        };
+        nines_cli::report(error);
+        has_failed |= !error.is::<No>();
         left.push(typed.display().to_string());
     }
     if left.is_empty() {
@@ -81,9 +84,11 @@ pub fn enroll_all(context: &Context, files: &[PathBuf], rules: &Rules) -> anyhow
 }
 
 fn enroll(context: &Context, DomainFile { path, text, domain }: &DomainFile, rules: &Rules) -> anyhow::Result<Exit> {
-    if enroll_text(context, path, text, rules, Source::File)? {
+    let has_changed = enroll_text(context, path, text, rules, Source::File)?;
+    if has_changed {
         crate::history::typed(context, &domain.name);
     }
+
     // The domain is enrolled now. The checks below only print advice, so their errors are not fatal.
     let (name, mut cluster) = (&domain.name, context.cluster()?);
     warn_if_unprotected(&mut cluster, name);
@@ -124,7 +129,7 @@ pub fn enroll_text(
     };
     let name = &domain.name;
     check_endings(&domain)?;
-    crate::cards::prepare(name, &domain.vifs())?;
+    crate::nics::prepare(name, &domain.vifs())?;
     let (surveyed, removed) = survey(context, &domain)?;
     check_disks(&domain, &surveyed, &removed)?;
 
@@ -134,6 +139,7 @@ pub fn enroll_text(
     rules.check(name, &situation)?;
     rivals::refuse(context, &mut cluster, &situation, &domain, &surveyed)?;
     check_lock(context, &situation, &domain)?;
+
     let former = situation.domains.get(name);
     let gets_copies = former.is_none()
         && !rules.names_copies()
@@ -153,9 +159,13 @@ pub fn enroll_text(
     if former.is_none_or(|former| former.value.file != text) {
         trial::check(context, &domain)?;
     }
+
     let is_set = matches!(source, Source::Set { .. });
     // `set` may be typed on a host that could not run the domain. What no host has any more must not block the mending.
-    let mut kept = former.filter(|_| is_set).map(|former| former.value.needs.clone()).unwrap_or_default();
+    let mut kept = match former {
+        Some(former) if is_set => former.value.needs.clone(),
+        _ => Vec::new(),
+    };
     kept.retain(|need| !all_others_lack(&situation, need));
     let mut enrolment = Enrolment {
         file: text.into(),
@@ -168,12 +178,13 @@ pub fn enroll_text(
         devices: needs::devices(&domain).next().is_some(),
         ..rules.applied_to(former.map(|former| &former.value))
     };
+
     // `set` has checked before it took the disk from the guest.
     let replaced = former.map(|former| &former.value).filter(|former| !is_set && former.file != text);
     let dropped = replaced.map(|former| losses::dropped_volumes(context, former, &enrolment)).unwrap_or_default();
     keep_disk(name, replaced, rules, dropped.first())?;
     // A domain that a person has stopped stays stopped.
-    if situation.held.contains_key(name) && !is_set || enrolment.why == Reason::BeingEnrolled {
+    if (situation.held.contains_key(name) && !is_set) || enrolment.why == Reason::BeingEnrolled {
         enrolment.state = Wanted::Up;
         enrolment.why = Reason::None;
     }
@@ -181,6 +192,7 @@ pub fn enroll_text(
     if enrolment.standby {
         crate::enrolled::twin::check(&domain, &surveyed).map_err(|No(why)| No(format!("{name}: {why}")))?;
     }
+
     let mut unsure = may_be_elsewhere(&situation, &domain);
     let asked = Enrolment { needs: needs::keeping(&domain, &[&kept[..], &unsure].concat()), ..enrolment.clone() };
     if !enrolment.best_effort {
@@ -199,6 +211,7 @@ pub fn enroll_text(
     if let Some(former) = replaced {
         losses::confirm_replacement(context, former, (path, &domain), dropped)?;
     }
+
     let (answers, revision) = ask_others(&mut cluster, &situation, name, &asked, &enrolment.needs)?;
     // The only host that has one of the former needs may be away just now.
     let was_needed =
@@ -206,7 +219,12 @@ pub fn enroll_text(
     unsure.retain(|need| was_needed(need) || another_has(&answers, need));
     enrolment.needs = needs::keeping(&domain, &[kept, unsure].concat());
     write(&mut cluster, name, Some(&enrolment), revision)?;
-    if let Some(all) = typed(&enrolment).filter(|all| !is_set && typed(&rules.applied_to(None)).as_ref() != Some(all)) {
+
+    // Say so if options of an earlier enrolment still apply.
+    if !is_set
+        && let Some(all) = typed(&enrolment)
+        && typed(&rules.applied_to(None)).as_ref() != Some(&all)
+    {
         log(format_args!("{name}: is enrolled with {}; --reset OPTION takes an option back", clean(&all)));
     }
     warn_of_devices(&domain);
@@ -227,11 +245,13 @@ fn check_source(name: &str, former: Option<&Enrolment>, text: &str, source: Sour
 
 /// The domain's volumes. One half of the guest's mirror may be missing while a disk is replaced.
 fn survey(context: &Context, domain: &Domain) -> anyhow::Result<(Vec<Surveyed>, Vec<Removed>)> {
-    context.vg_tool.survey_degraded(domain, &[]).or_else(|error| {
-        let entry =
-            context.cluster().ok().and_then(|mut cluster| Entry::get(&mut cluster.client, &domain.name).ok()?);
-        context.vg_tool.survey_degraded(domain, &entry.ok_or(error)?.record.copies)
-    })
+    let error = match context.vg_tool.survey_degraded(domain, &[]) {
+        Ok(surveyed) => return Ok(surveyed),
+        Err(error) => error,
+    };
+    let Ok(mut cluster) = context.cluster() else { return Err(error) };
+    let Ok(Some(entry)) = Entry::get(&mut cluster.client, &domain.name) else { return Err(error) };
+    context.vg_tool.survey_degraded(domain, &entry.record.copies)
 }
 
 /// Warns of host devices that the domain uses. This is no error, because other hosts may have the same devices.
@@ -271,15 +291,17 @@ fn ask_others(
     let mut asked = situation.clone();
     asked.domains.insert(name.to_owned(), Keyed { revision: 0, value: enrolment.clone() });
     if asked.is_checked() {
-        return refuse_missing(situation, name, required).map(|()| (asked, revision));
+        refuse_missing(situation, name, required)?;
+        return Ok((asked, revision));
     }
+
     let draft = match enrolment.state {
         Wanted::Up => Enrolment { state: Wanted::Stopped, why: Reason::BeingEnrolled, ..enrolment.clone() },
         // Keep the stopped state and its reason, so that they are not lost if this command is interrupted.
         Wanted::Stopped | Wanted::GivenUp => enrolment.clone(),
     };
     write(cluster, name, Some(&draft), revision)?;
-    let polling = Polling::new(CHECK, LOOK);
+    let polling = Polling::new(CHECK_TIMEOUT, POLL_INTERVAL);
     loop {
         let now = cluster.situation()?;
         let unchanged = now.domains.get(name).filter(|enrolled| enrolled.value == draft);

@@ -4,7 +4,7 @@ use anyhow::{anyhow, bail};
 use xen_host::disk::Disk;
 use xen_host::file::{self, Value, assign};
 
-use super::{card, new_disk};
+use super::{new_disk, nic};
 use crate::cmd::sizes::mebibytes;
 use crate::enrolled::differences::{has_parts, parts, plain};
 use crate::enrolled::rules::Rules;
@@ -25,10 +25,10 @@ pub struct Changes {
     #[arg(long, value_name = "VDEV")]
     pub remove_disk: Vec<String>,
     /// Add a NIC, unless the domain has one with these settings: bridge=xenbr1
-    #[arg(long, value_name = "VIF", value_parser = nic)]
+    #[arg(long, value_name = "VIF", value_parser = nic_settings)]
     pub add_vif: Vec<String>,
     /// Take away the NICs that have these settings: bridge=xenbr1, or mac=00:16:3e:00:00:01
-    #[arg(long, value_name = "VIF", value_parser = nic)]
+    #[arg(long, value_name = "VIF", value_parser = nic_settings)]
     pub remove_vif: Vec<String>,
     #[command(flatten)]
     pub rules: Rules,
@@ -49,7 +49,7 @@ fn setting(text: &str) -> Result<(String, Option<Value>), String> {
         // An empty shell variable must not give the guest xl's default of 32 MiB at its next failover.
         "memory" if value.is_empty() => return Err("memory needs a size, such as memory=2g".into()),
         _ if value.is_empty() => return Ok((key.into(), None)),
-        _ if card::KEYS.contains(&key) => Value::Text(card::checked(key, value)?),
+        _ if nic::KEYS.contains(&key) => Value::Text(nic::checked(key, value)?),
         "memory" if mebibytes(value)? < 32 => {
             return Err("a guest needs at least 32 MiB; GiB are written as in memory=4g".into());
         }
@@ -82,7 +82,7 @@ fn disk(text: &str) -> Result<(String, Disk), String> {
 }
 
 /// An empty specification would match every NIC.
-fn nic(text: &str) -> Result<String, &'static str> {
+fn nic_settings(text: &str) -> Result<String, &'static str> {
     let parts: Vec<_> = parts(text).collect();
     let is_valid = !parts.is_empty() && parts.iter().all(|part| part.contains('='));
     is_valid.then(|| parts.join(",")).ok_or("a NIC is described by settings such as bridge=xenbr0 or mac=ADDRESS")
@@ -106,7 +106,7 @@ impl Changes {
     /// The file with the settings that are not those of a NIC. A limit grows with its size, unless it is set too.
     fn with_settings(&self, text: &str) -> anyhow::Result<String> {
         let mut text = text.to_owned();
-        for (key, value) in self.settings.iter().filter(|(key, _)| !card::KEYS.contains(&&**key)) {
+        for (key, value) in self.settings.iter().filter(|(key, _)| !nic::KEYS.contains(&&**key)) {
             text = with(text, key, value.as_ref())?;
         }
         for (size, limit) in [("memory", "maxmem"), ("vcpus", "maxvcpus")] {
@@ -123,7 +123,7 @@ impl Changes {
     }
 
     fn change_nic(&self, vifs: &mut [String]) -> anyhow::Result<()> {
-        for (key, value) in card::KEYS.iter().flat_map(|key| self.settings.iter().filter(move |it| it.0 == *key)) {
+        for (key, value) in nic::KEYS.iter().flat_map(|key| self.settings.iter().filter(move |it| it.0 == *key)) {
             let ([vif], []) = (&mut *vifs, &self.add_vif[..]) else {
                 bail!("{key}= is for a domain with one NIC: use --remove-vif, and --add-vif bridge=xenbr0v30,mtu=1400");
             };
@@ -132,7 +132,7 @@ impl Changes {
                 keeps_address,
                 "its NIC would get another MAC address: add mac=ADDRESS, from xen-domctl network-list"
             );
-            *vif = card::with(vif, key, value.as_ref().map(plain).as_deref());
+            *vif = nic::with(vif, key, value.as_ref().map(plain).as_deref());
         }
         Ok(())
     }

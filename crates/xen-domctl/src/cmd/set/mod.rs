@@ -3,9 +3,9 @@
 //! At every moment the enrolled file has all devices that the guest may use, because a failover starts from that file.
 //! So additions are enrolled before the guest gets them, and removals after the guest has given them up.
 
-pub mod card;
 pub mod edit;
 mod new_disk;
+pub mod nic;
 
 use std::io::{IsTerminal, Write, stderr, stdin};
 use std::path::Path;
@@ -66,10 +66,10 @@ fn change(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
     let added = added.map_err(|error| No(format!("{name}: not changed: {error}")))?;
     let domain = notes::parse(added.as_bytes(), &before.path, Path::exists)?;
     if changes.sets("bridge") || changes.sets("vlan") {
-        if let Some(missing) = crate::cards::prepare_named(name, &domain.vifs())? {
+        if let Some(missing) = crate::nics::prepare_named(name, &domain.vifs())? {
             return Err(No(missing).into());
         }
-    } else if let Some(missing) = crate::cards::prepare_named(name, &changes.add_vif)? {
+    } else if let Some(missing) = crate::nics::prepare_named(name, &changes.add_vif)? {
         log(format_args!("{missing}"));
     }
     // A key that xl does not know is far more likely a typo than a key of a later Xen.
