@@ -171,7 +171,9 @@ in_both_legs usual
 refuses /folder/file 'may be wrong: (lvm/wide-root): only GRUB reads this one'
 cmp out kernel/folder/file
 refuses /busy/changed 'may be wrong'
-refuses /busy/new 'cannot be looked up in (lvm/wide-root)'
+# Its name may be on the disk already, or only in the journal.
+refuses /busy/new 'only GRUB reads this one'
+refuses /none 'cannot be looked up in (lvm/wide-root)'
 
 echo 'a file system that only GRUB reads: Linux would unpack this file'
 mkdir plain
