@@ -350,6 +350,9 @@ fn trim_zeros(bytes: &[u8]) -> &[u8] {
 }
 
 #[cfg(test)]
+mod released;
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use cluster_conf::{ClusterNode, Conf, NodeId};
