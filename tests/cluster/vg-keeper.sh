@@ -28,7 +28,8 @@ cp "$top/tests/golden/records/failed-flushes.json" /var/lib/vg-keeper/failed-flu
 start vg-keeper.log env PATH=/nowhere VG_KEEPER_LOCK="$tmp/vg-keeper.lock" "$BIN/vg-keeper" --socket "$tmp/1.sock"
 
 echo 'the report of a volume that is gone ends, and that of a move stays'
-wait_for 10 has "xen/stalls/$net.1" 'all(.kind != "gate")'
+gate_has_ended() { ! has "xen/stalls/$net.1" 'any(.kind == "gate")'; }
+wait_for 10 gate_has_ended
 has "xen/stalls/$net.1" 'any(.kind == "work")' || fail 'the report of the failing move has lapsed'
 
 echo 'the failed flush is recorded'
