@@ -271,10 +271,10 @@ impl Cause {
             Self::NoXl { node } => format!("on {node}: pgrep -a xenstored"),
             Self::Maintenance { node } => format!("xen-domctl maintenance {node}"),
             Self::NoStarts { node } => format!("on {node}: journalctl -b -u xen-keeper"),
-            Self::Down { domain }
-            | Self::CannotStart { domain }
-            | Self::Misplaced { domain }
-            | Self::NoTwin { domain } => format!("xen-domctl explain {domain}"),
+            Self::Down { domain } | Self::CannotStart { domain } | Self::Misplaced { domain } => {
+                format!("xen-domctl explain {domain}")
+            }
+            Self::NoTwin { .. } => "journalctl -b -u xen-standby".into(),
             Self::Crashed { domain } | Self::Failover { domain } => format!("xen-domctl history {domain}"),
             Self::NoRoom { .. } | Self::NoFailover { .. } | Self::NoDevices { .. } => {
                 "xen-domctl explain DOMAIN".into()
