@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::ensure;
+use nines_cli::No;
 
 use super::{Doubt, Lookup, Printer};
 use crate::output::Kind;
@@ -78,7 +79,7 @@ impl Grub {
         let (copied, output) = tool::stream(command.arg("cat").arg(path), |data| io::copy(data, out))?;
         tool::checked(output)?;
         // GRUB stops without a complaint where a file's blocks end before its size, as after a crash in FAT.
-        ensure!(self.has_at_most(path, copied)?, "its blocks end after {copied} bytes");
+        ensure!(self.has_at_most(path, copied)?, No(format!("its blocks end after {copied} bytes")));
         Ok(())
     }
 
