@@ -1,5 +1,5 @@
 #!/bin/sh
-# The conformance checks of crates/testkit against Debian's vblade and ours, on a sparse disk of
+# The conformance checks of tests/testkit against Debian's vblade and ours, on a sparse disk of
 # 3 TiB. Ours passes all of them; which ones vblade fails is in tests/golden/aoe/conform-vblade.
 # Slow.
 . "$(dirname -- "$0")/../lib/base.sh"

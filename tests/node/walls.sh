@@ -17,8 +17,6 @@ is_program() { [ -e "crates/$1/src/main.rs" ] || [ -d "crates/$1/src/bin" ]; }
 uses xen-keeper | grep -qx proto || fail "the manifests are not understood"
 for folder in crates/*/; do
     crate=$(basename "$folder")
-    # The simulator is not installed. Its job is to run the programs' own decisions.
-    [ "$crate" != cluster-sim ] || continue
     for used in $(uses "$crate"); do
         ! is_program "$used" || fail "$crate depends on the program $used"
         case $crate:$used in

@@ -10,7 +10,7 @@ NAME = "release"
 FILE = TOP / "tests/release.txt"
 PRODUCT = [
     *("Cargo.toml", "Cargo.lock", "crates", "scripts/dist", "scripts/install", "scripts/package", "scripts/sbin"),
-    *(":!crates/cluster-sim", ":!crates/testkit", ":(glob,exclude)crates/*/tests/**"),
+    ":(glob,exclude)crates/*/tests/**",
 ]
 
 

@@ -6,7 +6,7 @@
 /// The file is missing or damaged.
 #[must_use]
 pub fn md_disk(name: &str) -> Vec<u8> {
-    let path = format!("{}/../../tests/golden/md/{name}.hex", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/../golden/md/{name}.hex", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(path).unwrap();
     let mut lines = text.lines();
     let mut disk = vec![0; lines.next().unwrap().parse().unwrap()];
