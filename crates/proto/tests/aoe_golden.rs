@@ -1,6 +1,5 @@
 //! Frames captured from Debian's vblade 25, aoeping and aoecfg (tests/golden/aoe/README says how). Each is parsed, has
 //! the right fields, and is written again byte for byte.
-#![cfg(feature = "aoe")]
 
 use std::path::Path;
 

@@ -1,5 +1,4 @@
 //! Every message that can be written can be read back and is the same, whatever bytes follow it.
-#![cfg(feature = "aoe")]
 
 use nines_proto::aoe::ata::Registers;
 use nines_proto::aoe::config::Config;

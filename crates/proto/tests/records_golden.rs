@@ -1,5 +1,4 @@
 //! Checks that the values which released versions store in the cluster's keys are read and written back unchanged.
-#![cfg(feature = "ctl")]
 
 use nines_proto::records::denials::Denials;
 use nines_proto::records::dlm::ranges::Ranges;

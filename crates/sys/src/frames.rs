@@ -96,18 +96,15 @@ impl Frames {
         (address.as_ptr(), part.len())
     }
 
-    #[cfg(feature = "disk")]
     pub(crate) fn lend(&mut self, frame: usize) {
         self.lent[frame] = true;
     }
 
-    #[cfg(feature = "disk")]
     pub(crate) fn take_back(&mut self, frame: usize) {
         self.lent[frame] = false;
     }
 
     /// The address and length of the whole mapping, to register it with io_uring.
-    #[cfg(feature = "disk")]
     pub(crate) fn whole(&self) -> (*mut u8, usize) {
         (self.memory.as_ptr(), self.mapped.get())
     }
