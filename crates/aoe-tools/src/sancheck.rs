@@ -283,7 +283,7 @@ fn show_json(out: &mut impl Write, locals: &[Local], devices: &[Device]) -> io::
         writeln!(out, "{{\"interface\":{name},\"up\":{up},\"mtu\":{mtu},\"pci\":{pci}}}")?;
     }
     for Device { name, macs, payload, netifs, warnings } in devices {
-        let (macs, netifs) = (json!(Vec::from_iter(macs.iter().map(ToString::to_string))), json!(netifs));
+        let (macs, netifs) = (json!(macs.iter().map(ToString::to_string).collect::<Vec<_>>()), json!(netifs));
         let (name, warnings) = (json!(name), json!(warnings));
         writeln!(
             out,

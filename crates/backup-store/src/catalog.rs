@@ -167,7 +167,7 @@ impl Catalog {
         let doubts = self.of_guest(guest).flat_map(Stored::doubts).chain(doubt);
         let serials = || self.of_guest(guest).map(Stored::serial).chain([self.next_serial()]);
         let open = doubts.filter(|doubt| serials().any(|serial| doubt.contains(&serial)));
-        let open = BTreeSet::from_iter(open.map(|doubt| format!(",suspect={}-{}", doubt.start(), doubt.end())));
+        let open: BTreeSet<_> = open.map(|doubt| format!(",suspect={}-{}", doubt.start(), doubt.end())).collect();
         format!("name={name},guest={guest}{}", String::from_iter(open))
     }
 

@@ -68,7 +68,7 @@ impl Keep {
     #[must_use]
     pub fn public(&self) -> String {
         let words = self.policy.iter().chain(&self.pruning).filter(|word| !word.starts_with("--option="));
-        if self.is_all() { "all".into() } else { Vec::from_iter(words.cloned()).join(" ") }
+        if self.is_all() { "all".into() } else { words.cloned().collect::<Vec<_>>().join(" ") }
     }
 
     /// The nightly backups of the cluster with this id that the policy gives up. Each guest and each host has a path of

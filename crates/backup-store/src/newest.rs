@@ -48,14 +48,18 @@ impl Catalog {
     /// # Errors
     /// [`No`]: there is none, or the name is ambiguous.
     pub fn find(&self, wanted: &str, own: Option<&str>) -> anyhow::Result<&Stored> {
-        let named = Vec::from_iter(self.all.iter().filter(|it| {
-            it.name().is_some_and(|name| name == wanted || it.label() == wanted || it.guest() == Some(wanted))
-        }));
+        let named: Vec<_> = self
+            .all
+            .iter()
+            .filter(|it| {
+                it.name().is_some_and(|name| name == wanted || it.label() == wanted || it.guest() == Some(wanted))
+            })
+            .collect();
         ensure!(!named.is_empty(), No("restic has no such backup: see domu-restore --list".into()));
         if let Some(ours) = named.iter().rfind(|it| own.is_some() && it.cluster() == own) {
             return Ok(ours);
         }
-        let ids = BTreeSet::from_iter(named.iter().filter_map(|it| it.cluster()));
+        let ids: BTreeSet<_> = named.iter().filter_map(|it| it.cluster()).collect();
         if ids.len() > 1 || named.iter().any(|it| it.hostname != named[0].hostname) {
             bail!(No(format!(
                 "several clusters have backups of that name: name one of the backups that domu-restore --list {wanted} shows"

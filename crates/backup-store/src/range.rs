@@ -41,10 +41,10 @@ fn checked_piece(volume: &Path, number: usize, length: usize) -> io::Result<Opti
 #[test]
 fn a_range_has_the_right_bytes_or_none() {
     use crate::pieces::{file_name, hash, unhashed};
-    let (volume, data) = (tempfile::tempdir().unwrap(), Vec::from_iter((0..=250).cycle().take(4 * PIECE + 512)));
+    let (volume, data) = (tempfile::tempdir().unwrap(), (0..=250).cycle().take(4 * PIECE + 512).collect::<Vec<_>>());
     let folder = volume.path().join(folder_name(0));
     std::fs::create_dir(&folder).unwrap();
-    let right = Vec::from_iter(data.chunks(PIECE));
+    let right: Vec<_> = data.chunks(PIECE).collect();
     let store = |number, name, piece: &[u8]| std::fs::write(folder.join(file_name(number, &name)), piece).unwrap();
     let at = |start: usize, end: usize| read(volume.path(), data.len() as u64, start as u64..end as u64).ok();
     store(0, hash(right[0]), right[0]);

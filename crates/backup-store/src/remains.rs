@@ -49,7 +49,7 @@ pub fn read(restic: &Restic<'_>, stored: &Stored, folder: &Path) -> anyhow::Resu
 
     let (mut index, mut gap) = remains?;
     if gap == Some(Gap::Table) {
-        let sizes = |contents: &Contents| Vec::from_iter(contents.volumes.iter().map(|saved| saved.bytes));
+        let sizes = |contents: &Contents| contents.volumes.iter().map(|saved| saved.bytes).collect::<Vec<_>>();
         let mut table = first_parts(restic, stored);
         // An outage must not cost the table.
         if table.is_err() {
@@ -72,7 +72,7 @@ fn first_parts(restic: &Restic<'_>, stored: &Stored) -> anyhow::Result<Contents>
     let file = tree["nodes"].as_array().into_iter().flatten().find(|node| node["name"] == INDEX);
     let ids = file.and_then(|file| file["content"].as_array()).into_iter().flatten().filter_map(Value::as_str);
     // A blob has at least 512 KiB, so two have any table.
-    let bytes = Vec::from_iter(ids.take(2).map_while(|id| blob(id).ok())).concat();
+    let bytes = ids.take(2).map_while(|id| blob(id).ok()).collect::<Vec<_>>().concat();
     Ok(Contents::read(&mut &bytes[..], VERSION)?.0)
 }
 
@@ -82,7 +82,7 @@ fn with_table(top: &Path) -> anyhow::Result<(Index, Option<Gap>)> {
     let pieces = || contents.volumes.iter().map(|saved| saved.bytes.div_ceil(PIECE as u64));
     let length = start + pieces().sum::<u64>() * size_of::<Hash>() as u64;
     ensure!(length <= file.metadata()?.len(), No("the backup's list of checksums is too short".into()));
-    let mut hashes = Vec::from_iter(pieces().map(|count| Vec::from_iter((0..count).map(|_| UNKNOWN))));
+    let mut hashes: Vec<_> = pieces().map(|count| Vec::from_iter((0..count).map(|_| UNKNOWN))).collect();
     let gap = read_hashes(&mut hashes, |part, offset| file.read_exact_at(part, start + offset));
     Ok((Index { contents, hashes }, gap))
 }
@@ -138,7 +138,7 @@ mod tests {
             if first == HASHES { Err(io::ErrorKind::Other.into()) } else { Ok(()) }
         });
         let all = hashes.concat();
-        let runs = Vec::from_iter(all.chunk_by(|one, next| one == next).map(|run| (run[0][0], run.len())));
+        let runs: Vec<_> = all.chunk_by(|one, next| one == next).map(|run| (run[0][0], run.len())).collect();
         assert_eq!((gap, runs), (Some(Gap::Hashes), vec![(1, HASHES), (0, HASHES), (26, 1), (27, 3)]));
     }
 
@@ -154,7 +154,7 @@ mod tests {
             }
         }
         let Index { contents, hashes } = without_table(top.path(), &Stored::default()).unwrap();
-        assert_eq!(Vec::from_iter(contents.volumes.iter().map(|saved| saved.bytes)), sizes);
-        assert_eq!(Vec::from_iter(hashes.iter().map(Vec::len)), [1, 256, 258]);
+        assert_eq!(contents.volumes.iter().map(|saved| saved.bytes).collect::<Vec<_>>(), sizes);
+        assert_eq!(hashes.iter().map(Vec::len).collect::<Vec<_>>(), [1, 256, 258]);
     }
 }

@@ -129,7 +129,7 @@ impl Settings {
     #[must_use]
     pub fn public_rules(&self) -> BTreeMap<&'static str, String> {
         let rules = RULES.into_iter().filter(|rule| *rule != "HOOK");
-        let mut rules = BTreeMap::from_iter(rules.filter_map(|rule| Some((rule, self.get(rule)?))));
+        let mut rules: BTreeMap<_, _> = rules.filter_map(|rule| Some((rule, self.get(rule)?))).collect();
         rules.insert("KEEP", self.keep().map_or_else(|_| "all".into(), |keep| keep.public()));
         rules
     }

@@ -100,9 +100,9 @@ proptest! {
 fn catalog(backups: &[(u32, &str)]) -> Catalog {
     let stored = backups.iter().enumerate().map(|(place, (year, tags))| {
         let (id, time) = (format!("{place:0<64}"), format!("{year}-01-01T01:00:00.5+02:00"));
-        serde_json::json!({ "id": id, "time": time, "paths": ["/web.backup"], "tags": Vec::from_iter(tags.split(',')) })
+        serde_json::json!({ "id": id, "time": time, "paths": ["/web.backup"], "tags": tags.split(',').collect::<Vec<_>>() })
     });
-    Catalog::parse(&serde_json::to_vec(&Vec::from_iter(stored)).unwrap()).unwrap()
+    Catalog::parse(&serde_json::to_vec(&stored.collect::<Vec<_>>()).unwrap()).unwrap()
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn a_guest_that_gets_its_name_back_does_not_get_the_backup_of_the_one_that_had_i
 #[test]
 fn a_doubt_is_handed_on_while_its_backups_exist() {
     let catalog = catalog(&[(2020, "guest=g,serial=4"), (2020, "guest=g,serial=6,suspect=1-2,suspect=4-5")]);
-    assert_eq!(Vec::from_iter(catalog.all.iter().map(|it| catalog.is_suspect(it))), [true, false]);
+    assert_eq!(catalog.all.iter().map(|it| catalog.is_suspect(it)).collect::<Vec<_>>(), [true, false]);
     assert_eq!(catalog.tags("web", "g", Some(6..=6)), "name=web,guest=g,suspect=4-5,suspect=6-6");
 }
 

@@ -51,7 +51,7 @@ fn the_log_of_the_first_release_has_the_same_result_as_there() {
 #[test]
 fn a_change_of_the_grace_has_its_golden_bytes() {
     let text = String::from_utf8(golden("grace.txt")).unwrap();
-    let [hello, calls, of_member, at_end] = Vec::from_iter(text.lines())[..] else { panic!("four lines") };
+    let [hello, calls, of_member, at_end] = text.lines().collect::<Vec<_>>()[..] else { panic!("four lines") };
     assert_eq!(serde_json::to_string(&Hello::decode(hello.as_bytes()).unwrap()).unwrap(), hello);
     assert!((0..hello.len()).all(|end| Hello::decode(&hello.as_bytes()[..end]).is_err()));
     assert_eq!(serde_json::to_string(&serde_json::from_str::<Vec<Op>>(calls).unwrap()).unwrap(), calls);
@@ -68,7 +68,7 @@ fn a_change_of_the_grace_has_its_golden_bytes() {
 #[test]
 fn a_stall_and_what_a_node_understands_have_their_golden_bytes() {
     let text = String::from_utf8(golden("stalls.txt")).unwrap();
-    let [message, join, of_member, of_hello] = Vec::from_iter(text.lines())[..] else { panic!("four lines") };
+    let [message, join, of_member, of_hello] = text.lines().collect::<Vec<_>>()[..] else { panic!("four lines") };
     let bytes = Peer::Stalled { ms: 0x0102_0304_0506_0708 }.encode().unwrap();
     assert_eq!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat(), message);
     assert!((0..bytes.len()).all(|end| Peer::decode(&bytes[..end], NodeId(1), NodeId(2)).is_err()));

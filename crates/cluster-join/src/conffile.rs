@@ -210,7 +210,7 @@ impl Writer {
 
     /// What is wrong with the addresses, and with the key of the configuration `text`.
     fn problems(&self, addresses: String, text: &str) -> String {
-        Vec::from_iter([addresses, self.key_problem(text)].into_iter().filter(|wrong| !wrong.is_empty())).join("; ")
+        [addresses, self.key_problem(text)].into_iter().filter(|wrong| !wrong.is_empty()).collect::<Vec<_>>().join("; ")
     }
 
     /// Checks the key file that cluster-join would use with the configuration `text`. If it cannot be read,

@@ -35,7 +35,7 @@ use std::process::ExitCode;
 #[must_use]
 pub fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|word| word == seal_filter::VERB) {
-        let args = Vec::from_iter(std::env::args_os().skip(2).map(|word| word.to_string_lossy().into_owned()));
+        let args: Vec<_> = std::env::args_os().skip(2).map(|word| word.to_string_lossy().into_owned()).collect();
         return nines_cli::run("cluster-join", || seal_filter::main(&args));
     }
     nines_cli::never_wait_for_stderr();

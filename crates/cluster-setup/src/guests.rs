@@ -21,7 +21,7 @@ struct Guest {
 }
 
 pub fn name_unprotected(plan: &mut Plan, survey: &Survey) -> Result<()> {
-    let (local, others) = (survey.local(), Vec::from_iter(survey.xen_hosts().skip(1)));
+    let (local, others) = (survey.local(), survey.xen_hosts().skip(1).collect::<Vec<_>>());
     if !local.is_alone || others.is_empty() {
         return Ok(());
     }
@@ -89,7 +89,7 @@ fn shortages(survey: &Survey, others: &[&Host], guests: &[Guest], volumes: &[Vol
     let is_linear =
         |name: &&String| volumes.iter().any(|it| it.lv_full_name == **name && it.against_mirror().is_none());
     let mirrored = guests.iter().filter(|it| it.enrolment.copies > Some(1)).flat_map(|it| &it.enrolment.volumes);
-    let groups = Vec::from_iter(mirrored.filter(is_linear).filter_map(|name| Some(name.split_once('/')?.0)));
+    let groups: Vec<_> = mirrored.filter(is_linear).filter_map(|name| Some(name.split_once('/')?.0)).collect();
     for (group, free) in ask::<BTreeMap<String, usize>>(&local.shell, &["free_extents"])? {
         let needed = groups.iter().filter(|it| **it == group).count();
         if free < needed && local.disks.is_empty() {

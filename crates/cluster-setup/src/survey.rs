@@ -43,7 +43,7 @@ impl Host {
     /// It and its disks as a command line names them.
     pub fn as_named(&self) -> String {
         let target = if let Shell::Ssh(target) = &self.shell { target } else { &self.name };
-        let disks = Vec::from_iter(self.disks.iter().map(|disk| disk.path.as_str())).join(",");
+        let disks = self.disks.iter().map(|disk| disk.path.as_str()).collect::<Vec<_>>().join(",");
         if self.is_witness { target.clone() } else { format!("{target}:{disks}") }
     }
 }
@@ -228,7 +228,7 @@ impl Survey {
         if self.pvs.is_empty() && !disks.is_empty() && self.conf.is_some() {
             self.pvs = ask(&Shell::Local, &["pv_facts"])?;
         }
-        let known = Vec::from_iter(self.pvs.iter().map(|pv| format!("{} {}", pv.id, pv.group))).join("\n");
+        let known = self.pvs.iter().map(|pv| format!("{} {}", pv.id, pv.group)).collect::<Vec<_>>().join("\n");
         let Host { name, facts, .. } = self.local();
         let key = facts.key.clone();
         let is_local = [name, &facts.hostname, facts.short_name()].contains(&target.as_str())

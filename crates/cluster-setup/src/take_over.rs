@@ -83,7 +83,7 @@ pub fn plan(plan: &mut Plan, survey: &Survey, held_back: &[Export], exports: &Ex
         return;
     }
     let own = exports.iter().filter(|(_, owner)| **owner == host.name);
-    let addresses = Vec::from_iter(own.map(|(address, _)| address.as_str())).join(" ");
+    let addresses = own.map(|(address, _)| address.as_str()).collect::<Vec<_>>().join(" ");
     plan.step(host, format!("serve {addresses}"), &["serve", &addresses]);
     let copies = if survey.xen_hosts().count() > 1 { " --copies 2" } else { "" };
     plan.notes

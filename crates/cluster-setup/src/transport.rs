@@ -55,9 +55,9 @@ pub fn prepare(plan: &mut Plan, hosts: &[(&Host, &Links)], transport: Transport)
 /// `cluster-setup transport`. Meanwhile each host uses disks both ways, and exports its own in one way.
 pub fn convert(survey: &Survey, wanted: Transport) -> Result<Plan> {
     let links = network::links(survey, None)?;
-    let hosts = Vec::from_iter(survey.hosts.iter().zip(&links).filter(|(host, _)| !host.is_witness));
-    let mut due =
-        Vec::from_iter(survey.xen_hosts().filter(|it| it.facts.transport() != wanted || it.facts.is_converting));
+    let hosts: Vec<_> = survey.hosts.iter().zip(&links).filter(|(host, _)| !host.is_witness).collect();
+    let mut due: Vec<_> =
+        survey.xen_hosts().filter(|it| it.facts.transport() != wanted || it.facts.is_converting).collect();
     // An interrupted run has left that host in maintenance.
     due.sort_by_key(|host| !host.facts.is_converting);
     let mut plan = Plan::default();
@@ -65,7 +65,7 @@ pub fn convert(survey: &Survey, wanted: Transport) -> Result<Plan> {
         begin_nvme(&mut plan, survey, &hosts)?;
     }
     for host in due {
-        let own = Vec::from_iter(host.facts.exports().map(|(address, _)| address)).join(" ");
+        let own = host.facts.exports().map(|(address, _)| address).collect::<Vec<_>>().join(" ");
         let others = || survey.xen_hosts().filter(|other| other.id != host.id);
         host.shell.call(&["may_convert", &host.name, &wanted.to_string()]).with_context(|| host.name.clone())?;
         for other in others() {
@@ -109,8 +109,8 @@ fn begin_nvme(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) -> Re
              to use several NICs, bond them"
         );
         let others = hosts.iter().filter(|(other, _)| other.id != host.id);
-        let ways = Vec::from_iter(others.map(|(_, theirs)| format!("{} {} - - nvme", address.ip, theirs.address.ip)));
-        let call = Vec::from_iter(["try_ways"].into_iter().chain(ways.iter().map(String::as_str)));
+        let ways: Vec<_> = others.map(|(_, theirs)| format!("{} {} - - nvme", address.ip, theirs.address.ip)).collect();
+        let call: Vec<_> = ["try_ways"].into_iter().chain(ways.iter().map(String::as_str)).collect();
         plan.step(host, "try the ports of NVMe/TCP", &call);
     }
     for (host, _) in hosts {

@@ -48,7 +48,7 @@ fn try_jumbo(plan: &mut Plan, hosts: &[(&Host, &Links)]) {
     for (host, links) in undecided() {
         plan.step(host, "allow jumbo frames", &["allow_jumbo", &links.nic]);
     }
-    let all = Vec::from_iter(hosts.iter().map(|(_, links)| links.address.ip.to_string())).join(" ");
+    let all = hosts.iter().map(|(_, links)| links.address.ip.to_string()).collect::<Vec<_>>().join(" ");
     for (host, links) in undecided() {
         plan.step(host, "keep them if they reach all nodes", &["keep_jumbo", &links.nic, &all]);
     }

@@ -43,7 +43,7 @@ impl Checksum {
         for at in (0..image.length).step_by(PIECE) {
             sum.update(&image.read(at, PIECE as u64)?);
         }
-        let digits = String::from_iter(sum.finish().as_ref().iter().map(|byte| format!("{byte:02x}")));
+        let digits: String = sum.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
         ensure!(digits == self.digits, "differs from its checksum in the manifest: copy or export it again. {REMEDY}");
         Ok(())
     }

@@ -171,11 +171,14 @@ fn items<'a>(root: Node<'a, 'a>, system: Node<'a, 'a>) -> anyhow::Result<Vec<Nod
     let default = all(root, "Configuration").min_by_key(|it| attribute(*it, "default") != Some("true"));
     let size = default.and_then(|it| attribute(it, "id"));
     let section = all(system, "VirtualHardwareSection").next().context("describes no hardware")?;
-    let items = Vec::from_iter(section.children().filter(|item| {
-        item.tag_name().name().ends_with("Item")
-            && attribute(*item, "bound").is_none_or(|bound| bound == "normal")
-            && attribute(*item, "configuration").is_none_or(|sizes| sizes.split(' ').any(|it| Some(it) == size))
-    }));
+    let items: Vec<_> = section
+        .children()
+        .filter(|item| {
+            item.tag_name().name().ends_with("Item")
+                && attribute(*item, "bound").is_none_or(|bound| bound == "normal")
+                && attribute(*item, "configuration").is_none_or(|sizes| sizes.split(' ').any(|it| Some(it) == size))
+        })
+        .collect();
     ensure!(items.len() <= MOST_DEVICES, "has more than {MOST_DEVICES} devices");
     Ok(items)
 }

@@ -77,7 +77,7 @@ pub fn print(extents: &[Extent]) -> String {
         None => format!("RW {sectors} SPARSE \"{file}\"\n"),
     });
     let head = "# Disk DescriptorFile\nversion=1\nCID=1\nparentCID=ffffffff\ncreateType=\"twoGbMaxExtentSparse\"\n";
-    format!("{head}{}ddb.adapterType = \"ide\"\n", String::from_iter(lines))
+    format!("{head}{}ddb.adapterType = \"ide\"\n", lines.collect::<String>())
 }
 
 #[cfg(test)]

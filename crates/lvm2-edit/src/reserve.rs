@@ -35,7 +35,7 @@ pub fn set_unerased(vg: &mut Vg, id: Id, is_set: bool) {
 /// # Errors
 /// There are too many extents for one volume.
 pub fn reserve(old: &Vg, planned: &Vg, mut new: NewVolume) -> Result<Lv, Refusal> {
-    let used = Vec::from_iter(planned.used().into_iter().map(|(pv, start, count)| Run { pv, start, count }));
+    let used: Vec<_> = planned.used().into_iter().map(|(pv, start, count)| Run { pv, start, count }).collect();
     let (mut segments, mut length) = (Vec::new(), 0u32);
     for run in free(old, &used) {
         segments.push(linear(old, run, length, run.count));

@@ -154,7 +154,7 @@ impl Daemon {
         });
 
         let mut exports = locked(&self.exports);
-        let known = Vec::from_iter(exports.keys().cloned().chain(nvmet::all().into_iter().map(|name| name.export)));
+        let known: Vec<_> = exports.keys().cloned().chain(nvmet::all().into_iter().map(|name| name.export)).collect();
         for address in known.iter().chain(lines.iter().map(|line| &line.export)) {
             let is_new = !exports.contains_key(address);
             let export = Arc::clone(exports.entry(address.clone()).or_insert_with(|| Arc::new(Export::new(address))));

@@ -90,7 +90,7 @@ fn list(json: bool) -> anyhow::Result<()> {
     let mut out = nines_cli::stdout();
     let (served, _refused) = Target(socket).exports(SETTLE_TIMEOUT).map_err(anyhow::Error::msg)?;
     for it in served {
-        let hosts = Vec::from_iter(nvmet::connections(&it.export).into_iter().map(|name| name.initiator));
+        let hosts: Vec<_> = nvmet::connections(&it.export).into_iter().map(|name| name.initiator).collect();
         if json {
             let line = serde_json::json!({ "export": it.export, "path": it.path, "hosts": hosts, "denied": it.denied });
             writeln!(out, "{line}")?;

@@ -36,7 +36,7 @@ pub fn reckon(export: &str, writers: &[Writer]) -> anyhow::Result<BTreeMap<Strin
     let in_state = |state| status.members.iter().filter(move |member| member.state == state);
     let writers_in = |state| {
         let same = in_state(state).filter(|it| writers.iter().any(|was| was.may_be(&it.name, &it.boot)));
-        BTreeSet::from_iter(same.map(|member| &member.name))
+        same.map(|member| &member.name).collect::<BTreeSet<_>>()
     };
     let survivors = writers_in(MemberState::Member);
     let lost = writers_in(MemberState::Lost);
@@ -99,7 +99,8 @@ impl Loss<'_> {
 
     /// The next record of a mirrored volume, and whether it still has all writes.
     fn of_mirror(&self, mirror: &Mirror, is_in_use: bool) -> (Mirror, bool) {
-        let (replaced, is_whole) = self.replaced(&Vec::from_iter(mirror.legs.iter().map(|leg| &leg.copy)), is_in_use);
+        let (replaced, is_whole) =
+            self.replaced(&mirror.legs.iter().map(|leg| &leg.copy).collect::<Vec<_>>(), is_in_use);
         let mut next = mirror.after_distrusting(&replaced, self.now).unwrap_or_else(|_| mirror.clone());
         for leg in next.legs.iter_mut().filter(|it| self.has(&it.copy.home, &it.copy.exports)) {
             if leg.copy.is_in_sync() {

@@ -64,7 +64,7 @@ mod tests {
                     --replaces fZWnQj-3giP-9JNe-xyTJ-iXgK-3sfI-eG5yoN 1 1 eth1,eth2 \"/dev/a b\"\n";
         let told = parse(text).unwrap().into_iter().map(|it| (it.export, it.path, it.replaces.is_some()));
         assert_eq!(
-            Vec::from_iter(told),
+            told.collect::<Vec<_>>(),
             [("e0.1".into(), "/dev/md3".into(), false), ("e1.1".into(), "/dev/a b".into(), true)]
         );
         assert!((0..text.len() - 1).all(|end| !parse(&text[..end]).is_ok_and(|lines| lines.len() == 2)));

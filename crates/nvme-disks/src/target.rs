@@ -126,7 +126,7 @@ impl Export {
     /// Ends these connections. Returns when none of their writes can land any more.
     pub fn close(&self, is_meant: impl Fn(&Name) -> bool) -> anyhow::Result<()> {
         let _turn = locked(&self.turn);
-        let meant = Vec::from_iter(nvmet::connections(&self.address).into_iter().filter(is_meant));
+        let meant: Vec<_> = nvmet::connections(&self.address).into_iter().filter(is_meant).collect();
         meant.iter().try_for_each(nvmet::cut).context("nvmet")?;
         meant.iter().try_for_each(nvmet::drain).context("nvmet")
     }
@@ -161,7 +161,7 @@ impl Export {
     fn record_lost_cache(&self, daemon: &Daemon) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
         let is_lost = |it: &Writer| it.export == self.address && it.own_boot != daemon.boot;
         let _turn = locked(&self.turn);
-        let writers = Vec::from_iter(daemon.state().writers.into_iter().filter(is_lost));
+        let writers: Vec<_> = daemon.state().writers.into_iter().filter(is_lost).collect();
         if writers.is_empty() {
             return Ok(BTreeMap::new());
         }

@@ -99,7 +99,7 @@ impl Ticket {
         let bytes = [&secret[..], &crc32fast::hash(&secret).to_le_bytes()].concat();
         let numbers = bytes.chunks(3).map(|three| three.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte)));
         let digits = numbers.flat_map(|number| [18, 12, 6, 0].map(|shift| char::from(DIGITS[number >> shift & 63])));
-        Some(format!("DHHC-1:00:{}:", String::from_iter(digits)))
+        Some(format!("DHHC-1:00:{}:", digits.collect::<String>()))
     }
 }
 

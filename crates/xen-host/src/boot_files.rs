@@ -64,7 +64,7 @@ pub fn table(needed: &Needed) -> anyhow::Result<String> {
         if !Path::new(file).exists() {
             packages.extend(former.lines().filter(|line| line.split('\t').next() == Some(file)).flat_map(packages_in));
         }
-        let domains = Vec::from_iter(domains.iter().map(String::as_str));
+        let domains: Vec<_> = domains.iter().map(String::as_str).collect();
         writeln!(table, "{}", record([file, &Vec::from_iter(packages).join(","), &domains.join(",")]))?;
     }
     Ok(table)

@@ -254,7 +254,7 @@ mod tests {
     fn an_hvm_guest_needs_qemu_and_its_firmware() {
         let files = |line| {
             let file = file::parse(format!("name = 'g'; kernel = '/k'; {line}").as_bytes()).unwrap();
-            Vec::from_iter(of_emulation(&Domain::resolved(&file).unwrap()).into_iter().map(|need| need.name))
+            of_emulation(&Domain::resolved(&file).unwrap()).into_iter().map(|need| need.name).collect::<Vec<_>>()
         };
         assert_eq!(files("type = 'hvm'"), [QEMU, SEABIOS]);
         assert_eq!(files("type = 'hvm'; bios = 'ovmf'; bios_path_override = '/f'"), [QEMU]);

@@ -26,7 +26,7 @@ impl NoSearch {
     /// It has an effect only if each disk of the domain is an unused volume.
     #[must_use]
     pub fn of(domain: &Domain) -> Self {
-        let disks = Vec::from_iter(domain.disks.iter().filter_map(|disk| disk.path()));
+        let disks: Vec<_> = domain.disks.iter().filter_map(|disk| disk.path()).collect();
         let file = RunDir::from_env().hidden(&format!("{}.sh", domain.name));
         let are_unused = !disks.is_empty() && disks.iter().all(|disk| is_unused(disk) == Some(true));
         if !are_unused {

@@ -200,14 +200,16 @@ mod tests {
     #[test]
     fn a_loop_counts_from_its_first_short_run_to_the_boot_that_lasts() {
         let mut life = Life::default();
-        let told = Vec::from_iter(
-            [0, 1000, 1010, 1020, 1030, 1040, 1050].into_iter().zip(1..).map(|(time, id)| life.update(at(time, id))),
-        );
+        let told: Vec<_> = [0, 1000, 1010, 1020, 1030, 1040, 1050]
+            .into_iter()
+            .zip(1..)
+            .map(|(time, id)| life.update(at(time, id)))
+            .collect();
         assert_eq!(told[4..], [Some(Happening::Rebooted), Some(Happening::RebootLoop), None]);
         life.update(at(1079, 7));
         assert!(life.loops());
         life.update(at(1080, 7));
-        assert_eq!(Vec::from_iter(life.stalls().map(|it| (it.from, it.until))), [(1000, Some(1050))]);
+        assert_eq!(life.stalls().map(|it| (it.from, it.until)).collect::<Vec<_>>(), [(1000, Some(1050))]);
     }
 
     #[test]

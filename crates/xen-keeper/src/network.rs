@@ -46,7 +46,7 @@ fn addresses_in(interfaces: &Path, storage: &str) -> BTreeSet<String> {
 /// The bridges that do not lead to the network, although they have a NIC or have had one. A bridge that has never had
 /// one is private on purpose. The folder `wired` has a file for each of the others.
 pub fn unplugged(interfaces: &Path, wired: &Path) -> BTreeSet<String> {
-    let mut unplugged = BTreeSet::from_iter(entries(wired).map(|(name, _)| name));
+    let mut unplugged: BTreeSet<_> = entries(wired).map(|(name, _)| name).collect();
     for (name, bridge) in entries(interfaces).filter(|(_, interface)| interface.join("bridge").exists()) {
         let Some(has_carrier) = has_carrier(&bridge) else { continue };
         let was_wired = unplugged.remove(&name);
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn bonds_vlans_and_bridges_above_a_card_are_reported_and_so_is_the_storage_interface() {
         let folder = interfaces();
-        let numbers = |storage| String::from_iter(addresses_in(folder.path(), storage).iter().map(|mac| &mac[11..]));
+        let numbers = |storage| addresses_in(folder.path(), storage).iter().map(|mac| &mac[11..]).collect::<String>();
         assert_eq!(numbers(""), "013456");
         assert_eq!(numbers("0 1 eth1,ovs0 /dev/sdb # not private"), "0134568");
     }

@@ -151,7 +151,8 @@ fn wait_for_end() -> bool {
 /// waits for any guest's devices to go instead. False: none has a twin.
 fn watch_back_ends() -> bool {
     let has_twin = || RunDir::from_env().with_mark(Mark::Standby).is_ok_and(|names| !names.is_empty());
-    let devices = || Vec::from_iter(std::fs::read_dir(BACK_ENDS).into_iter().flatten().flatten().map(|it| it.path()));
+    let devices =
+        || std::fs::read_dir(BACK_ENDS).into_iter().flatten().flatten().map(|it| it.path()).collect::<Vec<_>>();
     if !has_twin() {
         return false;
     }

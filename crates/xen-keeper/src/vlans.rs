@@ -27,7 +27,8 @@ pub struct Vlans {
 impl Vlans {
     pub fn provide(&mut self, situation: &Situation, now: Duration) {
         let mut failed = std::mem::take(&mut self.failed);
-        for bridge in BTreeSet::from_iter(situation.domains.values().flat_map(|enrolled| enrolled.value.bridges())) {
+        for bridge in situation.domains.values().flat_map(|enrolled| enrolled.value.bridges()).collect::<BTreeSet<_>>()
+        {
             if bridges::is_foreign(bridge) {
                 self.foreign.insert(bridge.to_owned());
             }

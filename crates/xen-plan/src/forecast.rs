@@ -99,7 +99,7 @@ impl Situation {
     #[must_use]
     pub fn forecast_with(&self, layout: &Layout, is_person: fn(&str) -> bool) -> Forecast {
         let stays = |name: &str| layout.fences.nodes.iter().any(|node| node.node == name);
-        let removed = Vec::from_iter(self.nodes.keys().map(String::as_str).filter(|name| !stays(name)));
+        let removed: Vec<_> = self.nodes.keys().map(String::as_str).filter(|name| !stays(name)).collect();
         let mut next = self.clone();
         for host in &removed {
             next.switch_off(host);
@@ -114,7 +114,7 @@ impl Situation {
         next.learn_fencing(&layout.fences, is_person);
 
         let mut forecast = self.forecast(&next);
-        let members = Vec::from_iter(removed.into_iter().filter(|host| self.is_member(host)));
+        let members: Vec<_> = removed.into_iter().filter(|host| self.is_member(host)).collect();
         forecast.stops = self.stops(&members, forecast.ends_majority);
         let could_reboot = self.is_pair || self.voters.len() > 2;
         if could_reboot && next.voters.len() == 2 && !next.is_pair && next.fencing.has_watchdog {

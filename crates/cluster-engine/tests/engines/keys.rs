@@ -3,7 +3,7 @@ use nines_proto::ctl::{ErrorKind, KeyEntry, KeyEvent, KeyOwner, Request, Value};
 use crate::world::{World, plain};
 
 pub fn cluster(count: u64) -> World {
-    let ids = Vec::from_iter(1..=count);
+    let ids: Vec<_> = (1..=count).collect();
     World::formed(&plain(1, &ids), &ids)
 }
 

@@ -28,8 +28,9 @@ mod tests {
 
     #[test]
     fn the_greeting_of_the_largest_cluster_fits_with_any_leftovers() {
-        let (ids, uuid) = (Vec::from_iter(1..=MAX_NODES), "0".repeat(36));
-        let each = |value: serde_json::Value| Map::from_iter(ids.iter().map(|id| (id.to_string(), value.clone())));
+        let (ids, uuid) = ((1..=MAX_NODES).collect::<Vec<_>>(), "0".repeat(36));
+        let each =
+            |value: serde_json::Value| ids.iter().map(|id| (id.to_string(), value.clone())).collect::<Map<_, _>>();
         let hello = json!({"protocol": 1, "cluster": "xen", "config_version": 100, "node": 1, "incarnation": 100,
             "boot": uuid, "store": uuid, "voters": ids, "learners": [], "nodes": ids, "voting": ids, "forced": [0, 0],
             "last": 1_000_000, "commit": 1_000_000, "known": each(json!([100, uuid])), "boots": each(json!(uuid))});

@@ -201,7 +201,7 @@ mod tests {
         }
         let (host, _) = seen_by(NodeId(1), &text);
         let sources = host.others.iter().map(|place| place.source(0, &first(&host.own)).unwrap().to_string());
-        assert_eq!(Vec::from_iter(sources), ["127.0.0.1:7000", "127.0.1.1:7000"]);
+        assert_eq!(sources.collect::<Vec<_>>(), ["127.0.0.1:7000", "127.0.1.1:7000"]);
     }
 
     #[test]

@@ -117,7 +117,7 @@ fn the_host_finds_its_neighbours_and_a_guest_does_not() {
 #[test]
 fn of_all_other_frames_only_those_for_the_switch_pass() {
     for filter in [Direction::Out, Direction::In].map(|direction| host().filter(direction)) {
-        let passed = Vec::from_iter((0..=u16::MAX).filter(|kind| passes(&filter, &ethernet(*kind, &[&[0; 60]]))));
+        let passed: Vec<_> = (0..=u16::MAX).filter(|kind| passes(&filter, &ethernet(*kind, &[&[0; 60]]))).collect();
         assert_eq!(passed, [0x8809, 0x888e]);
     }
 }

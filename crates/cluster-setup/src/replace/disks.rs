@@ -55,7 +55,7 @@ impl Parting {
 
         let is_parting = |id: &str| is_named(id) || pvs.iter().any(|pv| pv.id == id);
         let labels = running.unwrap_or(new).facts.labels();
-        let exports = Vec::from_iter(labels.filter(|(_, id)| is_parting(id)).map(|(it, _)| it.to_owned()));
+        let exports: Vec<_> = labels.filter(|(_, id)| is_parting(id)).map(|(it, _)| it.to_owned()).collect();
 
         let is_first_run = new.disks.iter().all(|disk| disk.group.is_empty());
         let is_new_machine = !new.facts.has_joined || new.disks.iter().all(|disk| !disk.address.is_empty());
@@ -93,7 +93,7 @@ impl Parting {
         }
         losses::check(survey, old, &at_stake, &all, records)?;
 
-        let ids = Vec::from_iter(at_stake.iter().map(|pv| pv.id.clone()));
+        let ids: Vec<_> = at_stake.iter().map(|pv| pv.id.clone()).collect();
         let parting = Self { pvs, exports, ids, other_groups: others.into_iter().map(|pv| pv.group).collect() };
         if is_first_run {
             parting.check_room(new)?;
@@ -137,7 +137,7 @@ impl Parting {
 
     pub fn plan(&self, plan: &mut Plan, survey: &Survey, records: &Records) {
         let (new, group) = (survey.named(), self.group().unwrap_or_default());
-        let targets = Vec::from_iter(new.disks.iter().map(|disk| disk.path.as_str())).join(" ");
+        let targets = new.disks.iter().map(|disk| disk.path.as_str()).collect::<Vec<_>>().join(" ");
         let (failed, working): (Vec<&Pv>, Vec<&Pv>) =
             self.pvs.iter().partition(|pv| pv.is_missing() || records.has_failed(&pv.id));
         for Pv { id, path, used, .. } in working {
@@ -146,11 +146,11 @@ impl Parting {
             plan.step(new, format!("vg-tool vgreduce {group} {path}"), &["remove_disk", group, id]);
         }
 
-        let ids = Vec::from_iter(failed.iter().map(|pv| pv.id.as_str())).join(" ");
-        let missing = Vec::from_iter(failed.iter().filter(|pv| pv.is_missing()).map(|pv| pv.id.as_str())).join(" ");
+        let ids = failed.iter().map(|pv| pv.id.as_str()).collect::<Vec<_>>().join(" ");
+        let missing = failed.iter().filter(|pv| pv.is_missing()).map(|pv| pv.id.as_str()).collect::<Vec<_>>().join(" ");
         let parts = || failed.iter().flat_map(|pv| &pv.volumes);
         let is_copy = |part: &&String| whole_name(part) != *part || records.guest_with_half(part).is_some();
-        let volumes = BTreeSet::from_iter(parts().filter(is_copy).map(|part| whole_name(part)));
+        let volumes: BTreeSet<_> = parts().filter(is_copy).map(|part| whole_name(part)).collect();
         // One at a time, so that the guests keep most of their disks' speed.
         for (volume, number) in volumes.iter().zip(1..) {
             let what = format!("rebuild the copy of {volume}, {number} of {}", volumes.len());
@@ -174,7 +174,7 @@ impl Parting {
             // A disk that can still be read is missing only for the other hosts.
             let other = survey.xen_hosts().find(|host| !host.is_named).unwrap_or(new);
             let spent = survey.pvs.iter().filter(|pv| is_spent(survey, &pv.id, records));
-            let spent = Vec::from_iter(spent.map(|pv| pv.id.as_str())).join(" ");
+            let spent = spent.map(|pv| pv.id.as_str()).collect::<Vec<_>>().join(" ");
             plan.step(other, format!("take the old disk out of {group}"), &["remove_missing", group, &ids, &spent]);
         }
     }
@@ -193,7 +193,7 @@ fn is_spent(survey: &Survey, id: &str, records: &Records) -> bool {
 /// The first letters of the id of a disk that is named by these, or by its path.
 fn id_of(host: &Host, disk: &str) -> Result<String> {
     let id = if disk.starts_with('/') { host.shell.call(&["id_of", disk])?.trim().to_owned() } else { disk.to_owned() };
-    let (name, new) = (&host.name, Vec::from_iter(host.disks.iter().map(|disk| disk.path.as_str())).join(","));
+    let (name, new) = (&host.name, host.disks.iter().map(|disk| disk.path.as_str()).collect::<Vec<_>>().join(","));
     require!(
         id.len() >= SHORT_ID && host.disks.iter().all(|disk| !disk.id.starts_with(&id)),
         "{name}: {disk}: is not a readable disk of the cluster. To replace the host's dead disks: \

@@ -68,7 +68,7 @@ pub fn check(survey: &Survey, old: &str, parting: &[&Pv], all: &[Pv], records: &
     }
 
     let working = readable.iter().filter(|pv| !records.has_failed(&pv.id));
-    let ids = Vec::from_iter(working.map(|pv| pv.id.as_str())).join(" ");
+    let ids = working.map(|pv| pv.id.as_str()).collect::<Vec<_>>().join(" ");
     let striped = if ids.is_empty() { String::new() } else { Shell::Local.call(&["striped", &ids])? };
     require!(
         striped.trim().is_empty(),
@@ -107,7 +107,7 @@ impl Losses {
                 }
                 continue;
             };
-            let current = Vec::from_iter(copies.iter().filter(|copy| copy.is_in_sync()).map(|copy| &copy.volume));
+            let current: Vec<_> = copies.iter().filter(|copy| copy.is_in_sync()).map(|copy| &copy.volume).collect();
             if current.iter().all(|it| is_out(it)) {
                 let has_stale = copies.iter().any(|copy| !is_out(&copy.volume) && !copy.state.is_incomplete());
                 let name = whole_name(current[0]).to_owned();
@@ -131,7 +131,7 @@ impl Losses {
     fn named(&self) -> String {
         let kinds = [("the only copy", &self.whole), ("the only copy in sync", &self.newest_writes)];
         let kinds = kinds.iter().filter(|(_, volumes)| !volumes.is_empty());
-        Vec::from_iter(kinds.map(|(kind, volumes)| format!("{kind} of {}", listed(volumes)))).join(", and ")
+        kinds.map(|(kind, volumes)| format!("{kind} of {}", listed(volumes))).collect::<Vec<_>>().join(", and ")
     }
 
     /// One command line that gives all of it up.
@@ -150,5 +150,5 @@ impl Losses {
 }
 
 fn listed(volumes: &BTreeSet<String>) -> String {
-    Vec::from_iter(volumes.iter().map(String::as_str)).join(" ")
+    volumes.iter().map(String::as_str).collect::<Vec<_>>().join(" ")
 }

@@ -92,7 +92,7 @@ pub fn retire(plan: &mut Plan, survey: &Survey, old: &ClusterNode, conf: &mut Co
     }
     let is_moved =
         |address: &str| host.facts.labels().any(|(at, id)| at == address && survey.old_disks.iter().any(|it| it == id));
-    let others = BTreeSet::from_iter(host.facts.exports().map(|(address, _)| address).filter(|it| !is_moved(it)));
+    let others: BTreeSet<_> = host.facts.exports().map(|(address, _)| address).filter(|it| !is_moved(it)).collect();
     if !others.is_empty() {
         let others = Vec::from_iter(others).join(" ");
         plan.losses.push(format!(
@@ -100,7 +100,11 @@ pub fn retire(plan: &mut Plan, survey: &Survey, old: &ClusterNode, conf: &mut Co
         ));
     }
     let groups = host.facts.groups.iter().filter(|group| group.is_clustered()).map(|group| group.vg_name.as_str());
-    plan.step(host, "cluster-leave --remove, and switch its units off", &["retire", &Vec::from_iter(groups).join(" ")]);
+    plan.step(
+        host,
+        "cluster-leave --remove, and switch its units off",
+        &["retire", &groups.collect::<Vec<_>>().join(" ")],
+    );
     if old.all_methods().next().is_some() {
         plan.update_late(survey.local(), format!("take the fence devices of {name} out of cluster.conf"), remove);
     }

@@ -38,14 +38,14 @@ impl Records {
         let (status, entries, locks) = records::snapshot(&mut client)?;
 
         let legs = entries.iter().filter_map(|entry| Some(Stored::read(entry)?.ok()?.mirror.legs));
-        let mut mirrors = Vec::from_iter(legs.map(|legs| Vec::from_iter(legs.into_iter().map(|leg| leg.copy))));
+        let mut mirrors: Vec<_> = legs.map(|legs| Vec::from_iter(legs.into_iter().map(|leg| leg.copy))).collect();
         for halves in domains.iter().map(|entry| &entry.record.copies) {
-            let arrays = BTreeSet::from_iter(halves.iter().map(|half| &half.array));
+            let arrays: BTreeSet<_> = halves.iter().map(|half| &half.array).collect();
             mirrors.extend(arrays.iter().map(|it| halves.iter().filter(|half| half.array == **it).cloned().collect()));
         }
 
         let is_of_node = |entry: &&KeyEntry| status.members.iter().any(|node| entry.key == keys::reach(&node.name));
-        let of_nodes = Vec::from_iter(entries.iter().filter(is_of_node).cloned());
+        let of_nodes: Vec<_> = entries.iter().filter(is_of_node).cloned().collect();
         let [views, views_of_nodes] = [&entries, &of_nodes].map(|it| Views::all(&status, it, |_| Vec::new()));
 
         let (_, machines) = client.keys(keys::MACHINES, true)?;

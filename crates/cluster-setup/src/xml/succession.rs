@@ -157,7 +157,7 @@ mod tests {
             }
             xml.replace_node("n2", ("new", 3), Some(Ipv4Addr::new(192, 0, 2, 9))).unwrap();
             let conf = Conf::parse("", &xml.0).unwrap();
-            let nodes = Vec::from_iter(conf.nodes.iter().map(|it| (&*it.name, it.id.0, it.unproven.len())));
+            let nodes: Vec<_> = conf.nodes.iter().map(|it| (&*it.name, it.id.0, it.unproven.len())).collect();
             assert_eq!((conf.two_node, nodes), (true, vec![("n1", 1, 1), ("new", 3, is_same_machine.into())]));
             assert_eq!(
                 ["apc-n2", "192.0.2.2", "192.0.2.9"].map(|it| xml.0.contains(it)),

@@ -116,10 +116,10 @@ fn print_addresses() -> anyhow::Result<Exit> {
     let path = file::path();
     let conf = cluster_conf::Conf::parse(&path.display().to_string(), &file::read(&path)?)?;
     let names = conf.nodes.iter().flat_map(|node| [Some(&node.name), node.altname.as_ref()]).flatten();
-    let found = Vec::from_iter(names.map(|name| (name.as_str(), 0).to_socket_addrs()));
+    let found: Vec<_> = names.map(|name| (name.as_str(), 0).to_socket_addrs()).collect();
     let exit = if found.iter().all(Result::is_ok) { Exit::Ok } else { Exit::No };
     let mut out = nines_cli::stdout();
-    for address in BTreeSet::from_iter(found.into_iter().flatten().flatten().map(|it| it.ip().to_canonical())) {
+    for address in found.into_iter().flatten().flatten().map(|it| it.ip().to_canonical()).collect::<BTreeSet<_>>() {
         match address {
             _ if address.is_loopback() || address.is_unspecified() => {}
             IpAddr::V4(address) => writeln!(out, "ip {:#010x}", address.to_bits())?,

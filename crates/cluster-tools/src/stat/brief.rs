@@ -45,6 +45,6 @@ pub fn tables(survey: &Survey) -> String {
     let resyncs = survey
         .old_copies()
         .filter_map(|it| Some(format!("  {}: {}\n", clean(&it.volume), it.progress_for(Wording::People)?)));
-    let resyncs = String::from_iter(resyncs.take(2 * FEW));
+    let resyncs: String = resyncs.take(2 * FEW).collect();
     format!("\n{}{resyncs}\nFor each guest and finding: cluster-stat | less\n", aligned(&rows, &[0, 1, 3]))
 }

@@ -103,7 +103,7 @@ fn virtualbox_names_the_network_in_its_own_section() {
 #[test]
 fn a_description_that_is_cut_or_hostile_is_refused() {
     assert!((0..SHOP.trim_end().len()).all(|end| parse(&SHOP[..end]).is_err()));
-    let crowd = String::from_iter((0..300).map(|number| format!("a{number}='' "))) + "ovf:diskId";
+    let crowd = (0..300).map(|number| format!("a{number}='' ")).collect::<String>() + "ovf:diskId";
     for (old, new, why) in [
         ("<Envelope", "<!DOCTYPE a [<!ENTITY b 'c'>]><Envelope", "DTD"),
         ("<References>", &*"<a>".repeat(MOST_TAGS), "too many"),

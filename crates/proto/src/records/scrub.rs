@@ -55,8 +55,8 @@ impl Located {
             let places = found.places.iter().take(MAX_RECORDED).cloned().collect();
             Differences { places, ..found.clone() }
         };
-        let volumes =
-            Vec::from_iter(volumes.iter().filter(|found| found.different > 0).take(MAX_RECORDED).map(shorten));
+        let volumes: Vec<_> =
+            volumes.iter().filter(|found| found.different > 0).take(MAX_RECORDED).map(shorten).collect();
         (!volumes.is_empty()).then_some(Self { time, volumes })
     }
 }

@@ -140,11 +140,11 @@ impl Top {
     #[must_use]
     pub fn successor(&self, table: &Target) -> Option<Target> {
         // `sync` and `nosync` have no value, and count only for a volume's first table.
-        let words = Vec::from_iter(table.params.split_whitespace().filter(|word| !word.ends_with("sync")));
+        let words: Vec<_> = table.params.split_whitespace().filter(|word| !word.ends_with("sync")).collect();
         let [level, _count, chunk, rest @ ..] = &words[..] else { return None };
         let (settings, devices) = rest.split_at(rest.len().checked_sub(1 + 2 * self.places)?);
         let kept = settings.chunks(2).filter(|pair| pair[0] != "rebuild").flatten().copied();
-        let settings = Vec::from_iter(WHOLE.split(' ').chain(kept));
+        let settings: Vec<_> = WHOLE.split(' ').chain(kept).collect();
         let params = format!("{level} {} {chunk} {} {}", settings.len() + 1, settings.join(" "), devices.join(" "));
         Some(Target { params, ..table.clone() })
     }

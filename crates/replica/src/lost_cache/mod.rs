@@ -59,7 +59,7 @@ impl Loss {
 
     /// The next record of a mirrored volume, and the volume if no other leg has the writes.
     fn of_mirror(&self, mirror: &Mirror, now: u64) -> (Mirror, Vec<Lost>) {
-        let (spoiled, lost) = self.sort(&Vec::from_iter(mirror.legs.iter().map(|leg| &leg.copy)));
+        let (spoiled, lost) = self.sort(&mirror.legs.iter().map(|leg| &leg.copy).collect::<Vec<_>>());
         let mut next = mirror.after_distrusting(&spoiled, now).unwrap_or_else(|_| mirror.clone());
         for leg in next.legs.iter_mut().filter(|leg| spoiled.contains(&leg.copy.id)) {
             leg.copy.why = WHY.into();

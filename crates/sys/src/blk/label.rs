@@ -12,7 +12,7 @@ pub fn model_and_serial(device: &Path) -> Option<String> {
     if device.join("partition").exists() {
         return model_and_serial(&device.join(".."));
     }
-    let below = Vec::from_iter(fs::read_dir(device.join("slaves")).into_iter().flatten().flatten());
+    let below: Vec<_> = fs::read_dir(device.join("slaves")).into_iter().flatten().flatten().collect();
     if let [only] = &below[..] {
         return model_and_serial(&only.path());
     }

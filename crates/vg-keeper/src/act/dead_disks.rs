@@ -132,7 +132,7 @@ impl Disks {
             return;
         }
 
-        let names = Vec::from_iter(dead.iter().map(|disk| disk.name.as_str())).join(" ");
+        let names = dead.iter().map(|disk| disk.name.as_str()).collect::<Vec<_>>().join(" ");
         match transport::fail(&dead) {
             Ok(()) => {
                 self.trouble = Trouble::default();

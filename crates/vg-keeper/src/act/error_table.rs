@@ -88,7 +88,7 @@ impl Mapping {
 
 /// A disk that is back over another transport may have a write cache now. Its flushes must not go to the sink then.
 fn with_real_flushes(target: Target) -> Target {
-    let place = Vec::from_iter(target.params.split(' ').take(2));
+    let place: Vec<_> = target.params.split(' ').take(2).collect();
     let cache = || blk::queue(&Path::new("/sys/dev/block").join(place[0]), "write_cache");
     if target.kind != "delay" || cache().is_none_or(|cache| cache != "write back") {
         return target;

@@ -97,7 +97,7 @@ impl Watched {
         }
 
         let mut gates = Gate::all(control)?;
-        let ids = BTreeMap::from_iter(gates.iter().map(|gate| (gate.path, &gate.id)));
+        let ids: BTreeMap<_, _> = gates.iter().map(|gate| (gate.path, &gate.id)).collect();
         self.volumes.retain(|id, volume| ids.get(&volume.path) == Some(&id));
         if gates.iter().any(|gate| !self.volumes.contains_key(&gate.id)) {
             // A new copy was attached. The cached superblocks of the other halves may be older than that, and could

@@ -202,7 +202,7 @@ fn leaving(locks: &[LockState], node: &str) -> BTreeSet<String> {
 /// Whether a domain that should run does not, or the plan has a start for the host `node`.
 fn awaits_starts(node: &str, entries: &[KeyEntry], locks: &[LockState], lost: &BTreeSet<String>) -> bool {
     let held = locks.iter().filter_map(domain_lock::held).filter(|(_, holder)| !lost.contains(&holder.node));
-    let running = BTreeSet::from_iter(held.map(|(domain, _)| domain));
+    let running: BTreeSet<_> = held.map(|(domain, _)| domain).collect();
     entries.iter().any(|KeyEntry { key, value, .. }| match key.strip_prefix(keys::DOMAIN) {
         Some(name) => {
             !running.contains(name) && serde_json::from_str::<Enrolment>(value).is_ok_and(|it| it.state == Wanted::Up)

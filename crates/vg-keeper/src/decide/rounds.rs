@@ -143,7 +143,7 @@ impl Rounds {
     ) {
         let known = &self.view.known;
         let mirrors = gates.keys().flat_map(|id| known.mirrors_with(id));
-        let mirrors = BTreeSet::from_iter(mirrors.map(|stored| stored.id.as_str()));
+        let mirrors: BTreeSet<_> = mirrors.map(|stored| stored.id.as_str()).collect();
         self.paces.retain(now, |id| gates.contains_key(id) || mirrors.contains(id));
         for id in mirrors {
             if self.paces.is_due(now, id) {

@@ -45,7 +45,7 @@ impl<'a> Record<'a> {
             let known = mirror.legs.iter().find(|leg| leg.copy.id == image).cloned().unwrap_or_default();
             let volume = format!("{}/{}", vg.name, parts.image.name);
             let copy = Copy { volume, id: image, array: id.clone(), ..known.copy };
-            let disks = BTreeSet::from_iter(parts.parts().flat_map(|part| lvm2_edit::disks(vg, part)));
+            let disks: BTreeSet<_> = parts.parts().flat_map(|part| lvm2_edit::disks(vg, part)).collect();
             let split = vg.is_clustered() && parts.meta.is_some() && disks.len() > 1;
             Leg { meta: parts.meta.map(|meta| vg.id_of(meta)), split, copy, ..known }
         };
@@ -114,7 +114,7 @@ impl<'a> Record<'a> {
         let Some((client, _)) = &mut self.cluster else { return };
         let Copy { id, volume, .. } = &self.mirror.legs[leg].copy;
         let Ok((record, _)) = Unreadable::get(client, id) else { return };
-        let ranges = Vec::from_iter(record.ranges().into_iter().filter(|page| mend(page.start)));
+        let ranges: Vec<_> = record.ranges().into_iter().filter(|page| mend(page.start)).collect();
         if !ranges.is_empty() {
             // If this fails, vg-keeper reads the pages again.
             let _ = Unreadable::note(client, (id, volume), &Searched { ranges, ..Searched::default() });

@@ -22,7 +22,7 @@ impl Activation<'_> {
         record: &Record<'_>,
         top: Option<&Top>,
     ) -> Result<Option<usize>> {
-        let current = Vec::from_iter((0..mirrored.legs.len()).filter(|index| !record.mirror().is_old(*index)));
+        let current: Vec<_> = (0..mirrored.legs.len()).filter(|index| !record.mirror().is_old(*index)).collect();
         let &[only] = &current[..] else { return Ok(None) };
         if !top.is_some_and(|top| top.is_raid) {
             return Ok(None);

@@ -164,7 +164,7 @@ impl Activation<'_> {
         self.wait_for_late_writes(vg, mirrored.parts().filter(|part| is_new(part) && !is_slow(part)))?;
         let usable = self.usable(vg, mirrored, Known { record: &record, unfit: &[] }, running.as_ref())?;
         let enters = |(leg, usable): (&Leg<'_>, bool)| usable && leg.parts().all(|part| is_new(&part));
-        let enter = Vec::from_iter(mirrored.legs.iter().zip(usable.iter().copied()).map(enters));
+        let enter: Vec<_> = mirrored.legs.iter().zip(usable.iter().copied()).map(enters).collect();
         let mut unfit = self.unfit(vg, mirrored, record.mirror(), &enter, running.is_none());
         self.note_waiting(vg, mirrored, record.mirror(), &usable, &enter, &mut unfit);
         let fit =

@@ -133,9 +133,9 @@ impl Patience {
     fn fail_legs(&self, name: &str, known: &[Gate]) -> io::Result<Vec<String>> {
         let volume = name.strip_suffix(LEGS).and_then(split_dm_name);
         let parts = self.control.list()?.into_iter().filter(|part| volume.is_some() && mirror_of(&part.name) == volume);
-        let ids = Vec::from_iter(parts.filter_map(|part| Some(part.uuid?.strip_prefix("LVM-")?.to_owned())));
+        let ids: Vec<_> = parts.filter_map(|part| Some(part.uuid?.strip_prefix("LVM-")?.to_owned())).collect();
         let is_leg = |gate: &Gate| ids.contains(&gate.id) || known.iter().any(|known| known.id == gate.id);
-        let failed = Vec::from_iter(Gate::all(&self.control)?.into_iter().filter(|gate| gate.failed && is_leg(gate)));
+        let failed: Vec<_> = Gate::all(&self.control)?.into_iter().filter(|gate| gate.failed && is_leg(gate)).collect();
         failed.iter().try_for_each(|gate| gate.fail(&self.control))?;
         Ok(failed.into_iter().map(|gate| gate.id).collect())
     }

@@ -72,7 +72,7 @@ impl Activation<'_> {
         enter: &[bool],
         unfit: &mut [Option<Unfit>],
     ) {
-        let fit = Vec::from_iter((0..unfit.len()).filter(|index| usable[*index] && unfit[*index].is_none()));
+        let fit: Vec<_> = (0..unfit.len()).filter(|index| usable[*index] && unfit[*index].is_none()).collect();
         let may_wait = |index: &usize| {
             let copy = &known.legs[*index].copy;
             enter[*index] && !copy.state.is_incomplete() && copy.fill.is_none()
@@ -94,8 +94,8 @@ impl Activation<'_> {
             let part = mirrored.legs[index].meta?;
             read_start_on_disk(self.world, vg, part, Meta::length_for(sectors, mirrored.region_size)).ok()
         };
-        let starts = Vec::from_iter((0..unfit.len()).map(|index| read(index).unwrap_or_default()));
-        let metas = Vec::from_iter(starts.iter().map(|bytes| Meta::read(bytes, sectors)));
+        let starts: Vec<_> = (0..unfit.len()).map(|index| read(index).unwrap_or_default()).collect();
+        let metas: Vec<_> = starts.iter().map(|bytes| Meta::read(bytes, sectors)).collect();
         // After a crash the record has all legs in sync, and only the plan tells which one is the source. It has none for a
         // volume that has never run as a mirror, and that needs all its legs.
         let plan = plan(known, &Parts { legs: &fit, metas: &metas, is_running: false, sectors, now: now() });

@@ -58,7 +58,7 @@ impl Held {
 
         let is_left_out =
             |part: &mut Part| part.saved.copies.iter().any(|it| settings.lists("LEAVE_OUT", &it.to_string()));
-        let left_out = Vec::from_iter(plan.parts.extract_if(.., is_left_out).map(|part| part.saved));
+        let left_out: Vec<_> = plan.parts.extract_if(.., is_left_out).map(|part| part.saved).collect();
         for saved in &left_out {
             log(format_args!("not in the backup, because of LEAVE_OUT: {}", saved.copies[0]));
         }

@@ -18,7 +18,7 @@ impl WholeMirror {
     /// `None`: the volume with this id has a stale leg, or the cluster has no record of its legs.
     pub fn of(context: &Context, id: &str) -> Option<Self> {
         let stored = Stored::get(&mut context.cluster().ok()?.client, id).ok()?;
-        let legs = Vec::from_iter(stored.mirror.legs.into_iter().map(|leg| leg.copy));
+        let legs: Vec<_> = stored.mirror.legs.into_iter().map(|leg| leg.copy).collect();
         if legs.len() < 2 || !legs.iter().all(Copy::is_in_sync) {
             return None;
         }
@@ -27,7 +27,7 @@ impl WholeMirror {
 
     /// `None`: a leg has failed, or cannot be read there.
     pub fn read(&self, (offset, length): (u64, usize)) -> Option<Vec<Vec<u8>>> {
-        let ids = Vec::from_iter(self.legs.iter().map(|leg| leg.id.clone()));
+        let ids: Vec<_> = self.legs.iter().map(|leg| leg.id.clone()).collect();
         Legs::find(&self.control, &self.id, &ids)?.read(&(offset..offset + length as u64)).ok()
     }
 }

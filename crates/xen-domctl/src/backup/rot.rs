@@ -31,7 +31,7 @@ const MAX_JUDGED_RUNS: usize = 4;
 
 /// The command that overwrites these `ranges` of the other legs.
 pub fn repair(volume: &str, leg: &str, ranges: &[Range<u64>]) -> String {
-    let ranges = String::from_iter(ranges.iter().map(|it| format!(":{}+{}", it.start, it.end - it.start)));
+    let ranges: String = ranges.iter().map(|it| format!(":{}+{}", it.start, it.end - it.start)).collect();
     format!("vg-tool lvchange --repair-from {leg}{ranges} {volume}")
 }
 
@@ -66,7 +66,7 @@ impl Rot {
     /// is on all legs, so it is never taken for rot.
     pub fn explains(&mut self, context: &Context, piece: &Changed<'_>) -> bool {
         let bytes = hash(&[piece.id.as_bytes(), &piece.span.0.to_le_bytes(), &piece.found].concat());
-        let fingerprint = String::from_iter(bytes[..10].iter().map(|byte| format!("{byte:02x}")));
+        let fingerprint: String = bytes[..10].iter().map(|byte| format!("{byte:02x}")).collect();
         let is_known = self.former.contains(&fingerprint);
         if !piece.is_clean && !is_known {
             return false;
@@ -86,7 +86,7 @@ impl Rot {
         Changed { id, span, former, found, .. }: &Changed<'_>,
     ) -> Option<bool> {
         let mirror = WholeMirror::of(context, id)?;
-        let hashes = Vec::from_iter(mirror.read(*span)?.iter().map(|piece| hash(piece)));
+        let hashes: Vec<_> = mirror.read(*span)?.iter().map(|piece| hash(piece)).collect();
         let Some(leg) = hashes.iter().position(|hash| hash == former) else { return Some(false) };
         if !hashes.contains(found) {
             return Some(false);
@@ -135,11 +135,11 @@ pub fn judge(context: &Context, domain: &str, id: &str, found: &mut Differences)
         let (former, offset) = (hashes.get(number)?, offset_of(number));
         let pieces = mirror.read((offset, length_at(saved.bytes, offset)))?;
         let right = mirror.legs.iter().zip(pieces).filter(|(_, piece)| hash(piece) == *former);
-        let legs =
-            Vec::from_iter(right.filter_map(|(leg, _)| found.legs.iter().position(|it| it.volume == leg.volume)));
+        let legs: Vec<_> =
+            right.filter_map(|(leg, _)| found.legs.iter().position(|it| it.volume == leg.volume)).collect();
         (legs.len() < found.legs.len()).then_some((number, legs))
     };
-    let mut verdicts = BTreeMap::from_iter(found.places.iter().flat_map(judged).filter_map(agreeing));
+    let mut verdicts: BTreeMap<_, _> = found.places.iter().flat_map(judged).filter_map(agreeing).collect();
 
     // The map is read after the legs, so it has each write that they have shown.
     let map = written(context, id).filter(|map| contents.chain.as_ref().is_some_and(|chain| chain.mark == map.mark));
@@ -154,7 +154,7 @@ fn judged(place: &Place) -> impl Iterator<Item = usize> + use<> {
 
 /// Cuts a place where the verdict on its pieces changes.
 fn split(place: &Place, verdicts: &BTreeMap<usize, Vec<usize>>) -> Vec<Place> {
-    let (numbers, end) = (Vec::from_iter(judged(place)), place.offset + place.length);
+    let (numbers, end) = (judged(place).collect::<Vec<_>>(), place.offset + place.length);
     let verdict = |number: &usize| verdicts.get(number).cloned().unwrap_or_default();
     let runs = numbers.chunk_by(|one, next| verdict(one) == verdict(next)).take(MAX_JUDGED_RUNS);
     let judged_ends = runs.map(|run| (offset_of(run[0] + run.len()).min(end), verdict(&run[0])));
@@ -177,7 +177,7 @@ fn a_verdict_reaches_no_further_than_its_pieces() {
     let parts = |offset, length, verdicts: &[(usize, usize)]| {
         let verdicts = verdicts.iter().map(|(number, leg)| (*number, vec![*leg])).collect();
         let parts = split(&Place { offset, length, ..Place::default() }, &verdicts);
-        Vec::from_iter(parts.into_iter().map(|it| (it.offset >> 10, it.length >> 10, it.agree)))
+        parts.into_iter().map(|it| (it.offset >> 10, it.length >> 10, it.agree)).collect::<Vec<_>>()
     };
     assert_eq!(parts(1023 << 10, 2048, &[(0, 1), (1, 1)]), [(1023, 2, vec![1])]);
     assert_eq!(parts(1023 << 10, 2048, &[(0, 1), (1, 0)]), [(1023, 1, vec![1]), (1024, 1, vec![0])]);

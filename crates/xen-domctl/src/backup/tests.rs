@@ -34,7 +34,7 @@ fn running(survey: Survey<'static>) -> Survey<'static> {
 }
 
 fn contents(plan: &Plan) -> Value {
-    json!({ "file": plan.file, "volumes": Vec::from_iter(plan.parts.iter().map(|part| &part.saved)) })
+    json!({ "file": plan.file, "volumes": plan.parts.iter().map(|part| &part.saved).collect::<Vec<_>>() })
 }
 
 fn sources(plan: &Plan) -> Vec<String> {

@@ -67,7 +67,8 @@ pub(super) fn back_up(work: &Work<'_>, order: Order<'_>) -> anyhow::Result<()> {
     let (parent, former) = parent.unzip();
 
     let mark = random_id()?;
-    let trackers = Vec::from_iter(held.plan.parts.iter().map(|part| Tracker::start(&mut cluster.client, part, &mark)));
+    let trackers: Vec<_> =
+        held.plan.parts.iter().map(|part| Tracker::start(&mut cluster.client, part, &mark)).collect();
     let frozen = held.freeze(work, order, &settings)?;
     let mut run = Run { work, restic: &restic, frozen: &frozen, catalog: &catalog, parent, owner, record, order, mark };
     run.save(&mut cluster, former.unwrap_or_default(), &trackers)?;
@@ -129,7 +130,7 @@ impl Run<'_> {
         let (chain, last) = (former.contents.chain.clone().unwrap_or_default(), self.parent.map_or(0, Stored::serial));
         // The run that found a wrong map may have been interrupted.
         let is_trusted = chain.rotten.is_empty() && self.record.suspect.is_none_or(|suspect| suspect.last != last);
-        let maps = Vec::from_iter(trackers.iter().map(|it| it.as_ref()?.since(&chain.mark)));
+        let maps: Vec<_> = trackers.iter().map(|it| it.as_ref()?.since(&chain.mark)).collect();
 
         let mut stored = self.hash_and_store(cluster, former, &maps, is_trusted);
         if let Err(error) = &stored

@@ -38,7 +38,7 @@ pub fn load(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Resu
         ensure!(situation.is_on(domain, &situation.node), No(format!("{}: does not run", clean(domain))));
     }
     // A command travels to the host of a domain.
-    let hosts = BTreeMap::from_iter(situation.held.iter().map(|(domain, holder)| (&holder.node, domain)));
+    let hosts: BTreeMap<_, _> = situation.held.iter().map(|(domain, holder)| (&holder.node, domain)).collect();
     let (mut loads, mut exit) = (Vec::new(), Exit::Ok);
     for (host, own) in hosts.into_iter().filter(|(host, _)| domain.is_none() || **host == situation.node) {
         let found = if *host == situation.node { measure(context, host) } else { ask(context, own) };

@@ -102,7 +102,7 @@ pub fn show(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Resu
         let rows =
             events.into_iter().map(|it| [utc(it.time), it.domain, or_dash(it.host), it.user, it.what.to_string()]);
         let rows = std::iter::once(["Time", "Domain", "Host", "User", "Event"].map(String::from)).chain(rows);
-        let rows = Vec::from_iter(rows.map(|row| row.map(|cell| clean(&cell).into_owned()).to_vec()));
+        let rows: Vec<_> = rows.map(|row| row.map(|cell| clean(&cell).into_owned()).to_vec()).collect();
         write!(out, "{}", aligned(&rows, &[0, 1, 2, 3, 4]))?;
     }
     Ok(Exit::Ok)

@@ -42,12 +42,12 @@ pub struct Host {
 
 /// The names of the groups that have such a disk.
 pub fn groups(all: &[Pv], is_wanted: impl Fn(&Pv) -> bool) -> Vec<String> {
-    Vec::from_iter(BTreeSet::from_iter(all.iter().filter(|it| is_wanted(it)).map(|it| it.vg_name.clone())))
+    Vec::from_iter(all.iter().filter(|it| is_wanted(it)).map(|it| it.vg_name.clone()).collect::<BTreeSet<_>>())
 }
 
 /// The hosts and their disks, each with the most free space first. Each disk of --disks counts as a host.
 pub fn hosts(all: &[Pv], group: &str, named: &[String]) -> Vec<Host> {
-    let mut disks = Vec::from_iter(all.iter().filter(|disk| disk.vg_name == group && disk.pv_attr == "a--"));
+    let mut disks: Vec<_> = all.iter().filter(|disk| disk.vg_name == group && disk.pv_attr == "a--").collect();
     let mut hosts = Vec::<Host>::new();
     for name in named {
         // lvcreate also knows a disk by its other names.

@@ -84,7 +84,7 @@ impl Making {
     /// Lets any host use the volumes.
     pub fn deactivate(&self, context: &Context) -> anyhow::Result<()> {
         let volumes = context.vg_tool.tagged(&self.tag)?.into_iter().flat_map(|name| name.parse().map(Use::alone));
-        context.vg_tool.set_all(&Vec::from_iter(volumes), Active::No, CLOSE_TIMEOUT)
+        context.vg_tool.set_all(&volumes.collect::<Vec<_>>(), Active::No, CLOSE_TIMEOUT)
     }
 
     /// The domain's file, and a second link to it that marks it as ours.

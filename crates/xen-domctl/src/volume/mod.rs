@@ -113,7 +113,7 @@ impl VgTool {
         if candidates.is_empty() {
             return Ok((Vec::new(), Vec::new(), Vec::new()));
         }
-        let table = self.list_for(&Vec::from_iter(candidates.iter().map(|(_, path)| *path)))?;
+        let table = self.list_for(&candidates.iter().map(|(_, path)| *path).collect::<Vec<_>>())?;
         let (mut found, mut missing, mut hidden) = (Vec::new(), Vec::new(), Vec::new());
         for (disk, path) in candidates {
             if let Some(row) = paths::volume_at(path, &table) {

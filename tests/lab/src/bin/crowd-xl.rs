@@ -24,9 +24,9 @@ const BUSY: u64 = 4;
 const SELDOM: u64 = 30;
 
 fn main() -> Result<()> {
-    let arguments = Vec::from_iter(std::env::args().skip(1));
+    let arguments: Vec<_> = std::env::args().skip(1).collect();
     fs::create_dir_all(folder())?;
-    match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
+    match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["list", ..] => list(),
         ["info"] => {
             println!("free_memory : {}\nxen_commandline : dom0_mem=512M", 65_536 - 66 * domains()?.len());

@@ -203,7 +203,7 @@ fn the_move_of_a_copy_is_no_alarm_but_the_host_of_the_other_copy_stays_on() {
     let moving = mirror([("xen1.san", true), ("", true)]);
     let survey = changed(|_| (), &[moving, has_disk("xen1.san")]);
     assert_eq!(causes(&survey), [""; 0]);
-    let gaps = |host: &str| Vec::from_iter(survey.situation.stops_without(host).into_iter().map(|stop| stop.gap));
+    let gaps = |host: &str| survey.situation.stops_without(host).into_iter().map(|stop| stop.gap).collect::<Vec<_>>();
     assert_eq!(gaps("xen1.san"), [xen_plan::Gap::UnknownHome("vg/1".into())], "only Gap::Data refuses a maintenance");
     assert!(gaps("xen2.san").is_empty());
 }

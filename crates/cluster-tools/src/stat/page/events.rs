@@ -19,7 +19,7 @@ struct Line<'a> {
 
 pub fn add(page: &mut Markup, survey: &Survey) {
     let guests = survey.history.iter().rev().map(of_guest);
-    let mut lines = Vec::from_iter(guests.chain(survey.log.iter().filter_map(of_host)));
+    let mut lines: Vec<_> = guests.chain(survey.log.iter().filter_map(of_host)).collect();
     lines.sort_by_key(|line| std::cmp::Reverse(line.time));
     lines.dedup_by(|a, b| {
         a.class == "off" && (a.subject, &a.what) == (b.subject, &b.what) && b.time - a.time < SAME_CHANGE_SECONDS

@@ -138,7 +138,7 @@ impl Sectors {
 
     /// Reads the places at which the kernel has reported a bad sector of a last copy, so that they are recorded.
     pub fn follow_kernel(&mut self, control: &Control, known: &Known, gates: &Gates) -> io::Result<()> {
-        let mut news = Vec::from_iter(self.kernel.news().iter().filter_map(|line| Reported::of(line)));
+        let mut news: Vec<_> = self.kernel.news().iter().filter_map(|line| Reported::of(line)).collect();
         news.extend(self.trace.news().into_iter().map(Reported::on_any_disk));
         let mut earlier = std::mem::take(&mut self.reported);
         if news.is_empty() && earlier.is_empty() {

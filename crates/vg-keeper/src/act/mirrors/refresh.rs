@@ -50,7 +50,7 @@ impl Runs {
 impl Refreshes {
     /// Joins the threads whose vg-tool has ended, and logs new errors. Returns whether any has ended.
     pub fn collect(&mut self) -> bool {
-        let ended = Vec::from_iter(self.threads.extract_if(.., |(_, thread)| thread.is_finished()));
+        let ended: Vec<_> = self.threads.extract_if(.., |(_, thread)| thread.is_finished()).collect();
         let any = !ended.is_empty();
         for (paths, thread) in ended {
             let Refreshed { waiting, mut error } = thread.join().unwrap_or_default();

@@ -99,7 +99,7 @@ fn beside_a_slow_leg(state: State, write: u64, partner_millis: u64, is_moving: b
     };
     let mirror = Mirror { legs: vec![leg("a", state), leg("b", State::InSync)], ..Mirror::default() };
     let open = |id: &String| (id.clone(), Seen { gate: Gate { id: id.clone(), ..Gate::default() }, ..Seen::default() });
-    let (mut gates, mut keeper) = (Gates::from_iter(mirror.parts().map(open)), Rounds::default());
+    let (mut gates, mut keeper) = (mirror.parts().map(open).collect::<Gates>(), Rounds::default());
     keeper.view.known.mirrors.push(Stored { id: "db".into(), revision: 1, mirror });
     keeper.view.known.copying.extend(is_moving.then(|| "a".to_owned()));
     let mut found = [None; 2];

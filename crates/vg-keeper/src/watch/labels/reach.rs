@@ -161,7 +161,8 @@ impl Watch {
         let mut slow = BTreeMap::new();
         for (group, GroupState { behind, .. }) in groups {
             let disks = self.devices.iter().flatten().filter(|((of, _), _)| of == group);
-            let disks = Vec::from_iter(disks.filter_map(|((_, id), disk)| Some((id, disk.device.as_ref()?.to_str()?))));
+            let disks: Vec<_> =
+                disks.filter_map(|((_, id), disk)| Some((id, disk.device.as_ref()?.to_str()?))).collect();
             if disks.iter().any(|(id, path)| !behind.contains(id) && self.readings.is_quick(path)) {
                 let block = |path: &str| {
                     self.readings.of_slow(path).and_then(|it| Some((blk::sysfs_of(path.as_ref())?, it.to_vec())))

@@ -59,7 +59,7 @@ pub fn warn_of_last_host(session: &Session, opened: &Opened, vg: &Vg, name: &str
 pub fn record_homes(opened: &Opened, old: &Vg) {
     let (vg, hosts) = (opened.vg(), LazyCell::new(|| hosts(opened)));
     let is_new = |lv: &&Lv| old.name != vg.name || old.lvs.with_id(lv.id).is_none_or(|was| was.name != lv.name);
-    let ids = |vg: &Vg, part: &Lv| Vec::from_iter(disks(vg, part).into_iter().map(|pv| vg.pvs[pv].id));
+    let ids = |vg: &Vg, part: &Lv| disks(vg, part).into_iter().map(|pv| vg.pvs[pv].id).collect::<Vec<_>>();
     let has_moved = |part: &Lv| {
         let is_elsewhere =
             old.lvs.with_id(part.id).is_some_and(|was| ids(old, was).iter().any(|id| !ids(&vg, part).contains(id)));
@@ -81,7 +81,7 @@ pub fn record_homes(opened: &Opened, old: &Vg) {
                 copy.home = home_of(opened, &hosts, &vg, parts.image);
                 copy.size = vg.sectors(parts.image) * 512;
                 let devices = disks(&vg, parts.image).into_iter().filter_map(|pv| opened.group().devices[pv]);
-                let present = Vec::from_iter(devices.filter_map(|at| opened.world.pvs[at].device.remote_address()));
+                let present: Vec<_> = devices.filter_map(|at| opened.world.pvs[at].device.remote_address()).collect();
                 copy.exports.retain(|address| !has_moved(parts.image) || present.contains(address));
             }
             record.put()

@@ -115,7 +115,7 @@ fn note_bypass(session: &Session, opened: &Opened, part: &Lv) -> Result<()> {
     let Some((lv, mirrored)) = vg.whole(part).and_then(|lv| Some((lv, Mirrored::of(&vg, lv)?))) else { return Ok(()) };
     let images = || mirrored.legs.iter().map(|leg| leg.image);
     let Some(index) = images().position(|image| image.id == part.id) else { return Ok(()) };
-    let in_reach = Vec::from_iter(images().map(|image| missing::check_volume(opened.group(), &vg, image).is_ok()));
+    let in_reach: Vec<_> = images().map(|image| missing::check_volume(opened.group(), &vg, image).is_ok()).collect();
     let in_table = images().map(|image| Ok(session.is_active(&vg, image)?.is_some())).collect::<Result<Vec<_>>>()?;
     Record::update(&vg, lv, &mirrored, |record| record.note_bypass(index, &in_reach, &in_table))
 }

@@ -32,7 +32,7 @@ const REPORT_MISSING: &str =
 pub fn save(work: &Work<'_>, restic: &Restic<'_>, settings: &Settings) -> anyhow::Result<()> {
     let (mut cluster, owner) = (work.context.cluster()?, records::owner(work.context)?);
     let (recorded, situation) = (records::all(&mut cluster)?, cluster.situation()?);
-    let mut expected = Vec::from_iter(recorded.iter().filter(|(_, it)| it.expected.is_some()).map(|(name, _)| name));
+    let mut expected: Vec<_> = recorded.iter().filter(|(_, it)| it.expected.is_some()).map(|(name, _)| name).collect();
     expected.sort_by_key(|name| situation.domains.get(*name).map_or(u32::MAX, |enrolled| enrolled.value.class));
     let script =
         RestoreScript { cluster_id: &owner.id, domains: &expected, recorded: &recorded, situation: &situation };
@@ -40,7 +40,7 @@ pub fn save(work: &Work<'_>, restic: &Restic<'_>, settings: &Settings) -> anyhow
     let [script_file, rules_file, stamp_file, archive] =
         ["restore-all", "settings", "saved", "host.tar"].map(|name| Path::new(STATE_FOLDER).join(name));
     let (repository, text) = (settings.get("RESTIC_REPOSITORY"), fs::read(FILE).ok());
-    let guests = Vec::from_iter(expected.iter().map(|name| (&recorded[*name].guest, recorded[*name].time.is_some())));
+    let guests: Vec<_> = expected.iter().map(|name| (&recorded[*name].guest, recorded[*name].time.is_some())).collect();
     let state =
         format!("{} {repository:?} {text:?} {guests:?} {}", settings.night()?, script.text(&Catalog::default()));
     let stamp = crc32fast::hash(state.as_bytes()).to_string();
@@ -54,7 +54,7 @@ pub fn save(work: &Work<'_>, restic: &Restic<'_>, settings: &Settings) -> anyhow
     fs::write(&rules_file, rules(settings, &expected))?;
 
     let boot_files = table(&needed(&situation.domains))?;
-    let mut paths = BTreeSet::from_iter(FILES.split(' ').map(PathBuf::from).chain([script_file, rules_file]));
+    let mut paths: BTreeSet<_> = FILES.split(' ').map(PathBuf::from).chain([script_file, rules_file]).collect();
     for path in boot_files.lines().filter_map(|line| line.split('\t').next()) {
         // A kernel may be a link, such as /vmlinuz.
         paths.extend(fs::canonicalize(path).into_iter().chain([path.into()]));
@@ -109,8 +109,8 @@ fn rules(settings: &Settings, domains: &[&String]) -> String {
     let common = settings.public_rules();
     // A list may have a line for each word.
     let assign =
-        |rule: &str, value: &str| format!("{rule}={}", quoted(&Vec::from_iter(value.split_whitespace()).join(" ")));
-    let mut lines = Vec::from_iter(common.iter().map(|(rule, value)| assign(rule, value)));
+        |rule: &str, value: &str| format!("{rule}={}", quoted(&value.split_whitespace().collect::<Vec<_>>().join(" ")));
+    let mut lines: Vec<_> = common.iter().map(|(rule, value)| assign(rule, value)).collect();
     for name in domains {
         // The default removes nothing, as a mistake in the file does.
         let settings = Settings::read(name).unwrap_or_default();

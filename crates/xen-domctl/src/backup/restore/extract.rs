@@ -26,7 +26,7 @@ pub const READER: &str = "domu-read";
 /// # Errors
 /// A piece is damaged.
 pub fn read_for_nbdkit() -> anyhow::Result<Exit> {
-    let words = Vec::from_iter(std::env::args().skip(1));
+    let words: Vec<_> = std::env::args().skip(1).collect();
     let [folder, bytes, length, offset] = &words[..] else {
         bail!("{READER} is an internal helper, which only domu-restore --extract runs")
     };

@@ -103,7 +103,7 @@ fn check_stopped(cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
 /// The domain's present disk that a volume of the backup belongs to. Any half of a mirror can take the data of another one.
 /// Volumes may have got other names, so its `id` goes first. `ids` are those of the whole backup.
 fn target<'a>(parts: &'a [Part], saved: &Saved, id: Option<&String>, ids: &[String]) -> Result<&'a Part, String> {
-    let names = Vec::from_iter(saved.copies.iter().map(ToString::to_string)).join(" and ");
+    let names = saved.copies.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ");
     let is_known = |it: &Part| it.ids.iter().any(|own| ids.contains(own));
     let has_name = |it: &&Part| !is_known(it) && it.saved.copies.iter().any(|own| saved.copies.contains(own));
     let by_id = parts.iter().find(|part| id.is_some_and(|id| part.ids.contains(id)));

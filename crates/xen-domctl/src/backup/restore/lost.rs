@@ -29,7 +29,7 @@ impl Lost {
             Self::Stream { reached } => vec![(0..*reached, "unverified"), (*reached..saved.bytes, "lost")],
             Self::Pieces(numbers) => {
                 let range = |run: &[usize]| offset_of(run[0])..offset_of(run[0] + run.len()).min(saved.bytes);
-                let numbers = Vec::from_iter(numbers.iter().copied());
+                let numbers: Vec<_> = numbers.iter().copied().collect();
                 numbers.chunk_by(|one, next| one + 1 == *next).map(|run| (range(run), "lost")).collect()
             }
         };

@@ -70,7 +70,7 @@ fn from_file(work: &Work<'_>, args: &Restore, input: &Path) -> anyhow::Result<Ex
 pub fn roll_back(context: &Context, name: &str, device: &Path) -> anyhow::Result<()> {
     Work::run(context, |work| {
         let mut source = Source::open(work, Place::File(device), &device.to_string_lossy(), false)?;
-        let all = Vec::from_iter(0..source.contents().volumes.len());
+        let all: Vec<_> = (0..source.contents().volumes.len()).collect();
         let message = in_place::restore(work, &mut source, name, &all)?;
         log(format_args!("{message}"));
         Ok(())
@@ -153,9 +153,9 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
 
 fn act<'a>(work: &'a Work<'a>, args: &Restore, mut source: Source<'a>) -> anyhow::Result<Exit> {
     let volumes = &source.contents().volumes;
-    let chosen =
-        Vec::from_iter((0..volumes.len()).filter(|at| args.only.iter().all(|it| volumes[*at].copies.contains(it))));
-    let names = || Vec::from_iter(volumes.iter().map(|saved| saved.copies[0].to_string())).join(" ");
+    let chosen: Vec<_> =
+        (0..volumes.len()).filter(|at| args.only.iter().all(|it| volumes[*at].copies.contains(it))).collect();
+    let names = || volumes.iter().map(|saved| saved.copies[0].to_string()).collect::<Vec<_>>().join(" ");
     ensure!(
         !chosen.is_empty(),
         No(format!("{}: does not have the volume of --only; it has only {}", source.label, names()))
@@ -203,7 +203,7 @@ fn list(catalog: &Catalog, wanted: &str, guest: &str, json: bool) -> anyhow::Res
     }
     let is_wanted =
         |it: &&Stored| it.name().is_some_and(|name| wanted.is_empty() || name == wanted || it.guest() == Some(guest));
-    let (backups, mut out) = (Vec::from_iter(catalog.all.iter().filter(is_wanted)), nines_cli::stdout());
+    let (backups, mut out) = (catalog.all.iter().filter(is_wanted).collect::<Vec<_>>(), nines_cli::stdout());
     ensure!(
         !backups.is_empty(),
         No(format!("restic has no backup{}{wanted}", if wanted.is_empty() { "" } else { " of " }))

@@ -27,7 +27,7 @@ pub fn restore(
     let (context, contents) = (work.context, source.contents().clone());
     let is_whole = args.only.is_none() && source.gap != Some(Gap::Table);
     let empty = if is_whole { &contents.left_out[..] } else { &[] };
-    let saved = Vec::from_iter(chosen.iter().map(|index| &contents.volumes[*index]).chain(empty));
+    let saved: Vec<_> = chosen.iter().map(|index| &contents.volumes[*index]).chain(empty).collect();
     if is_whole {
         check_name_is_free(context, name)?;
     }
@@ -35,9 +35,9 @@ pub fn restore(
     let (group, named, disks) = (args.vg.as_deref(), &args.disks[..], Pv::all(context)?);
     let mut places = Places { old_name: &contents.name, name, group, named, disks, ..Places::default() };
     let placed = saved.iter().map(|saved| places.place(saved)).collect::<anyhow::Result<Vec<_>>>()?;
-    let targets =
-        Vec::from_iter(placed.iter().map(|copies| Vec::from_iter(copies.iter().map(|new| new.volume.clone()))));
-    let (making, all) = (Making::of(name)?, Vec::from_iter(placed.into_iter().flatten()));
+    let targets: Vec<_> =
+        placed.iter().map(|copies| Vec::from_iter(copies.iter().map(|new| new.volume.clone()))).collect();
+    let (making, all) = (Making::of(name)?, placed.into_iter().flatten().collect::<Vec<_>>());
     work.undo.after(Step::Unmake(making.clone()), || making.create(context, &all))?;
 
     for (index, copies) in chosen.iter().zip(&targets) {
@@ -57,7 +57,7 @@ pub fn restore(
         log(format_args!("{volume}: is empty, because the backup has left it out"));
     }
     let volumes = targets.concat();
-    let names = Vec::from_iter(volumes.iter().map(Volume::to_string));
+    let names: Vec<_> = volumes.iter().map(Volume::to_string).collect();
     making.deactivate(context)?;
 
     let mut message = format!("{}: is restored from {}", names.join(" "), contents.summary());

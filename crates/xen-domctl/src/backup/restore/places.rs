@@ -66,7 +66,7 @@ impl Places<'_> {
                 *self.taken.entry((group.clone(), host.name.clone())).or_default() += saved.bytes;
                 used.push(host.name.clone());
             }
-            let mut disks = Vec::from_iter(hosts.into_iter().flat_map(|host| host.disks));
+            let mut disks: Vec<_> = hosts.into_iter().flat_map(|host| host.disks).collect();
             if disks.is_empty() {
                 disks.extend(BTreeSet::from_iter(self.named).into_iter().cloned());
             }

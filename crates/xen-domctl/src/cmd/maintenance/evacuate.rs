@@ -24,7 +24,7 @@ pub fn evacuate(context: &Context, node: &str, dry_run: bool) -> anyhow::Result<
     let stays = |other: &str| other != node && !situation.is_in_maintenance(other);
     let (own, mut moves, mut out) = (disks.of_host(node).collect::<Vec<_>>(), Vec::new(), nines_cli::stdout());
     for disk in own.iter().filter(|disk| !disk.volumes.is_empty()) {
-        writeln!(out, "{}: {}", disk.path, Vec::from_iter(disk.volumes.iter().map(String::as_str)).join(" "))?;
+        writeln!(out, "{}: {}", disk.path, disk.volumes.iter().map(String::as_str).collect::<Vec<_>>().join(" "))?;
         let destinations = disks.free(disk.group, stays);
         if destinations.is_empty() {
             return Err(No(format!("{node}: no other host has a disk in the group {}", disk.group)).into());

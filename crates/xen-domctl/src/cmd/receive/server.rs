@@ -74,7 +74,7 @@ impl Server<'_> {
 
     fn start(&self, order: &Order, hello: &Hello) -> anyhow::Result<Job> {
         let arguments = self.arguments(&order.words, &hello.domain)?;
-        let words = Vec::from_iter(order.words.iter().map(|word| crate::history::without_password(word)));
+        let words: Vec<_> = order.words.iter().map(|word| crate::history::without_password(word)).collect();
         log(format_args!("for {}: {}", clean(&hello.from), clean(&words.join(" "))));
 
         // After an upgrade the daemon's own file is deleted, and the new program has its name.

@@ -111,7 +111,7 @@ mod tests {
     #[test]
     fn neighbours_of_one_kind_are_one_place() {
         let found = scrub(&[&[1, 2, 2, 0, 7, 1], &[1, 3, 3, 7, 0xff, 1]]);
-        let places = Vec::from_iter(found.places.into_iter().map(|it| (it.offset, it.length, it.blank)));
+        let places: Vec<_> = found.places.into_iter().map(|it| (it.offset, it.length, it.blank)).collect();
         assert_eq!(places, [(4608, 1024, vec![]), (5632, 512, vec![0]), (6144, 512, vec![1])]);
         assert_eq!(found.different, 2048);
     }

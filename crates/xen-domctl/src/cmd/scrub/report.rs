@@ -42,7 +42,7 @@ fn describe(found: &Differences) -> Vec<String> {
     let (volume, mut lines) = (&found.volume, Vec::new());
     let mut unlisted = found.different;
     for place in &found.places {
-        let blank = Vec::from_iter(place.blank.iter().filter_map(|leg| found.legs.get(*leg)).map(leg_name));
+        let blank: Vec<_> = place.blank.iter().filter_map(|leg| found.legs.get(*leg)).map(leg_name).collect();
         let what =
             if blank.is_empty() { "no leg is blank".into() } else { format!("blank on {}", blank.join(" and ")) };
         let verdict = verdict(found, place).unwrap_or_default();
@@ -68,7 +68,7 @@ fn describe(found: &Differences) -> Vec<String> {
 fn verdict(found: &Differences, place: &Place) -> Option<String> {
     let names = |agrees: bool| {
         let legs = found.legs.iter().enumerate().filter(|(index, _)| place.agree.contains(index) == agrees);
-        Vec::from_iter(legs.map(|(_, leg)| leg_name(leg))).join(" and ")
+        legs.map(|(_, leg)| leg_name(leg)).collect::<Vec<_>>().join(" and ")
     };
     if place.agree.is_empty() {
         return None;
@@ -79,7 +79,7 @@ fn verdict(found: &Differences, place: &Place) -> Option<String> {
 fn advise_by_backup(found: &Differences, on: &str) -> impl Iterator<Item = String> {
     found.legs.iter().enumerate().filter_map(move |(index, leg)| {
         let places = found.places.iter().filter(|place| place.agree.first() == Some(&index));
-        let ranges = Vec::from_iter(places.map(|place| place.offset..place.offset.saturating_add(place.length)));
+        let ranges: Vec<_> = places.map(|place| place.offset..place.offset.saturating_add(place.length)).collect();
         let command = repair(&found.volume, &leg.volume, &ranges);
         (!ranges.is_empty()).then(|| format!("to follow the last backup, type {on}{command}"))
     })

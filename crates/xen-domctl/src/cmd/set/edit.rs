@@ -148,7 +148,7 @@ impl Changes {
                 Some(old) if (&old.backing, old.access) == (&new.backing, new.access) => {}
                 Some(old) => bail!("{vdev} is {} already; --remove-disk {vdev} takes it away", old.specification),
                 None => {
-                    let others = Vec::from_iter(disks.iter().filter_map(|disk| Disk::parse(disk).ok()));
+                    let others: Vec<_> = disks.iter().filter_map(|disk| Disk::parse(disk).ok()).collect();
                     xen_host::disk::vdev::check_beside(vdev, others.iter().map(|it| &*it.vdev))
                         .map_err(anyhow::Error::msg)?;
                     disks.push(typed.clone());

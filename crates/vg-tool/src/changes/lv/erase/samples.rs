@@ -34,7 +34,7 @@ impl Samples {
     }
 
     pub fn mark(&self) -> Result<()> {
-        self.each(true, |disk, page| disk.write(page.start, &Vec::from_iter(page.map(|_| b'?'))))
+        self.each(true, |disk, page| disk.write(page.start, &page.map(|_| b'?').collect::<Vec<_>>()))
     }
 
     pub fn check(&self) -> Result<()> {
@@ -72,7 +72,7 @@ mod tests {
     fn no_mark_lies_outside_its_segment() {
         for (length, count) in [(1024, 1), (STEP, 1), (3 * STEP + 1024, 4), (2 << 40, 16)] {
             let bytes = 1 << 20..(1 << 20) + length;
-            let pages = Vec::from_iter(pages(&bytes));
+            let pages: Vec<_> = pages(&bytes).collect();
             assert_eq!((pages.len(), pages[0].end), (count, bytes.end));
             assert!(pages.iter().all(|page| bytes.contains(&page.start) && bytes.contains(&(page.end - 1))));
         }

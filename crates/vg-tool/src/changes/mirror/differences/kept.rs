@@ -47,7 +47,7 @@ impl Kept {
         let folder = self.folder.join(leg);
         let write = || {
             DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
-            let gather = |piece: &[u8]| Vec::from_iter(runs.iter().map(|run| &piece[run.clone()])).concat();
+            let gather = |piece: &[u8]| runs.iter().map(|run| &piece[run.clone()]).collect::<Vec<_>>().concat();
             let position = append(&folder.join("former"), &gather(former))?;
             append(&folder.join("new"), &gather(new))?;
             // The list comes last, so that it never names bytes that a power cut has lost.

@@ -46,7 +46,7 @@ mod tests {
     /// Each byte stands for a sector. The second leg is the chosen one.
     fn find(legs: &[&[u8]], room: u64) -> Runs {
         let piece = |leg: &&[u8]| leg.iter().flat_map(|byte| [*byte; SECTOR]).collect();
-        Runs::find(&Vec::from_iter(legs.iter().map(piece)), 1, room)
+        Runs::find(&legs.iter().map(piece).collect::<Vec<_>>(), 1, room)
     }
 
     #[test]

@@ -181,7 +181,7 @@ impl Drain {
                 self.has_started_keeper = true;
                 actions.push(Action::StartKeeper);
             }
-            let states = |of: &Emptiness| Vec::from_iter(of.domains.iter().map(|it| (it.name.clone(), it.state)));
+            let states = |of: &Emptiness| of.domains.iter().map(|it| (it.name.clone(), it.state)).collect::<Vec<_>>();
             if is_first || states(&seen) != states(&self.seen) || seen.migrations != self.seen.migrations {
                 self.last_progress = now;
                 self.has_called_off = false;

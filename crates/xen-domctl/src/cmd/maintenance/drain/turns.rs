@@ -22,8 +22,8 @@ impl Turns {
         let situation = situation.filter(|it| it.quorate).unwrap_or_default();
         let runs = |name: &str| situation.held.get(name).is_some_and(|holder| situation.is_member(&holder.node));
         let guests = situation.domains.iter().filter(|(name, _)| runs(name));
-        let classes = BTreeSet::from_iter(guests.clone().map(|(_, it)| it.value.class));
-        let turn_of = BTreeMap::from_iter(classes.into_iter().rev().zip(0..));
+        let classes: BTreeSet<_> = guests.clone().map(|(_, it)| it.value.class).collect();
+        let turn_of: BTreeMap<_, _> = classes.into_iter().rev().zip(0..).collect();
         let turns = guests.map(|(name, it)| (name.clone(), turn_of[&it.value.class])).collect();
         Self { turns, began: Instant::now(), seconds }
     }
