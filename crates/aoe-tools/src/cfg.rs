@@ -141,7 +141,8 @@ fn action(name: &OsStr) -> Option<Action> {
 /// answered and none refused.
 fn query(port: &Port, question: &Question<'_>, wanted: &Wanted) -> anyhow::Result<bool> {
     let deadline = wanted.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-    let (mut heard, mut refused) = (HashSet::new(), false);
+    let mut heard = HashSet::new();
+    let mut refused = false;
     exchange::ask(port, question, true, deadline, "send config query", |answer| {
         let from = (answer.header.address, answer.header.source);
         // A target answers every copy of the query, but its answer is printed only once.
@@ -174,7 +175,9 @@ fn describe(answer: &Answer, wanted: &Wanted) -> Option<Vec<u8>> {
         let text = error.is_none().then(|| String::from_utf8_lossy(string));
         let text = clean_json(&json!(text));
         let why = json!(error.map(exchange::refusal_words));
-        let (shelf, slot, mac) = (address.shelf.0, address.slot.0, answer.header.source);
+        let shelf = address.shelf.0;
+        let slot = address.slot.0;
+        let mac = answer.header.source;
         let line =
             format!("{{\"shelf\":{shelf},\"slot\":{slot},\"mac\":\"{mac}\",\"string\":{text},\"error\":{why}}}\n");
         return Some(line.into_bytes());

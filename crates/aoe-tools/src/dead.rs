@@ -281,7 +281,8 @@ impl Run {
                 continue;
             }
             if let Some((name, _)) = self.dead.iter().find(|(_, address)| *address == header.address) {
-                let (netif, mac) = (&self.ports[answer.port].name, header.source);
+                let netif = &self.ports[answer.port].name;
+                let mac = header.source;
                 return Ok(Some(End::No(format!("{name}: {mac} on {netif} answers: it is not dead"))));
             }
             for other in self.others.iter_mut().filter(|other| other.address == header.address) {

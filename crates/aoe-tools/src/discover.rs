@@ -81,11 +81,15 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     survey.warn_of_mute(&ports);
     let mut out = nines_cli::stdout();
     for (path, seen) in &survey.paths {
-        let (device, netif, mac) = (path.address, &ports[path.port].name, path.mac);
-        let (buffers, payload) = (seen.buffers, seen.payload(ports[path.port].link.mtu));
+        let device = path.address;
+        let netif = &ports[path.port].name;
+        let mac = path.mac;
+        let buffers = seen.buffers;
+        let payload = seen.payload(ports[path.port].link.mtu);
         let label = String::from_utf8_lossy(&seen.string);
         if raw.json {
-            let (netif, label) = (json!(netif), clean_json(&json!(label)));
+            let netif = json!(netif);
+            let label = clean_json(&json!(label));
             writeln!(
                 out,
                 "{{\"device\":\"{device}\",\"netif\":{netif},\"mac\":\"{mac}\",\"payload\":{payload},\"buffers\":{buffers},\"config\":{label}}}"

@@ -241,7 +241,9 @@ pub fn ask_disks(
     mut take: impl FnMut(&mut BTreeMap<u32, Path>, u32, &Answer),
 ) -> anyhow::Result<()> {
     for (tag, path) in &*open {
-        let (to, address, argument) = (path.mac, path.address, request(*tag, path));
+        let to = path.mac;
+        let address = path.address;
+        let argument = request(*tag, path);
         // A request that cannot be sent counts as lost.
         let _ = ports[path.port].send(&Question { to, address, command: Command::Ata, tag: *tag, argument: &argument });
     }

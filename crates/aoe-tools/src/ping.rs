@@ -144,7 +144,9 @@ impl Conversation {
         let mut out = nines_cli::stdout();
         let address = self.address;
         if wanted.verbose {
-            let (shelf, slot, netif) = (address.shelf.0, address.slot.0, &self.port.name);
+            let shelf = address.shelf.0;
+            let slot = address.slot.0;
+            let netif = &self.port.name;
             writeln!(out, "tag: {:x}\neth: {netif}\nshelf: {shelf}\nslot: {slot}", wanted.tag)?;
         }
         let query = config::query(config::Action::Read, b"")?;

@@ -161,7 +161,8 @@ fn carried(ports: &[Port], survey: &Survey) -> anyhow::Result<BTreeMap<Path, u8>
                 &mut open,
                 |tag, path| probe(size(tag), reads(path, size(tag))),
                 |open, tag, answer| {
-                    let (path, sectors) = (answer.path(), size(tag));
+                    let path = answer.path();
+                    let sectors = size(tag);
                     let Ok((registers, data)) = Registers::parse(answer.argument()) else { return };
                     let fine = answer.refusal().is_none() && registers.command_status & status::ERROR == 0;
                     let due = if reads(&path, sectors) { usize::from(sectors) * SECTOR } else { SECTOR };
@@ -225,7 +226,8 @@ fn devices(ports: &[Port], survey: &Survey, carried: &BTreeMap<Path, u8>) -> Vec
             warnings.push("Mismatched number of local vs remote interfaces".to_owned());
         }
         for port in &used {
-            let (name, mtu) = (&ports[*port].name, ports[*port].link.mtu);
+            let name = &ports[*port].name;
+            let mtu = ports[*port].link.mtu;
             if sectors_per_frame(mtu) < sectors {
                 warnings.push(format!("{name}: MTU ({mtu}) not set optimally for device's capable payload"));
             }
@@ -234,9 +236,11 @@ fn devices(ports: &[Port], survey: &Survey, carried: &BTreeMap<Path, u8>) -> Vec
             }
         }
         for (path, _) in &paths {
-            let (name, passed) = (&ports[path.port].name, carried.get(path).copied().unwrap_or(0));
+            let name = &ports[path.port].name;
+            let passed = carried.get(path).copied().unwrap_or(0);
             if passed < sectors_per_frame(ports[path.port].link.mtu) {
-                let (mac, bytes) = (path.mac.plain(), usize::from(passed) * SECTOR);
+                let mac = path.mac.plain();
+                let bytes = usize::from(passed) * SECTOR;
                 warnings.push(format!("The path {name}->{mac} is only capable of {bytes} byte payloads"));
             }
         }
@@ -279,12 +283,15 @@ fn show_paths(out: &mut impl Write, ports: &[Port], carried: &BTreeMap<Path, u8>
 
 fn show_json(out: &mut impl Write, locals: &[Local], devices: &[Device]) -> io::Result<()> {
     for Local { name, up, mtu, pci } in locals {
-        let (name, pci) = (json!(name), json!(pci));
+        let name = json!(name);
+        let pci = json!(pci);
         writeln!(out, "{{\"interface\":{name},\"up\":{up},\"mtu\":{mtu},\"pci\":{pci}}}")?;
     }
     for Device { name, macs, payload, netifs, warnings } in devices {
-        let (macs, netifs) = (json!(macs.iter().map(ToString::to_string).collect::<Vec<_>>()), json!(netifs));
-        let (name, warnings) = (json!(name), json!(warnings));
+        let macs = json!(macs.iter().map(ToString::to_string).collect::<Vec<_>>());
+        let netifs = json!(netifs);
+        let name = json!(name);
+        let warnings = json!(warnings);
         writeln!(
             out,
             "{{\"device\":{name},\"macs\":{macs},\"payload\":{payload},\"interfaces\":{netifs},\"warnings\":{warnings}}}"

@@ -146,7 +146,9 @@ fn size(sectors: u64) -> String {
 /// Formats a device as a line. The payload column is left out for older drivers, which do not report a payload.
 fn line(device: &Device, with_payload: bool) -> String {
     let text = |field: &Option<String>| field.clone().unwrap_or_else(|| MISSING.to_owned());
-    let (name, netif, state) = (&device.name, text(&device.netif), text(&device.state));
+    let name = &device.name;
+    let netif = text(&device.netif);
+    let state = text(&device.state);
     let size = device.sectors.map_or_else(|| MISSING.to_owned(), size);
     match (with_payload, &device.payload) {
         (false, _) => format!("{name:>10} {size:>15} {netif:>6} {state:<14}\n"),

@@ -57,7 +57,8 @@ pub fn everybody(ports: &[Port], quiet: Duration) -> anyhow::Result<Survey> {
     let mut survey = Survey::default();
     let question =
         Question { to: Mac::BROADCAST, address: Address::ALL, command: Command::Config, tag, argument: &argument };
-    let (mut asked, mut quiet_since) = (0, Instant::now());
+    let mut asked = 0;
+    let mut quiet_since = Instant::now();
     loop {
         if asked < TRIES {
             asked += 1;

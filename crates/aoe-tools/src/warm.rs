@@ -70,7 +70,9 @@ const COLD: u8 = 0;
 pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     let grammar = Grammar { letters: "", names: &["interval:", "once", "ready-fd:"] };
     let line = grammar.parse(arguments)?;
-    let (mut interval, mut once, mut ready) = (Duration::from_secs(1), false, None);
+    let mut interval = Duration::from_secs(1);
+    let mut once = false;
+    let mut ready = None;
     for option in &line.options {
         match option.name.as_str() {
             "interval" => interval = getopt::seconds(&option.value).context("--interval")?,
@@ -101,7 +103,8 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     drop(writer);
 
     let mut ready = Some(Ready::new(ready));
-    let (mut left, mut warm) = (names.len(), 0);
+    let mut left = names.len();
+    let mut warm = 0;
     loop {
         let mut polled =
             [PollFd::new(signals.as_fd(), PollFlags::POLLIN), PollFd::new(results.as_fd(), PollFlags::POLLIN)];
@@ -245,7 +248,8 @@ impl Warmer {
         }
         let estimate = RoundTrip::of(&self.name);
         if let Some(estimate) = &estimate {
-            let (mean, timeout) = (estimate.mean.as_micros(), estimate.retransmit_timeout().as_micros().div_ceil(1000));
+            let mean = estimate.mean.as_micros();
+            let timeout = estimate.retransmit_timeout().as_micros().div_ceil(1000);
             log(format_args!("{}: round trip {mean} us, a lost frame is sent again after {timeout} ms", self.name));
         }
         // Without debugfs the estimate cannot be read. Assume that it is small after `MAX_BURST_READS` reads.

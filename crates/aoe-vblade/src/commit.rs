@@ -75,7 +75,8 @@ impl Commit {
     /// Allocates the memory for `most` requests.
     #[must_use]
     pub fn new(most: usize) -> Self {
-        let (waiting, covered) = (Vec::with_capacity(most), Vec::with_capacity(most));
+        let waiting = Vec::with_capacity(most);
+        let covered = Vec::with_capacity(most);
         Self {
             waiting,
             covered,
@@ -218,7 +219,8 @@ mod tests {
             });
             flushed.count()
         };
-        let (trial, all) = (TRIAL.len(), PERIOD as usize);
+        let trial = TRIAL.len();
+        let all = PERIOD as usize;
         assert_eq!(run(1000, 500), all - trial);
         assert_eq!(run(500, 1000), TRIAL.start as usize - 1, "found out by the first trial");
         assert_eq!(run(500, 1000), trial);

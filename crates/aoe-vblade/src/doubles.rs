@@ -124,7 +124,8 @@ mod tests {
 
     #[test]
     fn another_disk_is_new_once_until_it_is_gone() {
-        let (mut doubles, start) = (Doubles::default(), Instant::now());
+        let mut doubles = Doubles::default();
+        let start = Instant::now();
         assert!(doubles.hear(ONE, 0.into(), start) && doubles.hear(ONE, 1.into(), start));
         assert!(!doubles.judge(ONE, true) && !doubles.hear(ONE, 0.into(), start));
         assert_eq!(doubles.others().count(), 0);
@@ -139,7 +140,8 @@ mod tests {
 
     #[test]
     fn a_target_that_does_not_say_which_disk_it_has_has_another() {
-        let (mut doubles, start) = (Doubles::default(), Instant::now());
+        let mut doubles = Doubles::default();
+        let start = Instant::now();
         doubles.hear(ONE, 0.into(), start);
         for retry in 1..=4 {
             assert!(doubles.settle(start + retry * IDENTIFY_RETRY_DELAY).is_empty());
@@ -150,7 +152,8 @@ mod tests {
 
     #[test]
     fn a_hold_up_of_this_process_is_no_silence_of_another_target() {
-        let (mut doubles, start) = (Doubles::default(), Instant::now());
+        let mut doubles = Doubles::default();
+        let start = Instant::now();
         doubles.hear(ONE, 0.into(), start);
         assert!(doubles.settle(start + 10 * IDENTIFY_TIMEOUT).is_empty(), "its answer may be unread");
         assert_eq!((doubles.unknown().count(), doubles.others().count()), (1, 0));
@@ -162,7 +165,8 @@ mod tests {
 
     #[test]
     fn forged_addresses_take_bounded_memory() {
-        let (mut doubles, start) = (Doubles::default(), Instant::now());
+        let mut doubles = Doubles::default();
+        let start = Instant::now();
         let asked = (0..=255).filter(|number| doubles.hear(Mac([2, 0, 0, 0, 0, *number]), 0.into(), start)).count();
         assert_eq!((asked, doubles.0.len()), (MAX_DOUBLES, MAX_DOUBLES));
     }

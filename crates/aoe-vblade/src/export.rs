@@ -189,7 +189,8 @@ impl Export {
         }
         if self.last_complaint.is_none_or(|last| last.elapsed() >= ERROR_LOG_INTERVAL) {
             self.last_complaint = Some(Instant::now());
-            let (address, errors) = (self.target.address(), self.counters.disk_errors);
+            let address = self.target.address();
+            let errors = self.counters.disk_errors;
             let place = extent.map_or(String::new(), |at| format!(" of {} sectors at {}", at.sectors, at.first));
             log(format_args!("{address}: {what}{place}: {error} ({errors} errors so far)"));
         }
@@ -221,7 +222,8 @@ fn disk_id(options: &ExportOptions, store: &Store) -> anyhow::Result<DiskId> {
 
 /// The disk as hosts see it. The serial number is the address and this host's name, as with vblade.
 fn disk(options: &ExportOptions, medium: Medium, id: DiskId) -> Disk {
-    let (address, host) = (options.address, gethostname().unwrap_or_default());
+    let address = options.address;
+    let host = gethostname().unwrap_or_default();
     let identity = Identity {
         serial: &format!("{}.{}:{}", address.shelf.0, address.slot.0, host.to_string_lossy()),
         firmware: env!("CARGO_PKG_VERSION"),

@@ -86,7 +86,8 @@ impl fmt::Display for Traffic {
 /// belong to another network namespace, so it is trusted only if it shows the same interface index.
 #[must_use]
 pub fn bridge_port_error(name: &str) -> Option<String> {
-    let (folder, index) = (std::path::Path::new("/sys/class/net").join(name), Link::named(name).ok()?.index);
+    let folder = std::path::Path::new("/sys/class/net").join(name);
+    let index = Link::named(name).ok()?.index;
     let shown_index = std::fs::read_to_string(folder.join("ifindex")).ok()?;
     if shown_index.trim() != index.to_string() {
         return None;
@@ -191,7 +192,9 @@ impl Interface {
     /// Reads the interface's state again: it may be down, up, gone, back under another index, or have another MTU or
     /// address. Returns true if it exists and has changed, or was down for a moment.
     pub fn refresh(&mut self) -> bool {
-        let (name, before, now) = (&self.name, self.link, Link::named(&self.name).ok());
+        let name = &self.name;
+        let before = self.link;
+        let now = Link::named(&self.name).ok();
         if now == before && !self.was_down {
             return false;
         }

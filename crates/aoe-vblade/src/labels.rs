@@ -113,7 +113,8 @@ impl Labels {
     /// # Errors
     /// [`OtherDisk`], [`TooEarly`], or the label on the disk or the saved label cannot be read.
     pub fn check(&mut self, options: &ExportOptions, disk: &Head, now: Instant) -> anyhow::Result<()> {
-        let (address, path) = (options.address, options.opening.path.display().to_string());
+        let address = options.address;
+        let path = options.opening.path.display().to_string();
         let Some(expected) = self.memory.recall(address)? else { return Ok(()) };
         let found = disk.identity().with_context(|| format!("{path}: cannot read the LVM label"))?;
         if expected.is(found) {
@@ -123,7 +124,8 @@ impl Labels {
         if options.replaces == Some(expected) {
             return if now < until { Err(TooEarly(until).into()) } else { Ok(()) };
         }
-        let (expected, found) = (expected.to_string(), found.map(|found| found.to_string()));
+        let expected = expected.to_string();
+        let found = found.map(|found| found.to_string());
         let refused = Refused { export: address.to_string(), path, expected, found };
         self.refused.insert(address, refused.clone());
         Err(OtherDisk(refused).into())
@@ -239,7 +241,8 @@ mod tests {
         let Ok(Invocation::Serve(options)) = args::parse(words.map(Into::into)) else { panic!("a command line") };
         let Source::One(options) = options.exports else { panic!("one export") };
         let head = Store::open(&options.opening).unwrap().0.head().unwrap();
-        let (mut labels, start) = (Labels::new(Some(folder.path().into())), Instant::now());
+        let mut labels = Labels::new(Some(folder.path().into()));
+        let start = Instant::now();
         let at = |seconds: &u64| labels.check(&options, &head, start + Duration::from_secs(*seconds));
         seconds.iter().map(at).map(|checked| checked.map_err(|error| error.to_string())).collect()
     }

@@ -71,7 +71,8 @@ mod tests {
 
     #[test]
     fn a_reminder_is_due_after_a_minute_and_then_every_hour() {
-        let (mut reminder, start) = (Reminder::default(), Instant::now());
+        let mut reminder = Reminder::default();
+        let start = Instant::now();
         let due: Vec<u64> =
             (0..8000).filter(|seconds| reminder.is_due(start + Duration::from_secs(*seconds))).collect();
         assert!(matches!(due[..], [60 | 61, 3660 | 3661, 7260 | 7261]), "{due:?}");

@@ -172,7 +172,8 @@ mod tests {
                 })
                 .collect();
             let mut order = Order::new(all.len());
-            let (mut running, mut gone) = (Vec::new(), vec![false; all.len()]);
+            let mut running = Vec::new();
+            let mut gone = vec![false; all.len()];
             for entry in &all {
                 let sectors = entry.first..entry.end;
                 if order.add(entry.request, &sectors, entry.access, 0).runs {

@@ -85,7 +85,8 @@ mod tests {
     #[test]
     fn the_folder_of_a_link_is_that_of_the_file_it_leads_to() {
         let folder = tempfile::tempdir().unwrap();
-        let (here, there) = (folder.path().canonicalize().unwrap(), folder.path().join("there"));
+        let here = folder.path().canonicalize().unwrap();
+        let there = folder.path().join("there");
         std::fs::create_dir(&there).unwrap();
         std::fs::write(there.join("disk"), "").unwrap();
         std::os::unix::fs::symlink(there.join("disk"), here.join("link")).unwrap();

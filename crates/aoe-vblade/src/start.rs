@@ -145,8 +145,10 @@ fn start(
 /// Opens the single export. If init started the target, waits for a missing disk or interface. Returns false if a
 /// signal has ended the target.
 fn open(server: &mut Server, export: &ExportOptions, signals: &SignalFd) -> anyhow::Result<bool> {
-    let (by_init, address) = (is_by_init(), export.address);
-    let (mut logged, mut reminder) = (String::new(), Reminder::default());
+    let by_init = is_by_init();
+    let address = export.address;
+    let mut logged = String::new();
+    let mut reminder = Reminder::default();
     loop {
         let awaited = if by_init { missing(export) } else { None };
         let (obstacle, pause) = match awaited {

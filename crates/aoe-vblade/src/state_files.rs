@@ -174,7 +174,9 @@ mod tests {
     fn saved_state_comes_back_unless_the_command_line_has_changed() {
         let folder = tempfile::tempdir().unwrap();
         let files = StateFolder::open(folder.path()).unwrap();
-        let (a, b, c) = (Mac([2, 0, 0, 0, 0, 10]), Mac([2, 0, 0, 0, 0, 11]), Mac([2, 0, 0, 0, 0, 12]));
+        let a = Mac([2, 0, 0, 0, 0, 10]);
+        let b = Mac([2, 0, 0, 0, 0, 11]);
+        let c = Mac([2, 0, 0, 0, 0, 12]);
         let mut first = target(&[a]);
         files.restore(&mut first, &[a]).unwrap();
         first.deny(b);

@@ -96,7 +96,8 @@ impl Target {
         if mask.len() > most {
             return Err(MaskTooLong { given: mask.len(), most });
         }
-        let (config, reserved) = (Vec::with_capacity(MAX_CONFIG), Vec::with_capacity(MAX_LIST));
+        let config = Vec::with_capacity(MAX_CONFIG);
+        let reserved = Vec::with_capacity(MAX_LIST);
         Ok(Self {
             address,
             mac,

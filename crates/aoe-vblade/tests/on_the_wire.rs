@@ -346,7 +346,8 @@ fn retransmitted_writes_never_land_after_newer_ones() {
     let mut next = || usize::try_from(xorshift64(&mut random) >> 16).unwrap();
     write_all(&mut initiator, &model);
     for round in 0..600u32 {
-        let (sectors, copies) = (1 + next() % 16, 1 + next() % 3);
+        let sectors = 1 + next() % 16;
+        let copies = 1 + next() % 3;
         let first = next() % (512 - sectors);
         let data: Vec<u8> = round.to_le_bytes().repeat(sectors * 128);
         model[first * 512..(first + sectors) * 512].copy_from_slice(&data);

@@ -47,7 +47,8 @@ fn ata() -> impl Strategy<Value = (u8, Vec<u8>)> {
 
 fn trim() -> impl Strategy<Value = (u8, Vec<u8>)> {
     let range = (prop_oneof![12 => 0..44u64, 1 => any::<u64>()], prop_oneof![12 => 0..9u16, 1 => any::<u16>()]);
-    let (feature, count) = (prop_oneof![12 => Just(1), 1 => any::<u8>()], prop_oneof![12 => 0..4u8, 1 => any::<u8>()]);
+    let feature = prop_oneof![12 => Just(1), 1 => any::<u8>()];
+    let count = prop_oneof![12 => 0..4u8, 1 => any::<u8>()];
     let length = prop::sample::select(vec![24, 512, 1024, 1478]);
     (feature, count, vec(range, 0..5), length).prop_map(|(feature, count, ranges, length)| {
         let mut argument = vec![0x40, feature, count, 0x06, 0, 0, 0, 0, 0, 0, 0, 0];

@@ -90,7 +90,8 @@ impl Target {
 
     /// Sends a burst, carries it out on the model, and compares.
     fn burst(&mut self, requests: &[Request]) -> Result<(), TestCaseError> {
-        let (mut waiting, mut written) = (HashMap::new(), Vec::new());
+        let mut waiting = HashMap::new();
+        let mut written = Vec::new();
         for request in requests {
             let (tag, finds) = match *request {
                 Request::Read(first, count) => {

@@ -58,8 +58,8 @@ impl Fetch<'_> {
     /// # Errors
     /// [`NoMount`], the repository stays away, or a piece is lost and this is no salvage.
     pub fn run(&self, numbers: &[usize], take: Take<'_>) -> anyhow::Result<BTreeSet<usize>> {
-        let (mut pieces, mut last_progress) =
-            (Pieces { left: numbers.to_vec().into(), ..Pieces::default() }, Instant::now());
+        let mut pieces = Pieces { left: numbers.to_vec().into(), ..Pieces::default() };
+        let mut last_progress = Instant::now();
         while !pieces.left.is_empty() {
             let left = pieces.left.len();
             let is_reachable = match Mount::new(self.restic, self.stored, self.folder) {
@@ -119,8 +119,10 @@ impl Fetch<'_> {
     /// Fetches until no piece is left, or restic has to be started again. The end of restic also ends all reads.
     fn fetch_some(&self, mount: &mut Mount<'_>, pieces: &mut Pieces, take: Take<'_>) -> anyhow::Result<Vec<Failure>> {
         let (tell, results) = mpsc::channel();
-        let (mut buffers, mut folders) = (vec![Vec::new(); PARALLEL], BTreeSet::new());
-        let (mut failures, mut in_a_row) = (Vec::new(), 0);
+        let mut buffers = vec![Vec::new(); PARALLEL];
+        let mut folders = BTreeSet::new();
+        let mut failures = Vec::new();
+        let mut in_a_row = 0;
         loop {
             // The patience grows with the damage, so that a lost terabyte takes only a few starts.
             let tolerates_failures = self.salvages && in_a_row < MAX_FAILURES_IN_A_ROW + pieces.failed_once.len();

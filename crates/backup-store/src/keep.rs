@@ -20,7 +20,9 @@ impl Keep {
     /// # Errors
     /// The text has other options, which could select other backups, or it keeps nothing.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
-        let (mut keep, mut words, mut keeps_any) = (Self::default(), text.split_whitespace(), false);
+        let mut keep = Self::default();
+        let mut words = text.split_whitespace();
+        let mut keeps_any = false;
         if text.trim().eq_ignore_ascii_case("all") {
             return Ok(keep);
         }

@@ -76,7 +76,8 @@ impl<'a> Mount<'a> {
         // Wait until the table of mounts has the folder.
         let name = format!("/{} ", folder.file_name().unwrap_or_default().display());
         loop {
-            let (mut table, mut text) = (File::open("/proc/self/mounts")?, Vec::new());
+            let mut table = File::open("/proc/self/mounts")?;
+            let mut text = Vec::new();
             table.read_to_end(&mut text)?;
             if String::from_utf8_lossy(&text).contains(&name) {
                 return Ok(mount);

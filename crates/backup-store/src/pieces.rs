@@ -114,8 +114,9 @@ impl Index {
     /// # Errors
     /// [`nines_cli::No`] names a piece that is missing or wrong.
     pub fn read_volume(&self, volume: usize, archive: &mut dyn Read, take: Take<'_>) -> anyhow::Result<()> {
-        let (saved, mut archive, mut piece) =
-            (&self.contents.volumes[volume], tar::Archive::new(archive), vec![0; PIECE]);
+        let saved = &self.contents.volumes[volume];
+        let mut archive = tar::Archive::new(archive);
+        let mut piece = vec![0; PIECE];
         let is_file = |entry: &tar::Entry<'_, _>| entry.header().entry_type().is_file();
         // Without `raw`, extended headers of any size would be read into memory.
         let mut files = archive.entries()?.raw(true).filter(|entry| entry.as_ref().map_or(true, is_file));

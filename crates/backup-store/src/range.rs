@@ -19,7 +19,8 @@ use crate::{PIECE, length_at, number_at, offset_of};
 /// A piece cannot be read, or is missing or wrong.
 pub fn read(folder: &Path, bytes: u64, range: Range<u64>) -> anyhow::Result<Vec<u8>> {
     ensure!(range.start < range.end && range.end <= bytes, "cannot read beyond the end of the volume");
-    let (first, mut pieces) = (number_at(range.start), Vec::new());
+    let first = number_at(range.start);
+    let mut pieces = Vec::new();
     for number in first..=number_at(range.end - 1) {
         let piece = match checked_piece(folder, number, length_at(bytes, offset_of(number))) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
@@ -32,7 +33,8 @@ pub fn read(folder: &Path, bytes: u64, range: Range<u64>) -> anyhow::Result<Vec<
 }
 
 fn checked_piece(volume: &Path, number: usize, length: usize) -> io::Result<Option<Vec<u8>>> {
-    let (path, mut piece) = (find(&volume.join(folder_name(number / PER_FOLDER)), number)?, Vec::with_capacity(PIECE));
+    let path = find(&volume.join(folder_name(number / PER_FOLDER)), number)?;
+    let mut piece = Vec::with_capacity(PIECE);
     File::open(&path)?.take(PIECE as u64 + 1).read_to_end(&mut piece)?;
     let is_right = piece.len() == length && hash_in(&path).is_some_and(|hash| matches(&piece, &hash));
     Ok(is_right.then_some(piece))
@@ -41,7 +43,8 @@ fn checked_piece(volume: &Path, number: usize, length: usize) -> io::Result<Opti
 #[test]
 fn a_range_has_the_right_bytes_or_none() {
     use crate::pieces::{file_name, hash, unhashed};
-    let (volume, data) = (tempfile::tempdir().unwrap(), (0..=250).cycle().take(4 * PIECE + 512).collect::<Vec<_>>());
+    let volume = tempfile::tempdir().unwrap();
+    let data = (0..=250).cycle().take(4 * PIECE + 512).collect::<Vec<_>>();
     let folder = volume.path().join(folder_name(0));
     std::fs::create_dir(&folder).unwrap();
     let right: Vec<_> = data.chunks(PIECE).collect();

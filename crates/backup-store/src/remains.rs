@@ -35,7 +35,8 @@ pub enum Gap {
 /// # Errors
 /// [`NoMount`], the connection breaks, or the backup's folders are damaged too.
 pub fn read(restic: &Restic<'_>, stored: &Stored, folder: &Path) -> anyhow::Result<(Index, Option<Gap>)> {
-    let (mut mount, own) = (Mount::new(restic, stored, folder).map_err(NoMount::explain)?, stored.clone());
+    let mut mount = Mount::new(restic, stored, folder).map_err(NoMount::explain)?;
+    let own = stored.clone();
     let remains = mount.ask(move |top| match with_table(top) {
         Err(error) if error.is::<No>() || error.is::<io::Error>() => {
             let index = without_table(top, &own)
@@ -89,7 +90,8 @@ fn with_table(top: &Path) -> anyhow::Result<(Index, Option<Gap>)> {
 
 /// `read` fills its buffer from an offset in the list.
 fn read_hashes(hashes: &mut [Vec<Hash>], read: impl Fn(&mut [u8], u64) -> io::Result<()>) -> Option<Gap> {
-    let (mut offset, mut gap) = (0, None);
+    let mut offset = 0;
+    let mut gap = None;
     for part in hashes.iter_mut().flat_map(|own| own.chunks_mut(HASHES)) {
         if read(part.as_flattened_mut(), offset).is_err() {
             part.fill(UNKNOWN);
@@ -144,7 +146,8 @@ mod tests {
 
     #[test]
     fn the_folders_tell_the_size_of_each_volume() {
-        let (top, sizes) = (tempfile::tempdir().unwrap(), [512, 256 << 20, (257 << 20) + 4096]);
+        let top = tempfile::tempdir().unwrap();
+        let sizes = [512, 256 << 20, (257 << 20) + 4096];
         fs::write(top.path().join(INDEX), "").unwrap();
         for (volume, bytes) in sizes.into_iter().enumerate() {
             for (number, (_, length)) in crate::spans(bytes).enumerate() {

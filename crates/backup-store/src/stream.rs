@@ -39,7 +39,9 @@ pub fn write(
 /// # Errors
 /// [`nines_cli::No`] says what is damaged.
 pub fn read_volume(input: &mut dyn Read, saved: &Saved, take: Take<'_>) -> anyhow::Result<()> {
-    let (name, mut sum, mut piece) = (&saved.copies[0], Cksum::default(), vec![0; PIECE]);
+    let name = &saved.copies[0];
+    let mut sum = Cksum::default();
+    let mut piece = vec![0; PIECE];
     for (offset, length) in spans(saved.bytes) {
         fill(input, &mut piece[..length], name)?;
         sum.add(&piece[..length]);

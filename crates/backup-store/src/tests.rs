@@ -33,7 +33,8 @@ fn written(file: &str, volumes: &[Vec<u8>]) -> Vec<u8> {
 }
 
 fn read(mut bytes: &[u8]) -> anyhow::Result<(String, Vec<Vec<u8>>)> {
-    let ((contents, _), mut volumes) = (Contents::read(&mut bytes, stream::VERSION)?, Vec::new());
+    let (contents, _) = Contents::read(&mut bytes, stream::VERSION)?;
+    let mut volumes = Vec::new();
     for saved in &contents.volumes {
         stream::read_volume(&mut bytes, saved, &mut |_, piece| {
             volumes.push(piece.to_vec());
@@ -99,7 +100,8 @@ proptest! {
 /// Backups of web, each with its year and its tags. The first digit of an id is the place in this list.
 fn catalog(backups: &[(u32, &str)]) -> Catalog {
     let stored = backups.iter().enumerate().map(|(place, (year, tags))| {
-        let (id, time) = (format!("{place:0<64}"), format!("{year}-01-01T01:00:00.5+02:00"));
+        let id = format!("{place:0<64}");
+        let time = format!("{year}-01-01T01:00:00.5+02:00");
         serde_json::json!({ "id": id, "time": time, "paths": ["/web.backup"], "tags": tags.split(',').collect::<Vec<_>>() })
     });
     Catalog::parse(&serde_json::to_vec(&stored.collect::<Vec<_>>()).unwrap()).unwrap()
@@ -126,7 +128,8 @@ fn the_clock_objects_to_a_last_backup_that_is_not_the_latest() {
             ref others => others.first().map(ToString::to_string),
         }
     };
-    let (last, first) = ((2020, "cluster=a,guest=g,serial=60"), Some("web@00000000".to_owned()));
+    let last = (2020, "cluster=a,guest=g,serial=60");
+    let first = Some("web@00000000".to_owned());
     for rival in ["cluster=a,serial=1", "cluster=a,serial=60", ""] {
         assert_eq!(later(&[(2021, rival), (2020, "cluster=a,serial=61")]), first, "{rival}");
         assert_eq!(

@@ -90,7 +90,8 @@ impl Node {
     }
 
     fn of(inode: u64) -> Self {
-        let (volume, number) = ((inode >> 4 & 0xfff) as usize, (inode >> 16 & 0xffff_ffff) as usize);
+        let volume = (inode >> 4 & 0xfff) as usize;
+        let number = (inode >> 16 & 0xffff_ffff) as usize;
         match inode & 15 {
             1 => Self::Root,
             2 => Self::Index,

@@ -9,7 +9,8 @@ const MAX_PIECE: u64 = 4096;
 /// Passes each line of `output` to `take`, without the end of the line, until `output` ends. A very long line comes in
 /// pieces.
 pub fn each_line(output: impl Read, mut take: impl FnMut(&str)) {
-    let (mut reader, mut line) = (BufReader::new(output), Vec::new());
+    let mut reader = BufReader::new(output);
+    let mut line = Vec::new();
     loop {
         let result = (&mut reader).take(MAX_PIECE).read_until(b'\n', &mut line);
         if matches!(result, Ok(0) | Err(_)) {

@@ -7,7 +7,8 @@ use anyhow::{Context, bail};
 /// # Errors
 /// A quotation mark is out of place.
 pub fn words<'a, W: From<&'a str>>(line: &'a str) -> anyhow::Result<Vec<W>> {
-    let (mut words, mut rest) = (Vec::new(), line.trim_start());
+    let mut words = Vec::new();
+    let mut rest = line.trim_start();
     while !rest.is_empty() && !rest.starts_with('#') {
         let word = if let Some(quoted) = rest.strip_prefix('"') {
             let (word, behind) = quoted.split_once('"').context("the closing quotation mark is missing")?;

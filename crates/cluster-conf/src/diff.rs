@@ -18,13 +18,16 @@ pub fn unified(old_name: &str, old: &str, new_name: &str, new: &str) -> String {
     if old == new {
         return String::new();
     }
-    let (old, new) = (lines(old), lines(new));
+    let old = lines(old);
+    let new = lines(new);
     let steps = steps(&old, &new);
     let mut out = format!("--- {old_name}\n+++ {new_name}\n");
     let changes: Vec<usize> = (0..steps.len()).filter(|at| steps[*at] != Step::Both).collect();
     for near in changes.chunk_by(|a, b| *b <= a + 2 * CONTEXT + 1) {
-        let (first, last) = (near[0], near[near.len() - 1]);
-        let (from, until) = (first.saturating_sub(CONTEXT), (last + CONTEXT + 1).min(steps.len()));
+        let first = near[0];
+        let last = near[near.len() - 1];
+        let from = first.saturating_sub(CONTEXT);
+        let until = (last + CONTEXT + 1).min(steps.len());
         hunk(&mut out, &steps, from, until, &old, &new);
     }
     out
@@ -36,14 +39,16 @@ fn lines(text: &str) -> Vec<&str> {
 
 fn hunk(out: &mut String, steps: &[Step], from: usize, until: usize, old: &[&str], new: &[&str]) {
     let count = |range: &[Step], skipped: Step| range.iter().filter(|step| **step != skipped).count();
-    let (mut in_old, mut in_new) = (count(&steps[..from], Step::New), count(&steps[..from], Step::Old));
+    let mut in_old = count(&steps[..from], Step::New);
+    let mut in_new = count(&steps[..from], Step::Old);
     let place = |before: usize, length: usize| match length {
         0 => format!("{before},0"),
         1 => (before + 1).to_string(),
         _ => format!("{},{length}", before + 1),
     };
     let part = &steps[from..until];
-    let (olds, news) = (place(in_old, count(part, Step::New)), place(in_new, count(part, Step::Old)));
+    let olds = place(in_old, count(part, Step::New));
+    let news = place(in_new, count(part, Step::Old));
     out.push_str(&format!("@@ -{olds} +{news} @@\n"));
     for step in part {
         let (mark, line) = match step {
@@ -64,9 +69,11 @@ fn hunk(out: &mut String, steps: &[Step], from: usize, until: usize, old: &[&str
 /// The shortest list of steps that turns the old lines into the new ones.
 fn steps(old: &[&str], new: &[&str]) -> Vec<Step> {
     let head = old.iter().zip(new).take_while(|(old, new)| old == new).count();
-    let (old, new) = (&old[head..], &new[head..]);
+    let old = &old[head..];
+    let new = &new[head..];
     let tail = old.iter().rev().zip(new.iter().rev()).take_while(|(old, new)| old == new).count();
-    let (old, new) = (&old[..old.len() - tail], &new[..new.len() - tail]);
+    let old = &old[..old.len() - tail];
+    let new = &new[..new.len() - tail];
     let mut steps = vec![Step::Both; head];
     if old.len().saturating_mul(new.len()) > MAX_PAIRS {
         steps.extend(std::iter::repeat_n(Step::Old, old.len()).chain(std::iter::repeat_n(Step::New, new.len())));
@@ -83,7 +90,8 @@ fn steps(old: &[&str], new: &[&str]) -> Vec<Step> {
                 };
             }
         }
-        let (mut i, mut j) = (0, 0);
+        let mut i = 0;
+        let mut j = 0;
         while i < old.len() || j < new.len() {
             let step = if i < old.len() && j < new.len() && old[i] == new[j] {
                 Step::Both

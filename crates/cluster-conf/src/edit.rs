@@ -80,7 +80,8 @@ pub(crate) fn apply_edits(text: &str, mut edits: Vec<(Range<usize>, String)>) ->
 /// `text` is not a cluster.conf.
 pub fn with_grace_of_at_least(text: &str, grace: Duration) -> anyhow::Result<String> {
     let is_short = crate::Conf::parse("cluster.conf", text)?.watchdog.is_some_and(|it| it.quorum_grace < grace);
-    let (document, mut raised) = (Document::parse(text)?, text.to_owned());
+    let document = Document::parse(text)?;
+    let mut raised = text.to_owned();
     let watchdog = document.root_element().children().find(|node| node.has_tag_name("watchdog"));
     if is_short && let Some(watchdog) = watchdog {
         let after_tag = watchdog.range().start + "<watchdog".len();

@@ -53,7 +53,8 @@ pub fn read_from(source: impl Read, path: &Path) -> anyhow::Result<String> {
 /// # Errors
 /// The file cannot be read, or is not a cluster.conf.
 pub fn key(path: &Path) -> anyhow::Result<PathBuf> {
-    let (name, text) = (path.display().to_string(), read(path)?);
+    let name = path.display().to_string();
+    let text = read(path)?;
     let document = document(&name, &text)?;
     let root = document.root_element();
     ensure!(root.has_tag_name("cluster"), "{name}: <{}> where <cluster> was expected", root.tag_name().name());

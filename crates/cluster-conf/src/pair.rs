@@ -109,7 +109,8 @@ mod tests {
     /// The first node is a witness. All nodes have a fence device.
     fn conf(head: &str, nodes: u64) -> Conf {
         let node = |id: u64| {
-            let (witness, fence) = (u8::from(id == 1), "<fence><method name='m'><device name='d'/></method></fence>");
+            let witness = u8::from(id == 1);
+            let fence = "<fence><method name='m'><device name='d'/></method></fence>";
             format!("<clusternode name='n{id}' nodeid='{id}' witness='{witness}'>{fence}</clusternode>")
         };
         let nodes: String = (1..=nodes).map(node).collect();
@@ -122,7 +123,8 @@ mod tests {
 
     #[test]
     fn a_witness_does_not_become_one_of_a_pair_and_the_advice_works() {
-        let (three, pair) = (conf(WATCHDOG, 3), conf(PAIR, 2));
+        let three = conf(WATCHDOG, 3);
+        let pair = conf(PAIR, 2);
         assert!(three.refuse_two_voters(&pair).unwrap().contains("cannot be a pair"));
         assert_eq!(pair.refuse_two_voters(&pair), None, "such a cluster can still be changed");
         let refusal = three.refuse_two_voters(&conf(WATCHDOG, 2)).unwrap();

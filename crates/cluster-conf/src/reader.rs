@@ -109,7 +109,9 @@ impl<'a, 'input> Reader<'a, 'input> {
         let version = self.number(root, "config_version", "a number above 0", |n| *n > 0)?.unwrap_or(1);
         let mut conf = Conf { version, ..Conf::plain(name, Vec::new()) };
         let mut seen = BTreeSet::new();
-        let (mut cman, mut nodes, mut watchdog) = (None, None, None);
+        let mut cman = None;
+        let mut nodes = None;
+        let mut watchdog = None;
         for child in root.children().filter(Node::is_element) {
             let tag = child.tag_name().name();
             let is_second = !seen.insert(tag);

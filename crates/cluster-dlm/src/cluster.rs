@@ -144,10 +144,12 @@ impl Link {
     pub fn publish(&mut self, space: &str, record: &Record) -> anyhow::Result<()> {
         let key = keys::dlm_space(space, record.member.node);
         let known = self.entries.iter().flatten().find(|entry| entry.key == key);
-        let (value, if_revision) = (serde_json::to_string(record)?, Some(known.map_or(0, |entry| entry.revision)));
+        let value = serde_json::to_string(record)?;
+        let if_revision = Some(known.map_or(0, |entry| entry.revision));
         self.client
             .call(Request::Put { key: key.clone(), value, if_revision, owner: KeyOwner::Host }, REPLY_TIMEOUT)?;
-        let (mode, note) = (Mode::Ex, format!("lockspace {space}"));
+        let mode = Mode::Ex;
+        let note = format!("lockspace {space}");
         let lock = Request::Lock { resource: key, mode, wait_ms: None, sticky: true, session: None, note };
         self.client.call(lock, REPLY_TIMEOUT)?;
         Ok(())

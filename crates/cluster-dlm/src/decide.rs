@@ -256,7 +256,8 @@ impl Turn<'_> {
         }
         members.insert(me.clone());
 
-        let (newest, last) = (space.newest_round(), own.map_or(0, |own| own.round));
+        let newest = space.newest_round();
+        let last = own.map_or(0, |own| own.round);
         let is_current = own.is_some_and(|own| own.round == newest && own.members == members);
         if is_current && self.course.runs && self.course.used.is_some() {
             return;

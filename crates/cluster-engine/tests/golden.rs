@@ -19,8 +19,11 @@ fn a_snapshot_of_the_first_release_keeps_every_fact_and_byte() {
     assert_eq!(snapshot.get_metadata().get_conf_state().voters, [1, 2, 3]);
     let state = State::decode(snapshot.get_data()).unwrap();
     let standings: Vec<Standing> = state.members.values().map(|member| member.standing).collect();
-    let (member, fenced, left, lost, absent) =
-        (Standing::Member, Standing::Fenced, Standing::Left, Standing::Lost, Standing::Absent);
+    let member = Standing::Member;
+    let fenced = Standing::Fenced;
+    let left = Standing::Left;
+    let lost = Standing::Lost;
+    let absent = Standing::Absent;
     assert_eq!(standings, [member, member, fenced, left, lost, absent]);
     assert!(
         state.members[&NodeId(2)].armed

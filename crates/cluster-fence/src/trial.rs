@@ -68,7 +68,8 @@ impl Trial {
 
     /// To be called when the devices have reported success. Returns why the trial has failed, if it has.
     pub fn watch(&self, client: &mut Client, boot_timeout: Duration) -> Result<Option<String>> {
-        let (node, method) = (&self.node, &self.method.name);
+        let node = &self.node;
+        let method = &self.method.name;
         if !self.wait_until(client, self.token + SILENCE_MARGIN, |seen| seen != Seen::Running)? {
             let victims = self.bystanders(&client.status()?).map(|names| format!(", and {names} has gone down"));
             let mut why = format!(

@@ -29,9 +29,11 @@ impl Daemon {
         let heard = asked.clone();
         thread::spawn(move || {
             for stream in listener.incoming() {
-                let (mut stream, heard) = (stream.unwrap(), heard.clone());
+                let mut stream = stream.unwrap();
+                let heard = heard.clone();
                 let fences = Fences { pending: pending.clone(), ..Fences::default() };
-                let (status, outcome) = (Box::new(status.clone()), outcome.clone());
+                let status = Box::new(status.clone());
+                let outcome = outcome.clone();
                 thread::spawn(move || {
                     for line in BufReader::new(stream.try_clone().unwrap()).lines() {
                         let call: Call = serde_json::from_str(&line.unwrap()).unwrap();

@@ -33,11 +33,15 @@ fn measure() -> anyhow::Result<Exit> {
     ensure!((1..=1_000_000).contains(&count), "{count} is not a number of rounds");
     let mut client = Client::connect(Some(Path::new(&socket)))?;
     let status = client.status()?;
-    let (mut ours, mut theirs, mut reads) = (Times::default(), Times::default(), Times::default());
+    let mut ours = Times::default();
+    let mut theirs = Times::default();
+    let mut reads = Times::default();
     // In the first rounds the caches are cold, so these rounds are not counted.
     for round in 0..count + count.min(20) {
         if round == count.min(20) {
-            (ours, theirs, reads) = (Times::default(), Times::default(), Times::default());
+            ours = Times::default();
+            theirs = Times::default();
+            reads = Times::default();
         }
         let start = Instant::now();
         client.lock("latency", Mode::Ex, Some(0), "lock-latency")?;
@@ -140,7 +144,8 @@ impl Etcd {
         );
         self.stream.get_mut().write_all(request.as_bytes())?;
         let status = self.header()?;
-        let (mut length, mut chunked) = (None, false);
+        let mut length = None;
+        let mut chunked = false;
         loop {
             let header = self.header()?.to_ascii_lowercase();
             if header.is_empty() {

@@ -43,7 +43,10 @@ impl Agents {
 
     /// Starts a job. If it cannot be started, that is reported as its result.
     pub fn start(&self, job: Job) {
-        let (ends, waker, number, node) = (self.ends.clone(), Arc::clone(&self.waker), job.number, job.node.clone());
+        let ends = self.ends.clone();
+        let waker = Arc::clone(&self.waker);
+        let number = job.number;
+        let node = job.node.clone();
         let programs = self.programs.clone();
         let what = match job.action {
             Action::Fence(_) => "fence",

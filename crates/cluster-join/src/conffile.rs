@@ -226,7 +226,8 @@ impl Writer {
 
     /// Looks up the addresses of all nodes. Returns a text about what is wrong with them.
     fn find(&self, conf: &Conf) -> String {
-        let (mut addresses, mut unknown) = (Vec::new(), Vec::new());
+        let mut addresses = Vec::new();
+        let mut unknown = Vec::new();
         for node in &conf.nodes {
             match look_up(conf, self.me, node) {
                 Ok(found) => addresses.push((node.id, found)),

@@ -157,7 +157,8 @@ impl Daemon {
                 return Ok(Exit::Ok);
             }
 
-            let (mut readable, mut writable) = (Vec::new(), Vec::new());
+            let mut readable = Vec::new();
+            let mut writable = Vec::new();
             let found = self.wait(&mut readable, &mut writable)?;
             if found.helpers {
                 self.helpers.clear();
@@ -282,7 +283,8 @@ impl Daemon {
     /// Reads the signals that have arrived, and loads the keys again after SIGHUP. Returns whether a signal tells the
     /// daemon to stop.
     fn read_signals(&mut self) -> anyhow::Result<bool> {
-        let (mut stop, mut reload) = (false, false);
+        let mut stop = false;
+        let mut reload = false;
         while let Some(signal) = self.signals.read_signal()? {
             if signal.ssi_signo == Signal::SIGHUP as u32 {
                 reload = true;

@@ -44,7 +44,8 @@ impl Shortage {
     pub fn of(directory: &Path) -> Option<Self> {
         let disk = statvfs(directory).ok()?;
         let unit = disk.fragment_size();
-        let (free, all) = (disk.blocks_available() * unit, disk.blocks() * unit);
+        let free = disk.blocks_available() * unit;
+        let all = disk.blocks() * unit;
         if short_of(free, all, 1 << 30) {
             return Some(Self { what: format!("{} MiB of {} MiB are free", free >> 20, all >> 20), finds: "du -xah" });
         }
@@ -112,7 +113,8 @@ impl Disk {
 
     /// What is wrong with the disk, and which command helps.
     pub fn notes(&self) -> Vec<Note> {
-        let (name, root) = (self.directory.display(), self.root.display());
+        let name = self.directory.display();
+        let root = self.root.display();
         let (what, command) = match (&self.stuck, &self.short) {
             (Some((why, _)), short) => {
                 let finds = short.as_ref().map_or("du -xah", |short| short.finds);

@@ -118,7 +118,8 @@ impl Files {
         file.write_all_at(&bytes[..log.length], 0).with_context(|| path.display().to_string())?;
         file.sync_all().with_context(|| path.display().to_string())?;
 
-        let (end, initial_length) = (log.length as u64, HEADER.len() as u64);
+        let end = log.length as u64;
+        let initial_length = HEADER.len() as u64;
         let mut files = Self {
             directory: directory.into(),
             log: file,
@@ -271,7 +272,8 @@ impl Files {
 fn claim(directory: &Path) -> anyhow::Result<Flock<File>> {
     let path = directory.join("lock");
     let file = reserve::open(&path).with_context(|| path.display().to_string())?;
-    let (mut file, polling) = (file, Polling::new(LOCK_TIMEOUT, LOCK_TIMEOUT / 50));
+    let mut file = file;
+    let polling = Polling::new(LOCK_TIMEOUT, LOCK_TIMEOUT / 50);
     loop {
         file = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
             Ok(claim) => return Ok(claim),
@@ -295,7 +297,8 @@ fn log_name(number: u64) -> String {
 
 /// The indexes of the snapshots and the numbers of the logs in the directory, lowest first.
 fn list(directory: &Path) -> anyhow::Result<(Vec<u64>, Vec<u64>)> {
-    let (mut snapshots, mut logs) = (Vec::new(), Vec::new());
+    let mut snapshots = Vec::new();
+    let mut logs = Vec::new();
     for entry in fs::read_dir(directory).with_context(|| directory.display().to_string())? {
         let name = entry.with_context(|| directory.display().to_string())?.file_name();
         let name = name.to_string_lossy();
@@ -322,7 +325,8 @@ fn read(path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
 
 /// The first part of the error message about a damaged file. The cause follows it.
 fn damaged(directory: &Path, name: &str) -> String {
-    let (path, directory) = (directory.join(name), directory.display());
+    let path = directory.join(name);
+    let directory = directory.display();
     format!(
         "{}: damaged: empty {directory} and start cluster-join again, then the other nodes send it the log; what only this \
          host knew, as when it ran alone, is lost",

@@ -64,7 +64,8 @@ impl Holder {
     fn parse(line: &str) -> Option<Self> {
         let mut numbers = line.split(' ');
         let connection = numbers.next()?.parse().ok()?;
-        let (pid, start) = (numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?);
+        let pid = numbers.next()?.parse().ok()?;
+        let start = numbers.next()?.parse().ok()?;
         let socket = numbers.next()?.parse().ok()?;
         Some(Self { connection, pid, start, socket })
     }

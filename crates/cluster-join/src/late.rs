@@ -42,11 +42,13 @@ fn resolved(path: &Path) -> PathBuf {
 /// [`NotYet`]: the disk is not mounted.
 pub fn mounted(path: &Path) -> anyhow::Result<()> {
     let read = |name: &str| fs::read_to_string(name).unwrap_or_default();
-    let (fstab, mountinfo) = (read("/etc/fstab"), read("/proc/self/mountinfo"));
+    let fstab = read("/etc/fstab");
+    let mountinfo = read("/proc/self/mountinfo");
     let path = std::path::absolute(path)?;
     match missing(&resolved(&path), &fstab, &mountinfo) {
         Some((at, from)) if !mountinfo.is_empty() => {
-            let (at, path) = (at.display(), path.display());
+            let at = at.display();
+            let path = path.display();
             Err(NotYet(format!("{path}: {from} is not mounted at {at} yet, although it is in /etc/fstab")).into())
         }
         _ => Ok(()),

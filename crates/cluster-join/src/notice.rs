@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn texts_that_take_turns_are_each_logged_once_a_minute() {
-        let (notices, start) = (Notices::default(), Instant::now());
+        let notices = Notices::default();
+        let start = Instant::now();
         let text = |second: u64| if second.is_multiple_of(2) { "no route to host" } else { "timed out" };
         let is_due = |second: &u64| notices.is_due("n2", text(*second), start + Duration::from_secs(*second));
         assert_eq!((0..100).filter(is_due).collect::<Vec<_>>(), [0, 1, 60, 61]);

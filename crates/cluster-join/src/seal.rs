@@ -50,7 +50,8 @@ impl Hook {
         // A preparation leaves no part of a seal.
         let facts = if call.verb == Verb::Prepare { self.facts.with_extension("facts") } else { self.facts.clone() };
         let program = self.program.clone();
-        let (ends, waker) = (self.ends.clone(), Arc::clone(&self.waker));
+        let ends = self.ends.clone();
+        let waker = Arc::clone(&self.waker);
         let work = move || {
             let result = run(&program, &facts, &call).map_err(|error| format!("{}: {error:#}", program.display()));
             // The send fails only if the daemon is exiting.

@@ -225,7 +225,9 @@ impl Daemon {
         let file = ConfFile::start(&args.conf(), me, usual_key, unresolved).context("conf")?;
         let counters = Arc::<Counters>::default();
         let control = Control::bind(&args.socket, args.group.as_deref(), Arc::clone(&counters), former)?;
-        let (times, hello, run) = (Times::of(conf), engine.hello(), random()?);
+        let times = Times::of(conf);
+        let hello = engine.hello();
+        let run = random()?;
         let setup = Setup { keys, times, hello, counters: Arc::clone(&counters), realtime, run };
         let (net, arrivals, wakeup) = Net::start(places, setup)?;
         let abandoned = Abandoned::new(Arc::clone(&waker));

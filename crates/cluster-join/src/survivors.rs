@@ -119,7 +119,8 @@ pub fn watch(mut holders: Vec<Holder>, waker: Arc<Waker>) -> io::Result<Receiver
     let (sender, changes) = channel();
     let begun = Instant::now();
     let run = move || {
-        let (mut last, mut killed) = (None, BTreeSet::new());
+        let mut last = None;
+        let mut killed = BTreeSet::new();
         loop {
             let found = find(&holders);
             let names = named(&found);

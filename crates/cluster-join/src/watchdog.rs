@@ -92,7 +92,8 @@ fn agree(driver: &impl Driver, wanted: i32) -> anyhow::Result<i32> {
         (Ok(timeout), _) if timeout > 0 => Ok(timeout),
         _ => Err(anyhow::anyhow!("its driver can neither set nor report the timeout: use another driver")),
     };
-    let (mut asked, mut timeout) = (wanted, set(wanted)?);
+    let mut asked = wanted;
+    let mut timeout = set(wanted)?;
     // Some drivers support only certain timeouts, and use the next longer one.
     while timeout > wanted && asked > 1 {
         asked -= (asked / 8).max(1);
@@ -151,7 +152,8 @@ impl Guard {
         };
 
         if real_timeout < timeout {
-            let (real_timeout, timeout) = (real_timeout.as_secs(), timeout.as_secs());
+            let real_timeout = real_timeout.as_secs();
+            let timeout = timeout.as_secs();
             nines_cli::log(format_args!(
                 "{name}: resets the host after {real_timeout} s, and not after {timeout} s as in cluster.conf: a restart of \
                  cluster-join must take less time"
@@ -254,10 +256,12 @@ fn feed_once(file: &mut Option<File>, path: &Path) -> io::Result<()> {
 }
 
 fn feed(file: File, path: &Path, period: Duration, now_ms: impl Fn() -> u64, shared: &Shared) -> io::Result<()> {
-    let (mut file, mut was_fed) = (Some(file), true);
+    let mut file = Some(file);
+    let mut was_fed = true;
     let mut orders = shared.orders();
     loop {
-        let (now, until) = (now_ms(), orders.until_ms);
+        let now = now_ms();
+        let until = orders.until_ms;
         if let Some(end) = orders.end {
             match (end, file) {
                 (End::Disarm, Some(file)) => close(file)?,

@@ -89,7 +89,8 @@ impl Drop for Writer {
 }
 
 fn run(mut files: Files, inbox: &Receiver<Job>, tell: impl Fn(Done)) {
-    let (mut next_check, mut shortage) = (Instant::now(), None);
+    let mut next_check = Instant::now();
+    let mut shortage = None;
     loop {
         if Instant::now() >= next_check {
             next_check = Instant::now() + SPACE_CHECK_INTERVAL;

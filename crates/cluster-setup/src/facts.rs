@@ -90,7 +90,8 @@ impl Facts {
     pub fn exports(&self) -> impl Iterator<Item = (String, &str)> {
         self.exports.lines().filter_map(|line| {
             let mut words = line.split(' ');
-            let (shelf, slot): (u16, u8) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+            let shelf: u16 = words.next()?.parse().ok()?;
+            let slot: u8 = words.next()?.parse().ok()?;
             Some((format!("e{shelf}.{slot}"), words.next()?))
         })
     }

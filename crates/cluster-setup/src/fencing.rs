@@ -258,7 +258,8 @@ fn read_password(path: &Path) -> Result<String> {
 
 /// Checks the options against the agent's description. Returns the agent's input that asks for the state of the power.
 fn status_question(device: &Device, node: &str) -> Result<String> {
-    let (agents, agent) = (Agents::from_env(), &device.agent);
+    let agents = Agents::from_env();
+    let agent = &device.agent;
     require!(agents.find(agent).is_ok(), "{agent} is missing: apt-get install fence-agents, on every host");
     let metadata = agents.metadata(agent)?;
     // An agent that does not know an action may reboot the node instead.
@@ -280,7 +281,8 @@ mod tests {
     fn said(agents: &str) -> String {
         let mut xml = Xml::new("c");
         for (agent, id) in agents.split(' ').zip(1_u64..) {
-            let (node, device) = (format!("n{id}"), format!("d{id}"));
+            let node = format!("n{id}");
+            let device = format!("d{id}");
             xml.add_node(&node, id, false, None).unwrap();
             if agent != "-" {
                 xml.set_device(&node, &device, &[("agent", agent)]).unwrap();

@@ -21,7 +21,8 @@ struct Guest {
 }
 
 pub fn name_unprotected(plan: &mut Plan, survey: &Survey) -> Result<()> {
-    let (local, others) = (survey.local(), survey.xen_hosts().skip(1).collect::<Vec<_>>());
+    let local = survey.local();
+    let others = survey.xen_hosts().skip(1).collect::<Vec<_>>();
     if !local.is_alone || others.is_empty() {
         return Ok(());
     }
@@ -68,7 +69,8 @@ fn why_unprotected(guest: &Guest, volumes: &[Volume], local: &Host, others: &[&H
 
 /// The memory and the disk space that the guests would lack.
 fn shortages(survey: &Survey, others: &[&Host], guests: &[Guest], volumes: &[Volume]) -> Result<Vec<String>> {
-    let (local, mut all) = (survey.local(), Vec::new());
+    let local = survey.local();
+    let mut all = Vec::new();
     if guests.is_empty() {
         return Ok(all);
     }

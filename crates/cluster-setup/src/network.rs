@@ -86,7 +86,8 @@ pub struct Links {
 
 impl Links {
     fn on(nic: &Nic, address: Address, second: Option<Ipv4Addr>) -> Self {
-        let (mtu, nic) = (nic.mtu, nic.ifname.clone());
+        let mtu = nic.mtu;
+        let nic = nic.ifname.clone();
         Self { nic, address, is_unset: false, is_leased: false, mtu, second, is_altnet: false }
     }
 

@@ -62,7 +62,8 @@ impl Plan {
 
     /// Gives the last step one more argument: what `function` prints on the host `source`. No dry run shows it.
     pub fn add_output_of(&mut self, source: &Host, function: &'static str) {
-        let (name, shell) = (source.name.clone(), source.shell.clone());
+        let name = source.name.clone();
+        let shell = source.shell.clone();
         self.add_late(move || shell.call(&[function]).with_context(|| name.clone()));
     }
 

@@ -65,7 +65,9 @@ pub fn plan(plan: &mut Plan, survey: &Survey) {
 
 /// The closing lines of `create`, `add` and `replace`, which say where each node sends its alerts.
 pub fn advice(survey: &Survey) -> Vec<String> {
-    let (mut to_root, mut without_alerts, mut without_mailer) = (Vec::new(), Vec::new(), Vec::new());
+    let mut to_root = Vec::new();
+    let mut without_alerts = Vec::new();
+    let mut without_mailer = Vec::new();
     let stays = |host: &&Host| survey.leaver().is_none_or(|leaver| leaver.id != host.id);
     for host in survey.hosts.iter().filter(stays) {
         let name = host.name.as_str();

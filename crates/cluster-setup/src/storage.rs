@@ -58,7 +58,8 @@ fn stable_name(links: &[String]) -> Option<&String> {
 /// Gives each new disk a line in its host's table: the node's id is the slot, and the shelf is the first free one.
 /// The exports of a group that is not clustered yet are returned instead: lvm2 on the other hosts would activate it.
 pub fn export(plan: &mut Plan, hosts: &[(&Host, &Links)], network: Option<&str>) -> Result<(Exports, Vec<Export>)> {
-    let (mut exports, mut held_back) = (Exports::new(), Vec::new());
+    let mut exports = Exports::new();
+    let mut held_back = Vec::new();
     for (host, _) in hosts {
         for (address, _) in host.facts.exports() {
             let other = exports.entry(address.clone()).or_insert(host.name.clone());
@@ -168,7 +169,8 @@ pub fn fill_group(plan: &mut Plan, survey: &Survey, exports: &Exports, wanted: O
             let found = exports.iter().filter(|(_, owner)| (**owner == host.name) == own);
             found.map(|(address, _)| address.as_str()).collect::<Vec<_>>().join(" ")
         };
-        let (own, others) = (list(true), list(false));
+        let own = list(true);
+        let others = list(false);
         let what = if others.is_empty() { format!("serves {own}") } else { format!("sees {others}") };
         plan.step(host, format!("wait until it {what}"), &["await_disks", &own, &others]);
     }

@@ -307,7 +307,8 @@ mod tests {
         let text = cluster_conf::without(&xml.0, cluster_conf::NodeId(3)).unwrap();
         for (etc_hosts, wanted) in [("", [4, 5]), ("10.99.99.4 a\n10.99.99.5 b", [4, 5]), ("10.99.99.5 old", [4, 6])] {
             let host = |name: &str| Host { name: name.into(), is_new: name != "n1", ..Host::default() };
-            let (conf, hosts) = (Conf::parse("", &text).ok(), ["n1", "a", "b"].map(host).into());
+            let conf = Conf::parse("", &text).ok();
+            let hosts = ["n1", "a", "b"].map(host).into();
             let mut survey = Survey { cluster: "c".into(), conf, hosts, ..Survey::default() };
             survey.hosts[0].facts.etc_hosts = etc_hosts.into();
             survey.skip_retired_ids();

@@ -47,7 +47,8 @@ pub fn check(plan: &mut Plan, survey: &Survey) -> Result<()> {
     require!(group.disks.iter().all(is_named), "name all disks of {name}: {}:{}", host.name, group.disks.join(","));
 
     plan.obstacles.extend(group.uses);
-    let (mut seen, mut linear) = (BTreeSet::new(), 0);
+    let mut seen = BTreeSet::new();
+    let mut linear = 0;
     for volume @ Volume { lv_full_name, segtype, .. } in &group.volumes {
         let is_first = seen.insert((lv_full_name, segtype));
         if !is_first || segtype == "thin-pool" {

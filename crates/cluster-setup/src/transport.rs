@@ -28,7 +28,9 @@ pub fn prepare(plan: &mut Plan, hosts: &[(&Host, &Links)], transport: Transport)
     let are_alike = sizes.next().is_none_or(|first| sizes.all(|size| size == first));
     for (host, links) in hosts.iter().filter(|(host, _)| !host.is_witness) {
         for disk in host.disks.iter().filter(|disk| disk.sector != 512) {
-            let (name, path, remedy) = (&host.name, &disk.path, &disk.how_to_format);
+            let name = &host.name;
+            let path = &disk.path;
+            let remedy = &disk.how_to_format;
             require!(transport == Transport::Nvme, "{name}: {path}: AoE needs sectors of 512 bytes. {remedy}");
             require!(
                 are_alike,

@@ -12,7 +12,8 @@ use crate::survey::Host;
 pub fn before_joining(plan: &mut Plan, hosts: &[(&Host, &Links)], port: u16, transport: Transport) {
     let tries_jumbo = may_try_jumbo(hosts);
     for (host, own) in hosts {
-        let (mut names, mut call) = (Vec::new(), vec!["try_ways".to_owned()]);
+        let mut names = Vec::new();
+        let mut call = vec!["try_ways".to_owned()];
         for (other, theirs) in hosts.iter().filter(|(other, _)| other.id != host.id && (host.is_new || other.is_new)) {
             let are_xen = !host.is_witness && !other.is_witness;
             let member = if other.is_new { "" } else { "member" };
@@ -26,7 +27,9 @@ pub fn before_joining(plan: &mut Plan, hosts: &[(&Host, &Links)], port: u16, tra
             }
             names.push(other.name.as_str());
             if are_xen && !tries_jumbo && own.mtu < theirs.mtu {
-                let (name, nic, mtu) = (&host.name, &own.nic, theirs.mtu);
+                let name = &host.name;
+                let nic = &own.nic;
+                let mtu = theirs.mtu;
                 let note = format!("Give {nic} of {name} the MTU {mtu} that other hosts have.");
                 if !plan.notes.contains(&note) {
                     plan.notes.push(note);

@@ -145,7 +145,8 @@ impl Xml {
             }
             return Ok(());
         }
-        let (node, name) = (Some(node), Some(name));
+        let node = Some(node);
+        let name = Some(name);
         self.ensure(
             &[("clusternodes", None), ("clusternode", node), ("fence", None), ("unproven", name), ("device", name)],
             &[],

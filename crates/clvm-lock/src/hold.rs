@@ -28,7 +28,8 @@ pub fn take(args: &Take) -> anyhow::Result<Exit> {
 
 pub fn convert(args: &Convert) -> anyhow::Result<Exit> {
     let mut client = Client::connect(args.ask.at.socket.as_deref())?;
-    let (whose, value) = (args.owner.whose(), args.value.as_deref());
+    let whose = args.owner.whose();
+    let value = args.value.as_deref();
     match client.convert_as(whose, &args.resource, args.mode(), args.ask.wait_ms(), value) {
         Ok(granted) => print(granted),
         Err(error) => refused(error, args.ask.conflict_exit_code),

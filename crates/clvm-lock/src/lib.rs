@@ -54,7 +54,8 @@ fn refused(error: ClientError, conflict: u8) -> anyhow::Result<Exit> {
 }
 
 fn lock_and_run(args: &Run) -> anyhow::Result<Exit> {
-    let (mode, resource) = (args.mode(), &args.resource);
+    let mode = args.mode();
+    let resource = &args.resource;
     let asked = Instant::now();
     let mut client = Client::connect(args.ask.at.socket.as_deref())?;
     let what = || Client::told_of_lock(args.ask.at.socket.as_deref(), resource);

@@ -98,7 +98,8 @@ fn table(lines: &[Line<'_>], now: u64) -> String {
     }
     let head = ["RESOURCE", "STATE", "MODE", "NODE", "FOR", "OWNER", "NOTE"].map(str::to_owned).to_vec();
     let row = |Line { resource, state, holder }: &Line<'_>| {
-        let (mode, time) = (holder.mode.to_string(), age(now, holder.since));
+        let mode = holder.mode.to_string();
+        let time = age(now, holder.since);
         vec![
             (*resource).into(),
             state.word().into(),

@@ -17,7 +17,8 @@ const ENDINGS: [&str; 13] =
 
 /// A file that `image` names. A path or a link could lead to any file of the host, and a name to a secret beside it.
 pub(crate) fn file(image: &Path, name: &str) -> anyhow::Result<PathBuf> {
-    let (path, shown) = (image.with_file_name(name), clean(name));
+    let path = image.with_file_name(name);
+    let shown = clean(name);
     ensure!(!name.contains('/'), "refers to a file outside its own directory: {shown}");
     let found = fs::symlink_metadata(&path).with_context(|| format!("needs {shown} in the same directory"))?;
     ensure!(found.is_file(), "refers to {shown}, which is not a regular file");

@@ -117,7 +117,8 @@ impl Disk {
 
 /// Any file can be a raw disk, so its name has to tell whether it should have been more.
 fn check_raw(name: &str, image: &Span) -> anyhow::Result<()> {
-    let (own, name) = (image.path.file_name().unwrap_or_default().to_string_lossy(), name.to_lowercase());
+    let own = image.path.file_name().unwrap_or_default().to_string_lossy();
+    let name = name.to_lowercase();
     if let Some((disk, "flat.vmdk" | "f001.vmdk")) = own.rsplit_once('-') {
         let extents = || vmdk::parse(&Span::whole(&image.path.with_file_name(format!("{disk}.vmdk")))?.text()?);
         let stated: u64 = extents().unwrap_or_default().iter().map(|extent| extent.sectors).sum();

@@ -26,7 +26,8 @@ impl Reader {
     /// `work` is a private folder. The server ends with its connection, also if this process is killed.
     pub fn open(source: &str, work: &Path) -> anyhow::Result<Self> {
         let socket = work.join("nbd");
-        let (listener, stream) = (UnixListener::bind(&socket)?, UnixStream::connect(&socket)?);
+        let listener = UnixListener::bind(&socket)?;
+        let stream = UnixStream::connect(&socket)?;
         std::fs::remove_file(socket)?;
         stream.set_read_timeout(Some(READ_TIMEOUT))?;
         let server = limited("env LISTEN_PID=$$ LISTEN_FDS=1 qemu-nbd --read-only 3<&0")

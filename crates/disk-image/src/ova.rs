@@ -39,7 +39,8 @@ pub fn members(archive: impl Read + Seek, length: u64) -> anyhow::Result<BTreeMa
     for entry in tar::Archive::new(Rationed(archive.take(HEADERS))).entries_with_seek()? {
         let entry = entry.context("is damaged or incomplete")?;
         if entry.header().entry_type().is_file() {
-            let (start, size) = (entry.raw_file_position(), entry.size());
+            let start = entry.raw_file_position();
+            let size = entry.size();
             ensure!(start.saturating_add(size) <= length, Refusal::Incomplete);
             let name = nines_cli::decode(&entry.path_bytes()).trim_start_matches("./").to_owned();
             ensure!(!members.contains_key(&name), "contains the file {:.200} twice", clean(&name));

@@ -83,7 +83,9 @@ pub fn parse(text: &str) -> anyhow::Result<(Hardware, Vec<Drive>)> {
         bail!("describes no VM, or several: export each one by itself");
     };
 
-    let (items, mut hardware, mut drives) = (items(root, system)?, platform(system), Vec::new());
+    let items = items(root, system)?;
+    let mut hardware = platform(system);
+    let mut drives = Vec::new();
     let mut adapters = all(system, "Adapter").filter(|it| attribute(*it, "enabled") == Some("true"));
     for &item in &items {
         let amount = |unit| {
@@ -154,7 +156,8 @@ fn sort<'a>(drives: &mut [Node<'a, 'a>], system: Node<'a, 'a>, items: &[Node<'a,
     let controllers: Vec<_> = drives.iter().copied().map(controller).collect();
     let kind = |controller: Option<_>| controller.map(|it| field(it, "ResourceType"));
     drives.sort_by_cached_key(|&drive| {
-        let (own, number) = (controller(drive), |item, name| field(item, name).parse().unwrap_or(0u32));
+        let own = controller(drive);
+        let number = |item, name| field(item, name).parse().unwrap_or(0u32);
         (
             first != Some(field(drive, "InstanceID")) && !is_marked(drive),
             controllers.iter().position(|it| kind(*it) == kind(own)),

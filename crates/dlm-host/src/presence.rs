@@ -25,7 +25,8 @@ pub enum Stage {
 
 fn byte(stage: Stage) -> libc::flock {
     let short = |number| libc::c_short::try_from(number).unwrap_or_default();
-    let (l_type, l_whence) = (short(libc::F_WRLCK), short(libc::SEEK_SET));
+    let l_type = short(libc::F_WRLCK);
+    let l_whence = short(libc::SEEK_SET);
     libc::flock { l_type, l_whence, l_start: stage as libc::off_t, l_len: 1, l_pid: 0 }
 }
 

@@ -33,7 +33,8 @@ fn run() -> Result<End, Box<dyn std::error::Error>> {
     };
     let conf = Conf::parse(file, &std::fs::read_to_string(file)?)?;
     let node = conf.nodes.iter().find(|known| known.name == *node).ok_or("no such node")?;
-    let (name, methods) = (node.name.clone(), node.methods.clone());
+    let name = node.name.clone();
+    let methods = node.methods.clone();
     if what == "check" {
         return Ok(check(&methods));
     }

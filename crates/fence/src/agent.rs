@@ -124,7 +124,8 @@ impl Agents {
         match ended {
             None => Err(CallError::Late { agent: agent.into(), deadline, last }),
             Some(status) => {
-                let (code, ending) = (status.code(), ending(agent, status, &last));
+                let code = status.code();
+                let ending = ending(agent, status, &last);
                 let (output, cut) = running.into_output();
                 Ok(Reply { code, output, cut, ending })
             }

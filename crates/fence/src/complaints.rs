@@ -68,7 +68,8 @@ impl Metadata {
 
     fn check_action(&self, device: &Device) -> Vec<(Severity, String)> {
         let mut complaints = Vec::new();
-        let (agent, action) = (&device.agent, options::action(device));
+        let agent = &device.agent;
+        let action = options::action(device);
         if let Some(action) = action.as_deref().filter(|action| !action.is_empty() && !self.offers(action)) {
             let what = format!("{agent} does not offer the action {action}, only {}", self.actions.join(", "));
             complaints.push((Severity::Error, what));

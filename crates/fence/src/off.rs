@@ -71,7 +71,8 @@ impl Agents {
     /// Asks for the device's state until the device reports `off`, or has had enough time for that. Returns the last
     /// known state.
     fn wait_until_off(&self, node: &str, device: &Device, metadata: Option<&Metadata>) -> State {
-        let (began, mut last) = (Instant::now(), State::Unknown);
+        let began = Instant::now();
+        let mut last = State::Unknown;
         loop {
             match self.query(node, device, "status", metadata, QUERY_TIMEOUT) {
                 Ok(reply) if reply.code == Some(2) => return State::Off,

@@ -112,7 +112,8 @@ impl Agents {
 
     /// Tries the methods in order until one succeeds.
     fn fence(&self, node: &str, methods: &[Method]) -> (End, Rest) {
-        let (mut failures, mut off) = (Vec::new(), SwitchedOff::default());
+        let mut failures = Vec::new();
+        let mut off = SwitchedOff::default();
         for method in methods {
             match self.run_method(node, method) {
                 Ok((what, own)) => {

@@ -25,7 +25,9 @@ enum Status {
 impl Agents {
     /// Reads the state of every device of every method.
     pub(crate) fn check_status(&self, node: &str, methods: &[Method]) -> End {
-        let (mut good, mut states, mut asked) = (true, Vec::new(), 0);
+        let mut good = true;
+        let mut states = Vec::new();
+        let mut asked = 0;
         for method in methods {
             if let Err(error) = plan::plan(method) {
                 good = false;

@@ -142,7 +142,8 @@ mod tests {
     fn a_leg_that_was_rebuilt_elsewhere_becomes_a_volume_when_its_disk_returns() {
         let (vg, hosts) = group("abc");
         let old = create(&vg, &hosts, RAID1, 4).unwrap();
-        let (leg, new) = (old.lv("m_rimage_1").unwrap(), new_volume("", 9, 0));
+        let leg = old.lv("m_rimage_1").unwrap();
+        let new = new_volume("", 9, 0);
         let held = keep_lost(&old, &[leg], &new, [new.id].into_iter()).unwrap();
         let places = Places { within: &allocatable(&old), hosts: &hosts };
         let (rebuilt, _) = repair_mirror(&held, "m", &[1], places, &Alloc::default()).unwrap();

@@ -55,7 +55,8 @@ pub(crate) fn find_mut<'a>(vg: &'a mut Vg, name: &str) -> Result<&'a mut Lv, Ref
 
 /// Creates a hidden linear volume. It does not count for the group's maximum of volumes.
 pub(crate) fn create_hidden(vg: Vg, new: NewVolume, within: &[Run]) -> Result<Vg, Refusal> {
-    let (max_lv, name) = (vg.max_lv, new.name.clone());
+    let max_lv = vg.max_lv;
+    let name = new.name.clone();
     let mut vg = create_volume(Vg { max_lv: 0, ..vg }, new, within)?;
     vg.max_lv = max_lv;
     let lv = find_mut(&mut vg, &name)?;

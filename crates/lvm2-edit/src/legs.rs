@@ -63,9 +63,11 @@ pub fn add_legs(
     places: Places<'_>,
     mut ids: impl Iterator<Item = Id>,
 ) -> Result<Vg, Refusal> {
-    let (mut vg, lv) = (old.clone(), find(old, &new.name)?);
+    let mut vg = old.clone();
+    let lv = find(old, &new.name)?;
     check_plain(old, lv)?;
-    let (extents, bitmap) = (lv.extents(), bitmap_extents(old));
+    let extents = lv.extents();
+    let bitmap = bitmap_extents(old);
     let mut part = |name: &String, extents| {
         let id = ids.next().ok_or_else(|| Refusal::unfit(old, &lv.name, "has too many legs"))?;
         Ok::<_, Refusal>(NewVolume { id, extents, ..new.part(name.clone()) })
@@ -98,7 +100,8 @@ pub fn add_legs(
 
     let wanted = legs.len() + count;
     while legs.len() < wanted {
-        let (needed, [meta, image]) = (extents + bitmap, unused(&vg));
+        let needed = extents + bitmap;
+        let [meta, image] = unused(&vg);
         let others: Vec<_> = legs.iter().filter_map(|[_, image]| vg.lv(image)).collect();
         let within = places.for_copy(&vg, &others, needed);
         let within = within.ok_or_else(|| Refusal::NoRoomForLeg { lv: lv.name.clone(), legs: wanted, needed })?;
@@ -126,7 +129,8 @@ fn beside(vg: &Vg, lv: &Lv, places: Places<'_>, needed: u64) -> Option<Vec<Run>>
 /// The volume is of another kind, or no leg would be left.
 pub fn take_legs(old: &Vg, name: &str, images: &[Id]) -> Result<(Vg, Vec<String>), Refusal> {
     check_plain(old, find(old, name)?)?;
-    let (mut vg, like) = (old.clone(), mirrored(old, name)?);
+    let mut vg = old.clone();
+    let like = mirrored(old, name)?;
     let leaves = |[_, image]: &[String; 2]| old.lv(image).is_some_and(|image| images.contains(&image.id));
     let (leaving, staying): (Names, Names) = names(&like).into_iter().partition(leaves);
     let mut parts: Vec<_> = leaving.into_iter().flat_map(|[meta, image]| [image, meta]).collect();

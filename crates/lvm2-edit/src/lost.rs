@@ -65,7 +65,8 @@ pub fn keep_lost(old: &Vg, volumes: &[&Lv], new: &NewVolume, mut ids: impl Itera
 /// # Errors
 /// The volume's former extents are not kept.
 pub fn take_back(old: &Vg, name: &str) -> Result<Vg, Refusal> {
-    let (mut vg, lv) = (old.clone(), find(old, name)?);
+    let mut vg = old.clone();
+    let lv = find(old, name)?;
     let lost = Lost::of(old, lv).ok_or_else(|| {
         Refusal::unfit(
             old,
@@ -107,8 +108,10 @@ mod tests {
     #[test]
     fn a_rebuilt_copy_gets_other_extents_and_can_get_its_former_ones_back() {
         let old = create_volume(group(), new_volume("half", 7, 2), &allocatable(&group())).unwrap();
-        let (half, new) = (old.lv("half").unwrap(), new_volume("", 8, 0));
-        let (within, hosts) = (allocatable(&old), vec![String::new(); old.pvs.len()]);
+        let half = old.lv("half").unwrap();
+        let new = new_volume("", 8, 0);
+        let within = allocatable(&old);
+        let hosts = vec![String::new(); old.pvs.len()];
         let kept = keep_lost(&old, &[half], &new, [new.id].into_iter()).unwrap();
         let mut vg =
             repair_copy(&kept, "half", &[], Places { within: &within, hosts: &hosts }, &Alloc::default()).unwrap();

@@ -170,7 +170,8 @@ mod tests {
         let label_b = label(1);
         let disk = |size| Disk { device: "/dev/b", size, label: &label_b };
         let one = Vg { lvs: Default::default(), ..group() };
-        let (used, last) = (group().pvs[0].id, one.pvs[0].id);
+        let used = group().pvs[0].id;
+        let last = one.pvs[0].id;
         let endless = Label { device_size: 0, metadata: Vec::new(), ..label(1) };
         let two = add_pv(group(), disk(32 * MIB)).unwrap();
         for (result, wanted) in [

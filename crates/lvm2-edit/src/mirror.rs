@@ -151,7 +151,8 @@ pub fn create_mirror(
 ) -> Result<Vg, Refusal> {
     check_room(&vg, &new.name)?;
     let count = u32::try_from(new.extents).map_err(|_| Refusal::TooLong(new.extents))?;
-    let (bitmap, needed) = (bitmap_extents(&vg), leg_extents(&vg, how.kind, new.extents));
+    let bitmap = bitmap_extents(&vg);
+    let needed = leg_extents(&vg, how.kind, new.extents);
     let mut add = |vg: Vg, name: &str, extents, within: &[Run]| {
         let id = ids.next().ok_or_else(|| Refusal::unfit(&vg, &new.name, "has too many legs"))?;
         create_hidden(vg, NewVolume { id, extents, ..new.part(name.to_owned()) }, within)
@@ -164,7 +165,8 @@ pub fn create_mirror(
         sets = emptiest(&vg, &sets, places.hosts, how.legs, needed);
     }
 
-    let (mut names, mut used) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut used = Vec::new();
     let host = |runs: &[Run]| &places.hosts[runs[0].pv];
     for index in 0..how.legs {
         let roomy = (0..sets.len()).filter(|at| total(&free(&vg, &sets[*at])) >= needed);
@@ -226,7 +228,8 @@ pub(crate) fn mirrored<'a>(vg: &'a Vg, name: &str) -> Result<Mirrored<'a>, Refus
 /// # Errors
 /// The volume is not mirrored, its bitmap is too small, or a host has too few free extents.
 pub fn resize_mirror(old: &Vg, name: &str, extents: u64, places: Places<'_>, alloc: &Alloc) -> Result<Vg, Refusal> {
-    let (mut vg, mirrored) = (old.clone(), mirrored(old, name)?);
+    let mut vg = old.clone();
+    let mirrored = mirrored(old, name)?;
     check_kind(old, find(old, name)?, extents)?;
     let room = |part: &Lv| old.sectors(part).saturating_sub(16).saturating_mul(512 * 8);
     let bitmaps = mirrored.legs.iter().filter_map(|leg| leg.meta).chain(mirrored.log);
@@ -264,7 +267,8 @@ pub fn repair_mirror(
     places: Places<'_>,
     alloc: &Alloc,
 ) -> Result<(Vg, Vec<String>), Refusal> {
-    let (mut vg, mirrored) = (old.clone(), mirrored(old, name)?);
+    let mut vg = old.clone();
+    let mirrored = mirrored(old, name)?;
     let is_lost = |part: &Lv| disks(old, part).iter().any(|pv| lost.contains(pv));
     let (gone, whole): (Vec<Leg<'_>>, Vec<_>) = mirrored.legs.iter().partition(|leg| leg.parts().any(is_lost));
     if whole.is_empty() {
@@ -302,7 +306,8 @@ pub fn repair_mirror(
 /// # Errors
 /// The volume is not linear, or all hosts with enough free space already store one of the other copies.
 pub fn repair_copy(old: &Vg, name: &str, others: &[&Lv], places: Places<'_>, alloc: &Alloc) -> Result<Vg, Refusal> {
-    let (mut vg, lv) = (old.clone(), find(old, name)?);
+    let mut vg = old.clone();
+    let lv = find(old, name)?;
     crate::legs::check_plain(old, lv)?;
     let needed = lv.extents();
     let runs = places.for_copy(old, others, needed);
@@ -378,7 +383,8 @@ pub(crate) mod tests {
             [(clustered("aabbcc"), ["0 0 2 2", "1 1 4 4", "3 3 5 5"]), (group("aabbcc"), ["0 0 2 2"; 3])]
         {
             for (number, wanted) in (1..).zip(wanted) {
-                let (new, within) = (new_volume("m", 10 * number, 3), allocatable(&vg));
+                let new = new_volume("m", 10 * number, 3);
+                let within = allocatable(&vg);
                 let ids = (10 * number + 1..).map(|number| Id::from_random([number; 32]));
                 vg = create_mirror(vg, new, TWO, Places { within: &within, hosts: &hosts }, ids).unwrap();
                 assert_eq!(layout(&vg), wanted);
@@ -390,7 +396,8 @@ pub(crate) mod tests {
     #[test]
     fn a_clustered_leg_lies_on_one_disk_if_one_has_room() {
         let (mut vg, hosts) = clustered("aabcc");
-        (vg.pvs[0].pe_count, vg.pvs[3].pe_count) = (4, 4);
+        vg.pvs[0].pe_count = 4;
+        vg.pvs[3].pe_count = 4;
         let within = allocatable(&vg);
         let places = Places { within: &within, hosts: &hosts };
         let made = create(&vg, &hosts, RAID1, 10).unwrap();
@@ -443,7 +450,8 @@ pub(crate) mod tests {
     #[test]
     fn a_leg_keeps_to_one_disk_if_its_volume_says_so() {
         let (vg, hosts) = group("ababcc");
-        let (all, inherit) = (allocatable(&vg), Alloc::default());
+        let all = allocatable(&vg);
+        let inherit = Alloc::default();
         let places = Places { within: &all, hosts: &hosts };
         for policy in [Policy::Cling, Policy::Contiguous] {
             assert!(create(&vg, &hosts, (TWO, policy), 16).is_err());

@@ -163,8 +163,8 @@ pub fn begin_move(
         let name =
             (0u32..).map(|number| format!("pvmove{number}")).find(|name| vg.lv(name).is_none()).unwrap_or_default();
         let id = ids.next().ok_or_else(|| Refusal::unfit(&vg, &lv.name, "has too many segments"))?;
-        let (tag, extents) =
-            (format!("{TAG}{}.{}-{}", lv.id.compact(), range.start, range.end), range.end - range.start);
+        let tag = format!("{TAG}{}.{}-{}", lv.id.compact(), range.start, range.end);
+        let extents = range.end - range.start;
         let reserve =
             NewVolume { id, extents: extents.into(), tags: vec![tag], alloc: alloc.clone(), ..new.part(name) };
         vg = create_hidden(vg, reserve, &within)?;
@@ -203,7 +203,8 @@ fn destination(vg: &Vg, leaving: Leaving<'_>, places: Places<'_>, is_anywhere: b
 pub fn advance_move(old: &Vg, reserve: &str, count: u32) -> Result<Vg, Refusal> {
     let pvmove =
         Move::of(old, find(old, reserve)?).ok_or_else(|| Refusal::unfit(old, reserve, "is not a volume of pvmove"))?;
-    let (mut vg, Range { start, end }) = (old.clone(), pvmove.left);
+    let mut vg = old.clone();
+    let Range { start, end } = pvmove.left;
     let count = count.min(end - start);
     let reserved = runs(old, pvmove.reserve).unwrap_or_default();
     if let Some((volume, own)) = pvmove.volume.and_then(|volume| Some((volume, runs(old, volume)?))) {

@@ -97,7 +97,8 @@ impl Alloc {
 
     /// Allocates `count` extents for the volume `name`, which has no extents yet, and returns their segments.
     pub(crate) fn place(&self, vg: &Vg, name: &str, count: u32, within: &[Run]) -> Result<Vec<Segment>, Refusal> {
-        let (policy, runs) = (self.policy_for(vg, vg.lv(name)), free(vg, within));
+        let policy = self.policy_for(vg, vg.lv(name));
+        let runs = free(vg, within);
         let choices: Vec<Vec<Run>> = match policy {
             Policy::Contiguous => runs.iter().map(|run| vec![*run]).collect(),
             Policy::Cling | Policy::ClingByTags => runs.iter().map(|run| self.clinging(vg, run.pv, &runs)).collect(),

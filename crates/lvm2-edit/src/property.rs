@@ -93,7 +93,8 @@ mod tests {
         ] {
             let set = |vg, on| set_volume(vg, "a", property, on).unwrap();
             let has = |vg: &Vg| vg.lvs[0].status.has(word) || vg.lvs[0].flags.has(word);
-            let (on, off) = (set(vg.clone(), true), set(vg.clone(), false));
+            let on = set(vg.clone(), true);
+            let off = set(vg.clone(), false);
             assert_eq!((has(&on), has(&off)), (with_word, !with_word), "{word}");
             assert!(set(on.clone(), false) == off && set(off, true) == on, "{word}");
         }

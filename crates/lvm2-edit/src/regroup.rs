@@ -64,7 +64,9 @@ pub fn move_disks(mut from: Vg, mut to: Vg, ids: &[Id]) -> Result<(Vg, Vg), Refu
         to.lvs.push(lv);
     }
     // Setting the same name and the same limits again checks them.
-    let (name, max_lv, max_pv) = (to.name.clone(), to.max_lv, to.max_pv);
+    let name = to.name.clone();
+    let max_lv = to.max_lv;
+    let max_pv = to.max_pv;
     Ok((from, set_limits(rename_group(to, &name)?, Some(max_lv), Some(max_pv))?))
 }
 

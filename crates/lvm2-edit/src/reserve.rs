@@ -36,7 +36,8 @@ pub fn set_unerased(vg: &mut Vg, id: Id, is_set: bool) {
 /// There are too many extents for one volume.
 pub fn reserve(old: &Vg, planned: &Vg, mut new: NewVolume) -> Result<Lv, Refusal> {
     let used: Vec<_> = planned.used().into_iter().map(|(pv, start, count)| Run { pv, start, count }).collect();
-    let (mut segments, mut length) = (Vec::new(), 0u32);
+    let mut segments = Vec::new();
+    let mut length = 0u32;
     for run in free(old, &used) {
         segments.push(linear(old, run, length, run.count));
         length = length.checked_add(run.count).ok_or(Refusal::TooLong(u64::from(length) + u64::from(run.count)))?;

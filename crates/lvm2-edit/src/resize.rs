@@ -46,7 +46,8 @@ pub fn longest_useful(vg: &Vg, lv: &Lv) -> Option<u64> {
 }
 
 pub(crate) fn check_kind(vg: &Vg, lv: &Lv, extents: u64) -> Result<(), Refusal> {
-    let (shrinks, snapshots) = (extents < lv.extents(), vg.snapshots_of(lv));
+    let shrinks = extents < lv.extents();
+    let snapshots = vg.snapshots_of(lv);
     let why = if snapshots.iter().any(|snapshot| snapshot.is_merging) {
         "cannot be resized until its snapshot is merged"
     } else if shrinks && !snapshots.is_empty() {

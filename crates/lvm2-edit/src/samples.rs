@@ -18,6 +18,7 @@ pub fn empty_group(count: usize) -> Vg {
 
 /// A volume whose id is made from `number`.
 pub fn new_volume(name: &str, number: u8, extents: u64) -> NewVolume {
-    let (id, creation) = (Id::from_random([number; 32]), (1, "h".into()));
+    let id = Id::from_random([number; 32]);
+    let creation = (1, "h".into());
     NewVolume { name: name.into(), id, creation, extents, alloc: Alloc::default(), tags: Vec::new() }
 }

@@ -88,7 +88,8 @@ impl Alloc {
         let mut missing = count;
         for row in self.rows(vg, Some(lv), shape, count / shape.width(), within) {
             let areas = row.iter().map(|run| Area { on: vg.pvs[run.pv].key.clone(), extent: run.start }).collect();
-            let (count, mapping) = (row[0].count * shape.width(), Mapping::Striped { stripe_size, areas });
+            let count = row[0].count * shape.width();
+            let mapping = Mapping::Striped { stripe_size, areas };
             push(vg, lv, Segment { mapping, ..keys::segment("striped", count.into(), Vec::new())? });
             missing -= count;
         }
@@ -100,8 +101,10 @@ impl Alloc {
 
     /// Chooses up to `length` extents for each stripe. A row has a run for each stripe, all equally long.
     fn rows(&self, vg: &Vg, lv: Option<&Lv>, shape: Shape, mut length: u32, within: &[Run]) -> Vec<Vec<Run>> {
-        let (policy, width) = (self.policy_for(vg, lv), shape.width() as usize);
-        let (mut runs, mut rows) = (free(vg, within), Vec::new());
+        let policy = self.policy_for(vg, lv);
+        let width = shape.width() as usize;
+        let mut runs = free(vg, within);
+        let mut rows = Vec::new();
         let mut last = lv.and_then(|lv| lv.segments.last()).map(|segment| runs_of(vg, segment)).unwrap_or_default();
         while length > 0 {
             runs.retain(|run| run.count > 0);

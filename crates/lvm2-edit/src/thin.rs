@@ -50,7 +50,8 @@ pub fn create_pool(vg: Vg, new: NewVolume, pool: NewPool, within: &[Run]) -> Res
         return Err(Refusal::unfit(&vg, &new.name, "would be smaller than one of its chunks"));
     }
     let metadata = pool.metadata.unwrap_or(sectors / chunk / 8).clamp(4096, LONGEST_METADATA).div_ceil(vg.extent_size);
-    let (data_name, metadata_name) = (format!("{}_tdata", new.name), format!("{}_tmeta", new.name));
+    let data_name = format!("{}_tdata", new.name);
+    let metadata_name = format!("{}_tmeta", new.name);
     let part = |name: &str, id, extents| NewVolume { id, extents, ..new.part(name.to_owned()) };
     let mut vg = create_hidden(vg, part(&data_name, pool.ids[0], new.extents), within)?;
     // Only the data is striped.
@@ -106,7 +107,8 @@ fn set_key(pool: &mut Lv, key: &str, new: Option<&Node<'static>>) {
 /// # Errors
 /// Too few extents are free, even without the spare.
 pub fn renew_metadata(vg: Vg, metadata: &str, kept: NewVolume, within: &[Run]) -> Result<Vg, Refusal> {
-    let (name, old) = (kept.name.clone(), find(&vg, metadata)?.segments.clone());
+    let name = kept.name.clone();
+    let old = find(&vg, metadata)?.segments.clone();
     let spare: Vec<_> = spare(&vg).map(|lv| lv.name.clone()).into_iter().collect();
     let mut vg = create_volume(vg.clone(), kept.clone(), within)
         .or_else(|_| create_volume(remove_volumes(vg, &spare)?, kept, within))?;

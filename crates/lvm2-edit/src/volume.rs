@@ -71,7 +71,8 @@ pub fn create_volume(mut vg: Vg, new: NewVolume, within: &[Run]) -> Result<Vg, R
         return Err(Refusal::GroupFull { vg: vg.name, free: free_in_group, needed: new.extents.max(1) });
     }
     let count = u32::try_from(new.extents).map_err(|_| Refusal::TooLong(new.extents))?;
-    let (alloc, mut lv) = (new.alloc.clone(), new.into_lv(Vec::new()));
+    let alloc = new.alloc.clone();
+    let mut lv = new.into_lv(Vec::new());
     match shape {
         Shape::Linear => lv.segments = alloc.place(&vg, &lv.name, count, within)?,
         shape => alloc.append(&vg, &mut lv, shape, count, within)?,

@@ -77,8 +77,8 @@ fn apply(vg: &Vg, number: u8, step: Step) -> Vg {
             created.ok()
         }
         Step::Stripe { count, rows } => {
-            let (shape, mut new) =
-                (Shape::Striped { count, size: 128 }, new_volume(number, rows * u64::from(count), false));
+            let shape = Shape::Striped { count, size: 128 };
+            let mut new = new_volume(number, rows * u64::from(count), false);
             new.alloc.shape = Some(shape);
             let fits = new.extents <= new.alloc.striped_room(vg, None, shape, &allocatable(vg));
             let created = create_volume(vg.clone(), new, &allocatable(vg)).ok();
@@ -86,7 +86,8 @@ fn apply(vg: &Vg, number: u8, step: Step) -> Vg {
             created
         }
         Step::SplitAndMerge(pv) => {
-            let (empty, ids) = (Vg { pvs: Vec::new(), lvs: Default::default(), ..vg.clone() }, [pv.get(&vg.pvs).id]);
+            let empty = Vg { pvs: Vec::new(), lvs: Default::default(), ..vg.clone() };
+            let ids = [pv.get(&vg.pvs).id];
             move_disks(vg.clone(), empty, &ids).ok().map(|(rest, part)| {
                 rest.check().and(part.check()).unwrap();
                 let (_, merged) = move_disks(part, rest, &ids).unwrap();

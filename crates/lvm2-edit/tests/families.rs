@@ -12,12 +12,14 @@ fn group() -> Vg {
 }
 
 fn new(name: &str) -> NewVolume {
-    let (id, creation) = (Id::from_random([7; 32]), (1, "h".into()));
+    let id = Id::from_random([7; 32]);
+    let creation = (1, "h".into());
     NewVolume { name: name.into(), id, creation, extents: 1, alloc: Alloc::default(), tags: Vec::new() }
 }
 
 fn removed_with(name: &str) -> String {
-    let (old, new) = (group(), remove_volumes(group(), &[name.into()]).unwrap());
+    let old = group();
+    let new = remove_volumes(group(), &[name.into()]).unwrap();
     old.lvs.iter().map(|lv| lv.name.as_str()).filter(|name| new.lv(name).is_none()).collect::<Vec<_>>().join(" ")
 }
 
@@ -54,7 +56,8 @@ fn a_merged_thin_snapshot_leaves_its_blocks_to_the_origin() {
 #[test]
 fn a_new_name_reaches_the_parts_and_those_who_refer_to_them() {
     for name in ["org", "snap", "pool", "thin1", "mir", "r1"] {
-        let (old, vg) = (group(), rename_volume(group(), name, "other").unwrap());
+        let old = group();
+        let vg = rename_volume(group(), name, "other").unwrap();
         vg.check().unwrap();
         let size = |vg: &Vg, name| vg.with_dependents(vg.root(vg.lv(name).unwrap())).len();
         assert_eq!(size(&vg, "other"), size(&old, name), "{name}");

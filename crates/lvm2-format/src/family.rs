@@ -198,7 +198,8 @@ impl Vg {
     /// the volume that it depends on. For a root, this is the whole family.
     #[must_use]
     pub fn with_dependents<'a>(&'a self, lv: &'a Lv) -> Vec<&'a Lv> {
-        let (mut found, mut seen) = (vec![lv], HashSet::from([lv.id]));
+        let mut found = vec![lv];
+        let mut seen = HashSet::from([lv.id]);
         let mut at = 0;
         while let Some(lv) = found.get(at).copied() {
             let snapshots = self.snapshots_of(lv).into_iter().map(|snapshot| snapshot.store);

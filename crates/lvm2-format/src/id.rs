@@ -31,7 +31,8 @@ impl Id {
     /// A shortcut for an identifier whose dashes are in the usual places.
     fn as_printed(text: &[u8]) -> Option<Self> {
         let text: &[u8; 38] = text.try_into().ok()?;
-        let (mut bytes, mut at) = ([0; 32], 0);
+        let mut bytes = [0; 32];
+        let mut at = 0;
         for (dashes, length) in GROUPS.into_iter().enumerate() {
             bytes[at..at + length].copy_from_slice(&text[at + dashes..][..length]);
             at += length;
@@ -67,7 +68,8 @@ impl FromStr for Id {
         if let Some(id) = Self::as_printed(text.as_bytes()) {
             return Ok(id);
         }
-        let (mut bytes, mut length) = ([0; 32], 0);
+        let mut bytes = [0; 32];
+        let mut length = 0;
         for byte in text.bytes().filter(|byte| *byte != b'-') {
             bytes[length % 32] = byte;
             length += 1;

@@ -105,7 +105,8 @@ impl<'a> Mirrored<'a> {
             keys.push(Node::new("max_recovery_rate", number(self.max_rate)));
         }
         keys.push(Node::new(listed, Value::List(pairs)));
-        let (kind, mapping) = (self.kind.name().into(), Mapping::Other(Section(keys)));
+        let kind = self.kind.name().into();
+        let mapping = Mapping::Other(Section(keys));
         Segment { start: 0, count, reshape_count: None, kind, tags: Vec::new(), mapping }
     }
 }

@@ -85,7 +85,8 @@ pub fn split_dm_name(name: &str) -> Option<(String, String)> {
         } else if bytes.get(at + 1) == Some(&b'-') {
             at += 2;
         } else {
-            let (vg, lv) = (&name[..at], &name[at + 1..]);
+            let vg = &name[..at];
+            let lv = &name[at + 1..];
             return (!vg.is_empty() && !lv.is_empty()).then(|| (vg.replace("--", "-"), lv.replace("--", "-")));
         }
     }

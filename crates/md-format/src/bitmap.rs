@@ -121,7 +121,8 @@ mod tests {
             for chunk in (0..bits.len()).filter(|chunk| bits[*chunk]) {
                 bytes[256 + chunk / 8] |= 1 << (chunk % 8);
             }
-            let (bitmap, mut read) = (Bitmap { place: 0, chunk: 1024 }, Vec::new());
+            let bitmap = Bitmap { place: 0, chunk: 1024 };
+            let mut read = Vec::new();
             while read.len() < bits.len() {
                 let stretch = bitmap.stretch(&&bytes[..], read.len() as u64 * 1024 + 512).unwrap();
                 let (Stretch::Clean(end) | Stretch::Dirty(end)) = stretch;

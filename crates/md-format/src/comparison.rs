@@ -54,7 +54,8 @@ impl Comparison {
     /// # Errors
     /// A volume cannot be read.
     pub fn step(&mut self, source: &impl Medium, copy: &impl Medium, age: Option<Duration>) -> io::Result<Compared> {
-        let (sources, copies) = (members(source)?, members(copy)?);
+        let sources = members(source)?;
+        let copies = members(copy)?;
         // Remember each array that was seen, because a superblock is unreadable at the moment when md writes it.
         for member in sources.iter().chain(&copies) {
             self.arrays.entry(member.superblock.array).or_insert(Some(0));
@@ -107,7 +108,8 @@ fn equal_bytes(
     copied: u64,
 ) -> io::Result<u64> {
     let read = |at: u64, length: u64| {
-        let (from, to) = (from.data.saturating_add(at), to.data.saturating_add(at));
+        let from = from.data.saturating_add(at);
+        let to = to.data.saturating_add(at);
         io::Result::Ok((source.read(from, length)?, copy.read(to, length)?))
     };
     let length = range.end - range.start;
@@ -154,7 +156,8 @@ mod tests {
         // The first and the last byte of data, by mdadm --examine and sfdisk --list.
         for (name, first, last) in [("1.2", 1 << 20, (16 << 20) - 1), ("gpt", 3 << 20, (23 << 20) - 1)] {
             let [mut source, mut copy] = [0, 1].map(|number| md_disk(&format!("{name}-{number}")));
-            (source[first], source[last]) = (1, 1);
+            source[first] = 1;
+            source[last] = 1;
             // This is not data of the mirror.
             source[first - 1] = 1;
             let mut comparison = Comparison::default();
@@ -162,7 +165,8 @@ mod tests {
             copy[first] = 1;
             assert_eq!(run(&mut comparison, &source, &copy), Compared::Different, "{name}");
             // A write to the first block is under way.
-            (source[first], copy[last]) = (2, 1);
+            source[first] = 2;
+            copy[last] = 1;
             assert_eq!(run(&mut comparison, &source, &copy), Compared::Equal, "{name}");
         }
     }
@@ -174,7 +178,8 @@ mod tests {
             let member = members(&&source[..]).unwrap().remove(array);
             let [data, bitmap] = [member.data, member.bitmap.unwrap()].map(|at| usize::try_from(at).unwrap());
             assert_eq!(&source[bitmap..bitmap + 4], b"bitm", "{name}");
-            (source[data + 9000], source[bitmap + 256]) = (1, 0xff);
+            source[data + 9000] = 1;
+            source[bitmap + 256] = 0xff;
             let mut comparison = Comparison::default();
             assert_eq!(run(&mut comparison, &source, &copy), Compared::Different, "{name}");
             source[bitmap + 256] = 0;
@@ -205,7 +210,8 @@ mod tests {
 
     #[test]
     fn a_copy_that_is_cut_or_has_another_array_is_never_equal() {
-        let (source, blank) = (md_disk("1.2-0"), vec![0; 16 << 20]);
+        let source = md_disk("1.2-0");
+        let blank = vec![0; 16 << 20];
         for copy in [&md_disk("1.2-1")[..8 << 20], &md_disk("0.90-1"), &blank] {
             assert_eq!(run(&mut Comparison::default(), &source, copy), Compared::Different);
         }

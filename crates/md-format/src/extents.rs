@@ -40,9 +40,12 @@ impl Extents {
         let mut pieces: Vec<(&Path, Range<u64>)> = Vec::new();
         for Segment { stripes, chunk, length: size } in &self.0 {
             while offset < *size && length > 0 {
-                let (number, within, count) = (offset / chunk, offset % chunk, stripes.len() as u64);
+                let number = offset / chunk;
+                let within = offset % chunk;
+                let count = stripes.len() as u64;
                 let (disk, first) = &stripes[usize::try_from(number % count).unwrap_or(0)];
-                let (start, taken) = (first + number / count * chunk + within, length.min(chunk - within));
+                let start = first + number / count * chunk + within;
+                let taken = length.min(chunk - within);
                 match pieces.last_mut() {
                     Some((last, piece)) if last == disk && piece.end == start => piece.end += taken,
                     _ => pieces.push((disk, start..start + taken)),

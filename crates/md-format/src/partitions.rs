@@ -43,7 +43,8 @@ fn boot_record(volume: &impl Medium, sector: u64) -> io::Result<Vec<(u8, Range<u
     let bytes = volume.read(sector * SECTOR, SECTOR)?;
     let Some([table @ .., 0x55, 0xaa]) = bytes.get(446..512) else { return Ok(Vec::new()) };
     let entry = |entry: &[u8]| {
-        let (start, length) = (u64::from(u32_at(entry, 8)?), u64::from(u32_at(entry, 12)?));
+        let start = u64::from(u32_at(entry, 8)?);
+        let length = u64::from(u32_at(entry, 12)?);
         (length > 0).then_some((entry[4], start..start + length))
     };
     Ok(table.chunks_exact(16).filter_map(entry).collect())
@@ -52,7 +53,9 @@ fn boot_record(volume: &impl Medium, sector: u64) -> io::Result<Vec<(u8, Range<u
 /// Lists the logical partitions in the extended partition at sector `first`. In each boot record, the partition's start
 /// is relative to that record, and the position of the next record is relative to `first`.
 fn logical(volume: &impl Medium, first: u64) -> io::Result<Vec<Range<u64>>> {
-    let (mut found, mut visited, mut next) = (Vec::new(), Vec::new(), Some(first));
+    let mut found = Vec::new();
+    let mut visited = Vec::new();
+    let mut next = Some(first);
     while let Some(sector) = next.take() {
         if visited.contains(&sector) || visited.len() >= MAX_PARTITIONS {
             break;
@@ -89,7 +92,9 @@ struct GptTable {
 }
 
 fn gpt_header(mut header: Vec<u8>) -> Option<GptTable> {
-    let (length, sum, count) = (u32_at(&header, 12)?, u32_at(&header, 16)?, u32_at(&header, 80)? as usize);
+    let length = u32_at(&header, 12)?;
+    let sum = u32_at(&header, 16)?;
+    let count = u32_at(&header, 80)? as usize;
     header[16..20].fill(0);
     let header = header.get(..length as usize)?;
     let is_valid = header.starts_with(b"EFI PART") && crc32fast::hash(header) == sum;

@@ -44,7 +44,8 @@ pub fn same_place(volumes: [&impl Medium; 2], bytes: Range<u64>) -> io::Result<O
 
 /// The data of each array that both volumes are members of.
 fn arrays([first, second]: [&impl Medium; 2]) -> io::Result<Vec<Piece>> {
-    let (seconds, mut arrays) = (members(second)?, Vec::new());
+    let seconds = members(second)?;
+    let mut arrays = Vec::new();
     for one in members(first)? {
         let Some(other) = seconds.iter().find(|it| it.superblock.array == one.superblock.array) else { continue };
         // A superblock may claim more data than its volume has.
@@ -132,7 +133,9 @@ mod tests {
         // The first and the last byte of data, by mdadm --examine and sfdisk --list.
         for (name, first, last) in [("1.2", 1 << 20, (16 << 20) - 1), ("gpt", 3 << 20, (23 << 20) - 1)] {
             let [mut one, other] = [0, 1].map(|number| md_disk(&format!("{name}-{number}")));
-            (one[first - 1], one[first], one[last]) = (1, 1, 1);
+            one[first - 1] = 1;
+            one[first] = 1;
+            one[last] = 1;
             let volumes = [&&one[..], &&other[..]];
             let different = pieces(volumes).unwrap().map(|piece| piece.different(volumes).unwrap());
             assert_eq!(different.sum::<u64>(), 2 * BLOCK as u64, "{name}");

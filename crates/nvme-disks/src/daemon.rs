@@ -266,7 +266,8 @@ impl Daemon {
     }
 
     fn serve(&self, stream: TcpStream, seat: Seat) -> anyhow::Result<()> {
-        let (hosts, from) = (self.hosts(), stream.peer_addr()?.ip());
+        let hosts = self.hosts();
+        let from = stream.peer_addr()?.ip();
         let is_host = hosts.others.values().any(|address| *address == Some(from));
         let _priority = if is_host { Realtime::begin() } else { None };
         let keys = Keyring::load(&hosts.key)?;

@@ -53,7 +53,8 @@ impl Devices {
 
     /// Removes the nodes of broken connections, and their notes once no volume has the disk.
     pub fn tidy(&self) {
-        let (mut open, mut closing) = (locked(&self.0), Vec::new());
+        let mut open = locked(&self.0);
+        let mut closing = Vec::new();
         let (live, broken): (Vec<_>, Vec<_>) = Note::all().into_iter().partition(Note::is_live);
         for note in broken {
             let node = transport::devices().join(&note.name.export);

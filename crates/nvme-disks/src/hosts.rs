@@ -31,7 +31,8 @@ impl Hosts {
     }
 
     fn of(file: &str, conf: &Conf, former: Option<&Self>) -> anyhow::Result<Self> {
-        let (mut others, mut seconds) = (BTreeMap::new(), BTreeMap::new());
+        let mut others = BTreeMap::new();
+        let mut seconds = BTreeMap::new();
         for node in conf.nodes.iter().filter(|node| !node.witness) {
             let [found, second] = node.resolve(0).unwrap_or_default().map(|all| Some(all.first()?.ip()));
             seconds.insert(node.name.clone(), second);

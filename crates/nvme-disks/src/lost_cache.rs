@@ -32,7 +32,8 @@ pub fn reckon(export: &str, writers: &[Writer]) -> anyhow::Result<BTreeMap<Strin
     // This needs a majority, so what is read next is up to date too.
     let mut entries = Entry::all(&mut client)?;
     let (_, mirrors) = client.keys(keys::MIRRORS, false)?;
-    let (locks, status) = (client.locks()?, client.status()?);
+    let locks = client.locks()?;
+    let status = client.status()?;
     let in_state = |state| status.members.iter().filter(move |member| member.state == state);
     let writers_in = |state| {
         let same = in_state(state).filter(|it| writers.iter().any(|was| was.may_be(&it.name, &it.boot)));

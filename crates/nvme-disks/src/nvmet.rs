@@ -62,7 +62,8 @@ pub fn disk(name: &Name) -> PathBuf {
 /// Makes a subsystem that the holder of the ticket can connect. The ticket loses its secret if this kernel has no use for it.
 pub fn open(name: &Name, ticket: &mut Ticket, disk: &Path, address: IpAddr, queues: u16) -> anyhow::Result<()> {
     static PORT_TURN: Mutex<()> = Mutex::new(());
-    let (folder, host) = (subsystem(name), PathBuf::from(format!("{ROOT}/hosts/{}", ticket.host_name())));
+    let folder = subsystem(name);
+    let host = PathBuf::from(format!("{ROOT}/hosts/{}", ticket.host_name()));
     let namespace = folder.join("namespaces/1");
     [&folder, &namespace, &host].into_iter().try_for_each(fs::create_dir).context("nvmet")?;
     symlink(&host, folder.join("allowed_hosts").join(ticket.host_name())).context("nvmet")?;

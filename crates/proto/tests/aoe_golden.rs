@@ -21,7 +21,8 @@ fn frames(name: &str) -> Vec<Vec<u8>> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/aoe").join(name);
     let bytes = std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     assert_eq!(bytes[..4], 0xa1b2_c3d4u32.to_le_bytes(), "a little-endian pcap file");
-    let (mut rest, mut frames) = (&bytes[24..], Vec::new());
+    let mut rest = &bytes[24..];
+    let mut frames = Vec::new();
     while !rest.is_empty() {
         let length = u32::from_le_bytes(rest[8..12].try_into().unwrap()) as usize;
         frames.push(rest[16..16 + length].to_vec());

@@ -64,7 +64,8 @@ impl Map {
     /// # Errors
     /// The cluster has no majority, or no room for one more map.
     pub fn put(client: &mut Client, id: &str, map: Option<&Self>) -> io::Result<()> {
-        let (key, value) = (format!("{CHANGES}{id}"), map.map(serde_json::to_string).transpose()?);
+        let key = format!("{CHANGES}{id}");
+        let value = map.map(serde_json::to_string).transpose()?;
         let (_, entry) = client.get(&key, false).map_err(io::Error::other)?;
         let revision = entry.map_or(0, |entry| entry.revision);
         if revision == 0 && value.is_none() {

@@ -99,7 +99,8 @@ impl Gate {
     pub fn below(control: &Control, uuid: &str) -> Vec<Self> {
         let deps = |uuid: &str| control.deps(By::Uuid(uuid)).unwrap_or_default();
         let named = |number: (u32, u32)| Some((uuid_in(&in_sysfs(number))?, number));
-        let (mut gates, mut next) = (Vec::<Self>::new(), deps(uuid));
+        let mut gates = Vec::<Self>::new();
+        let mut next = deps(uuid);
         while let Some(number) = next.pop() {
             let Some((id, _)) = named(number) else { continue };
             let below = deps(&format!("LVM-{id}"));
@@ -287,7 +288,8 @@ mod tests {
         // As `dmsetup table` and `dmsetup status` of Linux 6.1 print them.
         let holding = "4 queue_if_no_path retain_attached_hw_handler queue_mode bio 0 1 1 round-robin 0 1 1 254:3 1 ";
         let letting_go = "3 retain_attached_hw_handler queue_mode bio 0 1 1 round-robin 0 1 1 254:3 1 ";
-        let (well, broken) = ("2 0 0 0 1 1 A 0 1 0 254:3 A 0 ", "2 0 0 0 1 1 E 0 1 0 254:3 F 5 ");
+        let well = "2 0 0 0 1 1 A 0 1 0 254:3 A 0 ";
+        let broken = "2 0 0 0 1 1 E 0 1 0 254:3 F 5 ";
         let gate = |failed, holds| Some(Gate { size: 4096, id: "id".into(), path: (254, 3), failed, holds });
         assert_eq!(read(holding, well), gate(false, true));
         assert_eq!(read(holding, broken), gate(true, true));

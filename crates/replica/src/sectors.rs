@@ -128,7 +128,8 @@ mod tests {
 
     #[test]
     fn only_the_bad_sectors_come_from_another_copy_and_only_those_that_no_copy_has_are_zeros() {
-        let (own, other) = (flawed(1, &[PAGE + 512, PAGE + 1024]), flawed(2, &[3 * PAGE + 1024, 3 * PAGE + 1536]));
+        let own = flawed(1, &[PAGE + 512, PAGE + 1024]);
+        let other = flawed(2, &[3 * PAGE + 1024, 3 * PAGE + 1536]);
         let page = collect(&own, PAGE, &[(&other, 3 * PAGE)]);
         assert_eq!(page.bytes.iter().step_by(512).copied().collect::<Vec<_>>(), [1, 2, 0, 1, 1, 1, 1, 1]);
         assert_eq!(page.lost, [PAGE + 1024]);

@@ -19,7 +19,8 @@ fn file(device: &Path) -> Option<PathBuf> {
 /// The name of the file for the disk or partition with this folder in sysfs.
 pub(crate) fn name(device: &Path) -> Option<String> {
     let read = |name: &str| fs::read_to_string(device.join(name)).ok();
-    let (numbers, sequence) = (read("dev")?, read("diskseq").or_else(|| read("../diskseq"))?);
+    let numbers = read("dev")?;
+    let sequence = read("diskseq").or_else(|| read("../diskseq"))?;
     Some(format!("{}@{}", numbers.trim(), sequence.trim()))
 }
 

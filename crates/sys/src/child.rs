@@ -70,8 +70,9 @@ impl Running {
         // A child that outlives this process could do harm: a fence agent could switch a node off after its next boot.
         die_with_parent(command, Signal::SIGKILL);
         let mut group = Group::start(command)?;
-        let (stdin, stdout, stderr) =
-            (group.leader.stdin.take(), group.leader.stdout.take(), group.leader.stderr.take());
+        let stdin = group.leader.stdin.take();
+        let stdout = group.leader.stdout.take();
+        let stderr = group.leader.stderr.take();
         let streams = [Stream::new(stdout.map(OwnedFd::from), most), Stream::new(stderr.map(OwnedFd::from), 0)];
         let input = stdin.map(|stdin| (stdin, input));
         let running = Self { group: Some(group), mark, input, streams, may_leave_children: false };

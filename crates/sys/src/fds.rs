@@ -89,7 +89,8 @@ mod tests {
 
     #[test]
     fn a_thread_with_its_own_table_keeps_no_other_file_open() {
-        let ((mut reader, mut writer), (kept, mut peer)) = (pipe().unwrap(), UnixStream::pair().unwrap());
+        let (mut reader, mut writer) = pipe().unwrap();
+        let (kept, mut peer) = UnixStream::pair().unwrap();
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 keep_only(kept.as_fd()).and_then(|()| (&kept).write_all(b"!")).and((&kept).read_exact(&mut [0]))

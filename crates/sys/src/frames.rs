@@ -41,7 +41,8 @@ impl Frames {
         let stride = length.next_multiple_of(PAGE);
         let bytes = PAGE.checked_add(stride.checked_mul(count).ok_or(io::ErrorKind::OutOfMemory)?);
         let mapped = bytes.and_then(NonZeroUsize::new).ok_or(io::ErrorKind::OutOfMemory)?;
-        let (access, flags) = (ProtFlags::PROT_READ | ProtFlags::PROT_WRITE, MapFlags::MAP_PRIVATE);
+        let access = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
+        let flags = MapFlags::MAP_PRIVATE;
         // SAFETY: an anonymous mapping at an address of the kernel's choice touches no memory
         // that is in use.
         let memory = unsafe { mmap_anonymous(None, mapped, access, flags) }?;

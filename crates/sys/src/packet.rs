@@ -114,7 +114,8 @@ impl PacketSocket {
             sll_halen: 0,
             sll_addr: [0; 8],
         };
-        let (pointer, length) = (&raw const address, length_of::<libc::sockaddr_ll>());
+        let pointer = &raw const address;
+        let length = length_of::<libc::sockaddr_ll>();
         // SAFETY: `pointer` and `length` describe `address`, a whole sockaddr_ll that outlives
         // the call; bind(2) reads it and keeps no reference.
         let done = unsafe { libc::bind(self.socket.as_raw_fd(), pointer.cast(), length) };

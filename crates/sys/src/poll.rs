@@ -93,7 +93,8 @@ mod tests {
 
     #[test]
     fn polling_looks_once_without_any_time_and_stops_at_the_first_answer() {
-        let (mut looks, polling) = (0..9, |limit| Polling::new(limit, Duration::ZERO));
+        let mut looks = 0..9;
+        let polling = |limit| Polling::new(limit, Duration::ZERO);
         assert!(!polling(Duration::ZERO).until(|| looks.next() == Some(1)));
         assert!(polling(Duration::MAX).until(|| looks.next() == Some(3)));
         assert_eq!(polling(Duration::MAX).try_until(|| looks.next().map_or(Ok(true), Err)), Err(4));

@@ -94,7 +94,9 @@ fn has_no_environment(pid: i32) -> bool {
     let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();
     // proc_pid_stat(5) numbers the fields from 1, and `fields` begins with field 3, after the command's name.
     let field = |number: usize| fields.get(number - 3).and_then(|field| field.trim().parse::<u64>().ok()).unwrap_or(0);
-    let (memory, begin, end) = (field(23), field(50), field(51));
+    let memory = field(23);
+    let begin = field(50);
+    let end = field(51);
     memory == 0 || (end != 0 && begin == end)
 }
 
@@ -275,7 +277,11 @@ mod tests {
     #[test]
     fn a_name_with_spaces_and_parentheses_does_not_hide_the_other_fields() {
         let stat = b"4000000 (a) R 1 (b) S 7 8 9 1025 8 0 0 0 0 0 1 2 0 0 20 0 1 0 991 5 6\n";
-        let (name, parent, terminal, start, over) = ("a) R 1 (b".to_owned(), 7, 1025, 991, false);
+        let name = "a) R 1 (b".to_owned();
+        let parent = 7;
+        let terminal = 1025;
+        let start = 991;
+        let over = false;
         assert_eq!(Process::parse(stat), Some(Process { pid: 4_000_000, name, parent, terminal, start, over }));
         for length in 0..=62 {
             assert_eq!(Process::parse(&stat[..length]), None, "{length}");

@@ -206,8 +206,11 @@ mod tests {
     /// Simulates a writer that is idle for a minute, and then writes at `rate` for two minutes. An extension takes
     /// `delay`. Returns how long the writer waited, and the number of extensions.
     fn simulate(rate: u64, delay: Duration) -> (Duration, u32) {
-        let (mut history, mut fill) = (History::default(), snapshot(0, 64));
-        let (mut now, mut waited, mut count) = (Duration::ZERO, Duration::ZERO, 0);
+        let mut history = History::default();
+        let mut fill = snapshot(0, 64);
+        let mut now = Duration::ZERO;
+        let mut waited = Duration::ZERO;
+        let mut count = 0;
         let mut running: Option<(Duration, u64)> = None;
         while now < at(180) {
             let job = match running.take_if(|(end, _)| *end <= now) {

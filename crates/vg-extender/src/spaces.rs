@@ -82,7 +82,8 @@ impl Space {
 
     pub fn state(&self, control: &Control) -> io::Result<State> {
         let uuid = self.device(control)?;
-        let (table, status) = (control.table(By::Uuid(&uuid), false)?, control.table(By::Uuid(&uuid), true)?);
+        let table = control.table(By::Uuid(&uuid), false)?;
+        let status = control.table(By::Uuid(&uuid), true)?;
         let ([table], [status]) = (table.as_slice(), status.as_slice()) else { return Ok(State::Changing) };
         let chunk = table.params.split(' ').nth(if self.kind == Kind::Snapshot { 3 } else { 2 });
         let chunk: u64 = chunk.and_then(|word| word.parse().ok()).unwrap_or_default();

@@ -105,7 +105,8 @@ impl World {
         for (host, seen) in &mut self.gates {
             let is_own = host == "n2";
             let roles = vec![if is_own && self.dropped { 0xfffe } else { 0 }, 1];
-            let (number, is_resyncing) = (is_own.into(), !is_own && self.fills);
+            let number = is_own.into();
+            let is_resyncing = !is_own && self.fills;
             let superblock = Superblock { level: 1, members: 2, number, roles, is_resyncing, ..Superblock::default() };
             seen.superblock = (is_own || self.silent.is_none()).then_some(superblock);
             seen.tried = self.keeper.was_tried(now, &seen.gate, Some(host));
@@ -125,7 +126,8 @@ impl World {
                 (before != current(&self.record)).then(|| format!("record {}", current(&self.record)))
             }
             Step::Fail { id } => {
-                (self.gates.get_mut(&id)?.gate.holds, self.dropped) = (false, true);
+                self.gates.get_mut(&id)?.gate.holds = false;
+                self.dropped = true;
                 Some(format!("let go {id}"))
             }
             Step::Revive { ids } => {
@@ -150,7 +152,8 @@ fn each_case_ends_with_the_decisions_that_it_lists() {
         let path = file.unwrap().path();
         let text = fs::read_to_string(&path).unwrap();
         let listed: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
-        let (mut world, mut happened) = (World::new(), Vec::new());
+        let mut world = World::new();
+        let mut happened = Vec::new();
         for second in 0..300 {
             let events = listed.iter().filter_map(|line| line.strip_prefix(&format!("{second} ")));
             for event in events.filter(|event| !event.starts_with("->")) {

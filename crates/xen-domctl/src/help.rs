@@ -31,7 +31,8 @@ const GROUPS: [(&str, &str); 7] = [
 
 /// The template for clap, which has no groups of commands.
 pub fn template() -> String {
-    let (all, mut commands) = (Command::augment_subcommands(clap::Command::default()), String::new());
+    let all = Command::augment_subcommands(clap::Command::default());
+    let mut commands = String::new();
     for (group, verbs) in GROUPS {
         commands.extend([" ", group, "\n"]);
         for verb in verbs.split(' ').filter_map(|verb| all.find_subcommand(verb)) {

@@ -48,7 +48,8 @@ impl Image {
         let folder = typed.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let folder = folder.canonicalize().with_context(named)?;
         let space = statvfs(&folder).with_context(named)?;
-        let (free, needed) = (space.blocks_free().saturating_mul(space.fragment_size()) >> 20, running.row.memory);
+        let free = space.blocks_free().saturating_mul(space.fragment_size()) >> 20;
+        let needed = running.row.memory;
         // Some file systems report a size of 0. Their free space is not checked.
         if free <= needed && space.blocks() > 0 {
             return refuse(&format!("{free} MiB are free there, and {} has {needed} MiB of memory", running.name));
@@ -65,7 +66,8 @@ impl Image {
         // Create the file here with mode 0600, because xl keeps the mode of an existing file.
         let file = OpenOptions::new().read(true).append(true).create_new(true).mode(0o600).open(&self.part);
         let file = file.with_context(|| self.part.display().to_string())?;
-        let (name, id) = (&running.name, running.id());
+        let name = &running.name;
+        let id = running.id();
 
         let mut is_told = false;
         let written = || {

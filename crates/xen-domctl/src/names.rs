@@ -144,7 +144,8 @@ mod tests {
     #[test]
     fn a_name_is_looked_up_with_and_without_its_ending() {
         let directory = tempfile::tempdir().unwrap();
-        let (auto, etc) = (directory.path().join("auto"), directory.path().to_path_buf());
+        let auto = directory.path().join("auto");
+        let etc = directory.path().to_path_buf();
         std::fs::create_dir(&auto).unwrap();
         std::fs::write(etc.join("web.cfg"), "").unwrap();
         let directories = [auto.to_str().unwrap(), etc.to_str().unwrap()];

@@ -39,7 +39,8 @@ pub fn prepare_named(name: &str, vifs: &[String]) -> anyhow::Result<Option<Strin
 /// Gives each NIC without `mac=` an address that is the same at every start. xl would choose a random one. NICs are
 /// numbered for each bridge, so that adding or removing a NIC changes no address in other networks.
 pub fn fix_addresses(domain: &mut Domain, uuid: &str) {
-    let (mut vifs, mut bridges) = (domain.vifs(), Vec::new());
+    let mut vifs = domain.vifs();
+    let mut bridges = Vec::new();
     for vif in vifs.iter_mut().filter(|vif| vif_value(vif, "mac").is_none()) {
         let bridge = vif_value(vif, "bridge").unwrap_or_default().to_owned();
         let number = bridges.iter().filter(|other| **other == bridge).count() % 256;
@@ -82,7 +83,8 @@ fn announcement(mac: &str) -> Option<Vec<u8>> {
     let mac: [u8; 6] = bytes.try_into().ok()?;
     // Ethernet, IPv4, the lengths of their addresses, and the operation.
     let header = [0, 1, 8, 0, 6, 4, 0, 3];
-    let (no_ip, padding) = ([0; 4], [0; 18]);
+    let no_ip = [0; 4];
+    let padding = [0; 18];
     Some([&[0xff; 6][..], &mac, &RARP.to_be_bytes(), &header, &mac, &no_ip, &mac, &no_ip, &padding].concat())
 }
 

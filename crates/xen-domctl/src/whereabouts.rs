@@ -99,7 +99,9 @@ mod tests {
     #[test]
     fn each_state_of_xl_is_told_with_what_helps() {
         let told = |name: &str, state: &str| {
-            let (name, uuid, state) = (name.into(), String::new(), state.into());
+            let name = name.into();
+            let uuid = String::new();
+            let state = state.into();
             here("web", &Row { name, id: 7, memory: 64, vcpus: 1, state, time: 0.0, uuid })
         };
         for state in ["r-----", "-b----", "------"] {

@@ -73,7 +73,8 @@ pub(crate) fn run(verb: Verb) -> anyhow::Result<Exit> {
 }
 
 fn status(run: &RunDir) -> anyhow::Result<Exit> {
-    let (mut out, mut exit) = (nines_cli::stdout(), Exit::Ok);
+    let mut out = nines_cli::stdout();
+    let mut exit = Exit::Ok;
     for daemon in DAEMONS {
         let name = daemon.name();
         match daemon.file(run)?.holder(Byte::Works)? {

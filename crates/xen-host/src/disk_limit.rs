@@ -32,7 +32,8 @@ impl Limit {
     /// As the kernel prints it.
     fn line(self, device: &str) -> String {
         let text = |number: Option<u64>| number.map_or_else(|| "max".into(), |number| number.to_string());
-        let (bytes, requests) = (text(self.bytes), text(self.requests.map(Into::into)));
+        let bytes = text(self.bytes);
+        let requests = text(self.requests.map(Into::into));
         format!("{device} rbps={bytes} wbps={bytes} riops={requests} wiops={requests}")
     }
 }

@@ -96,7 +96,9 @@ mod tests {
     use super::*;
 
     fn row(name: &str, uuid: &str) -> Row {
-        let (name, uuid, state) = (name.into(), uuid.into(), "-b----".into());
+        let name = name.into();
+        let uuid = uuid.into();
+        let state = "-b----".into();
         Row { name, id: 1, memory: 64, vcpus: 1, state, time: 0.0, uuid }
     }
 

@@ -44,7 +44,8 @@ impl Device {
             let named = fs::read_link(folder.join("device")).unwrap_or_else(|_| folder.clone());
             let numbers = named.file_name()?.to_str()?.strip_prefix(prefix)?.trim_start_matches('-');
             let (id, number) = numbers.split_once(['-', '.'])?;
-            let (id, number) = (id.parse().ok()?, number.into());
+            let id = id.parse().ok()?;
+            let number = number.into();
             Some(Self { id, number, folder })
         };
         fs::read_dir(folder).into_iter().flatten().flatten().filter_map(|entry| device(entry.path())).collect()

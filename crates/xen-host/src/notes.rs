@@ -121,7 +121,8 @@ impl RunDir {
         let named = || path.display().to_string();
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(&path);
         // flock(2) cannot wait with a time limit.
-        let (mut file, polling) = (file.with_context(named)?, Polling::new(BRIEF_GUARD_TIMEOUT, GUARD_POLL_INTERVAL));
+        let mut file = file.with_context(named)?;
+        let polling = Polling::new(BRIEF_GUARD_TIMEOUT, GUARD_POLL_INTERVAL);
         // Give up only after seeing the lock without the brief mark twice in a row. The first time, the holder may not
         // have set its mark yet, or `is_guarded` may hold the lock for a moment.
         let mut was_unmarked = false;

@@ -88,8 +88,14 @@ fn parse_row(line: &str) -> Option<Row> {
         rest = &trimmed[..start];
         Some(&trimmed[start..])
     };
-    let (_label, _reason, uuid) = (last()?, last()?, last()?);
-    let (time, state, vcpus, memory, id) = (last()?, last()?, last()?, last()?, last()?);
+    let _label = last()?;
+    let _reason = last()?;
+    let uuid = last()?;
+    let time = last()?;
+    let state = last()?;
+    let vcpus = last()?;
+    let memory = last()?;
+    let id = last()?;
     let name = rest.trim();
     let letters = state.len() == 6 && state.bytes().all(|c| b"-rbpscwSd?".contains(&c));
     if !letters || name.is_empty() || uuid.len() != 36 {

@@ -114,7 +114,8 @@ impl Xl {
     /// As [`Self::list_with`], and when the last poll began.
     fn list_after_reboot(&self, identity: &Identity) -> anyhow::Result<(Vec<Row>, Instant)> {
         let name = &identity.name;
-        let (asked, mut told) = (Instant::now(), false);
+        let asked = Instant::now();
+        let mut told = false;
         loop {
             let polled = Instant::now();
             // Look for xl's monitor process before listing. If there is none, an unlisted domain will not come back.
@@ -255,7 +256,9 @@ impl Xl {
     }
 
     fn end(&self, mut identity: Identity, before: impl Fn(&Identity, &Row)) -> anyhow::Result<()> {
-        let (mut ended, mut failure, mut until) = (Vec::new(), Ok(()), Instant::now());
+        let mut ended = Vec::new();
+        let mut failure = Ok(());
+        let mut until = Instant::now();
         loop {
             let rows = self.find(&identity)?;
             let Some(row) = rows.first() else { return Ok(()) };

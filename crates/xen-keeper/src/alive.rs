@@ -24,7 +24,8 @@ pub fn read() -> Option<u64> {
 /// because the outage has then begun, and no host may ever get to record that.
 pub fn keep_writing(stalls: Stalls) {
     thread::spawn(move || {
-        let (folder, mut has_failed) = (folder(), false);
+        let folder = folder();
+        let mut has_failed = false;
         loop {
             let written = if stalls.is_sealed() { Ok(()) } else { write(&folder) };
             if let Err(error) = &written

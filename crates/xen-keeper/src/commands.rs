@@ -89,7 +89,8 @@ fn run(mut command: Command) -> Outcome {
         Ok(group) => group,
         Err(error) => return Outcome::Refused(format!("{}: {error}", command.get_program().display())),
     };
-    let (mut why, mut cause) = (String::new(), None);
+    let mut why = String::new();
+    let mut cause = None;
     if let Some(stderr) = group.leader.stderr.take() {
         each_line(stderr, |line| {
             log(format_args!("{line}"));

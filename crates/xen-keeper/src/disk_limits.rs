@@ -72,7 +72,9 @@ impl DiskLimits {
 }
 
 fn keep(orders: &Receiver<Wanted>, report: impl Fn(Option<Defect>)) {
-    let (mut servers, mut wanted, mut is_idle) = (Servers::default(), Wanted::new(), true);
+    let mut servers = Servers::default();
+    let mut wanted = Wanted::new();
+    let mut is_idle = true;
     loop {
         match orders.recv_timeout(if is_idle { Duration::MAX } else { POLL_INTERVAL }) {
             Ok(order) => wanted = order,

@@ -67,7 +67,8 @@ pub struct Ended {
 /// Watches the cluster's keys and its audit log, which records when hosts join, are lost and are fenced.
 pub fn watch_cluster(socket: Option<&Path>, news: &Sender<News>) {
     for watch in [watch_keys, watch_log] {
-        let (socket, news) = (socket.map(Path::to_path_buf), news.clone());
+        let socket = socket.map(Path::to_path_buf);
+        let news = news.clone();
         thread::spawn(move || keep_watching(socket.as_deref(), &news, watch));
     }
 }

@@ -75,7 +75,8 @@ impl Ports {
 
 /// `ports` go by the index of their interface, because a later NIC may get the same name and another bridge.
 fn tend_all(ports: &mut BTreeMap<String, Port>) -> Breaks {
-    let (mut former, mut domains) = (std::mem::take(ports), BTreeSet::new());
+    let mut former = std::mem::take(ports);
+    let mut domains = BTreeSet::new();
     for (name, folder) in entries(Path::new(INTERFACES)) {
         let Some(nic) = nic_of(&name) else { continue };
         let index = read(&folder.join("ifindex"));

@@ -353,7 +353,8 @@ mod tests {
     fn a_command_begins_although_a_key_before_it_could_not_be_written() {
         let write = || Decision::Write { change: Change::Forget("x".into()), revision: 1 };
         let start = Decision::Start { domain: "web".into() };
-        let (mut writes, mut begun) = (0, Vec::new());
+        let mut writes = 0;
+        let mut begun = Vec::new();
         let fails = |_: &Decision| {
             writes += 1;
             Err("no answer")

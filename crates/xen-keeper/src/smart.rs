@@ -101,7 +101,8 @@ fn smartctl(arguments: &[&str]) -> Option<(i32, String)> {
 
 fn scan() -> Option<Scan> {
     let (_, disks) = smartctl(&["--scan"])?;
-    let (mut found, mut silent) = (Health::default(), Vec::new());
+    let mut found = Health::default();
+    let mut silent = Vec::new();
     // Each line has the arguments for one disk: `/dev/sda -d scsi # /dev/sda, SCSI device`.
     for line in disks.lines() {
         let words: Vec<_> = line.split_whitespace().take_while(|word| !word.starts_with('#')).collect();
@@ -109,12 +110,14 @@ fn scan() -> Option<Scan> {
         let disk = if words.ends_with(&["-d", "scsi"]) { &words[..words.len() - 2] } else { &words[..] };
         let options = ["--info", "--health", "--attributes", "--json", "--nocheck=standby"];
         let (status, answer) = smartctl(&[&options, disk].concat()).unwrap_or((UNREAD, String::new()));
-        let (disk, model) = (disk.join(" "), model(&answer));
+        let disk = disk.join(" ");
+        let model = model(&answer);
         let named = |between: &str| model.as_ref().map_or_else(|| disk.clone(), |it| format!("{disk}{between}{it}"));
         if status & FAILING != 0 {
             found.failing.push(named(" # "));
         } else if let Some(wear) = wear(&answer) {
-            let (what, command) = (format!("SMART says that {} {wear}", named(" ")), format!("{SHOW_COMMAND}{disk}"));
+            let what = format!("SMART says that {} {wear}", named(" "));
+            let command = format!("{SHOW_COMMAND}{disk}");
             found.worn.push(Defect { cause: DefectCause::DiskWorn, what, command });
         } else if status == UNREAD || (status & COMMAND_FAILED != 0 && !has_attributes(&answer)) {
             silent.push(Silent { disk, model: model.unwrap_or_default() });

@@ -162,7 +162,8 @@ impl Devices {
         let read = |entry: fs::DirEntry| {
             let folder = entry.path();
             let (domain, number) = folder.file_name()?.to_str()?.strip_prefix("vbd-")?.split_once('-')?;
-            let (domain, number) = (domain.parse().ok()?, number.parse().ok()?);
+            let domain = domain.parse().ok()?;
+            let number = number.parse().ok()?;
             let look_up = || Some(sys.join("dev/block").join(device_behind(&folder)?));
             let device = known.remove(&entry.ino()).or_else(look_up)?;
             let stat = fs::read_to_string(device.join("stat")).ok()?;

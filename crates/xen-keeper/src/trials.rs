@@ -60,9 +60,11 @@ impl Trials {
     /// Call this when the host is in its cluster. Before that there is no other host to try, so a run finds nothing.
     pub fn begin(&mut self) {
         let Some(news) = self.news.take() else { return };
-        let (place, socket) = (Arc::clone(&self.runs), self.socket.clone());
+        let place = Arc::clone(&self.runs);
+        let socket = self.socket.clone();
         thread::spawn(move || {
-            let (mut former, mut pause) = (None, MIN_PAUSE);
+            let mut former = None;
+            let mut pause = MIN_PAUSE;
             loop {
                 if let Some(latest) = run(socket.as_deref()) {
                     let longest = if latest.defects.is_empty() && latest.tried_all_ways {

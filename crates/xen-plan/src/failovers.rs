@@ -33,7 +33,8 @@ impl Situation {
 /// Why the domain is down. The reason can change during an outage: a lost host, then no room, then a crash at the boot.
 fn first_reason(ledger: &Ledger) -> Option<Why> {
     let open = ledger.open?;
-    let (mut from, mut why) = (open.from, open.why);
+    let mut from = open.from;
+    let mut why = open.why;
     for outage in ledger.outages.iter().rev() {
         if matches!(why, Why::Host | Why::Planned) || outage.from.saturating_add(outage.seconds) < from {
             break;

@@ -202,7 +202,8 @@ impl<'a> Board<'a> {
         if let Some(mismatch) = self.situation.mismatch(domain, node) {
             return Some(Hindrance::Processor(mismatch));
         }
-        let (needed, free) = (enrolment.takes(), self.free(node));
+        let needed = enrolment.takes();
+        let free = self.free(node);
         (needed > free && !self.situation.has_twin_on(domain, node)).then_some(Hindrance::NoRoom { needed, free })
     }
 

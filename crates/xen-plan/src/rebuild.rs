@@ -126,7 +126,8 @@ impl Situation {
     /// was requested manually, so the usual delays do not apply to it.
     #[must_use]
     pub fn rebuilds(&self, now: u64, ordered: Option<&str>) -> Vec<Rebuild> {
-        let (mut lacks, mut load) = (Vec::new(), Load::default());
+        let mut lacks = Vec::new();
+        let mut load = Load::default();
         let exists = |domain: &&String| self.held.contains_key(*domain) || self.domains.contains_key(*domain);
         for domain in self.copies.keys().filter(exists).chain(self.loose.keys()) {
             self.find_lacks(domain, now, ordered == Some(domain), &mut lacks, &mut load);

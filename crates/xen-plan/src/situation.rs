@@ -221,7 +221,8 @@ impl Situation {
     }
 
     fn add(&mut self, entry: &KeyEntry, mirrors: &[Stored]) {
-        let (key, revision) = (entry.key.as_str(), entry.revision);
+        let key = entry.key.as_str();
+        let revision = entry.revision;
         if key == keys::PLAN {
             self.plan = Keyed { revision, value: self.parse(entry).unwrap_or_default() };
         } else if let Some(name) = key.strip_prefix(keys::DOMAIN) {

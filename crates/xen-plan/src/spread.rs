@@ -93,7 +93,9 @@ impl Situation {
             };
             let candidates = movable.get(from.as_str())?.iter().filter(fits);
             let (domain, copy) = candidates.min_by(|(_, a), (_, b)| after(a).total_cmp(&after(b)))?;
-            let (volume, from, to) = (self.volume_of(domain, copy).to_owned(), (*from).clone(), (*to).clone());
+            let volume = self.volume_of(domain, copy).to_owned();
+            let from = (*from).clone();
+            let to = (*to).clone();
             Some((Transfer { domain: (*domain).clone(), volume, from, to, size: copy.size }, copy.id.clone()))
         })
     }

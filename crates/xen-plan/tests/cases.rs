@@ -28,7 +28,8 @@ fn size(text: &str) -> u64 {
 /// [copies N] [rebuild-after S] [probe-restart S]`
 fn enrolment(words: &[&str]) -> (Enrolment, Option<String>) {
     let mut enrolment = Enrolment { memory: size(words[0]), delay: 120, class: 5, ..Enrolment::default() };
-    let (mut host, mut rest) = (None, words[1..].iter());
+    let mut host = None;
+    let mut rest = words[1..].iter();
     while let Some(word) = rest.next() {
         let mut value = || (*rest.next().expect("a value")).to_owned();
         match *word {
@@ -53,7 +54,8 @@ fn command(world: &mut World, line: &str) {
     let words: Vec<_> = line.split_whitespace().collect();
     let time = EPOCH + world.now.as_secs();
     let copy = |word: &&str| {
-        let (current, home) = (!word.starts_with("old:"), word.trim_start_matches("old:"));
+        let current = !word.starts_with("old:");
+        let home = word.trim_start_matches("old:");
         json!({"volume": "", "id": "", "array": "", "current": current, "home": home})
     };
     match words[..] {
@@ -214,7 +216,8 @@ fn hangs(world: &mut World, words: &[&str]) {
     match *words {
         // `hang NAME KIND [ID]`. With an id, a restart could help.
         ["hang", name, kind, ref id @ ..] => {
-            let (hang, restartable) = (serde_json::from_value(json!(kind)).unwrap(), id.concat().parse().ok());
+            let hang = serde_json::from_value(json!(kind)).unwrap();
+            let restartable = id.concat().parse().ok();
             world.hang(name, Some(Symptom { hang, restartable }));
         }
         ["starts-take", seconds] => world.start_time = Some(Duration::from_secs(seconds.parse().unwrap())),

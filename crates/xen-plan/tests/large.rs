@@ -48,7 +48,8 @@ fn the_rebuilds_of_a_thousand_domains_on_sixteen_hosts_are_planned_in_a_moment()
     world.pass(1);
     let mut domains = Vec::new();
     for number in 0..1000 {
-        let (name, homes) = (format!("domain-{number:04}"), [number % 15 + 1, 16].map(|host| format!("n{host}")));
+        let name = format!("domain-{number:04}");
+        let homes = [number % 15 + 1, 16].map(|host| format!("n{host}"));
         world.enrol(&name, &Enrolment { memory: 2 << 10, rebuild_after: Some(0), ..Enrolment::default() });
         world.run(&name, &homes[0]);
         domains.push((name, homes));
@@ -58,7 +59,8 @@ fn the_rebuilds_of_a_thousand_domains_on_sixteen_hosts_are_planned_in_a_moment()
     }
     world.fence("n16");
     world.keep_copies();
-    let (situation, started) = (world.situation("n1"), Instant::now());
+    let situation = world.situation("n1");
+    let started = Instant::now();
     let rebuilds = situation.rebuilds(EPOCH + 10, None);
     let took = started.elapsed();
     println!("{} rebuilds planned in {took:?}", rebuilds.len());

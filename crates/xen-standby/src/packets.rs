@@ -71,7 +71,8 @@ impl Plug {
     }
 
     pub fn hold(&self) -> anyhow::Result<()> {
-        let (program, queue) = (format!("{},{}", HELD.len(), HELD.join(",")), device(self.id));
+        let program = format!("{},{}", HELD.len(), HELD.join(","));
+        let queue = device(self.id);
         for nic in nics(self.id)? {
             let filter = ["filter", "add", "dev", &nic, "ingress", "pref", "1", "bpf", "bytecode", &program];
             let action = ["action", "mirred", "egress", "redirect", "dev", &queue];

@@ -70,7 +70,8 @@ pub fn publish(rests: &BTreeMap<String, Rest>, situation: &Situation, client: &m
     for (name, rest) in rests.iter().filter(|(_, rest)| !rest.why.is_empty()) {
         let record = NoTwin { host: situation.node.clone(), why: rest.why.clone() };
         if situation.twinless.get(name) != Some(&record) {
-            let (key, value) = (keys::no_twin(name), serde_json::to_string(&record)?);
+            let key = keys::no_twin(name);
+            let value = serde_json::to_string(&record)?;
             client.call(Request::Put { key, value, if_revision: None, owner: KeyOwner::Host }, Some(REPLY_TIMEOUT))?;
         }
     }

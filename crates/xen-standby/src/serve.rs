@@ -240,7 +240,8 @@ impl Daemon {
     fn accept(&self) {
         let callers = std::iter::from_fn(|| self.listener.as_ref()?.accept().ok());
         for (stream, peer) in callers.take(SEATS) {
-            let (run, known) = (self.run.clone(), Arc::clone(&self.known));
+            let run = self.run.clone();
+            let known = Arc::clone(&self.known);
             let started = self.lobby.enter(&stream, peer.ip()).and_then(|seat| {
                 thread::Builder::new().name("twin".into()).spawn(move || serve_caller(stream, peer, seat, &run, &known))
             });

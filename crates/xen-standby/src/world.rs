@@ -96,7 +96,8 @@ impl World {
         }
         let guest = MOST.min(self.guest + 1);
         let unless = |is_held, former| if is_held { former } else { guest };
-        let (volume, client) = (unless(self.holds_writes, self.volume), unless(self.holds_packets, self.client));
+        let volume = unless(self.holds_writes, self.volume);
+        let client = unless(self.holds_packets, self.client);
         all.extend([Self { guest, volume, client, ..self }, self.told(look(Lock::Source, self.recorded))?]);
         all.extend([Self { feed: None, ..self }, Self { feed: Some(Step::AFTER_KILL), ..troubled }]);
         all.extend((step == Step::Commit && !self.confirmed).then_some(Self { sent: Some(self.checkpoint), ..self }));
@@ -109,7 +110,8 @@ impl World {
 
 fn explore(next: fn(Step, bool) -> Step) -> Result<HashSet<World>, &'static str> {
     let (guest, checkpoint, volume, client, sent, twin) = Default::default();
-    let (feed, [holds_writes, holds_packets, confirmed, recorded, troubled]) = (Some(Step::FIRST), [false; 5]);
+    let feed = Some(Step::FIRST);
+    let [holds_writes, holds_packets, confirmed, recorded, troubled] = [false; 5];
     let first = World {
         feed,
         guest,
@@ -125,7 +127,8 @@ fn explore(next: fn(Step, bool) -> Step) -> Result<HashSet<World>, &'static str>
         recorded,
         troubled,
     };
-    let (mut seen, mut open) = (HashSet::from([first]), vec![first]);
+    let mut seen = HashSet::from([first]);
+    let mut open = vec![first];
     while let Some(world) = open.pop() {
         open.extend(world.successors(next)?.into_iter().filter(|world| seen.insert(*world)));
     }

@@ -81,7 +81,9 @@ mod tests {
                             \xd0\xd1\xc8\xa7\x99\x99\x6b\xf0\x26\x5b\x98\xb5\xd4\x8a\xb9\x19";
 
     fn accepted(mut wire: &[u8]) -> usize {
-        let (mut cipher, mut bytes, mut records) = (Cipher::new(&[0; 32]), Vec::new(), 0);
+        let mut cipher = Cipher::new(&[0; 32]);
+        let mut bytes = Vec::new();
+        let mut records = 0;
         while cipher.read(&mut wire, &mut bytes, 16).unwrap_or(false) {
             assert_eq!(bytes, [0; 16]);
             records += 1;
@@ -91,7 +93,8 @@ mod tests {
 
     #[test]
     fn only_whole_and_unchanged_records_are_accepted_and_only_in_their_order() {
-        let (mut cipher, mut wire) = (Cipher::new(&[0; 32]), Vec::new());
+        let mut cipher = Cipher::new(&[0; 32]);
+        let mut wire = Vec::new();
         for _ in 0..2 {
             assert_eq!(cipher.write(&mut wire, &mut [0; 16]).unwrap(), GOLDEN.len());
         }

@@ -39,7 +39,8 @@ impl Packer {
     /// Packs a piece of at most 256 KiB.
     pub fn pack(&mut self, piece: &mut Vec<u8>, may_compress: bool) {
         let length = u32::try_from(piece.len()).expect("a piece is small");
-        let (mut zeros, mut kept) = ([0u8; MAP_BYTES], 0);
+        let mut zeros = [0u8; MAP_BYTES];
+        let mut kept = 0;
         for (index, block) in blocks(piece.len()) {
             if piece[block.clone()] == [0; BLOCK][..] {
                 zeros[index / 8] |= 1 << (index % 8);
@@ -149,10 +150,13 @@ mod tests {
 
     #[test]
     fn any_mix_of_zeros_text_and_noise_comes_back() {
-        let (mut seed, mut source, mut destination) = (1, Packer::default(), Packer::default());
+        let mut seed = 1;
+        let mut source = Packer::default();
+        let mut destination = Packer::default();
         let mut below = |limit: usize| usize::try_from(splitmix64(&mut seed) % limit as u64).unwrap();
         for round in 0..200 {
-            let (length, mut piece) = ([0, PIECE].get(round).copied().unwrap_or(below(20_000)), Vec::new());
+            let length = [0, PIECE].get(round).copied().unwrap_or(below(20_000));
+            let mut piece = Vec::new();
             while piece.len() < length {
                 let values = [1, 2, 256][below(3)];
                 piece.extend((0..below(4000)).map(|_| u8::try_from(below(values)).unwrap()));

@@ -119,7 +119,8 @@ impl Connection {
             ("content-type", "application/grpc"),
             ("te", "trailers"),
         ] {
-            let (name_length, value_length) = (u8::try_from(name.len())?, u8::try_from(value.len())?);
+            let name_length = u8::try_from(name.len())?;
+            let value_length = u8::try_from(value.len())?;
             ensure!(name_length < 127 && value_length < 127, "{name}: too long");
             headers.extend([0, name_length]);
             headers.extend(name.bytes());
@@ -175,7 +176,8 @@ fn measure() -> anyhow::Result<Exit> {
     let granted = etcd.call("/etcdserverpb.Lease/LeaseGrant", &[&[1 << 3][..], &varint(3600)].concat())?;
     let (lease, _) = find(&granted, 2)?;
     let request = [field(1, b"latency"), [&[2 << 3][..], &varint(lease)].concat()].concat();
-    let (mut grants, mut releases) = (Vec::with_capacity(count), Vec::with_capacity(count));
+    let mut grants = Vec::with_capacity(count);
+    let mut releases = Vec::with_capacity(count);
     for _ in 0..count {
         let start = Instant::now();
         let locked = etcd.call("/v3lockpb.Lock/Lock", &request)?;

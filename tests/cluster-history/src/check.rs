@@ -58,7 +58,8 @@ impl Report {
         for subject in &self.undecided {
             let _ = writeln!(text, "{subject}: undecided: too many orders are possible");
         }
-        let (operations, clients) = (history.operations.len(), history.clients.len());
+        let operations = history.operations.len();
+        let clients = history.clients.len();
         let asked = history.operations.iter().filter(|operation| operation.asked != Asked::Close);
         let open = asked.filter(|operation| operation.answered.is_none()).count();
         let _ = writeln!(

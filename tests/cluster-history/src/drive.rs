@@ -259,7 +259,10 @@ impl Driver<'_> {
 
 /// Builds the request for the call `asked`. A lock or a conversion waits for `wait_ms` at most.
 fn request(asked: Asked, wait_ms: u64) -> anyhow::Result<Request> {
-    let (wait_ms, sticky, session, note) = (Some(wait_ms), false, None, String::new());
+    let wait_ms = Some(wait_ms);
+    let sticky = false;
+    let session = None;
+    let note = String::new();
     Ok(match asked {
         Asked::Lock { resource, mode, .. } => Request::Lock { resource, mode, wait_ms, sticky, session, note },
         Asked::Convert { resource, mode, .. } => {

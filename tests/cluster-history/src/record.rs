@@ -185,7 +185,9 @@ pub fn read(paths: &[PathBuf]) -> anyhow::Result<History> {
 pub fn parse(client: usize, mut reader: impl BufRead) -> anyhow::Result<Vec<Operation>> {
     let mut operations: Vec<Operation> = Vec::new();
     let mut held: BTreeMap<String, Mode> = BTreeMap::new();
-    let (mut last, mut current, mut over) = (0, 0, false);
+    let mut last = 0;
+    let mut current = 0;
+    let mut over = false;
     for number in 1.. {
         let mut bytes = Vec::new();
         (&mut reader).take(MAX_LINE).read_until(b'\n', &mut bytes)?;

@@ -136,13 +136,15 @@ pub fn by_key(history: &History) -> BTreeMap<String, Vec<Op<KeyEvent>>> {
             ) => (key, heard, KeyEvent::Changed { if_revision: *if_revision }),
             (Asked::Delete { key, .. }, Some(Answered::Refused(ErrorKind::Unknown))) => (key, heard, KeyEvent::Missing),
             (Asked::Put { key, value, if_revision }, Some(Answered::Wrote { revision })) => {
-                let (value, if_revision) = (value.clone(), *if_revision);
+                let value = value.clone();
+                let if_revision = *if_revision;
                 (key, heard, KeyEvent::Put { value, if_revision, revision: Some(*revision) })
             }
             // Without an answer, or with any other refusal, the change may still take effect.
             (Asked::Put { key, value, if_revision }, _) => {
                 let revision = seen.get(&(key.as_str(), value.as_str())).copied();
-                let (value, if_revision) = (value.clone(), *if_revision);
+                let value = value.clone();
+                let if_revision = *if_revision;
                 (key, None, KeyEvent::Put { value, if_revision, revision })
             }
             (Asked::Delete { key, if_revision }, Some(Answered::Wrote { revision })) => {

@@ -150,7 +150,8 @@ pub fn search<M: Model>(ops: &[Op<M::Event>], start: M::State) -> Found<M::State
     let optional = |op: usize| ops[op].returned.is_none() && M::rank(&ops[op].event).is_none();
     let mut seen: HashSet<(u128, M::State)> = HashSet::new();
     let mut placed: Vec<(usize, M::State, bool)> = Vec::new();
-    let (mut set, mut state) = (0u128, start);
+    let mut set = 0u128;
+    let mut state = start;
     let mut furthest: Option<(usize, M::State)> = None;
     let mut late = false;
     let mut at = events.entries[HEAD].next;
@@ -172,14 +173,16 @@ pub fn search<M: Model>(ops: &[Op<M::Event>], start: M::State) -> Found<M::State
                 next_ranked += usize::from(M::rank(event).is_some());
                 let eager = ops[entry.op].eager || next == state;
                 placed.push((entry.op, std::mem::replace(&mut state, next), eager));
-                (late, at) = (false, events.entries[HEAD].next);
+                late = false;
+                at = events.entries[HEAD].next;
             } else {
                 at = entry.next;
             }
             continue;
         }
         if !late {
-            (late, at) = (true, events.entries[HEAD].next);
+            late = true;
+            at = events.entries[HEAD].next;
             continue;
         }
         // No more operations can take effect before the answer `at`, but the answered operation is not placed yet. So
@@ -200,7 +203,8 @@ pub fn search<M: Model>(ops: &[Op<M::Event>], start: M::State) -> Found<M::State
             next_ranked -= usize::from(M::rank(&ops[op].event).is_some());
             // An eager operation is not retried, because a later place in the order would not help.
             if !eager {
-                (late, at) = (optional(op), events.entries[events.places[op].0].next);
+                late = optional(op);
+                at = events.entries[events.places[op].0].next;
                 break;
             }
         }

@@ -51,7 +51,8 @@ impl World {
     fn run_known_to(&self, id: u64, node: u64) -> Option<Incarnation> {
         let host = self.hosts.iter().find(|host| host.id == id)?;
         let mut disk = host.disk.clone();
-        let (loaded, now) = (disk.load().ok()?, Now { ms: 0, unix: 0 });
+        let loaded = disk.load().ok()?;
+        let now = Now { ms: 0, unix: 0 };
         let mut engine = Engine::new(self.conf.clone(), disk.identity, String::new(), loaded, 0, now).ok()?;
         while engine.turn(now).ok()?.is_some() {
             engine.written(now).ok()?;

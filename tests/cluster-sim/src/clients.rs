@@ -57,7 +57,8 @@ impl World {
         }
         let at = self.random.index(count);
         let Some((connection, client)) = self.host(id).clients.iter().nth(at) else { return };
-        let (connection, state) = (*connection, client.state);
+        let connection = *connection;
+        let state = client.state;
         if self.plan.programs && self.extra_random.one_in(6) {
             match state {
                 ClientState::Asking | ClientState::Converting(..) => return self.cancel(id, connection),
@@ -107,7 +108,9 @@ impl World {
         self.set_client_state(id, connection, ClientState::Asking);
         let Some(Client { resource, mode, .. }) = self.host(id).clients.get(&connection).cloned() else { return };
         self.trace.note(self.time, || format!("n{id} client {connection} asks for {resource} in {mode} once more"));
-        let (sticky, session, note) = (false, None, String::new());
+        let sticky = false;
+        let session = None;
+        let note = String::new();
         self.call(id, connection, Request::Lock { resource, mode, wait_ms: None, sticky, session, note });
     }
 
@@ -125,7 +128,8 @@ impl World {
             return;
         }
         client.state = ClientState::Converting(number, to);
-        let (resource, from) = (client.resource.clone(), client.mode);
+        let resource = client.resource.clone();
+        let from = client.mode;
         // The client stops doing what the new mode does not allow before it asks for that mode.
         self.check.storage.weaken(number, both(from, to));
         self.trace.note(self.time, || format!("n{id} client {connection} converts {resource} from {from} to {to}"));
@@ -138,7 +142,8 @@ impl World {
         self.check.storage.remove_writer(number);
         let Some(client) = self.host(id).clients.get_mut(&connection) else { return };
         client.state = ClientState::Returning;
-        let (resource, mode) = (client.resource.clone(), client.mode);
+        let resource = client.resource.clone();
+        let mode = client.mode;
         let value = self.value(mode);
         self.trace.note(self.time, || format!("n{id} client {connection} gives {resource} back"));
         self.call(id, connection, Request::Unlock { resource, sticky: false, session: None, value });

@@ -30,8 +30,11 @@ const HELLO: u64 = 500 * MS;
 impl World {
     /// Starts the daemon, as init does.
     pub(crate) fn start(&mut self, id: u64, boot: u64) {
-        let (time, run, seed) = (self.time, self.number(), self.random.any());
-        let (two_links, kept) = (self.plan.two_links, self.plan.kept);
+        let time = self.time;
+        let run = self.number();
+        let seed = self.random.any();
+        let two_links = self.plan.two_links;
+        let kept = self.plan.kept;
         let host = self.host(id);
         if !host.on || host.boot != boot || host.daemon.is_some() {
             return;
@@ -47,7 +50,8 @@ impl World {
             _ => return self.trace.note(time, || format!("n{id} is not in its cluster.conf")),
         };
         host.version = 0;
-        let (starts_over, written) = (host.disk.identity.start_over, host.disk.identity.clone());
+        let starts_over = host.disk.identity.start_over;
+        let written = host.disk.identity.clone();
         let loaded = match host.disk.load() {
             Ok(loaded) => loaded,
             Err(error) => return self.refused(id, &conf, &error),
@@ -61,7 +65,8 @@ impl World {
         // incarnation that follows the backup's. Otherwise many unnoticed starts could raise the incarnation above the
         // number that the other nodes know, and they could not detect the old log.
         host.disk.identity.incarnation = host.disk.copy_of_run.unwrap_or(host.disk.identity.incarnation).next();
-        let (identity, name) = (host.disk.identity.clone(), format!("boot{boot}"));
+        let identity = host.disk.identity.clone();
+        let name = format!("boot{boot}");
         let clock = host.clock;
         let engine = Engine::new(conf.clone(), identity, name, loaded, seed, clock.read(time, time));
         let mut engine = match engine {
@@ -90,7 +95,8 @@ impl World {
             engine.set_addresses((1..=16).map(|node| (NodeId(node), vec![format!("10.0.1.{node}:5405")])).collect());
         }
         let verdict = Consensus::c2_nothing_forgotten(id, &engine.probe(), &host.disk);
-        let (applied, term) = (engine.probe().applied, engine.probe().term);
+        let applied = engine.probe().applied;
+        let term = engine.probe().term;
         host.daemon = Some(Daemon {
             hello: (engine.hello(), time),
             engine,
@@ -195,7 +201,8 @@ impl World {
         self.end_daemon(id, 3 * SECOND);
         let host = self.host(id);
         host.on = false;
-        (host.watchdog, host.seal) = (None, Seal::default());
+        host.watchdog = None;
+        host.seal = Seal::default();
         host.kept = Kept::default();
         host.programs.clear();
         host.session_calls.clear();
@@ -282,7 +289,8 @@ impl World {
     }
 
     pub(crate) fn resume_daemon(&mut self, id: u64, run: u64) {
-        let (time, clock) = (self.time, self.host(id).clock);
+        let time = self.time;
+        let clock = self.host(id).clock;
         let Some(daemon) = self.host(id).daemon.as_mut().filter(|daemon| daemon.run == run) else { return };
         daemon.stopped = false;
         let now = clock.read(daemon.started, time);
@@ -296,7 +304,8 @@ impl World {
 
     /// Gives an event to a node's daemon. If the daemon is stopped, the event waits until the daemon goes on.
     pub(crate) fn step(&mut self, id: u64, event: Event) {
-        let (time, clock) = (self.time, self.host(id).clock);
+        let time = self.time;
+        let clock = self.host(id).clock;
         let Some(daemon) = self.host(id).daemon.as_mut() else { return };
         if daemon.stopped {
             if !matches!(event, Event::Tick) {
@@ -368,7 +377,8 @@ impl World {
     }
 
     fn set_timer(&mut self, id: u64) {
-        let (time, clock) = (self.time, self.host(id).clock);
+        let time = self.time;
+        let clock = self.host(id).clock;
         let Some(daemon) = self.host(id).daemon.as_mut() else { return };
         let at = clock.when(daemon.started, daemon.engine.deadline_ms()).max(time + 1);
         if daemon.timer == 0 || at < daemon.timer {
@@ -387,8 +397,11 @@ impl World {
         // A cluster's only voter becomes leader before its new term is on disk. Other nodes learn of the term only
         // after the write, so the checks do not count the node as leader until then.
         probe.leads &= term >= probe.term;
-        let (applied, led) = (daemon.applied, daemon.led && daemon.term == probe.term);
-        (daemon.applied, daemon.term, daemon.led) = (probe.applied, probe.term, probe.leads);
+        let applied = daemon.applied;
+        let led = daemon.led && daemon.term == probe.term;
+        daemon.applied = probe.applied;
+        daemon.term = probe.term;
+        daemon.led = probe.leads;
         let (check, Some(daemon)) = (&mut self.check, &self.hosts[at].daemon) else { return };
         let engine = &daemon.engine;
         if probe.leads && !led {
@@ -430,7 +443,8 @@ impl World {
         let disk = |node: u64| hosts.iter().find(|host| host.id == node).map(|host| &host.disk);
         let verdict = check.consensus.c2_committed_is_durable(probe.applied, disk);
         check.record(verdict);
-        let (changes, verdict) = (check.membership.changes(), check.membership.m6_versions_grow(engine.state()));
+        let changes = check.membership.changes();
+        let verdict = check.membership.m6_versions_grow(engine.state());
         check.record(verdict);
         let verdict = check.membership.m7_removed_stays_out(engine.state());
         check.record(verdict);
@@ -459,7 +473,8 @@ impl World {
         if !previous.catching_up || identity.catching_up {
             return;
         }
-        let (applied, on_disk) = (daemon.engine.probe().applied, host.disk.last);
+        let applied = daemon.engine.probe().applied;
+        let on_disk = host.disk.last;
         self.check.record(crate::check::must("c2_nothing_forgotten", on_disk >= applied, || {
             format!("node {id} records that it has caught up to entry {applied}, but its disk ends at {on_disk}")
         }));

@@ -63,10 +63,15 @@ impl Disk {
                 self.log = log;
             }
             Write::StartOver { log } => {
-                (self.snapshot, self.last, self.log) = (None, 0, log);
+                self.snapshot = None;
+                self.last = 0;
+                self.log = log;
                 // The node may forget its term and vote, because it does not vote until it has caught up.
-                (self.term, self.vote, self.number) = (0, 0, 0);
-                (self.damaged, self.copy_of_run) = (false, None);
+                self.term = 0;
+                self.vote = 0;
+                self.number = 0;
+                self.damaged = false;
+                self.copy_of_run = None;
             }
         }
     }
@@ -122,7 +127,8 @@ impl Disk {
         let Ok(mut bytes) = self.identity.encode() else { return };
         let at = random.index(bytes.len());
         bytes[at] ^= 1 << random.below(8);
-        (self.damaged_identity, self.damaged) = (Some(bytes), true);
+        self.damaged_identity = Some(bytes);
+        self.damaged = true;
     }
 
     /// Reads the directory as a starting daemon does.
@@ -138,7 +144,9 @@ impl Disk {
         // The last write may be complete although the daemon crashed during it. Then it counts like any other write.
         // Its entries may have replaced earlier ones.
         if log.number > self.number {
-            (self.term, self.vote, self.number) = (log.hard_state.term, log.hard_state.vote, log.number);
+            self.term = log.hard_state.term;
+            self.vote = log.hard_state.vote;
+            self.number = log.number;
             self.last = log.entries.last().map_or(self.last, |entry| entry.index);
         }
         let snapshot = self.snapshot.as_ref().map(|(_, bytes)| decode_snapshot(bytes)).transpose()?;
@@ -148,7 +156,9 @@ impl Disk {
     /// Notes the term, the vote and the last entry of the batch in `bytes`, which the node has to remember from now on.
     fn promise(&mut self, bytes: &[u8]) {
         let (state, last, number) = batch(bytes);
-        (self.term, self.vote, self.number) = (state.term, state.vote, number);
+        self.term = state.term;
+        self.vote = state.vote;
+        self.number = number;
         self.last = last.unwrap_or(self.last);
     }
 }
@@ -161,7 +171,9 @@ fn batch(bytes: &[u8]) -> (HardState, Option<u64>, u64) {
     let number = u64::from_le_bytes(bytes[8..16].try_into().unwrap_or_default());
     let mut data = Vec::with_capacity(bytes.len());
     bytes.chunks(SECTOR).for_each(|sector| data.extend_from_slice(&sector[20..]));
-    let (mut rest, mut state, mut last) = (&data[..length], None, None);
+    let mut rest = &data[..length];
+    let mut state = None;
+    let mut last = None;
     while let Some((length, behind)) = rest.split_first_chunk::<4>() {
         let (part, behind) = behind.split_at(u32::from_le_bytes(*length) as usize);
         if state.is_none() {

@@ -28,7 +28,8 @@ impl World {
         }
         let at = self.random.index(count);
         let Some((resource, domain)) = self.host(id).domains.iter().nth(at) else { return };
-        let (resource, running) = (resource.clone(), domain.number.is_some());
+        let resource = resource.clone();
+        let running = domain.number.is_some();
         if !running {
             return;
         }
@@ -112,7 +113,8 @@ impl World {
     /// A client has ended. If it was moving a domain, another program finishes or undoes the move a little later.
     pub(crate) fn look_after_domain(&mut self, host: u64, client: &Client) {
         if matches!(client.state, ClientState::Offering(_) | ClientState::Retracting(_)) {
-            let (boot, resource) = (self.host(host).boot, client.resource.clone());
+            let boot = self.host(host).boot;
+            let resource = client.resource.clone();
             self.after(SECOND, Happening::GiveUpMoving { host, boot, resource });
         }
     }
@@ -131,7 +133,8 @@ impl World {
             Err(violation) => return self.check.record(Err(violation)),
         };
         if let Some(domain) = self.host(id).domains.get_mut(resource) {
-            (domain.number, domain.offer) = (number, None);
+            domain.number = number;
+            domain.offer = None;
         }
     }
 

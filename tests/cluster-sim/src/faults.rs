@@ -57,7 +57,8 @@ impl World {
     pub(crate) fn network_fault(&mut self) {
         if self.faults.partition && self.random.one_in(100) {
             let alone = self.random.between(1, self.hosts.len() as u64);
-            let (one_way, partial) = (self.random.one_in(3), self.random.one_in(4));
+            let one_way = self.random.one_in(3);
+            let partial = self.random.one_in(4);
             for other in self.ids().filter(|id| *id != alone) {
                 if partial && self.random.one_in(2) {
                     continue;

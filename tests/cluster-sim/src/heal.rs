@@ -18,7 +18,8 @@ const PATIENCE: u64 = 60 * SECOND;
 impl World {
     /// Switches all faults off, mends the networks, and boots the hosts that are off.
     pub(crate) fn end_faults(&mut self) {
-        (self.faults, self.healing) = (Faults::none(), true);
+        self.faults = Faults::none();
+        self.healing = true;
         self.mend_networks();
         self.trace.note(self.time, || "faults end".into());
         for id in self.ids() {
@@ -32,7 +33,8 @@ impl World {
         self.kept_off.clear();
         self.end_faults();
         let until = self.time.max(self.stalls_end) + PATIENCE;
-        let (mut settled, mut rounds) = (false, 0);
+        let mut settled = false;
+        let mut rounds = 0;
         while self.time < until && self.check.violation.is_none() {
             let next = self.time + 100 * MS;
             self.run_until(next);

@@ -162,10 +162,12 @@ fn run(args: &Args) -> anyhow::Result<Exit> {
     let threads = args.threads.map_or_else(std::thread::available_parallelism, |threads| {
         threads.max(1).try_into().map_err(io::Error::other)
     })?;
-    let (next, total) = (AtomicU64::new(0), Mutex::new(Counts::default()));
+    let next = AtomicU64::new(0);
+    let total = Mutex::new(Counts::default());
     // The seed of the first history that broke a promise.
     let failed: OnceLock<u64> = OnceLock::new();
-    let (started, shown) = (Instant::now(), AtomicU64::new(0));
+    let started = Instant::now();
+    let shown = AtomicU64::new(0);
     let terminal = io::stderr().is_terminal();
     std::thread::scope(|scope| {
         for _ in 0..threads.get() {
@@ -267,7 +269,8 @@ fn history(args: &Args, seed: u64, is_traced: bool) -> History {
 /// whole trace, even if no promise was broken.
 fn replay(args: &Args, seed: u64, all: bool) -> anyhow::Result<Exit> {
     SEED.set(seed);
-    let (History { violation, mut trace, .. }, mut out) = (history(args, seed, true), nines_cli::stdout());
+    let History { violation, mut trace, .. } = history(args, seed, true);
+    let mut out = nines_cli::stdout();
     let Some(violation) = violation else {
         if all {
             writeln!(out, "{}", trace.join("\n"))?;

@@ -24,7 +24,8 @@ impl World {
             self.type_command(id, Request::Unfence { node: format!("n{node}") });
         }
         for (operation, node, name, incarnation) in pending {
-            let (is_on, boot) = (self.host(node).on, self.host(node).boot);
+            let is_on = self.host(node).on;
+            let boot = self.host(node).boot;
             let over = !is_on || !self.check.fencing.ran_in_boot(NodeId(node), Incarnation(incarnation), boot);
             if over {
                 self.counts.increment("acknowledgements");

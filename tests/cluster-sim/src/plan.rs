@@ -145,12 +145,14 @@ impl Plan {
             plan.conf.two_node = true;
             plan.conf.nodes.iter_mut().for_each(|node| node.methods = vec![Self::power()]);
             if random.one_in(3) {
-                (plan.reconfigures, plan.faults.bit_rot) = (true, false);
+                plan.reconfigures = true;
+                plan.faults.bit_rot = false;
             }
         } else if random.one_in(2) {
             // No bit rot with configuration changes: a node that loses its log gets it back from a majority of the
             // other nodes, and these changes alter that majority.
-            (plan.reconfigures, plan.faults.bit_rot) = (true, false);
+            plan.reconfigures = true;
+            plan.faults.bit_rot = false;
         }
         plan.conf.text = conffile::text(&plan.conf);
         plan.programs = random.one_in(2);
@@ -213,7 +215,8 @@ impl Plan {
     pub fn sealing(mut self) -> Self {
         // The last two voters are a pair only with a long grace.
         let grace = if self.shrinks && !self.loses_majority { 15 } else { self.seed % 2 };
-        let (timeout, quorum_grace) = (Duration::from_secs(2), Duration::from_secs(grace));
+        let timeout = Duration::from_secs(2);
+        let quorum_grace = Duration::from_secs(grace);
         self.conf.watchdog.get_or_insert(Watchdog { device: "/dev/watchdog".into(), timeout, quorum_grace });
         // In most histories something else would end a sealed host before the others count it as reset.
         let mut random = Random::new(self.seed ^ 0xca1_3000);
@@ -263,7 +266,8 @@ impl Plan {
         (self.faults.bit_rot, self.old_copies, self.false_successes, self.storage_switch) = Default::default();
         self.conf.fence_daemon.boot_delay = Duration::from_secs(1);
         for node in &mut self.conf.nodes {
-            (node.methods, node.unfence) = (vec![Self::power()], Vec::new());
+            node.methods = vec![Self::power()];
+            node.unfence = Vec::new();
         }
         self.conf.text = conffile::text(&self.conf);
         self
@@ -278,10 +282,12 @@ impl Plan {
         let length_ms = random.between(4_000, 14_000);
         let mut conf = Self::conf(nodes);
         if random.one_in(2) {
-            let (timeout, quorum_grace) = (Duration::from_secs(2), Duration::from_secs(random.below(2)));
+            let timeout = Duration::from_secs(2);
+            let quorum_grace = Duration::from_secs(random.below(2));
             conf.watchdog = Some(Watchdog { device: "/dev/watchdog".into(), timeout, quorum_grace });
         }
-        let (clean, patient) = (random.one_in(2), random.below(3));
+        let clean = random.one_in(2);
+        let patient = random.below(3);
         conf.fence_daemon.clean_start = clean;
         conf.fence_daemon.post_join_delay = Some(Duration::from_secs(1 + patient));
         conf.fence_daemon.override_time = Duration::from_secs(1);
@@ -356,7 +362,9 @@ impl Plan {
         let mut plan = if nodes == 2 { Self::pair(seed) } else { Self::powered(seed, nodes) };
         // The power devices always work, because a domain cannot start again before its host was fenced.
         plan.faults = Faults { bit_rot: false, clock_drift: false, dead_devices: false, ..Faults::some(&mut random) };
-        (plan.kept, plan.flaws, plan.length_ms) = (true, true, random.between(30_000, 90_000));
+        plan.kept = true;
+        plan.flaws = true;
+        plan.length_ms = random.between(30_000, 90_000);
         plan
     }
 

@@ -35,7 +35,9 @@ impl World {
         self.longest_grace = self.longest_grace.max(Duration::from_millis(logged));
         let host = self.host(id);
         let (clock, Some(daemon)) = (host.clock, &host.daemon) else { return };
-        let (run, started, is_sealed) = (daemon.run, daemon.started, host.seal.is_whole);
+        let run = daemon.run;
+        let started = daemon.started;
+        let is_sealed = host.seal.is_whole;
         let restarts = daemon.engine.state().members.get(&NodeId(id)).is_some_and(|member| member.restarts_long);
         if let Order::Arm { until_ms } | Order::Feed { until_ms } = order
             && daemon.engine.conf_state().voters != [id]
@@ -77,7 +79,8 @@ impl World {
     pub(crate) fn feed_watchdog(&mut self, id: u64) {
         let Some(timeout) = self.timeout() else { return };
         let late = if self.faults.pause && self.random.one_in(4) { self.random.between(0, DECIDE) } else { 0 };
-        let (time, early) = (self.time, self.random.between(0, timeout / 4));
+        let time = self.time;
+        let early = self.random.between(0, timeout / 4);
         let reset = self.reset_time();
         let Some(watchdog) = self.host(id).watchdog.as_mut() else { return };
         if watchdog.until < time && watchdog.fires > 0 {
@@ -91,7 +94,8 @@ impl World {
     /// Simulates a daemon that stops feeding the watchdog now, and schedules the reset of the host.
     pub(crate) fn stop_feeding_watchdog(&mut self, id: u64) {
         let Some(timeout) = self.timeout() else { return };
-        let (time, early) = (self.time, self.random.between(0, timeout / 4));
+        let time = self.time;
+        let early = self.random.between(0, timeout / 4);
         let reset = self.reset_time();
         let Some(watchdog) = self.host(id).watchdog.as_mut().filter(|dog| dog.until > time) else { return };
         watchdog.fires = time.saturating_sub(early) + timeout + reset;
@@ -177,7 +181,8 @@ impl World {
             self.check.record(verdict);
         }
         self.counts.increment("agents run");
-        let (mut took, mut end) = (0, failed());
+        let mut took = 0;
+        let mut end = failed();
         for method in methods {
             took += self.random.between(100 * MS, 1500 * MS);
             if self.faults.slow_agents && self.random.one_in(3) {
@@ -248,7 +253,8 @@ impl World {
         self.trace.note(self.time, || format!("n{id}'s port at the storage switch is opened by n{by}"));
         self.counts.increment("ports opened");
         let host = self.host(id);
-        (host.port_open, host.had_access) = (true, true);
+        host.port_open = true;
+        host.had_access = true;
         let verdict = self.check.storage.open_port(id);
         self.check.record(verdict);
     }

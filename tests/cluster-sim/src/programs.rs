@@ -49,12 +49,15 @@ impl World {
         }
         let at = self.extra_random.index(count);
         let Some((connection, program)) = self.host(id).programs.iter().nth(at) else { return };
-        let (connection, idle, watches) = (*connection, program.asked.is_none(), program.watches.is_some());
+        let connection = *connection;
+        let idle = program.asked.is_none();
+        let watches = program.watches.is_some();
         if self.extra_random.one_in(12) {
             return self.program_ends(id, connection);
         }
         if !watches && self.extra_random.one_in(2) {
-            let (prefix, after) = (Self::watched_prefix(id), self.host(id).watched_revision);
+            let prefix = Self::watched_prefix(id);
+            let after = self.host(id).watched_revision;
             let Some(call) = self.next_call(id, connection) else { return };
             if let Some(program) = self.host(id).programs.get_mut(&connection) {
                 program.watches = Some((call, after));

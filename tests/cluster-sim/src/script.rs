@@ -61,10 +61,13 @@ impl World {
 
     /// Lets a client on the host ask for a lock, and wait for it.
     pub fn ask_for_lock(&mut self, id: u64, resource: &str) {
-        let (resource, mode, sticky) = (resource.to_owned(), Mode::Ex, false);
+        let resource = resource.to_owned();
+        let mode = Mode::Ex;
+        let sticky = false;
         let client = Client { resource: resource.clone(), mode, sticky, state: ClientState::Asking };
         let connection = self.connect(id, client);
-        let (session, note) = (None, String::new());
+        let session = None;
+        let note = String::new();
         self.call(id, connection, Request::Lock { resource, mode, wait_ms: None, sticky, session, note });
     }
 

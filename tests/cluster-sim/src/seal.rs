@@ -29,7 +29,8 @@ impl World {
         let time = self.time;
         let at = self.host(id).seal.busy_until.max(time) + self.hook_time();
         let host = self.host(id);
-        (host.seal.is_noted, host.seal.busy_until) = (true, at);
+        host.seal.is_noted = true;
+        host.seal.busy_until = at;
         let boot = host.boot;
         self.after(at - time, Happening::Hook { host: id, boot, run, verb });
     }
@@ -61,7 +62,8 @@ impl World {
             }
             Verb::Prepare | Verb::Seal | Verb::Check | Verb::Unseal => {}
         }
-        let (is_done, late) = (is_done && (verb != Verb::Check || seal.is_whole), self.hook_time());
+        let is_done = is_done && (verb != Verb::Check || seal.is_whole);
+        let late = self.hook_time();
         self.after(late, Happening::Sealed { host: id, run, is_done });
     }
 
@@ -69,7 +71,8 @@ impl World {
     pub(crate) fn note_fenced_behind_seals(&mut self) {
         for id in self.ids() {
             let host = self.host(id);
-            let (is_sealed, boot) = (host.seal.is_whole, host.boot);
+            let is_sealed = host.seal.is_whole;
+            let boot = host.boot;
             if is_sealed && self.check.replay.state.is_fenced_boot(NodeId(id), &format!("boot{boot}")) {
                 self.count_as_reset(id);
             }
@@ -90,7 +93,8 @@ impl World {
         if !self.plan.seals || self.plan.loses_majority || !self.unplugged.is_empty() || !self.extra_random.one_in(60) {
             return;
         }
-        let (is_all, one) = (self.extra_random.one_in(3), self.extra_random.between(1, self.hosts.len() as u64));
+        let is_all = self.extra_random.one_in(3);
+        let one = self.extra_random.between(1, self.hosts.len() as u64);
         // A single host returns at about the time at which it is fenced.
         let least = if is_all { SECOND } else { 4 * SECOND };
         for id in self.ids().filter(|id| is_all || *id == one) {

@@ -90,7 +90,8 @@ impl World {
     fn take(&mut self, id: u64, key: Key, mode: Mode) {
         let wait_ms = self.extra_random.pick(&[None, Some(0), Some(1500)]);
         let (session, resource) = key.clone();
-        let (session, note) = (Some(session), String::new());
+        let session = Some(session);
+        let note = String::new();
         let request = Request::Lock { resource, mode, wait_ms, sticky: true, session, note };
         self.call_for_session(id, key, SessionCallState::Taking(mode), request);
     }
@@ -101,8 +102,10 @@ impl World {
         let Some(lock) = self.host(id).session_locks.get_mut(&key) else { return };
         let from = lock.certain.then_some(lock.mode);
         // The program stops doing what the new mode does not allow before it asks for that mode.
-        (lock.mode, lock.certain) = (both(lock.mode, to), false);
-        let (number, mode) = (lock.number, lock.mode);
+        lock.mode = both(lock.mode, to);
+        lock.certain = false;
+        let number = lock.number;
+        let mode = lock.mode;
         self.check.storage.weaken(number, mode);
         let (session, resource) = key.clone();
         let session = Some(session);

@@ -90,7 +90,8 @@ impl World {
         let missing = self.ids().find(|node| conf.node(NodeId(*node)).is_none());
         match missing {
             Some(node) if self.admin_random.one_in(2) => {
-                let (methods, unfence) = (conf.nodes[0].methods.clone(), conf.nodes[0].unfence.clone());
+                let methods = conf.nodes[0].methods.clone();
+                let unfence = conf.nodes[0].unfence.clone();
                 conf.nodes.push(ClusterNode {
                     methods,
                     unfence,
@@ -246,7 +247,8 @@ impl World {
         }
         let host = self.host(id);
         host.file = text;
-        let (boot, on) = (host.boot, host.on);
+        let boot = host.boot;
+        let on = host.on;
         self.after(MS, if on { Happening::Start { host: id, boot } } else { Happening::Boot { host: id } });
     }
 
@@ -275,7 +277,8 @@ impl World {
             incarnation: host.disk.identity.incarnation,
             ..Identity::new(&conf, NodeId(id), format!("s{id}.{number}"))
         };
-        (host.disk, host.version) = (Disk::new(identity), 0);
+        host.disk = Disk::new(identity);
+        host.version = 0;
     }
 
     /// After the last fault, finishes pending configuration changes, as an admin would after reading the status.

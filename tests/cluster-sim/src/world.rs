@@ -278,7 +278,8 @@ impl World {
     #[must_use]
     pub fn scripted(plan: Plan, traced: bool) -> Self {
         let mut random = Random::new(plan.seed);
-        let (conf, faults) = (plan.conf.clone(), plan.faults);
+        let conf = plan.conf.clone();
+        let faults = plan.faults;
         let plan_seed = plan.seed;
         let spare = plan.reconfigures.then_some(conf.nodes.len() as u64 + 1);
         let hosts = conf.nodes.iter().map(|node| node.id.0).chain(spare).map(|id| {
@@ -372,7 +373,8 @@ impl World {
     }
 
     pub(crate) fn after(&mut self, span: u64, what: Happening) {
-        let (at, number) = (self.time + span, self.number());
+        let at = self.time + span;
+        let number = self.number();
         self.queue.push(Reverse(Due { at, number, what }));
     }
 

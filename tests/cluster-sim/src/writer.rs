@@ -69,7 +69,8 @@ impl World {
         daemon.is_waiting = false;
         let was_silent = daemon.engine.is_silent();
         self.counts.add("silent nodes whose disk returned", u64::from(was_silent));
-        let (time, host) = (self.time, self.host(id));
+        let time = self.time;
+        let host = self.host(id);
         let clock = host.clock;
         host.daemon.iter_mut().for_each(|daemon| daemon.read_at = clock.read(daemon.started, time));
         self.finish_write(id);

@@ -111,7 +111,8 @@ fn powered(seed: u64, nodes: u64) -> (World, u64) {
 fn if_a_host_does_not_reach_the_leader_another_node_leads_and_nobody_is_fenced() {
     for seed in 0..20 {
         let (mut world, leader) = powered(seed, 3);
-        let (host, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        let host = leader % 3 + 1;
+        let third = (leader + 1) % 3 + 1;
         world.ask_for_lock(host, "r");
         world.run_for(500);
         world.cut_path(leader, host);

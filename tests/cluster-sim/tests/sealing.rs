@@ -7,7 +7,8 @@ use cluster_sim::{Faults, Plan, Point, World};
 
 /// The bound is 28 s.
 fn with_watchdogs(mut plan: Plan) -> Plan {
-    let (timeout, quorum_grace) = (Duration::from_secs(10), Duration::from_secs(15));
+    let timeout = Duration::from_secs(10);
+    let quorum_grace = Duration::from_secs(15);
     plan.conf.watchdog = Some(Watchdog { device: "/dev/watchdog".into(), timeout, quorum_grace });
     plan.sealing()
 }
@@ -92,7 +93,8 @@ fn a_leader_that_is_held_up_at_any_point_of_its_loop_does_not_open_a_fenced_host
     for point in Point::ALL {
         let mut world = running(Plan::with(11, 5, Faults::none()), &[]);
         let leader = (1..=5).find(|id| world.leads(*id)).unwrap();
-        let (holder, heir) = (leader % 5 + 1, (leader + 1) % 5 + 1);
+        let holder = leader % 5 + 1;
+        let heir = (leader + 1) % 5 + 1;
         world.ask_for_lock(holder, "web");
         world.run_for(1000);
         world.hold_up(leader, point, 36_000);
@@ -156,7 +158,8 @@ fn a_device_that_fails_at_once_does_not_delay_the_failover_by_the_watchdog() {
     let mut plan = Plan::powered(5, 3);
     plan.conf.fence_daemon.override_time = Duration::from_secs(1);
     let leader = (1..=3).find(|id| running(plan.clone(), &[]).leads(*id)).unwrap();
-    let (lost, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let lost = leader % 3 + 1;
+    let other = (leader + 1) % 3 + 1;
     let mut world = running(Plan { unable_to_fence: leader, ..plan }, &[lost]);
     world.cut_power(lost);
     world.ask_for_lock(other, &format!("r{lost}"));
@@ -175,7 +178,8 @@ fn with_short_grace(seed: u64) -> World {
 #[test]
 fn a_shorter_grace_counts_when_all_hosts_have_confirmed_it() {
     for id in 1..=3 {
-        let (mut world, other) = (with_short_grace(6), id % 3 + 1);
+        let mut world = with_short_grace(6);
+        let other = id % 3 + 1;
         world.cut_power(id);
         world.run_for(4000);
         world.ask_for_lock(other, &format!("r{id}"));
@@ -188,7 +192,8 @@ fn a_shorter_grace_counts_when_all_hosts_have_confirmed_it() {
 fn a_host_that_has_missed_the_change_keeps_its_longer_bound_through_an_election() {
     let mut world = running(Plan::with(7, 5, Faults::none()), &[1, 2, 3, 4, 5]);
     let leader = (1..=5).find(|id| world.leads(*id)).unwrap();
-    let (missing, other) = (leader % 5 + 1, (leader + 1) % 5 + 1);
+    let missing = leader % 5 + 1;
+    let other = (leader + 1) % 5 + 1;
     world.unplug(missing);
     world.set_grace(other, 0);
     world.run_for(200);
@@ -221,7 +226,8 @@ fn with_a_short_grace_a_flap_an_election_and_a_slow_restart_reset_nobody() {
 #[test]
 fn an_announced_restart_has_its_time_while_the_third_node_is_off() {
     let mut plan = Plan::with(10, 3, Faults::none());
-    let (timeout, quorum_grace) = (Duration::from_secs(10), Duration::from_secs(5));
+    let timeout = Duration::from_secs(10);
+    let quorum_grace = Duration::from_secs(5);
     plan.conf.watchdog = Some(Watchdog { device: "/dev/watchdog".into(), timeout, quorum_grace });
     let mut world = World::scripted(plan.sealing(), true);
     world.run_for(5000);

@@ -7,7 +7,8 @@ use cluster_sim::{Faults, Plan, World};
 
 /// Each of the first `holders` hosts has a lock of its own.
 fn running(mut plan: Plan, grace: u64, holders: u64) -> World {
-    let (timeout, quorum_grace) = (Duration::from_secs(10), Duration::from_secs(grace));
+    let timeout = Duration::from_secs(10);
+    let quorum_grace = Duration::from_secs(grace);
     plan.conf.watchdog = Some(Watchdog { device: "/dev/watchdog".into(), timeout, quorum_grace });
     let mut world = World::scripted(plan.sealing(), true);
     world.run_for(5000);

@@ -8,7 +8,8 @@ use backup_store::stream;
 use libfuzzer_sys::fuzz_target;
 
 fn read(bytes: &[u8]) {
-    let (mut first, mut second) = (bytes, bytes);
+    let mut first = bytes;
+    let mut second = bytes;
     if let Ok((contents, _)) = Contents::read(&mut first, stream::VERSION) {
         let _ = (contents.summary(), stream::read_volume(&mut first, &contents.volumes[0], &mut |_, _| Ok(())));
     }

@@ -7,7 +7,8 @@ use libfuzzer_sys::fuzz_target;
 fuzz_target!(|bytes: &[u8]| {
     let (first, rest) = bytes.split_at(bytes.len().min(format::SECTOR));
     let _ = format::of(first, rest);
-    let (text, length) = (String::from_utf8_lossy(bytes), bytes.len() as u64);
+    let text = String::from_utf8_lossy(bytes);
+    let length = bytes.len() as u64;
     let _ = (partitions::check(bytes, length), ovf::parse(&text), beside::parent_in(bytes));
     let _ = manifest::Checksum::of("a", &text);
     let _ = qcow2::check(length, |at, most| Ok(bytes.iter().skip(at as usize).take(most as usize).copied().collect()));

@@ -11,7 +11,8 @@ fuzz_target!(|bytes: &[u8]| {
     let Some((superblock, bitmap)) = rest.split_at_checked(92) else { return };
     let mut part = [b"DmRd", superblock, &[0; 4000], b"bitm", bitmap].concat();
     let Some(meta) = Meta::read(&part, sectors) else { return };
-    let (mut merged, offset) = (part.clone(), meta.events);
+    let mut merged = part.clone();
+    let offset = meta.events;
     merged[4096 + 256..].fill(0);
     Meta::merge(&mut merged, &part, sectors);
     assert_eq!(Meta::is_clean_at(&merged, sectors, offset), Meta::is_clean_at(&part, sectors, offset));

@@ -261,7 +261,8 @@ pub fn stamp(
     let file = open(path, true, false)?;
     let mut plan = Plan::new(generations.start, blocks)?;
     let mut buffer = Buffer::new();
-    let (mut back, mut waiting) = (back.lines(), 0);
+    let mut back = back.lines();
+    let mut waiting = 0;
     let mut wait = || back.next().context("the reader has ended")?.context("stdin");
     for generation in generations {
         if waiting == ahead {
@@ -288,7 +289,8 @@ pub fn stamp(
 pub fn follow(path: &Path, lines: impl BufRead, mut out: impl Write) -> Result<(u64, u64)> {
     let file = open_to_read(path)?;
     let mut buffer = Buffer::new();
-    let (mut reads, mut stale) = (0, 0);
+    let mut reads = 0;
+    let mut stale = 0;
     for line in lines.lines() {
         let line = line.context("stdin")?;
         let numbers: Option<Vec<u64>> = line.split(' ').map(|number| number.parse().ok()).collect();

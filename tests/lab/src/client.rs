@@ -110,7 +110,9 @@ impl Session {
         if input.is_none() {
             Request::End.encode(&mut out);
         }
-        let (mut decoder, mut opened, mut credit) = (Decoder::default(), false, WINDOW);
+        let mut decoder = Decoder::default();
+        let mut opened = false;
+        let mut credit = WINDOW;
         loop {
             let mut wanted = PollFlags::POLLIN;
             wanted.set(PollFlags::POLLOUT, !out.is_empty());

@@ -45,7 +45,8 @@ const CONNECTS: Duration = Duration::from_secs(60);
 /// # Errors
 /// The socket or the folder cannot be made.
 pub fn start(disk: &Disk) -> Result<PathBuf> {
-    let (socket, folder) = (disk.socket.with_extension("relay"), disk.image.with_extension("flaws"));
+    let socket = disk.socket.with_extension("relay");
+    let folder = disk.image.with_extension("flaws");
     fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
     let listener = UnixListener::bind(&socket).with_context(|| socket.display().to_string())?;
     let mut command = Command::new(std::env::current_exe()?);
@@ -59,7 +60,8 @@ pub fn start(disk: &Disk) -> Result<PathBuf> {
 /// # Errors
 /// Either side has closed its connection.
 pub fn relay(server: &Path, folder: &Path) -> Result<()> {
-    let (listener, began) = (UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?), Instant::now());
+    let listener = UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
+    let began = Instant::now();
     listener.set_nonblocking(true)?;
     let mut client = loop {
         if let Ok((client, _)) = listener.accept() {
@@ -69,7 +71,8 @@ pub fn relay(server: &Path, folder: &Path) -> Result<()> {
         thread::sleep(Duration::from_millis(20));
     };
     let server = UnixStream::connect(server)?;
-    let (mut replies, mut back) = (server.try_clone()?, client.try_clone()?);
+    let mut replies = server.try_clone()?;
+    let mut back = client.try_clone()?;
     thread::spawn(move || (io::copy(&mut replies, &mut back), back.shutdown(Shutdown::Both)));
     let server = Arc::new(Mutex::new(server));
     let send = move |bytes: &[u8]| server.lock().unwrap_or_else(PoisonError::into_inner).write_all(bytes);
@@ -87,7 +90,9 @@ pub fn relay(server: &Path, folder: &Path) -> Result<()> {
             more(&mut bytes, length)?;
         } else if bytes == REQUEST {
             more(&mut bytes, 24)?;
-            let (kind, offset, length) = (number(&bytes[6..8]), number(&bytes[16..24]), number(&bytes[24..]));
+            let kind = number(&bytes[6..8]);
+            let offset = number(&bytes[16..24]);
+            let length = number(&bytes[24..]);
             more(&mut bytes, if kind == WRITE { length } else { 0 })?;
             if fails(folder, kind, offset..offset + length) {
                 bytes[4] |= UNKNOWN_FLAG;

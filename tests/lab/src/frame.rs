@@ -84,7 +84,8 @@ impl Decoder {
 
     fn finish(&mut self) -> Option<Frame> {
         let body = std::mem::take(&mut self.frame);
-        let (damaged, escaped) = (std::mem::take(&mut self.damaged), std::mem::take(&mut self.escaped));
+        let damaged = std::mem::take(&mut self.damaged);
+        let escaped = std::mem::take(&mut self.escaped);
         let (body, crc) = body.split_last_chunk::<CRC>()?;
         let (&kind, payload) = body.split_first()?;
         let whole = !damaged && !escaped;

@@ -89,7 +89,8 @@ pub fn start(lab: &Lab, node: Node, settings: &Settings) -> Result<()> {
         }
     }
     for name in ["console.log", "daemons.log"] {
-        let (log, link) = (lab.node_dir(node).join(name), sockets.join(name));
+        let log = lab.node_dir(node).join(name);
+        let link = sockets.join(name);
         OpenOptions::new().create(true).append(true).open(&log).with_context(|| log.display().to_string())?;
         std::os::unix::fs::symlink(&log, &link).with_context(|| link.display().to_string())?;
     }
@@ -141,7 +142,8 @@ fn qemu(lab: &Lab, node: Node, settings: &Settings, disks: &[Disk]) -> Command {
         command.args(["-qmp", &format!("unix:{},server=on,wait=off", sockets.join(name).display())]);
     }
     for disk in disks {
-        let (name, path) = (&disk.name, disk.socket.display());
+        let name = &disk.name;
+        let path = disk.socket.display();
         if disk.is_ssd {
             let file =
                 format!("file.driver=file,file.filename={}", disk.image.display().to_string().replace(',', ",,"));
@@ -163,7 +165,9 @@ fn qemu(lab: &Lab, node: Node, settings: &Settings, disks: &[Disk]) -> Command {
         command.args(["-device", &format!("virtserialport,chardev=port{port},name=lab.{port}")]);
     }
     for (index, interface) in Interface::ALL.into_iter().enumerate() {
-        let (name, tap, mtu) = (interface.name(), net::tap(node, interface), net::mtu(interface));
+        let name = interface.name();
+        let tap = net::tap(node, interface);
+        let mtu = net::mtu(interface);
         command.args(["-netdev", &format!("tap,id=tap{index},ifname={tap},script=no,downscript=no")]);
         let mac = format!("52:54:00:05:{number:02x}:{index:02x}");
         command.args(["-device", &format!("virtio-net-pci,id={name},netdev=tap{index},mac={mac},host_mtu={mtu}")]);

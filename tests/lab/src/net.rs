@@ -54,7 +54,8 @@ pub fn up(lab: &Lab, nodes: u8) -> Result<()> {
     crate::disk::run(Command::new("ip").args(["netns", "add", &lab.netns()]))?;
     let mut script = "link set lo up\n".to_owned();
     for interface in Interface::ALL {
-        let (bridge, mtu) = (bridge(interface), mtu(interface));
+        let bridge = bridge(interface);
+        let mtu = mtu(interface);
         // Neither the spanning tree protocol nor multicast snooping may hold frames back.
         script += &format!("link add {bridge} type bridge stp_state 0 forward_delay 0 mcast_snooping 0\n");
         script += &format!("link set {bridge} mtu {mtu} up\n");

@@ -202,7 +202,8 @@ pub fn check(file: impl Read, place: Place) -> Result<Summary> {
         }
         let gap = realtime.map_or(0, |before| record.realtime_ms.saturating_sub(before));
         if gap > summary.gap_ms {
-            (summary.gap_ms, summary.gap_at) = (gap, record.number);
+            summary.gap_ms = gap;
+            summary.gap_at = record.number;
         }
         realtime = Some(record.realtime_ms);
         summary.last = record.number;

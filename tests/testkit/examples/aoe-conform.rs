@@ -27,8 +27,11 @@ fn main() -> ExitCode {
 }
 
 fn run() -> anyhow::Result<Exit> {
-    let (mut json, mut list, mut operands) = (false, false, Vec::new());
-    let (mut link, mut restart) = (None, None);
+    let mut json = false;
+    let mut list = false;
+    let mut operands = Vec::new();
+    let mut link = None;
+    let mut restart = None;
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
@@ -54,13 +57,15 @@ fn run() -> anyhow::Result<Exit> {
     }
     let address = Address { shelf: Shelf(shelf.parse().context("SHELF")?), slot: Slot(slot.parse().context("SLOT")?) };
     let mut subject = Subject::find(interface, address)?;
-    (subject.link, subject.restart) = (link, restart);
+    subject.link = link;
+    subject.restart = restart;
     let mut failed = false;
     let wanted = |check: &Check| only.is_empty() || only.iter().any(|name| check.name == name);
     for check in checks().filter(wanted) {
         let verdict = check.make(&mut subject).context(check.name)?;
         failed |= matches!(verdict, Verdict::Fail(_));
-        let (word, seen) = (verdict.word(), verdict.seen());
+        let word = verdict.word();
+        let seen = verdict.seen();
         if json {
             writeln!(out, "{}", serde_json::json!({ "check": check.name, "verdict": word, "seen": seen }))?;
         } else {

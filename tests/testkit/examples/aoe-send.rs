@@ -20,7 +20,10 @@ fn main() -> ExitCode {
 }
 
 fn send() -> anyhow::Result<Exit> {
-    let (mut from, mut to, mut wait, mut interface) = (None, Mac::BROADCAST, 1000, None);
+    let mut from = None;
+    let mut to = Mac::BROADCAST;
+    let mut wait = 1000;
+    let mut interface = None;
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         let mut value = || arguments.next().with_context(|| format!("{argument} needs a value"));

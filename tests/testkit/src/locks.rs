@@ -26,7 +26,9 @@ pub fn held(resource: &str, holder: LockHolder) -> LockState {
 /// A node with one vote, in its first run.
 #[must_use]
 pub fn member(name: &str, state: MemberState) -> Member {
-    let (name, address, boot) = (name.into(), "127.0.0.1:5405".into(), String::new());
+    let name = name.into();
+    let address = "127.0.0.1:5405".into();
+    let boot = String::new();
     Member {
         id: 1,
         name,

@@ -44,7 +44,8 @@ impl Null {
             trim: Trim::None,
         };
         let wire = Wire::open(&link, &REQUESTS)?;
-        let (mac, most) = (Mac(link.address), sectors_per_frame(link.mtu));
+        let mac = Mac(link.address);
+        let most = sectors_per_frame(link.mtu);
         Ok(Self { wire, address, mac, most, buffers, identify: identity.encode() })
     }
 

@@ -103,7 +103,8 @@ impl Slow {
     }
 
     fn handle(&mut self, request: &[u8]) -> io::Result<()> {
-        let (operation, number) = (number32(request, 4), &request[8..16]);
+        let operation = number32(request, 4);
+        let number = &request[8..16];
         let mut answer = Reply::new(number);
         let body = &request[HEADER..];
         match operation {
@@ -117,13 +118,15 @@ impl Slow {
             }
             GETATTR => {
                 // The kernel may keep these attributes for an hour: inode 1, the size, no times, a regular file.
-                let (size, blocks) = (self.data.len() as u64, self.data.len() as u64 / 512);
+                let size = self.data.len() as u64;
+                let blocks = self.data.len() as u64 / 512;
                 answer.longs(&[3600, 0, 1, size, blocks, 0, 0, 0]);
                 answer.numbers(&[0, 0, 0, 0o100_644, 1, 0, 0, 0, 4096, 0]);
             }
             OPEN => answer.longs(&[0, 0]),
             READ | WRITE => {
-                let (offset, length) = (number64(body, 8), number32(body, 16) as usize);
+                let offset = number64(body, 8);
+                let length = number32(body, 16) as usize;
                 let start = usize::try_from(offset).unwrap_or(usize::MAX).min(self.data.len());
                 let part = start..start.saturating_add(length).min(self.data.len());
                 if operation == READ {

@@ -92,9 +92,11 @@ fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let until = Instant::now() + options.timeout;
     // Use a quarter of the timeout, so that a hung local target leaves time for the other targets.
     let exports = local::exports(Path::new(FOLDER), options.timeout / 4);
-    let (mut own, mut others) = (Vec::new(), Vec::new());
+    let mut own = Vec::new();
+    let mut others = Vec::new();
     for (port, address) in targets(options, &ports) {
-        let (name, interface) = (address.to_string(), &ports[port].name);
+        let name = address.to_string();
+        let interface = &ports[port].name;
         match exports.iter().find(|local| local.export.export == name && local.export.interfaces.contains(interface)) {
             Some(local) => own.push((format!("{name} of this host"), local)),
             None => others.push((port, address)),
@@ -146,7 +148,8 @@ fn report(
         states.extend(target.servers.iter().map(|server| (format!("{name} ({})", server.mac), &server.state)));
     }
 
-    let (mut serving, mut everybody) = (0, Vec::new());
+    let mut serving = 0;
+    let mut everybody = Vec::new();
     for (name, state) in &states {
         match state {
             State::Done(list) if list.is_empty() => {
@@ -190,7 +193,8 @@ fn list(ports: &[Port]) -> anyhow::Result<ExitCode> {
     let until = Instant::now() + LIST_TIMEOUT;
     let mut lines = Vec::new();
     while let Some(reply) = wire::receive(ports, until)? {
-        let (shelf, slot) = (reply.address.shelf.0, reply.address.slot.0);
+        let shelf = reply.address.shelf.0;
+        let slot = reply.address.slot.0;
         let line = format!("{shelf}.{slot}@{},{}", ports[reply.port].name, reply.server);
         if matches!(reply.content, Content::Firmware(_)) && lines.len() < 65_536 && !lines.contains(&line) {
             lines.push(line);

@@ -86,7 +86,9 @@ pub fn receive(ports: &[Port], until: Instant) -> anyhow::Result<Option<Reply>> 
 
 /// Parses an answer. Returns `None` if it is incomplete or of another kind.
 fn parse(answer: &Answer) -> Option<Reply> {
-    let (port, header, argument) = (answer.port, &answer.header, answer.argument());
+    let port = answer.port;
+    let header = &answer.header;
+    let argument = answer.argument();
     if header.version != VERSION {
         return None;
     }

@@ -153,7 +153,8 @@ impl<'a> Editor<'a> {
                 if self.targets[target].servers.len() < MAX_SERVERS
                     && (self.first_tag..=self.last_tag).contains(&tag) =>
             {
-                let (state, asked) = (State::Pending(String::new()), Instant::now());
+                let state = State::Pending(String::new());
+                let asked = Instant::now();
                 self.targets[target].servers.push(Server { mac, state, firmware, tag: 0, asked, edits: 0 });
                 self.ask_list(target, self.targets[target].servers.len() - 1)
             }
@@ -188,7 +189,9 @@ impl<'a> Editor<'a> {
             }
             Step::Edit(edit) => {
                 server.edits += 1;
-                let (mac, address, port) = (server.mac, *address, *port);
+                let mac = server.mac;
+                let address = *address;
+                let port = *port;
                 let tag = self.next_tag();
                 send_mask(&self.ports[port], mac, address, &edit, tag)?;
                 // Read the list again at once. The server handles frames in order, so the answer includes the edit.

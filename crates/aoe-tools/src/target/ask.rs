@@ -18,7 +18,8 @@ pub(super) fn statistics(socket: &Path) -> anyhow::Result<Report> {
     let Answer::Exports { exports: known, .. } = client.ask(&Request::Exports)? else {
         bail!("unexpected answer on the target's control socket");
     };
-    let (mut exports, mut interfaces) = (Vec::new(), Vec::new());
+    let mut exports = Vec::new();
+    let mut interfaces = Vec::new();
     for export in known {
         match client.ask(&Request::Statistics { export: Some(export.export) })? {
             Answer::Statistics { exports: these, interfaces: all } => {

@@ -47,7 +47,8 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
             return Ok(Exit::No);
         }
     }
-    let (mut reports, mut exit) = (Vec::new(), Exit::Ok);
+    let mut reports = Vec::new();
+    let mut exit = Exit::Ok;
     for socket in sockets {
         match ask::statistics(&socket) {
             Ok(report) => reports.push(report),

@@ -129,7 +129,8 @@ fn latencies(text: &mut String, reports: &[Report]) {
                     ("operation", operation),
                     ("percentile", percentile),
                 ];
-                let (seconds, rest) = (time / 1_000_000_000, time % 1_000_000_000);
+                let seconds = time / 1_000_000_000;
+                let rest = time % 1_000_000_000;
                 sample(text, NAME, &labels, format_args!("{seconds}.{rest:09}"));
             }
         }

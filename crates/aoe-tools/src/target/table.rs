@@ -42,7 +42,8 @@ pub(super) fn text(reports: &[Report]) -> String {
             text.push_str(&format!("{name}: --write-back: writes are answered before they are on stable storage\n"));
         }
         for export in exports.iter().filter(|export| !export.doubles.is_empty()) {
-            let (name, who) = (clean(&export.export), export.doubles.join(", "));
+            let name = clean(&export.export);
+            let who = export.doubles.join(", ");
             let who = clean(&who);
             text.push_str(&format!("{name}: ANOTHER DISK answers from this address, of {who}: end one of the two\n"));
         }

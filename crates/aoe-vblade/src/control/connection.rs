@@ -40,7 +40,9 @@ pub(super) struct Connection {
 
 impl Connection {
     pub fn new(number: u64, stream: UnixStream) -> Self {
-        let (input, output, answers) = (Vec::new(), Vec::new(), VecDeque::new());
+        let input = Vec::new();
+        let output = Vec::new();
+        let answers = VecDeque::new();
         Self { number, stream, input, output, answers, first: 0, ending: false }
     }
 

@@ -59,7 +59,8 @@ mod tests {
 
     /// Runs a program as the kernel's BPF machine does. It ends because all jumps go forward.
     fn accepts(program: &[Instruction], frame: &[u8], packet_type: u32) -> bool {
-        let (mut at, mut value) = (0, 0);
+        let mut at = 0;
+        let mut value = 0;
         loop {
             let instruction = program[at];
             at += 1;
@@ -83,7 +84,9 @@ mod tests {
     fn only_messages_about_addresses_are_accepted_from_other_targets() {
         let frame = |flags: u8, command: u8, tag: u8| {
             let mut frame = vec![0; 60];
-            (frame[14], frame[19], frame[20]) = (flags, command, tag);
+            frame[14] = flags;
+            frame[19] = command;
+            frame[20] = tag;
             frame
         };
         for (flags, command, tag, wanted) in [

@@ -17,7 +17,9 @@ impl Interface {
     /// Sends these frames, each with its length. A frame that the interface refuses is dropped: the initiator
     /// repeats its request.
     pub fn send(&mut self, frames: &Frames, answers: &[(usize, usize)]) {
-        let (mut at, mut has_waited, mut has_retried_link) = (0, false, false);
+        let mut at = 0;
+        let mut has_waited = false;
+        let mut has_retried_link = false;
         while at < answers.len() {
             let these = &answers[at..answers.len().min(at + BATCH)];
             let done = match these {

@@ -80,7 +80,8 @@ impl AddressWatch {
         }
         let _ = export.doubles.settle(Instant::now());
         if let Some(double) = export.doubles.others().next() {
-            let (interface, address) = (interfaces[double.interface].name(), export.address());
+            let interface = interfaces[double.interface].name();
+            let address = export.address();
             let message = format!(
                 "{interface}: {} serves another disk as {address}: give one of them another slot, or start both with \
                  the same --disk-id if it is one disk behind two hosts",
@@ -219,14 +220,16 @@ fn ask_for_address(interfaces: &Interfaces, export: &Export) {
 
 fn claim_address(interfaces: &Interfaces, export: &Export, interface: InterfaceId, to: Mac) {
     let Ok(argument) = config::query(Action::Read, &export.disk_id().claim()) else { return };
-    let (address, command) = (export.address(), Command::Config);
+    let address = export.address();
+    let command = Command::Config;
     ask(interfaces, interface, &Question { to, address, command, tag: TAG, argument: &argument });
 }
 
 /// Asks the targets that have answered from the address of an export which disk they have.
 fn ask_for_disks(interfaces: &Interfaces, export: &Export) {
     let argument = Registers::IDENTIFY.with_data(&[]);
-    let (address, command) = (export.address(), Command::Ata);
+    let address = export.address();
+    let command = Command::Ata;
     for double in export.doubles.unknown() {
         let question = Question { to: double.mac, address, command, tag: TAG, argument: &argument };
         ask(interfaces, double.interface, &question);

@@ -20,7 +20,8 @@ pub(super) struct Excluded {
 
 impl Excluded {
     fn covers(&self, exports: &Exports, request: &Request) -> bool {
-        let (export, host) = (request.export(), request.host());
+        let export = request.export();
+        let host = request.host();
         if !self.exports.contains(&export) {
             return false;
         }

@@ -104,7 +104,8 @@ impl Server {
         }
         export.counters.frames += 1;
         let bytes = &requests.frames.bytes(frame)[..length];
-        let (source, confirms) = (source(bytes), confirms_state(bytes));
+        let source = source(bytes);
+        let confirms = confirms_state(bytes);
         let (work, pending) = match export.target.decide(bytes, scratch) {
             Step::Ignore(why) => {
                 export.counters.ignored(why);
@@ -193,7 +194,9 @@ mod tests {
 
     /// How often `count_ready` is called if it returns these numbers, one in each microsecond.
     fn looks(counts: impl IntoIterator<Item = usize>) -> usize {
-        let (start, mut microseconds, mut looks) = (Instant::now(), 0, 0);
+        let start = Instant::now();
+        let mut microseconds = 0;
+        let mut looks = 0;
         let mut counts = counts.into_iter();
         let clock = || {
             microseconds += 1;

@@ -54,7 +54,8 @@ mod tests {
 
     #[test]
     fn ten_lines_are_written_in_ten_seconds_and_the_others_are_counted() {
-        let (mut limit, start) = (LogLimit::default(), Instant::now());
+        let mut limit = LogLimit::default();
+        let start = Instant::now();
         let written = |limit: &mut LogLimit, now| (0..25).filter_map(|_| limit.allows(now)).collect::<Vec<_>>();
         assert_eq!(written(&mut limit, start), [0; 10]);
         assert!(written(&mut limit, start + RATE_PERIOD / 2).is_empty());

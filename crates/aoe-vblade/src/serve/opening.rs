@@ -198,7 +198,8 @@ impl Server {
     /// Starts to serve an export: from now on it takes requests.
     pub(super) fn enter(&mut self, id: ExportId) {
         let export = &self.exports[id];
-        let (options, address) = (export.options(), export.address());
+        let options = export.options();
+        let address = export.address();
         for interface in export.interfaces().iter().map(|id| &self.interfaces[*id]) {
             if let Some(link) = interface.link()
                 && sectors_per_frame(link.mtu) == 0

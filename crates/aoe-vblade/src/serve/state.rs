@@ -42,7 +42,8 @@ impl State {
     /// # Errors
     /// The saved state cannot be read, or is invalid.
     pub fn restore(&self, export: &mut Export) -> anyhow::Result<()> {
-        let (address, mask) = (export.address(), export.options().mask.clone());
+        let address = export.address();
+        let mask = export.options().mask.clone();
         let target = &mut export.target;
         if let Some(folder) = &self.folder {
             folder.restore(target, &mask)?;

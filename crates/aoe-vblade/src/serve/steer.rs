@@ -46,7 +46,8 @@ impl Server {
                 Ok(Some(Answer::Statistics { exports, interfaces }))
             }
             Request::Deny { export, mac } => {
-                let (exports, host) = (self.concerned(export.as_deref())?, parse_mac(mac)?);
+                let exports = self.concerned(export.as_deref())?;
+                let host = parse_mac(mac)?;
                 for id in &exports {
                     self.exports[*id].target.deny(host);
                 }
@@ -59,7 +60,8 @@ impl Server {
                 Ok(None)
             }
             Request::Admit { export, mac } => {
-                let (exports, host) = (self.concerned(export.as_deref())?, parse_mac(mac)?);
+                let exports = self.concerned(export.as_deref())?;
+                let host = parse_mac(mac)?;
                 for id in &exports {
                     self.exports[*id].target.admit(host);
                 }
@@ -124,7 +126,8 @@ impl Server {
     }
 
     fn describe(&self, export: &Export) -> control::Export {
-        let (options, kept) = (export.options(), export.target.kept());
+        let options = export.options();
+        let kept = export.target.kept();
         control::Export {
             export: export.address().to_string(),
             path: options.opening.path.display().to_string(),

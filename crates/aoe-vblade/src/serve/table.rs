@@ -219,7 +219,8 @@ impl Server {
 
     /// Closes the interfaces that no export needs.
     pub(super) fn close_idle_interfaces(&mut self) {
-        let (exports, arrivals) = (&self.exports, &self.arrivals);
+        let exports = &self.exports;
+        let arrivals = &self.arrivals;
         let is_idle = |(id, interface): &(InterfaceId, &Interface)| {
             // Keep an interface open if it is about to be used again. Closing it would lose its received frames.
             exports.iter().all(|(_, export)| !export.interfaces().contains(id)) && !arrivals.names(interface.name())

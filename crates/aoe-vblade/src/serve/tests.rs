@@ -55,7 +55,8 @@ fn a_request_for_a_changed_line_is_answered_by_the_new_export() {
 #[test]
 fn a_disk_that_another_process_has_delays_only_its_own_export() {
     let Some((mut server, folder)) = server() else { return };
-    let (one, other) = (line(3, folder.path()), line(4, folder.path()));
+    let one = line(3, folder.path());
+    let other = line(4, folder.path());
     serve(&mut server, std::slice::from_ref(&one));
     let holder = fs::File::open(&other.opening.path).unwrap();
     let holder = Flock::lock(holder, FlockArg::LockShared).unwrap();
@@ -139,7 +140,8 @@ fn changes_are_saved_with_pauses_and_confirmed_after_that() {
     // Sets a config string of one byte, even if there is one already.
     let set = |byte| message(3, ONE, Command::Config, &[0, 0, 0, 0, 0, 4, 0, 1, byte]);
     let saved = || fs::read_to_string(folder.path().join("e7.3.json")).unwrap();
-    let (all, hour) = (free(&server), Duration::from_secs(400));
+    let all = free(&server);
+    let hour = Duration::from_secs(400);
     receive(&mut server, &set(0xa1));
     server.save_due();
     assert!(saved().contains("\"a1\"") && free(&server) == all);
@@ -179,7 +181,8 @@ fn changes_are_saved_with_pauses_and_confirmed_after_that() {
 fn a_host_that_excludes_others_is_answered_when_nothing_of_theirs_touches_the_disk() {
     let Some((mut server, folder)) = server() else { return };
     serve(&mut server, &[line(3, folder.path())]);
-    let (begun, waiting) = (receive(&mut server, &write(TWO, 7, 1)), receive(&mut server, &write(TWO, 7, 1)));
+    let begun = receive(&mut server, &write(TWO, 7, 1));
+    let waiting = receive(&mut server, &write(TWO, 7, 1));
     begin(&mut server, begun);
     let edit = mask_argument(mask::Action::Edit, &[(Verb::Add, ONE)]);
     receive(&mut server, &message(3, ONE, Command::Mask, &edit));
@@ -219,7 +222,8 @@ fn a_full_table_changes_line_by_line() {
     let mut one = line(3, folder.path());
     one.opening.read_only = true;
     let at = |number: usize| {
-        let (shelf, slot) = (u16::try_from(number / 100).unwrap(), u8::try_from(number % 100).unwrap());
+        let shelf = u16::try_from(number / 100).unwrap();
+        let slot = u8::try_from(number % 100).unwrap();
         Address { shelf: Shelf(shelf), slot: Slot(slot) }
     };
     let mut lines: Vec<_> = (0..EXPORTS).map(|number| ExportOptions { address: at(number), ..one.clone() }).collect();

@@ -31,7 +31,8 @@ struct Tally {
 
 impl Tally {
     fn add(&mut self, other: &Self) {
-        let (sum, one) = (&mut self.counts, &other.counts);
+        let sum = &mut self.counts;
+        let one = &other.counts;
         sum.reads += one.reads;
         sum.bytes_read += one.bytes_read;
         sum.writes += one.writes;
@@ -48,7 +49,8 @@ impl Tally {
     }
 
     fn show(&self, client: String) -> Client {
-        let (read_latency, change_latency) = (self.read_times.latency(), self.change_times.latency());
+        let read_latency = self.read_times.latency();
+        let change_latency = self.change_times.latency();
         Client { client, read_latency, change_latency, ..self.counts.clone() }
     }
 }
@@ -178,13 +180,15 @@ mod tests {
     #[test]
     fn the_queue_counts_what_waits_now_and_the_most_that_has_waited() {
         let mut clients = Clients::default();
-        let (a, b) = (clients.id(Mac([2; 6])), clients.id(Mac([4; 6])));
+        let a = clients.id(Mac([2; 6]));
+        let b = clients.id(Mac([4; 6]));
         clients.queue(a);
         clients.queue(b);
         clients.leave(a);
         clients.queue(b);
         clients.took(b, true, Duration::from_micros(10));
-        let (first, all) = (&clients.each()[0], clients.together());
+        let first = &clients.each()[0];
+        let all = clients.together();
         assert_eq!((first.queue, first.queue_most, all.queue, all.queue_most), (0, 1, 2, 2));
         assert_eq!((all.read_latency.count, all.change_latency.count), (1, 0));
         clients.ignored(Mac([2; 6]));

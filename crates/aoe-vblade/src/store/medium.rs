@@ -31,7 +31,9 @@ pub struct Medium {
 /// # Errors
 /// The file or device cannot be exported with these options.
 pub(super) fn measure(file: &File, device: bool, opening: &Opening, trims: Option<bool>) -> anyhow::Result<Medium> {
-    let (mut physical_exponent, mut rotating, mut number) = (0, None, None);
+    let mut physical_exponent = 0;
+    let mut rotating = None;
+    let mut number = None;
     if device {
         let logical = blk::logical_block_size(file)?;
         if logical as usize > SECTOR {

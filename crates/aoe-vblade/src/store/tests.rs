@@ -27,7 +27,8 @@ fn offset_and_length_cut_out_a_window() {
     let window = Opening { offset: 2, length: Some(3), write_back: true, ..opening(&file) };
     let (mut store, medium) = Store::open(&window).unwrap();
     assert_eq!(medium.sectors, 3);
-    let (offset, mut frames) = (store.position(1), Frames::new(2, 36, 36 + 512).unwrap());
+    let offset = store.position(1);
+    let mut frames = Frames::new(2, 36, 36 + 512).unwrap();
     assert_eq!(offset, 3 * 512);
     frames.bytes_mut(0).fill(7);
     assert!(store.write_at_once(&frames, &[Part { frame: 0, range: 36..548 }], offset));
@@ -67,7 +68,8 @@ fn unfit_windows_are_refused_in_vblades_words() {
 #[test]
 fn one_writer_or_many_readers() {
     let file = file(512);
-    let (writing, reading) = (opening(&file), Opening { read_only: true, ..opening(&file) });
+    let writing = opening(&file);
+    let reading = Opening { read_only: true, ..opening(&file) };
     let readers = (claimed(&reading).unwrap(), claimed(&reading).unwrap());
     assert!(claimed(&writing).is_none());
     drop(readers);

@@ -15,7 +15,8 @@ impl Target {
         let Ok(request) = Mask::parse(argument) else {
             return refuse(header, Code::BadArgument, answer);
         };
-        let (mut done, mut stopped) = (0, None);
+        let mut done = 0;
+        let mut stopped = None;
         match request.action {
             mask::Action::Read => {}
             mask::Action::Edit => {

@@ -502,7 +502,8 @@ fn to(destination: Mac, mut frame: Vec<u8>) -> Vec<u8> {
 #[test]
 fn a_trim_is_a_step_with_its_ranges() {
     let ranges = [Range { first: 990, sectors: 10 }, Range { first: 0, sectors: 1 }, Range { first: 0, sectors: 5 }];
-    let (frame, mut answer) = (trim(&ranges), vec![0xee; ANSWER]);
+    let frame = trim(&ranges);
+    let mut answer = vec![0xee; ANSWER];
     let Step::Trim(got, pending) = target().decide(&frame, &mut answer) else { panic!("a trim") };
     assert_eq!(got.iter().collect::<Vec<_>>(), ranges);
     let length = pending.finish(Ok(()), &mut answer);

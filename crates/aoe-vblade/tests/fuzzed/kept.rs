@@ -26,7 +26,8 @@ pub fn run(input: &[u8]) {
 fn check(restore: impl Fn(&mut Target) -> Result<(), Unfit>) {
     let disk = Disk { sectors: 40, read_only: false, trim: true, identify: Box::new([0; 512]) };
     let address = Address { shelf: Shelf(7), slot: Slot(3) };
-    let (mac, mask) = (Mac([2, 0, 0, 0, 0, 1]), Vec::new());
+    let mac = Mac([2, 0, 0, 0, 0, 1]);
+    let mask = Vec::new();
     let settings = Settings { address, mac, mtu: 1500, buffers: 64, disk, mask, network_edits: true };
     let mut target = Target::new(settings).expect("an empty mask");
     let before = target.kept();

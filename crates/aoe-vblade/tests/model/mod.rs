@@ -55,7 +55,8 @@ pub enum Event {
 /// The target and the model differ.
 pub fn run(setup: Setup, events: &[Event]) {
     let mut model = Reference::new(setup);
-    let (target, disk) = (target(&model), model.disk.clone());
+    let target = target(&model);
+    let disk = model.disk.clone();
     let mut real = Real { target, disk, sectors: SECTORS, broken: false, buffer: vec![0; ANSWER] };
     for event in events {
         match event {
@@ -155,7 +156,8 @@ fn happen(event: &Event, model: &mut Reference, real: &mut Real) {
             model.mtu = mtu;
         }
         Event::Resize(sectors) => {
-            (model.sectors, real.sectors) = (sectors, sectors);
+            model.sectors = sectors;
+            real.sectors = sectors;
             real.target.set_disk(disk(model));
         }
         Event::Broken(broken) => (model.broken, real.broken) = (broken, broken),

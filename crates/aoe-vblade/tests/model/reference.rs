@@ -121,12 +121,14 @@ impl Reference {
             if !about_itself && (wild || group && !reads) { Err(ABORTED) } else { self.command(argument, answer) };
         match result {
             Ok(data) => {
-                (answer[25], answer[27]) = (0, 0x40);
+                answer[25] = 0;
+                answer[27] = 0x40;
                 answer[26] = if code == 0xe5 { 0xff } else { 0 };
                 answer.extend(data);
             }
             Err((status, error)) => {
-                (answer[25], answer[27]) = (error, status);
+                answer[25] = error;
+                answer[27] = status;
                 if code == 0xb0 {
                     answer.extend([0; 512]);
                 }
@@ -136,8 +138,11 @@ impl Reference {
 
     /// Carries out a command and returns its data. Only SMART changes the registers of the answer.
     fn command(&mut self, argument: &[u8], answer: &mut [u8]) -> Result<Vec<u8>, Failure> {
-        let (feature, count, code) = (argument[1], usize::from(argument[2]), argument[3]);
-        let (lba, data) = (&argument[4..10], &argument[12..]);
+        let feature = argument[1];
+        let count = usize::from(argument[2]);
+        let code = argument[3];
+        let lba = &argument[4..10];
+        let data = &argument[12..];
         let medium = |result: Failure| if self.broken { Err(result) } else { Ok(Vec::new()) };
         match code {
             0xec => Ok(vec![0x1d; 512]),
@@ -218,7 +223,8 @@ impl Reference {
         let Some(([_, action, _, count], rest)) = argument.split_first_chunk() else { return refuse(answer, 2) };
         let needed = if *action == 1 { usize::from(*count) * 8 } else { 0 };
         let Some(directives) = rest.get(..needed).filter(|_| *action <= 1) else { return refuse(answer, 2) };
-        let (mut done, mut error) = (0, 0);
+        let mut done = 0;
+        let mut error = 0;
         for directive in directives.chunks_exact(8) {
             let mac = mac(&directive[2..]);
             error = match directive[1] {
@@ -263,7 +269,8 @@ impl Reference {
 }
 
 fn refuse(answer: &mut [u8], error: u8) {
-    (answer[14], answer[15]) = (0x1c, error);
+    answer[14] = 0x1c;
+    answer[15] = error;
 }
 
 fn mac(bytes: &[u8]) -> [u8; 6] {

@@ -54,14 +54,16 @@ pub fn leave_running<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
 /// Reports devices that would fence another node, and devices that fail together with their own node.
 fn wrong_nodes<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
     // Agents that cut a node off from its disks have a list of these disks instead of an address.
-    let (addresses, plugs) = ([&ADDRESS[..], &["devices"]].concat(), [PLUG, RARE_PLUG].concat());
+    let addresses = [&ADDRESS[..], &["devices"]].concat();
+    let plugs = [PLUG, RARE_PLUG].concat();
     // For each outlet found so far, the first node that uses it.
     let mut users: BTreeMap<Outlet<'_>, &str> = BTreeMap::new();
     for element in clusternodes(root) {
         let Some(node) = element.attribute("name") else { continue };
         let own = [Some(node), child(element, "altname").and_then(|alt| alt.attribute("name"))];
         for device in all_methods(element).flat_map(devices) {
-            let (agent, name) = (findings.agent_of(device), device.attribute("name").unwrap_or_default());
+            let agent = findings.agent_of(device);
+            let name = device.attribute("name").unwrap_or_default();
             if let Some(other) = findings.option(device, &["nodename"]).filter(|other| *other != node) {
                 let what = format!("fence device `{name}' of {node} has nodename=\"{other}\": it would fence {other}");
                 findings.add_at_attribute(Severity::Error, device, "nodename", what);

@@ -40,7 +40,8 @@ impl Events {
     /// # Errors
     /// Events were lost. The daemon then exits, and its next run finds out what was missed.
     pub fn take(&self) -> anyhow::Result<News> {
-        let (mut news, mut buffer) = (News::default(), [0; 4096]);
+        let mut news = News::default();
+        let mut buffer = [0; 4096];
         loop {
             let length = match recv(self.0.as_raw_fd(), &mut buffer, MsgFlags::empty()) {
                 Err(Errno::EAGAIN) => return Ok(news),

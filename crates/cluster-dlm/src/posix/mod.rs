@@ -60,7 +60,8 @@ struct Server {
 
 impl Server {
     fn follow(&mut self, socket: Option<&Path>) -> anyhow::Result<std::convert::Infallible> {
-        let (mut files, mut watch) = (Files::connect(socket)?, Watch::connect(socket)?);
+        let mut files = Files::connect(socket)?;
+        let mut watch = Watch::connect(socket)?;
         let mut changed = Some(Vec::<String>::new());
         loop {
             if let Some(changed) = changed {

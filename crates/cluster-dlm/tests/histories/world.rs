@@ -129,7 +129,8 @@ impl World {
 
     /// Does the next step that a program or the kernel can take with a lockspace without the daemon.
     pub fn use_lockspace(&mut self, id: u32, name: &str) {
-        let (instance, stays) = (self.tick(), self.below(3) > 0);
+        let instance = self.tick();
+        let stays = self.below(3) > 0;
         let node = self.node(id);
         match node.dlm.spaces.get_mut(name) {
             None if node.is_on => drop(node.dlm.spaces.insert(name.into(), Space::new(instance))),
@@ -161,7 +162,8 @@ impl World {
     }
 
     fn view(&mut self, id: u32, is_late: bool) -> Option<Cluster> {
-        let (last, is_cut_off) = (self.log.len() - 1, self.node(id).is_cut_off);
+        let last = self.log.len() - 1;
+        let is_cut_off = self.node(id).is_cut_off;
         let (keys, status) = match self.node(id).daemon.seen {
             None if is_cut_off => return None,
             Some(seen) if is_cut_off => (seen, seen),

@@ -56,7 +56,8 @@ impl Engine {
             Purpose::Own => self.own_unfence_ended(now, end),
             Purpose::Unfence { node, boot, after, caller, id } => match end {
                 End::Done { .. } => {
-                    let (name, who) = (self.view.conf.name_of(node), self.view.who(&caller));
+                    let name = self.view.conf.name_of(node);
+                    let who = self.view.who(&caller);
                     let op = Op::Unfence { node, name, who, devices: Some(boot), after: Some(after) };
                     self.calls.submit_call(now, caller.connection, id, op);
                 }

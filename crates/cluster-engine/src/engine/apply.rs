@@ -122,7 +122,8 @@ impl Engine {
             return self.take_early(now);
         }
         let Some(mut call) = self.calls.take(seq) else { return };
-        let (connection, id) = (call.connection, call.id);
+        let connection = call.connection;
+        let id = call.id;
         if let Some(failure) = call.given_up.take() {
             let result = match self.view.outcome(seq, &call.op) {
                 Outcome::Is(value) => Ok(value),

@@ -18,7 +18,8 @@ impl Engine {
     /// Puts the newest configuration in the log in force on this node.
     pub(super) fn adopt_current(&mut self, now: Now) {
         let Some(current) = self.view.state.configured.current() else { return };
-        let (version, text) = (current.version, current.text.clone());
+        let version = current.version;
+        let text = current.text.clone();
         self.adopt(now, version, &text);
         self.membership.reached(version);
     }

@@ -59,7 +59,8 @@ impl Engine {
             return true;
         }
         if self.view.state.holds_anything(self.view.me()) {
-            let (key, value) = (down_key(self.view.me()), self.view.boot.clone());
+            let key = down_key(self.view.me());
+            let value = self.view.boot.clone();
             self.calls.submit(
                 now,
                 Op::Put { key, value, if_revision: None, owner: KeyOwner::Connection, connection: OWN_CONNECTION },

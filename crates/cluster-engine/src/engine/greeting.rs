@@ -15,7 +15,8 @@ const GIVE_UP_STATE: &str = "stop its domains and cluster-join, rm -r /var/lib/c
 impl Engine {
     /// A session with another node opened.
     pub(super) fn peer_up(&mut self, now: Now, link: u64, ring: usize, hello: Hello) {
-        let (node, me) = (hello.node, self.view.me());
+        let node = hello.node;
+        let me = self.view.me();
         if !self.view.peers.knows(node) {
             // The node is in a newer configuration, which this node will receive soon.
             return self.view.peers.keep_stranger(link, ring, hello);
@@ -72,7 +73,8 @@ impl Engine {
     /// Takes the cluster's initial voters from a greeting, because this node's log is empty. Replaying the changes of
     /// voters in the cluster's log then gives the same result here as on the other nodes.
     fn adopt_formation(&mut self, now: Now, hello: &Hello) {
-        let (voters, learners) = (hello.voters.clone(), hello.learners.clone());
+        let voters = hello.voters.clone();
+        let learners = hello.learners.clone();
         if (&self.view.identity.voters, &self.view.identity.learners) == (&voters, &learners) {
             return;
         }

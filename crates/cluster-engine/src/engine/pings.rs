@@ -33,7 +33,8 @@ impl Engine {
     }
 
     pub(super) fn ping(&mut self, now: Now) {
-        let (incarnation, stamp) = (self.view.run(), self.view.first_stamp() + now.ms);
+        let incarnation = self.view.run();
+        let stamp = self.view.first_stamp() + now.ms;
         let hears = self.view.peers.lately_heard(now, self.view.token_ms);
         if let Ok(bytes) = (Peer::Ping { incarnation, stamp, hears }).encode() {
             self.out.extend(self.view.peers.nodes().map(|to| Action::Send { to, bytes: bytes.clone() }));
@@ -70,7 +71,8 @@ impl Engine {
     fn watch_links(&mut self, now: Now) {
         let networks = |node: NodeId| self.view.addresses.get(&node).map_or(1, Vec::len);
         for LinkChange { node, ring, is_up } in self.view.peers.watch_links(now, self.view.token_ms, networks) {
-            let (name, address) = (self.view.conf.name_of(node), self.view.link_address(node, ring));
+            let name = self.view.conf.name_of(node);
+            let address = self.view.link_address(node, ring);
             if is_up {
                 self.log(format!("node {name}: link {address} is back"));
             } else {

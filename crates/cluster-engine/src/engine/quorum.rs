@@ -96,7 +96,8 @@ impl Engine {
         match reason {
             Some(reason) => self.log(format!("not quorate: {reason}")),
             None => {
-                let (votes, expected) = (self.view.votes_present(now), self.view.votes_expected());
+                let votes = self.view.votes_present(now);
+                let expected = self.view.votes_expected();
                 self.log(format!("quorate: {votes} of {expected} votes"));
             }
         }
@@ -104,14 +105,16 @@ impl Engine {
 
     /// Why nothing can be granted now, and what would change that.
     pub(super) fn blocked(&self, now: Now) -> Option<String> {
-        let (votes, needed, expected) =
-            (self.view.votes_present(now), self.view.votes_needed(), self.view.votes_expected());
+        let votes = self.view.votes_present(now);
+        let needed = self.view.votes_needed();
+        let expected = self.view.votes_expected();
         if votes < needed {
             let me = self.view.me();
             let missing: Vec<NodeId> =
                 self.view.voters().into_iter().filter(|node| *node != me && !self.view.present(now, *node)).collect();
             let what: Vec<String> = missing.iter().map(|node| self.view.missing(*node)).collect();
-            let (lack, gone) = (needed - votes, missing.len());
+            let lack = needed - votes;
+            let gone = missing.len();
             let remedy = match (lack, gone) {
                 (1, 1) => "it must return".to_owned(),
                 (lack, gone) if lack == gone => "all of them must return".to_owned(),

@@ -61,7 +61,8 @@ impl Engine {
             keep_bytes = keep_bytes.min(room / 8);
             if applied > 0 && applied < first {
                 // Votes have filled the log, and no entry was applied since the last snapshot.
-                let (snapshot, entries) = (self.snapshot()?, self.view.raw.store().entries().to_vec());
+                let snapshot = self.snapshot()?;
+                let entries = self.view.raw.store().entries().to_vec();
                 return Ok(Some(self.replace(&snapshot, &entries)?));
             }
         }
@@ -69,7 +70,8 @@ impl Engine {
         if (room.is_none() && entries < max_entries && bytes < max_bytes) || applied < first {
             return Ok(None);
         }
-        let (mut tail, mut tail_bytes) = (0, 0);
+        let mut tail = 0;
+        let mut tail_bytes = 0;
         for entry in self.view.raw.store().entries().iter().rev().skip_while(|entry| entry.index > applied) {
             tail_bytes += entry.data.len();
             if tail == keep_entries || tail_bytes > keep_bytes {
@@ -87,7 +89,8 @@ impl Engine {
         if room.is_none() && 4 * (entries - kept.len()) < entries && 4 * gone < bytes {
             return Ok(None);
         }
-        let (snapshot, kept) = (self.snapshot()?, kept.to_vec());
+        let snapshot = self.snapshot()?;
+        let kept = kept.to_vec();
         let write = self.replace(&snapshot, &kept)?;
         self.view.raw.mut_store().cut(cut);
         Ok(Some(write))

@@ -124,7 +124,8 @@ impl Engine {
         if self.is_durable() {
             return std::mem::take(&mut self.out);
         }
-        let (is_silent, has_identity) = (self.is_silent(), self.writes.has_identity());
+        let is_silent = self.is_silent();
+        let has_identity = self.writes.has_identity();
         // A node that has not joined may be changing the incarnation that its pings name.
         let may_ping = !is_silent && (has_identity || self.view.admitted());
         self.out.retain(|action| match action {
@@ -236,7 +237,8 @@ impl Engine {
     }
 
     fn stall_text(&self, node: NodeId) -> String {
-        let (name, seconds) = (self.view.conf.name_of(node), REPORT_AFTER_MS / 1000);
+        let name = self.view.conf.name_of(node);
+        let seconds = REPORT_AFTER_MS / 1000;
         format!(
             "{name} has waited for its system disk for more than {seconds} s: it keeps its locks, but does not vote"
         )

@@ -31,7 +31,8 @@ pub(super) const TICKS_PER_TOKEN: u32 = 20;
 
 /// The voters and learners before the first entry of the log.
 pub(super) fn formation(identity: &Identity) -> ConfState {
-    let (voters, learners) = (NodeId::numbers(&identity.voters), NodeId::numbers(&identity.learners));
+    let voters = NodeId::numbers(&identity.voters);
+    let learners = NodeId::numbers(&identity.learners);
     ConfState { voters, learners, ..ConfState::default() }
 }
 

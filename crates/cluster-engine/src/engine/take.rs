@@ -44,11 +44,13 @@ impl Engine {
                 return Ok(Reply::Now(Value::Done {}));
             }
             Request::Lock { resource, mode, wait_ms, sticky, session, note } => {
-                let (connection, now_or_never) = (owner(sticky, &session), wait_ms == Some(0));
+                let connection = owner(sticky, &session);
+                let now_or_never = wait_ms == Some(0);
                 (Op::Lock { resource, connection, session, mode, now_or_never, note }, wait_ms)
             }
             Request::Convert { resource, mode, wait_ms, sticky, session, value } => {
-                let (connection, now_or_never) = (owner(sticky, &session), wait_ms == Some(0));
+                let connection = owner(sticky, &session);
+                let now_or_never = wait_ms == Some(0);
                 let value = value.map(|value| value.to_ascii_lowercase());
                 (Op::Convert { resource, connection, session, mode, now_or_never, value }, wait_ms)
             }

@@ -102,7 +102,9 @@ impl View {
     /// Whether the log's record of this node is about this run of the daemon, with the same boot and the same log on
     /// disk.
     pub fn admitted(&self) -> bool {
-        let (incarnation, store, boot) = (self.run(), &self.identity.store, &self.boot);
+        let incarnation = self.run();
+        let store = &self.identity.store;
+        let boot = &self.boot;
         self.member(self.me())
             .is_some_and(|member| (member.incarnation, &member.store, &member.boot) == (incarnation, store, boot))
     }

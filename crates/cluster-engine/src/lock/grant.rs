@@ -138,7 +138,9 @@ impl Table {
         let not_held = || Some(Err(Refusal::new(ErrorKind::NotHeld, format!("{name}: not held by the caller"))));
         let Some(resource) = self.resources.get_mut(name) else { return not_held() };
         let Some(grant) = resource.granted_to(owner) else { return not_held() };
-        let (held, note, generation) = (grant.mode, grant.note.clone(), grant.generation);
+        let held = grant.mode;
+        let note = grant.note.clone();
+        let generation = grant.generation;
         if held == mode {
             grant.seq = 0;
             grant.before = None;

@@ -47,7 +47,8 @@ impl Story {
     /// Converts a lock in PW or EX to `mode`, and writes the value block at the same time.
     fn write(&mut self, owner: &Owner, mode: Mode, value: &str) -> Result<Value, Refusal> {
         self.seq += 1;
-        let (seq, value) = (self.seq, Some(value));
+        let seq = self.seq;
+        let value = Some(value);
         let asked = Asked { resource: "r", owner, mode, now_or_never: false, note: "", seq, time: 1, value };
         self.table.convert(asked, &mut self.decided);
         self.decided.pop().unwrap().result
@@ -290,7 +291,8 @@ fn a_lock_told_to_a_second_caller_stays_when_the_first_ones_call_is_withdrawn() 
 #[test]
 fn sessions_of_a_host_are_owners_of_their_own() {
     let mut story = Story::default();
-    let (one, two) = (Owner::session(NodeId(1), "one"), Owner::session(NodeId(1), "two"));
+    let one = Owner::session(NodeId(1), "one");
+    let two = Owner::session(NodeId(1), "two");
     let first = story.lock(one.clone(), Mode::Ex);
     let second = story.lock(two.clone(), Mode::Ex);
     let plain = story.ask(host(1), Mode::Ex, true, false);

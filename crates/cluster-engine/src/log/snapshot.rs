@@ -39,7 +39,8 @@ pub fn pad(file: &[u8], length: usize) -> anyhow::Result<Vec<u8>> {
         let seven = |at: u32| (zeros >> (7 * at)).to_le_bytes()[0] & 0x7f;
         bytes.extend([seven(0) | 0x80, seven(1) | 0x80, seven(2) | 0x80, seven(3) | 0x80, seven(4)]);
         bytes.resize(length, 0);
-        let (length, crc) = (u32::try_from(length - FRONT)?, crc32fast::hash(&bytes[FRONT..]));
+        let length = u32::try_from(length - FRONT)?;
+        let crc = crc32fast::hash(&bytes[FRONT..]);
         bytes[8..12].copy_from_slice(&length.to_le_bytes());
         bytes[12..FRONT].copy_from_slice(&crc.to_le_bytes());
     }

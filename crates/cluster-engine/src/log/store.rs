@@ -54,7 +54,8 @@ impl Store {
 
         let mut entries = log.entries;
         if let Some(snapshot) = &snapshot {
-            let (index, term) = (snapshot.get_metadata().index, snapshot.get_metadata().term);
+            let index = snapshot.get_metadata().index;
+            let term = snapshot.get_metadata().term;
             let first = entries.first().map(|first| first.index);
             if entries.iter().any(|entry| entry.index == index && entry.term == term) {
                 // The log begins before the end of the snapshot. Only the term of its first entry is used.
@@ -77,7 +78,8 @@ impl Store {
         }
         store.bytes = entries.iter().map(|entry| entry.data.len()).sum();
         store.entries = entries;
-        let (commit, last) = (store.hard_state.commit, store.last());
+        let commit = store.hard_state.commit;
+        let last = store.last();
         anyhow::ensure!(commit <= last, "entry {commit} is committed, but the log ends at {last}");
         Ok(store)
     }

@@ -21,7 +21,9 @@ pub struct Audit {
 impl Audit {
     pub fn record(&mut self, time: u64, kind: &str, subject: &str, who: &str, why: &str) {
         self.last += 1;
-        let (subject, who, why) = (one_line(subject, MAX_TEXT), one_line(who, MAX_TEXT), one_line(why, MAX_TEXT));
+        let subject = one_line(subject, MAX_TEXT);
+        let who = one_line(who, MAX_TEXT);
+        let why = one_line(why, MAX_TEXT);
         self.records.push_back(AuditRecord { number: self.last, time, kind: kind.to_owned(), subject, who, why });
         if self.records.len() > MAX_RECORDS {
             self.records.pop_front();

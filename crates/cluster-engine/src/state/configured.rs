@@ -47,7 +47,8 @@ pub struct WatchdogFacts {
 impl WatchdogFacts {
     fn of(conf: &Conf) -> Option<Self> {
         let watchdog = conf.watchdog.as_ref()?;
-        let (timeout_ms, grace_ms) = (ms(watchdog.timeout), ms(watchdog.quorum_grace));
+        let timeout_ms = ms(watchdog.timeout);
+        let grace_ms = ms(watchdog.quorum_grace);
         Some(Self { device: watchdog.device.clone(), timeout_ms, grace_ms, lease_ms: ms(conf.token) })
     }
 
@@ -68,7 +69,8 @@ impl Proposed {
             .nodes
             .iter()
             .map(|node| (node.id, NodeFacts { name: node.name.clone(), votes: node.votes, witness: node.witness }));
-        let (text, watchdog) = (conf.text.clone(), WatchdogFacts::of(conf));
+        let text = conf.text.clone();
+        let watchdog = WatchdogFacts::of(conf);
         Self { version: conf.version, text, nodes: facts.collect(), watchdog, is_gradual: false, who: who.into() }
     }
 }
@@ -400,7 +402,8 @@ mod tests {
     }
 
     fn joined(state: &mut State, node: u64) {
-        let (boot, store) = ("b".into(), format!("s{node}"));
+        let boot = "b".into();
+        let store = format!("s{node}");
         let join = Command::Joined {
             node: NodeId(node),
             incarnation: Incarnation(1),
@@ -415,7 +418,8 @@ mod tests {
 
     /// Applies the next call of `node`. Returns its number and its effects.
     fn submit(state: &mut State, node: u64, time: u64, call: Op) -> (u64, Vec<Effect>) {
-        let (node, mut effects) = (NodeId(node), Vec::new());
+        let node = NodeId(node);
+        let mut effects = Vec::new();
         let seq = state.members[&node].next_seq;
         state.apply(Command::Call { node, incarnation: Incarnation(1), seq, time, call }, &mut effects);
         (seq, effects)
@@ -474,7 +478,8 @@ mod tests {
         joined(&mut state, 3);
         assert!(!state.members.contains_key(&NodeId(3)), "its log was removed");
         assert_eq!(state.configured.removed("s3").map(|removed| removed.version), Some(2));
-        let (boot, store) = ("b".into(), "another".into());
+        let boot = "b".into();
+        let store = "another".into();
         let join = Command::Joined {
             node: NodeId(3),
             incarnation: Incarnation(1),
@@ -546,7 +551,9 @@ mod tests {
     #[test]
     fn the_fencing_of_a_removed_node_ends_and_whoever_waits_for_it_is_told() {
         let mut state = formed();
-        let (name, who, why) = ("n3".to_owned(), "uid 0 on n1".to_owned(), "a test".to_owned());
+        let name = "n3".to_owned();
+        let who = "uid 0 on n1".to_owned();
+        let why = "a test".to_owned();
         let (seq, _) = submit(&mut state, 1, 2, Op::Fence { node: NodeId(3), name, who, why });
         assert!(state.fencing.pending(NodeId(3)).is_some());
         let (_, effects) = submit(&mut state, 1, 3, Op::Configure { conf: Box::new(conf(2, &[1, 2])) });
@@ -561,7 +568,9 @@ mod tests {
     fn nothing_is_begun_about_a_node_that_was_removed_in_the_meantime() {
         let mut state = formed();
         call(&mut state, 1, Op::Configure { conf: Box::new(conf(2, &[1, 2])) }).unwrap();
-        let (name, who, why) = ("n3".to_owned(), "uid 0 on n1".to_owned(), "a test".to_owned());
+        let name = "n3".to_owned();
+        let who = "uid 0 on n1".to_owned();
+        let why = "a test".to_owned();
         let ask = Op::Fence { node: NodeId(3), name: name.clone(), who: who.clone(), why: why.clone() };
         assert_eq!(call(&mut state, 1, ask).unwrap_err().kind, ErrorKind::Unknown);
         let asked = Command::FenceAsked {

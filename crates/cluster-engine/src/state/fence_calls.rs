@@ -121,7 +121,8 @@ impl State {
             return unknown("no fencing of this node is pending".into());
         };
         if pending.number != operation || pending.incarnation != incarnation {
-            let (number, run) = (pending.number, pending.incarnation);
+            let number = pending.number;
+            let run = pending.incarnation;
             return unknown(format!(
                 "the pending fencing is operation {number} for incarnation {run}, not {operation} for {incarnation}"
             ));

@@ -54,7 +54,9 @@ impl State {
         results: &mut Results<'_>,
     ) -> OperationId {
         let Wanted { node, name, incarnation, who, why, time } = asked;
-        let (who, why, name) = (cut(who), cut(why), name.to_owned());
+        let who = cut(who);
+        let why = cut(why);
+        let name = name.to_owned();
         self.audit.record(time, "fence-asked", &name, &who, &why);
         // The agents may take away the node's restored access to storage, however the operation ends.
         if let Some(member) = self.members.get_mut(&node) {
@@ -89,7 +91,8 @@ impl State {
     ) {
         let of_it = |pending: &&mut Operation| pending.number == operation && pending.incarnation == incarnation;
         let Some(pending) = self.fencing.pending.values_mut().find(of_it) else { return };
-        let (node, name) = (pending.node, pending.name.clone());
+        let node = pending.node;
+        let name = pending.name.clone();
         let member = self.members.get(&node);
         match end {
             Ended::Failed { attempt, what } => {
@@ -218,7 +221,8 @@ impl State {
         if member.incarnation == Incarnation::NONE || member.boot == boot {
             self.void(node, "it came back before it was fenced", time, results);
         } else if let Some(operation) = self.fencing.close(node, FenceEnd::Returned, time) {
-            let (number, how) = (operation.number, "its host has booted anew".to_owned());
+            let number = operation.number;
+            let how = "its host has booted anew".to_owned();
             self.audit.record(time, "fenced", &operation.name, "leader", &format!("operation {number}: {how}"));
             let boot = member.boot.clone();
             announce_fenced(&operation, boot, how, results);

@@ -38,7 +38,8 @@ impl World {
     }
 
     fn joins(&mut self, node: u64, incarnation: u64, boot: &str, unclean: bool) -> bool {
-        let (boot, store) = (format!("{boot}{node}"), format!("s{node}"));
+        let boot = format!("{boot}{node}");
+        let store = format!("s{node}");
         let effects = self.apply(Command::Joined {
             node: NodeId(node),
             incarnation: Incarnation(incarnation),
@@ -64,7 +65,8 @@ impl World {
     }
 
     fn lock(&mut self, node: u64, connection: Option<u64>) -> Vec<Effect> {
-        let (resource, note) = ("disk".into(), String::new());
+        let resource = "disk".into();
+        let note = String::new();
         self.call(node, Op::Lock { resource, connection, session: None, mode: Mode::Ex, now_or_never: false, note })
     }
 
@@ -74,7 +76,9 @@ impl World {
     }
 
     fn asked(&mut self, node: u64, incarnation: u64) -> Option<OperationId> {
-        let (name, who, why) = (format!("n{node}"), "leader n1".into(), "lost".into());
+        let name = format!("n{node}");
+        let who = "leader n1".into();
+        let why = "lost".into();
         self.apply(Command::FenceAsked {
             node: NodeId(node),
             name,
@@ -97,7 +101,8 @@ impl World {
     }
 
     fn ack(&mut self, operation: OperationId, incarnation: u64) -> Vec<Effect> {
-        let (name, who) = ("n3".into(), "uid 0 on n1".into());
+        let name = "n3".into();
+        let who = "uid 0 on n1".into();
         self.call(1, Op::FenceAck { node: NodeId(3), name, operation, incarnation: Incarnation(incarnation), who })
     }
 
@@ -296,7 +301,8 @@ fn a_node_fenced_by_agents_twice_in_ten_minutes_waits_for_a_person() {
     assert!(fence(&mut world, 3, "c", TIME + 700));
     assert!(world.state.members[&NodeId(3)].held.is_some());
     assert!(!world.joined(3, 4, "d"));
-    let (name, who) = ("n3".into(), "uid 0 on n2".into());
+    let name = "n3".into();
+    let who = "uid 0 on n2".into();
     world.call(2, Op::Unfence { node: NodeId(3), name, who, devices: None, after: None });
     assert!(!world.joins(3, 4, "d", true), "what it has left over was not shown to whoever said so");
     assert!(world.joined(3, 4, "d"));
@@ -385,7 +391,8 @@ fn a_person_s_word_lets_one_boot_in_with_leftovers() {
     world.lost(3);
     assert!(!world.joins(3, 2, "b", true), "nobody said so");
     world.apply(Command::Held { node: NodeId(3), name: "n3".into(), why: "it has domain web1".into(), time: TIME });
-    let (name, who) = ("n3".into(), "uid 0 on n1".into());
+    let name = "n3".into();
+    let who = "uid 0 on n1".into();
     world.call(1, Op::Unfence { node: NodeId(3), name, who, devices: None, after: None });
     // The leader proposed both joins before the first was applied. The administrator's permission counts only once.
     assert!(world.joins(3, 2, "b", true) && !world.joins(3, 3, "c", true));
@@ -410,7 +417,8 @@ fn a_pair_s_survivor_may_bring_a_fencing_of_its_own() {
     let mut world = World::new();
     world.lost(3);
     let apply = |world: &mut World, incarnation| {
-        let (mut decided, mut effects) = (Vec::new(), Vec::new());
+        let mut decided = Vec::new();
+        let mut effects = Vec::new();
         let end = FenceEnd::Agent { method: "power".into(), by: "n1".into() };
         world.state.confirmed_outside(
             NodeId(3),

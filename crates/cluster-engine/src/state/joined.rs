@@ -96,11 +96,15 @@ impl State {
             return;
         }
         self.forced = (forced.epoch, forced.node);
-        let (name, peer) = (self.name_of(forced.node), self.name_of(forced.peer));
+        let name = self.name_of(forced.node);
+        let peer = self.name_of(forced.peer);
         let why = format!("{peer} (incarnation {}) is off: {}", forced.incarnation, forced.how);
         self.audit.record(time, "forced", &name, &forced.who, &why);
         let end = forced.end.clone().unwrap_or(FenceEnd::Acknowledged { who: forced.who.clone() });
-        let (node, run, who, how) = (forced.peer, forced.incarnation, &forced.who, &forced.how);
+        let node = forced.peer;
+        let run = forced.incarnation;
+        let who = &forced.who;
+        let how = &forced.how;
         self.confirmed_outside(node, &peer, run, end, who, how, time, decided, effects);
         effects.push(Effect::Forced);
     }

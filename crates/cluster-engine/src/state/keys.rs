@@ -165,7 +165,8 @@ impl Keys {
         self.disown(key);
         self.bytes = bytes;
         self.revision += 1;
-        let (revision, event) = (self.revision, Some(value.clone()));
+        let revision = self.revision;
+        let event = Some(value.clone());
         self.entries.insert(key.to_owned(), Entry { value, revision, owner });
         if let Some(owner) = owner {
             self.owned.entry(owner).or_default().insert(key.to_owned());

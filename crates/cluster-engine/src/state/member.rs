@@ -159,7 +159,9 @@ impl From<Record> for MemberRecord {
 
 impl From<MemberRecord> for Record {
     fn from(member: MemberRecord) -> Self {
-        let (present, fenced, left) = (member.is_present(), member.is_fenced(), member.has_left());
+        let present = member.is_present();
+        let fenced = member.is_fenced();
+        let left = member.has_left();
         let MemberRecord {
             since,
             incarnation,

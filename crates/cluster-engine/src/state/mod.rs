@@ -196,7 +196,8 @@ impl State {
         {
             return decided.push(Decided { call: id, result: Err(refusal) });
         }
-        let (node, seq) = (id.node, id.seq);
+        let node = id.node;
+        let seq = id.seq;
         let host = Owner::host(node);
         let owner = |connection, session| Owner { node, connection, session };
         let call = match self.fence_op(id, time, call, &mut Results { decided, effects }) {
@@ -206,12 +207,16 @@ impl State {
         let locks = &mut self.locks;
         let result = match call {
             Op::Lock { resource, connection, session, mode, now_or_never, note } => {
-                let (resource, note, owner) = (resource.as_str(), note.as_str(), &owner(connection, session));
+                let resource = resource.as_str();
+                let note = note.as_str();
+                let owner = &owner(connection, session);
                 locks.lock(Asked { resource, owner, mode, now_or_never, note, seq, time, value: None }, decided);
                 return;
             }
             Op::Convert { resource, connection, session, mode, now_or_never, value } => {
-                let (resource, value, owner) = (resource.as_str(), value.as_deref(), &owner(connection, session));
+                let resource = resource.as_str();
+                let value = value.as_deref();
+                let owner = &owner(connection, session);
                 locks.convert(Asked { resource, owner, mode, now_or_never, note: "", seq, time, value }, decided);
                 return;
             }

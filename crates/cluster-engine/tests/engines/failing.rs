@@ -158,7 +158,8 @@ fn a_log_that_lacks_what_was_acknowledged_gives_its_node_no_vote() {
 fn a_later_run_that_is_only_in_the_log_takes_the_vote_of_an_old_copy() {
     let mut world = cluster(&[1, 2, 3]);
     let leader = world.leader().unwrap();
-    let (node, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let node = leader % 3 + 1;
+    let other = (leader + 1) % 3 + 1;
     let copy = |host: &Host| (host.identity.clone(), host.snapshot.clone(), host.log.clone());
     let copied = copy(&world.hosts[&node]);
     world.crash(node);

@@ -32,7 +32,8 @@ fn conf(change: impl Fn(&mut Conf)) -> Conf {
 
 pub fn cluster(present: u64, change: impl Fn(&mut Conf)) -> World {
     let mut world = World::of(conf(change), present);
-    (world.lingers, world.call_limit) = (true, Some(5000));
+    world.lingers = true;
+    world.call_limit = Some(5000);
     world
 }
 

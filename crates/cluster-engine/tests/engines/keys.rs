@@ -188,7 +188,8 @@ fn a_put_whose_node_missed_its_decision_is_answered_with_what_was_decided() {
     world.call(1, put("k", "0")).unwrap();
     world.wait(2);
     let leader = world.leader().unwrap();
-    let (node, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let node = leader % 3 + 1;
+    let other = (leader + 1) % 3 + 1;
     // The proposal arrives, but the node does not hear that it was committed.
     let lost = Request::Put { key: "k".into(), value: "mine".into(), if_revision: Some(1), owner: KeyOwner::Cluster };
     world.post(node, 5, 1, lost);

@@ -157,8 +157,8 @@ fn log_snapshot_and_state_do_not_grow_with_the_number_of_locks_there_were() {
             sizes.push(world.engine(2).state().encode().unwrap().len() / 16);
         }
         for node in 1..=3 {
-            let (log, snapshot) =
-                (world.hosts[&node].log.len(), world.hosts[&node].snapshot.as_ref().map_or(0, Vec::len));
+            let log = world.hosts[&node].log.len();
+            let snapshot = world.hosts[&node].snapshot.as_ref().map_or(0, Vec::len);
             assert!(log < 64 << 10 && snapshot < 8 << 10, "round {round}: log {log}, snapshot {snapshot} bytes");
         }
     }
@@ -170,7 +170,8 @@ fn log_snapshot_and_state_do_not_grow_with_the_number_of_locks_there_were() {
 fn who_waits_goes_on_waiting_when_its_host_missed_how_it_was_dropped() {
     let mut world = cluster(3);
     let leader = world.leader().unwrap();
-    let (node, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let node = leader % 3 + 1;
+    let other = (leader + 1) % 3 + 1;
     generation(world.at_once(other, 5, 1, lock(Mode::Ex, None, None)));
     world.send(node, 5, 1, lock(Mode::Ex, None, None));
     world.wait(2);

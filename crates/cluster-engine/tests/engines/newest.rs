@@ -12,7 +12,8 @@ const SHRINKS: &str = "<fence_daemon boot_delay=\"2\"/>";
 fn give_up(world: &mut World, at: u64, nodes: &[u64]) -> Result<Value, Failure> {
     let members = world.status(at).members;
     let answers = members.into_iter().filter(|member| nodes.contains(&member.id)).map(|member| {
-        let (node, incarnation) = (member.name, member.incarnation);
+        let node = member.name;
+        let incarnation = member.incarnation;
         world.call(at, Request::FenceAck { node, operation: 0, incarnation, newest: true })
     });
     answers.collect::<Vec<_>>().pop().unwrap()

@@ -153,7 +153,8 @@ fn stale_node_returns(late_ends: bool) {
     let mut world = pair(true);
     world.late_ends = late_ends;
     crash_and_fence(&mut world, 2);
-    let (key, value) = ("since".to_owned(), "alone".to_owned());
+    let key = "since".to_owned();
+    let value = "alone".to_owned();
     world.call(1, Request::Put { key, value, if_revision: None, owner: KeyOwner::Cluster }).unwrap();
     world.crash(1);
     world.start(2);
@@ -171,7 +172,8 @@ fn stale_node_returns(late_ends: bool) {
 fn a_node_without_a_vote_elects_its_peer_although_its_own_log_is_longer() {
     let mut world = pair(true);
     let leader = world.leader().unwrap();
-    let (other, written) = (3 - leader, world.hosts[&leader].log.clone());
+    let other = 3 - leader;
+    let written = world.hosts[&leader].log.clone();
     let before = world.hosts[&other].log.len();
     world.post(leader, 5, 1, world::lock("unwritten", true));
     world.unplug_after_sending(leader);

@@ -92,7 +92,8 @@ pub fn fenced(version: u32, ids: &[u64], extra: &str) -> String {
 
 /// A request for an exclusive lock, which does not wait.
 pub fn lock(resource: &str, sticky: bool) -> Request {
-    let (resource, note) = (resource.to_owned(), String::new());
+    let resource = resource.to_owned();
+    let note = String::new();
     Request::Lock { resource, mode: Mode::Ex, wait_ms: Some(0), sticky, session: None, note }
 }
 
@@ -172,7 +173,9 @@ impl World {
         let boot = format!("boot-{id}-{}", host.boot);
         let mut engine = Engine::new(conf, identity, boot, loaded, id * 77, now).unwrap();
         engine.set_log_length(LogLength { most: (60, 1 << 20), tail: (10, 1 << 20) });
-        (host.engine, host.exit, host.stop_at) = (Some(engine), None, None);
+        host.engine = Some(engine);
+        host.exit = None;
+        host.stop_at = None;
         host.wired.clear();
         self.step(id, Event::Tick);
     }
@@ -290,7 +293,8 @@ impl World {
                 if !up.contains(&to) || self.links.contains_key(&pair) || self.cut.contains(&pair) {
                     continue;
                 }
-                let (ours, theirs) = (hellos[from].clone(), self.engine(to).hello());
+                let ours = hellos[from].clone();
+                let theirs = self.engine(to).hello();
                 if ours.is_dropped_by(&theirs) {
                     self.step(*from, Event::Dropped { version: theirs.config_version, applied: theirs.applied });
                 }
@@ -381,7 +385,9 @@ impl World {
                 None => break,
                 Some(Write::Append(bytes)) => host.log.extend_from_slice(&bytes),
                 Some(Write::Replace { snapshot, log, .. }) => {
-                    (host.snapshot, host.log, self.snapshots) = (Some(snapshot), log, self.snapshots + 1);
+                    host.snapshot = Some(snapshot);
+                    host.log = log;
+                    self.snapshots = self.snapshots + 1;
                 }
                 Some(Write::StartOver { log }) => (host.snapshot, host.log) = (None, log),
             }

@@ -51,7 +51,8 @@ impl Net {
 
 fn explain(why: &Why, ours: (&str, SocketAddr), theirs: (&str, SocketAddr), key: &Path) -> (String, Option<String>) {
     let (name, address) = theirs;
-    let (ip, port) = (address.ip(), address.port());
+    let ip = address.ip();
+    let port = address.port();
     if ours.1.ip().is_loopback() != ip.is_loopback() {
         let (name, address) = if ip.is_loopback() { theirs } else { ours };
         let ip = address.ip();

@@ -28,7 +28,8 @@ mod tests {
 
     #[test]
     fn the_greeting_of_the_largest_cluster_fits_with_any_leftovers() {
-        let (ids, uuid) = ((1..=MAX_NODES).collect::<Vec<_>>(), "0".repeat(36));
+        let ids = (1..=MAX_NODES).collect::<Vec<_>>();
+        let uuid = "0".repeat(36);
         let each =
             |value: serde_json::Value| ids.iter().map(|id| (id.to_string(), value.clone())).collect::<Map<_, _>>();
         let hello = json!({"protocol": 1, "cluster": "xen", "config_version": 100, "node": 1, "incarnation": 100,

@@ -324,7 +324,8 @@ impl Net {
         };
         let outlets = self.outlets.iter().filter(|(at, outlet)| one_way(at, outlet));
         let notes = outlets.map(|((node, _), outlet)| {
-            let (name, address) = (self.shared.name(*node), outlet.address);
+            let name = self.shared.name(*node);
+            let address = outlet.address;
             let what = format!(
                 "{name}: no connection opens from here to {address}, so messages use the connection that {name} has \
                  opened: does its firewall accept TCP port {}?",

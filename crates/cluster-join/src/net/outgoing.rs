@@ -128,10 +128,13 @@ impl Outgoing {
     /// Starts a thread that reads from the session, and sends until the session ends.
     fn serve(&self, opened: Opened) -> io::Result<()> {
         let Opened { session, hello, link, waiting } = opened;
-        let (mut sender, receiver, at) = (session.sender, session.receiver, self.at);
+        let mut sender = session.sender;
+        let receiver = session.receiver;
+        let at = self.at;
         // No read timeout: the other node may send over another session, so this session may stay silent.
         receiver.stream().set_read_timeout(None)?;
-        let (shared, from) = (Arc::clone(&self.shared), self.address.ip());
+        let shared = Arc::clone(&self.shared);
+        let from = self.address.ip();
         let read = move || {
             shared.run_realtime();
             read_all(receiver, at, link, hello, from, &shared);
@@ -217,7 +220,8 @@ impl Outgoing {
         let stream = session.sender.stream().try_clone()?;
         let link = self.shared.next_link();
         let (queue, waiting) = queue();
-        let (incarnation, key) = (theirs.incarnation, session.key.clone());
+        let incarnation = theirs.incarnation;
+        let key = session.key.clone();
         let keys = locked(&self.shared.keys).clone();
         let open = Session { link, incarnation, key, stream, queue };
         locked(&self.shared.sessions).opened(self.at, open, &keys, began).with_context(|| address.to_string())?;

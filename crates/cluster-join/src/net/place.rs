@@ -87,7 +87,8 @@ impl Places {
         let (sender, found) = mpsc::channel();
         let others = || conf.nodes.iter().filter(|node| node.id != me);
         for node in others().cloned() {
-            let (sender, conf) = (sender.clone(), conf.clone());
+            let sender = sender.clone();
+            let conf = conf.clone();
             let resolve = move || {
                 // After the timeout nobody waits for the answer.
                 let _ = sender.send((node.id, look_up(&conf, me, &node)));
@@ -104,7 +105,8 @@ impl Places {
         let until = Instant::now() + LOOKUP_TIMEOUT;
         let next = || found.recv_timeout(until.saturating_duration_since(Instant::now())).ok();
         let mut answers: BTreeMap<NodeId, anyhow::Result<Choices>> = std::iter::from_fn(next).collect();
-        let (mut places, mut wrong) = (Vec::new(), Vec::new());
+        let mut places = Vec::new();
+        let mut wrong = Vec::new();
         for ClusterNode { id, name, .. } in others() {
             let why = match answers.remove(id) {
                 Some(Ok(choices)) => {
@@ -156,7 +158,8 @@ impl Place {
 
     /// Switches to the node's next address on this network. Returns whether the address has changed.
     pub fn try_next(&mut self, ring: usize) -> bool {
-        let (choices, tried) = (&self.choices[ring], self.addresses[ring]);
+        let choices = &self.choices[ring];
+        let tried = self.addresses[ring];
         let next = choices.iter().skip_while(|address| Some(**address) != tried).nth(1).or(choices.first());
         self.addresses[ring] = next.copied();
         self.addresses[ring] != tried

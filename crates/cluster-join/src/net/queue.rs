@@ -68,7 +68,8 @@ impl Waiting {
     /// # Errors
     /// The session broke.
     pub fn send_all(&self, sender: &mut Sender, shared: &Shared) -> io::Result<()> {
-        let (mut ping, mut last_frame_at): (Option<Arc<[u8]>>, _) = (None, Instant::now());
+        let mut ping: Option<Arc<[u8]>> = None;
+        let mut last_frame_at = Instant::now();
         loop {
             let frame = match (self.take(shared, ping.is_some()), &ping) {
                 (Ok(frame), _) => {

@@ -212,7 +212,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (queue, waiting) = queue();
-        let (incarnation, key) = (Incarnation(incarnation), Key::from_secret(secret));
+        let incarnation = Incarnation(incarnation);
+        let key = Key::from_secret(secret);
         (Session { link, incarnation, key, stream, queue }, waiting)
     }
 

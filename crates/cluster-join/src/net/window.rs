@@ -92,7 +92,9 @@ mod tests {
     proptest! {
         #[test]
         fn within_its_width_it_is_a_set(steps in prop::collection::vec((0u64..200, 0u64..3), 0..400)) {
-            let (mut window, mut seen, mut base) = (Window::default(), BTreeSet::new(), 1);
+            let mut window = Window::default();
+            let mut seen = BTreeSet::new();
+            let mut base = 1;
             for (offset, advance) in steps {
                 base += advance * 40;
                 prop_assert_eq!(window.fresh(1, base + offset), seen.insert(base + offset));

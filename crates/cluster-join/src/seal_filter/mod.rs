@@ -142,7 +142,8 @@ impl Host {
 
     /// Passes the cluster's connections in both directions, and ssh only if this host is the server.
     fn pass_own_ports(&self, program: &mut Program, direction: Direction, header: u32) {
-        let (source, destination) = (header, header + 2);
+        let source = header;
+        let destination = header + 2;
         program.add(LOAD_HALF, if direction == Direction::Out { source } else { destination }).when(SSH, Label::Pass);
         for port in self.ports.iter().copied().map(u32::from) {
             program.add(LOAD_HALF, source).when(port, Label::Pass).add(LOAD_HALF, destination).when(port, Label::Pass);

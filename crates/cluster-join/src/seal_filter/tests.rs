@@ -17,7 +17,8 @@ fn host() -> Host {
 }
 
 fn passes(filter: &Program, frame: &[u8]) -> bool {
-    let (mut next, mut loaded) = (0, 0);
+    let mut next = 0;
+    let mut loaded = 0;
     loop {
         let bpf::Instruction { code, skips, value } = filter.instructions[next];
         let load = |length: usize| {
@@ -88,7 +89,8 @@ fn only_the_cluster_and_logins_from_outside_pass() {
     for [own, guest, other] in FAMILIES {
         for ports in open.into_iter().chain(shut) {
             for address in [own, guest] {
-                let (here, there) = ((address, ports.0), (other, ports.1));
+                let here = (address, ports.0);
+                let there = (other, ports.1);
                 let expected = address == own && open.contains(&ports);
                 assert_eq!(
                     [leaves(&tcp(here, there)), arrives(&tcp(there, here))],

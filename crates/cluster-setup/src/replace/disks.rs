@@ -30,7 +30,8 @@ pub struct Parting {
 impl Parting {
     /// All disks of the node `old`, if its machine goes. Otherwise the named one, or else all that it has lost.
     pub fn find(survey: &Survey, old: &str, args: &Replacement, records: &Records) -> Result<Self> {
-        let (new, running) = (survey.named(), survey.leaver());
+        let new = survey.named();
+        let running = survey.leaver();
         if new.is_witness {
             return Ok(Self::default());
         }
@@ -136,7 +137,8 @@ impl Parting {
     }
 
     pub fn plan(&self, plan: &mut Plan, survey: &Survey, records: &Records) {
-        let (new, group) = (survey.named(), self.group().unwrap_or_default());
+        let new = survey.named();
+        let group = self.group().unwrap_or_default();
         let targets = new.disks.iter().map(|disk| disk.path.as_str()).collect::<Vec<_>>().join(" ");
         let (failed, working): (Vec<&Pv>, Vec<&Pv>) =
             self.pvs.iter().partition(|pv| pv.is_missing() || records.has_failed(&pv.id));
@@ -193,7 +195,8 @@ fn is_spent(survey: &Survey, id: &str, records: &Records) -> bool {
 /// The first letters of the id of a disk that is named by these, or by its path.
 fn id_of(host: &Host, disk: &str) -> Result<String> {
     let id = if disk.starts_with('/') { host.shell.call(&["id_of", disk])?.trim().to_owned() } else { disk.to_owned() };
-    let (name, new) = (&host.name, host.disks.iter().map(|disk| disk.path.as_str()).collect::<Vec<_>>().join(","));
+    let name = &host.name;
+    let new = host.disks.iter().map(|disk| disk.path.as_str()).collect::<Vec<_>>().join(",");
     require!(
         id.len() >= SHORT_ID && host.disks.iter().all(|disk| !disk.id.starts_with(&id)),
         "{name}: {disk}: is not a readable disk of the cluster. To replace the host's dead disks: \

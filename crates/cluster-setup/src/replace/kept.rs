@@ -39,7 +39,8 @@ pub fn adopt(survey: &mut Survey) -> Result<()> {
 pub fn disks(survey: &mut Survey, old: &str, records: &Records) -> Result<()> {
     let name = &survey.named().name;
     for disk in survey.named().disks.iter().filter(|disk| disk.is_kept()) {
-        let (path, owner) = (&disk.path, records.host_of(&disk.id).unwrap_or(old));
+        let path = &disk.path;
+        let owner = records.host_of(&disk.id).unwrap_or(old);
         require!(owner == old, "{name}: {path}: is a disk of {owner}, with its copies: name a blank disk");
         require!(
             name == old,

@@ -18,7 +18,8 @@ use crate::xml::Xml;
 
 /// Notes `old` in the survey as `replaced` or as `leaving`, or refuses the named machine as its successor.
 pub fn choose_way(survey: &mut Survey, old: &ClusterNode, args: &Replacement, records: &Records) -> Result<()> {
-    let (name, new) = (&old.name, survey.named());
+    let name = &old.name;
+    let new = survey.named();
     let successor = survey.conf.as_ref().and_then(|conf| Xml::successor(conf, name)).map(|node| &node.name);
     if let Some(other) = successor.filter(|it| **it != new.name) {
         let why = format!("{other} is taking the place of {name}: finish that, or replace {other} if it is dead");
@@ -33,7 +34,8 @@ pub fn choose_way(survey: &mut Survey, old: &ClusterNode, args: &Replacement, re
     require!(!old.witness || new.is_witness, "{name} is a witness: name its successor without a disk");
     require!(old.witness || !new.is_witness, "{name} has disks: name its successor with one, as {}:/dev/sdb", new.name);
 
-    let (is_member, is_held) = (records.is_member(name), records.state_of(name) == Some(MemberState::Held));
+    let is_member = records.is_member(name);
+    let is_held = records.state_of(name) == Some(MemberState::Held);
     require!(
         !is_held && (!is_member || !new.disks.iter().any(Disk::is_kept)),
         "{name} still runs. Move its guests away and stop its daemons first: ssh {name} systemctl disable --now \
@@ -72,7 +74,8 @@ pub fn choose_way(survey: &mut Survey, old: &ClusterNode, args: &Replacement, re
 
 /// Takes the node out that has stayed beside its successor. `conf` becomes the configuration without it.
 pub fn retire(plan: &mut Plan, survey: &Survey, old: &ClusterNode, conf: &mut Conf) -> Result<()> {
-    let (name, mut xml) = (&old.name, next_version(conf)?);
+    let name = &old.name;
+    let mut xml = next_version(conf)?;
     xml.remove_node(old)?;
     let smaller = plan.accept(xml)?;
     if let Some(why) = conf.refuse_two_voters(&smaller) {

@@ -165,13 +165,15 @@ impl<'a> Report<'a> {
         let _ = writeln!(text, "  <quorum quorate=\"{0}\" groupmember=\"{0}\"/>\n  <nodes>", u8::from(*quorate));
         for (member, has_keeper) in &self.members {
             let [state, local, keeper] = [is_present(member), member.name == *node, *has_keeper].map(u8::from);
-            let (name, id) = (escape(&member.name), member.id);
+            let name = escape(&member.name);
+            let id = member.id;
             let _ = write!(text, r#"    <node name="{name}" state="{state}" local="{local}" estranged="0" "#);
             let _ = writeln!(text, r#"rgmanager="{keeper}" qdisk="0" nodeid="{id:#010x}"/>"#);
         }
         text += "  </nodes>\n  <groups>\n";
         for Service { name, owner, state: (number, word) } in &self.services {
-            let (name, owner) = (escape(name), escape(owner.as_deref().unwrap_or("none")));
+            let name = escape(name);
+            let owner = escape(owner.as_deref().unwrap_or("none"));
             let _ = writeln!(text, r#"    <group name="{name}" state="{number}" state_str="{word}" owner="{owner}"/>"#);
         }
         text + "  </groups>\n</clustat>\n"

@@ -108,7 +108,8 @@ fn list(status: &Status, fences: &Fences, all: bool) -> String {
                 None => (0, "none"),
             };
             let is_victim = fences.pending.iter().any(|operation| operation.node == node.name);
-            let (member, victim) = (u8::from(is_present(node)), u8::from(is_victim));
+            let member = u8::from(is_present(node));
+            let victim = u8::from(is_victim);
             // Writing to a string does not fail.
             let _ = writeln!(
                 text,

@@ -58,7 +58,8 @@ fn wait_for_membership(quorum: bool, until: Option<Instant>) -> anyhow::Result<b
         if quorate || !quorum && members.iter().any(|member| member.name == node && is_present(member)) {
             return Ok(true);
         }
-        let (now, reason) = (Instant::now(), reason.unwrap_or_default());
+        let now = Instant::now();
+        let reason = reason.unwrap_or_default();
         if until.is_some_and(|until| until <= now) {
             log(format_args!("Timed-out waiting for cluster: {reason}"));
             return Ok(false);

@@ -53,10 +53,12 @@ fn text(out: &mut impl Write, file: &Path, report: &Report) -> io::Result<()> {
     for finding in &report.findings {
         writeln!(out, "{}", line(file, finding))?;
     }
-    let (errors, warnings) = (report.count(Severity::Error), report.count(Severity::Warning));
+    let errors = report.count(Severity::Error);
+    let warnings = report.count(Severity::Warning);
     writeln!(out, "{}: {}, {}", clean(&file.to_string_lossy()), plural(errors, "error"), plural(warnings, "warning"))?;
     let Some(bound) = report.bound() else { return Ok(()) };
-    let (first, later) = (bound.after_lease(), bound.after_election());
+    let first = bound.after_lease();
+    let later = bound.after_election();
     writeln!(out, "a host that loses the others is reset after at most {} s:", whole_seconds(first))?;
     for (_, what, time) in parts(&bound) {
         writeln!(out, "{:>9} s  {what}", exact(time))?;

@@ -98,11 +98,13 @@ mod tests {
     /// Simulates a thousand domains for a hundred years each, with failures at random times.
     #[test]
     fn the_formula_agrees_with_chance() {
-        let (failures, outage) = (40.0, 3600.0);
+        let failures = 40.0;
+        let outage = 3600.0;
         let mut seed = 7u64;
         // Numbers between 0 and 1.
         let mut random = || ((splitmix64(&mut seed) >> 11) as f64 + 0.5) / (1u64 << 53) as f64;
-        let (mut ran, mut away) = (0.0, 0.0);
+        let mut ran = 0.0;
+        let mut away = 0.0;
         while ran < 100_000.0 * YEAR {
             ran += -random().ln() * YEAR / failures;
             away += outage;

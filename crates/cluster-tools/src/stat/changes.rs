@@ -153,7 +153,8 @@ pub fn ignore_counts(before: &Picture, after: &mut Picture) {
 pub fn write(out: &mut impl Write, now: u64, before: &Facts, after: &Facts) -> io::Result<()> {
     let abouts: std::collections::BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     for about in abouts {
-        let (old, new) = (before.get(about), after.get(about));
+        let old = before.get(about);
+        let new = after.get(about);
         if old != new {
             let show = |fact: Option<&String>| fact.map_or_else(|| "-".into(), |fact| clean(fact).into_owned());
             writeln!(out, "{}\t{}\t{}\t{}", utc(now), clean(about), show(old), show(new))?;

@@ -95,7 +95,8 @@ mod tests {
 
     #[test]
     fn many_short_outages_do_not_hide_a_long_one() {
-        let (since, now) = (MONTH, 2 * MONTH);
+        let since = MONTH;
+        let now = 2 * MONTH;
         let mut ledger = Ledger::begin(0).down(since, Why::Host).up(since + 7200);
         assert_eq!(downtime(&ledger, since, now), age(7200, 0));
         for time in (now - 100..).step_by(2).take(LISTED) {

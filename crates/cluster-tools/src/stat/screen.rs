@@ -157,7 +157,8 @@ fn write_head(out: &mut String, status: &Status, problems: Problems<'_>) -> std:
             writeln!(out, "      # {}", clean(command))?;
         }
     }
-    let (cluster, node) = (clean(&status.cluster), clean(&status.node));
+    let cluster = clean(&status.cluster);
+    let node = clean(&status.node);
     writeln!(out, "cluster  {cluster} (config {}), seen from {node}", status.config_version)?;
 
     let mut reason = status.reason.clone();

@@ -141,7 +141,8 @@ fn a_terminal_gets_80_columns_and_each_command_once() {
     status.reason = Some(format!("1 of 2 votes: {what}"));
     status.notes = vec![Note::new(NoteKind::Lost, what).about("xen2.san").with(command)];
     let mut fences = pending();
-    (fences.pending[0].node, fences.pending[0].operation) = ("xen2.san".into(), 1 << 52 | 2);
+    fences.pending[0].node = "xen2.san".into();
+    fences.pending[0].operation = 1 << 52 | 2;
     let survey = survey::Survey { status, fences, now: NOW, ..Default::default() };
     let causes = causes::of(&check::overview(&survey), &[], causes::Length::Whole).problems;
     let wanted = "\
@@ -268,7 +269,8 @@ fence            0     default  00010001 none
 dlm              1     clvmd    00020001 none        
 [1 2 3]
 ";
-    let (locks, none) = ([lock("V_vg", "")], BTreeMap::new());
+    let locks = [lock("V_vg", "")];
+    let none = BTreeMap::new();
     assert_eq!(cman::services_text(&cman::services(&healthy(), &locks, &Fences::default(), &none)), wanted);
     let services = cman::services(&status([MemberState::Member, MemberState::Lost], true), &locks, &pending(), &none);
     let text = cman::services_text(&services);
@@ -289,7 +291,8 @@ D_web\twaiting\txen1.san\tEX\t0\t1795368001\tconnection\t-\tpid 1\\txl\\n
     assert_eq!(text, wanted);
     let mut fences = pending();
     let mut past = fences.pending[0].clone();
-    (past.ended, past.end) = (Some(NOW), Some(FenceEnd::Acknowledged { who: "uid 0 on xen1.san".into() }));
+    past.ended = Some(NOW);
+    past.end = Some(FenceEnd::Acknowledged { who: "uid 0 on xen1.san".into() });
     fences.history.push(past);
     fences.nodes.truncate(1);
     let wanted = "\
@@ -306,7 +309,8 @@ node\txen1.san\tarmed\t8s\tpower: ipmi1 (fence_ipmilan)\tgood, asked 2026-11-22 
 fn changes_are_printed_and_growing_numbers_are_not() {
     let before = healthy();
     let mut after = status([MemberState::Member, MemberState::Lost], true);
-    (after.applied, after.term) = (900, 8);
+    after.applied = 900;
+    after.term = 8;
     let facts = |status: &Status| changes::of_status(status, &screen::notes(status, &Fences::default(), NOW));
     let mut out = Vec::new();
     changes::write(&mut out, NOW, &facts(&before), &facts(&after)).unwrap();
@@ -353,16 +357,21 @@ proptest! {
         status.reason = Some(name.clone());
         status.cluster = name.clone();
         status.leader = Some(name.clone());
-        (status.term, status.applied) = (number, number);
+        status.term = number;
+        status.applied = number;
         let links = vec![LinkState { address: name.clone(), up: false, since: Some(number) }];
         for member in &mut status.members {
-            (member.name, member.address) = (name.clone(), name.clone());
-            (member.id, member.incarnation, member.since) = (number, number, Some(number >> 8));
+            member.name = name.clone();
+            member.address = name.clone();
+            member.id = number;
+            member.incarnation = number;
+            member.since = Some(number >> 8);
             member.links = links.clone();
         }
         status.notes = vec![Note::new(NoteKind::Other, name.clone()).with(name.clone())];
         let mut fences = pending();
-        (fences.pending[0].state, fences.pending[0].asked) = (name.clone(), number >> 8);
+        fences.pending[0].state = name.clone();
+        fences.pending[0].asked = number >> 8;
         let services = cman::services(&status, &[lock(&name, &name)], &fences, &BTreeMap::new());
         for text in [
             shown(&status, &fences),

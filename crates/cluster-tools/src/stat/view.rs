@@ -45,7 +45,8 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
     Ok(match view {
         View::Screen { is_narrow } => overview(client, *is_narrow, now)?,
         View::Status => {
-            let (status, locks) = (client.status()?, client.locks()?);
+            let status = client.status()?;
+            let locks = client.locks()?;
             let conf = cman::conf(client);
             let services = cman::services(&status, &locks, &fences(client), &cman::lockspaces(client));
             let text = cman::status(&status, conf.as_ref(), services.len());
@@ -62,7 +63,8 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
             Picture { text, facts, json: objects(&status.members)?, good: is_good(&status), ..Picture::default() }
         }
         View::Services => {
-            let (status, locks) = (client.status()?, client.locks()?);
+            let status = client.status()?;
+            let locks = client.locks()?;
             let services = cman::services(&status, &locks, &fences(client), &cman::lockspaces(client));
             let facts = services.iter().map(|service| {
                 (format!("{} {}", service.kind, service.name), format!("{} {:?}", service.state, service.members))
@@ -76,7 +78,8 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
             }
         }
         View::Locks => {
-            let (status, locks) = (client.status()?, client.locks()?);
+            let status = client.status()?;
+            let locks = client.locks()?;
             let rows = tables::locks(&locks);
             Picture { good: is_good(&status), ..rows.picture(&[0, 2, 4], objects(&locks)?) }
         }
@@ -107,7 +110,8 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
 }
 
 fn overview(client: &mut Client, is_terminal: bool, now: u64) -> anyhow::Result<Picture> {
-    let (status, fences) = (client.status()?, fences(client));
+    let status = client.status()?;
+    let fences = fences(client);
     // If the keys cannot be read, the rest is shown without them.
     let mut survey = Survey { status, fences, now, ..Survey::of_domains(client, now).unwrap_or_default() };
     survey.situation.learn_fencing(&survey.fences, is_a_person);

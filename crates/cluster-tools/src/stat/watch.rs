@@ -224,7 +224,8 @@ fn screen(daemon: &mut Daemon, view: &View, every: Duration, first: Picture) -> 
     let mut keys = terminal.keyboard();
     let mut good = first.good;
     let mut text = first.text;
-    let (mut seen, mut trouble) = (nines_cli::now(), None::<String>);
+    let mut seen = nines_cli::now();
+    let mut trouble = None::<String>;
     loop {
         let refreshed_at = Instant::now();
         terminal.show(&framed(&text, every, nines_cli::now(), seen, trouble.as_deref())).context("terminal")?;

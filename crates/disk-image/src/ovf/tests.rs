@@ -78,7 +78,8 @@ fn ovirt_marks_the_disk_that_boots_and_has_its_own_names_for_a_card_and_the_firm
         </VirtualHardwareSection></VirtualSystem></Envelope>";
     let (hardware, drives) = parse(text).unwrap();
     let cards = vec![Nic { mac: Some("56:6f:00:00:00:01".into()), network: String::new(), is_unplugged: true }];
-    let (firmware, left_out) = (Some(Firmware::Uefi), vec!["Secure Boot".into()]);
+    let firmware = Some(Firmware::Uefi);
+    let left_out = vec!["Secure Boot".into()];
     assert_eq!(hardware, Hardware { cards, firmware, left_out, ..Hardware::default() });
     assert_eq!([drives[0].capacity, drives[1].capacity], [8, 4]);
     for (old, new, why) in [("ovf:disk/a", "", "without an image"), (">10<", ">3<", "no number of CPUs")] {

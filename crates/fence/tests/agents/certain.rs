@@ -115,7 +115,8 @@ fn the_success_of_a_hasty_agent_counts_when_its_device_reports_off() {
     let fence = || lab.fence(&[method("1", &[device("fence_b", &[("port", "1"), ("power_timeout", "1")])])]);
     let what = failed(fence());
     assert_eq!(what, "method 1: device b: fence_b reported success, but 1 s later the device still reports on");
-    let (directory, began) = (lab.directory.path().to_owned(), Instant::now());
+    let directory = lab.directory.path().to_owned();
+    let began = Instant::now();
     let device = std::thread::spawn(move || {
         std::thread::sleep(Duration::from_millis(500));
         fs::write(directory.join("1"), "off\n").unwrap();

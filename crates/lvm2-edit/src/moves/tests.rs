@@ -19,7 +19,8 @@ fn group(count: usize) -> Vg {
 /// Begins a move of `a` or `b`. `hosts` has a letter for each disk.
 fn begin(vg: &Vg, name: &str, from: &[Run], hosts: &str, policy: Option<Policy>) -> Result<Vg, Refusal> {
     let hosts: Vec<_> = hosts.chars().map(String::from).collect();
-    let (own, other) = (vg.lv(name).unwrap(), vg.lv(if name == "a" { "b" } else { "a" }).unwrap());
+    let own = vg.lv(name).unwrap();
+    let other = vg.lv(if name == "a" { "b" } else { "a" }).unwrap();
     let ids = (20..).skip(vg.lvs.len()).map(|number| Id::from_random([number; 32]));
     let leaving = Leaving { volumes: &[own], from, copies: &[other] };
     begin_move(vg.clone(), leaving, Places { within: &allocatable(vg), hosts: &hosts }, &new("", 0, 0, policy), ids)

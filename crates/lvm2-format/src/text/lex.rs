@@ -105,7 +105,8 @@ impl<'a> Lexer<'a> {
 
     /// Reads a decimal number without a sign or a point. Nearly all numbers are such.
     fn plain_number(&mut self) -> Option<Value<'a>> {
-        let (rest, mut number) = (&self.text.as_bytes()[self.at..], 0i64);
+        let rest = &self.text.as_bytes()[self.at..];
+        let mut number = 0i64;
         for (length, byte) in rest.iter().enumerate() {
             match byte {
                 b'0'..=b'9' => number = number.checked_mul(10)?.checked_add((byte - b'0').into())?,

@@ -27,7 +27,9 @@ pub(crate) trait Piece {
 
 impl Piece for u64 {
     fn write(&self, out: &mut String) {
-        let (mut digits, mut at, mut rest) = ([0; 20], 20, *self);
+        let mut digits = [0; 20];
+        let mut at = 20;
+        let mut rest = *self;
         while rest > 0 || at == 20 {
             at -= 1;
             digits[at] = b'0' + (rest % 10) as u8;

@@ -80,7 +80,8 @@ pub(super) fn check(vg: &Vg) -> Result<(), Invalid> {
                     return Err(Invalid::Dangling { lv: lv.name.clone(), on: area.on.clone() });
                 };
                 if end.is_none_or(|end| end > has) {
-                    let (start, pv) = (area.extent, area.on.clone());
+                    let start = area.extent;
+                    let pv = area.on.clone();
                     return Err(Invalid::Outside { lv: lv.name.clone(), pv, start, count, has });
                 }
             }

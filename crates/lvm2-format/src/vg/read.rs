@@ -71,7 +71,9 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vg, ReadError> {
 
 /// Reads the first top-level section, which describes the volume group.
 fn outermost(text: &str) -> Result<Vg, ReadError> {
-    let (mut lexer, mut header, mut vg) = (Lexer::new(text), Section::default(), None);
+    let mut lexer = Lexer::new(text);
+    let mut header = Section::default();
+    let mut vg = None;
     while lexer.peek().is_some() {
         let key = lexer.key()?;
         if vg.is_none() && lexer.take(b'{') {
@@ -106,7 +108,10 @@ fn group(lexer: &mut Lexer<'_>, name: &str) -> Result<Vg, ReadError> {
         "id", "seqno", "format", "status", "flags", "tags", "system_id", "lock_type", "lock_args", "extent_size",
         "max_lv", "max_pv", "allocation_policy", "profile", "metadata_copies",
     ]);
-    let (mut pvs, mut lvs, mut historical, mut unknown) = (None, None, None, Vec::new());
+    let mut pvs = None;
+    let mut lvs = None;
+    let mut historical = None;
+    let mut unknown = Vec::new();
     entries.read(lexer, |lexer, key| {
         match key {
             "physical_volumes" if pvs.is_none() => pvs = Some(each(lexer, |lexer, key| pv(lexer, key, &mut unknown))?),
@@ -225,7 +230,8 @@ const SEGMENT: [&str; 8] =
     ["start_extent", "extent_count", "reshape_count", "type", "tags", "stripe_count", "stripe_size", "stripes"];
 
 fn segment(lexer: &mut Lexer<'_>, place: &dyn Display, unknown: &mut Vec<String>) -> Result<Segment, ReadError> {
-    let (mut again, mut entries) = (lexer.clone(), Entries::new(place, &SEGMENT));
+    let mut again = lexer.clone();
+    let mut entries = Entries::new(place, &SEGMENT);
     entries.read(lexer, |_, _| Ok(false))?;
     let [start, count, reshape_count, kind, tags, stripe_count, stripe_size, stripes] = &entries.known;
     let kind = kind.text()?.ok_or_else(|| kind.missing())?;
@@ -254,7 +260,9 @@ fn segment(lexer: &mut Lexer<'_>, place: &dyn Display, unknown: &mut Vec<String>
         }
         Mapping::Other(Section(own))
     };
-    let (start, count, reshape_count) = (start.needed()?, count.needed()?, reshape_count.number()?);
+    let start = start.needed()?;
+    let count = count.needed()?;
+    let reshape_count = reshape_count.number()?;
     Ok(Segment { start, count, reshape_count, kind, tags: tags.tags()?, mapping })
 }
 

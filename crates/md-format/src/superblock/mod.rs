@@ -173,7 +173,8 @@ impl Superblock {
     /// The progress in percent of the resync from `source` to this volume. `None`: the superblock does not record it.
     #[must_use]
     pub fn percent_of(&self, source: &Self) -> Option<u8> {
-        let (mut done, mut all) = (0, 0);
+        let mut done = 0;
+        let mut all = 0;
         for (source, own) in source.pairs(self) {
             all += u128::from(source.size);
             if let Some(own) = own.filter(|own| source.lists(own)) {

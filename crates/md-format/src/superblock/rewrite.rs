@@ -94,7 +94,8 @@ mod tests {
     const END: usize = 64 * MIB - 8192;
 
     fn with_version_1_0() -> Vec<u8> {
-        let (mut disk, superblock) = (vec![0; 64 * MIB], include_bytes!("../../../../tests/golden/md/raid1-1.0"));
+        let mut disk = vec![0; 64 * MIB];
+        let superblock = include_bytes!("../../../../tests/golden/md/raid1-1.0");
         disk[END..END + superblock.len()].copy_from_slice(superblock);
         disk
     }
@@ -108,7 +109,8 @@ mod tests {
     #[test]
     fn the_superblock_and_the_bitmap_move_to_the_new_end() {
         for mut disk in [with_version_1_0(), md_disk("0.90-0")] {
-            let (before, size) = (members(&&disk[..]).unwrap().remove(0), disk.len() + 4 * MIB);
+            let before = members(&&disk[..]).unwrap().remove(0);
+            let size = disk.len() + 4 * MIB;
             let bit = |place: Option<u64>| usize::try_from(place.unwrap()).unwrap() + 256;
             disk[bit(before.bitmap)] = 0x5a;
             assert!(Superblock::for_new_end(&&disk[..], disk.len() as u64 + 4096).is_err(), "the two would overlap");
@@ -126,7 +128,8 @@ mod tests {
     #[test]
     fn a_spare_has_a_number_of_its_own_and_no_role() {
         for source in [with_version_1_0(), md_disk("1.2-0-alone")] {
-            let (size, from) = (source.len() + MIB, Superblock::of(&&source[..]).unwrap().unwrap());
+            let size = source.len() + MIB;
+            let from = Superblock::of(&&source[..]).unwrap().unwrap();
             let patch = Superblock::spare(&&source[..], size as u64).unwrap().unwrap();
             let own = Superblock::of(&&patched(Vec::new(), size, &patch)[..]).unwrap().unwrap();
             assert_eq!((own.array, own.number, own.events, own.size), (from.array, 2, 0, from.size));

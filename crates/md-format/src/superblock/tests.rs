@@ -12,7 +12,8 @@ impl Superblock {
 
 #[test]
 fn a_member_is_lost_as_soon_as_another_one_says_so() {
-    let (first, second) = (Superblock::sample(0, 7), Superblock::sample(1, 8));
+    let first = Superblock::sample(0, 7);
+    let second = Superblock::sample(1, 8);
     assert!(first.equals(&second) && second.equals(&first));
     let alone = first.clone().without(1);
     assert!(!alone.counts(&second) && second.counts(&alone) && !alone.equals(&second));
@@ -43,7 +44,8 @@ fn both_versions_tell_the_same_of_a_member_that_fails_and_is_resynced_again() {
 
 #[test]
 fn a_member_that_has_missed_the_event_of_a_cleared_bit_predates_the_bitmap() {
-    let (mut source, stale) = (md_disk("0.90-0-alone"), Superblock::golden("0.90-1"));
+    let mut source = md_disk("0.90-0-alone");
+    let stale = Superblock::golden("0.90-1");
     let cleared = usize::try_from(members(&&source[..]).unwrap()[0].bitmap.unwrap()).unwrap() + 32;
     assert!(!stale.predates_bitmap(&&source[..]).unwrap());
     for missed in [0, 1] {
@@ -93,7 +95,8 @@ fn write_behind_counts_only_for_a_write_mostly_member() {
         let mut disk = md_disk("gpt-0");
         let member = members(&&disk[..]).unwrap().remove(1);
         let [place, bitmap] = [member.place, member.bitmap.unwrap()].map(|at| usize::try_from(at).unwrap());
-        (disk[place + 184], disk[bitmap + 60]) = (is_write_mostly.into(), writes);
+        disk[place + 184] = is_write_mostly.into();
+        disk[bitmap + 60] = writes;
         let sum = v1::checksum(&disk[place..place + 256 + 2 * member.superblock.roles.len()]);
         disk[place + 216..place + 220].copy_from_slice(&sum.to_le_bytes());
         Superblock::of(&&disk[..]).unwrap().unwrap().lags()

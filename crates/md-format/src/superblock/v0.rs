@@ -38,7 +38,8 @@ pub fn parse(bytes: &[u8]) -> Option<Superblock> {
     if [word(0)?, word(4)?, word(8)?] != [MAGIC, 0, 90] || checksum(bytes) % 0xffff != word(CHECKSUM)? % 0xffff {
         return None;
     }
-    let (members, flags) = (word(40)?, word(132)?);
+    let members = word(40)?;
+    let flags = word(132)?;
     Some(Superblock {
         array: [20, 52, 56, 60].into_iter().try_fold(0, |uuid, at| Some(uuid << 32 | u128::from(word(at)?)))?,
         level: word(28)?.cast_signed(),
@@ -59,7 +60,8 @@ pub fn parse(bytes: &[u8]) -> Option<Superblock> {
 /// The role of each member. Version 0.90 lists a member as a spare until md has resynced it. Here that member gets a
 /// vacant role, as in version 1.
 fn roles(table: &[u8], members: u16) -> Option<Vec<u16>> {
-    let (mut roles, mut spares) = (Vec::new(), Vec::new());
+    let mut roles = Vec::new();
+    let mut spares = Vec::new();
     for (index, entry) in table.chunks_exact(ENTRY).enumerate() {
         let state = u32_at(entry, 16)? & (GONE | IN_SYNC);
         roles.push(if state == IN_SYNC { u16::try_from(u32_at(entry, 12)?).ok()? } else { FAILED });
@@ -116,7 +118,8 @@ mod tests {
             roles in proptest::collection::vec(prop_oneof![0..27u16, Just(FAILED)], 27),
             (members, at, bit) in (1..28u32, 0..LENGTH, 0..8u8),
         ) {
-            let (size, sample) = (u64::from(kib) * 2, Superblock::sample(number, events));
+            let size = u64::from(kib) * 2;
+            let sample = Superblock::sample(number, events);
             let sample = Superblock { updated: updated.into(), is_write_mostly, ..sample };
             let member = Superblock { array, members, size, is_resyncing, is_clean, has_bitmap, roles, ..sample };
             let mut bytes = encode(&member);

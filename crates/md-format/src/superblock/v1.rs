@@ -142,7 +142,8 @@ pub(super) fn reserved(bytes: &[u8]) -> Option<u64> {
 /// Adapts a superblock to a disk of `size` bytes. `None`: the array's data does not fit on that disk.
 pub(super) fn placed(mut bytes: Vec<u8>, size: u64) -> Option<Vec<u8>> {
     let room = if is_at_end(&bytes) {
-        let (old, new) = (u64_at(&bytes, 144)?, at_end(size)? / 512);
+        let old = u64_at(&bytes, 144)?;
+        let new = at_end(size)? / 512;
         bytes[144..152].copy_from_slice(&new.to_le_bytes());
         u64_at(&bytes, 136)?.checked_add(new)?.checked_sub(old)?
     } else {

@@ -31,7 +31,9 @@ mod tests {
     #[test]
     fn only_a_host_with_the_exclusive_lock_has_a_domain() {
         let held_by = |resource: &str, mode: Mode, sticky: bool| {
-            let (node, session, note) = ("n1".to_owned(), None, String::new());
+            let node = "n1".to_owned();
+            let session = None;
+            let note = String::new();
             let holder = LockHolder { node, mode, generation: 1, since: 0, sticky, session, offered_to: None, note };
             let lock = LockState { resource: resource.into(), granted: vec![holder], waiting: Vec::new() };
             held(&lock).map(|(domain, holder)| format!("{domain} {}", holder.node))

@@ -23,7 +23,8 @@ impl Machine {
     /// moved with the disk. A NIC that is only added, or only dead or given to a guest, makes no other machine.
     #[must_use]
     pub fn differs_from(&self, nics: &BTreeSet<String>) -> bool {
-        let (former, present) = (lasting(&self.cards), lasting(nics));
+        let former = lasting(&self.cards);
+        let present = lasting(nics);
         !former.is_subset(&present) && !present.is_subset(&former)
     }
 }

@@ -289,10 +289,12 @@ mod tests {
     fn views(hosts: &str, behind: &str) -> Views {
         let ids =
             |text: &str, is: fn(&char) -> bool| text.chars().filter(is).map(|id| id.to_lowercase().collect()).collect();
-        let (mut reports, mut members) = (BTreeMap::new(), BTreeSet::new());
+        let mut reports = BTreeMap::new();
+        let mut members = BTreeSet::new();
         for (node, word) in hosts.split(' ').enumerate() {
             let (read, failed) = word.split_once('!').unwrap_or((word, ""));
-            let (own, remote) = (ids(read, char::is_ascii_uppercase), ids(read, char::is_ascii_lowercase));
+            let own = ids(read, char::is_ascii_uppercase);
+            let remote = ids(read, char::is_ascii_lowercase);
             reports.insert(node.to_string(), Disks { own, remote, failed: ids(failed, |_| true), ..Disks::default() });
             members.extend((!word.starts_with('-')).then(|| node.to_string()));
         }

@@ -105,7 +105,8 @@ mod tests {
 
     #[test]
     fn places_have_their_golden_bytes_and_count_only_for_their_own_scrub() {
-        let (text, scrub) = (GOLDEN.trim_end(), serde_json::from_str::<Scrub>(GOLDEN).unwrap());
+        let text = GOLDEN.trim_end();
+        let scrub = serde_json::from_str::<Scrub>(GOLDEN).unwrap();
         assert_eq!(serde_json::to_string(&scrub).unwrap(), text);
         assert!((0..text.len()).all(|end| serde_json::from_str::<Scrub>(&text[..end]).is_err()));
         assert_eq!(scrub.volumes().len(), 1);

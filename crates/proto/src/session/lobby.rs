@@ -95,14 +95,16 @@ mod tests {
 
     #[test]
     fn a_crowd_pushes_out_only_its_own_oldest_connections() {
-        let (lobby, listener) = (Lobby::default(), TcpListener::bind("127.0.0.1:0").unwrap());
+        let lobby = Lobby::default();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let call = |from: u8| {
             let caller = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let stream = listener.accept().unwrap().0;
             (lobby.enter(&stream, [127, 0, 0, from].into()).unwrap(), stream, caller)
         };
         let is_open = |mut stream: &TcpStream| stream.write(b"x").is_ok();
-        let ((seat, greeted, _caller), slow) = (call(2), call(1));
+        let (seat, greeted, _caller) = call(2);
+        let slow = call(1);
         drop(seat);
         let crowd: Vec<_> = (0..2 * SEATS).map(|_| call(2)).collect();
         assert_eq!(crowd.iter().position(|(_, stream, _)| is_open(stream)), Some(SEATS + 1));

@@ -137,7 +137,8 @@ impl Session {
     fn established(stream: TcpStream, noise: HandshakeState, hello: Vec<u8>, key: Key) -> io::Result<Self> {
         let state = Arc::new(noise.into_stateless_transport_mode().map_err(noise_error)?);
         let other = stream.try_clone()?;
-        let (plain, wire) = (vec![0; MAX_NOISE], vec![0; MAX_NOISE + 2]);
+        let plain = vec![0; MAX_NOISE];
+        let wire = vec![0; MAX_NOISE + 2];
         let sender =
             Sender { stream: other, state: Arc::clone(&state), nonce: 0, plain: plain.clone(), wire: wire.clone() };
         let receiver = Receiver { stream, state, nonce: 0, plain, wire };

@@ -8,7 +8,8 @@ fn pair(
     theirs: &str,
     purposes: (&'static str, &'static str),
 ) -> (io::Result<Session>, io::Result<Session>) {
-    let (ours, theirs) = (Key::from_secret(ours.as_bytes()), Key::from_secret(theirs.as_bytes()));
+    let ours = Key::from_secret(ours.as_bytes());
+    let theirs = Key::from_secret(theirs.as_bytes());
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let server = thread::spawn(move || {
@@ -75,12 +76,15 @@ fn a_message_over_the_receivers_limit_is_refused() {
 /// Returns the messages that the other end received.
 fn relayed(tamper: Tamper) -> io::Result<Vec<Vec<u8>>> {
     let key = Key::from_secret(b"k");
-    let (front, back) = (TcpListener::bind("127.0.0.1:0").unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
-    let (front_at, back_at) = (front.local_addr().unwrap(), back.local_addr().unwrap());
+    let front = TcpListener::bind("127.0.0.1:0").unwrap();
+    let back = TcpListener::bind("127.0.0.1:0").unwrap();
+    let front_at = front.local_addr().unwrap();
+    let back_at = back.local_addr().unwrap();
     thread::spawn(move || {
         let (mut client, _) = front.accept().unwrap();
         let mut server = TcpStream::connect(back_at).unwrap();
-        let (mut from, mut to) = (server.try_clone().unwrap(), client.try_clone().unwrap());
+        let mut from = server.try_clone().unwrap();
+        let mut to = client.try_clone().unwrap();
         thread::spawn(move || io::copy(&mut from, &mut to));
         for number in 0.. {
             let Ok(Some(length)) = read_length(&mut client, true) else { break };

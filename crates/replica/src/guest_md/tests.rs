@@ -148,8 +148,8 @@ fn a_record_or_a_copy_from_a_backup_does_not_start_old_data() {
     let newer = |member| [m0.clone(), volume("m1", State::Member(member))];
     let record = record(&[m0.clone(), m1]);
     assert_eq!(chosen(choose(Some(&record), &newer(Superblock::sample(1, 9)), None, 1)).unwrap(), ["m1"]);
-    let (record, volumes) =
-        (record.without("m1", copies::State::Stale, 9, "").unwrap(), newer(Superblock::sample(1, 7).without(0)));
+    let record = record.without("m1", copies::State::Stale, 9, "").unwrap();
+    let volumes = newer(Superblock::sample(1, 7).without(0));
     let refused = chosen(choose(Some(&record), &volumes, None, 1)).unwrap_err();
     assert_eq!(
         refused,
@@ -210,7 +210,8 @@ fn a_mirror_whose_superblocks_are_gone_does_not_start_as_plain_disks() {
 
 #[test]
 fn a_blank_or_new_or_absent_half_leaves_a_degraded_mirror() {
-    let ([m0, _], record) = (whole(), record(&whole()));
+    let [m0, _] = whole();
+    let record = record(&whole());
     let blank = volume("m1", State::Single);
     for half in [Volume { id: "new".into(), ..blank.clone() }, blank] {
         let start = choose(Some(&record), &[m0.clone(), half.clone()], None, 10).unwrap();

@@ -104,7 +104,8 @@ impl Top {
     /// Parses the table and the status of a device. `None`: the device is not a mirrored volume.
     #[must_use]
     pub fn read(table: &[Target], status: &[Target]) -> Option<Self> {
-        let (first, status) = (table.first()?, status.first()?);
+        let first = table.first()?;
+        let status = status.first()?;
         let [params, state] = [first, status].map(|target| target.params.split_whitespace().collect::<Vec<_>>());
         match first.kind.as_str() {
             "raid" => raid(&params, &state),

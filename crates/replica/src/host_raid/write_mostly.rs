@@ -40,7 +40,8 @@ mod tests {
 
     #[test]
     fn the_marks_never_change_the_source_of_a_resync() {
-        let (mut header, source) = (md_disk("dm-raid-clean"), Some((0, Meta::default())));
+        let mut header = md_disk("dm-raid-clean");
+        let source = Some((0, Meta::default()));
         assert_eq!(marks(&header, SIZE, None), [0, 2]);
         assert_eq!(marks(&header, 2 * SIZE, source), [2], "grown");
         assert!((0..4352).all(|length| marks(&header[..length], SIZE, None) == [2]), "new");

@@ -120,7 +120,8 @@ mod tests {
 
     fn mirror(own: State, other: State, home: &str) -> Stored {
         let leg = |(id, state, home): (&str, State, &str)| {
-            let (volume, exports) = (format!("vg/db_rimage_{id}"), [format!("e0.{id}")].into());
+            let volume = format!("vg/db_rimage_{id}");
+            let exports = [format!("e0.{id}")].into();
             Leg {
                 copy: Copy {
                     id: id.into(),
@@ -163,7 +164,8 @@ mod tests {
 
     #[test]
     fn a_leg_that_was_dropped_while_its_disk_was_dead_keeps_its_bitmap() {
-        let (before, mut later) = (mirror(InSync, InSync, "n2"), mirror(InSync, InSync, "n2"));
+        let before = mirror(InSync, InSync, "n2");
+        let mut later = mirror(InSync, InSync, "n2");
         for is_in_sync in [false, true] {
             later.mirror.legs[0].mark(is_in_sync, 5, "");
             assert_eq!(after(&before, &later), (State::in_sync_if(is_in_sync), vec![]));
@@ -182,7 +184,8 @@ mod tests {
 
     #[test]
     fn no_bitmap_covers_a_split_leg_or_one_that_was_being_filled() {
-        let (mut split, mut filled) = (mirror(InSync, InSync, "n2"), mirror(Stale, InSync, "n2"));
+        let mut split = mirror(InSync, InSync, "n2");
+        let mut filled = mirror(Stale, InSync, "n2");
         split.mirror.legs[0].split = true;
         filled.mirror.legs[0].copy.fill = Some(Resync::default());
         for (before, is_in_sync) in [(split, false), (filled, true)] {

@@ -35,7 +35,8 @@ fn ioctl(device: &File, command: Command, value: u64) -> io::Result<()> {
 /// No device is free, or the kernel refuses.
 pub fn attach(socket: &UnixStream, size: u64, block: u32) -> io::Result<String> {
     for number in 0.. {
-        let (folder, path) = (format!("/sys/block/nbd{number}"), format!("/dev/nbd{number}"));
+        let folder = format!("/sys/block/nbd{number}");
+        let path = format!("/dev/nbd{number}");
         let Ok(mut holders) = fs::read_dir(format!("{folder}/holders")) else { break };
         if holders.next().is_some() || Path::new(&folder).join("pid").exists() {
             continue;

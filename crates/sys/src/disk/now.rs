@@ -22,7 +22,8 @@ pub fn read_now(
     offset: u64,
     waits: bool,
 ) -> io::Result<usize> {
-    let (vectors, offset) = (Vectors::of(frames, parts), signed(offset)?);
+    let vectors = Vectors::of(frames, parts);
+    let offset = signed(offset)?;
     let flags = if waits { 0 } else { libc::RWF_NOWAIT };
     // SAFETY: the vectors describe parts of `frames`, which are ours until the call returns; the
     // kernel writes nowhere else.
@@ -38,7 +39,8 @@ pub fn read_now(
 /// # Panics
 /// A job owns one of the frames, or there are too many parts.
 pub fn write_now(file: BorrowedFd<'_>, frames: &Frames, parts: &[Part], offset: u64) -> io::Result<usize> {
-    let (vectors, offset) = (Vectors::of(frames, parts), signed(offset)?);
+    let vectors = Vectors::of(frames, parts);
+    let offset = signed(offset)?;
     // SAFETY: the vectors describe parts of `frames`, which exist until the call returns; the
     // kernel only reads them.
     let done = unsafe { libc::pwritev(file.as_raw_fd(), vectors.list.as_ptr(), vectors.count(), offset) };

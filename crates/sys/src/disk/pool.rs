@@ -85,7 +85,8 @@ impl Pool {
             running: 0,
             ending: false,
         };
-        let (work, started) = (Condvar::new(), Condvar::new());
+        let work = Condvar::new();
+        let started = Condvar::new();
         let shared = Arc::new(Shared { queue: Mutex::new(queue), work, started, finished });
         Ok(Self { shared, threads: Vec::new(), count: tokens.min(MAX_THREADS) })
     }
@@ -175,7 +176,8 @@ fn carry_out(Order { file, call, .. }: Order) -> io::Result<usize> {
                 unsafe { libc::preadv(file, vectors.list.as_ptr(), vectors.count(), offset) }
             }
             Call::Write { vectors, offset, durable } => {
-                let (offset, flags) = (signed(offset)?, if durable { libc::RWF_DSYNC } else { 0 });
+                let offset = signed(offset)?;
+                let flags = if durable { libc::RWF_DSYNC } else { 0 };
                 // SAFETY: as above; the kernel only reads them.
                 unsafe { libc::pwritev2(file, vectors.list.as_ptr(), vectors.count(), offset, flags) }
             }

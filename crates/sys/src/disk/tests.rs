@@ -35,7 +35,8 @@ fn run(engine: &mut Engine) -> Vec<Done> {
 #[test]
 fn what_is_written_is_read_back() {
     for kind in KINDS {
-        let (mut engine, file) = (engine(kind), file(&[0; 8192]));
+        let mut engine = engine(kind);
+        let file = file(&[0; 8192]);
         assert_eq!(engine.kind(), kind);
         engine.frames_mut().bytes_mut(2)[36..].fill(7);
         let write = Job::Write { parts: &[part(2, 36..36 + 512)], offset: 512, durable: true };
@@ -55,7 +56,8 @@ fn what_is_written_is_read_back() {
 #[test]
 fn short_reads_and_errors_are_returned() {
     for kind in KINDS {
-        let (mut engine, file) = (engine(kind), file(&[1; 700]));
+        let mut engine = engine(kind);
+        let file = file(&[1; 700]);
         engine.start(file.as_fd(), &Job::Read { parts: &[part(0, 0..1024)], offset: 0 }, 0).unwrap();
         engine.start(file.as_fd(), &Job::Read { parts: &[part(1, 0..1024)], offset: 4096 }, 1).unwrap();
         let null = File::open("/dev/null").unwrap();
@@ -70,7 +72,8 @@ fn short_reads_and_errors_are_returned() {
 #[test]
 fn a_discarded_range_of_a_file_reads_as_zeroes() {
     for kind in KINDS {
-        let (mut engine, file) = (engine(kind), file(&[9; 16384]));
+        let mut engine = engine(kind);
+        let file = file(&[9; 16384]);
         engine.start(file.as_fd(), &Job::Discard { offset: 4096, length: 8192 }, 0).unwrap();
         assert_eq!(*run(&mut engine)[0].result.as_ref().unwrap(), 0);
         let mut bytes = [0; 16384];
@@ -82,7 +85,8 @@ fn a_discarded_range_of_a_file_reads_as_zeroes() {
 #[test]
 fn dropping_the_engine_waits_for_what_is_under_way() {
     for kind in KINDS {
-        let (mut engine, file) = (engine(kind), file(&[0; 8192]));
+        let mut engine = engine(kind);
+        let file = file(&[0; 8192]);
         for frame in 0..4 {
             engine.frames_mut().bytes_mut(frame).fill(3);
             let write = Job::Write { parts: &[part(frame, 36..36 + 2048)], offset: 2048 * frame as u64, durable: true };
@@ -98,7 +102,8 @@ fn dropping_the_engine_waits_for_what_is_under_way() {
 #[test]
 fn an_engine_goes_on_with_longer_frames() {
     for kind in KINDS {
-        let (mut engine, file) = (engine(kind), file(&[6; 32768]));
+        let mut engine = engine(kind);
+        let file = file(&[6; 32768]);
         engine.launch().unwrap();
         for length in [9000, 20000, 4096] {
             engine.renew(Frames::new(4, 36, 36 + length).unwrap());
@@ -112,14 +117,16 @@ fn an_engine_goes_on_with_longer_frames() {
 #[test]
 #[should_panic(expected = "token 1 is under way")]
 fn two_jobs_cannot_have_the_same_token() {
-    let (mut engine, file) = (engine(Kind::Threads), file(&[0; 512]));
+    let mut engine = engine(Kind::Threads);
+    let file = file(&[0; 512]);
     engine.start(file.as_fd(), &Job::Sync { data: true }, 1).unwrap();
     engine.start(file.as_fd(), &Job::Sync { data: true }, 1).unwrap();
 }
 
 #[test]
 fn a_cached_file_is_read_without_waiting() {
-    let (file, mut frames) = (file(&[5; 4096]), Frames::new(2, 36, 2048).unwrap());
+    let file = file(&[5; 4096]);
+    let mut frames = Frames::new(2, 36, 2048).unwrap();
     let parts = [part(1, 36..1060), part(0, 0..10)];
     for waits in [false, true] {
         match read_now(file.as_fd(), &mut frames, &parts, 1024, waits) {
@@ -137,7 +144,8 @@ fn a_cached_file_is_read_without_waiting() {
 #[test]
 fn several_parts_are_written_and_read_one_after_the_other() {
     for kind in KINDS {
-        let (mut engine, file) = (engine(kind), file(&[0; 8192]));
+        let mut engine = engine(kind);
+        let file = file(&[0; 8192]);
         for frame in 0..4 {
             engine.frames_mut().bytes_mut(frame).fill(u8::try_from(frame).unwrap() + 1);
         }
@@ -160,7 +168,8 @@ fn several_parts_are_written_and_read_one_after_the_other() {
 #[test]
 #[should_panic(expected = "frame 1 is the kernel's")]
 fn the_frames_of_a_job_under_way_cannot_be_used() {
-    let (mut engine, file) = (engine(Kind::Threads), file(&[0; 1024]));
+    let mut engine = engine(Kind::Threads);
+    let file = file(&[0; 1024]);
     let parts = [part(0, 0..512), part(1, 0..512)];
     engine.start(file.as_fd(), &Job::Read { parts: &parts, offset: 0 }, 0).unwrap();
     let _ = engine.frames().bytes(1);

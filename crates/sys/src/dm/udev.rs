@@ -150,7 +150,8 @@ mod tests {
         cookie.expect().unwrap();
         cookie.expect().unwrap();
         cookie.retract().unwrap();
-        let (id, base) = (cookie.id, cookie.base);
+        let id = cookie.id;
+        let base = cookie.base;
         let udev = std::thread::spawn(move || {
             std::thread::sleep(Duration::from_millis(50));
             // Does the same as dmsetup-udevcomplete(8).

@@ -83,7 +83,8 @@ mod tests {
     fn sent(code: i32, pid: u32) -> siginfo {
         // SAFETY: a signalfd_siginfo is integers, for which zero is a value.
         let mut signal: siginfo = unsafe { std::mem::zeroed() };
-        (signal.ssi_code, signal.ssi_pid) = (code, pid);
+        signal.ssi_code = code;
+        signal.ssi_pid = pid;
         signal
     }
 

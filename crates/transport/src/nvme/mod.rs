@@ -74,7 +74,8 @@ impl Driver for Nvme {
     }
 
     fn watch(&self, disk: &Disk) -> io::Result<Box<dyn Watch>> {
-        let (began, device) = (Arc::new(Mutex::new(None)), disk.device());
+        let began = Arc::new(Mutex::new(None));
+        let device = disk.device();
         let shared = Arc::downgrade(&began);
         thread::Builder::new().name("watch".into()).spawn(move || keep_reading(&device, &shared))?;
         Ok(Box::new(Reader { folder: disk.folder.clone(), began }))

@@ -52,12 +52,15 @@ impl Mapping {
         let mut mapping = Self { disks: Vec::new(), table: Vec::new() };
         for line in text.lines() {
             let mut words = line.splitn(4, ' ');
-            let (first, second, third) = (words.next()?, words.next()?, words.next()?);
+            let first = words.next()?;
+            let second = words.next()?;
+            let third = words.next()?;
             if first == "disk" {
                 mapping.disks.push((second.into(), third.into()));
                 continue;
             }
-            let (start, length) = (first.parse().ok()?, second.parse().ok()?);
+            let start = first.parse().ok()?;
+            let length = second.parse().ok()?;
             mapping.table.push(Target { start, length, kind: third.into(), params: words.next()?.into() });
         }
         Some(mapping)
@@ -133,7 +136,8 @@ pub fn restore(control: &Control, labels: &mut Labels) -> io::Result<Vec<(WrongD
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
     };
-    let (mut wrong, mut successors) = (Vec::new(), BTreeMap::new());
+    let mut wrong = Vec::new();
+    let mut successors = BTreeMap::new();
     for entry in entries {
         let path = entry?.path();
         let Some(uuid) = path.file_name().and_then(|name| name.to_str()).filter(|name| name.starts_with("LVM-")) else {

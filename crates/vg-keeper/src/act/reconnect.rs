@@ -82,7 +82,8 @@ fn layers(control: &Control, uuid: &str) -> Vec<String> {
 
 /// Like [`disks`], but returns only the disks that hold data of the volume or of its hidden layers.
 fn data_disks(control: &Control, uuid: &str) -> io::Result<Vec<PathBuf>> {
-    let (layers, mut found) = (layers(control, uuid), Vec::new());
+    let layers = layers(control, uuid);
+    let mut found = Vec::new();
     for layer in &layers {
         let table = control.table(By::Uuid(layer), false)?;
         for disk in disks(control, layer)? {

@@ -162,7 +162,8 @@ struct Sysctl {
 impl Sysctl {
     /// Sets the limit, but not above the administrator's own limit.
     fn set(&self, limit: u64) -> io::Result<()> {
-        let (now, noted) = (fs::read_to_string(&self.limit)?, fs::read_to_string(&self.note).unwrap_or_default());
+        let now = fs::read_to_string(&self.limit)?;
+        let noted = fs::read_to_string(&self.note).unwrap_or_default();
         let former = match noted.split_once(' ') {
             Some((ours, former)) if ours == now.trim() => former,
             _ => now.trim(),

@@ -119,7 +119,8 @@ impl Watched {
         let is_cut_off = gates.iter().any(|gate| gate.failed) && is_cut_off(&keeper.view.known, &targets.states());
         let now = started.elapsed();
         keeper.note_cut_off(now, is_cut_off);
-        let (needless, mut all) = (Gate::needless(&gates), Gates::new());
+        let needless = Gate::needless(&gates);
+        let mut all = Gates::new();
         for gate in gates {
             let volume = &self.volumes[&gate.id];
             let (superblock, is_blank) = volume.reader.as_ref().map(Reader::latest).unwrap_or_default();

@@ -318,7 +318,10 @@ mod tests {
     #[test]
     fn a_domain_is_here_only_if_its_lock_belongs_to_this_host_and_not_to_a_program() {
         let lock = |domain: &str, node: &str, sticky: bool| {
-            let (node, mode, session, note) = (node.to_owned(), Mode::Ex, None, String::new());
+            let node = node.to_owned();
+            let mode = Mode::Ex;
+            let session = None;
+            let note = String::new();
             let holder = LockHolder { node, mode, generation: 4, since: 0, sticky, session, offered_to: None, note };
             LockState { resource: domain_lock::resource(domain), granted: vec![holder], waiting: Vec::new() }
         };

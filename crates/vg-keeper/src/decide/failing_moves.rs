@@ -30,7 +30,8 @@ impl Failures {
     pub fn note(&mut self, group: &Group, is_filling: bool, error: &str) {
         let is_moving = group.moves > 0 && !is_filling && group.rebuilds == 0;
         if !error.is_empty() {
-            let (count, error) = (self.count.saturating_add(1), error.chars().take(MAX_ERROR_LENGTH).collect());
+            let count = self.count.saturating_add(1);
+            let error = error.chars().take(MAX_ERROR_LENGTH).collect();
             *self = Self { count, error, moves: group.moves, moved: last_moved(group) };
         } else if !is_moving || group.moves < self.moves || last_moved(group) > self.moved {
             *self = Self::default();
@@ -96,7 +97,8 @@ mod tests {
     #[test]
     fn with_other_work_only_the_end_of_a_run_tells() {
         for (moves, is_filling) in [(2, false), (1, true)] {
-            let (mut failures, later) = (failing(&moving(moves, 7)), moving(moves, 9));
+            let mut failures = failing(&moving(moves, 7));
+            let later = moving(moves, 9);
             assert_eq!(failures.lasting_error(&later, is_filling), Some("bad"));
             failures.note(&later, is_filling, "");
             assert_eq!(failures.lasting_error(&later, is_filling), None);
@@ -105,7 +107,8 @@ mod tests {
 
     #[test]
     fn one_good_run_ends_the_report_during_a_rebuild() {
-        let (mut failures, group) = (Failures::default(), Group { rebuilds: 1, ..moving(1, 7) });
+        let mut failures = Failures::default();
+        let group = Group { rebuilds: 1, ..moving(1, 7) };
         (0..3).for_each(|_| failures.note(&group, true, "not quorate"));
         assert_eq!(failures.lasting_error(&group, true), Some("not quorate"));
         failures.note(&group, true, "");

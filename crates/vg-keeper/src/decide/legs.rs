@@ -343,7 +343,8 @@ impl LegFacts<'_> {
 
     /// Records the hosts of the legs, and the resync progress of the stale legs.
     fn follow(&self) -> Option<Step> {
-        let (mut next, mut why) = (self.mirror.clone(), "recorded which hosts have its legs".to_owned());
+        let mut next = self.mirror.clone();
+        let mut why = "recorded which hosts have its legs".to_owned();
         for (Leg { copy, rests, rest, .. }, leg) in next.legs.iter_mut().zip(&self.mirror.legs) {
             if let Some(seen) = self.gates.get(&copy.id) {
                 copy.size = seen.gate.size;

@@ -86,7 +86,8 @@ impl Rounds {
         if !gate.failed && self.tried.get(&gate.id).is_some_and(|tried| now >= *tried + FLAPPING_WINDOW) {
             self.tried.remove(&gate.id);
         }
-        let (known, home) = (&self.view.known, home.unwrap_or_default());
+        let known = &self.view.known;
+        let home = home.unwrap_or_default();
         let is_late = known.lost.contains(home) && now >= self.settled_for_lost
             || self.tried.contains_key(&gate.id) && now >= self.settled;
         known.fenced.contains(home) || is_late && self.returning.get(home).is_none_or(|until| now >= *until)

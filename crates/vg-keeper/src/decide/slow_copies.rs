@@ -167,7 +167,8 @@ impl Paces {
 impl Pace {
     /// The average milliseconds of a request in the whole window. `None`: none has ended, or the window is not full.
     fn mean(&self) -> Option<u64> {
-        let ((from, first), (to, last)) = (self.samples.front()?, self.samples.back()?);
+        let (from, first) = self.samples.front()?;
+        let (to, last) = self.samples.back()?;
         if *to >= *from + SLOW_WINDOW { mean(first, last) } else { None }
     }
 
@@ -258,7 +259,8 @@ mod tests {
     #[test]
     fn a_resync_is_slow_if_its_requests_take_over_a_second_again_and_again() {
         let pause = |millis: &[[u64; 2]]| {
-            let (mut paces, mut loads) = (Paces::default(), [Load::default(); 2]);
+            let mut paces = Paces::default();
+            let mut loads = [Load::default(); 2];
             for (millis, turn) in [[0, 0]].iter().chain(millis).zip(0..) {
                 for ((id, load), millis) in ["a", "b"].into_iter().zip(&mut loads).zip(millis) {
                     (load.ended, load.millis) = (load.ended + 1, load.millis + millis);

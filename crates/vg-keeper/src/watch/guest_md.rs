@@ -66,7 +66,8 @@ fn start([source, copy]: [PathBuf; 2], was_whole: bool) -> io::Result<Arc<Atomic
 }
 
 fn compare(source: &Path, copy: &Path, was_whole: bool, place: &Weak<AtomicBool>) {
-    let (mut comparison, started) = (Comparison::default(), Instant::now());
+    let mut comparison = Comparison::default();
+    let started = Instant::now();
     while place.strong_count() > 0 {
         let began = Instant::now();
         // The devices are opened for each step, because lvchange needs them to be closed in between.

@@ -19,7 +19,8 @@ impl Load {
     pub(crate) fn of_writes(control: &Control, id: &str) -> Option<Self> {
         let device = control.status(By::Uuid(&format!("LVM-{id}"))).ok()??;
         let folder = PathBuf::from(format!("/sys/dev/block/{}:{}", device.major, device.minor));
-        let (all, in_flight) = (numbers_in(&folder.join("stat"))?, numbers_in(&folder.join("inflight"))?);
+        let all = numbers_in(&folder.join("stat"))?;
+        let in_flight = numbers_in(&folder.join("inflight"))?;
         Some(Self { ended: *all.get(4)?, millis: *all.get(7)?, under_way: *in_flight.get(1)? })
     }
 

@@ -135,7 +135,8 @@ impl Shown {
         if bytes == 0 || matches!(unit, 'B' | 'S') {
             _ = write!(out, "{}", bytes / divisor);
         } else {
-            let (down, twice_rest) = (bytes * 100 / divisor, bytes * 100 % divisor * 2);
+            let down = bytes * 100 / divisor;
+            let twice_rest = bytes * 100 % divisor * 2;
             // As in printf(3), a tie goes to the even number. LVM2 marks a number that was rounded up with `<`.
             let hundredths = down + u128::from(twice_rest + down % 2 > divisor);
             let mark = if matches!(self.unit, 'r' | 'R') && hundredths > down { "<" } else { "" };
@@ -176,7 +177,8 @@ impl Shown {
     /// The largest unit that fits into a size, and its number of bytes.
     fn suitable(self, bytes: u128) -> (char, u128) {
         let base: u128 = if self.unit.is_ascii_uppercase() { 1000 } else { 1024 };
-        let (mut at, mut divisor) = (0, base);
+        let mut at = 0;
+        let mut divisor = base;
         while at + 1 < UNITS.len() && bytes >= divisor * base {
             at += 1;
             divisor *= base;

@@ -93,7 +93,8 @@ pub fn check_no_gate(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
 /// # Errors
 /// A volume cannot be renamed now. The message says why, and what to do.
 pub fn or_unused(session: &Session, opened: &mut Opened, lvs: &[&Lv]) -> Result<Vec<Lv>> {
-    let (vg, active) = (opened.vg(), or_changeable(session, opened, lvs)?);
+    let vg = opened.vg();
+    let active = or_changeable(session, opened, lvs)?;
     for (lv, _) in &active {
         check_no_gate(session, &vg, lv)?;
     }

@@ -32,7 +32,8 @@ impl<'a> Record<'a> {
     /// # Errors
     /// The cluster has no majority.
     pub fn read(vg: &Vg, lv: &Lv, mirrored: &'a Mirrored<'a>) -> Result<Self> {
-        let (name, id) = (format!("{}/{}", vg.name, lv.name), vg.id_of(lv));
+        let name = format!("{}/{}", vg.name, lv.name);
+        let id = vg.id_of(lv);
         let read = || -> std::result::Result<_, String> {
             let mut client = Client::connect(None).map_err(|error| error.with_causes())?;
             let stored = Stored::get(&mut client, &id)?;
@@ -164,7 +165,8 @@ impl<'a> Record<'a> {
     /// # Errors
     /// The record was not written.
     pub fn note_bypass(&mut self, index: usize, in_reach: &[bool], in_table: &[bool]) -> Result<()> {
-        let (before, mut leaving) = (self.mirror.clone(), Vec::new());
+        let before = self.mirror.clone();
+        let mut leaving = Vec::new();
         let is_source = before.legs[index].copy.is_in_sync();
         for (other, leg) in self.mirror.legs.iter_mut().enumerate() {
             let is_apart = other != index && !(leg.copy.is_in_sync() && in_reach[other]);
@@ -223,7 +225,8 @@ impl<'a> Record<'a> {
     }
 
     fn only_incomplete(&self, leg: usize) -> Stop {
-        let (name, leg) = (&self.name, &self.mirror.legs[leg].copy.volume);
+        let name = &self.name;
+        let leg = &self.mirror.legs[leg].copy.volume;
         Stop::failed(format_args!("Refusing activation of {name}: no leg with data is in reach."))
             .then(format_args!("{leg} has never had all data. Bring the other disk back, or restore a backup."))
             .then(format_args!(
@@ -232,7 +235,8 @@ impl<'a> Record<'a> {
     }
 
     fn refusal(&self, why: &Unusable, usable: &[bool], first: usize) -> Stop {
-        let (name, Copy { volume: first, since, fill, .. }) = (&self.name, &self.mirror.legs[first].copy);
+        let name = &self.name;
+        let Copy { volume: first, since, fill, .. } = &self.mirror.legs[first].copy;
         let lost = match (why, fill) {
             (Unusable::Unknown, _) => "what only the others have".to_owned(),
             (_, None) => format!("what was written since {}", utc(*since)),

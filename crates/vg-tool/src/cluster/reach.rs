@@ -73,7 +73,8 @@ impl Reached {
     /// The cluster has no majority.
     pub fn vote(&self) -> Result<Vote> {
         let read = || {
-            let (mut client, id) = (Client::connect(None)?, self.group.compact());
+            let mut client = Client::connect(None)?;
+            let id = self.group.compact();
             let (revision, entries) = client.keys(keys::REACH, false)?;
             let record = client.get(&keys::group(id), true)?.1;
             let record: Group = record.and_then(|entry| serde_json::from_str(&entry.value).ok()).unwrap_or_default();
@@ -140,7 +141,8 @@ impl Vote {
 
     #[must_use]
     pub fn refusal(&self) -> Stop {
-        let (name, others) = (&self.name, self.against());
+        let name = &self.name;
+        let others = self.against();
         let stop =
             Stop::failed(format_args!("Cannot change VG {name}: this host cannot reach disks that work on {others}."))
                 .then("Repair the storage network, or the exports of those disks. See: aoe-stat");

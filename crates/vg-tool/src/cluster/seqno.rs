@@ -56,7 +56,8 @@ impl Newest {
 
     /// Records whether a disk takes writes. If that fails, another host has just done so, or the next command does.
     pub fn note_writable(&mut self, id: Id, works: bool) {
-        let (disks, id) = (&mut self.record.unwritable, id.to_string());
+        let disks = &mut self.record.unwritable;
+        let id = id.to_string();
         let is_new = if works { disks.remove(&id) } else { disks.insert(id) };
         if is_new {
             let _ = self.put();
@@ -93,7 +94,9 @@ impl Newest {
     /// The error for metadata that is [`Standing::TooOld`].
     #[must_use]
     pub fn refusal(&self, vg: &Vg, vote: &Vote) -> Stop {
-        let (name, found, newest) = (&vg.name, vg.seqno, self.record.committed);
+        let name = &vg.name;
+        let found = vg.seqno;
+        let newest = self.record.committed;
         let stop = Stop::failed(format_args!(
             "Cannot use VG {name}: the disks in reach have seqno {found}, and a disk that is away has {newest}."
         ));
@@ -197,7 +200,8 @@ impl Newest {
         owners: BTreeMap<String, Space>,
     ) -> std::result::Result<BTreeMap<String, Space>, ClientError> {
         let (status, entries, _) = self.client.snapshot(keys::HOST)?;
-        let (mut nodes, mut hosts) = (hosts_by_owner(&status, &entries), BTreeMap::<_, Space>::new());
+        let mut nodes = hosts_by_owner(&status, &entries);
+        let mut hosts = BTreeMap::<_, Space>::new();
         nodes.insert(String::new(), status.node);
         for (owner, space) in owners {
             hosts.entry(nodes.get(&owner).cloned().unwrap_or(owner)).or_default().add(space);
@@ -240,7 +244,9 @@ impl Newest {
 /// The allocatable space of each host, on the disks with these indexes in [`World::pvs`]. This host has an empty name.
 #[must_use]
 pub fn space(world: &World, vg: &Vg, disks: &[usize]) -> BTreeMap<String, Space> {
-    let (devices, all, mut hosts) = (world.devices_of(vg), allocatable(vg), BTreeMap::<_, Space>::new());
+    let devices = world.devices_of(vg);
+    let all = allocatable(vg);
+    let mut hosts = BTreeMap::<_, Space>::new();
     let bytes = |extents: u32| u64::from(extents).saturating_mul(vg.extent_size).saturating_mul(512);
     let unused = free(vg, &all);
     for run in &all {

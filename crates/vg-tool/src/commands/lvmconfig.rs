@@ -32,7 +32,8 @@ pub const COMMAND: Command = Command {
 const TYPES: &str = "current, default, full, diff, missing, list, profilable-command or profilable-metadata";
 
 fn run(session: &Session) -> Result<u8> {
-    let (options, conf) = (&session.options, &session.conf);
+    let options = &session.options;
+    let conf = &session.conf;
     if options.has("validate") {
         if let Some(name) = conf.unknown() {
             return Err(Stop::failed(format_args!(

@@ -64,7 +64,8 @@ pub fn run(command: &Command, mut session: Session) -> Result<u8> {
     let within = before.first().map(|name| crate::changes::target::group(&session, name)).transpose()?;
     let arguments = Arguments::parse(&session, base, args)?;
     let condition = Condition::parse(base, options.value("select").unwrap_or_default())?;
-    let (mut names, mut groups) = (before.to_vec(), HashMap::<_, Vec<_>>::new());
+    let mut names = before.to_vec();
+    let mut groups = HashMap::<_, Vec<_>>::new();
     let is_complete = Report::on(&session, &session.read_disks()?, |report| {
         if let Some(name) = &within {
             // Fail if there is no such group.

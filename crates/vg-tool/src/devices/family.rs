@@ -87,7 +87,8 @@ impl<'a> Activation<'a> {
 
     /// Reactivates a volume after I/O errors in its family. Recreates the family's devices, and keeps the cluster lock.
     fn renew(&mut self, lv: &Lv, mode: LvMode) -> Result<()> {
-        let (vg, root) = (&*self.group.vg, self.group.vg.root(lv));
+        let vg = &*self.group.vg;
+        let root = self.group.vg.root(lv);
         let before = active(self.mapper, vg, root)?;
         for other in &before {
             if let Some(open) = self.open_relative(other)? {
@@ -312,7 +313,8 @@ impl<'a> Activation<'a> {
         if let Some(present) = self.stranded_store(layer)? {
             return Ok(present);
         }
-        let (vg, lv) = (&self.group.vg, layer.lv);
+        let vg = &self.group.vg;
+        let lv = layer.lv;
         let extents =
             if layer.table == Table::Extents { targets(self.world, self.group, lv, flush::sink)? } else { Vec::new() };
         let as_volume = || limits::is_read_only(self.conf, vg, lv);

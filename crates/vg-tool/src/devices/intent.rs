@@ -65,7 +65,8 @@ impl Intent {
     /// # Errors
     /// The folder cannot be read.
     pub fn unfinished<'a>(conf: &Conf, vg: &'a Vg) -> Result<Vec<&'a Lv>> {
-        let (folder, prefix) = (conf.locking_dir(), prefix(vg));
+        let folder = conf.locking_dir();
+        let prefix = prefix(vg);
         let mut roots = Vec::new();
         for entry in fs::read_dir(&folder).at(folder.display())? {
             let name = entry.at(folder.display())?.file_name();

@@ -32,7 +32,9 @@ impl Activation<'_> {
         former: Option<&Top>,
     ) -> Result<(Plan, Kind)> {
         let places = former.map(|top| top.places);
-        let (sectors, is_running, count) = (vg.sectors(lv), places.is_some(), usable.len());
+        let sectors = vg.sectors(lv);
+        let is_running = places.is_some();
+        let count = usable.len();
         let may_grow = former.is_some_and(|top| top.has_grown || top.synced.1 != sectors);
         let is_needed = may_grow || places != Some(count) || needs_metas(record.mirror(), &usable, is_running);
         let mut starts = if is_needed { self.read_starts(vg, mirrored, &mut usable) } else { vec![Vec::new(); count] };
@@ -58,7 +60,8 @@ impl Activation<'_> {
         let legs = record.choose(&usable, self.accept_stale)?;
 
         // The first leg is one in sync, if any is.
-        let (known, first) = (&record.mirror().legs, legs[0]);
+        let known = &record.mirror().legs;
+        let first = legs[0];
         // A crash may have left the first superblock only on a leg that was about to be filled.
         let is_behind = |index: usize| {
             Meta::ran_alone(&starts[first]).is_some()

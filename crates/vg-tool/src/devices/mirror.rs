@@ -176,7 +176,8 @@ impl Activation<'_> {
 
         if running.is_none() && vg.is_clustered() && working_uuid(self.mapper, vg, lv).at(&lv.name)?.is_some() {
             // The volume was linear until now. Create the parts' devices before the suspend, to keep the pause short.
-            let (stack, parts) = (Stack::new(vg, self.mapper), mirrored.parts().filter(is_new));
+            let stack = Stack::new(vg, self.mapper);
+            let parts = mirrored.parts().filter(is_new);
             let layers: Vec<_> = parts.flat_map(|part| stack.part(part)).collect();
             work.build(vg, &layers, |layer| self.own(layer))?;
         }

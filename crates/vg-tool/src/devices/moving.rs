@@ -25,7 +25,8 @@ impl Activation<'_> {
     /// The volume's devices are being changed, or their table differs from the metadata, as when a disk is missing.
     pub fn extents_device(&self, lv: &Lv) -> Result<Option<String>> {
         let vg = &*self.group.vg;
-        let (own, name) = (dm_uuid(vg, lv), format!("{}/{}", vg.name, lv.name));
+        let own = dm_uuid(vg, lv);
+        let name = format!("{}/{}", vg.name, lv.name);
         let is_settled = Intent::unfinished(self.conf, vg)?.iter().all(|root| root.id != vg.root(lv).id);
         let mut has_devices = false;
         for uuid in possible(vg, vg.root(lv)).into_iter().filter(|uuid| uuid.starts_with(&own)) {

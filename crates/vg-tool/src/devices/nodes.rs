@@ -41,7 +41,8 @@ impl Nodes {
     /// Something else has the name, or /dev cannot be written.
     pub fn add(&self, vg: &str, lv: &str, major: u32, minor: u32) -> io::Result<()> {
         self.add_mapper(&dm_name(vg, lv), major, minor)?;
-        let (path, target) = (self.path(vg, lv), format!("../mapper/{}", dm_name(vg, lv)));
+        let path = self.path(vg, lv);
+        let target = format!("../mapper/{}", dm_name(vg, lv));
         if symlink(&target, &path).is_ok() {
             return Ok(());
         }
@@ -57,7 +58,8 @@ impl Nodes {
     /// # Errors
     /// As [`Nodes::add`].
     pub fn add_mapper(&self, name: &str, major: u32, minor: u32) -> io::Result<()> {
-        let (mapper, target) = (self.mapper(name), format!("../dm-{minor}"));
+        let mapper = self.mapper(name);
+        let target = format!("../dm-{minor}");
         // On devtmpfs the kernel has made the file `dm-N`, and udev gives it the owner and the mode of a disk.
         let has_target = self.dev_dir.join(format!("dm-{minor}")).exists();
         if has_target && symlink(&target, &mapper).is_ok() {

@@ -100,7 +100,8 @@ impl Work<'_> {
     }
 
     fn layer(&mut self, name: &str, layer: &Layer<'_>, targets: &[Target], read_only: bool) -> Result<Info> {
-        let (mapper, uuid) = (self.mapper, &layer.uuid);
+        let mapper = self.mapper;
+        let uuid = &layer.uuid;
         let found = mapper.status(uuid).at(name)?;
         match &found {
             None => mapper.create(&layer.name, uuid).at(format_args!("{name}: cannot make its device"))?,

@@ -117,7 +117,8 @@ impl Activation<'_> {
                 continue;
             }
             if let Err(stop) = invalidate_on_disk(self.world, vg, store) {
-                let (name, why) = (format!("{}/{}", vg.name, store.name), stop.message);
+                let name = format!("{}/{}", vg.name, store.name);
+                let why = stop.message;
                 crate::args::say::error(format_args!(
                     "WARNING: Remove the snapshot {name}. It is invalid, but cannot be marked so on its disk: {why}"
                 ));

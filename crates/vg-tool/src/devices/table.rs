@@ -28,7 +28,8 @@ pub fn targets(
     let mut targets = Vec::new();
     for segment in &lv.segments {
         if let Some(Shape::Virtual(kind)) = Shape::without_extents(&segment.kind) {
-            let (start, length) = (u64::from(segment.start) * size, u64::from(segment.count) * size);
+            let start = u64::from(segment.start) * size;
+            let length = u64::from(segment.count) * size;
             targets.push(Target { start, length, kind: kind.into(), params: String::new() });
             continue;
         }
@@ -36,7 +37,8 @@ pub fn targets(
             return Err(Stop::failed(format_args!("{}/{}: cannot map type {}", vg.name, lv.name, segment.kind)));
         };
         let mut places = Vec::new();
-        let (mut needs_sink, mut cuts_zeros) = (vg.is_clustered(), false);
+        let mut needs_sink = vg.is_clustered();
+        let mut cuts_zeros = false;
         for area in areas {
             let index = vg.pvs.iter().position(|pv| pv.key == area.on);
             let Some(index) = index else {

@@ -83,7 +83,8 @@ impl Mapper for Fake {
         self.note("resume");
         let mut devices = self.devices.borrow_mut();
         let info = devices.get_mut(uuid).ok_or(io::ErrorKind::NotFound)?;
-        (info.live_table, info.suspended) = (true, false);
+        info.live_table = true;
+        info.suspended = false;
         Ok(info.clone())
     }
 
@@ -321,7 +322,8 @@ fn an_active_volume_gets_a_new_table_and_so_does_its_gate() {
 
 fn with_snapshot(vg: &Vg) -> Vg {
     let [id, tie] = [1, 2].map(|byte| lvm2_format::Id::from_random([byte; 32]));
-    let (name, creation) = ("s".into(), (1, "h".into()));
+    let name = "s".into();
+    let creation = (1, "h".into());
     let new =
         lvm2_edit::NewVolume { name, id, creation, extents: 1, alloc: lvm2_edit::Alloc::default(), tags: Vec::new() };
     lvm2_edit::create_snapshot(vg.clone(), "a", new, 8, tie, &lvm2_edit::allocatable(vg)).unwrap()
@@ -387,9 +389,14 @@ fn a_pool_starts_only_if_it_is_new_or_passes_the_check_that_lvm_conf_names() {
         let stop = configured(&text, group(), &fake, |activation, vg| {
             std::fs::write(activation.conf.locking_dir().join("dm-7"), [metadata; 64]).unwrap();
             let [id, ids @ ..] = [1, 2, 3].map(|byte| lvm2_format::Id::from_random([byte; 32]));
-            let (name, creation, alloc) = ("p".into(), (1, "h".into()), lvm2_edit::Alloc::default());
+            let name = "p".into();
+            let creation = (1, "h".into());
+            let alloc = lvm2_edit::Alloc::default();
             let new = lvm2_edit::NewVolume { name, id, creation, extents: 1, alloc, tags: Vec::new() };
-            let (chunk, metadata, spare, discards) = (None, None, None, "passdown");
+            let chunk = None;
+            let metadata = None;
+            let spare = None;
+            let discards = "passdown";
             let pool = lvm2_edit::NewPool { chunk, metadata, zeroes: true, is_apart: false, discards, ids, spare };
             let later = lvm2_edit::create_pool(vg.clone(), new, pool, &lvm2_edit::allocatable(vg))?;
             activation.reload(&later, later.lv("p").unwrap(), true)
@@ -404,9 +411,11 @@ fn a_pool_starts_only_if_it_is_new_or_passes_the_check_that_lvm_conf_names() {
 
 #[test]
 fn a_snapshot_with_a_gate_has_gates_below_it_and_the_snapshot_of_a_gated_origin_has_none() {
-    let (fake, vg) = (Fake::default(), with_snapshot(&group().1.vg));
+    let fake = Fake::default();
+    let vg = with_snapshot(&group().1.vg);
     let gates = |name| {
-        let (lv, mut stack) = (vg.lv(name).unwrap(), stack::Stack::new(&vg, &fake));
+        let lv = vg.lv(name).unwrap();
+        let mut stack = stack::Stack::new(&vg, &fake);
         stack.new_gate = Some(lv);
         stack.volume(lv).unwrap();
         let possible = stack::possible(&vg, vg.root(lv));
@@ -499,10 +508,13 @@ fn in_a_clustered_group_what_has_no_write_cache_sends_its_flushes_to_the_sink() 
 
 #[test]
 fn no_table_has_the_former_numbers_of_an_aoe_disk() {
-    let (sysfs, (mut world, group)) = (tempfile::tempdir().unwrap(), group());
+    let sysfs = tempfile::tempdir().unwrap();
+    let (mut world, group) = group();
     let folder = sysfs.path().join("etherd!e0.1");
     let device = &mut world.pvs[0].device;
-    (device.sysfs, device.major, device.minor) = (folder.clone(), 152, 16);
+    device.sysfs = folder.clone();
+    device.major = 152;
+    device.minor = 16;
     device.remote = transport::Disk::of(&folder);
     let is_mapped = || targets(&world, &group, &group.vg.lvs[0], || Ok((7, 5))).is_ok();
     assert!(!is_mapped(), "it is gone");

@@ -82,8 +82,10 @@ impl Activation<'_> {
 impl Work<'_> {
     /// Sends the pending create and delete messages to a running pool, so that its transaction id matches the metadata.
     pub(super) fn deliver(&mut self, vg: &Vg, pool: &Lv) -> Result<()> {
-        let (uuid, name) = (dm_uuid(vg, pool) + TPOOL, format!("{}/{}", vg.name, pool.name));
-        let (wanted, messages) = (pool.number("transaction_id").unwrap_or_default(), pool.messages());
+        let uuid = dm_uuid(vg, pool) + TPOOL;
+        let name = format!("{}/{}", vg.name, pool.name);
+        let wanted = pool.number("transaction_id").unwrap_or_default();
+        let messages = pool.messages();
         let Some(Usage::Pool { transaction, .. }) = self.mapper.usage(&uuid).at(&name)? else {
             return Err(Stop::failed(format_args!("Thin pool {name} has failed. The kernel's log says why.")));
         };

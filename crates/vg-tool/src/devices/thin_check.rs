@@ -24,7 +24,8 @@ impl Activation<'_> {
     pub(super) fn check_pool(&self, work: &mut Work<'_>, vg: &Vg, layers: &[Layer<'_>]) -> Result<()> {
         let Some(program) = self.conf.text("global", "thin_check_executable") else { return Ok(()) };
         let Some(at) = layers.iter().position(|layer| layer.uuid.ends_with(TPOOL)) else { return Ok(()) };
-        let (pool, name) = (layers[at].lv, format!("{}/{}", vg.name, layers[at].lv.name));
+        let pool = layers[at].lv;
+        let name = format!("{}/{}", vg.name, layers[at].lv.name);
         if self.mapper.status(&layers[at].uuid).at(&name)?.is_some_and(|info| info.live_table) {
             return Ok(());
         }

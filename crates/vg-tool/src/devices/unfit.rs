@@ -149,7 +149,8 @@ impl Activation<'_> {
         let read = read_start_on_disk(self.world, vg, part, 4096);
         let written = read.and_then(|bytes| write_start_on_disk(self.world, vg, part, &bytes));
         // That block says nothing about the leg's other disks.
-        let (own, mut doubtful) = (self.disks_of(vg, part), self.disks_of(vg, leg.image));
+        let own = self.disks_of(vg, part);
+        let mut doubtful = self.disks_of(vg, leg.image);
         doubtful.retain(|disk| own.iter().all(|own| own.label.id != disk.label.id));
         if let Err(stop) = &written {
             error(format_args!("WARNING: {}/{}: this leg is left out: {}", vg.name, part.name, stop.message));
@@ -202,7 +203,8 @@ pub fn note(record: &mut Record<'_>, unfit: &[Option<Unfit>], usable: &[bool], a
                 leg.rests |= leg.copy.state.is_slow();
             }
             Unfit::Unwritable if leg.copy.is_in_sync() && !accepts_stale => {
-                let (volume, whole) = (&leg.copy.volume, whole_name(&leg.copy.volume));
+                let volume = &leg.copy.volume;
+                let whole = whole_name(&leg.copy.volume);
                 return Err(Stop::failed(format_args!(
                     "Refusing activation of {whole}: its newest copy is {volume}, and {UNWRITABLE}."
                 ))

@@ -37,7 +37,8 @@ pub struct Written {
 impl Written {
     /// Nothing may write to the volume any more. The counters of a parked volume lack the writes of other hosts.
     pub fn read(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> Option<Self> {
-        let (counters, id) = (counters(mapper, vg, lv), vg.id_of(lv));
+        let counters = counters(mapper, vg, lv);
+        let id = vg.id_of(lv);
         if !vg.is_clustered() || lv.kind() != "raid1" || !counters.exist() {
             return None;
         }

@@ -80,7 +80,8 @@ fn newest_former_seqno(pv: &Found, vg: &Vg) -> Option<u32> {
 pub fn check_unshared(world: &World, group: &Group) -> Result<()> {
     for other in world.groups.iter().filter(|other| other.vg.id != group.vg.id) {
         if let Some(pv) = group.devices.iter().flatten().find(|pv| other.devices.contains(&Some(**pv))) {
-            let (name, device) = (&group.vg.name, world.pvs[*pv].device.name());
+            let name = &group.vg.name;
+            let device = world.pvs[*pv].device.name();
             return Err(Stop::failed(format_args!(
                 "Cannot change VG {name}: VG {} lists {device} too as one of its disks.",
                 other.vg.name

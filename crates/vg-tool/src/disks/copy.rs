@@ -67,8 +67,8 @@ impl Side {
     }
 
     fn zero(&self, offset: u64, length: usize) -> io::Result<()> {
-        let (offset, length) =
-            (offset.try_into().map_err(io::Error::other)?, length.try_into().map_err(io::Error::other)?);
+        let offset = offset.try_into().map_err(io::Error::other)?;
+        let length = length.try_into().map_err(io::Error::other)?;
         let with = |how| fallocate(&self.file, how | FallocateFlags::FALLOC_FL_KEEP_SIZE, offset, length);
         // Punching a hole lets the disk free the space. With `ZERO_RANGE`, the kernel writes zeros if it has to.
         Ok(with(FallocateFlags::FALLOC_FL_PUNCH_HOLE).or_else(|_| with(FallocateFlags::FALLOC_FL_ZERO_RANGE))?)
@@ -133,7 +133,8 @@ pub fn in_parallel<B>(
 fn copy_block(from: &Side, to: &Side, zeros: Zeros, offset: u64, block: &mut [u8]) -> Result<u64> {
     from.file.read_exact_at(block, offset).at(format_args!("{}: cannot read at byte {offset}", from.name))?;
     let is_zero: Vec<bool> = block.chunks(PIECE).map(|piece| piece == &ZEROS[..piece.len()]).collect();
-    let (mut start, mut data) = (0, 0);
+    let mut start = 0;
+    let mut data = 0;
     for run in is_zero.chunk_by(|a, b| a == b) {
         let bytes = &block[start..block.len().min(start + run.len() * PIECE)];
         let at = offset + start as u64;
@@ -164,7 +165,8 @@ mod tests {
 
     #[test]
     fn a_longer_target_keeps_no_old_data_at_its_end() {
-        let (from, to) = (side(&[7; 512]), side(&[1; 1024]));
+        let from = side(&[7; 512]);
+        let to = side(&[1; 1024]);
         copy(&from, &to, Zeros::Write, &Progress::new(Say::default(), "", 0)).unwrap();
         let mut target = [9; 1024];
         to.file.read_exact_at(&mut target, 0).unwrap();
@@ -178,7 +180,8 @@ mod tests {
         places.iter().for_each(|at| source[*at] = 7);
         let data = 3 * PIECE + 512;
         for (zeros, old) in [(Zeros::Write, 0), (Zeros::Skip, source.len() - data)] {
-            let (from, to) = (side(&source), side(&vec![1; source.len()]));
+            let from = side(&source);
+            let to = side(&vec![1; source.len()]);
             let progress = Progress::new(Say { verbose: 0, quiet: true }, "", 0);
             assert_eq!(copy(&from, &to, zeros, &progress), Ok(data as u64));
             let mut target = vec![0; source.len()];

@@ -238,7 +238,8 @@ fn assemble(found: Vec<Found>) -> World {
     for pv in &pvs {
         for (number, area) in pv.areas.iter().enumerate() {
             if let Some(problem) = &area.problem {
-                let (name, offset) = (pv.device.name(), pv.label.metadata[number].offset);
+                let name = pv.device.name();
+                let offset = pv.label.metadata[number].offset;
                 match area.header {
                     None => warnings.push(format!("WARNING: bad metadata header on {name} at {offset}.")),
                     Some(header) if problem.is_checksum => {
@@ -289,7 +290,8 @@ fn choose(found: Vec<Found>, newest: &BTreeMap<Id, Rc<Vg>>, warnings: &mut Vec<S
             has_size: described.is_some_and(|described| described.dev_size == pv.size / 512),
             has_name: described.is_some_and(|described| described.device == pv.device.name()),
         };
-        let (mine, theirs) = (rank(&pv), rank(&chosen[at]));
+        let mine = rank(&pv);
+        let theirs = rank(&chosen[at]);
         let reason = if mine.has_size != theirs.has_size {
             "device size is correct"
         } else if mine.has_name != theirs.has_name {
@@ -327,7 +329,8 @@ fn group(vg: &Rc<Vg>, pvs: &[Found], by_id: &HashMap<Id, usize>, duplicates: &[F
     let mut newest_on: Option<String> = None;
     for (index, pv) in pvs.iter().enumerate() {
         for text in pv.areas.iter().filter_map(|area| area.text.as_ref()).filter(|text| text.id == vg.id) {
-            let (device, other) = (pv.device.name(), newest_on.as_deref().unwrap_or("another device"));
+            let device = pv.device.name();
+            let other = newest_on.as_deref().unwrap_or("another device");
             if !group.devices.contains(&Some(index)) {
                 group.outdated.push(index);
                 group.warnings.push(format!(

@@ -128,7 +128,8 @@ impl Texts {
         if dying::is_noted(&device.path) {
             return Err(warning(io::Error::from_raw_os_error(nix::libc::EIO)));
         }
-        let (began, disk) = (Instant::now(), Disk::open(&device.path, false, false).map_err(warning)?);
+        let began = Instant::now();
+        let disk = Disk::open(&device.path, false, false).map_err(warning)?;
         let start = match disk.read(0, START) {
             Ok(start) => start,
             Err(error) => {
@@ -179,7 +180,8 @@ impl Texts {
 
     fn text(&mut self, disk: &Disk, header: &Header) -> Result<Option<Rc<Vg>>, Problem> {
         let Some(slot) = header.committed() else { return Ok(None) };
-        let (crc, size) = (slot.crc, slot.size);
+        let crc = slot.crc;
+        let size = slot.size;
         let ranges = header.ranges(slot.offset, size)?;
         let bytes = read_text(disk, ranges, &mut self.buffer)?;
         let body = slot.check(&bytes).map_err(|error| Problem { is_checksum: true, ..error.into() })?;

@@ -76,7 +76,8 @@ impl<'a> Style<'a> {
     /// # Errors
     /// The unit or the format of times is not valid.
     pub fn of(session: &'a Session) -> Result<Self> {
-        let (options, conf) = (&session.options, &session.conf);
+        let options = &session.options;
+        let conf = &session.conf;
         let units = options.value("units").or(conf.text("global", "units")).unwrap_or("r");
         let shown = Shown::parse(units, !options.has("nosuffix") && conf.flag("global", "suffix", true))
             .map_err(|stop| crate::args::stop::wrong_usage(session.command, stop.message))?;

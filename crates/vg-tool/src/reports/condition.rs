@@ -107,14 +107,16 @@ impl Condition {
 
     /// Keeps the objects of which any part matches: `lv_name=web` matches the group that has such a volume.
     pub fn retain(&self, base: Scope, rows: &mut Vec<Row<'_>>) {
-        let (scope, mut parts) = (base.with(&self.scopes), Vec::new());
+        let scope = base.with(&self.scopes);
+        let mut parts = Vec::new();
         rows.retain(|row| {
             parts.clear();
             match &scope {
                 Ok(scope) => row.divide(*scope, false, &mut parts),
                 // As in LVM2, the command does not fail.
                 Err(stop) => {
-                    let (kind, name) = (base.name().to_uppercase(), row.text(&format!("{}_name", base.name())));
+                    let kind = base.name().to_uppercase();
+                    let name = row.text(&format!("{}_name", base.name()));
                     error(format_args!("{}\nSelection failed for {kind} {name}.", stop.message));
                 }
             }
@@ -124,7 +126,8 @@ impl Condition {
 }
 
 fn wanted(field: &Field, comparison: &Comparison) -> std::result::Result<Wanted, String> {
-    let (operator, is_text) = (comparison.operator, matches!(field.kind, Kind::Text | Kind::List));
+    let operator = comparison.operator;
+    let is_text = matches!(field.kind, Kind::Text | Kind::List);
     let misfit = |what| format!("{} is a {}, and this {what} does not fit", field.name, field.kind.name());
     if !matches!(operator, Operator::Equal | Operator::Unequal) && operator.takes_regex() != is_text {
         return Err(misfit("operator"));

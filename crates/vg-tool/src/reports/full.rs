@@ -16,12 +16,14 @@ pub fn run(session: &Session) -> Result<u8> {
     let plans = [Scope::Vg, Scope::Pv, Scope::Lv, Scope::Run, Scope::Segment].map(|base| Plan::new(session, base));
     let plans = plans.into_iter().collect::<Result<Vec<_>>>()?;
     if let Some(plan) = plans.iter().find(|plan| plan.scope != plan.base) {
-        let (table, other) = (plan.base.name(), plan.scope.name());
+        let table = plan.base.name();
+        let other = plan.scope.name();
         return Err(Stop::failed(format_args!(
             "The {table} report was given fields that belong after --configreport {other}."
         )));
     }
-    let (options, layout) = (&session.options, Layout::of(session)?);
+    let options = &session.options;
+    let layout = Layout::of(session)?;
     let arguments = Arguments::parse(session, Scope::Vg, &options.args)?;
     make(session, |report| {
         arguments.warn(report);

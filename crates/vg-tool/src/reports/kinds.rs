@@ -123,7 +123,9 @@ impl<'a> Row<'a> {
 
     /// The names of all volumes that `next` leads to, depth first. Damaged metadata may have a cycle.
     fn walk(&self, next: impl Fn(Self) -> Vec<&'a Lv>) -> Vec<&'a str> {
-        let (mut names, mut seen, mut waiting) = (Vec::new(), HashSet::new(), next(*self));
+        let mut names = Vec::new();
+        let mut seen = HashSet::new();
+        let mut waiting = next(*self);
         waiting.reverse();
         while let Some(lv) = waiting.pop() {
             if seen.insert(lv.id) {

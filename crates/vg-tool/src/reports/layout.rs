@@ -48,7 +48,8 @@ impl<'a> Layout<'a> {
     /// # Errors
     /// There is no such format.
     pub fn of(session: &'a Session) -> Result<Self> {
-        let (options, conf) = (&session.options, &session.conf);
+        let options = &session.options;
+        let conf = &session.conf;
         let on = |option, setting| options.has(option) || conf.flag("report", setting, false);
         let unless = |option, setting| !options.has(option) && conf.flag("report", setting, true);
         let format = match options.value("reportformat").or(conf.text("report", "output_format")) {
@@ -133,7 +134,8 @@ impl<'a> Layout<'a> {
         }
         for row in 0..texts.rows {
             self.line(&mut out, fields.len(), |out, column| {
-                let (field, text) = (fields[column], texts.get(row, column));
+                let field = fields[column];
+                let text = texts.get(row, column);
                 let width = if self.buffered { widths[column] } else { field.width };
                 self.value(out, field, text, if self.aligned { width.saturating_sub(texts.width(text)) } else { 0 });
             });
@@ -164,7 +166,8 @@ impl<'a> Layout<'a> {
     }
 
     fn json(&self, name: &str, fields: &[&Field], rows: &[&Row<'_>]) -> String {
-        let (mut out, mut text) = (format!("              \"{name}\": [\n"), String::new());
+        let mut out = format!("              \"{name}\": [\n");
+        let mut text = String::new();
         for (index, row) in rows.iter().enumerate() {
             out.push_str("                  {");
             for (column, field) in fields.iter().enumerate() {
@@ -249,7 +252,8 @@ struct Texts {
 
 impl Texts {
     fn of(fields: &[&Field], rows: &[&Row<'_>]) -> Self {
-        let (mut all, mut bounds) = (String::new(), Vec::with_capacity(rows.len() * fields.len() + 1));
+        let mut all = String::new();
+        let mut bounds = Vec::with_capacity(rows.len() * fields.len() + 1);
         for row in rows {
             for field in fields {
                 bounds.push(all.len());
@@ -287,7 +291,8 @@ impl Texts {
 
 /// Escapes the control characters in all cells. Text from a disk must not control the terminal, or begin a row.
 fn without_controls(raw: &str, bounds: &mut [usize]) -> String {
-    let (mut all, mut start) = (String::new(), 0);
+    let mut all = String::new();
+    let mut start = 0;
     for end in bounds {
         for c in raw[start..*end].chars() {
             if c.is_control() && c != '\t' { all.extend(c.escape_default()) } else { all.push(c) }

@@ -8,7 +8,8 @@ use super::row::Disk;
 
 /// The row of the disk that a pvmove empties.
 pub fn source<'a>(row: &Row<'a>) -> Option<Row<'a>> {
-    let (lv, vg) = (row.lv?, row.vg()?);
+    let lv = row.lv?;
+    let vg = row.vg()?;
     let index = if lv.status.has("PVMOVE") {
         // LVM2 has started this move: its hidden volume is a mirror, whose first leg is the source.
         row.view?.pv(&lv.segments.first()?.areas().first()?.on)?

@@ -35,7 +35,8 @@ impl Plan {
     /// # Errors
     /// A field is unknown or does not fit the others, or the selection is wrong.
     pub fn new(session: &Session, base: Scope) -> Result<Self> {
-        let (conf, name) = (&session.conf, base.name());
+        let conf = &session.conf;
+        let name = base.name();
         let list = |names: &str| -> Result<Vec<Column>> {
             let found = names.split(',').filter(|name| !name.is_empty()).map(|name| fields::find_many(base, name));
             Ok(found.collect::<Result<Vec<_>>>()?.concat())
@@ -48,7 +49,9 @@ impl Plan {
         let setting = |what| conf.word_or_default("report", &format!("{name}s_{what}"));
         // lvm.conf may name fields that only LVM2 has. That must not stop a caller who chooses all columns.
         let mut columns = list(setting(cols));
-        let (mut compact, mut sort, mut select) = (Vec::new(), setting(sort), "");
+        let mut compact = Vec::new();
+        let mut sort = setting(sort);
+        let mut select = "";
         let mut is_for_this_table = true;
         for (option, value) in session.options.given() {
             match (option, value.split_at_checked(1)) {

@@ -65,7 +65,8 @@ fn read_copies() -> Option<HashMap<String, (String, Copy)>> {
             Ok(Value::Keys { entries, .. }) => Some(entries),
             _ => None,
         };
-    let (mut entries, mirrors) = (keys(keys::COPIES)?, keys(keys::MIRRORS)?);
+    let mut entries = keys(keys::COPIES)?;
+    let mirrors = keys(keys::MIRRORS)?;
     // A volume may still be in the record of a domain that had it earlier. The newest record counts.
     entries.sort_by_key(|entry| entry.revision);
     let mut all = HashMap::new();

@@ -88,7 +88,9 @@ impl<'a> Row<'a> {
     /// What the kernel says about the volume's device. `None` if that is not known, and `Some(None)` if there is no
     /// device.
     pub fn info(&self) -> Option<Option<Info>> {
-        let (vg, lv, mapper) = (self.vg()?, self.lv?, self.report.mapper?);
+        let vg = self.vg()?;
+        let lv = self.lv?;
+        let mapper = self.report.mapper?;
         if !lv.is_pool() && !self.report.devices.may_have(&own_uuid(vg, lv)) {
             return Some(None);
         }

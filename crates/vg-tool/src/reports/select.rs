@@ -38,7 +38,9 @@ impl Arguments {
     /// # Errors
     /// An argument is neither a tag nor a name of such an object.
     pub fn parse(session: &Session, base: Scope, args: &[String]) -> Result<Self> {
-        let (mut tags, mut groups, mut paths) = (Vec::new(), Vec::new(), Vec::new());
+        let mut tags = Vec::new();
+        let mut groups = Vec::new();
+        let mut paths = Vec::new();
         let mut volumes = HashMap::<_, HashSet<_>>::new();
         for text in args {
             if let Some(tag) = text.strip_prefix('@') {
@@ -81,7 +83,8 @@ impl Arguments {
 
     /// Finds the objects, and prints an error for each name that has none. `all` is the value of `--all`.
     pub fn find<'a>(&self, report: &'a Report<'a>, all: bool) -> Objects<'a> {
-        let (world, mut rows) = (report.world, Vec::new());
+        let world = report.world;
+        let mut rows = Vec::new();
         let mut is_complete = each(&self.groups, |name| {
             // As in LVM2, a name beside a tag need not exist.
             if !self.tags.is_empty() && world.groups.iter().all(|group| group.vg.name != *name) {

@@ -23,7 +23,8 @@ pub fn run(session: &Session, objects: Scope) -> Result<u8> {
         (Scope::Pv, false) => Scope::Label,
         _ => objects,
     };
-    let (layout, plan) = (Layout::of(session)?, Plan::new(session, base)?);
+    let layout = Layout::of(session)?;
+    let plan = Plan::new(session, base)?;
     let arguments = Arguments::parse(session, objects, &options.args)?;
     make(session, |report| {
         arguments.warn(report);
@@ -44,7 +45,8 @@ pub fn run(session: &Session, objects: Scope) -> Result<u8> {
 
 fn warn_if_old(session: &Session, row: &Row<'_>) {
     let Some((domain, copy)) = row.copy().filter(|(_, copy)| !copy.is_in_sync()) else { return };
-    let (volume, since) = (&copy.volume, utc(copy.since));
+    let volume = &copy.volume;
+    let since = utc(copy.since);
     let state = copy.progress().unwrap_or_else(|| copy.why.clone());
     session.say.warning(format_args!("{volume} is a stale copy of domain {domain} since {since}: {state}."));
 }

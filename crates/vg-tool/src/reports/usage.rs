@@ -11,7 +11,9 @@ impl Row<'_> {
     /// The kernel's usage figures for the volume. During a merge, the snapshot and its origin have the same figures.
     #[must_use]
     pub fn usage(&self) -> Option<Usage> {
-        let (vg, lv, mapper) = (self.vg()?, self.lv?, self.report.mapper?);
+        let vg = self.vg()?;
+        let lv = self.lv?;
+        let mapper = self.report.mapper?;
         // Finding the right device takes a search through the group, so skip the volumes that cannot have figures.
         let may_have = match self.role()? {
             Role::Merging => true,

@@ -58,7 +58,8 @@ fn references(segment: &Segment) -> impl Iterator<Item = (&str, &str)> {
 
 impl<'a> View<'a> {
     pub fn new(group: &'a Group) -> Self {
-        let (vg, mut users) = (&group.vg, HashMap::<_, Vec<_>>::new());
+        let vg = &group.vg;
+        let mut users = HashMap::<_, Vec<_>>::new();
         for lv in vg.lvs.special().filter(|lv| !lv.status.has("PVMOVE")) {
             for (key, name) in lv.segments.iter().flat_map(references) {
                 users.entry(name).or_default().push(User { lv, key });
@@ -105,7 +106,8 @@ impl<'a> View<'a> {
     /// All extents of the physical volume with this index, in their order.
     pub fn runs(&self, pv: usize) -> &[Run<'a>] {
         &self.runs.get_or_init(|| {
-            let (vg, mut all) = (&self.group.vg, vec![Vec::new(); self.group.vg.pvs.len()]);
+            let vg = &self.group.vg;
+            let mut all = vec![Vec::new(); self.group.vg.pvs.len()];
             for (lv, segment) in vg.lvs.iter().flat_map(|lv| std::iter::repeat(lv).zip(&lv.segments)) {
                 for area in segment.areas() {
                     let Some(pv) = self.pv(&area.on) else { continue };
@@ -147,7 +149,8 @@ impl<'a> View<'a> {
 /// Sorts the runs that are in use, and adds the free ones up to the extent `end`.
 fn with_gaps(mut used: Vec<Run<'_>>, end: u32) -> Vec<Run<'_>> {
     used.sort_by_key(|run| run.start);
-    let (mut all, mut next) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut next = 0;
     for run in used.into_iter().chain([Run { start: end, ..Run::default() }]) {
         let gap = Run { start: next, count: run.start - next, owner: None };
         all.extend([gap, run].into_iter().filter(|run| run.count > 0));

@@ -128,8 +128,12 @@ pub fn update(
     sample: Sample,
     rot: &mut Rot,
 ) -> anyhow::Result<u64> {
-    let (part, zeros) = (&frozen.held.plan.parts[volume], hash(&vec![0; PIECE]));
-    let (name, bytes, mut read, mut new) = (&part.saved.copies[0], part.saved.bytes, 0, 0);
+    let part = &frozen.held.plan.parts[volume];
+    let zeros = hash(&vec![0; PIECE]);
+    let name = &part.saved.copies[0];
+    let bytes = part.saved.bytes;
+    let mut read = 0;
+    let mut new = 0;
     hashes.resize(spans(bytes).count(), Hash::default());
     for (number, ((offset, length), known)) in spans(bytes).zip(hashes.iter_mut()).enumerate() {
         let is_clean = map.is_some_and(|map| !map.has(offset));

@@ -74,7 +74,8 @@ impl Held {
             lock::remove_leftovers(work.context, name)?;
         }
 
-        let (file, volumes) = (plan.file.clone(), plan.parts.iter().map(|part| part.saved.clone()).collect());
+        let file = plan.file.clone();
+        let volumes = plan.parts.iter().map(|part| part.saved.clone()).collect();
         let chain = Some(Chain { ids: plan.parts.iter().map(|part| part.id.clone()).collect(), ..Chain::default() });
         let contents = Contents { name: name.into(), time: now(), file, volumes, left_out, chain };
         Ok(Self { plan, contents, _guard: guard })
@@ -86,7 +87,8 @@ impl Held {
         order: Order<'_>,
         settings: &Settings,
     ) -> anyhow::Result<Frozen<'a>> {
-        let (name, rate) = (order.name, settings.mebibytes("RATE")?);
+        let name = order.name;
+        let rate = settings.mebibytes("RATE")?;
         let sources: Vec<Volume> = if self.plan.is_running {
             self.take_snapshots(work, order, settings)?
         } else {
@@ -165,7 +167,8 @@ struct Snapshot {
 
 impl Snapshot {
     fn take(&self, work: &Work<'_>, name: &str) -> anyhow::Result<()> {
-        let (size, tag) = (format!("{}m", self.size), lock::tag(name));
+        let size = format!("{}m", self.size);
+        let tag = lock::tag(name);
         let options = [
             "-q",
             "-s",
@@ -198,7 +201,8 @@ fn at_one_moment(work: &Work<'_>, name: &str, snapshots: &[Snapshot]) -> anyhow:
         return take();
     }
 
-    let (context, unpause) = (work.context, Step::Unpause(name.into()));
+    let context = work.context;
+    let unpause = Step::Unpause(name.into());
     let running = context.running(name)?;
     if !running.row.is_paused() {
         work.undo.after(unpause.clone(), || pause::hold(context, &running))?;

@@ -62,7 +62,8 @@ impl Lock {
     /// Runs `undo`, and then frees the locks. A connection that breaks meanwhile is closed at once, because a restarted
     /// cluster-join would let `undo` wait for that, and then kill this process and its guardian.
     pub fn release_after<T>(self, undo: impl FnOnce() -> T) -> T {
-        let (resource, mut client) = (resource(&self.name), self.cluster.client);
+        let resource = resource(&self.name);
+        let mut client = self.cluster.client;
         thread::scope(|scope| {
             let (_undoing, undone) = mpsc::channel::<()>();
             scope.spawn(move || {
@@ -148,7 +149,8 @@ impl RepositoryLock {
 pub fn repository(work: &Work<'_>, purpose: Purpose, limit: Duration) -> anyhow::Result<Option<Cluster>> {
     let (mode, wait_ms) = if purpose.is_care() { (Mode::Ex, 0) } else { (Mode::Pr, VISIBLE_WAIT_MS) };
     let note = if purpose == Purpose::Restore { RESTORE } else { "domu-backup" };
-    let (mut cluster, polling) = (work.context.cluster()?, Polling::new(limit, LOCK_POLL_INTERVAL));
+    let mut cluster = work.context.cluster()?;
+    let polling = Polling::new(limit, LOCK_POLL_INTERVAL);
     while !try_lock(&mut cluster, REPOSITORY, mode, wait_ms, note)? {
         work.check()?;
         if !polling.again() {

@@ -70,7 +70,8 @@ struct Order<'a> {
 /// # Errors
 /// Why the backup is not complete.
 pub fn back_up(args: &args::Backup) -> anyhow::Result<Exit> {
-    let (context, snapshot_size) = (context()?, args.options.snapshot_size);
+    let context = context()?;
+    let snapshot_size = args.options.snapshot_size;
     let Some(name) = &args.name else {
         needs_root()?;
         return work::exit(&context, nightly::run(&context, snapshot_size).map(|()| Exit::Ok));
@@ -108,7 +109,9 @@ fn back_up_anywhere(context: &Context, order: Order<'_>, output: Option<&Path>, 
 }
 
 fn back_up_on_host(work: &Work<'_>, host: &Host, order: Order<'_>, output: Option<&Path>) -> anyhow::Result<Exit> {
-    let (name, signals, time) = (order.name, &work.context.signals, now());
+    let name = order.name;
+    let signals = &work.context.signals;
+    let time = now();
     let only_there = |what| {
         No(format!(
             "{name}: is on {}, and {what} cannot be used from another host: make the backup there",

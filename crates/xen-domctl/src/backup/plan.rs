@@ -234,7 +234,8 @@ impl Survey<'_> {
     }
 
     fn locate<'a>(&'a self, lv: &'a Lv) -> Own<'a> {
-        let (id, name) = (lv.uuid.replace('-', ""), lv.name.to_string());
+        let id = lv.uuid.replace('-', "");
+        let name = lv.name.to_string();
         // A new volume with the name of a removed copy is treated as that copy until it is resynced.
         let successor = || self.copies.iter().find(|copy| copy.volume == name && !copy.is_in_sync());
         let copy = self.copies.iter().find(|copy| copy.id.ends_with(&id)).or_else(successor);

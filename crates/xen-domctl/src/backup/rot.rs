@@ -92,7 +92,8 @@ impl Rot {
             return Some(false);
         }
 
-        let (ranges, end) = (self.ranges.entry(mirror.legs[leg].volume.clone()).or_default(), span.0 + span.1 as u64);
+        let ranges = self.ranges.entry(mirror.legs[leg].volume.clone()).or_default();
+        let end = span.0 + span.1 as u64;
         if let Some(last) = ranges.last_mut().filter(|last| last.end == span.0) {
             last.end = end;
         } else if ranges.len() <= MAX_LISTED_RANGES {
@@ -125,14 +126,16 @@ impl Rot {
 pub fn judge(context: &Context, domain: &str, id: &str, found: &mut Differences) -> anyhow::Result<()> {
     let (Some(_), Some(mirror)) = (written(context, id), WholeMirror::of(context, id)) else { return Ok(()) };
     let restic = Restic::new(&Settings::read(domain)?, &|| Ok(()))?;
-    let (catalog, record) = (Catalog::read(&restic)?, records::last_seen::<Backup>(context, &keys::backup(domain)));
+    let catalog = Catalog::read(&restic)?;
+    let record = records::last_seen::<Backup>(context, &keys::backup(domain));
     let Some(last) = catalog.of_guest(&record.guest).next_back() else { return Ok(()) };
     let Index { contents, hashes } = Index::read(&mut restic.dump(&last.id, INDEX)?)?;
     let mut volumes = contents.ids().iter().zip(contents.volumes.iter().zip(&hashes));
     let Some((_, (saved, hashes))) = volumes.find(|(own, _)| *own == id) else { return Ok(()) };
 
     let agreeing = |number: usize| {
-        let (former, offset) = (hashes.get(number)?, offset_of(number));
+        let former = hashes.get(number)?;
+        let offset = offset_of(number);
         let pieces = mirror.read((offset, length_at(saved.bytes, offset)))?;
         let right = mirror.legs.iter().zip(pieces).filter(|(_, piece)| hash(piece) == *former);
         let legs: Vec<_> =
@@ -154,7 +157,8 @@ fn judged(place: &Place) -> impl Iterator<Item = usize> + use<> {
 
 /// Cuts a place where the verdict on its pieces changes.
 fn split(place: &Place, verdicts: &BTreeMap<usize, Vec<usize>>) -> Vec<Place> {
-    let (numbers, end) = (judged(place).collect::<Vec<_>>(), place.offset + place.length);
+    let numbers = judged(place).collect::<Vec<_>>();
+    let end = place.offset + place.length;
     let verdict = |number: &usize| verdicts.get(number).cloned().unwrap_or_default();
     let runs = numbers.chunk_by(|one, next| verdict(one) == verdict(next)).take(MAX_JUDGED_RUNS);
     let judged_ends = runs.map(|run| (offset_of(run[0] + run.len()).min(end), verdict(&run[0])));

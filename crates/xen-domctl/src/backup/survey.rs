@@ -30,7 +30,8 @@ pub fn hold_stopped(context: &Context, name: &str, given: Option<&Path>) -> anyh
 
 /// `given` is the domain file that the user has named.
 pub fn plan(context: &Context, name: &str, given: Option<&Path>) -> anyhow::Result<Plan> {
-    let (run, mut cluster) = (RunDir::open()?, context.cluster()?);
+    let run = RunDir::open()?;
+    let mut cluster = context.cluster()?;
     // A possibly stale read lets local volumes be backed up without quorum. The copies are checked later.
     let (_, entry) = cluster.client.get(&keys::copies(name), true)?;
     let entry = entry.as_ref().map(Entry::read).transpose().map_err(anyhow::Error::msg)?;
@@ -80,7 +81,8 @@ pub fn name_in(disk: &str, Volume { vg, lv }: &Volume) -> Option<Range<usize>> {
     let names = [format!("/dev/{vg}/{lv}"), format!("{vg}/{lv}"), mapper];
     let mut places = names.iter().flat_map(|name| disk.match_indices(name).map(|(at, name)| at..at + name.len()));
     places.find(|place| {
-        let (before, after) = (&disk[..place.start], &disk[place.end..]);
+        let before = &disk[..place.start];
+        let after = &disk[place.end..];
         (before.is_empty() || before.ends_with([',', ':', '=', ' ', '\t']))
             && (after.trim().is_empty() || after.starts_with(','))
     })

@@ -17,7 +17,9 @@ fn lv(name: &str, attr: &str, size: &str) -> Lv {
 }
 
 fn copy(name: &str, current: bool) -> Copy {
-    let (volume, id, disk) = (format!("vg/{name}"), format!("groupid{name}"), format!("/dev/vg/{name},,xvdz"));
+    let volume = format!("vg/{name}");
+    let id = format!("groupid{name}");
+    let disk = format!("/dev/vg/{name},,xvdz");
     Copy { volume, id, disk, array: "a".into(), state: State::in_sync_if(current), since: 7, ..Copy::default() }
 }
 
@@ -25,7 +27,8 @@ fn survey(file: &str, copies: &[Copy]) -> Survey<'static> {
     let plain = |name| lv(name, "-wi-------", "512");
     let volumes = vec![plain("far"), plain("near"), lv("data", "owi-ao----", "4096"), lv("cow", "swi-a-s---", "1024")];
     let disks = vec![Pv { pv_name: "/dev/far".into(), pv_host: "n2".into(), ..Pv::default() }];
-    let (file, copies) = (file.into(), copies.into());
+    let file = file.into();
+    let copies = copies.into();
     Survey { name: "web", is_running: false, file, attached: vec![], copies, volumes, disks }
 }
 
@@ -96,7 +99,8 @@ fn a_restored_file_keeps_its_layout_and_under_its_own_name_its_identity() {
             macs[0], macs[1], disks[0], disks[1]
         )
     };
-    let (macs, disks) = (["00:16:3E:00:00:01"; 2], ["/dev/new/c", "/dev/new/d"]);
+    let macs = ["00:16:3E:00:00:01"; 2];
+    let disks = ["/dev/new/c", "/dev/new/d"];
     let old = file("web", "1", macs, ["vg/a", "/dev/mapper/vg-b--0"]);
     let restored = |name: &str| {
         let volumes =

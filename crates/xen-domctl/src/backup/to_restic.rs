@@ -36,7 +36,9 @@ const CACHED_PIECES: usize = 16;
 const REPOSITORY_LOCK_TIMEOUT: Duration = Duration::from_secs(86_400);
 
 pub(super) fn back_up(work: &Work<'_>, order: Order<'_>) -> anyhow::Result<()> {
-    let (context, name, watch) = (work.context, order.name, || work.check());
+    let context = work.context;
+    let name = order.name;
+    let watch = || work.check();
     let settings = read_settings(name)?;
     let restic = Restic::new(&settings, &watch)?;
     let mut cluster = lock_repository(work, Purpose::Backup)?;
@@ -127,7 +129,8 @@ struct Run<'a> {
 
 impl Run<'_> {
     fn save(&mut self, cluster: &mut Cluster, former: Index, trackers: &[Option<Tracker>]) -> anyhow::Result<()> {
-        let (chain, last) = (former.contents.chain.clone().unwrap_or_default(), self.parent.map_or(0, Stored::serial));
+        let chain = former.contents.chain.clone().unwrap_or_default();
+        let last = self.parent.map_or(0, Stored::serial);
         // The run that found a wrong map may have been interrupted.
         let is_trusted = chain.rotten.is_empty() && self.record.suspect.is_none_or(|suspect| suspect.last != last);
         let maps: Vec<_> = trackers.iter().map(|it| it.as_ref()?.since(&chain.mark)).collect();
@@ -151,7 +154,8 @@ impl Run<'_> {
             // md may answer from either leg, and legs can differ where the guest has no data.
             Err(error) if error.is::<Unexplained>() => {
                 log(format_args!("{error}: all data goes to restic, without checksums"));
-                let (contents, name) = (self.frozen.held.contents.clone(), unhashed(self.catalog.next_serial()));
+                let contents = self.frozen.held.contents.clone();
+                let name = unhashed(self.catalog.next_serial());
                 let hashes = contents.volumes.iter().map(|saved| vec![name; spans(saved.bytes).count()]).collect();
                 self.store(Index { contents, hashes })
             }
@@ -174,11 +178,14 @@ impl Run<'_> {
     ) -> anyhow::Result<()> {
         let Held { plan, contents, .. } = self.frozen.held;
         let last = former.contents.chain.unwrap_or_default();
-        let (serial, turn) = (self.catalog.next_serial(), last.turn.wrapping_add(1) % TURNS);
+        let serial = self.catalog.next_serial();
+        let turn = last.turn.wrapping_add(1) % TURNS;
         let whole = if is_trusted && maps.iter().any(Option::is_some) { last.whole } else { serial };
         let sample = if is_trusted { Sample::Turn(turn) } else { Sample::All };
 
-        let (mut hashes, mut new, mut rot) = (Vec::new(), 0, Rot::after(last.rotten));
+        let mut hashes = Vec::new();
+        let mut new = 0;
+        let mut rot = Rot::after(last.rotten);
         for (volume, part) in plan.parts.iter().enumerate() {
             let known = last.ids.iter().zip(&mut former.hashes).find(|(id, _)| **id == part.id);
             let mut own = known.map(|(_, hashes)| std::mem::take(hashes)).unwrap_or_default();
@@ -208,7 +215,8 @@ impl Run<'_> {
 
     /// restic also doubts its snapshot if it had to store lost pieces again. A second run on top of that one settles it.
     fn store(&self, index: Index) -> anyhow::Result<()> {
-        let (index, serial) = (Arc::new(index), self.catalog.next_serial());
+        let index = Arc::new(index);
+        let serial = self.catalog.next_serial();
         let stored = self.show_to_restic(&index, self.parent);
         if !stored.as_ref().is_err_and(|error| error.downcast_ref().is_some_and(|failed: &Failed| failed.is_partial)) {
             return stored;
@@ -236,8 +244,11 @@ impl Run<'_> {
     }
 
     fn show_to_restic(&self, index: &Arc<Index>, parent: Option<&Stored>) -> anyhow::Result<()> {
-        let (undo, name, guest) = (&self.work.undo, self.order.name, &self.record.guest);
-        let (device, folder) = (view::device()?, RunDir::open()?.hidden("backups").join(format!("{name}.{guest}")));
+        let undo = &self.work.undo;
+        let name = self.order.name;
+        let guest = &self.record.guest;
+        let device = view::device()?;
+        let folder = RunDir::open()?.hidden("backups").join(format!("{name}.{guest}"));
         // If this process is killed, restic must be dead before its reads fail.
         undo.hold(&[device.as_fd()])?;
         undo.later(Step::Unmount(folder.clone()))?;
@@ -293,8 +304,10 @@ impl Run<'_> {
 
     /// restic also asks for unchanged pieces, if the repository has lost them.
     fn read(&self, index: &Index, (volume, number): (usize, usize), into: &mut Vec<u8>) -> anyhow::Result<()> {
-        let (part, offset) = (&self.frozen.held.plan.parts[volume], offset_of(number));
-        let (length, wanted) = (length_at(part.saved.bytes, offset), &index.hashes[volume][number]);
+        let part = &self.frozen.held.plan.parts[volume];
+        let offset = offset_of(number);
+        let length = length_at(part.saved.bytes, offset);
+        let wanted = &index.hashes[volume][number];
         self.frozen.read(volume, offset, length)?.clone_into(into);
         if !matches(into, wanted) {
             let legs = WholeMirror::of(self.work.context, &part.id).and_then(|mirror| mirror.read((offset, length)));

@@ -77,7 +77,8 @@ impl<'a> Work<'a> {
 
     /// Activates a volume on this host alone, until the work ends.
     pub fn activate(&self, volume: &Volume) -> anyhow::Result<()> {
-        let (step, used) = (Step::Deactivate(volume.clone()), Use::alone(volume.clone()));
+        let step = Step::Deactivate(volume.clone());
+        let used = Use::alone(volume.clone());
         let activated = self.undo.after(step.clone(), || self.context.vg_tool.set(&used, Active::Exclusive, None));
         if activated.is_err() {
             self.undo.keep(|open| *open == step);
@@ -106,7 +107,8 @@ pub fn open(volume: &Volume, write: bool) -> anyhow::Result<Disk> {
 
 /// On a terminal, shows how far the work has come in a volume. The next message replaces the line.
 pub fn show_progress(volume: &Volume, offset: u64, bytes: u64) {
-    let (done, total) = ((offset >> 20) + 1, bytes.div_ceil(1 << 20));
+    let done = (offset >> 20) + 1;
+    let total = bytes.div_ceil(1 << 20);
     if (done % 16 == 0 || done == total) && stderr().is_terminal() {
         let text = if done < total {
             format!("{volume}: {done} of {total} MiB, {}%", done * 100 / total)

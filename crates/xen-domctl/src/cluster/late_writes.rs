@@ -26,7 +26,8 @@ pub fn wait_for_denials(cluster: &mut Cluster, record: &Record) -> Result<HashMa
             mirrors.push(mirror);
         }
     }
-    let (own, record) = (record, record.with_legs(&mirrors));
+    let own = record;
+    let record = record.with_legs(&mirrors);
     // A leg of a host-mirrored volume is reported under the id of that volume.
     let volume = |id: &str| match record.copy(id) {
         Some(leg) if !own.has(id) => leg.array.clone(),

@@ -133,7 +133,8 @@ impl Cluster {
             let other =
                 records.remove(&held.domain).map(|other| other.value).or_else(|| unknown(&held)).unwrap_or_default();
             if let Some(why) = conflict(record, &other) {
-                let (owner, since) = (&held.domain, utc(held.holder.since));
+                let owner = &held.domain;
+                let since = utc(held.holder.since);
                 return Err(
                     No(format!("{domain}: {why} {owner}, which is on {} since {since}", held.holder.node)).into()
                 );

@@ -60,7 +60,8 @@ pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Resul
 
 /// Prepares the disk and gives it to the guest. `volume` is the disk's volume, if any, and whether it is clustered.
 fn give(context: &Context, running: &mut Running, disk: Disk, volume: Option<(Use, bool)>) -> anyhow::Result<()> {
-    let (name, specification) = (running.name.clone(), disk.specification.clone());
+    let name = running.name.clone();
+    let specification = disk.specification.clone();
     if let Some((used, _)) = &volume {
         let mut record = running.cluster.registered(&name)?.value;
         record.volumes.push(used.clone());
@@ -115,7 +116,9 @@ pub fn detach(context: &Context, typed: &str, vdev: &str, force: bool) -> anyhow
 /// Puts a file or a device into the CD drive of an HVM guest, or empties the drive.
 pub fn change_cd(context: &Context, typed: &str, vdev: &str, medium: Option<&Path>) -> anyhow::Result<Exit> {
     let mut running = context.running(typed)?;
-    let (name, id, former) = (running.name.clone(), running.id(), disk_of(&running.domain, vdev)?);
+    let name = running.name.clone();
+    let id = running.id();
+    let former = disk_of(&running.domain, vdev)?;
     let path = medium.map(std::path::absolute).transpose()?;
     let target = path.as_deref().map(utf8).transpose()?;
     let specification = format!("vdev={},access=r,devtype=cdrom,target={}", former.vdev, target.unwrap_or_default());

@@ -22,7 +22,8 @@ pub fn cpuid(context: &Context, json: bool) -> anyhow::Result<Exit> {
     let mut out = nines_cli::stdout();
     if json {
         let lacks: BTreeMap<_, _> = level.lacks.iter().map(|(node, features)| (node, features.names())).collect();
-        let (vendors, unknown) = (&level.vendors, &level.unknown);
+        let vendors = &level.vendors;
+        let unknown = &level.unknown;
         let all = json!({"line": line, "lacks": lacks, "vendors": vendors, "unknown": unknown, "domains": domains});
         writeln!(out, "{all}")?;
         return Ok(Exit::Ok);

@@ -175,7 +175,9 @@ fn was_lost(context: &Context, name: &str) -> bool {
 pub fn refuse_running(table: &[Row], identity: &Identity) -> anyhow::Result<()> {
     let rows = identity.among(table);
     let Some(row) = rows.first() else { return Ok(()) };
-    let (name, called, id) = (&identity.name, &row.name, row.id);
+    let name = &identity.name;
+    let called = &row.name;
+    let id = row.id;
     // If xl's monitor process still runs, it is about to remove or restart the domain that has shut down.
     let is_left_over = row.is_half_moved() || (row.state.contains('s') && monitor::of(name)?.is_none());
     let why = if is_left_over {
@@ -195,7 +197,8 @@ fn refuse_open(context: &Context, domain: &Domain, why: &str) -> anyhow::Result<
         let written = |surveyed: &&Surveyed| surveyed.on.open && domain.disks[surveyed.disk].access == Access::Write;
         let Some(open) = surveyed.iter().find(written) else { return Ok(()) };
         if !polling.again() {
-            let (name, volume) = (&domain.name, &open.on.volume);
+            let name = &domain.name;
+            let volume = &open.on.volume;
             return Err(No(format!("{name}: its volume {volume} is open on this host: {why}")).into());
         }
     }
@@ -243,7 +246,8 @@ impl Started<'_> {
         let (surveyed, removed) = context.vg_tool.survey_degraded(domain, recorded)?;
         if let Some(Surveyed { on, .. }) = surveyed.iter().find(|disk| disk.on.tags.iter().any(|tag| tag == UNFINISHED))
         {
-            let (name, volume) = (&domain.name, &on.volume);
+            let name = &domain.name;
+            let volume = &on.volume;
             return Err(
                 No(format!("{name}: a rollback or restore of {volume} is unfinished: repeat that command")).into()
             );

@@ -136,7 +136,8 @@ pub fn entries(context: &Context) -> anyhow::Result<Vec<Entry>> {
         });
     }
     for entry in entries.iter_mut().filter(|entry| entry.running.is_some() && entry.id.is_none()) {
-        let (identity, rows) = (identities.of(&entry.name), rows.as_deref().unwrap_or_default());
+        let identity = identities.of(&entry.name);
+        let rows = rows.as_deref().unwrap_or_default();
         entry.half_moved = identity.among(rows).first().map(|row| row.id);
         entry.zombie = identity.has_zombie(rows);
     }
@@ -155,7 +156,8 @@ pub fn entries(context: &Context) -> anyhow::Result<Vec<Entry>> {
 }
 
 pub fn cluster(context: &Context, json: bool) -> anyhow::Result<Exit> {
-    let (entries, mut out) = (entries(context)?, nines_cli::stdout());
+    let entries = entries(context)?;
+    let mut out = nines_cli::stdout();
     if json {
         for entry in &entries {
             writeln!(out, "{}", serde_json::to_string(entry)?)?;
@@ -276,7 +278,9 @@ mod tests {
     #[test]
     fn a_domain_that_xl_is_about_to_remove_has_not_ended_yet() {
         let ended = |state: &str, watched: bool| {
-            let (name, state, uuid) = ("a".into(), state.into(), String::new());
+            let name = "a".into();
+            let state = state.into();
+            let uuid = String::new();
             let row = Row { name, id: 4, memory: 64, vcpus: 1, state, time: 1.0, uuid };
             merge(vec![held("a", "n1")], "n1", Some(&|_: &str| Some(row.clone())), |_| watched)[0].ended
         };
@@ -286,7 +290,9 @@ mod tests {
 
     #[test]
     fn this_hosts_domains_show_their_state_and_the_others_their_host() {
-        let (name, state, uuid) = ("a".into(), "-b----".into(), String::new());
+        let name = "a".into();
+        let state = "-b----".into();
+        let uuid = String::new();
         let row = Row { name, id: 4, memory: 64, vcpus: 1, state, time: 1.0, uuid };
         let entries = merge(
             vec![held("a", "n1"), held("b", "n1"), held("reboots", "n1"), held("c", "n2")],

@@ -39,7 +39,8 @@ pub fn load(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Resu
     }
     // A command travels to the host of a domain.
     let hosts: BTreeMap<_, _> = situation.held.iter().map(|(domain, holder)| (&holder.node, domain)).collect();
-    let (mut loads, mut exit) = (Vec::new(), Exit::Ok);
+    let mut loads = Vec::new();
+    let mut exit = Exit::Ok;
     for (host, own) in hosts.into_iter().filter(|(host, _)| domain.is_none() || **host == situation.node) {
         let found = if *host == situation.node { measure(context, host) } else { ask(context, own) };
         match found {
@@ -69,15 +70,18 @@ pub fn load(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Resu
 impl Load {
     fn row(&self) -> Vec<String> {
         let mebibytes = |bytes: u64| format!("{:.1}", bytes as f64 / f64::from(1 << 20));
-        let (name, host) = (clean(&self.name).into_owned(), clean(&self.host).into_owned());
-        let (requests, cpu) = (self.disk_requests.to_string(), self.cpu_percent.to_string());
+        let name = clean(&self.name).into_owned();
+        let host = clean(&self.host).into_owned();
+        let requests = self.disk_requests.to_string();
+        let cpu = self.cpu_percent.to_string();
         vec![name, host, mebibytes(self.disk_bytes), requests, mebibytes(self.network_bytes), cpu]
     }
 }
 
 fn ask(context: &Context, domain: &str) -> anyhow::Result<Vec<Load>> {
     let host = Host::of(context, domain).ok_or_else(|| No("the host is not a member of the cluster".into()))?;
-    let (words, mut answer) = (["load", "--json", domain].map(String::from).to_vec(), Vec::new());
+    let words = ["load", "--json", domain].map(String::from).to_vec();
+    let mut answer = Vec::new();
     let session = host.connect(&Options::default())?;
     let exit = host.run_into(session, words, false, &context.signals, &mut |bytes| {
         answer.extend(bytes);
@@ -89,9 +93,11 @@ fn ask(context: &Context, domain: &str) -> anyhow::Result<Vec<Load>> {
 }
 
 fn measure(context: &Context, host: &str) -> anyhow::Result<Vec<Load>> {
-    let (before, began) = (counts(context)?, Instant::now());
+    let before = counts(context)?;
+    let began = Instant::now();
     thread::sleep(SAMPLE_PERIOD);
-    let (after, took) = (counts(context)?, began.elapsed().as_millis());
+    let after = counts(context)?;
+    let took = began.elapsed().as_millis();
     let rate =
         |before: u64, after: u64| (u128::from(after.saturating_sub(before)) * 1000 / took).try_into().unwrap_or(0);
 
@@ -121,7 +127,9 @@ struct Counts {
 
 /// By each guest's id and name.
 fn counts(context: &Context) -> anyhow::Result<BTreeMap<(u32, String), Counts>> {
-    let (rows, disks, nics) = (context.xl.list()?, Device::disks(), Device::cards());
+    let rows = context.xl.list()?;
+    let disks = Device::disks();
+    let nics = Device::cards();
     let guests = rows.into_iter().filter(|row| row.id != 0).map(|row| {
         let sum = |devices: &[Device], counters: &[Counter]| {
             let own = devices.iter().filter(|device| device.id == row.id);

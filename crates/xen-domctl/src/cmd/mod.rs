@@ -93,7 +93,8 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         args.command,
         Command::Set(_) | Command::Grow { .. } | Command::Backup { .. } | Command::Snapshot { .. }
     );
-    let (is_confirmed, is_best_effort) = (args.command.is_confirmed(), args.command.is_best_effort());
+    let is_confirmed = args.command.is_confirmed();
+    let is_best_effort = args.command.is_best_effort();
     let context = Context { kept, is_lasting, is_confirmed, is_best_effort, ..Context::new(args.socket, stoppable)? };
     if let Command::Set(changes) = &args.command {
         set::refuse_slip(&context, changes)?;

@@ -22,7 +22,9 @@ const REBUILD_TIMEOUT: Duration = Duration::from_secs(300);
 /// Asks the guest to reboot, and waits until the domain is built again. Its lock and its volumes stay.
 pub fn reboot(context: &Context, typed: &str, limit: Duration) -> anyhow::Result<Exit> {
     let running = context.answering(typed)?;
-    let (run, name, id) = (running.run.clone(), running.name.clone(), running.row.id);
+    let run = running.run.clone();
+    let name = running.name.clone();
+    let id = running.row.id;
     let allowance = allowance(running.row.memory);
     let failed = |why: &str| format!("{name}: {why}: {}", context.seen(&run, &name));
     let asked = context.xl.ask_guest("reboot", id, limit, context.signals.as_fd());

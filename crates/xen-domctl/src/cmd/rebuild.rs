@@ -28,7 +28,9 @@ pub fn rebuild(context: &Context, typed: &str, is_ordered: bool) -> anyhow::Resu
     // The keys may still list a disk that has failed since the group's last change.
     disks.update(&mut situation);
 
-    let (mut begun, mut has_half, mut obstacles) = (0, false, Vec::new());
+    let mut begun = 0;
+    let mut has_half = false;
+    let mut obstacles = Vec::new();
     let rebuilds = situation.rebuilds(now(), is_ordered.then_some(&name));
     for Rebuild { volume, lost, outlook, .. } in rebuilds.into_iter().filter(|rebuild| rebuild.domain == name) {
         let mut copies = situation.loose.get(&name).or_else(|| situation.copies.get(&name)).into_iter().flatten();

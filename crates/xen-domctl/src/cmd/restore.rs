@@ -33,7 +33,8 @@ use crate::volume::{Active, uses, write_cache};
 /// Restores the domain in `file`. If `typed` is given, the saved domain must have that name.
 pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool) -> anyhow::Result<Exit> {
     let trailer = read(file)?;
-    let (name, file) = (&trailer.name, &file.canonicalize()?);
+    let name = &trailer.name;
+    let file = &file.canonicalize()?;
     if let Some(typed) = typed.filter(|typed| typed != name) {
         return Err(No(format!("{}: holds the saved domain {name}, not {typed}", file.display())).into());
     }

@@ -128,7 +128,8 @@ fn complete_and_destroy(
     Trailer::of(&file).context("cannot read back the file that xl has written")?;
 
     Work::Save { part: image.part.clone(), file: image.file.clone(), token: token.clone() }.begin(run, name)?;
-    let (host, start) = (cluster.client.status()?.node, cluster.registered(name)?.revision);
+    let host = cluster.client.status()?.node;
+    let start = cluster.registered(name)?.revision;
     let path = image.file.display().to_string();
     let volumes = surveyed.iter().map(|disk| disk.on.id.clone()).collect();
     let mut saved = Saved { token, file: path, host, since: now(), start, disks, volumes, ..Saved::default() };

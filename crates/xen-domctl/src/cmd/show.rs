@@ -32,7 +32,8 @@ struct Shown<'a> {
 }
 
 pub fn show(context: &Context, name: &str, only_file: bool, json: bool) -> anyhow::Result<Exit> {
-    let (mut cluster, mut out) = (context.cluster()?, nines_cli::stdout());
+    let mut cluster = context.cluster()?;
+    let mut out = nines_cli::stdout();
     let definition = match Definition::find(&mut cluster, name)? {
         Some(definition) => definition,
         // The domain was started from a file somewhere else.
@@ -46,7 +47,8 @@ pub fn show(context: &Context, name: &str, only_file: bool, json: bool) -> anyho
         return Ok(Exit::Ok);
     }
 
-    let (situation, domain) = (cluster.situation()?, &definition.domain);
+    let situation = cluster.situation()?;
+    let domain = &definition.domain;
     let host = situation.held.get(name).map(|holder| holder.node.as_str());
     let is_other = |key: &str| !["name", "memory", "vcpus", "disk", "vif"].contains(&key);
     let settings = domain.settings.iter().filter(|(key, _)| is_other(key));

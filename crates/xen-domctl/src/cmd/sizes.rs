@@ -45,7 +45,8 @@ pub fn mem_set(context: &Context, typed: &str, size: u32) -> anyhow::Result<Exit
         domain.set_number("memory", size);
     })?;
     // xl has only sent the request to the guest. The guest may be slow, or may refuse.
-    let (mut last, mut changed) = (None, Instant::now());
+    let mut last = None;
+    let mut changed = Instant::now();
     while let Some(row) = context.xl.list()?.into_iter().find(|row| row.id == id) {
         if row.memory.abs_diff(size.into()) <= SLACK_MIB || context.is_interrupted() {
             return Ok(Exit::Ok);

@@ -85,8 +85,8 @@ fn find(context: &Context, name: &str, label: &str) -> anyhow::Result<Option<Sna
 }
 
 pub fn list(context: &Context, name: &str, json: bool) -> anyhow::Result<Exit> {
-    let (mut out, mut rows) =
-        (nines_cli::stdout(), vec![["Label", "Taken", "MiB", "Volume"].map(String::from).to_vec()]);
+    let mut out = nines_cli::stdout();
+    let mut rows = vec![["Label", "Taken", "MiB", "Volume"].map(String::from).to_vec()];
     for snapshot in all(context, name)? {
         if json {
             writeln!(out, "{}", serde_json::to_string(&snapshot)?)?;
@@ -126,7 +126,8 @@ fn take(context: &Context, name: &str, label: &str) -> anyhow::Result<()> {
     let group = parts.first().map(|part| part.saved.copies[0].vg.clone()).unwrap_or_default();
     // The table of contents has less than a million bytes, and the backup's other lines are short.
     let bytes = parts.iter().map(|part| part.saved.bytes).sum::<u64>() + (1 << 20);
-    let (volume, time) = (Volume { vg: group, lv: format!("{name}_snap_{label}") }, now());
+    let volume = Volume { vg: group, lv: format!("{name}_snap_{label}") };
+    let time = now();
     create_volume(context, name, &volume, bytes)?;
 
     let written = with_device(context, &volume, |path| {
@@ -162,7 +163,9 @@ fn await_legs(context: &Context, volume: &Volume) -> anyhow::Result<()> {
         copy_percent: String,
         copy_state: String,
     }
-    let (mut former, mut changed, leg) = (Vec::new(), Instant::now(), format!("[{}_rimage_", volume.lv));
+    let mut former = Vec::new();
+    let mut changed = Instant::now();
+    let leg = format!("[{}_rimage_", volume.lv);
     while changed.elapsed() < RESYNC_STALL_TIMEOUT && !context.is_interrupted() {
         let mut rows: Vec<Row> = context.vg_tool.report("lvs --all", "vg_name,lv_name,copy_percent,copy_state")?;
         rows.retain(|row| row.vg_name == volume.vg && (row.lv_name == volume.lv || row.lv_name.starts_with(&leg)));

@@ -56,7 +56,8 @@ fn ask(context: &Context, identity: &Identity, limit: Duration) -> anyhow::Resul
     if let Err(error) = context.xl.ask_guest("shutdown", row.id, limit, context.signals.as_fd()) {
         // xl's failure does not matter if the domain has ended meanwhile.
         if let Some(row) = context.xl.find(identity)?.first() {
-            let (seconds, seen) = (started.elapsed().as_secs(), whereabouts::here(name, row));
+            let seconds = started.elapsed().as_secs();
+            let seen = whereabouts::here(name, row);
             let end = if whereabouts::Condition::of(row).needs_destroy() { "" } else { "; xen-domctl destroy ends it" };
             return Err(error.context(format!("{name}: has not shut down after {seconds} s: {seen}{end}")));
         }

@@ -40,7 +40,8 @@ pub enum Wish {
 }
 
 pub fn want(context: &Context, order: &Order, wish: Wish) -> anyhow::Result<Exit> {
-    let (name, began) = (&order.domain, Instant::now());
+    let name = &order.domain;
+    let began = Instant::now();
     xen_host::domain::check_name(name).map_err(anyhow::Error::msg)?;
     let (changed, asked) = write(&mut context.cluster()?, order, wish, began)?;
     if changed {
@@ -69,7 +70,8 @@ fn write(cluster: &mut Cluster, order: &Order, wish: Wish, began: Instant) -> an
     cluster.catch_up()?;
     loop {
         let situation = cluster.situation()?;
-        let (Keyed { revision, value: former }, holder) = (enrolled(&situation, name)?, situation.held.get(name));
+        let Keyed { revision, value: former } = enrolled(&situation, name)?;
+        let holder = situation.held.get(name);
         if let Some(saved) = situation.saved.get(name) {
             bail!(No(format!("{name}: is {}", saved.told())));
         }
@@ -164,11 +166,16 @@ fn watch(
     mut asked: Option<u64>,
     began: Instant,
 ) -> anyhow::Result<Option<String>> {
-    let (name, mut told, mut last_unrefused, mut has_moved) = (&order.domain, String::new(), Instant::now(), false);
+    let name = &order.domain;
+    let mut told = String::new();
+    let mut last_unrefused = Instant::now();
+    let mut has_moved = false;
     loop {
-        let (poll_began, mut cluster) = (Instant::now(), context.cluster()?);
+        let poll_began = Instant::now();
+        let mut cluster = context.cluster()?;
         let situation = cluster.situation()?;
-        let (enrolment, holder) = (&enrolled(&situation, name)?.value, situation.held.get(name));
+        let enrolment = &enrolled(&situation, name)?.value;
+        let holder = situation.held.get(name);
         let standing = situation.standing(name);
         let is_planned = situation.plan.value.starts.contains_key(name);
         let is_overridden = enrolment.state != Wanted::GivenUp;
@@ -180,7 +187,8 @@ fn watch(
         refuse_paused(&situation, name)?;
 
         has_moved &= holder.is_some();
-        let (outage, mut is_refused) = (situation.ledgers.get(name).and_then(|ledger| ledger.value.open), false);
+        let outage = situation.ledgers.get(name).and_then(|ledger| ledger.value.open);
+        let mut is_refused = false;
         let state = match holder {
             None if wish == Wish::Stop => return Ok(None),
             Some(holder) if asked == Some(holder.since) => {

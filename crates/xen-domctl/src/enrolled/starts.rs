@@ -52,7 +52,8 @@ fn compare(name: &str, path: &Path, enrolled: &[u8]) {
 pub fn check_memory(context: &Context, file: &Path) -> anyhow::Result<()> {
     let name = file.to_str().unwrap_or_default();
     let Some(enrolled) = context.cluster()?.enrolment(name, true)? else { return Ok(()) };
-    let (needed, free) = (enrolled.value.takes(), memory::Memory::of_host()?.free);
+    let needed = enrolled.value.takes();
+    let free = memory::Memory::of_host()?.free;
     if needed <= free {
         return Ok(());
     }

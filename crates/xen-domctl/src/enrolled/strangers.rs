@@ -32,11 +32,13 @@ impl Arrival<'_> {
         if context.kept {
             return Ok(None);
         }
-        let (name, mut now) = (self.name, cluster.situation()?);
+        let name = self.name;
+        let mut now = cluster.situation()?;
         if now.domains.is_empty() || now.domains.contains_key(name) || !now.quorate {
             return Ok(None);
         }
-        let (host, records) = (self.host.unwrap_or(&now.node).to_owned(), cluster.records()?);
+        let host = self.host.unwrap_or(&now.node).to_owned();
+        let records = cluster.records()?;
         bring_up_to_date(&mut now, &records);
 
         let mut next = now.clone();

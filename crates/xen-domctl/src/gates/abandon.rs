@@ -56,7 +56,8 @@ fn abandon(context: &Context, identity: &Identity) -> anyhow::Result<()> {
         return Ok(());
     }
 
-    let (run, name) = (RunDir::open()?, &identity.name);
+    let run = RunDir::open()?;
+    let name = &identity.name;
     let Some(domain) = run.read(name)? else { return Ok(()) };
     let volumes = context.vg_tool.uses(&domain)?;
     let user = |gate: &Gate| volumes.iter().find(|used| used.id == gate.id || gate.above().contains(&used.id));

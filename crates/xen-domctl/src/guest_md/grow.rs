@@ -107,7 +107,8 @@ fn copy(cluster: &mut Cluster, name: &str, volume: &str) -> anyhow::Result<Copy>
 
 /// Waits until all halves of the mirror with `volume` are in sync, and returns that volume's record.
 fn wait_until_whole(context: &Context, cluster: &mut Cluster, name: &str, volume: &str) -> anyhow::Result<Copy> {
-    let (mut idle_since, mut told) = (Instant::now(), None);
+    let mut idle_since = Instant::now();
+    let mut told = None;
     loop {
         cluster.require_ours(name)?;
         let half = copy(cluster, name, volume)?;

@@ -55,7 +55,8 @@ pub fn attach_stale(
     transport::discover();
     let gates = Gate::all(&Control::open()?)?;
     let gate = |copy: &Copy| gates.iter().find(|gate| gate.id == copy.id);
-    let (mut attached, mut failure) = (0, Ok(()));
+    let mut attached = 0;
+    let mut failure = Ok(());
     let (status, entries, locks) = cluster.client.snapshot(keys::MAINTENANCE)?;
     let vacated = vacated(&status, &entries, &locks);
     let is_back = |copy: &&Copy| !copy.is_in_sync() && !vacated.contains(&copy.home);
@@ -122,7 +123,8 @@ fn follow_name(
     registered.volumes.retain(|used| used.id != copy.id && used.id != id);
     registered.volumes.push(Use { id: id.clone(), ..Use::alone(volume) });
     cluster.claim(name, &registered, |_| None)?;
-    let (state, why) = (State::Incomplete, "it is a new volume".into());
+    let state = State::Incomplete;
+    let why = "it is a new volume".into();
     let new = Copy { id, state, home: String::new(), exports: BTreeSet::new(), overwrite: true, why, ..copy.clone() };
     cluster.change_copies(name, |record| {
         for own in record.copies.iter_mut().filter(|own| own.id == copy.id) {

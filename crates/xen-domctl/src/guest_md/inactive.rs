@@ -19,7 +19,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(120);
 pub fn volumes(domain: &Domain, surveyed: &[&Surveyed]) -> anyhow::Result<Vec<Volume>> {
     let layout = Layout::read()?;
     let volume = |Surveyed { disk, on }: &Surveyed| {
-        let (name, disk) = (on.volume.to_string(), &domain.disks[*disk]);
+        let name = on.volume.to_string();
+        let disk = &domain.disks[*disk];
         let state = match layout.volume(&name) {
             _ if disk.access != Access::Write => State::Single,
             None => State::Missing("its disk is missing, or it is not linear".into()),

@@ -107,8 +107,8 @@ pub fn settle(
     let mut volumes = volumes(domain, surveyed, missing)?;
     volumes.extend(removed.iter().filter_map(|Removed { disk, volume }| {
         let id = entry.record.copies.iter().find(|copy| copy.volume == *volume)?.id.clone();
-        let (disk, state) =
-            (domain.disks[*disk].specification.clone(), State::Missing("its volume was removed".into()));
+        let disk = domain.disks[*disk].specification.clone();
+        let state = State::Missing("its volume was removed".into());
         Some(Volume { name: volume.clone(), id, disk, state })
     }));
     let mut gated = uses(domain, surveyed);

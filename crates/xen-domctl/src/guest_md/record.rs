@@ -18,7 +18,8 @@ pub fn record(context: &Context, typed: &str) -> anyhow::Result<Exit> {
     let path = look_up(Path::new(typed))?;
     let bytes = notes::read_bounded(&path).with_context(|| path.display().to_string())?;
     let mut domain = notes::parse(&bytes, &path, |_| true)?;
-    let (name, mut cluster) = (domain.name.clone(), context.cluster()?);
+    let name = domain.name.clone();
+    let mut cluster = context.cluster()?;
     // A domain with recorded copies does not start on a host without vg-keeper.
     if !KeeperLock::is_running() {
         return Err(No(format!("{name}: its copies are not recorded, because vg-keeper does not run here")).into());

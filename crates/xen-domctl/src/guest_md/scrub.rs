@@ -39,7 +39,9 @@ pub fn add_bad<'a>(bad: &mut Vec<Bad<'a>>, copy: &'a Copy, found: Searched) {
 
 /// Waits up to `timeout` until the recorded bad sectors are written again. Returns the copies for which they are not.
 pub fn unmended<'a>(cluster: &mut Cluster, bad: &[Bad<'a>], timeout: Duration) -> anyhow::Result<Vec<&'a Copy>> {
-    let (client, until, mut unmended) = (&mut cluster.client, Instant::now() + timeout, Vec::new());
+    let client = &mut cluster.client;
+    let until = Instant::now() + timeout;
+    let mut unmended = Vec::new();
     for (half, _) in bad {
         let key = format!("{}{}", keys::UNREADABLE, half.id);
         while let (revision, Some(_)) = client.get(&key, false)? {
@@ -74,10 +76,12 @@ pub fn compare_halves<'a, M: Medium>(
 ) -> anyhow::Result<u64> {
     let read = |piece: &Piece| open().map(|[first, second]| piece.different([&first, &second]));
     let all = open().and_then(|[first, second]| Ok(pieces([&first, &second])?))?;
-    let (total, done) = (all.clone().map(|piece| piece.length).sum::<u64>(), AtomicU64::new(0));
+    let total = all.clone().map(|piece| piece.length).sum::<u64>();
+    let done = AtomicU64::new(0);
     anyhow::ensure!(total > 0, "{} has no md superblock", halves[1].volume);
     let work = || {
-        let (mut different, mut unread) = (0, Vec::new());
+        let mut different = 0;
+        let mut unread = Vec::new();
         for piece in all {
             let began = Instant::now();
             match read(&piece)? {

@@ -17,7 +17,8 @@ pub fn admit(
     surveyed: &[Surveyed],
     entry: Option<&mut Entry>,
 ) -> anyhow::Result<()> {
-    let (name, volumes) = (&domain.name, uses(domain, surveyed));
+    let name = &domain.name;
+    let volumes = uses(domain, surveyed);
     if volumes.is_empty() {
         return Ok(());
     }
@@ -45,7 +46,8 @@ pub fn admit(
 
 /// Checks a volume that is about to be attached to a running domain.
 pub fn admit_one(cluster: &mut Cluster, name: &str, used: &Use) -> anyhow::Result<()> {
-    let (entries, volume) = (Entry::all(&mut cluster.client)?, used.volume.to_string());
+    let entries = Entry::all(&mut cluster.client)?;
+    let volume = used.volume.to_string();
     let mut own = entries.iter().filter(|entry| entry.domain == name).flat_map(|entry| &entry.record.copies);
     if own.any(|copy| copy.volume == volume) {
         let hint = format!("xen-domctl heal {name} --overwrite {volume} attaches it");
@@ -63,7 +65,8 @@ fn from_others(entries: &[Entry], name: &str, volumes: &[Use]) -> Result<Vec<Cop
         let Some(copy) = entry.record.copy(&used.id) else { continue };
         let others = || entry.record.copies.iter().filter(|other| other.array == copy.array && other.id != copy.id);
         if others().any(|other| !is_written(other) && !other.overwrite) {
-            let (volume, theirs) = (&used.volume, &entry.domain);
+            let volume = &used.volume;
+            let theirs = &entry.domain;
             return Err(No(format!(
                 "{name}: {volume} is one copy in the mirror of {theirs}, and would change without the others; vg-tool \
                  lvchange -aey --accept-stale REASON {volume} gives the other copies up, and \

@@ -103,7 +103,9 @@ mod tests {
 
     #[test]
     fn a_lost_copy_is_named_while_it_is_stale_and_its_time_stays() {
-        let (volume, home, why) = ("vg/web_rimage_1".into(), "n2".into(), "its disk failed".into());
+        let volume = "vg/web_rimage_1".into();
+        let home = "n2".into();
+        let why = "its disk failed".into();
         let copy = Copy { volume, home, why, since: 50, state: State::Stale, ..Copy::default() };
         let what = "has lost its copy vg/web_rimage_1: its disk failed".into();
         assert_eq!(of_copy("web", &copy), Some(event(50, "web", "n2", what)));

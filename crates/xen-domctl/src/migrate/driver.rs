@@ -178,7 +178,8 @@ impl<E: Send + 'static> Driver<E> {
 
     /// Runs `work`, which may block, in a thread. Its result is an event.
     pub fn spawn<R: Into<E>>(&self, work: impl FnOnce(&Moving) -> R + Send + 'static) -> io::Result<()> {
-        let (domain, events) = (Arc::clone(&self.domain), self.events());
+        let domain = Arc::clone(&self.domain);
+        let events = self.events();
         spawn_named("work", move || {
             let result = work(&domain);
             let _ = events.send(result.into());

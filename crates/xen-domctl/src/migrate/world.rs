@@ -232,7 +232,8 @@ impl World {
     }
 
     fn timers(&mut self) -> bool {
-        let (source, destination) = (self.source_timer, self.destination_timer);
+        let source = self.source_timer;
+        let destination = self.destination_timer;
         if std::mem::take(&mut self.source_timer) {
             self.step_source(source::Event::Retry);
         }

@@ -62,7 +62,8 @@ impl Host {
     /// # Errors
     /// The host does not answer. Nothing was done there.
     pub fn connect(&self, options: &Options) -> anyhow::Result<Session> {
-        let (domain, node) = (&self.domain, &self.member.name);
+        let domain = &self.domain;
+        let node = &self.member.name;
         let key = conf::key(options.key.clone(), options.conf.clone())?;
         let address = conf::with_port(&self.member.address, options.port)?;
         let hello = Hello { version: VERSION, from: self.from.clone(), domain: domain.clone(), ..Hello::default() };
@@ -117,7 +118,8 @@ impl Host {
             if nines_cli::is_stdout_closed(&error) {
                 return error;
             }
-            let (domain, node) = (&self.domain, &self.member.name);
+            let domain = &self.domain;
+            let node = &self.member.name;
             error.context(format!(
                 "{domain}: the command's result is unknown; see xen-domctl show {domain} for what was done on {node}"
             ))
@@ -126,7 +128,9 @@ impl Host {
 }
 
 fn relay(session: &mut Session, mut has_keys: bool, signals: &SignalFd, output: Output<'_>) -> anyhow::Result<Exit> {
-    let (stdin, mut keys, mut is_interrupted) = (io::stdin(), [0; PIECE], false);
+    let stdin = io::stdin();
+    let mut keys = [0; PIECE];
+    let mut is_interrupted = false;
     loop {
         let fds = [session.receiver.stream().as_fd(), signals.as_fd(), stdin.as_fd()];
         let mut fds = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN));

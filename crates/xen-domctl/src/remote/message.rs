@@ -98,7 +98,8 @@ mod tests {
         for (message, bytes) in [(order, ORDER), (ToServer::Input(vec![0x1d]), b"I\x1d"), (ToServer::Interrupt, b"K")] {
             assert_eq!((message.encode(), ToServer::decode(bytes)), (bytes.to_vec(), Ok(message)));
         }
-        let (out, error) = (ToClient::Stdout(b"a".to_vec()), ToClient::Stderr(b"b".to_vec()));
+        let out = ToClient::Stdout(b"a".to_vec());
+        let error = ToClient::Stderr(b"b".to_vec());
         for (message, bytes) in [(out, b"1a"), (error, b"2b"), (ToClient::Exit(2), b"X\x02")] {
             assert_eq!((message.encode(), ToClient::decode(bytes)), (bytes.to_vec(), Ok(message)));
         }

@@ -156,7 +156,8 @@ pub fn abandon(context: &Context, run: &RunDir, name: &str, guard: &Guard) -> an
 
 /// Undoes all that `block-attach` has done for this disk, unless the guest has the disk.
 fn finish_disk(context: &Context, run: &RunDir, identity: &Identity, specification: &str) -> anyhow::Result<()> {
-    let (name, disk) = (&identity.name, Disk::parse(specification).map_err(anyhow::Error::msg)?);
+    let name = &identity.name;
+    let disk = Disk::parse(specification).map_err(anyhow::Error::msg)?;
     // The path is compared too, because somebody may have attached another disk under this name with plain xl.
     let is_it = |own: &BlockDevice| own.vdev == disk.vdev && disk.path().is_none_or(|path| own.pdev_path == path);
     for row in context.xl.find(identity)? {

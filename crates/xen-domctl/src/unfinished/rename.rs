@@ -15,7 +15,8 @@ use crate::cluster::Cluster;
 use crate::context::Context;
 
 pub fn finish(context: &Context, run: &RunDir, identity: &Identity, to: &str, was_up: bool) -> anyhow::Result<()> {
-    let (name, mut cluster) = (&identity.name, context.cluster()?);
+    let name = &identity.name;
+    let mut cluster = context.cluster()?;
     if let Some(mut domain) = run.read(name)? {
         let _guard = run.guard(to)?;
         let is_another =

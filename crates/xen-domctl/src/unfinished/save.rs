@@ -20,7 +20,8 @@ pub fn finish_save(
     (part, file): (&Path, &Path),
     token: &str,
 ) -> anyhow::Result<()> {
-    let (name, mut cluster) = (&identity.name, context.cluster()?);
+    let name = &identity.name;
+    let mut cluster = context.cluster()?;
     let is_gone = context.xl.find(identity)?.iter().all(|row| row.state.ends_with('d'));
     if is_gone && cluster.saved(name)?.is_some() {
         return free_volumes(context, run, name);
@@ -35,7 +36,8 @@ pub fn finish_save(
 /// Completes or undoes a restore. Deleting the key `xen/saved/NAME` commits a restore: after that, the guest is resumed.
 /// Before that, the paused domain is destroyed, and its file can be restored again.
 pub fn finish_restore(context: &Context, run: &RunDir, identity: &Identity, resume: bool) -> anyhow::Result<()> {
-    let (name, mut cluster) = (&identity.name, context.cluster()?);
+    let name = &identity.name;
+    let mut cluster = context.cluster()?;
     // Ask xl only if the UUID is known from a note. By name alone, another domain could be mistaken for this one.
     let rows = if identity.has_uuid() { context.xl.find(identity)? } else { Vec::new() };
     // Somebody has unpaused the domain with xl.

@@ -114,7 +114,9 @@ impl VgTool {
             return Ok((Vec::new(), Vec::new(), Vec::new()));
         }
         let table = self.list_for(&candidates.iter().map(|(_, path)| *path).collect::<Vec<_>>())?;
-        let (mut found, mut missing, mut hidden) = (Vec::new(), Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut missing = Vec::new();
+        let mut hidden = Vec::new();
         for (disk, path) in candidates {
             if let Some(row) = paths::volume_at(path, &table) {
                 found.push(Surveyed { disk, on: row.clone() });
@@ -423,7 +425,8 @@ mod tests {
 
     #[test]
     fn legs_and_layers_of_a_clustered_group_are_no_disks_for_guests() {
-        let (group, other) = ("g".repeat(32), "h".repeat(32));
+        let group = "g".repeat(32);
+        let other = "h".repeat(32);
         let rows = parse_lvs(&TABLE.replace("gg-1", &group).replace("gg-2", &other)).unwrap();
         let ids = [format!("{group}leg"), format!("{group}ll1-real"), format!("{group}ll1"), format!("{other}leg")];
         assert_eq!(ids.map(|id| paths::is_hidden(&id, &rows)), [true, true, false, false]);

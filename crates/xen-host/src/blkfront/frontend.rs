@@ -97,7 +97,8 @@ impl Frontend {
 
     /// What is in flight in the disk's rings while the guest `id` is suspended, and how many slots they have.
     pub fn pending(&self, gntdev: &File, id: u32) -> anyhow::Result<(BTreeSet<Pending>, u64)> {
-        let (mut pending, mut slots) = (BTreeSet::new(), 0);
+        let mut pending = BTreeSet::new();
+        let mut slots = 0;
         for grants in &self.rings {
             let mut bytes = Vec::new();
             for grant in grants {

@@ -64,8 +64,10 @@ impl Ring<'_> {
     }
 
     fn untaken(self) -> Option<BTreeSet<Pending>> {
-        let (responses, taken) = (self.number(8)?, self.number(12)?.wrapping_sub(1));
-        let (count, slots) = (responses.wrapping_sub(taken), self.slots());
+        let responses = self.number(8)?;
+        let taken = self.number(12)?.wrapping_sub(1);
+        let count = responses.wrapping_sub(taken);
+        let slots = self.slots();
         if slots == 0 || count as usize > slots {
             return None;
         }

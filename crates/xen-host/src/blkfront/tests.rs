@@ -35,7 +35,8 @@ fn a_running_guest_waits_only_while_a_request_has_no_response() {
 
 fn listing(frontend: &Frontend) -> String {
     let mut keys = vec![("state".to_owned(), "4".to_owned())];
-    let (queues, order) = (frontend.rings.len(), frontend.rings[0].len().ilog2());
+    let queues = frontend.rings.len();
+    let order = frontend.rings[0].len().ilog2();
     keys.push(("protocol".into(), if frontend.is_32_bit { "x86_32-abi" } else { "x86_64-abi" }.into()));
     keys.extend((queues > 1).then(|| ("multi-queue-num-queues".into(), queues.to_string())));
     keys.extend((order > 0).then(|| ("ring-page-order".into(), order.to_string())));

@@ -54,7 +54,8 @@ struct Counter {
 impl Watch {
     /// Begins to watch a running guest, for try number `tried`.
     pub fn begin(domain: &Domain, row: &Row, tried: u32) -> anyhow::Result<Self> {
-        let (id, avoids_reads) = (row.id, avoids_reads(row.vcpus, tried));
+        let id = row.id;
+        let avoids_reads = avoids_reads(row.vcpus, tried);
         let disks = Frontend::all(id)?;
         if disks.is_empty() || !domain.may_be_linux() {
             return Ok(Self { id, disks, avoids_reads, counter: None });

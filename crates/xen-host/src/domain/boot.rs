@@ -170,7 +170,8 @@ impl<'a> Boot<'a> {
 
     /// The value of the kernel's `ip=`: see Linux, `Documentation/admin-guide/nfs/nfsroot.rst`.
     fn address(&self, only_as_given: bool) -> Result<Option<String>, SyntaxError> {
-        let (ip, dhcp) = (self.text("ip")?, self.network("dhcp").filter(|how| *how != "off"));
+        let ip = self.text("ip")?;
+        let dhcp = self.network("dhcp").filter(|how| *how != "off");
         let keys = ["nfs_server", "gateway", "netmask", "hostname", "interface"];
         let mut fields = keys.map(|key| self.network(key).unwrap_or_default());
         // `ip` may be more than an address: a complete value for the kernel's `ip=`, such as `dhcp`.

@@ -124,8 +124,10 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Assignment>, SyntaxError> {
 /// text, and returns the replacement if there is one. Syntax errors are skipped.
 pub fn edit_strings(text: &str, mut edit: impl FnMut(&str, &str) -> Option<String>) -> String {
     let mut lexer = Lexer::new(text);
-    let (mut edited, mut copied) = (String::new(), 0);
-    let (mut word, mut key) = (String::new(), String::new());
+    let mut edited = String::new();
+    let mut copied = 0;
+    let mut word = String::new();
+    let mut key = String::new();
     loop {
         match lexer.next_spanned() {
             Some((Token::End, _)) => return edited + &text[copied..],
@@ -149,7 +151,8 @@ pub fn edit_strings(text: &str, mut edit: impl FnMut(&str, &str) -> Option<Strin
 #[must_use]
 pub fn assign(text: &str, key: &str, value: Option<&Value>) -> String {
     let mut new = value.map(|value| format!("{key} = {value}"));
-    let (mut edited, mut copied) = (String::new(), 0);
+    let mut edited = String::new();
+    let mut copied = 0;
     for span in assignments_of(text, key) {
         edited += &text[copied..span.start];
         copied = span.end;
@@ -169,8 +172,10 @@ pub fn assign(text: &str, key: &str, value: Option<&Value>) -> String {
 
 /// The byte ranges of all assignments to `key`, each from the key to the end of its value.
 fn assignments_of(text: &str, key: &str) -> Vec<Range<usize>> {
-    let (mut lexer, mut spans) = (Lexer::new(text), Vec::new());
-    let (mut is_inside, mut depth) = (false, 0_usize);
+    let mut lexer = Lexer::new(text);
+    let mut spans = Vec::new();
+    let mut is_inside = false;
+    let mut depth = 0_usize;
     while let Some((token, span)) = lexer.next_spanned().filter(|(token, _)| *token != Token::End) {
         match token {
             Token::Word(word) if word == key => {

@@ -21,7 +21,9 @@ pub fn measure(id: u32) -> Option<Pause> {
 }
 
 fn until_connected(limit: Duration, mut read_states: impl FnMut() -> Vec<bool>) -> Option<Pause> {
-    let (since, mut most, mut pause) = (Instant::now(), 0, None);
+    let since = Instant::now();
+    let mut most = 0;
+    let mut pause = None;
     loop {
         let states = read_states();
         let connected = states.iter().filter(|is_connected| **is_connected).count();

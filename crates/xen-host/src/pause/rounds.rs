@@ -80,7 +80,8 @@ impl Rounds {
             Edge::Start(Record::Pages { count, first, last }) => {
                 if self.rounds.last().is_none_or(|round| round.is_complete || first <= round.last_page) {
                     self.end_round();
-                    let (began, divisor) = (self.rounds.last().map_or(now, |round| round.ended), self.divisor);
+                    let began = self.rounds.last().map_or(now, |round| round.ended);
+                    let divisor = self.divisor;
                     self.rounds.push(Round { began, ended: now, pages: 0, last_page: 0, is_complete: false, divisor });
                 }
                 let round = self.rounds.last_mut()?;
@@ -150,7 +151,11 @@ mod tests {
     /// divisor, and the pause in seconds unless the move is called off.
     fn moved(hot: u64, percent: u64, limit: Option<u64>) -> (u32, Option<f64>) {
         let mut rounds = Rounds::new(limit.map(Duration::from_secs));
-        let (mut now, mut pages, mut divisor, mut slowest, mut suspended) = (Instant::now(), 256 * GIB, 1, 1, None);
+        let mut now = Instant::now();
+        let mut pages = 256 * GIB;
+        let mut divisor = 1;
+        let mut slowest = 1;
+        let mut suspended = None;
         for number in 1.. {
             let mut written = 1;
             for first in (0..pages).step_by(1024) {

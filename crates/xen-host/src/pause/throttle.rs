@@ -146,7 +146,8 @@ mod tests {
 
     #[test]
     fn only_the_busy_processors_count() {
-        let (then, text) = (Instant::now(), String::new);
+        let then = Instant::now();
+        let text = String::new;
         let row = |time| Row { name: text(), id: 1, memory: 0, vcpus: 16, state: text(), time, uuid: text() };
         let after = |time| used(&(then, row(50.0)), &(then + SAMPLE_INTERVAL, row(time)));
         assert_eq!([0.0, 50.0, 60.0, 90.15, 999.0].map(after), [100, 100, 100, 400, 1600]);

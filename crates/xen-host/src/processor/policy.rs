@@ -26,7 +26,8 @@ struct Policy(BTreeMap<Register, u32>);
 /// A policy is missing or not complete.
 pub fn host(text: &str) -> anyhow::Result<HostCpu> {
     let offer = |kind: &str| -> anyhow::Result<Option<Offer>> {
-        let (default, max) = (find(text, &format!("{kind} Default"))?, find(text, &format!("{kind} Max"))?);
+        let default = find(text, &format!("{kind} Default"))?;
+        let max = find(text, &format!("{kind} Max"))?;
         Ok(default.zip(max).map(|(default, max)| Offer { default: default.features(), max: max.features() }))
     };
     let vendor = find(text, "Host")?.context("has no policy of the host")?.vendor();
@@ -49,7 +50,8 @@ fn find(text: &str, name: &str) -> anyhow::Result<Option<Policy>> {
         return Ok(None);
     }
     let announced = counts.strip_suffix(" MSRs").and_then(|counts| counts.rsplit(' ').next()?.parse().ok());
-    let (mut policy, mut msrs) = (Policy::default(), None);
+    let mut policy = Policy::default();
+    let mut msrs = None;
     for line in lines.take_while(|line| line.starts_with(' ')) {
         let not_understood = || format!("{title}: `{}' is not understood", line.trim());
         match line.split_whitespace().collect::<Vec<_>>()[..] {
@@ -71,10 +73,12 @@ impl Policy {
         let word = |digits: &str| if digits.len() == 8 { u32::from_str_radix(digits, 16).ok() } else { None };
         if let Some((leaf, subleaf)) = place.split_once(':') {
             let values: [u32; 4] = value.split(':').map(word).collect::<Option<Vec<_>>>()?.try_into().ok()?;
-            let (leaf, subleaf) = (word(leaf)?, word(subleaf)?);
+            let leaf = word(leaf)?;
+            let subleaf = word(subleaf)?;
             self.0.extend((0..).zip(values).map(|(register, value)| (Register::Cpuid(leaf, subleaf, register), value)));
         } else {
-            let (index, (high, low)) = (word(place)?, value.split_at_checked(8)?);
+            let index = word(place)?;
+            let (high, low) = value.split_at_checked(8)?;
             self.0.extend([(Register::Msr(index, 0), word(low)?), (Register::Msr(index, 32), word(high)?)]);
         }
         Some(())
@@ -110,7 +114,8 @@ mod tests {
 
     #[test]
     fn a_guest_of_the_better_host_misses_what_the_other_lacks() {
-        let (rich, poor) = (host(RICH).unwrap(), host(POOR).unwrap());
+        let rich = host(RICH).unwrap();
+        let poor = host(POOR).unwrap();
         let guest = rich.guest(false, &domain(GUEST, id()).unwrap()).unwrap();
         assert_eq!((&*guest.vendor, rich.mismatch(&guest)), ("AuthenticAMD", None));
         assert!(poor.mismatch(&guest).unwrap().to_string().starts_with("the CPU lacks sse4-2, aesni, adx, which"));

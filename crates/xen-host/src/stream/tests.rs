@@ -4,7 +4,10 @@ use super::*;
 
 /// Each record that has ended, with the offset of its end. The stream comes in pieces of the size `piece`.
 fn records(stream: &[u8], piece: usize) -> Result<Vec<(Record, usize)>, Unknown> {
-    let (mut reader, mut records, mut open, mut offset) = (Reader::default(), Vec::new(), None, 0);
+    let mut reader = Reader::default();
+    let mut records = Vec::new();
+    let mut open = None;
+    let mut offset = 0;
     for mut bytes in stream.chunks(piece) {
         offset += bytes.len();
         while let Some(edge) = reader.advance(&mut bytes)? {
@@ -32,8 +35,9 @@ fn checkpoints(lists: &[Vec<u64>]) -> (Vec<u8>, Vec<(Record, usize)>) {
         records.push((record, stream.len()));
     };
     for pages in lists {
-        let (count, first, last) =
-            (pages.len().try_into().unwrap(), pages[0] & NUMBER, pages[pages.len() - 1] & NUMBER);
+        let count = pages.len().try_into().unwrap();
+        let first = pages[0] & NUMBER;
+        let last = pages[pages.len() - 1] & NUMBER;
         let list: Vec<_> = [u64::from(count)].iter().chain(pages).flat_map(|entry| entry.to_le_bytes()).collect();
         add(Record::Pages { count, first, last }, PAGE_DATA, &[&list[..], &[1; 4096]].concat());
         add(Record::Libxc(CHECKPOINT), CHECKPOINT, b"");
@@ -72,7 +76,8 @@ fn the_stream_of_xl_4_20_is_read_as_far_as_it_goes() {
 
 #[test]
 fn another_format_is_an_error_once_and_then_ignored() {
-    let (mut reader, mut bytes) = (Reader::default(), &[b'x'; 200][..]);
+    let mut reader = Reader::default();
+    let mut bytes = &[b'x'; 200][..];
     assert_eq!(reader.advance(&mut bytes), Err(Unknown("header")));
     assert_eq!((reader.advance(&mut bytes), bytes.len()), (Ok(None), 0));
 }

@@ -133,7 +133,8 @@ impl Counting {
         is_first: bool,
         hindered: impl Fn(&str, &Enrolment) -> Option<Seen>,
     ) -> Option<Seen> {
-        let (situation, time) = (view.situation, view.here.time);
+        let situation = view.situation;
+        let time = view.here.time;
         let left = || self.lost_with_former_host(situation, domain).unwrap_or(Seen::Down(time, Why::Unknown));
         match situation.held.get(domain) {
             Some(holder) if situation.stays_saved(domain).is_some() => {

@@ -54,7 +54,8 @@ impl Ended {
 
     /// `is_refused` says whether this host must not start a domain now.
     pub fn decide(&mut self, view: View<'_>, is_refused: impl Fn(&str) -> bool) -> Vec<Decision> {
-        let (situation, now) = (view.situation, view.now);
+        let situation = view.situation;
+        let now = view.now;
         // Keep the state while a command runs: during a restart, xl already lists the domain as running.
         let is_pending = |domain: &String| cause_of_end(view, domain).is_some() || view.work.is_on(domain);
         self.since.retain(|domain, _| is_pending(domain));

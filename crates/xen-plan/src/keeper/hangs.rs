@@ -157,7 +157,8 @@ impl Hangs {
     /// How the domain hangs, and for how long.
     pub fn of(&self, domain: &str, now: Duration) -> Option<(Hang, Duration)> {
         let case = self.cases.get(domain)?;
-        let (hang, age) = (case.symptom.hang, now.saturating_sub(case.since));
+        let hang = case.symptom.hang;
+        let age = now.saturating_sub(case.since);
         (age >= counts_after(hang)).then_some((hang, age))
     }
 

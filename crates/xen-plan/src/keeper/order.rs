@@ -16,7 +16,8 @@ pub struct Order {
 
 impl Order {
     pub fn update(&mut self, view: View<'_>) {
-        let (situation, now) = (view.situation, view.now);
+        let situation = view.situation;
+        let now = view.now;
         self.down.retain(|domain, _| situation.wanted(domain).is_some() && !situation.is_started(domain));
         self.turn = u32::MAX;
         for domain in situation.domains.keys().filter(|domain| !situation.is_started(domain)) {

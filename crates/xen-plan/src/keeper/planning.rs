@@ -35,7 +35,8 @@ impl Planning {
     }
 
     pub fn decide(&mut self, view: View<'_>, order: &Order, departed: &Departed) -> Option<Decision> {
-        let (situation, now) = (view.situation, view.now);
+        let situation = view.situation;
+        let now = view.now;
         let started = started(view);
         let has_started = !started.is_empty();
         let cold = situation.waiting().map(|(domain, _)| domain).filter(|domain| situation.awaited(domain).is_some());
@@ -107,7 +108,8 @@ fn delay_of_turn(situation: &Situation, stalled: &BTreeSet<String>) -> Duration 
 /// The planned domains that this host has started, to be removed from the plan. They are removed together when all
 /// starts here are done. If the plan has several classes, each is removed at once, because a later class may wait.
 fn started(view: View<'_>) -> BTreeSet<String> {
-    let (situation, starts) = (view.situation, &view.situation.plan.value.starts);
+    let situation = view.situation;
+    let starts = &view.situation.plan.value.starts;
     let classes: BTreeSet<_> = starts.keys().filter_map(|domain| Some(situation.wanted(domain)?.class)).collect();
     if view.work.starts() > 0 && classes.len() < 2 {
         return BTreeSet::new();

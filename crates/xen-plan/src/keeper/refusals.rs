@@ -64,7 +64,8 @@ impl Refusals {
     }
 
     pub fn update(&mut self, view: View<'_>) {
-        let (situation, now) = (view.situation, view.now);
+        let situation = view.situation;
+        let now = view.now;
         self.now = now;
         let up: BTreeSet<_> = situation.held.keys().filter(|domain| situation.is_started(domain)).cloned().collect();
         match self.up.take() {

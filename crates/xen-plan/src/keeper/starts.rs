@@ -14,7 +14,8 @@ pub fn decide(view: View<'_>, order: &Order, is_refused: impl Fn(&str) -> bool, 
     if view.is_in_maintenance() {
         return Vec::new();
     }
-    let (situation, work) = (view.situation, view.work);
+    let situation = view.situation;
+    let work = view.work;
     let planned = situation.plan.value.starts.iter().filter(|(_, node)| **node == situation.node);
     let mut due = Vec::new();
     for (domain, _) in planned {

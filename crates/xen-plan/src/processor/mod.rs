@@ -38,7 +38,8 @@ impl Situation {
     /// This host's guests that need CPU features which some host lacks. With identical hosts the list is empty,
     /// so their reports do not change when a domain starts or moves.
     pub(crate) fn tied(&self, guests: &BTreeMap<String, GuestCpu>) -> Vec<Tied> {
-        let (mut all, mut length) = (Vec::<Tied>::new(), 0);
+        let mut all = Vec::<Tied>::new();
+        let mut length = 0;
         for (domain, cpu) in guests.iter().filter(|(_, cpu)| self.cpus().any(|(_, host)| host.mismatch(cpu).is_some()))
         {
             let same = all.iter_mut().find(|tied| tied.cpu == *cpu);

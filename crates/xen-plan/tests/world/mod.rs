@@ -178,7 +178,9 @@ impl World {
         if host.keeper.is_some() {
             host.last_alive = Some(EPOCH + (now + host.clock).as_secs());
         }
-        (host.state, host.since, host.keeper) = (MemberState::Lost, now, None);
+        host.state = MemberState::Lost;
+        host.since = now;
+        host.keeper = None;
         host.commands.clear();
     }
 
@@ -258,7 +260,8 @@ impl World {
 
     fn read(&self, node: &str) -> Situation {
         let listed = |(name, host): (&String, &Host)| {
-            let (since, boot) = (Some(EPOCH + host.since.as_secs()), host.boot.to_string());
+            let since = Some(EPOCH + host.since.as_secs());
+            let boot = host.boot.to_string();
             Member { id: host.id, since, incarnation: host.incarnation, boot, ..member(name, host.state) }
         };
         let members = self.hosts.iter().map(listed).collect();

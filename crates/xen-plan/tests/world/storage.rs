@@ -85,7 +85,8 @@ impl World {
 
     /// Fails the copies that are out of reach, resyncs the others, and writes the keys.
     pub fn keep_copies(&mut self) {
-        let (now, mut mirrors) = (EPOCH + self.now.as_secs(), self.storage.mirrors.clone());
+        let now = EPOCH + self.now.as_secs();
+        let mut mirrors = self.storage.mirrors.clone();
         for (domain, (copies, by_host)) in &mut mirrors {
             let host = self.locks.get(domain).map(|(host, _)| host.clone()).unwrap_or_default();
             let runs =
@@ -93,11 +94,15 @@ impl World {
             for copy in copies.iter_mut().filter(|_| runs) {
                 if !self.reads(&host, &copy.home) {
                     copy.since = if copy.is_in_sync() { now } else { copy.since };
-                    (copy.state, copy.fill) = (if copy.is_in_sync() { State::Stale } else { copy.state }, None);
+                    copy.state = if copy.is_in_sync() { State::Stale } else { copy.state };
+                    copy.fill = None;
                 } else if !copy.is_in_sync()
                     && now >= copy.fill.get_or_insert(Resync::after(None, Some(0), now)).began + RESYNC
                 {
-                    (copy.state, copy.fill, copy.since, copy.why) = (State::InSync, None, now, String::new());
+                    copy.state = State::InSync;
+                    copy.fill = None;
+                    copy.since = now;
+                    copy.why = String::new();
                 }
             }
             let mut record = Record { copies: copies.clone(), ..Record::default() };
@@ -161,6 +166,7 @@ impl World {
 }
 
 fn copy(domain: &str, number: usize, home: &str, size: u64) -> Copy {
-    let (volume, array) = (format!("vg/{domain}_{number}"), format!("{GROUP}{domain}"));
+    let volume = format!("vg/{domain}_{number}");
+    let array = format!("{GROUP}{domain}");
     Copy { volume, id: format!("{array}{number}"), array, home: home.into(), size, ..Copy::default() }
 }

@@ -56,7 +56,8 @@ impl Buffer {
 
     /// Takes a write, or a flush if `data` is empty. Returns how long its answer is to be delayed.
     pub fn take(&mut self, first: Place, data: &[u8]) -> io::Result<Duration> {
-        let (epoch, entry) = (&mut self.running, journal::entry(first, data));
+        let epoch = &mut self.running;
+        let entry = journal::entry(first, data);
         if epoch.journal.len() + entry.len() > MAX_JOURNAL {
             return Err(io::Error::other(format!(
                 "the guest writes more than {} MiB in one fsync, or without a break while it flushes often",

@@ -52,7 +52,8 @@ pub fn places((volume, offset): Place) -> impl Iterator<Item = Place> {
 /// # Errors
 /// An entry is not of whole sectors, or for none of the `volumes`.
 pub fn batches(mut journal: &[u8], volumes: usize) -> io::Result<Vec<Batch<'_>>> {
-    let (mut all, mut batch) = (Vec::new(), Batch::new());
+    let mut all = Vec::new();
+    let mut batch = Batch::new();
     while let Some((place, data)) = take_entry(&mut journal) {
         let (volume, offset) = place;
         let is_aligned = offset.is_multiple_of(SECTOR as u64) && data.len().is_multiple_of(SECTOR);
@@ -149,7 +150,8 @@ fn count_applied(batches: &[Batch<'_>], volumes: &[impl Volume]) -> io::Result<u
         }
     }
 
-    let (mut done, mut lacking) = (0, 0);
+    let mut done = 0;
+    let mut lacking = 0;
     for (number, change) in changes[..=batches.len()].iter().enumerate() {
         lacking += change;
         if lacking == 0 {

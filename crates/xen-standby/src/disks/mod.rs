@@ -113,7 +113,8 @@ impl Disks {
 
     /// Makes the writes of the epoch that has ended durable.
     pub fn release_epoch(&self) -> io::Result<()> {
-        let (epoch, began) = (self.buffer().ended(), Instant::now());
+        let epoch = self.buffer().ended();
+        let began = Instant::now();
         journal::apply(&journal::batches(&epoch.journal, self.volumes.len())?, &self.volumes)?;
         self.buffer().forget_ended(began.elapsed())
     }

@@ -64,7 +64,9 @@ proptest! {
     fn a_replay_ends_with_the_newest_data_and_a_second_power_cut_leaves_no_write_ahead_of_a_flush(
         requests in vec((0..7u64, 0..3usize, 0..4u8), 0..16),
     ) {
-        let (mut journal, mut flushed, mut newest) = (Vec::new(), vec![[0; 8]], [0; 8]);
+        let mut journal = Vec::new();
+        let mut flushed = vec![[0; 8]];
+        let mut newest = [0; 8];
         for (at, sectors, byte) in requests.into_iter().chain([(0, 0, 0)]) {
             journal.extend(entry((0, at * 512), &vec![byte; sectors * SECTOR]));
             newest[sector(at * 512)..][..sectors].fill(byte);
@@ -88,7 +90,8 @@ proptest! {
 fn a_guest_reads_its_held_writes_and_the_next_daemon_finds_them() {
     let folder = tempfile::tempdir().unwrap();
     let files = files(&RunDir::at(folder.path().into()).unwrap(), "g");
-    let (volumes, buffer) = (Memory::with([9; 8]), Mutex::new(Buffer::new(files.clone(), Duration::ZERO).unwrap()));
+    let volumes = Memory::with([9; 8]);
+    let buffer = Mutex::new(Buffer::new(files.clone(), Duration::ZERO).unwrap());
     let server = Server { index: 0, volume: &volumes[0], size: 4096, buffer: &buffer };
     let (ours, mut kernel) = UnixStream::pair().unwrap();
     let mut ask = |command: u8, offset: u64, length: u32, data: &[u8]| {

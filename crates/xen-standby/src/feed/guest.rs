@@ -40,7 +40,8 @@ pub struct Guest {
 impl Guest {
     /// Checks that the running domain can have a twin now. The caller has the domain's guard.
     pub fn find(run: &RunDir, name: &str) -> anyhow::Result<(Self, Vec<Frontend>)> {
-        let (domain, control) = (run.require(name)?, Control::open()?);
+        let domain = run.require(name)?;
+        let control = Control::open()?;
         standby::check(&domain)?;
         let volumes = standby::disks(&domain)?.into_iter().map(|path| mirrored(&control, path));
         let volumes = volumes.collect::<anyhow::Result<Vec<_>>>()?;

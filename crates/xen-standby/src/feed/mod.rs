@@ -101,7 +101,9 @@ impl Feed {
     /// Runs until the guest is as it was without a twin. Without an `order`, only ends the feed of a killed daemon.
     /// Returns why the twin has failed, unless it was called off.
     pub fn run(&self, order: Option<&Order>) -> Option<Failure> {
-        let (mut revision, mut failure, mut was_renewed) = (0, None, false);
+        let mut revision = 0;
+        let mut failure = None;
+        let mut was_renewed = false;
         while let Some(next) = self.keep_twin(order, revision, &mut failure) {
             revision = next;
             was_renewed = true;

@@ -63,7 +63,8 @@ pub fn quorate_client() -> Option<Client> {
 }
 
 fn put(client: &mut Client, name: &str, twin: &Twin, if_revision: Option<u64>) -> anyhow::Result<u64> {
-    let (key, value) = (keys::twin(name), serde_json::to_string(twin)?);
+    let key = keys::twin(name);
+    let value = serde_json::to_string(twin)?;
     let put = Request::Put { key, value, if_revision, owner: KeyOwner::default() };
     let Value::Revision { revision } = client.call(put, Some(REPLY_TIMEOUT))? else {
         bail!("cannot write the twin's record to the cluster")

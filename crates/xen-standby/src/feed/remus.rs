@@ -161,7 +161,8 @@ impl Remus {
 /// Reads xl's header, and gives each disk of the configuration in it the default script by name. libxl then does not
 /// look for the disks before it attaches them (`libxl__device_disk_set_backend`), so the twin can wait without any.
 fn header(pipe: &mut impl Read) -> anyhow::Result<Vec<u8>> {
-    let (mut start, mut lengths) = ([0; 44], [[0; 4]; 2]);
+    let mut start = [0; 44];
+    let mut lengths = [[0; 4]; 2];
     pipe.read_exact(&mut start)?;
     pipe.read_exact(lengths.as_flattened_mut())?;
     let text = std::io::read_to_string(pipe.take(u32::from_le_bytes(lengths[1]).into()))?;

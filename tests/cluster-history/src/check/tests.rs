@@ -321,7 +321,8 @@ fn a_deleted_key_is_gone() {
 /// missing. The history ends with `last`.
 fn long(count: u64, last: Option<Row>) -> History {
     let mut rows = Vec::new();
-    let (mut now, mut generation) = (0, 0);
+    let mut now = 0;
+    let mut generation = 0;
     while (rows.len() as u64) < count {
         // The answers of the readers arrive in another order than their calls.
         for reader in 0..8usize {
@@ -335,7 +336,8 @@ fn long(count: u64, last: Option<Row>) -> History {
         }
         rows.push((8, 1 + now, now + 5, now + 80, lock(Ex), granted(generation + 9)));
         rows.push((8, 1 + now, now + 81, now + 85, unlock(), DONE));
-        (now, generation) = (now + 90, generation + 9);
+        now = now + 90;
+        generation = generation + 9;
     }
     if let Some((client, session, called, returned, asked, _)) = last {
         rows.push((client, session + now, now + called, now + returned, asked, granted(generation + 1)));

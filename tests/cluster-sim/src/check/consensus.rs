@@ -57,7 +57,8 @@ impl Consensus {
     /// The leader lacks an entry.
     pub fn c1_leaders_have_everything(&self, node: u64, engine: &Engine) -> Verdict {
         let front = self.front();
-        let (probe, wanted) = (engine.probe(), self.terms.last().copied().unwrap_or_default());
+        let probe = engine.probe();
+        let wanted = self.terms.last().copied().unwrap_or_default();
         // Late votes can elect a leader for a term that is already over. Such a leader need not have the entries of
         // later terms.
         let over = wanted > probe.term;
@@ -154,7 +155,9 @@ impl Consensus {
             _ => disk.term >= message.term,
         };
         must("c3_durable_before_sent", kept, || {
-            let (term, vote, last) = (disk.term, disk.vote, disk.last);
+            let term = disk.term;
+            let vote = disk.vote;
+            let last = disk.last;
             format!("node {node} sends {message:?} with term {term}, vote {vote}, last entry {last} on disk")
         })
     }

@@ -76,7 +76,8 @@ impl Domains {
         let text = entry.map_or("", |entry| &entry.value);
         let (parsed, listed) = self.records.entry(domain.to_owned()).or_default();
         if parsed != text {
-            (*parsed, *listed) = (text.to_owned(), serde_json::from_str(text).unwrap_or_default());
+            *parsed = text.to_owned();
+            *listed = serde_json::from_str(text).unwrap_or_default();
         }
         must("d3_recorded_copies_have_everything", listed.copies.iter().any(|copy| copy.is_in_sync()), || {
             format!("{domain} runs, and no copy is recorded as current: {entry:?}")

@@ -34,7 +34,8 @@ impl Keys {
     fn take(&mut self, state: &State) -> usize {
         let before = self.changes.len();
         let Some(events) = state.events(self.last()) else {
-            (self.from, self.changes) = (state.revision(), Vec::new());
+            self.from = state.revision();
+            self.changes = Vec::new();
             return 0;
         };
         self.changes.extend(events.cloned());

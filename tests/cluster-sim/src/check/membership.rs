@@ -54,7 +54,8 @@ impl Membership {
                 format!("node {node}'s incarnation {incarnation} has the boots {boot} and {}", member.boot)
             })?;
             if member.incarnation > *incarnation {
-                (*incarnation, *boot) = (member.incarnation, member.boot.clone());
+                *incarnation = member.incarnation;
+                *boot = member.boot.clone();
             }
         }
         Ok(())

@@ -47,7 +47,8 @@ fn stays<'a>(queue: &'a [&Holder], until: usize, now: &[&Holder]) -> Option<&'a 
 pub fn l5_in_turn(step: &Step<'_>) -> Verdict {
     let accepted = matches!(step.call(), Some((_, _, Op::Accept { .. })));
     for (resource, _, _) in step.before {
-        let (before, after) = (Queues::of(step.before, resource), Queues::of(step.after, resource));
+        let before = Queues::of(step.before, resource);
+        let after = Queues::of(step.after, resource);
         let unfair = |one: &Holder, other: &Holder| {
             format!("{resource}: {one:?} came before {other:?}, and {:?} served the latter", step.command)
         };

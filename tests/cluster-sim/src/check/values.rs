@@ -26,7 +26,8 @@ pub struct Values {
 impl Values {
     /// Stops the checks, because some log entries could not be replayed and the values that they wrote are unknown.
     pub fn skip_entries(&mut self) {
-        (self.incomplete, self.blocks) = (true, BTreeMap::new());
+        self.incomplete = true;
+        self.blocks = BTreeMap::new();
     }
 
     fn write(&mut self, resource: &str, value: &str) {

@@ -85,7 +85,8 @@ impl World {
             return self.command_ends(id, &domain, refused("it runs here already"));
         }
         let resource = lock(&domain);
-        let (session, note) = (None, String::new());
+        let session = None;
+        let note = String::new();
         let request = Request::Lock { resource, mode: Mode::Ex, wait_ms: Some(0), sticky: true, session, note };
         self.ask_cluster(id, Next::Create(domain, Create::Lock), request);
     }

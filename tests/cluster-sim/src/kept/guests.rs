@@ -80,7 +80,8 @@ impl World {
         let used = self.used_copies(id, domain);
         let written: Vec<_> = used.iter().map(|volume| self.write_to(id, volume, record)).collect();
         let copies = |wanted| used.iter().zip(&written).filter(move |(_, is)| **is == wanted).map(|(id, _)| id.clone());
-        let (done, failed): (Vec<_>, Vec<_>) = (copies(Written::Done).collect(), copies(Written::Error).collect());
+        let done: Vec<_> = copies(Written::Done).collect();
+        let failed: Vec<_> = copies(Written::Error).collect();
         if !failed.is_empty() {
             // Before the guest's mirror acknowledges the write, it records the failed copy on the remaining copies. So
             // at least one in-sync copy must have taken the write.

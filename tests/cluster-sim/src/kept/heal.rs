@@ -54,7 +54,8 @@ impl World {
         for copy in record.copies.iter().filter(|copy| !copy.is_in_sync() && !vacated.contains(&copy.home)) {
             let gates = &self.host(id).kept.gates;
             let works = |id: &str| gates.get(id).is_some_and(|gate| !gate.failed && gate.holds);
-            let (newest, has) = (record.partners(copy).find(|partner| works(&partner.id)), works(&copy.id));
+            let newest = record.partners(copy).find(|partner| works(&partner.id));
+            let has = works(&copy.id);
             let newest = newest.filter(|newest| self.reaches(id, &newest.id)).ok_or("has no working copy")?;
             let newest = self.volumes[&newest.id].superblock.clone();
             if !self.reaches(id, &copy.id) {

@@ -45,12 +45,14 @@ impl Gate {
 
     /// Takes the disk away from the guest. The guest's mirror notices that at the next write.
     pub fn detach(&mut self) {
-        (self.failed, self.holds) = (true, false);
+        self.failed = true;
+        self.holds = false;
     }
 
     /// The disk works again, so requests get through.
     pub fn open(&mut self) {
-        (self.failed, self.silent) = (false, None);
+        self.failed = false;
+        self.silent = None;
     }
 }
 
@@ -118,7 +120,8 @@ impl World {
 
     /// What happens to a request at the gate of a volume.
     pub(super) fn pass_gate(&mut self, id: u64, volume: &str) -> Written {
-        let (time, reaches) = (self.time, self.reaches(id, volume));
+        let time = self.time;
+        let reaches = self.reaches(id, volume);
         let Some(gate) = self.host(id).kept.gates.get_mut(volume) else { return Written::Error };
         if !gate.failed && !reaches {
             gate.failed = time >= *gate.silent.get_or_insert(time) + DEAD;
@@ -143,7 +146,8 @@ impl World {
             let role =
                 |number: u32| if numbers.contains(&number) { u16::try_from(number).unwrap_or(0) } else { 0xfffe };
             volume.superblock.roles = (0..2).map(role).collect();
-            (volume.superblock.events, volume.superblock.is_clean) = (events, false);
+            volume.superblock.events = events;
+            volume.superblock.is_clean = false;
         }
     }
 
@@ -162,7 +166,8 @@ impl World {
             return self.kept_after(id, SECOND, What::Resynced { volume: volume.to_owned(), number });
         }
         if let Some(volume) = self.volumes.get_mut(volume) {
-            (volume.superblock.is_resyncing, volume.has) = (false, last);
+            volume.superblock.is_resyncing = false;
+            volume.has = last;
         }
         self.counts.increment("copies filled");
         self.note_members(&used);

@@ -238,7 +238,8 @@ impl World {
     /// Runs the simulation until `is_so` has been true for the time [`CALM`]. Administrators do their work in the
     /// meantime.
     fn await_all(&mut self, patience: u64, what: &str, is_so: impl Fn(&Self) -> Result<(), String>) {
-        let (until, mut since) = (self.time + patience, None);
+        let until = self.time + patience;
+        let mut since = None;
         while self.check.violation.is_none() {
             let next = self.time + SECOND;
             self.run_until(next);

@@ -53,7 +53,8 @@ impl World {
         let gates = self.gates(id);
         self.read_superblocks(id);
         let legs_rest = self.step_for_legs(id, &gates).is_none();
-        let (now, unix) = (self.uptime(), self.unix(id));
+        let now = self.uptime();
+        let unix = self.unix(id);
         let kept = &self.host(id).kept;
         if gates.is_empty() || legs_rest && kept.vg_keeper.can_rest(now, unix, &gates, &kept.paused) {
             return self.kept_after(id, ROUND, What::Round);
@@ -99,7 +100,8 @@ impl World {
 
     /// The gates of this host, as vg-keeper sees them.
     pub(super) fn gates(&mut self, id: u64) -> Gates {
-        let (time, now) = (self.time, self.uptime());
+        let time = self.time;
+        let now = self.uptime();
         let was_equal = |volume: &String, of: &Volume| {
             let mut all = self.volumes.iter().filter(|(_, other)| other.domain == of.domain);
             self.reaches(id, volume) && all.all(|(_, other)| other.has == of.has)
@@ -143,7 +145,8 @@ impl World {
 
     pub(super) fn take_steps(&mut self, id: u64) {
         let gates = self.gates(id);
-        let (now, unix) = (self.uptime(), self.unix(id));
+        let now = self.uptime();
+        let unix = self.unix(id);
         let kept = &self.host(id).kept;
         let mut rest = kept.vg_keeper.steps(now, unix, &gates, &kept.paused);
         rest.reverse();

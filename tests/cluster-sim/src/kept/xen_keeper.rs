@@ -28,8 +28,8 @@ impl World {
         if self.faults.crash && self.extra_random.one_in(100) {
             self.trace.note(self.time, || format!("n{id}: xen-keeper starts again"));
             let kept = &mut self.host(id).kept;
-            (kept.xen_keeper, kept.orders) =
-                (xen_plan::Keeper::new(kept.xen_keeper.restarts().clone()), BTreeSet::new());
+            kept.xen_keeper = xen_plan::Keeper::new(kept.xen_keeper.restarts().clone());
+            kept.orders = BTreeSet::new();
         }
         let Some((status, situation)) = self.read_situation(id) else { return };
         for (name, node) in &situation.nodes {
@@ -59,7 +59,8 @@ impl World {
                 Decision::Rebuild { domain } => unreachable!("{domain} is rebuilt without a group"),
                 Decision::End { domain, .. } => unreachable!("{domain} is ended without a symptom"),
                 Decision::Move { domain, to } => {
-                    let (from, to) = (id, super::id(&to));
+                    let from = id;
+                    let to = super::id(&to);
                     let cut_off = self.host(id).kept.unplugged.is_some_and(|since| self.time >= since + 10 * SECOND);
                     self.counts.add("moves from a cable that is out", cut_off.into());
                     let is_odd = situation.is_odd_for(&domain, &situation.node) && self.has_missed_disk(id);

@@ -44,7 +44,9 @@ impl Years {
         self.hosts.entry(name.into()).and_modify(|host| host.returns = None);
         let report =
             Some(Keyed { revision: 1, value: Report { room: 1 << 20, time: Some(self.now), ..Report::default() } });
-        let (state, since, boot) = (MemberState::Member, Some(self.now), String::new());
+        let state = MemberState::Member;
+        let since = Some(self.now);
+        let boot = String::new();
         self.situation.nodes.insert(
             name.into(),
             Node { id: 0, state, since, boot, met: true, report, maintenance: None, daemons: BTreeMap::new() },

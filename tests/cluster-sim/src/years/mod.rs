@@ -81,7 +81,8 @@ impl Years {
             // Failures often come together.
             let pause =
                 if self.random.one_in(3) { self.random.below(3 * 60) * MINUTE } else { self.random.below(90) * DAY };
-            let (began, until) = (self.now, self.now + pause);
+            let began = self.now;
+            let until = self.now + pause;
             let end = until.min(began + SETTLED);
             while let Some(next) = self.look()?.filter(|_| self.now < end) {
                 self.now += (next.min(end) - self.now).next_multiple_of(STEP).max(STEP);
@@ -101,10 +102,12 @@ impl Years {
 
     fn add_guest(&mut self, name: &str) {
         let size = self.random.between(1, 10) << 30;
-        let (mut homes, mut copies): (Vec<_>, _) = (self.hosts.keys().cloned().collect(), Vec::new());
+        let mut homes: Vec<_> = self.hosts.keys().cloned().collect();
+        let mut copies = Vec::new();
         homes.retain(|host| self.free(host) >= size);
         for number in 0..self.random.pick(&[2, 2, 3]).min(homes.len()) {
-            let (home, id) = (homes.remove(self.random.index(homes.len())), format!("{GROUP}{name}-{number}"));
+            let home = homes.remove(self.random.index(homes.len()));
+            let id = format!("{GROUP}{name}-{number}");
             copies.push(Copy { volume: id.clone(), id, state: State::InSync, home, size, ..Copy::default() });
         }
         let rebuild_after = self.random.pick(&[None, None, Some(0), Some(600)]);
@@ -173,7 +176,8 @@ impl Years {
 
     /// Starts a domain, lets its guest write, and fails and resyncs its copies. Returns whether a resync is under way.
     fn keep(&mut self, name: &str) -> Result<bool, Violation> {
-        let (now, copies) = (self.now, &self.guests[name].record.copies);
+        let now = self.now;
+        let copies = &self.guests[name].record.copies;
         let reached: Vec<_> = copies.iter().map(|copy| self.reaches(&copy.home)).collect();
         let Some(source) = (0..copies.len()).find(|at| copies[*at].is_in_sync() && reached[*at]) else {
             return Ok(false);

@@ -56,7 +56,9 @@ impl Exec {
             .process_group(0)
             .spawn()
             .map_err(failed)?;
-        let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
+        let stdin = child.stdin.take();
+        let stdout = child.stdout.take();
+        let stderr = child.stderr.take();
         let started = (|| {
             stdin.as_ref().map_or(Ok(()), |fd| set_blocking(fd, false))?;
             stdout.as_ref().map_or(Ok(()), |fd| set_blocking(fd, false))?;

@@ -70,7 +70,8 @@ fn list() -> Result<()> {
 fn create(file: &str) -> Result<()> {
     let value = |key: &str| file.lines().find(|line| line.starts_with(key))?.split('"').nth(1);
     let name = value("name ").context("no name")?;
-    let (disk, mut command) = (format!("/dev/vg/{name}"), Command::new(std::env::current_exe()?));
+    let disk = format!("/dev/vg/{name}");
+    let mut command = Command::new(std::env::current_exe()?);
     command
         .args(["guest", name, &disk])
         .process_group(0)
@@ -85,7 +86,8 @@ fn create(file: &str) -> Result<()> {
 fn guest(name: &str, disk: &str) -> Result<()> {
     fs::create_dir_all(GUESTS)?;
     let number: u64 = name.trim_start_matches(char::is_alphabetic).parse()?;
-    let (disk, mut log) = (File::options().write(true).open(disk)?, File::create(format!("{GUESTS}/{name}"))?);
+    let disk = File::options().write(true).open(disk)?;
+    let mut log = File::create(format!("{GUESTS}/{name}"))?;
     let now = || clock_gettime(ClockId::CLOCK_BOOTTIME).map(|time| Duration::from(time).as_millis());
     for count in 0_u64.. {
         let began = now()?;

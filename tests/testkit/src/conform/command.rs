@@ -46,8 +46,10 @@ fn padding(subject: &mut Subject) -> anyhow::Result<String> {
 }
 
 fn size(subject: &mut Subject) -> anyhow::Result<String> {
-    let (low, high) = (u64::from(subject.word(60)), u64::from(subject.word(61)));
-    let (short, whole) = (low | high << 16, subject.sectors);
+    let low = u64::from(subject.word(60));
+    let high = u64::from(subject.word(61));
+    let short = low | high << 16;
+    let whole = subject.sectors;
     ensure!(short == whole.min(0x0fff_ffff), "{short} sectors in words 60-61, {whole} in 100-103");
     ensure!((subject.word(83) & subject.word(86)) >> 10 & 1 == 1, "no 48-bit commands");
     Ok(format!("{whole} sectors"))
@@ -69,7 +71,8 @@ fn name(subject: &mut Subject) -> anyhow::Result<String> {
 }
 
 fn announced(subject: &mut Subject) -> anyhow::Result<String> {
-    let (cache, enabled) = (subject.word(82) >> 5 & 1, subject.word(85) >> 5 & 1);
+    let cache = subject.word(82) >> 5 & 1;
+    let enabled = subject.word(85) >> 5 & 1;
     ensure!(enabled <= cache, "a write cache is enabled but not supported");
     for (bit, code, what) in [(12, op::FLUSH, "FLUSH CACHE"), (13, op::FLUSH_EXT, "FLUSH CACHE EXT")] {
         let announced = subject.word(83) >> bit & 1 == 1;

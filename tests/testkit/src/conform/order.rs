@@ -82,7 +82,8 @@ fn duplicates(subject: &mut Subject) -> anyhow::Result<String> {
 }
 
 fn queued(subject: &mut Subject) -> anyhow::Result<String> {
-    let (buffers, most) = (subject.buffers, subject.max_sectors);
+    let buffers = subject.buffers;
+    let most = subject.max_sectors;
     for fill in [None, Some(3)] {
         let mut burst = Vec::new();
         for at in 0..buffers {
@@ -127,7 +128,8 @@ fn overlapping(subject: &mut Subject) -> anyhow::Result<String> {
 fn late(subject: &mut Subject) -> anyhow::Result<String> {
     let rounds = 200;
     for round in 0..rounds {
-        let (older, newer) = (1 + round % 127, 128 + round % 127);
+        let older = 1 + round % 127;
+        let newer = 128 + round % 127;
         // Do not wait for the answer to the first copy, like an initiator that believes the copy was lost.
         send(subject, 3000, subject.max_sectors, Some(older))?;
         let again = send(subject, 3000, subject.max_sectors, Some(older))?;

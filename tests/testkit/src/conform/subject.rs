@@ -154,7 +154,9 @@ impl Subject {
             self.send(&header, &[0; 36])?;
             let Some(answer) = self.answer(header.tag, Duration::from_millis(250))? else { continue };
             let config = Config::parse(answer.argument()).context("config answer")?;
-            (self.mac, self.max_sectors, self.buffers) = (answer.header.source, config.sectors, config.buffers);
+            self.mac = answer.header.source;
+            self.max_sectors = config.sectors;
+            self.buffers = config.buffers;
             return Ok(true);
         }
         Ok(false)

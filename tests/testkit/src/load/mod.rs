@@ -220,7 +220,8 @@ impl Load {
     pub fn run(mut self) -> anyhow::Result<Measurement> {
         self.drive(self.plan.time / 10)?;
         let processor = |process: &Option<String>| process.as_deref().map(processor::used).transpose();
-        let (before, own) = (processor(&self.plan.process)?, processor::used("self")?);
+        let before = processor(&self.plan.process)?;
+        let own = processor::used("self")?;
         // Errors count also if they happened during the warm-up.
         self.outcome = Measurement {
             window: self.outcome.window,
@@ -248,7 +249,8 @@ impl Load {
 
     /// Sends requests for the time `how_long`. Some are still unfinished at the end.
     fn drive(&mut self, how_long: Duration) -> anyhow::Result<()> {
-        let (end, mut next_check) = (Instant::now() + how_long, Instant::now());
+        let end = Instant::now() + how_long;
+        let mut next_check = Instant::now();
         loop {
             let now = Instant::now();
             if now >= end {
@@ -367,7 +369,8 @@ impl Load {
         timeout: Duration,
     ) -> anyhow::Result<()> {
         let tag = self.tag(place);
-        let (mut sending, mut expected) = (0, Expected::default());
+        let mut sending = 0;
+        let mut expected = Expected::default();
         if let Some(model) = &mut self.model {
             if part.write == 0 {
                 expected = model.expects(part.first, part.sectors);
@@ -393,7 +396,8 @@ impl Load {
         let lba = Registers::lba_bytes(first);
         let registers =
             Registers { flags: flags | flag::EXTENDED, feature_error: 0, count: sectors, command_status, lba };
-        let (run, numbered) = (self.run, self.model.is_some());
+        let run = self.run;
+        let numbered = self.model.is_some();
         self.wire.send(|frame| {
             // This cannot fail, because the header and the registers fit into the shortest frame.
             let rest = header.encode(frame).and_then(|rest| registers.encode(rest));

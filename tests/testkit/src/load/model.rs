@@ -176,7 +176,8 @@ mod tests {
     #[test]
     fn an_old_write_that_overwrites_a_newer_one_is_detected() {
         let mut model = Model::new(8);
-        let (first, again) = (model.sends(0, 2, 10), model.sends(0, 2, 10));
+        let first = model.sends(0, 2, 10);
+        let again = model.sends(0, 2, 10);
         assert_eq!(model.answered(again), Ok(()));
         let newer = model.sends(1, 1, 11);
         assert_eq!(model.answered(newer), Ok(()));

@@ -26,7 +26,9 @@ pub fn fill(run: u64, sector: u64, write: u64, bytes: &mut [u8]) {
         word = mix(word);
         *place = word.to_le_bytes();
     }
-    (words[0], words[1], words[2]) = (run.to_le_bytes(), sector.to_le_bytes(), write.to_le_bytes());
+    words[0] = run.to_le_bytes();
+    words[1] = sector.to_le_bytes();
+    words[2] = write.to_le_bytes();
 }
 
 /// Finds out which write a sector belongs to.
@@ -37,7 +39,8 @@ pub fn parse(run: u64, bytes: &[u8]) -> Content {
     if number(0) != run {
         return Content::Foreign;
     }
-    let (sector, write) = (number(1), number(2));
+    let sector = number(1);
+    let write = number(2);
     let mut word = run ^ mix(sector) ^ write.rotate_left(32);
     for (at, place) in words.iter().enumerate() {
         word = mix(word);

@@ -44,8 +44,10 @@ impl Wire {
         socket.bind(link.index)?;
         let length = (link.mtu + ETHERNET_HEADER).max(DATA + 24);
         let frames = || Frames::new(BATCH, DATA, length);
-        let (input, output) = (frames()?, frames()?);
-        let (unsent, received) = (Vec::with_capacity(BATCH), Vec::with_capacity(BATCH));
+        let input = frames()?;
+        let output = frames()?;
+        let unsent = Vec::with_capacity(BATCH);
+        let received = Vec::with_capacity(BATCH);
         Ok(Self { socket, batch: Batch::default(), input, output, order: (0..BATCH).collect(), unsent, received })
     }
 

@@ -14,7 +14,8 @@ const PACKED: usize = 8192;
 /// Appends small parts to the part before them. Each frame keeps its own data, so its request can be repeated alone.
 pub(super) fn pack(frames: &mut Frames, parts: &mut Vec<Part>) {
     parts.dedup_by(|next, packed| {
-        let (length, end) = (next.range.len(), packed.range.end);
+        let length = next.range.len();
+        let end = packed.range.end;
         let fits = length <= SMALL && packed.range.len() + length <= PACKED && end + length <= frames.length();
         if fits {
             let data = &mut [0; SMALL][..length];
@@ -40,7 +41,8 @@ mod tests {
         let bytes = |frames: &Frames, parts: &[Part]| -> Vec<u8> {
             parts.iter().flat_map(|part| &frames.bytes(part.frame)[part.range.clone()]).copied().collect()
         };
-        let (before, mut parts) = (bytes(&frames, &own), own.clone());
+        let before = bytes(&frames, &own);
+        let mut parts = own.clone();
         pack(&mut frames, &mut parts);
         assert!(bytes(&frames, &parts) == before && bytes(&frames, &own) == before);
         parts.iter().map(|part| part.range.len() / 512).collect()

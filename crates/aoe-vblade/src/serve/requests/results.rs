@@ -194,7 +194,8 @@ impl Requests {
 
 /// Adds a completed request to the counters of its export and of its client.
 fn count(export: &mut Export, client: ClientId, work: Work) {
-    let (counters, tally) = (&mut export.counters, export.clients.tally(client));
+    let counters = &mut export.counters;
+    let tally = export.clients.tally(client);
     match work {
         Work::Read(extent) => {
             counters.reads += 1;

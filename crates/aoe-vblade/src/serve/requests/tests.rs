@@ -129,7 +129,8 @@ fn the_copy_of_a_write_waits_for_its_flush() {
 fn a_write_is_no_copy_if_a_byte_differs_or_another_write_came_between() {
     let Some((mut server, folder)) = server() else { return };
     serve(&mut server, &[line(3, folder.path())]);
-    let (same, mut other) = (write(ONE, 7, 2), write(ONE, 7, 2));
+    let same = write(ONE, 7, 2);
+    let mut other = write(ONE, 7, 2);
     other[ata::DATA + 1023] ^= 1;
     for frame in [&same, &other, &same, &write(ONE, 8, 2), &same].map(|bytes| receive(&mut server, bytes)) {
         assert_eq!(ready(&server), [frame]);

@@ -64,7 +64,9 @@ impl Wants {
                 format!("{prefix}: the changes after revision {after} are no longer kept: list the keys again");
             return Some(Err((ErrorKind::Gone, message)));
         };
-        let (mut revision, mut bytes, mut events) = (keys.revision(), 0, Vec::<KeyEvent>::new());
+        let mut revision = keys.revision();
+        let mut bytes = 0;
+        let mut events = Vec::<KeyEvent>::new();
         for event in behind.filter(|event| event.key.starts_with(prefix.as_str())) {
             if events.len() == MAX_EVENTS || bytes > MAX_EVENT_BYTES {
                 revision = events.last().map_or(revision, |event| event.revision);

@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn a_result_that_comes_after_the_end_of_its_operation_leaves_nothing_behind() {
-        let (now, operation) = (Now { ms: 1000, unix: 1 }, OperationId(7));
+        let now = Now { ms: 1000, unix: 1 };
+        let operation = OperationId(7);
         let target = Target { operation, node: NodeId(2), incarnation: Incarnation(1), attempts: 0 };
         let failed = || End::Failed { what: "no answer".into() };
         let mut fencer = Fencer::default();

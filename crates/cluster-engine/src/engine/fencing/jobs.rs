@@ -16,14 +16,16 @@ impl Fencer {
     /// A new leader runs the agents again. That is harmless: the run that is being fenced has ended after the first
     /// power-off, and another power-off does not change that.
     pub fn start_agents(&mut self, now: Now, view: &View, leases: &Leases) -> (Vec<Action>, Option<NodeId>) {
-        let (mut jobs, mut heir) = (Vec::new(), None);
+        let mut jobs = Vec::new();
+        let mut heir = None;
         // A seal would cut the agents off.
         if leases.is_sealed() {
             return (jobs, heir);
         }
         for operation in view.state.fencing.all_pending() {
             let Operation { number, node, name, incarnation, attempts, waiting, .. } = operation;
-            let (number, node) = (*number, *node);
+            let number = *number;
+            let node = *node;
             let finished = self
                 .results
                 .iter()
@@ -33,7 +35,8 @@ impl Fencer {
                     let what =
                         "it has the only vote, and a host does not switch itself off: give another node a vote".into();
                     let end = Ended::Failed { attempt: *attempts, what };
-                    let (incarnation, time) = (*incarnation, now.unix);
+                    let incarnation = *incarnation;
+                    let time = now.unix;
                     self.results.push(Command::FenceDone { operation: number, incarnation, end, time });
                 }
                 continue;
@@ -91,7 +94,8 @@ impl Fencer {
             End::Done { method, what } => Ended::Agent { method, by: view.name(), what },
             End::Failed { what } => Ended::Failed { attempt: of.attempts, what },
         };
-        let (operation, incarnation) = (of.operation, of.incarnation);
+        let operation = of.operation;
+        let incarnation = of.incarnation;
         self.results.push(Command::FenceDone { operation, incarnation, end, time: now.unix });
         self.results_sent = None;
     }

@@ -152,7 +152,8 @@ impl Fencer {
             return None;
         }
         let (incarnation, why) = self.to_be_fenced(now, view, leases, node)?;
-        let (name, who) = (view.conf.name_of(node), format!("leader {}", view.name()));
+        let name = view.conf.name_of(node);
+        let who = format!("leader {}", view.name());
         Some(Command::FenceAsked { node, name, incarnation, who, why, time: now.unix })
     }
 

@@ -30,7 +30,8 @@ impl Fencer {
 
     /// Describes what a pending fencing operation waits for.
     fn waits_for(&self, now: Now, view: &View, leases: &Leases, operation: &Operation) -> String {
-        let (mut parts, node) = (Vec::new(), operation.node);
+        let mut parts = Vec::new();
+        let node = operation.node;
         if !operation.state.is_empty() {
             parts.push(operation.state.clone());
         }

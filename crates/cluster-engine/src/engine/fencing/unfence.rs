@@ -82,7 +82,9 @@ impl Fencer {
     /// host was fenced again in the meantime.
     pub fn unfence_done(&mut self, view: &View) -> Option<Op> {
         self.unfence.running = false;
-        let (node, name, after) = (view.me(), view.name(), self.unfence.after);
+        let node = view.me();
+        let name = view.name();
+        let after = self.unfence.after;
         if view.state.fencing.fenced_since(node, after) {
             return None;
         }

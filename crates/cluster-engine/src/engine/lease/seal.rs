@@ -158,7 +158,8 @@ impl Leases {
         // The time counts from the start of the call, because the answer may have waited.
         let until = began + timeout(view);
         self.seal.next_call_at = if verb == Verb::Unseal { now.ms + RETRY_DELAY_MS } else { began + timeout(view) / 2 };
-        let (mut actions, was_sealed) = (Vec::new(), self.is_sealed());
+        let mut actions = Vec::new();
+        let was_sealed = self.is_sealed();
         match (verb, result, self.seal.stage) {
             (Verb::Prepare, ..) => return actions,
             // Its guests may run elsewhere by now.

@@ -20,7 +20,8 @@ impl View {
         let can_take_over = |id: &NodeId| *id != self.me() && !self.away(*id) && is_fit(*id);
         let (witnesses, hosts): (Vec<NodeId>, Vec<NodeId>) =
             self.voters().into_iter().filter(can_take_over).partition(|id| self.is_witness(*id));
-        let (host, witness) = (self.peers.heir(&hosts, reach), self.peers.heir(&witnesses, reach));
+        let host = self.peers.heir(&hosts, reach);
+        let witness = self.peers.heir(&witnesses, reach);
         // A witness becomes the leader if it reaches more nodes than the best host does.
         let better = |witness: &NodeId| host.is_none_or(|host| reach(*witness) > reach(host));
         witness.filter(better).or(host)

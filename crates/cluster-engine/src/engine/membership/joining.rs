@@ -34,7 +34,8 @@ impl Membership {
 }
 
 fn own_change(now: Now, view: &View, fencer: &Fencer) -> Option<Command> {
-    let (node, time) = (view.me(), now.unix);
+    let node = view.me();
+    let time = now.unix;
     if view.is_member(node) && view.admitted() {
         return None;
     }
@@ -60,7 +61,8 @@ fn own_change(now: Now, view: &View, fencer: &Fencer) -> Option<Command> {
 }
 
 fn change(now: Now, view: &View, fencer: &Fencer, node: NodeId) -> Option<Command> {
-    let (record, time) = (view.member(node), now.unix);
+    let record = view.member(node);
+    let time = now.unix;
     let member = record.filter(|member| member.is_present());
     let lost = |member: &MemberRecord| Command::Lost { node, incarnation: member.incarnation, time };
     if !view.present(now, node) {

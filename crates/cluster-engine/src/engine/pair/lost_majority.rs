@@ -51,7 +51,8 @@ impl Pair {
         node: NodeId,
         incarnation: Incarnation,
     ) -> Option<Result<Reply, Refused>> {
-        let (missed, name) = (view.missed_voters(now), view.conf.name_of(node));
+        let missed = view.missed_voters(now);
+        let name = view.conf.name_of(node);
         if !missed.contains(&node) || self.decision.is_some() {
             return None;
         }

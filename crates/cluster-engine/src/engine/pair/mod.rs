@@ -72,7 +72,8 @@ impl Pair {
             return actions;
         }
         let Some(peer) = peer else { return actions };
-        let (incarnation, operation) = (view.committed_run(peer), view.pair_operation());
+        let incarnation = view.committed_run(peer);
+        let operation = view.pair_operation();
         if view.present(now, peer) {
             if view.is_member(peer) && view.admitted() && view.leader().is_some() {
                 self.met = Some((peer, incarnation));

@@ -23,7 +23,8 @@ impl View {
 
     /// The only other voter, as in `peer_of_pair`, but also while the change to these two voters is not complete.
     fn second_of_two(&self) -> Option<NodeId> {
-        let (me, voters) = (self.me(), self.voters());
+        let me = self.me();
+        let voters = self.voters();
         if voters.len() != 2 || !voters.contains(&me) {
             return None;
         }
@@ -56,7 +57,8 @@ impl View {
         if !self.raw.store().conf_state().voters_outgoing.is_empty() {
             return true;
         }
-        let (me, applied) = (self.me(), self.applied());
+        let me = self.me();
+        let applied = self.applied();
         let mut entries = self.raw.store().entries().iter().rev().take_while(|entry| entry.index > applied);
         let ends_pair =
             |one: &ConfChangeSingle| NodeId(one.node_id) == me || one.get_change_type() == ConfChangeType::AddNode;

@@ -43,7 +43,8 @@ impl Pair {
                 "{name} has died or is cut off, and has no fence method; if it is on, start cluster-join there; {acknowledge}"
             )
         } else if work.attempts > 0 {
-            let (attempts, last) = (work.attempts, &work.last_error);
+            let attempts = work.attempts;
+            let last = &work.last_error;
             format!("{name} has died or is cut off, and is not fenced after attempt {attempts} ({last}); {acknowledge}")
         } else if fencer.runs(view.pair_operation()) {
             format!("{name} has died or is cut off; it is being fenced, then this node goes on alone")

@@ -13,11 +13,13 @@ const TOKENS_UNTIL_STUCK: u64 = 5;
 
 impl Engine {
     pub(crate) fn way_out(&self, now: Now) -> Option<Note> {
-        let (view, leaderless) = (&self.view, self.lead.leaderless_for(now));
+        let view = &self.view;
+        let leaderless = self.lead.leaderless_for(now);
         if view.other_of_pair().is_some_and(|peer| !view.present(now, peer)) {
             return None;
         }
-        let (missed, is_stuck) = (view.missed_voters(now), leaderless >= TOKENS_UNTIL_STUCK * view.token_ms);
+        let missed = view.missed_voters(now);
+        let is_stuck = leaderless >= TOKENS_UNTIL_STUCK * view.token_ms;
         if missed.is_empty() {
             return if is_stuck { view.ask_elsewhere(now) } else { None };
         }
@@ -53,7 +55,8 @@ impl View {
     fn ask_elsewhere(&self, now: Now) -> Option<Note> {
         let heard = self.peers.nodes().filter(|node| self.present(now, *node));
         let best = heard.max_by_key(|node| self.peers.hello(*node).map(|hello| hello.commit))?;
-        let (name, start) = (self.conf.name_of(best), self.start_the_others(now));
+        let name = self.conf.name_of(best);
+        let start = self.start_the_others(now);
         let what = if self.identity.catching_up {
             format!(
                 "this host has lost its log, and cannot vote until the others have a leader; {start}if {name} names no \

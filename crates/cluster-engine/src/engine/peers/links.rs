@@ -69,7 +69,8 @@ impl View {
                 continue;
             }
             for (ring, _) in links.iter().enumerate().filter(|(_, link)| link.is_reported_down) {
-                let (name, address) = (self.conf.name_of(node), self.link_address(node, ring));
+                let name = self.conf.name_of(node);
+                let address = self.link_address(node, ring);
                 let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
                 let host = host.trim_matches(['[', ']']);
                 let what = format!("node {name}: nothing is heard over link {address}; one more failure cuts it off");

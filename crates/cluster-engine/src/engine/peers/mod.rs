@@ -118,7 +118,8 @@ impl Peers {
     pub fn new(conf: &Conf, me: NodeId, now: Now) -> Self {
         let others = conf.nodes.iter().filter(|node| node.id != me);
         let others = others.map(|node| (node.id, Peer { since: now.ms, ..Peer::default() })).collect();
-        let (next_ping, last_ms) = (now.ms, now.ms);
+        let next_ping = now.ms;
+        let last_ms = now.ms;
         Self {
             others,
             strangers: BTreeMap::new(),

@@ -126,7 +126,8 @@ impl Paths {
             if both && listener > speaker {
                 return None;
             }
-            let (to, from) = (view.conf.name_of(*listener), view.conf.name_of(*speaker));
+            let to = view.conf.name_of(*listener);
+            let from = view.conf.name_of(*speaker);
             let broken = if both {
                 format!("{to} and {from} do not hear each other, and others hear both")
             } else {

@@ -78,7 +78,9 @@ impl Place {
             self.converts.remove(0);
             let at = self.mine(&first.owner).unwrap();
             let has = &mut self.has[at];
-            (has.before, has.mode, has.call) = (Some(has.mode), first.mode, first.call);
+            has.before = Some(has.mode);
+            has.mode = first.mode;
+            has.call = first.call;
             answers.push((first.call, Ok(self.value.clone())));
         }
         while let Some(first) = self.waits.first().cloned() {
@@ -118,7 +120,8 @@ impl Model {
             if has.mode != mode {
                 return answers.push((call, Err(ErrorKind::Invalid)));
             }
-            (has.call, has.before) = (0, None);
+            has.call = 0;
+            has.before = None;
             return answers.push((call, Ok(place.value.clone())));
         }
         if place.waits.iter().any(|wants| wants.owner == *owner) {
@@ -149,7 +152,8 @@ impl Model {
         let Some(at) = place.mine(owner) else { return answers.push((call, Err(ErrorKind::NotHeld))) };
         let held = place.has[at].mode;
         if held == mode {
-            (place.has[at].call, place.has[at].before) = (0, None);
+            place.has[at].call = 0;
+            place.has[at].before = None;
         }
         if place.converts.iter().any(|wants| wants.owner == *owner) {
             return answers.push((call, Err(ErrorKind::Busy)));
@@ -166,7 +170,9 @@ impl Model {
         }
         if easy || place.converts.is_empty() && place.fits(owner, mode) {
             let has = &mut place.has[at];
-            (has.before, has.mode, has.call) = (Some(held), mode, call);
+            has.before = Some(held);
+            has.mode = mode;
+            has.call = call;
             answers.push((call, Ok(place.value.clone())));
             return place.serve(answers);
         }
@@ -215,7 +221,9 @@ impl Model {
                     place.end(&owner, false, answers);
                 }
                 Some(before) if gives_up(has.mode, before) => {
-                    (has.before, has.mode, has.call) = (Some(has.mode), before, 0);
+                    has.before = Some(has.mode);
+                    has.mode = before;
+                    has.call = 0;
                 }
                 Some(_) => {}
             }
@@ -328,13 +336,15 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
     #[test]
     fn the_table_decides_as_the_rules_say(deeds in deeds()) {
-        let (mut table, mut model) = (Table::default(), Model::default());
+        let mut table = Table::default();
+        let mut model = Model::default();
         let mut calls: Vec<(String, NodeId)> = Vec::new();
         for deed in deeds {
             let highest = table.generation();
             let grants = table.resources.values().flat_map(|resource| &resource.granted);
             let known: BTreeSet<u64> = grants.map(|grant| grant.generation).collect();
-            let (mut decided, mut answers) = (Vec::new(), Vec::new());
+            let mut decided = Vec::new();
+            let mut answers = Vec::new();
             let seq = calls.len() as u64 + 1;
             let name = |number: u8| format!("r{number}");
             let asked = |calls: &mut Vec<(String, NodeId)>, name: &str, owner: &Owner| calls.push((name.to_owned(), owner.node));
@@ -347,14 +357,16 @@ proptest! {
                     model.lock(name, &owner, mode, now, seq, &mut answers);
                 }
                 Do::Convert(number, owner, mode, now, value) => {
-                    let (name, value) = (&name(number), value.map(|value| value.to_string()));
+                    let name = &name(number);
+                    let value = value.map(|value| value.to_string());
                     asked(&mut calls, name, &owner);
                     let lock = Asked { resource: name, owner: &owner, mode, now_or_never: now, note: "", seq, time: 1, value: value.as_deref() };
                     table.convert(lock, &mut decided);
                     model.convert(name, &owner, mode, now, value.as_deref(), seq, &mut answers);
                 }
                 Do::Unlock(number, owner, value) => {
-                    let (name, value) = (&name(number), value.map(|value| value.to_string()));
+                    let name = &name(number);
+                    let value = value.map(|value| value.to_string());
                     let result = table.unlock(name, &owner, value.as_deref(), 1, &mut decided);
                     let wanted = model.unlock(name, &owner, value.as_deref(), &mut answers);
                     prop_assert_eq!(result.map(drop).map_err(|refusal| refusal.kind), wanted);
@@ -402,7 +414,8 @@ proptest! {
                 refused.sort_by_key(|answer| answer.0);
                 (refused, granted)
             };
-            let ((told_no, mut told_yes), (no, mut yes)) = (refused(&mut told), refused(&mut answers));
+            let (told_no, mut told_yes) = refused(&mut told);
+            let (no, mut yes) = refused(&mut answers);
             told_yes.sort_by_key(order);
             yes.sort_by_key(order);
             prop_assert_eq!(told_no, no);

@@ -150,7 +150,8 @@ proptest! {
         for deed in deeds {
             match deed {
                 Do::Put(key, value, wanted, owner) => {
-                    let (key, value) = (format!("k{key}"), value.to_string());
+                    let key = format!("k{key}");
+                    let value = value.to_string();
                     let now = model.get(&key).map_or(0, |entry| entry.1);
                     let result = keys.put(&key, value.clone(), wanted, owner);
                     prop_assert_eq!(result.is_ok(), wanted.is_none_or(|wanted| wanted == now));

@@ -12,7 +12,9 @@ use crate::stat::survey::Survey;
 
 pub fn of_copies(survey: &Survey) -> Vec<Finding> {
     let warning = |cause: Cause, what: String| Finding::warning(cause, Note::new(NoteKind::Domain, what));
-    let (rebuilds, domains, mut findings) = (survey.situation.rebuilds(survey.now, None), survey.domains(), Vec::new());
+    let rebuilds = survey.situation.rebuilds(survey.now, None);
+    let domains = survey.domains();
+    let mut findings = Vec::new();
     for rebuild in rebuilds.iter().filter(|rebuild| rebuild.lost.is_none() && !survey.situation.is_alone()) {
         let Rebuild { domain, volume, outlook, .. } = rebuild;
         let finding = warning(Cause::Degraded, format!("{domain} is to have one more copy of {volume}; {outlook}"));

@@ -115,7 +115,8 @@ fn of_sectors(
     Unreadable { volume, pages, .. }: &Unreadable,
     others: &[Copy],
 ) -> Option<Finding> {
-    let (first, whole) = (pages.first()?, whole_name(volume));
+    let first = pages.first()?;
+    let whole = whole_name(volume);
     let more = if pages.len() > 1 { format!(" and at {} more places", pages.len() - 1) } else { String::new() };
     let what = format!("{volume} has a bad sector at byte {first}{more}, and no other copy has given its data");
 

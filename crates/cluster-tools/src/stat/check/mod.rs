@@ -97,10 +97,13 @@ impl Verdict {
     }
 
     fn of(survey: &Survey) -> Self {
-        let (status, situation) = (&survey.status, &survey.situation);
+        let status = &survey.status;
+        let situation = &survey.situation;
         let up = situation.domains.keys().filter(|name| situation.standing(name).is_up()).count();
-        let (enrolled, stale) = (situation.domains.len(), survey.old_copies().count());
-        let (votes, expected) = (status.votes, status.votes_expected);
+        let enrolled = situation.domains.len();
+        let stale = survey.old_copies().count();
+        let votes = status.votes;
+        let expected = status.votes_expected;
         let verdict = Self {
             cluster: status.cluster.clone(),
             node: status.node.clone(),

@@ -15,7 +15,8 @@ fn of_node(conf: &Conf, node: &ClusterNode) -> Option<Finding> {
     if node.witness || conf.nodes.len() == 1 {
         return None;
     }
-    let (name, method) = (&node.name, node.next_to_prove()?);
+    let name = &node.name;
+    let method = node.next_to_prove()?;
     let effect = if !node.unproven.contains(method) {
         "it counts, and may switch another machine"
     } else if conf.watchdog.is_some() && !conf.two_node && node.methods.is_empty() {

@@ -61,14 +61,16 @@ fn a_failover_that_would_need_a_person_is_a_warning() {
         change(&mut status);
         let mut survey = with_web(status, &[]);
         for node in &mut survey.fences.nodes {
-            (node.methods, node.bound) = (Vec::new(), has_watchdog.then_some(20));
+            node.methods = Vec::new();
+            node.bound = has_watchdog.then_some(20);
         }
         survey.situation.learn_fencing(&survey.fences, |_| false);
         causes(&survey)
     };
     assert_eq!(after(|_| (), true), [""; 0]);
     assert_eq!(after(|_| (), false), ["warning no-fencing xen3.san"]);
-    let (none, pair) = (["warning no-majority xen2.san", "warning no-majority xen3.san"], ["xen2.san", "xen3.san"]);
+    let none = ["warning no-majority xen2.san", "warning no-majority xen3.san"];
+    let pair = ["xen2.san", "xen3.san"];
     assert_eq!(after(two_votes, true), none, "the watchdog ends web when the idle host fails too");
     assert_eq!(after(two_votes, false), ["warning no-fencing xen3.san", none[1]]);
     assert_eq!(after(a_pair, true), pair.map(|host| format!("warning no-fencing {host}")));
@@ -76,7 +78,9 @@ fn a_failover_that_would_need_a_person_is_a_warning() {
 
 /// xen1 has left and lost its vote.
 fn two_votes(status: &mut Status) {
-    (status.votes, status.members[0].state, status.members[0].role) = (2, MemberState::Left, Role::Learner);
+    status.votes = 2;
+    status.members[0].state = MemberState::Left;
+    status.members[0].role = Role::Learner;
 }
 
 fn a_pair(status: &mut Status) {
@@ -174,7 +178,8 @@ fn the_next_death_is_looked_at_once_the_failover_is_over() {
 #[test]
 fn copies_need_different_hosts_that_are_known() {
     let after = |more: &[_]| causes(&changed(|_| (), more));
-    let (one_home, address) = (mirror([("xen2.san", true); 2]), "02:00:00:00:00:02");
+    let one_home = mirror([("xen2.san", true); 2]);
+    let address = "02:00:00:00:00:02";
     assert_eq!(after(std::slice::from_ref(&one_home)), ["warning no-mirror xen2.san"]);
     assert!(!after(&[mirror([("xen2.san", true), ("xen1.san", false)])]).concat().contains("no-mirror"));
     let id = format!("{:032}", 0);
@@ -272,7 +277,8 @@ fn a_host_may_go_unless_it_has_the_last_spare_vote() {
 fn what_would_go_wrong_next_is_told_with_its_cause() {
     let copy = |id: &str, home: &str| json!({"volume": id, "id": id, "array": "a", "current": true, "home": home});
     let copies = json!({"generation": 1, "copies": [copy("a", "xen1.san"), copy("b", "xen2.san")]});
-    let (mirror, host) = ((keys::copies("web"), copies), keys::host("xen1.san"));
+    let mirror = (keys::copies("web"), copies);
+    let host = keys::host("xen1.san");
     let single =
         json!({"generation": 1, "copies": [], "singles": [{"volume": "vg/web", "id": "a", "home": "xen1.san"}]});
     let group = json!({"name": "vg", "committed": 1, "begun": 1, "lacks": ["vg/web", "vg/other"]});
@@ -310,7 +316,8 @@ fn what_would_go_wrong_next_is_told_with_its_cause() {
 
 #[test]
 fn a_backup_is_overdue_after_two_days_if_one_is_expected_or_there_is_a_repository() {
-    let (old, recent) = (NOW - 49 * 3600, NOW - 47 * 3600);
+    let old = NOW - 49 * 3600;
+    let recent = NOW - 47 * 3600;
     for (domain, record, is_overdue) in [
         ("web", json!({"time": old, "expected": 1}), true),
         ("web", json!({"expected": old}), true),

@@ -26,7 +26,8 @@ pub fn add(page: &mut Markup, ledger: &Ledger, now: u64) {
     for same in days.chunk_by(|a, b| day(ledger, *a, now) == day(ledger, *b, now)) {
         let Day { class, what } = day(ledger, same[0], now);
         let date = |day: u64| utc(day * DAY)[..10].to_owned();
-        let (first, last) = (date(same[0]), date(same[same.len() - 1]));
+        let first = date(same[0]);
+        let last = date(same[same.len() - 1]);
         let when = if first == last { first } else { format!("{first} to {last}") };
         page.add("<i class=").add(class).add(" style=flex:").number(same.len() as u64);
         page.add(" title=\"").text(format_args!("{when}: {what}")).add("\"></i>");
@@ -36,7 +37,8 @@ pub fn add(page: &mut Markup, ledger: &Ledger, now: u64) {
 
 fn day(ledger: &Ledger, day: u64, now: u64) -> Day {
     let share = ledger.share(day * DAY, ((day + 1) * DAY).min(now));
-    let (lost, away) = (share.lost(), share.away.keys().map(|why| why.word()).collect::<Vec<_>>().join(", "));
+    let lost = share.lost();
+    let away = share.away.keys().map(|why| why.word()).collect::<Vec<_>>().join(", ");
     let (class, what) = match lost {
         _ if share.seconds == 0 => ("none", "nothing is known".into()),
         0 if share.away.contains_key(&Why::Planned) => ("planned", "planned".into()),

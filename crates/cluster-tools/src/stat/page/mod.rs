@@ -245,7 +245,8 @@ fn links_and_memory(page: &mut Markup, survey: &Survey, member: &Member, board: 
         page.text(format_args!("link to {} is {}", link.address, if link.up { "up" } else { "down" })).add("</p>");
     }
     if let Some(report) = survey.situation.nodes.get(&member.name).and_then(|node| node.report.as_ref()) {
-        let (room, free) = (report.value.room, board.free(&member.name));
+        let room = report.value.room;
+        let free = board.free(&member.name);
         page.add("<p class=memory><progress max=").number(room.max(1)).add(" value=").number(room.saturating_sub(free));
         page.add("></progress> ").text(format_args!("{free} of {room} MiB are free for guests")).add("</p>");
     }

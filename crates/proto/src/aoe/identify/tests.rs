@@ -117,8 +117,10 @@ fn an_identity_is_kept_in_the_sector() {
 
 #[test]
 fn hosts_whose_names_differ_behind_the_cut_have_two_disks() {
-    let (one, another) = ("0.0:xen-storage-node01", "0.0:xen-storage-node02");
-    let (first, second) = (disk(one, "", None), disk(another, "", None));
+    let one = "0.0:xen-storage-node01";
+    let another = "0.0:xen-storage-node02";
+    let first = disk(one, "", None);
+    let second = disk(another, "", None);
     assert_eq!(first.serial, second.serial);
     assert_eq!((first.is_same_disk(&second), first.is_same_disk(&first)), (Some(false), Some(true)));
     // vblade has no world wide name.

@@ -37,7 +37,8 @@ impl Client {
     /// # Errors
     /// As [`Client::call`]. After [`ClientError::Slow`] the key may still be changed.
     pub fn replace(&mut self, key: &str, value: Option<String>, revision: u64) -> Result<u64, ClientError> {
-        let (key, if_revision) = (key.to_owned(), Some(revision));
+        let key = key.to_owned();
+        let if_revision = Some(revision);
         let request = match value {
             Some(value) => Request::Put { key, value, if_revision, owner: KeyOwner::Cluster },
             None => Request::Delete { key, if_revision },

@@ -115,7 +115,8 @@ impl Client {
         wait_ms: Option<u64>,
         note: &str,
     ) -> Result<Granted, ClientError> {
-        let (sticky, session) = (whose.sticky(), whose.session());
+        let sticky = whose.sticky();
+        let session = whose.session();
         self.granted(Request::Lock { resource: resource.into(), mode, wait_ms, sticky, session, note: note.into() })
     }
 
@@ -132,7 +133,9 @@ impl Client {
         wait_ms: Option<u64>,
         value: Option<&str>,
     ) -> Result<Granted, ClientError> {
-        let (sticky, session, value) = (whose.sticky(), whose.session(), value.map(str::to_owned));
+        let sticky = whose.sticky();
+        let session = whose.session();
+        let value = value.map(str::to_owned);
         self.granted(Request::Convert { resource: resource.into(), mode, wait_ms, sticky, session, value })
     }
 
@@ -147,7 +150,9 @@ impl Client {
         value: Option<&str>,
         deadline: Option<Duration>,
     ) -> Result<(), ClientError> {
-        let (sticky, session, value) = (whose.sticky(), whose.session(), value.map(str::to_owned));
+        let sticky = whose.sticky();
+        let session = whose.session();
+        let value = value.map(str::to_owned);
         self.done(Request::Unlock { resource: resource.into(), sticky, session, value }, deadline)
     }
 

@@ -44,7 +44,8 @@ impl Resync {
     /// Estimates the remaining seconds from the speed so far. `None`: the speed is unknown, or the resync is done.
     #[must_use]
     pub fn left(&self) -> Option<u64> {
-        let (done, rest) = (self.percent?.checked_sub(self.from)?, 100u8.checked_sub(self.percent?)?);
+        let done = self.percent?.checked_sub(self.from)?;
+        let rest = 100u8.checked_sub(self.percent?)?;
         let left = self.noted.checked_sub(self.began)?.checked_mul(rest.into())?.checked_div(done.into())?;
         (left > 0).then_some(left)
     }

@@ -89,7 +89,8 @@ mod tests {
                 Range { member, owner: who as u64 % 2, pid: 1, exclusive, start: start as u64, end: end as u64 }
             };
             for (who, mode, one, other) in steps {
-                let (start, end) = (one.min(other), one.max(other));
+                let start = one.min(other);
+                let end = one.max(other);
                 let wanted = range(who, mode == Some(true), start, end);
                 let mut others = (0..4).filter(|of| *of != who).flat_map(|of| &bytes[of][start..=end]).flatten();
                 let is_busy = others.any(|exclusive| *exclusive || wanted.exclusive);

@@ -99,7 +99,8 @@ mod tests {
     #[test]
     fn a_host_takes_what_xen_keeps_for_arriving_guests_of_that_type() {
         let report: Report = serde_json::from_str(REPORT).unwrap();
-        let (host, guest) = (report.cpu.unwrap(), &report.tied[0].cpu);
+        let host = report.cpu.unwrap();
+        let guest = &report.tied[0].cpu;
         assert_eq!(host.mismatch(guest), None);
         let told = |guest: GuestCpu| host.mismatch(&guest).unwrap().to_string();
         assert_eq!(told(GuestCpu { pv: true, ..guest.clone() }), "the CPU lacks vme, which the guest has booted with");

@@ -132,7 +132,8 @@ fn legs_are_equal_only_if_neither_bitmap_is_dirty() {
 fn a_lost_cache_costs_a_full_resync_only_in_doubt() {
     let returns = |split, own: Meta| {
         let mut mirror = mirror(&[true, false]);
-        (mirror.legs[1].copy.lost_cache, mirror.legs[1].split) = (true, split);
+        mirror.legs[1].copy.lost_cache = true;
+        mirror.legs[1].split = split;
         let metas = &[dirty(9, 2), Some(own)];
         let plan = plan(&mirror, &Found { legs: &[0, 1], metas, is_running: true, sectors: SECTORS, now: 9 });
         (plan.merged, plan.rebuilt)
@@ -150,7 +151,8 @@ fn after_a_crash_no_bitmap_vouches_for_a_leg_on_two_disks() {
     for split in 0..2 {
         let rebuilt = |lost_cache, both| {
             let mut mirror = mirror(&[true, true]);
-            (mirror.legs[split].copy.lost_cache, mirror.legs[split].split) = (lost_cache, true);
+            mirror.legs[split].copy.lost_cache = lost_cache;
+            mirror.legs[split].split = true;
             let found = Found { legs: &[0, 1], metas: &[both; 2], is_running: false, sectors: SECTORS, now: 9 };
             let plan = plan(&mirror, &found);
             assert!(!plan.running.legs[0].rebuild && !plan.running.legs[0].copy.lost_cache);

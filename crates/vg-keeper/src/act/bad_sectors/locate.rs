@@ -105,7 +105,9 @@ mod tests {
     #[test]
     fn one_read_among_hundreds_of_a_busy_guest_is_found_in_a_few_rounds_at_any_size() {
         for (sectors, most_rounds) in [(1u64 << 16, 2), (1 << 31, 3), (1 << 35, 4)] {
-            let (bad, mut rounds, mut random) = (sectors / 3, 0, 1u64);
+            let bad = sectors / 3;
+            let mut rounds = 0;
+            let mut random = 1u64;
             let found = narrow(sectors, |suspects, step| {
                 rounds += 1;
                 let others = (0..200).map(|_| {

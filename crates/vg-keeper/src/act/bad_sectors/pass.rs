@@ -60,7 +60,8 @@ fn begin(control: &Control, gate: &Gate, idle: Option<&Gate>) -> io::Result<Join
 /// Starts a thread that suspends the gate until its requests have ended, and sends it the message `then` afterwards.
 /// Returns when the gate has stopped queueing.
 fn suspend(control: &Control, gate: &Gate, then: &'static str) -> io::Result<JoinHandle<io::Result<()>>> {
-    let (own, uuid) = (gate.clone(), gate.uuid());
+    let own = gate.clone();
+    let uuid = gate.uuid();
     let thread = thread::Builder::new().name("pass".into()).spawn(move || {
         let control = Control::open()?;
         let suspended = control.suspend(By::Uuid(&own.uuid()), false);
@@ -103,7 +104,8 @@ pub fn finish_earlier(control: &Control) -> io::Result<()> {
             fs::remove_file(entry.path())?;
             continue;
         };
-        let (is_idle, behind) = (fs::read_to_string(entry.path())? == FAIL, gate.behind_uuid());
+        let is_idle = fs::read_to_string(entry.path())? == FAIL;
+        let behind = gate.behind_uuid();
         finish(control, gate, if is_idle { FAIL } else { HOLDS })?;
         if !is_idle && !mapped::held().contains(&behind) {
             control.swap(By::Uuid(&behind), Event::OURS)?;

@@ -75,7 +75,8 @@ impl Denier {
         // This is a quorum read, so the status that is read next is up to date too.
         let (_, entries) = client.keys(keys::DENIALS, false)?;
         let status = client.status()?;
-        let (key, due) = (keys::denials(&status.node), denials::due(&status));
+        let key = keys::denials(&status.node);
+        let due = denials::due(&status);
         let entry = entries.iter().find(|entry| entry.key == key);
         let all = Target::all().unwrap_or_default();
         if all.is_empty() && entry.is_none() {

@@ -49,7 +49,8 @@ impl Targets {
         if !self.is_saved {
             self.save();
         }
-        let (mut done, mut trouble) = (BTreeSet::new(), Vec::new());
+        let mut done = BTreeSet::new();
+        let mut trouble = Vec::new();
         if wanted.hosts.is_empty() && self.ours.is_empty() {
             return (done, trouble);
         }

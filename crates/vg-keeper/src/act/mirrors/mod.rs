@@ -231,7 +231,8 @@ impl Mirrors {
                     Ok(()) => {
                         log(format_args!("{path}: {why}"));
                         done = true;
-                        let (known, mirror) = (&view.known, &view.known.mirrors[index].mirror);
+                        let known = &view.known;
+                        let mirror = &view.known.mirrors[index].mirror;
                         if let Some(Step::Fail(ids)) =
                             decide(&LegFacts { mirror, gates, table, known, now: now() }, true)
                         {

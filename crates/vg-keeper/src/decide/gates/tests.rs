@@ -54,7 +54,8 @@ impl World {
     /// The disk has failed, and an attempt to get it back has failed as well.
     fn fail(&mut self, id: &str) {
         let seen = self.gate(id);
-        (seen.gate.failed, seen.tried) = (true, true);
+        seen.gate.failed = true;
+        seen.tried = true;
     }
 
     /// Writes the new record, which must be the only step, and returns the in-sync copies in it.
@@ -223,7 +224,8 @@ fn the_copies_of_a_host_in_maintenance_are_failed_before_it_is_switched_off() {
     assert_eq!(world.record(), ["m0"]);
     assert_eq!(world.steps(), [Step::Fail { id: "m1".into() }]);
     let gate = &mut world.gate("m1").gate;
-    (gate.failed, gate.holds) = (true, false);
+    gate.failed = true;
+    gate.holds = false;
     assert_eq!(world.steps(), [], "it is not brought back yet");
     // The last in-sync copy is not failed.
     world.vacated.insert("n1".into());
@@ -406,7 +408,8 @@ fn a_resync_after_a_crash_ends_when_the_data_is_equal_unless_the_copy_is_failed(
 
 /// The domains in `worlds` that get a stale copy attached now, named by their indexes.
 fn healed(worlds: &[&World], now: u64) -> Vec<String> {
-    let (mut gates, mut domains) = (BTreeMap::new(), Vec::new());
+    let mut gates = BTreeMap::new();
+    let mut domains = Vec::new();
     for (index, world) in worlds.iter().enumerate() {
         gates.extend(world.gates.iter().map(|(id, seen)| (format!("{id}{index}"), seen.clone())));
         domains.push(world.domain.clone());
@@ -448,7 +451,8 @@ fn a_guest_with_two_old_copies_takes_one_turn() {
 
 #[test]
 fn a_guest_does_not_keep_its_turn_by_going_back_or_by_dropping_a_copy() {
-    let (waiting, mut greedy) = (World::waiting(), World::with_old_copy());
+    let waiting = World::waiting();
+    let mut greedy = World::with_old_copy();
     for (now, sectors) in [(10, 500), (1800, 100), (3500, 500)] {
         greedy.now = now;
         greedy.fill(sectors);
@@ -465,10 +469,12 @@ fn a_guest_does_not_keep_its_turn_by_going_back_or_by_dropping_a_copy() {
 
 #[test]
 fn the_domain_that_has_waited_longest_is_healed_first() {
-    let (mut keeper, world) = (crate::decide::rounds::Rounds::default(), World::waiting());
+    let mut keeper = crate::decide::rounds::Rounds::default();
+    let world = World::waiting();
     let mut second = world.domain.clone();
     second.entry.domain = "www".into();
-    (keeper.view.quorate, keeper.view.known.domains) = (true, vec![world.domain.clone(), second]);
+    keeper.view.quorate = true;
+    keeper.view.known.domains = vec![world.domain.clone(), second];
     assert!(keeper.heals(std::time::Duration::ZERO, "web") && keeper.healed(Some("the guest keeps the disk")));
     let steps = keeper.steps(std::time::Duration::from_secs(120), 9, &world.gates, &world.paused);
     assert_eq!(steps, ["www", "web"].map(|domain| Step::Heal { domain: domain.into() }));
@@ -477,13 +483,16 @@ fn the_domain_that_has_waited_longest_is_healed_first() {
 #[test]
 fn a_copy_that_loses_its_superblock_is_old_until_it_was_overwritten() {
     let mut world = World::new();
-    (world.gate("m1").superblock, world.gate("m1").is_blank) = (None, true);
+    world.gate("m1").superblock = None;
+    world.gate("m1").is_blank = true;
     assert_eq!(world.record(), ["m0"]);
     // md has written its superblock there again.
-    (world.gate("m1").superblock, world.gate("m1").is_blank) = (Some(superblock(1)), false);
+    world.gate("m1").superblock = Some(superblock(1));
+    world.gate("m1").is_blank = false;
     assert_eq!(world.steps()[0], Step::Fail { id: "m1".into() });
     world.gates.remove("m1");
-    (world.gate("m0").superblock, world.gate("m0").is_blank) = (None, true);
+    world.gate("m0").superblock = None;
+    world.gate("m0").is_blank = true;
     assert_eq!(world.record(), ["m0"]);
     assert!(world.domain.entry.record.copies[0].state == State::Blank && world.old().overwrite);
 }

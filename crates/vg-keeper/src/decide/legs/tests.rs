@@ -28,7 +28,8 @@ impl Case {
 
     fn fail(&mut self, id: &str) {
         let seen = self.gates.get_mut(id).unwrap();
-        (seen.gate.failed, seen.tried) = (true, true);
+        seen.gate.failed = true;
+        seen.tried = true;
     }
 
     fn set(&mut self, id: &str, health: Health) {
@@ -117,7 +118,8 @@ fn the_volume_stands_still_until_a_dropped_leg_is_recorded() {
     for is_changing in [false, true] {
         let mut case = Case::new();
         case.set("a", Health::Dead);
-        (case.quorate, case.table.is_changing) = (false, is_changing);
+        case.quorate = false;
+        case.table.is_changing = is_changing;
         assert_eq!(case.steps(), [""; 0]);
         assert_eq!(case.table.waiting(&case.gates, &case.known), ["b"]);
         case.fail("b");
@@ -130,7 +132,8 @@ fn the_volume_stands_still_until_a_dropped_leg_is_recorded() {
 #[test]
 fn a_leg_that_was_just_resynced_takes_over_from_one_that_the_kernel_drops() {
     let mut case = Case::new();
-    (case.mirror.legs[1].copy.state, case.mirror.legs[1].rests) = (State::Stale, true);
+    case.mirror.legs[1].copy.state = State::Stale;
+    case.mirror.legs[1].rests = true;
     case.set("a", Health::Dead);
     case.set("b", Health::Resyncing(0));
     case.fail("b");
@@ -254,7 +257,8 @@ fn a_leg_with_a_gap_leaves_its_mirror_whatever_the_kernel_says_of_it() {
 #[test]
 fn a_table_that_has_resynced_is_replaced_once_its_leg_is_recorded() {
     let mut case = Case::new();
-    (case.mirror.legs[1].copy.state, case.table.keeps_bits) = (State::Stale, true);
+    case.mirror.legs[1].copy.state = State::Stale;
+    case.table.keeps_bits = true;
     assert_eq!(case.steps(), ["b is in sync", "Heal"]);
     case.gates.get_mut("b-meta").unwrap().gate.failed = true;
     assert_eq!(case.steps(), [""; 0], "vg-tool would wait at that gate");

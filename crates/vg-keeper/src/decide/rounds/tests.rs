@@ -23,7 +23,8 @@ fn a_hold_up_of_the_keeper_does_not_count_as_the_time_for_which_a_disk_has_faile
 #[test]
 fn after_the_reboot_of_a_switch_the_last_disk_gets_a_minute() {
     let gate = Gate { id: "m1".into(), failed: true, ..Gate::default() };
-    let (mut keeper, at) = (Rounds::default(), Duration::from_secs);
+    let mut keeper = Rounds::default();
+    let at = Duration::from_secs;
     [0, 180].into_iter().for_each(|second| keeper.learn(at(second), None));
     keeper.view.known.lost.insert("n2".into());
     keeper.revived(at(181), &["m1".to_owned()]);
@@ -33,7 +34,8 @@ fn after_the_reboot_of_a_switch_the_last_disk_gets_a_minute() {
 #[test]
 fn a_disk_that_is_back_just_in_time_gets_the_time_to_open_its_gates() {
     let gate = Gate { id: "m1".into(), failed: true, ..Gate::default() };
-    let (mut keeper, at) = (Rounds::default(), Duration::from_secs);
+    let mut keeper = Rounds::default();
+    let at = Duration::from_secs;
     [0, 75].into_iter().for_each(|second| keeper.learn(at(second), None));
     keeper.revived(at(75), &["m1".to_owned()]);
     keeper.view.known.owners.insert("owner".into(), "n2".into());
@@ -63,7 +65,8 @@ fn only_a_disk_that_was_missed_in_an_outage_is_not_searched_for_bad_sectors() {
 #[test]
 fn a_gate_that_opened_without_a_search_gets_one_before_its_copy_is_dropped() {
     let gate = Gate { id: "m1".into(), failed: true, ..Gate::default() };
-    let (mut keeper, ids) = (Rounds::default(), ["m1".to_owned()]);
+    let mut keeper = Rounds::default();
+    let ids = ["m1".to_owned()];
     keeper.learn(Duration::ZERO, None);
     keeper.missed("m1");
     keeper.learn(GRACE_PERIOD, Some((Known::default(), true)));
@@ -78,7 +81,8 @@ fn a_gate_that_opened_without_a_search_gets_one_before_its_copy_is_dropped() {
 #[test]
 fn a_disk_gets_time_to_come_back_unless_its_host_was_fenced() {
     let gate = Gate { size: 0, id: "m1".into(), path: (253, 1), failed: true, holds: true };
-    let (mut keeper, soon) = (Rounds::default(), Duration::from_secs(1));
+    let mut keeper = Rounds::default();
+    let soon = Duration::from_secs(1);
     assert!(!keeper.was_tried(soon, &gate, Some("n2")));
     keeper.learn(soon, None);
     keeper.revived(soon, &["m1".to_owned()]);
@@ -99,12 +103,14 @@ fn beside_a_slow_leg(state: State, write: u64, partner_millis: u64, is_moving: b
     };
     let mirror = Mirror { legs: vec![leg("a", state), leg("b", State::InSync)], ..Mirror::default() };
     let open = |id: &String| (id.clone(), Seen { gate: Gate { id: id.clone(), ..Gate::default() }, ..Seen::default() });
-    let (mut gates, mut keeper) = (mirror.parts().map(open).collect::<Gates>(), Rounds::default());
+    let mut gates = mirror.parts().map(open).collect::<Gates>();
+    let mut keeper = Rounds::default();
     keeper.view.known.mirrors.push(Stored { id: "db".into(), revision: 1, mirror });
     keeper.view.known.copying.extend(is_moving.then(|| "a".to_owned()));
     let mut found = [None; 2];
     for second in 0..300 {
-        let (now, writes) = (Duration::from_secs(second), second / write);
+        let now = Duration::from_secs(second);
+        let writes = second / write;
         let load = |gate: &Gate| {
             let is_data = !gate.id.ends_with("meta");
             let ended = if is_data { writes } else { second / 2 - writes };

@@ -81,7 +81,8 @@ impl Labels {
     pub fn has_changed(&mut self, uuid: &str, disk: &Path) -> bool {
         let Some(Names { name, path, .. }) = names(disk) else { return false };
         let Some(reading) = self.readings.get(&path, false, Duration::ZERO) else { return false };
-        let (mut noted, doubt) = (mapped::read(uuid), (uuid.to_owned(), name.clone()));
+        let mut noted = mapped::read(uuid);
+        let doubt = (uuid.to_owned(), name.clone());
         if noted.get(&name).is_some_and(|expected| expected.is(reading.identity)) {
             self.doubts.remove(&doubt);
             return false;

@@ -209,7 +209,8 @@ impl Watch {
 
     /// Reads the labels. Returns the report that follows `former`.
     fn read<'a>(&mut self, groups: impl Iterator<Item = &'a String>, former: &Reach) -> Reach {
-        let (mut reach, mut is_whole) = (Reach::default(), true);
+        let mut reach = Reach::default();
+        let mut is_whole = true;
         let mut room = MOST_LOST;
         for group in groups {
             let listed: BTreeMap<_, _> = (self.devices.iter().flatten())

@@ -49,7 +49,8 @@ impl Report {
         }
 
         for WrongDisk { address, expected, found, .. } in disks.iter().filter(|disk| !self.told.contains(disk)) {
-            let (expected, found) = (expected.as_deref().unwrap_or("another"), found.as_deref().unwrap_or("none"));
+            let expected = expected.as_deref().unwrap_or("another");
+            let found = found.as_deref().unwrap_or("none");
             log(format_args!(
                 "{address}: wrong disk, which is not read or written: expected PV {expected}, found {found}"
             ));

@@ -57,7 +57,8 @@ fn unguard(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
     if session.is_active(vg, lv)?.is_none_or(|info| !info.read_only) || limits::is_read_only(&session.conf, vg, lv) {
         return Ok(());
     }
-    let (mapper, uuid) = (session.need_mapper()?, dm_uuid(vg, lv));
+    let mapper = session.need_mapper()?;
+    let uuid = dm_uuid(vg, lv);
     let name = format!("{}/{}", vg.name, lv.name);
     let table = mapper.table(&uuid).at(&name)?;
     mapper.load(&uuid, &table, false).at(&name)?;

@@ -93,7 +93,8 @@ impl Half {
         if cluster.records.is_none() {
             cluster.records = Some(Entry::all(&mut cluster.client).map_err(|error| failed(&error))?);
         }
-        let (id, name) = (vg.id_of(lv), format!("{}/{}", vg.name, lv.name));
+        let id = vg.id_of(lv);
+        let name = format!("{}/{}", vg.name, lv.name);
         Ok(copies::owner(cluster.records.as_deref().unwrap_or_default(), &id).and_then(|entry| {
             let copy = entry.record.copy(&id)?.clone();
             Some(Self { name, domain: entry.domain.clone(), copy, record: entry.record.clone() })
@@ -121,7 +122,8 @@ impl Half {
 
     /// The first line of an error that refuses a change of this copy. `what` is the end of the sentence.
     fn refusal(&self, what: impl std::fmt::Display) -> Stop {
-        let (name, domain) = (&self.name, clean(&self.domain));
+        let name = &self.name;
+        let domain = clean(&self.domain);
         Stop::failed(format_args!("Logical volume {name} is a copy in the mirror of domain {domain}, {what}."))
     }
 

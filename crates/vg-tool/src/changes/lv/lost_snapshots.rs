@@ -52,7 +52,9 @@ pub fn check_obstacles(opened: &Opened, lv: &Lv) -> Result<()> {
     let disks = enrolled::disks(&vg)?;
     for snapshot in missing {
         let Some(obstacle) = Obstacle::of(&vg, snapshot, &disks) else { continue };
-        let (name, origin, store) = (full_name(&vg, lv), full_name(&vg, origin), full_name(&vg, snapshot.store));
+        let name = full_name(&vg, lv);
+        let origin = full_name(&vg, origin);
+        let store = full_name(&vg, snapshot.store);
         // xen-keeper reports only the first line.
         return Err(Stop::failed(match obstacle {
             Obstacle::Merge => format!(

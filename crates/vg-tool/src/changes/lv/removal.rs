@@ -40,7 +40,8 @@ pub fn deactivate(session: &Session, opened: &mut Opened, names: &[String]) -> R
         }
     }
     forecast::before_losing(session, &vg, chosen.iter().flat_map(|lv| vg.with_dependents(lv)));
-    let (mut removed, mut seen) = (Vec::new(), HashSet::new());
+    let mut removed = Vec::new();
+    let mut seen = HashSet::new();
     for lv in chosen {
         let mut all = vg.with_dependents(lv);
         all.retain(|other| other.id == lv.id || roles.is_visible(other));

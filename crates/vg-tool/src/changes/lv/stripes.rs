@@ -37,7 +37,8 @@ impl Stripes {
         let count =
             options.value("stripes").map(|text| text.parse().map_err(|_| bad_value("stripes", text))).transpose()?;
         let size = options.value("stripesize").map(|text| size::parse_in("stripesize", text, 'k')).transpose()?;
-        let (size, kind) = (size.map(|bytes| bytes / 512), options.value("type").unwrap_or_default());
+        let size = size.map(|bytes| bytes / 512);
+        let kind = options.value("type").unwrap_or_default();
         let wrong = match (count, size) {
             (Some(count), _) if !(1..=MAX_STRIPES).contains(&count) => {
                 format!("Number of stripes ({count}) must be between 1 and {MAX_STRIPES}.")
@@ -74,7 +75,9 @@ impl Stripes {
         if let shape @ Shape::Virtual(_) = self.kind.unwrap_or(last) {
             return Ok(shape);
         }
-        let (say, count, disks) = (session.say, self.count.unwrap_or(last.width()), vg.pvs.len());
+        let say = session.say;
+        let count = self.count.unwrap_or(last.width());
+        let disks = vg.pvs.len();
         if count == 1 {
             if self.size.is_some() {
                 say.result("Ignoring stripesize argument with single stripe.");

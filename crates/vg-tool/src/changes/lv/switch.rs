@@ -177,7 +177,9 @@ pub fn switch_group(session: &Session, name: &str, wanted: Option<LvMode>) -> Re
     let vg = opened.vg();
     let roles = Roles::of(&vg);
     let visible = || vg.lvs.iter().filter(|lv| roles.is_visible(lv));
-    let (mut complete, mut open, mut active) = (true, 0, 0);
+    let mut complete = true;
+    let mut open = 0;
+    let mut active = 0;
     for lv in visible() {
         let device = session.is_active(&vg, lv)?;
         // In a clustered group this host may hold the lock of an inactive volume. Deactivating the volume releases it.

@@ -67,7 +67,8 @@ fn rebuild(session: &Session, opened: &Opened, new: &Vg, pool: &Lv, metadata: &s
     let place = |vg: &Vg| {
         opened.world.extents(vg, find(vg, metadata)?).ok_or("its disk is missing, or it is not linear").at(&name)
     };
-    let (from, to) = (place(&opened.vg())?, place(new)?);
+    let from = place(&opened.vg())?;
+    let to = place(new)?;
     let dir = std::env::var_os("TMPDIR").map_or_else(|| "/var/tmp".into(), PathBuf::from);
     let dir_name = format!("a temporary file in {} (see TMPDIR)", dir.display());
     let temporary = || {
@@ -75,7 +76,8 @@ fn rebuild(session: &Session, opened: &Opened, new: &Vg, pool: &Lv, metadata: &s
             File::options().read(true).write(true).mode(0o600).custom_flags(OFlag::O_TMPFILE.bits()).open(&dir)?;
         file.set_len(from.size()).map(|()| file)
     };
-    let (damaged, repaired) = (temporary().at(&dir_name)?, temporary().at(&dir_name)?);
+    let damaged = temporary().at(&dir_name)?;
+    let repaired = temporary().at(&dir_name)?;
     for offset in (0..from.size()).step_by(PIECE) {
         let bytes = from.read(offset, PIECE as u64).at(&name)?;
         if bytes.iter().any(|byte| *byte != 0) {

@@ -31,7 +31,8 @@ use crate::disks::missing;
 /// The volume is of another kind, there is no room, or a leg that would stay is stale.
 pub fn set_legs(session: &Session, (group, volume): (&str, &str), text: &str, devices: &[String]) -> Result<()> {
     let opened = Opened::lock_and_read(session, group, if text == "0" { Purpose::Repair } else { Purpose::Change })?;
-    let (vg, name) = (opened.vg(), format!("{group}/{volume}"));
+    let vg = opened.vg();
+    let name = format!("{group}/{volume}");
     if text == "0"
         && !vg.is_clustered()
         && let Some(lv) = vg.lv(volume)
@@ -72,7 +73,8 @@ pub fn set_legs(session: &Session, (group, volume): (&str, &str), text: &str, de
 pub fn split(session: &Session, (group, volume): (&str, &str), new: &str, devices: &[String]) -> Result<()> {
     target::check_new_volume("lvconvert", group, new)?;
     let opened = Opened::lock_and_read(session, group, Purpose::Change)?;
-    let (vg, name) = (opened.vg(), format!("{group}/{volume}"));
+    let vg = opened.vg();
+    let name = format!("{group}/{volume}");
     let lv = clustered(&vg, volume)?;
     if count(&vg, lv) == 2 {
         confirm(session, &name, &format!("split raid1 LV {name} losing all resilience"))?;
@@ -109,7 +111,8 @@ fn add(session: &Session, opened: Opened, lv: &Lv, count: usize, devices: &[Stri
         if Mirrored::of(&old, lv).is_some() {
             choose(session, opened, lv, Leaving { count: 0, devices: &[], name: None })?;
         }
-        let (within, hosts) = (ranges::named(opened, devices)?, hosts(opened));
+        let within = ranges::named(opened, devices)?;
+        let hosts = hosts(opened);
         let ids = std::iter::from_fn(|| Host::new_id().ok());
         let places = Places { within: &within, hosts: &hosts };
         let vg = add_legs(&old, &new_volume(session, &lv.name, 0)?, count, places, ids)?;
@@ -202,7 +205,8 @@ fn choose(session: &Session, opened: &Opened, lv: &Lv, leaving: Leaving<'_>) -> 
     let record = Record::read(&vg, lv, &mirrored)?;
     let named = leaving.devices.iter().map(|text| ranges::disk(opened, ranges::split(text).0));
     let named = named.collect::<Result<Vec<_>>>()?;
-    let (mut legs, mut stale) = (Vec::new(), Vec::new());
+    let mut legs = Vec::new();
+    let mut stale = Vec::new();
     for (leg, known) in mirrored.legs.iter().zip(&record.mirror().legs).rev() {
         let device = mapper.status(&dm_uuid(&vg, leg.image)).at(&name)?;
         let is_whole = device.is_some_and(|it| top.parts.get(&numbers(&it)) == Some(&Health::Whole));

@@ -87,7 +87,8 @@ fn piece(session: &Session, group: &str, image: Id, progress: &mut Option<Progre
     let vg = opened.vg();
     let Some(lv) = vg.lvs.with_id(image).and_then(|image| vg.whole(image)) else { return Ok(false) };
     let Some(mirrored) = Mirrored::of(&vg, lv).filter(|it| it.kind == Kind::Raid1) else { return Ok(false) };
-    let (mut record, legs) = (Record::read(&vg, lv, &mirrored)?, copies(&mut opened, &vg, lv)?);
+    let mut record = Record::read(&vg, lv, &mirrored)?;
+    let legs = copies(&mut opened, &vg, lv)?;
     let place = legs.iter().position(|leg| leg.volumes[0].id == image && leg.copy.state.is_stale());
     let sources = legs.iter().enumerate().filter(|(_, leg)| leg.copy.is_in_sync() && leg.is_in_reach(&opened));
     let source = sources.min_by_key(|(_, leg)| !leg.is_writable(&opened));
@@ -102,9 +103,11 @@ fn piece(session: &Session, group: &str, image: Id, progress: &mut Option<Progre
         return change_opened(session, opened, |_| Ok((Change::Write(noted), true)));
     }
 
-    let (target, name) = (&legs[place], &legs[place].copy.volume);
+    let target = &legs[place];
+    let name = &legs[place].copy.volume;
     let extents = |lv| opened.world.extents(&vg, lv).ok_or("is not linear").at(name);
-    let (from, to) = (extents(source.volumes[0])?, extents(target.volumes[0])?);
+    let from = extents(source.volumes[0])?;
+    let to = extents(target.volumes[0])?;
     let mut done = progress.map_or(0, |progress| progress.done);
     let others = Others::of(&mut opened, source.volumes[0])?;
     let used = source.volumes.iter().chain(&target.volumes).flat_map(|part| disks(&vg, part));

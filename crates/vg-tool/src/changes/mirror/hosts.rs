@@ -57,7 +57,8 @@ pub fn warn_of_last_host(session: &Session, opened: &Opened, vg: &Vg, name: &str
 /// Records the names and the hosts of the legs of new, renamed and moved volumes. vg-keeper does that only for active volumes, and
 /// the others must be counted and rebuilt too. A failure is left to the next activation.
 pub fn record_homes(opened: &Opened, old: &Vg) {
-    let (vg, hosts) = (opened.vg(), LazyCell::new(|| hosts(opened)));
+    let vg = opened.vg();
+    let hosts = LazyCell::new(|| hosts(opened));
     let is_new = |lv: &&Lv| old.name != vg.name || old.lvs.with_id(lv.id).is_none_or(|was| was.name != lv.name);
     let ids = |vg: &Vg, part: &Lv| disks(vg, part).into_iter().map(|pv| vg.pvs[pv].id).collect::<Vec<_>>();
     let has_moved = |part: &Lv| {

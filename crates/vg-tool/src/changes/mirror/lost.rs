@@ -50,7 +50,8 @@ impl Parts<'_> {
 
     /// Whether the copy is in reach, and its disks take writes.
     pub fn is_writable(&self, opened: &Opened) -> bool {
-        let (vg, failed) = (opened.vg(), opened.group().failed());
+        let vg = opened.vg();
+        let failed = opened.group().failed();
         !self.volumes.iter().flat_map(|part| lvm2_edit::disks(&vg, part)).any(|pv| failed.contains(&pv))
     }
 
@@ -81,7 +82,8 @@ pub fn repair_keeping<T>(
     // After a kill, a holder may still say that its volume has its former extents back. That ends now.
     let returned = Lost::all(old).filter(|it| it.has_returned && it.successor.is_some_and(is_lost));
     let plain = remove_volumes(plain, &returned.map(|it| it.holder.name.clone()).collect::<Vec<_>>())?;
-    let (mut keeping, mut new) = (plain.clone(), new_volume(session, "", 0)?);
+    let mut keeping = plain.clone();
+    let mut new = new_volume(session, "", 0)?;
     for Parts { volumes, copy } in lost.iter().filter(|parts| !parts.copy.state.is_incomplete()) {
         // A holder that is left from an earlier rebuild has older data than this copy.
         let earlier: Vec<_> =
@@ -167,7 +169,8 @@ pub fn free(session: &Session, mut opened: Opened) -> Result<()> {
 }
 
 fn needless(opened: &mut Opened) -> Result<Vec<String>> {
-    let (vg, mut names) = (opened.vg(), Vec::new());
+    let vg = opened.vg();
+    let mut names = Vec::new();
     for lost in Lost::all(&vg).filter(|lost| !is_given_up(lost.holder)) {
         let all = lost.successor.map(|part| copies(opened, &vg, part)).transpose()?.unwrap_or_default();
         let is_own =

@@ -28,7 +28,8 @@ const ERASE_TIME_LIMIT: Duration = Duration::from_secs(15);
 /// The volume is neither mirrored nor a half of a guest's mirror, no in-sync copy is left, or there is no free space.
 pub fn repair(session: &Session, group: &str, volume: &str, devices: &[String]) -> Result<()> {
     let opened = Opened::lock_and_read(session, group, Purpose::Repair)?;
-    let (old, name) = (opened.vg(), format!("{group}/{volume}"));
+    let old = opened.vg();
+    let name = format!("{group}/{volume}");
     let lv = clustered(&old, volume)?;
     let Some(mut opened) = lost::call_off(session, opened, lv)? else { return Ok(()) };
     let mirrored = Mirrored::of(&old, lv);
@@ -37,7 +38,8 @@ pub fn repair(session: &Session, group: &str, volume: &str, devices: &[String]) 
         opened = here;
     }
     let is_repaired = change_opened(session, opened, |opened| {
-        let (within, hosts) = (ranges::named(opened, devices)?, hosts(opened));
+        let within = ranges::named(opened, devices)?;
+        let hosts = hosts(opened);
         let places = Places { within: &within, hosts: &hosts };
         let new = match &mirrored {
             Some(mirrored) => legs(session, opened, (lv, mirrored), places)?,
@@ -68,7 +70,8 @@ fn legs(
     (lv, mirrored): (&Lv, &Mirrored<'_>),
     places: Places<'_>,
 ) -> Result<Option<Vg>> {
-    let (old, alloc) = (opened.vg(), values::alloc(&session.options, &session.conf)?);
+    let old = opened.vg();
+    let alloc = values::alloc(&session.options, &session.conf)?;
     let name = format!("{}/{}", old.name, lv.name);
     let mut gone = lost::copies(opened, &old, lv)?;
     // A disk that can only be read keeps its leg as long as no other one has the data.

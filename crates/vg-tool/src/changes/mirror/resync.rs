@@ -64,7 +64,8 @@ pub fn change(session: &Session, group: &str, volume: &str) -> Result<()> {
 /// Begins a scrub, and does not wait for its end.
 fn scrub(session: &Session, group: &str, volume: &str, action: &str) -> Result<()> {
     let opened = Opened::lock_and_read(session, group, Purpose::Activate)?;
-    let (vg, name) = (opened.vg(), format!("{group}/{volume}"));
+    let vg = opened.vg();
+    let name = format!("{group}/{volume}");
     let lv = clustered(&vg, volume)?;
     if lv.kind() != "raid1" {
         return Err(Stop::failed(format_args!("Command on LV {name} does not accept LV type {}.", lv.kind()))
@@ -102,7 +103,8 @@ fn limit(session: &Session, group: &str, volume: &str, text: &str) -> Result<()>
     let rate = rate.filter(|rate| i32::try_from(*rate).is_ok()).ok_or_else(|| bad_value("maxrecoveryrate", text))?;
     let opened = Opened::lock_and_read(session, group, Purpose::Change)?;
     let old = opened.vg();
-    let (lv, vg) = (clustered(&old, volume)?, set_max_rate(&old, volume, rate)?);
+    let lv = clustered(&old, volume)?;
+    let vg = set_max_rate(&old, volume, rate)?;
     let Some(opened) = forward::unless_here(session, opened, lv, &[])? else { return Ok(()) };
     change_opened(session, opened, |_| Ok((if vg == *old { Change::Nothing } else { Change::Write(vg) }, ())))?;
     session.say.result(format_args!("Logical volume {group}/{volume} changed."));
@@ -113,7 +115,8 @@ fn limit(session: &Session, group: &str, volume: &str, text: &str) -> Result<()>
 fn rebuild(session: &Session, group: &str, volume: &str) -> Result<()> {
     session.refuse_test()?;
     let mut opened = Opened::lock_and_read(session, group, Purpose::Change)?;
-    let (vg, name) = (opened.vg(), format!("{group}/{volume}"));
+    let vg = opened.vg();
+    let name = format!("{group}/{volume}");
     let lv = clustered(&vg, volume)?;
     let named =
         session.options.values("rebuild").map(|path| ranges::disk(&opened, path)).collect::<Result<Vec<_>>>()?;

@@ -45,7 +45,8 @@ impl Request<'_> {
 /// There is nothing to move, or no room for all of it. Then nothing moves.
 pub fn begin(session: &Session, request: Request<'_>) -> Result<(Vg, Vec<Id>)> {
     change_group(session, request.group, |opened| {
-        let (old, from) = (opened.vg(), ranges::source(opened, request.from)?);
+        let old = opened.vg();
+        let from = ranges::source(opened, request.from)?;
         if let Some(name) = request.volume.filter(|name| old.lv(name).is_none()) {
             return Err(Stop::failed(format_args!("Failed to find LV with name {name}"))
                 .then(format_args!("Logical volume {name} not found.")));
@@ -57,12 +58,14 @@ pub fn begin(session: &Session, request: Request<'_>) -> Result<(Vg, Vec<Id>)> {
         if volumes.iter().any(|lv| Move::of(&old, lv).is_some() || lvm2_edit::is_reserve(lv)) {
             super::check_none(&old)?;
         }
-        let (within, mut hosts) = (ranges::named(opened, request.to)?, hosts(opened));
+        let within = ranges::named(opened, request.to)?;
+        let mut hosts = hosts(opened);
         // The host of a missing disk is unknown. Use the PV id instead, because an empty name means this host.
         for pv in opened.group().missing() {
             hosts[pv] = old.pvs[pv].id.to_string();
         }
-        let (new, mut vg) = (new_volume(session, "", 0)?, Vg::clone(&old));
+        let new = new_volume(session, "", 0)?;
+        let mut vg = Vg::clone(&old);
         let mut mirrors = Vec::new();
         for lv in &volumes {
             if is_leaving(&vg, lv, &from) {
@@ -122,7 +125,8 @@ fn relatives<'v>(opened: &mut Opened, vg: &'v Vg, lv: &'v Lv) -> Result<(Vec<&'v
 /// The group cannot be changed.
 pub fn call_off(session: &Session, group: &str, from: Option<&str>) -> Result<(Vg, Vec<Id>)> {
     change_opened(session, Opened::lock_and_read(session, group, Purpose::Repair)?, |opened| {
-        let (old, from) = (opened.vg(), from.map(|text| ranges::source(opened, text)).transpose()?);
+        let old = opened.vg();
+        let from = from.map(|text| ranges::source(opened, text)).transpose()?;
         let is_meant = |pvmove: &Move<'_>| {
             from.as_ref().zip(pvmove.volume).is_none_or(|(from, lv)| !extents_on(&old, lv, from).is_empty())
         };

@@ -91,7 +91,8 @@ pub fn run(session: &Session, request: Request<'_>, interval: Duration) -> Resul
 /// # Errors
 /// A move has failed, and can be resumed later. The other moves were still tried.
 pub fn work(session: &Session, vg: &Vg, wanted: &dyn Fn(&Move<'_>) -> bool, tell: &mut dyn FnMut(&Vg)) -> Result<bool> {
-    let (mut is_left, mut failure) = (false, None::<Stop>);
+    let mut is_left = false;
+    let mut failure = None::<Stop>;
     for pvmove in Move::all(vg).filter(wanted) {
         match carry_out(session, vg, &pvmove, tell) {
             Ok(has_ended) => is_left |= !has_ended,
@@ -129,7 +130,8 @@ pub fn follow(session: &Session, vg: &Vg, reserves: &[Id], what: &str, interval:
     let total: u64 = Move::all(vg).filter(wanted).map(|pvmove| u64::from(pvmove.total)).sum();
     let bytes = |extents: u64| extents.saturating_mul(vg.extent_size * 512);
     let left = |vg: &Vg| Move::all(vg).filter(wanted).map(|pvmove| pvmove.left.len() as u64).sum::<u64>();
-    let (at_first, mut printed) = (left(vg), Instant::now());
+    let at_first = left(vg);
+    let mut printed = Instant::now();
     let progress = Progress::new(session.say, what, bytes(at_first));
     let mut tell = |now: &Vg| {
         progress.show(bytes(at_first.saturating_sub(left(now))));
@@ -139,7 +141,8 @@ pub fn follow(session: &Session, vg: &Vg, reserves: &[Id], what: &str, interval:
             printed = Instant::now();
         }
     };
-    let (mut now, mut has_waited) = (vg.clone(), false);
+    let mut now = vg.clone();
+    let mut has_waited = false;
     while Move::all(&now).any(|pvmove| wanted(&pvmove)) {
         let is_left =
             work(session, &now, &wanted, &mut tell).map_err(|stop| stop.then("To go on later: vg-tool pvmove"))?;
@@ -160,7 +163,8 @@ pub fn follow(session: &Session, vg: &Vg, reserves: &[Id], what: &str, interval:
 
 /// Waits until the group changes, at most for [`POLL_INTERVAL`]. For a local group, which has no notifications, just sleeps.
 fn wait_for_change(vg: &Vg) {
-    let (key, until) = (keys::group(vg.id.compact()), Instant::now() + POLL_INTERVAL);
+    let key = keys::group(vg.id.compact());
+    let until = Instant::now() + POLL_INTERVAL;
     let watch =
         |mut client: Client| client.get(&key, true).and_then(|(at, _)| client.watch(&key, at, Some(POLL_INTERVAL)));
     if vg.is_clustered() {

@@ -164,7 +164,8 @@ impl<'a> Mover<'a> {
 
     /// Reads the state that must not change during the copy. `None`: another host may write to the volume.
     fn setting(&self, opened: &mut Opened, pvmove: &Move<'_>, lv: &Lv) -> Result<Option<Setting>> {
-        let (vg, mut generation) = (opened.vg(), None);
+        let vg = opened.vg();
+        let mut generation = None;
         if let Some(cluster) = &mut opened.cluster {
             let resource = lv_resource(&vg, lv);
             for (_, holder) in cluster.granted()?.into_iter().filter(|(name, _)| *name == resource) {
@@ -197,7 +198,8 @@ impl<'a> Mover<'a> {
     fn prepare(&self, opened: &mut Opened, pvmove: &Move<'_>) -> Result<()> {
         let vg = opened.vg();
         missing::check_change(&opened.world, opened.group(), &opened.with_missing(Vg::clone(&vg)))?;
-        let (devices, disks) = (&opened.group().devices, disks(&vg, pvmove.reserve));
+        let devices = &opened.group().devices;
+        let disks = disks(&vg, pvmove.reserve);
         let destinations = disks.into_iter().filter_map(|pv| Some(&opened.world.pvs[devices[pv]?].device));
         let exports = destinations.filter_map(Device::remote_address).collect();
         let (Some(cluster), Some(lv)) = (opened.cluster.as_mut(), pvmove.volume) else { return Ok(()) };

@@ -57,7 +57,9 @@ impl<'a> Spans<'a> {
     /// A disk cannot be opened, or may still get the writes of a host that has failed.
     pub fn open(opened: &mut Opened, pvmove: &Move<'_>, count: u32, lock: Option<&'a Cluster>) -> Result<Self> {
         let vg = opened.vg();
-        let (extents, mut disks, mut paths) = (places(&vg, pvmove, count), BTreeMap::new(), Vec::new());
+        let extents = places(&vg, pvmove, count);
+        let mut disks = BTreeMap::new();
+        let mut paths = Vec::new();
         for (id, _) in extents.iter().flatten() {
             let Entry::Vacant(entry) = disks.entry(*id) else { continue };
             let found = opened.world.pvs.iter().find(|found| found.label.id == *id).ok_or("is missing").at(id)?;
@@ -70,7 +72,9 @@ impl<'a> Spans<'a> {
             transport::late_writes::wait_for(paths).map_err(Stop::failed)?;
         }
         let start = u64::from(pvmove.left.start) * vg.extent_size;
-        let (group, copies, unreadable) = (vg.name.clone(), copies(opened, pvmove)?, OnceLock::new());
+        let group = vg.name.clone();
+        let copies = copies(opened, pvmove)?;
+        let unreadable = OnceLock::new();
         Ok(Self {
             group,
             extent_size: vg.extent_size,
@@ -202,9 +206,11 @@ impl Queue {
     fn new(ranges: &[Range<u64>], piece: Range<u64>, extent_size: u64) -> Self {
         let mut blocks = Vec::new();
         for range in ranges {
-            let (mut at, end) = (range.start.max(piece.start), range.end.min(piece.end));
+            let mut at = range.start.max(piece.start);
+            let end = range.end.min(piece.end);
             while at < end {
-                let (extent, start) = ((at - piece.start) / extent_size, (at - piece.start) % extent_size);
+                let extent = (at - piece.start) / extent_size;
+                let start = (at - piece.start) % extent_size;
                 let length = BLOCK.min(end - at).min(extent_size - start);
                 blocks.push(Block {
                     extent: usize::try_from(extent).unwrap_or(usize::MAX),

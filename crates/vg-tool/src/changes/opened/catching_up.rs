@@ -15,7 +15,8 @@ use crate::disks::{backup, claims, missing};
 impl Opened {
     /// Refuses stale metadata, finishes an interrupted commit, and writes the metadata to disks that have returned.
     pub(super) fn catch_up(&mut self, session: &Session, newest: Newest) -> Result<()> {
-        let (vg, standing) = (self.vg(), newest.standing(&self.vg()));
+        let vg = self.vg();
+        let standing = newest.standing(&self.vg());
         if standing == Standing::TooOld {
             return Err(newest.refusal(&vg, &Reached::of(&self.world, &vg).vote()?));
         }

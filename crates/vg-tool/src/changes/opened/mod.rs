@@ -103,7 +103,8 @@ impl Opened {
         }
         let mut mode = if purpose.writes() { Mode::Pw } else { Mode::Pr };
         let mut cluster: Option<Cluster> = None;
-        let (lock_name, mut has_waited) = (format!("V_{name}"), false);
+        let lock_name = format!("V_{name}");
+        let mut has_waited = false;
         // A start neither reads slow disks, nor tries unwritable ones again: a failing write can take long.
         let mut is_quick = !purpose.writes() && !session.options.has("poll");
         loop {
@@ -291,7 +292,8 @@ impl Opened {
     /// # Errors
     /// The device is not in the group, or counts as missing.
     pub fn present(&self, path: &str) -> Result<(usize, usize)> {
-        let (found, group) = (target::pv(&self.world, path)?, self.group());
+        let found = target::pv(&self.world, path)?;
+        let group = self.group();
         let index = group.devices.iter().position(|device| *device == Some(found));
         match index {
             Some(index) if !group.missing().contains(&index) => Ok((index, found)),
@@ -305,7 +307,8 @@ impl Opened {
     /// The group is not there any more.
     pub fn read_again(&mut self, session: &Session) -> Result<()> {
         let world = World::scan(&session.conf, &session.filter);
-        let (vg, unwritable) = (self.vg(), self.group().unwritable.clone());
+        let vg = self.vg();
+        let unwritable = self.group().unwritable.clone();
         self.at = world.groups.iter().position(|group| group.vg.id == vg.id).ok_or("has disappeared").at(&vg.name)?;
         self.world = world;
         self.world.set_unwritable(self.at, unwritable);

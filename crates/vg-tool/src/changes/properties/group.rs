@@ -97,8 +97,10 @@ impl Properties {
             let copies = if copies == 0 { "unmanaged".to_owned() } else { copies.to_string() };
             error(format_args!("Number of metadata copies for VG {name} is already {copies}."));
         }
-        let (policy, id) = (vg.allocation_policy.as_deref().unwrap_or("normal"), vg.system_id.as_deref().unwrap_or(""));
-        let (is_resizeable, autoactivation) = (vg.status.has("RESIZEABLE"), !vg.flags.has("NOAUTOACTIVATE"));
+        let policy = vg.allocation_policy.as_deref().unwrap_or("normal");
+        let id = vg.system_id.as_deref().unwrap_or("");
+        let is_resizeable = vg.status.has("RESIZEABLE");
+        let autoactivation = !vg.flags.has("NOAUTOACTIVATE");
         let message = if self.policy.map(Policy::word) == Some(policy) {
             format!("Volume group allocation policy is already {policy}")
         } else if self.is_resizeable == Some(is_resizeable) {

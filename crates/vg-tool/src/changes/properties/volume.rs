@@ -112,7 +112,8 @@ impl Properties {
     /// # Errors
     /// The volume has one of the values already, or cannot change while it is active.
     pub fn change(&self, session: &Session, opened: &mut Opened, lv: &Lv) -> Result<Lv> {
-        let (vg, mut new) = (opened.vg(), lv.clone());
+        let vg = opened.vg();
+        let mut new = lv.clone();
         self.check_new(&vg, lv)?;
         self.apply(&mut new);
         // The kernel's own devices below a snapshot, a mirror or a pool would have to change together.
@@ -133,8 +134,10 @@ impl Properties {
     }
 
     fn check_new(&self, vg: &Vg, lv: &Lv) -> Result<()> {
-        let (name, policy) = (format!("{}/{}", vg.name, lv.name), lv.allocation_policy.as_deref());
-        let (fails, zeroes) = (lv.flags.has("ERROR_WHEN_FULL"), lv.number("zero_new_blocks") == Some(1));
+        let name = format!("{}/{}", vg.name, lv.name);
+        let policy = lv.allocation_policy.as_deref();
+        let fails = lv.flags.has("ERROR_WHEN_FULL");
+        let zeroes = lv.number("zero_new_blocks") == Some(1);
         let message = if !lv.is_pool() && self.pool != Pool::default() {
             format!("Command on LV {name} uses options that require LV types thinpool.")
         } else if lv.is_pool() && self.is_writeable.is_some() {
@@ -166,7 +169,8 @@ fn reload(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
     if session.is_test {
         return Ok(());
     }
-    let (mapper, uuid) = (session.need_mapper()?, dm_uuid(vg, lv));
+    let mapper = session.need_mapper()?;
+    let uuid = dm_uuid(vg, lv);
     let loaded =
         mapper.table(&uuid).and_then(|table| mapper.load(&uuid, &table, limits::is_read_only(&session.conf, vg, lv)));
     loaded.and_then(|()| mapper.resume(&uuid, true)).map(drop).at(format_args!("{}/{}", vg.name, lv.name))

@@ -143,13 +143,15 @@ pub fn already_in(device: &str, vg: &str) -> Stop {
 /// No extent would fit.
 pub fn resized(found: &Found, size: u64) -> Result<Label> {
     let mut label = Label { device_size: size, ..found.label.clone() };
-    let (start, mut end) = (label.data_start(), size);
+    let start = label.data_start();
+    let mut end = size;
     for area in label.metadata.iter_mut().filter(|area| area.offset >= start && size != found.label.device_size) {
         end = size.saturating_sub(area.size) / ALIGNMENT * ALIGNMENT;
         area.offset = end;
     }
     if end < start {
-        let (name, sectors) = (found.device.name(), start / 512);
+        let name = found.device.name();
+        let sectors = start / 512;
         return Err(Stop::failed(format_args!(
             "Size must exceed physical extent start of {sectors} sectors on PV {name}."
         )));

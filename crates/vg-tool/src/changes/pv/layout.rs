@@ -163,7 +163,8 @@ impl Layout {
     /// The boot loader area and the start of the extents, on a new physical volume of `size` bytes.
     fn place(&self, size: u64) -> std::result::Result<(Option<Region>, Region), &'static str> {
         let aligned = |bytes: u64| bytes.next_multiple_of(self.alignment);
-        let (earliest, boot) = (aligned(PAGE) + self.offset, aligned(self.bootloader));
+        let earliest = aligned(PAGE) + self.offset;
+        let boot = aligned(self.bootloader);
         if self.offset > self.alignment {
             return Err("Data alignment must not be less than its offset.");
         }

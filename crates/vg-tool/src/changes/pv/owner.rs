@@ -130,7 +130,8 @@ pub fn check_single(world: &World, device: &Device) -> Result<()> {
     let Some(other) = all().find(|found| found.label.id == own.label.id && found.device != *device) else {
         return Ok(());
     };
-    let (name, other) = (device.name(), other.device.name());
+    let name = device.name();
+    let other = other.device.name();
     Err(Stop::failed(format_args!("Cannot use device {name} with duplicates."))
         .then(format_args!("{other} may be the same disk. If you are sure that it is not, add --devices {name}.")))
 }

@@ -58,7 +58,8 @@ pub fn note_unreadable(opened: &mut Opened, lv: &Lv, searched: &Searched) -> Sto
 }
 
 fn refusal(vg: &Vg, lv: &Lv, page: u64) -> Stop {
-    let (group, whole) = (&vg.name, &vg.whole(lv).unwrap_or(lv).name);
+    let group = &vg.name;
+    let whole = &vg.whole(lv).unwrap_or(lv).name;
     Stop::failed(format_args!("{group}/{} has a bad sector at byte {page}, and no copy in sync has its data.", lv.name))
         .then(format_args!(
             "To take a stale copy's bytes, or else zeros: vg-tool lvchange --zero-unreadable {group}/{whole}"

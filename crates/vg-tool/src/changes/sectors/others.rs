@@ -79,8 +79,11 @@ impl Others {
     /// # Errors
     /// The pages that no copy has, or all bad ones if they take too long. There are none if the disk has failed as a whole.
     pub fn read(&self, own: &Extents, range: &Range<u64>) -> std::result::Result<Vec<u8>, Searched> {
-        let (first, mut bytes, mut searched) = (range.start / PAGE * PAGE, Vec::new(), Searched::default());
-        let (began, mut bad) = (Instant::now(), BTreeSet::new());
+        let first = range.start / PAGE * PAGE;
+        let mut bytes = Vec::new();
+        let mut searched = Searched::default();
+        let began = Instant::now();
+        let mut bad = BTreeSet::new();
         for page in (0..(range.end - first).div_ceil(PAGE)).map(|number| first + number * PAGE) {
             match own.read(page, PAGE) {
                 Ok(read) => bytes.extend(read),

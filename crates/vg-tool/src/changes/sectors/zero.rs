@@ -25,10 +25,13 @@ use crate::disks::missing;
 pub fn zero_unreadable(session: &Session, group: &str, volume: &str) -> Result<()> {
     session.refuse_test()?;
     let name = format!("{group}/{volume}");
-    let (mut opened, mut pages, mut offers) = (open(session, group)?, 0, Vec::new());
+    let mut opened = open(session, group)?;
+    let mut pages = 0;
+    let mut offers = Vec::new();
     let mut unwritable = None;
     for (part, record) in recorded(&mut opened, volume)? {
-        let (vg, older) = (opened.vg(), older(session, &mut opened, &part)?);
+        let vg = opened.vg();
+        let older = older(session, &mut opened, &part)?;
         if disks(&vg, &part).iter().any(|pv| opened.group().unwritable.contains(&vg.pvs[*pv].id)) {
             older.check_in_reach()?;
             unwritable = Some(part);
@@ -99,7 +102,8 @@ fn recorded(opened: &mut Opened, volume: &str) -> Result<Vec<(Lv, Unreadable)>> 
     let lv = lvm2_edit::find(&vg, volume)?;
     let local =
         || Stop::failed(format_args!("Bad sectors are recorded only in clustered groups, and {} is local.", vg.name));
-    let (cluster, mut found) = (opened.cluster.as_mut().ok_or_else(local)?, Vec::new());
+    let cluster = opened.cluster.as_mut().ok_or_else(local)?;
+    let mut found = Vec::new();
     for part in [lv].into_iter().chain(vg.parts(lv)) {
         let (record, _) = Unreadable::get(&mut cluster.client, &vg.id_of(part)).at(&vg.name)?;
         if !record.pages.is_empty() {
@@ -126,7 +130,8 @@ fn write_again(session: &Session, opened: &mut Opened, part: &Lv, page: u64) -> 
     let name = format!("{}/{}", vg.name, part.name);
     missing::check_volume(opened.group(), &vg, part)?;
     let own = opened.world.striped_extents(&vg, part).ok_or("has no extents of its own").at(&name)?;
-    let (others, older) = (Others::of(opened, part)?, older(session, opened, part)?);
+    let others = Others::of(opened, part)?;
+    let older = older(session, opened, part)?;
     let write = |opened: &Opened| {
         if own.read(page, PAGE).is_ok() {
             session.say.result(format_args!("{name}: byte {page} can be read again."));

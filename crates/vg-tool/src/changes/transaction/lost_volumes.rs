@@ -17,7 +17,8 @@ const MAX_LISTED: usize = 20;
 /// Updates the list of missing volumes after `new` was written. A failure is only a warning: the change is committed.
 pub fn note(session: &Session, old: &Vg, new: &Vg) {
     let names = |vg: &Vg| vg.lvs.iter().map(|lv| format!("{}/{}", vg.name, lv.name)).collect::<BTreeSet<_>>();
-    let (before, now) = (names(old), names(new));
+    let before = names(old);
+    let now = names(new);
     if !new.is_clustered() || before == now {
         return;
     }

@@ -118,7 +118,8 @@ fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
             rewrite(session, &opened.world, Some(&opened.vg()), vg, &[], &[], opened.cluster.as_ref())
         }
         Change::Rewrite => {
-            let (old, group) = (opened.vg(), opened.group());
+            let old = opened.vg();
+            let group = opened.group();
             missing::check_change(&opened.world, group, &old)?;
             rewrite(
                 session,

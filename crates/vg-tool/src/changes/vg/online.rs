@@ -22,7 +22,8 @@ const GROUPS: &str = "/run/lvm/vgs_online";
 /// # Errors
 /// The notes cannot be written.
 pub fn note(session: &Session) -> Result<bool> {
-    let (options, world) = (&session.options, session.read_disks()?);
+    let options = &session.options;
+    let world = session.read_disks()?;
     if let Some(other) = options.value("activate").filter(|how| *how != "ay") {
         return Err(bad_value("activate", other));
     }
@@ -48,7 +49,8 @@ pub fn note(session: &Session) -> Result<bool> {
     let own =
         members.filter(|(_, it)| !it.vg.is_clustered() && !it.vg.is_exported() && session.check_access(&it.vg).is_ok());
     Ok(each(own, |(found, group)| {
-        let (name, vg) = (found.device.name(), &group.vg);
+        let name = found.device.name();
+        let vg = &group.vg;
         let text = format!("{}\nvg:{}\ndev:{name}\n", numbers(&found.device), vg.name);
         fs::write(Path::new(DISKS).join(found.label.id.compact()), text).at(DISKS)?;
         session.say.result(format_args!("pvscan[{}] PV {name} online.", std::process::id()));

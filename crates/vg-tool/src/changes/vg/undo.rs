@@ -30,10 +30,12 @@ const STALE_REASON: &str = "older metadata gave it its former extents";
 /// # Errors
 /// A host reads the newer metadata or may still use it, the user says no, or the cluster has no majority.
 pub fn prepare(session: &Session, opened: &mut Opened) -> Result<()> {
-    let (vg, absent) = (opened.vg(), opened.group().missing());
+    let vg = opened.vg();
+    let absent = opened.group().missing();
     let name = &vg.name;
     let Some(cluster) = &mut opened.cluster else { return Ok(()) };
-    let (newest, reached) = (Newest::read(&vg)?, Reached::of(&opened.world, &vg));
+    let newest = Newest::read(&vg)?;
+    let reached = Reached::of(&opened.world, &vg);
     if newest.standing(&vg) != Standing::TooOld {
         return reached.check();
     }
@@ -55,7 +57,8 @@ pub fn prepare(session: &Session, opened: &mut Opened) -> Result<()> {
         let is_locked = |lv: &Lv| lv_resource(&vg, lv) == lock;
         let stays = vg.lvs.iter().any(is_locked) && !moved.iter().copied().any(is_locked);
         if holder.node != cluster.node || !stays {
-            let (volume, host) = (clean(&holder.note), clean(&holder.node));
+            let volume = clean(&holder.note);
+            let host = clean(&holder.node);
             return Err(Stop::failed(format_args!(
                 "Cannot go back to older metadata of VG {name}: {volume} is active on {host}, and may write to \
                  extents that would be free."
@@ -94,7 +97,8 @@ pub fn prepare(session: &Session, opened: &mut Opened) -> Result<()> {
     let is_whole = |lv: &Lv| !is_absent(lv) && has_had_all(&opened.world, &vg, lv);
     let was_rebuilt = |lv: &Lv| Lost::of(&vg, lv).is_some_and(|lost| !lost.has_returned);
     let ids = |is: &dyn Fn(&Lv) -> bool| moved.iter().filter(|lv| is(lv)).map(|lv| vg.id_of(lv)).collect::<Vec<_>>();
-    let (blank, whole) = (ids(&|lv| is_absent(lv) || (was_rebuilt(lv) && !is_whole(lv))), ids(&is_whole));
+    let blank = ids(&|lv| is_absent(lv) || (was_rebuilt(lv) && !is_whole(lv)));
+    let whole = ids(&is_whole);
     let moved: Vec<_> = moved.iter().map(|lv| vg.id_of(lv)).collect();
     mark_stale(&mut cluster.client, domains, mirrors, &moved, &blank, &whole)
         .map_err(|stop| stop.then(format_args!("VG {name} is not changed. Run this command again.")))

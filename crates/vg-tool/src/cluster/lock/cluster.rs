@@ -161,7 +161,8 @@ impl Cluster {
         for lv in lvs {
             let holders = granted.get(lv_resource(vg, lv).as_str()).copied().unwrap_or_default();
             if let Some(holder) = holders.iter().find(|holder| here_too || holder.node != self.node) {
-                let (name, node) = (format!("{}/{}", vg.name, lv.name), &holder.node);
+                let name = format!("{}/{}", vg.name, lv.name);
+                let node = &holder.node;
                 return Err(Stop::failed(format_args!("Logical volume {name} is active on {node}.")).then(
                     format_args!("Shut down its domain, or run this on {node} first: vg-tool lvchange -an {name}"),
                 ));
@@ -193,7 +194,8 @@ impl Cluster {
     /// # Errors
     /// This host does not have the lock in mode EX, or cluster-join does not answer.
     pub fn check_exclusive(&mut self, vg: &Vg, lv: &Lv) -> Result<()> {
-        let (resource, granted) = (lv_resource(vg, lv), self.granted()?);
+        let resource = lv_resource(vg, lv);
+        let granted = self.granted()?;
         if granted.iter().any(|(name, holder)| *name == resource && holder.node == self.node && holder.mode == Mode::Ex)
         {
             return Ok(());
@@ -212,7 +214,8 @@ impl Cluster {
         for entry in entries {
             let volumes = serde_json::from_str::<Saved>(&entry.value).unwrap_or_default().volumes;
             if let Some(lv) = lvs.iter().find(|lv| volumes.contains(&vg.id_of(lv))) {
-                let (name, domain) = (format!("{}/{}", vg.name, lv.name), nines_cli::clean(&entry.key[SAVED.len()..]));
+                let name = format!("{}/{}", vg.name, lv.name);
+                let domain = nines_cli::clean(&entry.key[SAVED.len()..]);
                 return Err(Stop::failed(format_args!("Logical volume {name} belongs to the saved domain {domain}."))
                     .then(format_args!(
                         "Restore the domain and shut it down, or discard its saved memory: xen-domctl destroy {domain}"
@@ -228,7 +231,8 @@ impl Cluster {
     /// The cluster has no majority.
     pub fn other_copies(&mut self, vg: &Vg, lv: &Lv) -> Result<Vec<String>> {
         let (_, entries) = self.client.keys(keys::COPIES, false).map_err(|error| Stop::failed(error.with_causes()))?;
-        let (id, mut others) = (vg.id_of(lv), Vec::new());
+        let id = vg.id_of(lv);
+        let mut others = Vec::new();
         for record in entries.iter().filter_map(|entry| Entry::read(entry).ok()).map(|entry| entry.record) {
             let Some(own) = record.copies.iter().find(|copy| copy.id == id) else { continue };
             let same = record.copies.iter().filter(|copy| copy.array == own.array && copy.id != id);

@@ -53,7 +53,8 @@ fn run(session: &Session) -> Result<u8> {
         Named { vg, lv: Some(lv) } => Ok((vg, lv)),
         Named { .. } => Err(wrong_usage("clone", "Please specify a logical volume path.")),
     };
-    let (from, to): (Name, Name) = (name(from)?, name(to)?);
+    let from: Name = name(from)?;
+    let to: Name = name(to)?;
     check_new_volume("clone", &to.0, &to.1)?;
     check_new_volume("clone", &to.0, &(to.1.clone() + UNFINISHED))?;
     let stays_active = values::activation(&session.options)?.is_some();
@@ -104,8 +105,10 @@ fn deactivate(session: &Session, name: &Name) -> Result<()> {
 }
 
 fn clone(session: &Session, source: &Side, to: &Name, devices: &[String], stays_active: bool) -> Result<()> {
-    let (size, began) = (source.size()?, Instant::now());
-    let (group, unfinished) = (&to.0, to.1.clone() + UNFINISHED);
+    let size = source.size()?;
+    let began = Instant::now();
+    let group = &to.0;
+    let unfinished = to.1.clone() + UNFINISHED;
     // Only one command at a time may create this destination volume, even from different sources.
     let making = format!("N_{}", lvm2_format::name::dm_name(group, &to.1));
     let _making = FileLock::take(&session.conf.locking_dir(), &making, Kind::Exclusive, false)
@@ -137,7 +140,9 @@ fn clone(session: &Session, source: &Side, to: &Name, devices: &[String], stays_
         opened.deactivate_for_good(session, lv)?;
         Ok((Change::Write(vg), ()))
     })?;
-    let (data, size, seconds) = (in_words(data / 512), in_words(size / 512), began.elapsed().as_secs_f64());
+    let data = in_words(data / 512);
+    let size = in_words(size / 512);
+    let seconds = began.elapsed().as_secs_f64();
     session.say.result(format_args!("Copied {size} in {seconds:.1} s, of which {data} are not zeros."));
     session.say.result(format_args!("Logical volume \"{}\" created.", to.1));
     Ok(())
@@ -150,12 +155,14 @@ fn begin(
     size: u64,
     devices: &[String],
 ) -> Result<(Change, (Id, Zeros))> {
-    let (old, volume) = (opened.vg(), to.1.clone() + UNFINISHED);
+    let old = opened.vg();
+    let volume = to.1.clone() + UNFINISHED;
     if old.lv(&to.1).is_some() {
         return Err(Refusal::VolumeExists { vg: to.0.clone(), lv: to.1.clone() }.into());
     }
     let new = create::new_volume(session, &volume, size.div_ceil(old.extent_size * 512))?;
-    let (id, new) = (new.id, NewVolume { tags: vec![TAG.into()], ..new });
+    let id = new.id;
+    let new = NewVolume { tags: vec![TAG.into()], ..new };
     let pool = session.options.value("thinpool").and_then(|pool| pool.rsplit('/').next());
     let vg = match pool {
         Some(pool) => create::thin(session, opened, new, pool, None)?,

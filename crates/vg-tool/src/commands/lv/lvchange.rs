@@ -104,7 +104,8 @@ fn change(session: &Session, selection: &Selection, retag: &Retag, properties: &
     let opened = Opened::lock_and_read(session, &selection.vg, purpose)?;
     let (changed, complete) = change_opened(session, opened, |opened| {
         let old = opened.vg();
-        let (mut changed, mut new) = (Vec::new(), HashMap::new());
+        let mut changed = Vec::new();
+        let mut new = HashMap::new();
         let complete = each_visible(&old, selection, false, |lv| {
             if let Some(snapshot) = old.snapshot(lv)
                 && retag.remove.iter().any(|tag| tag == TRANSIENT)

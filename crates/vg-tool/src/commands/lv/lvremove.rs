@@ -42,7 +42,8 @@ fn remove(session: &Session, selection: &Selection) -> Result<bool> {
     let opened = Opened::lock_and_read(session, &selection.vg, Purpose::Repair)?;
     let (removed, complete) = change_opened(session, opened, |opened| {
         let vg = opened.vg();
-        let (mut removed, mut seen) = (Vec::new(), HashSet::new());
+        let mut removed = Vec::new();
+        let mut seen = HashSet::new();
         let mut complete = each(selection.volumes(&vg), |lv| {
             if !seen.contains(&lv.name) {
                 for name in deactivate(session, opened, std::slice::from_ref(&lv.name))? {

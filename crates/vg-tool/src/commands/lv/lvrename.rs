@@ -60,7 +60,8 @@ fn names(session: &Session) -> Result<(String, String, String)> {
         [old, new] => (None, old, new),
         _ => return Err(no_such_syntax("lvrename")),
     };
-    let ((of_old, old), (of_new, new)) = (split(old)?, split(new)?);
+    let (of_old, old) = split(old)?;
+    let (of_new, new) = split(new)?;
     let Some(group) = group.or_else(|| of_old.clone()).or_else(|| target::default_group(&session.conf)) else {
         let no_path = format!("Path required for Logical Volume \"{old}\".\nPlease provide a valid volume group name");
         return Err(wrong_usage("lvrename", no_path));

@@ -37,6 +37,7 @@ fn line(page: &mut Page, row: &Row<'_>) {
         _ => "",
     };
     let path = format!("{}/{}/{}", row.report.dev_dir, view.group.vg.name, lv.name);
-    let (size, policy) = (row.long("lv_size"), row.text("lv_allocation_policy"));
+    let size = row.long("lv_size");
+    let policy = row.text("lv_allocation_policy");
     page.line(format_args!("{state:8} {role:8} '{path}' [{size}] {policy}"));
 }

@@ -45,7 +45,8 @@ pub const COMMAND: Command = Command {
 
 fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
-    let (allocatable, ignored) = (options.yes_no("allocatable")?, options.yes_no("metadataignore")?);
+    let allocatable = options.yes_no("allocatable")?;
+    let ignored = options.yes_no("metadataignore")?;
     let retag = values::retag(options)?;
     let needs_group = allocatable.is_some() || !retag.is_empty();
     if options.args.is_empty() != options.has("all") || !(needs_group || ignored.is_some() || options.has("uuid")) {
@@ -56,7 +57,8 @@ fn run(session: &Session) -> Result<u8> {
             "The tag {tag} distinguishes this disk from the one that it replaced, and cannot be changed."
         )));
     }
-    let (mut paths, mut done) = (options.args.clone(), 0);
+    let mut paths = options.args.clone();
+    let mut done = 0;
     if options.has("all") {
         let world = session.read_disks()?;
         let members = (0..world.pvs.len()).filter(|pv| world.group_of(*pv).is_some());

@@ -36,7 +36,8 @@ fn run(session: &Session) -> Result<u8> {
     show(session, Scope::Pv, |page, rows| {
         for row in &rows {
             if options.has("short") {
-                let (name, free) = (row.text("pv_name"), row.long("pv_free"));
+                let name = row.text("pv_name");
+                let free = row.long("pv_free");
                 page.line(format_args!("Device \"{name}\" has a capacity of {free}"));
                 continue;
             }

@@ -62,7 +62,8 @@ fn resize(session: &Session, path: &str, wanted: Option<u64>) -> Result<()> {
     let mut has_shrunk = false;
     change_group(session, &group, |opened| {
         check_resizeable(&opened.vg())?;
-        let (old, found) = (opened.vg(), member(opened, path)?);
+        let old = opened.vg();
+        let found = member(opened, path)?;
         let label = resized(found, length(found, wanted)?)?;
         let vg = resize_pv(Vg::clone(&old), Disk { device: path, size: found.size, label: &label })?;
         has_shrunk = vg.extent_count() < old.extent_count();
@@ -89,7 +90,8 @@ fn member<'a>(opened: &'a Opened, path: &str) -> Result<&'a Found> {
 
 /// The new size of the physical volume, in bytes.
 fn length(found: &Found, wanted: Option<u64>) -> Result<u64> {
-    let (name, real) = (found.device.name(), size::in_words(found.size / 512));
+    let name = found.device.name();
+    let real = size::in_words(found.size / 512);
     match wanted {
         Some(wanted) if wanted > found.size => {
             Err(Stop::failed(format_args!("{name}: has only {real}, less than the requested size.")))

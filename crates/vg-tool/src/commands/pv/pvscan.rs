@@ -44,7 +44,8 @@ fn run(session: &Session) -> Result<u8> {
         return Err(wrong_usage("pvscan", "--activate needs --cache."));
     }
     no_more(&options.args)?;
-    let (exported, free) = (options.has("exported"), options.has("novolumegroup"));
+    let exported = options.has("exported");
+    let free = options.has("novolumegroup");
     match (exported, free) {
         (true, true) => return Err(wrong_usage("pvscan", "Options -e and -n are incompatible")),
         (true, false) => session.say.warning("only considering physical volumes of exported volume group(s)"),
@@ -71,7 +72,8 @@ fn list(page: &mut Page, options: &Options, rows: &[Row<'_>]) {
         if options.has("uuid") {
             name = format!("{name:0$} with UUID {1}", longest("pv_name"), row.text("pv_uuid"));
         }
-        let (size, free) = (row.long("pv_size"), row.long("pv_free"));
+        let size = row.long("pv_size");
+        let free = row.long("pv_free");
         let rest = match row.vg() {
             None => format!("   {:group_width$} lvm2 [{size}]", ""),
             Some(vg) if vg.is_exported() => format!(" is in exported VG {} [{size} / {free} free]", vg.name),
@@ -87,6 +89,8 @@ fn total(page: &mut Page, rows: &[Row<'_>]) {
         let sizes = rows.iter().filter(is_counted).map(|row| row.number("pv_size"));
         format!("{} [{}]", sizes.clone().count(), first.report.style.shown.long(sizes.fold(0, u64::saturating_add)))
     };
-    let (all, used, free) = (sum(|_| true), sum(|row| row.vg().is_some()), sum(|row| row.vg().is_none()));
+    let all = sum(|_| true);
+    let used = sum(|row| row.vg().is_some());
+    let free = sum(|row| row.vg().is_none());
     page.line(format_args!("Total: {all} / in use: {used} / in no VG: {free}"));
 }

@@ -53,10 +53,13 @@ pub const COMMAND: Command = Command {
 
 fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
-    let (retag, clustered) = (values::retag(options)?, options.yes_no("clustered")?);
-    let (properties, wanted) = (Properties::parse(session)?, values::activation(options)?);
+    let retag = values::retag(options)?;
+    let clustered = options.yes_no("clustered")?;
+    let properties = Properties::parse(session)?;
+    let wanted = values::activation(options)?;
     let is_change = clustered.is_some() || !retag.is_empty() || !properties.is_empty() || options.has("uuid");
-    let (polls, monitors) = (options.yes_no("poll")?, options.yes_no("monitor")?);
+    let polls = options.yes_no("poll")?;
+    let monitors = options.yes_no("monitor")?;
     let is_early = options.has("sysinit") || options.has("ignorelockingfailure");
     let is_allowed = match options.value("activate") {
         Some(how) if is_change => {
@@ -98,7 +101,8 @@ fn poll(session: &Session, name: &str) -> Result<()> {
     session.refuse_test()?;
     let open = || Opened::lock_and_read(session, name, Purpose::Activate);
     let opened = open()?;
-    let (vg, unwritable) = (opened.vg(), opened.group().unwritable.clone());
+    let vg = opened.vg();
+    let unwritable = opened.group().unwritable.clone();
     // The hosts that may change the group go on with its rebuilds.
     let rebuilds = vg.is_clustered() && Reached::of(&opened.world, &vg).lost_vote()?.is_none();
     drop(opened);

@@ -58,7 +58,8 @@ fn run(session: &Session) -> Result<u8> {
     };
     let empty = empty_group(session, name)?;
     let layout = Layout::parse(session)?;
-    let (name, is_clustered) = (empty.name.clone(), empty.is_clustered());
+    let name = empty.name.clone();
+    let is_clustered = empty.is_clustered();
     let owner = empty.system_id.as_ref().map(|id| format!(" with system ID {id}")).unwrap_or_default();
     create_group(session, &name, is_clustered, |world| {
         let dir = session.conf.dev_dir().join(&name);

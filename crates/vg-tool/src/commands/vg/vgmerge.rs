@@ -21,7 +21,8 @@ fn run(session: &Session) -> Result<u8> {
     let Some((to, others)) = session.options.args.split_first().filter(|(_, others)| !others.is_empty()) else {
         return Err(no_such_syntax("vgmerge"));
     };
-    let (to, _global) = (target::group(session, to)?, session.lock_global()?);
+    let to = target::group(session, to)?;
+    let _global = session.lock_global()?;
     Ok(exit_code(each(others, |name| {
         let name = target::group(session, name)?;
         let mut from = open_source(session, &name, &to)?;

@@ -29,7 +29,8 @@ pub const COMMAND: Command = Command {
 
 fn run(session: &Session) -> Result<u8> {
     let [old, new] = session.options.args.as_slice() else { return Err(no_such_syntax("vgrename")) };
-    let (given, new) = (target::group(session, old)?, target::new_group(session, new)?);
+    let given = target::group(session, old)?;
+    let new = target::new_group(session, new)?;
     // While the global lock is held, no group is created, removed or renamed.
     let _global = session.lock_global()?;
     let world = World::scan(&session.conf, &session.filter);

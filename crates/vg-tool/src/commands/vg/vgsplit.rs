@@ -41,7 +41,8 @@ fn run(session: &Session) -> Result<u8> {
         }
         _ => return Err(no_such_syntax("vgsplit")),
     };
-    let (properties, _global) = (Properties::parse(session)?, session.lock_global()?);
+    let properties = Properties::parse(session)?;
+    let _global = session.lock_global()?;
     let mut from = open_source(session, &name, &to)?;
     let ids = chosen(session, &from, paths)?;
     let kind = if from.world.groups.iter().all(|group| group.vg.name != to) {

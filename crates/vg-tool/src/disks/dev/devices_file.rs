@@ -72,9 +72,11 @@ mod tests {
             }
             Device { path: path.into(), major: 8, minor: 0, size: 0, sysfs, remote: None, part_of: None }
         };
-        let (first, second, whole) =
-            (device("/dev/sdb1", "1"), device("/dev/sdc2", "2"), device("/dev/etherd/e0.1", ""));
-        let (file, id) = (DevicesFile(FILE.into()), "Ez4dgGViE7PVC2RMuIGW8F70jE6rposy".parse().ok());
+        let first = device("/dev/sdb1", "1");
+        let second = device("/dev/sdc2", "2");
+        let whole = device("/dev/etherd/e0.1", "");
+        let file = DevicesFile(FILE.into());
+        let id = "Ez4dgGViE7PVC2RMuIGW8F70jE6rposy".parse().ok();
         assert!(file.lists(&second, None) && !file.lists(&first, None) && !file.lists(&whole, None));
         assert!(file.lists(&first, id) && !file.lists(&whole, Some(Id::from_random([1; 32]))));
         for length in 0..FILE.len() {

@@ -26,9 +26,12 @@ const ALIAS_DEPTH: usize = 4;
 /// Every device that may hold a physical volume and passes the filter, ordered by name.
 #[must_use]
 pub fn candidates(conf: &Conf, filter: &Filter) -> Vec<Device> {
-    let (dev_dir, min_size) = (conf.dev_dir(), min_size(conf));
+    let dev_dir = conf.dev_dir();
+    let min_size = min_size(conf);
     let scan_lvs = conf.flag("devices", "scan_lvs", false);
-    let (scanned, wwids, links) = (Scanned::of(conf), member::wwids(conf), OnceCell::new());
+    let scanned = Scanned::of(conf);
+    let wwids = member::wwids(conf);
+    let links = OnceCell::new();
     let volumes = if scan_lvs { Volumes::default() } else { Volumes::list() };
     let exported = exported::paths().iter().filter_map(|path| numbers(path)).collect::<HashSet<_>>();
     let listed = listed(&dev_dir, |numbers| volumes.has(numbers) && !exported.contains(&numbers));
@@ -37,7 +40,8 @@ pub fn candidates(conf: &Conf, filter: &Filter) -> Vec<Device> {
         usable(device, &dev_dir, scan_lvs, is_exported)
     });
     let wanted = usable.filter_map(|mut device| {
-        let (name, own) = (device.name(), (device.major, device.minor));
+        let name = device.name();
+        let own = (device.major, device.minor);
         if !filter.surely_accepts(&name) || numbers(&device.path) != Some(own) {
             let mut names: Vec<&str> =
                 links.get_or_init(|| aliases(&dev_dir)).get(&own)?.iter().map(String::as_str).collect();

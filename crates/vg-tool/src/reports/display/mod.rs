@@ -61,7 +61,8 @@ pub fn show(session: &Session, base: Scope, write: impl FnOnce(&mut Page, Vec<Ro
     let condition = Condition::parse(base, options.value("select").unwrap_or_default())?;
     make(session, |report| {
         arguments.warn(report);
-        let (mut found, mut page) = (arguments.find(report, options.has("all")), Page::default());
+        let mut found = arguments.find(report, options.has("all"));
+        let mut page = Page::default();
         // A disk without a label has nothing to describe.
         found.rows.retain(|row| row.view.is_some() || row.found().is_some());
         condition.retain(base, &mut found.rows);

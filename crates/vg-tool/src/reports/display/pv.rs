@@ -15,7 +15,8 @@ fn size(row: &Row<'_>) -> u64 {
 
 /// The numbers of all, free and used extents.
 fn extents(row: &Row<'_>) -> (u64, u64, u64) {
-    let (all, used) = (row.number("pv_pe_count"), row.number("pv_pe_alloc_count"));
+    let all = row.number("pv_pe_count");
+    let used = row.number("pv_pe_alloc_count");
     (all, all.saturating_sub(used), used)
 }
 
@@ -82,7 +83,8 @@ pub fn colons(page: &mut Page, row: &Row<'_>) {
     let allocatable = bit(is_allocatable(row), ALLOCATABLE);
     let status = allocatable | bit(is_exported(row), EXPORTED) | bit(row.number("pv_missing") == 1, MISSING);
     let [name, group, id] = ["pv_name", "vg_name", "pv_uuid"].map(|column| row.text(column));
-    let (size, extent) = (size(row), row.number("vg_extent_size") / 2);
+    let size = size(row);
+    let extent = row.number("vg_extent_size") / 2;
     page.line(format_args!("{name}:{group}:{size}:-1:{status}:{allocatable}:-1:{extent}:{all}:{free}:{used}:{id}"));
 }
 

@@ -67,7 +67,10 @@ pub fn parts(page: &mut Page, row: &Row<'_>) {
 }
 
 pub fn short(page: &mut Page, row: &Row<'_>) {
-    let (name, size, used, free) = (row.text("vg_name"), row.long("vg_size"), used_size(row), row.long("vg_free"));
+    let name = row.text("vg_name");
+    let size = row.long("vg_size");
+    let used = used_size(row);
+    let free = row.long("vg_free");
     page.line(format_args!("\"{name}\" {size:9} [{used:9} used / {free} free]"));
 }
 

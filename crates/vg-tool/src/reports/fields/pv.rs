@@ -78,7 +78,8 @@ pub fn areas(row: Row<'_>) -> impl Iterator<Item = Area> {
             return None;
         }
         let header = area.header?;
-        let (text, is_used) = (header.committed().map_or(0, |slot| slot.size), !header.is_ignored());
+        let text = header.committed().map_or(0, |slot| slot.size);
+        let is_used = !header.is_ignored();
         let free = if is_used { header.max_text().saturating_sub(text) / 512 } else { 0 };
         Some(Area { free, size: header.size / 512, is_used })
     })

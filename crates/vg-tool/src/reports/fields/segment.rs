@@ -77,10 +77,12 @@ enum Content {
 
 /// Where the row's segment has this content.
 fn places<'a>(row: &Row<'a>, content: Content) -> Option<Vec<Place<'a>>> {
-    let (view, segment) = (row.view?, row.segment?);
+    let view = row.view?;
+    let segment = row.segment?;
     let on_lv =
         |lv: &'a Lv, start, count| Place { name: &lv.name, is_hidden: !view.roles.is_visible(lv), start, count };
-    let (mut places, count) = (Vec::new(), segment.area_length().into());
+    let mut places = Vec::new();
+    let count = segment.area_length().into();
     let areas = if content == Data { segment.areas() } else { Vec::new() };
     for area in areas {
         places.push(match view.pv(&area.on).map(|index| row.with_disk(Disk::Member(index))) {
@@ -142,7 +144,8 @@ fn copies(row: &Row<'_>) -> Option<usize> {
 }
 
 fn data_stripes<'a>(row: &Row<'a>) -> Option<Cell<'a>> {
-    let (kind, all) = (row.segment?.kind(), places(row, Data)?.len());
+    let kind = row.segment?.kind();
+    let all = places(row, Data)?.len();
     number(if kind.starts_with("raid10") { all / 2 } else { all.saturating_sub(parity(kind)) })
 }
 

@@ -102,7 +102,8 @@ struct Care<'a> {
 impl Care<'_> {
     /// Reads the part that has waited longest. A damaged part is read again each night until it is repaired.
     fn verify(&mut self) -> anyhow::Result<()> {
-        let (began, mut checked) = (now(), self.record.checked.clone());
+        let began = now();
+        let mut checked = self.record.checked.clone();
         checked.resize(PARTS, 0);
         // A time in the future comes from a wrong clock.
         for time in checked.iter_mut().filter(|time| **time > began) {

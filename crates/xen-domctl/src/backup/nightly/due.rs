@@ -15,7 +15,8 @@ const MAX_FUTURE_SECONDS: u64 = 2 * 86_400;
 
 /// Marks the domains of all hosts as expected or skipped, so that cluster-stat notices a host that makes no backups.
 pub fn expect(cluster: &mut Cluster, is_skipped: impl Fn(&str) -> bool) -> anyhow::Result<()> {
-    let (recorded, situation) = (records::all(cluster)?, cluster.situation()?);
+    let recorded = records::all(cluster)?;
+    let situation = cluster.situation()?;
     let present = domains(&situation);
     for name in present.union(&recorded.keys().collect()) {
         let skipped = present.contains(name) && is_skipped(name);
@@ -71,7 +72,8 @@ mod tests {
 
     #[test]
     fn a_host_takes_its_own_and_the_stopped_domains_once_a_night_and_the_oldest_backup_first() {
-        let (mut situation, mut recorded) = (Situation { node: "a".into(), ..Situation::default() }, BTreeMap::new());
+        let mut situation = Situation { node: "a".into(), ..Situation::default() };
+        let mut recorded = BTreeMap::new();
         for (name, host, state, nightly) in [
             ("arrived", Some("a"), Wanted::Up, Some(99)),
             ("done", Some("a"), Wanted::Up, Some(100)),

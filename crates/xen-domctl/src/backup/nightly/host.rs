@@ -30,8 +30,10 @@ const REPORT_MISSING: &str =
     r#"do [ -e "/etc/xen/$name.cfg" ] || { echo "$name: is not restored" >&2; status=1; }; done; exit $status"#;
 
 pub fn save(work: &Work<'_>, restic: &Restic<'_>, settings: &Settings) -> anyhow::Result<()> {
-    let (mut cluster, owner) = (work.context.cluster()?, records::owner(work.context)?);
-    let (recorded, situation) = (records::all(&mut cluster)?, cluster.situation()?);
+    let mut cluster = work.context.cluster()?;
+    let owner = records::owner(work.context)?;
+    let recorded = records::all(&mut cluster)?;
+    let situation = cluster.situation()?;
     let mut expected: Vec<_> = recorded.iter().filter(|(_, it)| it.expected.is_some()).map(|(name, _)| name).collect();
     expected.sort_by_key(|name| situation.domains.get(*name).map_or(u32::MAX, |enrolled| enrolled.value.class));
     let script =
@@ -39,7 +41,8 @@ pub fn save(work: &Work<'_>, restic: &Restic<'_>, settings: &Settings) -> anyhow
 
     let [script_file, rules_file, stamp_file, archive] =
         ["restore-all", "settings", "saved", "host.tar"].map(|name| Path::new(STATE_FOLDER).join(name));
-    let (repository, text) = (settings.get("RESTIC_REPOSITORY"), fs::read(FILE).ok());
+    let repository = settings.get("RESTIC_REPOSITORY");
+    let text = fs::read(FILE).ok();
     let guests: Vec<_> = expected.iter().map(|name| (&recorded[*name].guest, recorded[*name].time.is_some())).collect();
     let state =
         format!("{} {repository:?} {text:?} {guests:?} {}", settings.night()?, script.text(&Catalog::default()));

@@ -30,7 +30,8 @@ pub fn read_for_nbdkit() -> anyhow::Result<Exit> {
     let [folder, bytes, length, offset] = &words[..] else {
         bail!("{READER} is an internal helper, which only domu-restore --extract runs")
     };
-    let (folder, offset) = (Path::new(folder), offset.parse::<u64>()?);
+    let folder = Path::new(folder);
+    let offset = offset.parse::<u64>()?;
     let read = range::read(folder, bytes.parse()?, offset..offset.saturating_add(length.parse()?));
     let data =
         read.with_context(|| format!("cannot read the backup's {}", folder.file_name().unwrap_or_default().display()))?;
@@ -66,7 +67,8 @@ pub fn check(path: &Path) -> anyhow::Result<()> {
 }
 
 pub fn print(work: &Work<'_>, source: Source<'_>, path: &Path) -> anyhow::Result<Exit> {
-    let (mut end, mut ranges) = (source.start, Vec::new());
+    let mut end = source.start;
+    let mut ranges = Vec::new();
     for saved in &source.contents().volumes {
         ranges.push(format!("{end}:{}", saved.bytes));
         end += saved.bytes + stream::TRAILER as u64;

@@ -28,7 +28,8 @@ struct Target<'a> {
 
 /// `chosen` has indexes of the backup's volumes. Returns the message for the user.
 pub fn restore(work: &Work<'_>, source: &mut Source<'_>, name: &str, chosen: &[usize]) -> anyhow::Result<String> {
-    let (context, contents) = (work.context, source.contents().clone());
+    let context = work.context;
+    let contents = source.contents().clone();
     ensure!(
         source.gap != Some(Gap::Table),
         No(format!("{}: the names of its volumes are lost: restore the backup without --in-place", source.label))

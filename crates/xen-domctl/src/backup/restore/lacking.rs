@@ -27,8 +27,10 @@ pub type Backed<'a> = (u64, Option<&'a [Hash]>);
 impl Lacking {
     pub fn find(work: &Work<'_>, part: &Part, (bytes, hashes): Backed<'_>) -> anyhow::Result<Self> {
         let Some(hashes) = hashes else { return Ok(Self::default()) };
-        let (name, mirror) = (&part.saved.copies[0], WholeMirror::of(work.context, &part.id));
-        let (disk, mut wanted) = (work::open(name, false)?, Vec::new());
+        let name = &part.saved.copies[0];
+        let mirror = WholeMirror::of(work.context, &part.id);
+        let disk = work::open(name, false)?;
+        let mut wanted = Vec::new();
         for (span, known) in spans(bytes).zip(hashes) {
             work.check()?;
             work::show_progress(name, span.0, bytes);
@@ -50,7 +52,8 @@ impl Lacking {
             return Ok(());
         }
         let (Some(hashes), Some(wanted)) = (hashes, &mut self.wanted) else { return Ok(()) };
-        let (name, mut more) = (&part.saved.copies[0], Vec::new());
+        let name = &part.saved.copies[0];
+        let mut more = Vec::new();
         log(format_args!("{name}: the whole volume is written, because its copies cannot be compared"));
         let disk = work::open(name, true)?;
         for (span, known) in spans(bytes).zip(hashes) {

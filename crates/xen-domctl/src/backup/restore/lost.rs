@@ -33,7 +33,8 @@ impl Lost {
                 numbers.chunk_by(|one, next| one + 1 == *next).map(|run| (range(run), "lost")).collect()
             }
         };
-        let (name, ranges) = (&saved.copies[0], ranges.into_iter().filter(|(range, _)| !range.is_empty()));
+        let name = &saved.copies[0];
+        let ranges = ranges.into_iter().filter(|(range, _)| !range.is_empty());
         ranges.map(|(it, what)| format!("{name}: offset {}, length {}: {what}", it.start, it.end - it.start)).collect()
     }
 }

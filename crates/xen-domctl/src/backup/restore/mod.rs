@@ -83,7 +83,8 @@ fn new_folder() -> anyhow::Result<PathBuf> {
 }
 
 fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<Exit> {
-    let (context, watch) = (work.context, || work.check());
+    let context = work.context;
+    let watch = || work.check();
     let environment = Settings::of_environment();
     let settings = if environment.has_repository() { environment } else { Settings::read("")? };
     let restic = Restic::new(&settings, &watch)?;
@@ -115,7 +116,8 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
         Some(renamed) => renamed,
         None => catalog.find(wanted, Some(&own.cluster)).with_context(|| wanted.to_owned())?,
     };
-    let (label, name) = (stored.label(), args.name.as_deref().unwrap_or(wanted));
+    let label = stored.label();
+    let name = args.name.as_deref().unwrap_or(wanted);
     let own_record = record_of(name);
     let is_its_own = stored.guest() == Some(&own_record.guest);
     let is_doubtful =
@@ -203,14 +205,16 @@ fn list(catalog: &Catalog, wanted: &str, guest: &str, json: bool) -> anyhow::Res
     }
     let is_wanted =
         |it: &&Stored| it.name().is_some_and(|name| wanted.is_empty() || name == wanted || it.guest() == Some(guest));
-    let (backups, mut out) = (catalog.all.iter().filter(is_wanted).collect::<Vec<_>>(), nines_cli::stdout());
+    let backups = catalog.all.iter().filter(is_wanted).collect::<Vec<_>>();
+    let mut out = nines_cli::stdout();
     ensure!(
         !backups.is_empty(),
         No(format!("restic has no backup{}{wanted}", if wanted.is_empty() { "" } else { " of " }))
     );
     for it in backups {
         let time = &it.short_time();
-        let (nightly, suspect) = (it.is_nightly(), catalog.is_suspect(it));
+        let nightly = it.is_nightly();
+        let suspect = catalog.is_suspect(it);
         if json {
             let line = Line {
                 name: it.name(),
@@ -223,7 +227,8 @@ fn list(catalog: &Catalog, wanted: &str, guest: &str, json: bool) -> anyhow::Res
             };
             writeln!(out, "{}", serde_json::to_string(&line)?)?;
         } else {
-            let (kind, mark) = (if nightly { "nightly" } else { "manual" }, if suspect { "\tsuspect" } else { "" });
+            let kind = if nightly { "nightly" } else { "manual" };
+            let mark = if suspect { "\tsuspect" } else { "" };
             writeln!(out, "{}\t{kind}\t{}{mark}", clean(time), it.label())?;
         }
     }

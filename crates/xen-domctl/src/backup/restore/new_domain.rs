@@ -24,7 +24,8 @@ pub fn restore(
     chosen: &[usize],
     args: &Restore,
 ) -> anyhow::Result<String> {
-    let (context, contents) = (work.context, source.contents().clone());
+    let context = work.context;
+    let contents = source.contents().clone();
     let is_whole = args.only.is_none() && source.gap != Some(Gap::Table);
     let empty = if is_whole { &contents.left_out[..] } else { &[] };
     let saved: Vec<_> = chosen.iter().map(|index| &contents.volumes[*index]).chain(empty).collect();
@@ -32,12 +33,15 @@ pub fn restore(
         check_name_is_free(context, name)?;
     }
 
-    let (group, named, disks) = (args.vg.as_deref(), &args.disks[..], Pv::all(context)?);
+    let group = args.vg.as_deref();
+    let named = &args.disks[..];
+    let disks = Pv::all(context)?;
     let mut places = Places { old_name: &contents.name, name, group, named, disks, ..Places::default() };
     let placed = saved.iter().map(|saved| places.place(saved)).collect::<anyhow::Result<Vec<_>>>()?;
     let targets: Vec<_> =
         placed.iter().map(|copies| Vec::from_iter(copies.iter().map(|new| new.volume.clone()))).collect();
-    let (making, all) = (Making::of(name)?, placed.into_iter().flatten().collect::<Vec<_>>());
+    let making = Making::of(name)?;
+    let all = placed.into_iter().flatten().collect::<Vec<_>>();
     work.undo.after(Step::Unmake(making.clone()), || making.create(context, &all))?;
 
     for (index, copies) in chosen.iter().zip(&targets) {
@@ -62,7 +66,8 @@ pub fn restore(
 
     let mut message = format!("{}: is restored from {}", names.join(" "), contents.summary());
     if is_whole {
-        let (id, old) = (random_id()?, saved.iter().flat_map(|saved| saved.copies.clone()));
+        let id = random_id()?;
+        let old = saved.iter().flat_map(|saved| saved.copies.clone());
         // The first byte marks the address as locally administered.
         let mac = (!args.keep_mac).then(|| format!("aa:{}", [0, 2, 4, 6].map(|at| &id[at..at + 2]).join(":")));
         let changes =

@@ -27,10 +27,12 @@ pub struct Places<'a> {
 impl Places<'_> {
     /// One volume for each copy. A mirror gets as many hosts as there are.
     pub fn place(&mut self, saved: &Saved) -> anyhow::Result<Vec<New>> {
-        let (mut all, mut used) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut used = Vec::new();
         for (number, copy) in saved.copies.iter().enumerate() {
             let group = self.group_for(copy)?;
-            let (volume, mut hosts) = (self.rename(copy, &group), hosts(&self.disks, &group, self.named));
+            let volume = self.rename(copy, &group);
+            let mut hosts = hosts(&self.disks, &group, self.named);
             hosts.retain(|host| host.free > 0);
             ensure!(!hosts.is_empty(), "{group}: has no room for {volume}: see vg-tool pvs");
             if !saved.raid1 {

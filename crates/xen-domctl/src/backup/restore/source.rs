@@ -219,7 +219,10 @@ impl<'a> Source<'a> {
         numbers: &[usize],
         take: Take<'_>,
     ) -> anyhow::Result<()> {
-        let (work, index, salvages, mut done) = (self.work, &self.index, self.salvages, 0);
+        let work = self.work;
+        let index = &self.index;
+        let salvages = self.salvages;
+        let mut done = 0;
         let mut watched = |offset, piece: &[u8]| {
             work.check()?;
             if numbers.binary_search(&number_at(offset)).is_err() {
@@ -230,7 +233,9 @@ impl<'a> Source<'a> {
             take(offset, piece)
         };
 
-        let (folder, has_gap, has_mounted) = (&mount_point(work)?, self.gap.is_some(), &self.has_mounted);
+        let folder = &mount_point(work)?;
+        let has_gap = self.gap.is_some();
+        let has_mounted = &self.has_mounted;
         self.lost.remove(&volume);
         let fetch = Fetch { restic, stored, index, volume, folder, salvages, has_gap, has_mounted };
         match fetch.run(numbers, &mut watched) {

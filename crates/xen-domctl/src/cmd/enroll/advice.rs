@@ -46,7 +46,10 @@ fn write(out: &mut impl Write, domain: &str, record: &Record, volumes: &[Volume]
     let has_partner = |own: &Volume| {
         array(own).is_some() && volumes.iter().any(|other| other.id != own.id && array(other) == array(own))
     };
-    let (mut singles, mut mirrored, mut partly, mut no_bitmap) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut singles = Vec::new();
+    let mut mirrored = Vec::new();
+    let mut partly = Vec::new();
+    let mut no_bitmap = Vec::new();
     for volume in volumes {
         let name = volume.name.as_str();
         match &volume.state {

@@ -57,7 +57,8 @@ pub fn enroll_all(context: &Context, files: &[PathBuf], rules: &Rules) -> anyhow
         return enroll(context, &DomainFile::read(context, file)?, rules);
     }
     let read: Vec<_> = files.iter().map(|file| DomainFile::read(context, file)).collect();
-    let (mut left, mut has_failed) = (Vec::new(), false);
+    let mut left = Vec::new();
+    let mut has_failed = false;
     for (typed, file) in files.iter().zip(&read) {
         if context.is_interrupted() {
             left.push(typed.display().to_string());
@@ -90,7 +91,8 @@ fn enroll(context: &Context, DomainFile { path, text, domain }: &DomainFile, rul
     }
 
     // The domain is enrolled now. The checks below only print advice, so their errors are not fatal.
-    let (name, mut cluster) = (&domain.name, context.cluster()?);
+    let name = &domain.name;
+    let mut cluster = context.cluster()?;
     warn_if_unprotected(&mut cluster, name);
     let gets_copies = cluster.enrolment(name, true).is_ok_and(|it| it.is_some_and(|it| it.value.copies > Some(1)));
     // The warning above has said that a single host has no mirrors.

@@ -100,7 +100,8 @@ impl Emptiness {
     }
 
     fn lines(&self) -> Vec<String> {
-        let (node, mut lines) = (&self.node, self.reasons());
+        let node = &self.node;
+        let mut lines = self.reasons();
         if !self.on {
             lines.insert(0, format!("{node}: not in maintenance"));
         } else if self.empty {
@@ -144,7 +145,8 @@ fn read_domains(cluster: &mut Cluster, node: &str) -> anyhow::Result<(Emptiness,
     // Only root can read the folder. Other users get the answer without the migrations.
     let run = if situation.node == node { RunDir::open().ok() } else { None };
     let migrations = run.and_then(|run| migrations(&run).ok()).unwrap_or_default();
-    let (on, lasting) = (maintenance.on, maintenance.on && maintenance.lasting);
+    let on = maintenance.on;
+    let lasting = maintenance.on && maintenance.lasting;
     Ok((Emptiness { node: node.into(), on, lasting, empty: false, domains, needed: Vec::new(), migrations }, situation))
 }
 
@@ -201,7 +203,8 @@ fn needed(cluster: &mut Cluster, situation: &Situation, node: &str) -> anyhow::R
             }
             _ => format!("would stop, because the other hosts have no majority without this one; {advice}"),
         };
-        let (vote, unknown) = (*gap == Gap::Stall, matches!(gap, Gap::UnknownHome(_)));
+        let vote = *gap == Gap::Stall;
+        let unknown = matches!(gap, Gap::UnknownHome(_));
         needed.push(Needed { why: format!("{domain}: {why}"), passing: false, vote, unknown });
     }
 

@@ -20,9 +20,12 @@ pub fn evacuate(context: &Context, node: &str, dry_run: bool) -> anyhow::Result<
         return Err(No(format!("{node}: xen-keeper has not run there, so its disks are unknown")).into());
     }
 
-    let (vg_tool, disks) = (&context.vg_tool, Disks::read(&context.vg_tool, &situation)?);
+    let vg_tool = &context.vg_tool;
+    let disks = Disks::read(&context.vg_tool, &situation)?;
     let stays = |other: &str| other != node && !situation.is_in_maintenance(other);
-    let (own, mut moves, mut out) = (disks.of_host(node).collect::<Vec<_>>(), Vec::new(), nines_cli::stdout());
+    let own = disks.of_host(node).collect::<Vec<_>>();
+    let mut moves = Vec::new();
+    let mut out = nines_cli::stdout();
     for disk in own.iter().filter(|disk| !disk.volumes.is_empty()) {
         writeln!(out, "{}: {}", disk.path, disk.volumes.iter().map(String::as_str).collect::<Vec<_>>().join(" "))?;
         let destinations = disks.free(disk.group, stays);

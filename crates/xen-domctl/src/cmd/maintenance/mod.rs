@@ -56,7 +56,8 @@ pub fn maintenance(context: &Context, order: &Order) -> anyhow::Result<Exit> {
             return Ok(Exit::Ok);
         }
     }
-    let (node, mut cluster) = (order.node.as_str(), context.cluster()?);
+    let node = order.node.as_str();
+    let mut cluster = context.cluster()?;
     // Read the newest state. With an outdated key, this command could wrongly find nothing to do.
     if order.switch.is_some() {
         cluster.catch_up()?;

@@ -110,7 +110,10 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
             };
 
             let keys = keys();
-            let (migrations, commands, server, stopped) = (&migrations, &commands, &server, &stopped);
+            let migrations = &migrations;
+            let commands = &commands;
+            let server = &server;
+            let stopped = &stopped;
             let node = node.clone();
             let handler = move || {
                 let greeted = match keys.and_then(|keys| greet(stream, seat, peer, &keys, node)) {

@@ -121,7 +121,8 @@ impl Server<'_> {
             clean(verb)
         );
 
-        let (conf, key) = (files.and(self.files.conf.as_deref()), files.and(self.files.key.as_deref()));
+        let conf = files.and(self.files.conf.as_deref());
+        let key = files.and(self.files.key.as_deref());
         let mut arguments = vec![verb.into(), "--here".into()];
         for (option, path) in [("--socket", self.socket), ("--conf", conf), ("--key", key)] {
             if let Some(path) = path {
@@ -147,14 +148,16 @@ impl Job {
     /// Passes messages both ways until the command has ended. The end of its output cannot be the sign, because a
     /// domain's xl may inherit the pipes.
     fn relay(&mut self, session: &mut Session, stopped: BorrowedFd<'_>) -> anyhow::Result<()> {
-        let (process, mut stopped) = (open_process(self.child.id())?, Some(stopped));
+        let process = open_process(self.child.id())?;
+        let mut stopped = Some(stopped);
         loop {
             let fixed = [process.as_fd(), session.receiver.stream().as_fd()];
             let all = fixed.into_iter().chain(stopped).chain(self.outputs.iter().flatten().map(AsFd::as_fd));
             let mut fds: Vec<_> = all.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
             poll_until(&mut fds, None)?;
             let is_ready = |at: usize| fds[at].any() == Some(true);
-            let (has_ended, has_message) = (is_ready(0), is_ready(1));
+            let has_ended = is_ready(0);
+            let has_message = is_ready(1);
             let is_stopping = stopped.is_some() && is_ready(2);
 
             if is_stopping {
@@ -176,7 +179,8 @@ impl Job {
 
     /// Sends one piece of each output that has something. Returns whether it sent any.
     fn send_output(&mut self, session: &mut Session) -> io::Result<bool> {
-        let (mut piece, mut has_sent) = ([0; PIECE], false);
+        let mut piece = [0; PIECE];
+        let mut has_sent = false;
         for (output, message) in self.outputs.iter_mut().zip([ToClient::Stdout, ToClient::Stderr]) {
             match output.as_mut().map(|file| file.read(&mut piece)) {
                 Some(Ok(length @ 1..)) => {
@@ -218,7 +222,8 @@ mod tests {
     use super::*;
 
     fn arguments(line: &str) -> Result<String, String> {
-        let (files, stdin) = (args::Session { conf: None, key: Some("/k".into()) }, io::stdin());
+        let files = args::Session { conf: None, key: Some("/k".into()) };
+        let stdin = io::stdin();
         let server = Server { socket: Some(Path::new("/s")), files: &files, stopped: stdin.as_fd() };
         let arguments = server.arguments(&line.split(' ').map(String::from).collect::<Vec<_>>(), "web");
         arguments.map(|words| words.join(" ".as_ref()).into_string().unwrap()).map_err(|error| error.to_string())

@@ -123,7 +123,8 @@ pub fn mark(context: &Context, name: &str, volumes: &[String]) -> anyhow::Result
 
 /// Erases and removes the volumes that [`mark`] has tagged, and returns their names.
 pub fn erase_marked(context: &Context, cluster: &mut Cluster, name: &str) -> anyhow::Result<Vec<String>> {
-    let (rows, mut erased) = (rows(context)?, Vec::new());
+    let rows = rows(context)?;
+    let mut erased = Vec::new();
     for row in rows.iter().filter(|row| row.has_tag(&tag(name))) {
         let volume = &row.lv_full_name;
         if !row.is_of_another(cluster, name)? {
@@ -161,7 +162,8 @@ fn erase(context: &Context, row: &Row, all: &[Row]) -> anyhow::Result<()> {
 
 fn zero(context: &Context, volume: &str) -> anyhow::Result<()> {
     let disk = Disk::open(&Path::new("/dev").join(volume), true, true)?;
-    let (zeroes, done) = (Aligned::new(0, BLOCK), AtomicU64::new(0));
+    let zeroes = Aligned::new(0, BLOCK);
+    let done = AtomicU64::new(0);
     log(format_args!("{volume}: overwriting {} MiB", disk.size() >> 20));
     progress::during(
         volume,

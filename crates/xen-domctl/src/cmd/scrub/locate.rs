@@ -32,7 +32,8 @@ pub fn locate(
     let done = AtomicU64::new(0);
     let work = || {
         for start in (0..size.div_ceil(PIECE)).map(|number| number * PIECE) {
-            let (piece, began) = (start..size.min(start + PIECE), Instant::now());
+            let piece = start..size.min(start + PIECE);
+            let began = Instant::now();
             let sectors = compare(start, legs.len(), || read(&piece))?;
             for sector in sectors.into_iter().filter(|sector| counts(sector.offset)) {
                 add(&mut found, sector);

@@ -103,7 +103,8 @@ fn scrub_one(context: &Context, name: &str, json: bool) -> anyhow::Result<Exit> 
     let unmended = mend(context, &mut cluster, &bad, generation.is_some())?;
 
     let former = situation.scrubs.get(name);
-    let (time, in_legs) = (now(), volumes.iter().map(|found| found.different).sum::<u64>());
+    let time = now();
+    let in_legs = volumes.iter().map(|found| found.different).sum::<u64>();
     let scrub = Scrub {
         time,
         different: in_halves + in_legs,
@@ -119,7 +120,8 @@ fn scrub_one(context: &Context, name: &str, json: bool) -> anyhow::Result<Exit> 
     report::print(name, host, &scrub, &volumes, json)?;
     let mut out: Box<dyn Write> = if json { Box::new(std::io::stderr()) } else { Box::new(nines_cli::stdout()) };
     for (half, searched) in bad.iter().filter(|(half, _)| !unmended.contains(half)) {
-        let (volume, kib) = (clean(&half.volume), searched.pages.len() as u64 * PAGE / 1024);
+        let volume = clean(&half.volume);
+        let kib = searched.pages.len() as u64 * PAGE / 1024;
         writeln!(out, "{name}: {volume} had bad sectors in {kib} KiB, which are written again from another copy")?;
     }
     // If several halves have bad sectors, none may be overwritten: each may have the only good copy of a sector.
@@ -191,10 +193,12 @@ fn compare_legs(
     name: &str,
     legs: &[&Copy],
 ) -> anyhow::Result<Option<Differences>> {
-    let (volume, id) = (whole_name(&legs[0].volume), &legs[0].array);
+    let volume = whole_name(&legs[0].volume);
+    let id = &legs[0].array;
     // A reload of the dm table aborts the scrub. It also changes the record's revision, which is how we detect it.
     let mut revision = || Stored::get(&mut cluster.client, id).map(|it| it.revision).map_err(anyhow::Error::msg);
-    let (control, before) = (Control::open()?, revision()?);
+    let control = Control::open()?;
+    let before = revision()?;
     let top =
         || Top::of(&control, id).filter(|top| top.is_raid).ok_or_else(|| anyhow!("{volume}: is not an active raid1"));
     let sectors = top()?.synced.1;

@@ -39,7 +39,8 @@ fn leg_name(leg: &ScrubbedLeg) -> String {
 }
 
 fn describe(found: &Differences) -> Vec<String> {
-    let (volume, mut lines) = (&found.volume, Vec::new());
+    let volume = &found.volume;
+    let mut lines = Vec::new();
     let mut unlisted = found.different;
     for place in &found.places {
         let blank: Vec<_> = place.blank.iter().filter_map(|leg| found.legs.get(*leg)).map(leg_name).collect();

@@ -57,7 +57,8 @@ pub fn refuse_slip(context: &Context, changes: &Changes) -> anyhow::Result<()> {
 }
 
 fn change(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
-    let (name, mut cluster) = (&changes.domain, context.cluster()?);
+    let name = &changes.domain;
+    let mut cluster = context.cluster()?;
     cluster.catch_up()?;
     let before = enrolled(&mut cluster, name)?;
     let random = new_uuid()?;
@@ -157,7 +158,8 @@ fn new_mac(uuid: &str, nic: u8) -> String {
 
 /// Gives the running domain what the command line names, as far as it lacks that. Returns whether it lacked anything.
 fn apply(context: &Context, changes: &Changes, wanted: &Domain, running: &Domain) -> anyhow::Result<bool> {
-    let (name, mut changed) = (&wanted.name, false);
+    let name = &wanted.name;
+    let mut changed = false;
     let has_disk = |vdev: &str| running.disks.iter().any(|disk| disk.vdev == vdev);
     for vdev in changes.remove_disk.iter().filter(|vdev| has_disk(vdev)) {
         call_off(context, "set", name);
@@ -201,7 +203,8 @@ fn apply(context: &Context, changes: &Changes, wanted: &Domain, running: &Domain
 
 /// The new memory or number of CPUs, if it differs and the domain was built with room for it.
 fn within_limit(changes: &Changes, wanted: &Domain, running: &Domain, (key, limit): (&str, &str)) -> Option<u32> {
-    let (new, now) = (wanted.number(key)?, running.number(key)?);
+    let new = wanted.number(key)?;
+    let now = running.number(key)?;
     let most = running.number(limit).unwrap_or(now);
     if !changes.sets(key) || new == now || new > most {
         return None;

@@ -26,7 +26,8 @@ pub fn parse(text: &str) -> Result<NewDisk, String> {
 }
 
 pub fn add(context: &Context, changes: &Changes, NewDisk { vdev, bytes }: &NewDisk) -> anyhow::Result<Exit> {
-    let (name, mut cluster) = (&changes.domain, context.cluster()?);
+    let name = &changes.domain;
+    let mut cluster = context.cluster()?;
     cluster.catch_up()?;
     let before = enrolled(&mut cluster, name)?;
     // A single host that was set up by hand has best-effort guests, and their new disks are mirrored within it.
@@ -40,7 +41,8 @@ pub fn add(context: &Context, changes: &Changes, NewDisk { vdev, bytes }: &NewDi
         (None, [only]) => only.clone(),
         _ => bail!(No(format!("{name}: is in no volume group yet: use vg-tool lvcreate --erase, and --add-disk"))),
     };
-    let (volume, mut changes) = (Volume { vg, lv: format!("{name}_{vdev}") }, changes.clone());
+    let volume = Volume { vg, lv: format!("{name}_{vdev}") };
+    let mut changes = changes.clone();
     let typed = format!("phy:/dev/{volume},{vdev},w");
     changes.add_disk.push((typed.clone(), Disk::parse(&typed).map_err(anyhow::Error::msg)?));
     // Either the command is repeated, or it is refused because that is another disk.
@@ -52,7 +54,8 @@ pub fn add(context: &Context, changes: &Changes, NewDisk { vdev, bytes }: &NewDi
     let others = before.domain.disks.iter().map(|disk| &*disk.vdev);
     xen_host::disk::vdev::check_beside(vdev, others).map_err(|why| No(format!("{name}: {why}")))?;
 
-    let (making, full_name) = (Making::of(name)?, volume.to_string());
+    let making = Making::of(name)?;
+    let full_name = volume.to_string();
     let made = making.create(context, &[New { volume, bytes: *bytes, is_raid1: !awaits_leg, disks: Vec::new() }]);
     let done = made.and_then(|()| making.deactivate(context)).and_then(|()| change(context, &changes));
     // In doubt the volume stays.

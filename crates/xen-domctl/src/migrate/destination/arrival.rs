@@ -101,7 +101,8 @@ fn keep_queues(domain: &Moving, queues: &Queues) -> anyhow::Result<Option<u32>> 
 
 /// Finds the domain in xl's table, and unpauses it if xl was ended before it could do that.
 pub fn inspect(domain: &Moving) -> anyhow::Result<Found> {
-    let (xl, identity) = (&domain.xl, domain.identity()?.by_uuid());
+    let xl = &domain.xl;
+    let identity = domain.identity()?.by_uuid();
     let rows = xl.find(&identity)?;
     if rows.is_empty() {
         return Ok(Found::Nothing);

@@ -81,7 +81,8 @@ impl Admitted<'_> {
             message.map_or_else(Event::PeerGone, Event::Peer)
         })?;
 
-        let (stopped, events) = (self.stopped.try_clone()?, driver.events());
+        let stopped = self.stopped.try_clone()?;
+        let events = driver.events();
         let (over, ending) = io::pipe()?;
         spawn_named("stop", move || {
             let fds = [&stopped, &over].map(|pipe| PollFd::new(pipe.as_fd(), PollFlags::POLLIN));
@@ -296,7 +297,8 @@ impl DestinationDriver {
     }
 
     fn watch(&self) -> io::Result<()> {
-        let (domain, socket) = (Arc::clone(&self.driver.domain), self.socket.clone());
+        let domain = Arc::clone(&self.driver.domain);
+        let socket = self.socket.clone();
         spawn_named("watch", move || {
             if let Err(error) = watch::watch(&domain.xl, socket.as_deref(), &domain.run, &domain.name) {
                 log(format_args!("{}: cannot be watched for a crash after its arrival: {error:#}", domain.name));
@@ -307,7 +309,8 @@ impl DestinationDriver {
     /// Books the part of the pause that the source does not see.
     fn account_for_reconnection(&self) -> io::Result<()> {
         let Some(id) = self.reconnecting else { return Ok(()) };
-        let (name, socket) = (self.driver.domain.name.clone(), self.socket.clone());
+        let name = self.driver.domain.name.clone();
+        let socket = self.socket.clone();
         spawn_named("reconnect", move || {
             let Some(pause) = reconnect::measure(id) else { return };
             log(format_args!(

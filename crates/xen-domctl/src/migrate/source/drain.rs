@@ -173,7 +173,8 @@ mod tests {
 
     #[test]
     fn a_closed_gate_calls_the_move_off_without_a_wait() {
-        let (counter, disk) = (tempfile::NamedTempFile::new().unwrap(), PathBuf::from("/dev/vg/web"));
+        let counter = tempfile::NamedTempFile::new().unwrap();
+        let disk = PathBuf::from("/dev/vg/web");
         let used = Use::alone("vg/web".parse().unwrap());
         let with = |inflight: &str, failed, holds| {
             fs::write(&counter, inflight).unwrap();

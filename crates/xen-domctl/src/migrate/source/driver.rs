@@ -140,7 +140,8 @@ impl SourceDriver {
             Input::Event(message.map_or_else(Event::PeerGone, Event::Peer))
         })?;
 
-        let (signals, events) = (context.signals.as_fd().try_clone_to_owned()?, driver.events());
+        let signals = context.signals.as_fd().try_clone_to_owned()?;
+        let events = driver.events();
         spawn_named("signals", move || {
             // Only the first signal is reported. A second Ctrl-C would change nothing.
             if await_only_first(&[PollFd::new(signals.as_fd(), PollFlags::POLLIN)]) {
@@ -185,7 +186,8 @@ impl SourceDriver {
                     progress.end();
                     self.driver.close();
                     let Self { confirmed, mid_flush, bytes, sent, handover, pacer, .. } = self;
-                    let (rounds, pause) = (pacer.rounds(), pacer.pause());
+                    let rounds = pacer.rounds();
+                    let pause = pacer.pause();
                     return Ok(Moved { end, confirmed, mid_flush, bytes, sent, rounds, pause, handover });
                 }
                 self.act(action)?;
@@ -358,7 +360,9 @@ impl SourceDriver {
         }
         let Stream { from_xl, to_xl, command } = stream;
         let (cancelled, cancel) = io::pipe()?;
-        let (events, window, stall_timeout) = (self.driver.events(), Arc::clone(&self.window), self.stall_timeout);
+        let events = self.driver.events();
+        let window = Arc::clone(&self.window);
+        let stall_timeout = self.stall_timeout;
         enlarge_pipe(&from_xl);
         // The end of this thread closes the pipe, so that xl notices.
         spawn_named("xl", move || {

@@ -58,7 +58,8 @@ impl Window {
 
     /// Waits until another piece may be read, and returns memory for it.
     pub fn await_room(&self, stall_timeout: Duration) -> Result<Vec<u8>, Shut> {
-        let (mut pieces, began) = (self.pieces(), Instant::now());
+        let mut pieces = self.pieces();
+        let began = Instant::now();
         while !pieces.is_closed && pieces.is_full() {
             let limit = if pieces.is_suspended { SUSPENDED_STALL_TIMEOUT } else { stall_timeout };
             let left = limit.checked_sub(began.elapsed()).ok_or(Shut::Stalled(limit))?;

@@ -18,7 +18,8 @@ impl World {
         if !self.plan.flaws {
             return;
         }
-        let (leg, region) = (self.extra_random.index(2), self.extra_random.index(REGIONS));
+        let leg = self.extra_random.index(2);
+        let region = self.extra_random.index(REGIONS);
         let disk = &mut self.legs[leg];
         match self.extra_random.index(200) {
             _ if self.healing => (disk.bad, disk.is_slow) = (0, false),
@@ -79,7 +80,8 @@ impl World {
         if !self.plan.flaws {
             return;
         }
-        let (leg, now) = (self.extra_random.index(2), self.unix(id));
+        let leg = self.extra_random.index(2);
+        let now = self.unix(id);
         if mirror.is_old(leg) && !self.healing && self.extra_random.one_in(4) {
             let leg = &mut mirror.legs[leg];
             leg.copy.rebuild_on(&leg.copy.home.clone(), now);
@@ -90,7 +92,8 @@ impl World {
     /// The table that has started maps the new extents of the legs that are rebuilt.
     pub(super) fn map_new_extents(&mut self, plan: &Plan) {
         for leg in plan.rebuilt.iter().filter(|leg| plan.loading.legs[**leg].copy.state.is_incomplete()) {
-            (self.legs[*leg].data, self.legs[*leg].is_foreign) = ([0; REGIONS], true);
+            self.legs[*leg].data = [0; REGIONS];
+            self.legs[*leg].is_foreign = true;
             self.legs[*leg].flush();
             self.counts.increment("legs rebuilt");
         }

@@ -55,10 +55,12 @@ impl World {
 
     /// vg-keeper's next step for the volume, decided from the cluster state that it last read.
     pub(in crate::kept) fn step_for_legs(&mut self, id: u64, gates: &Gates) -> Option<Step> {
-        let (table, now, time) = (self.table(id)?, self.unix(id), self.time);
+        let table = self.table(id)?;
+        let now = self.unix(id);
+        let time = self.time;
         let kept = &self.host(id).kept;
-        let (view, is_due) =
-            (&kept.vg_keeper.view, |pause| kept.raid.vg_tool.is_none() && time >= kept.raid.ended + pause);
+        let view = &kept.vg_keeper.view;
+        let is_due = |pause| kept.raid.vg_tool.is_none() && time >= kept.raid.ended + pause;
         let mirror = &view.known.mirrors.first().filter(|stored| !stored.mirror.legs.is_empty())?.mirror;
         decide(&LegFacts { mirror, gates, table: &table, known: &view.known, now }, view.quorate).filter(|step| {
             match step {
@@ -98,7 +100,8 @@ impl World {
     pub(in crate::kept) fn legs_are_recorded(&mut self, id: u64, mirror: Mirror, outcome: Option<&Outcome>) {
         match (self.record_of_legs(id), outcome) {
             (Some(stored), Some(Outcome::Ok(Value::Revision { revision }))) => {
-                (stored.revision, stored.mirror) = (*revision, mirror);
+                stored.revision = *revision;
+                stored.mirror = mirror;
             }
             // The cluster may have accepted the write. Until the record is read again, no leg is known to be stale.
             (Some(stored), _) => stored.mirror.legs.clear(),

@@ -82,7 +82,8 @@ impl Array {
         let is_behind =
             |leg: usize| rebuilt.contains(&leg) || freshest.misses(leg) || disks[leg].superblock.is_resyncing;
         let first = &disks[*legs.iter().filter(|leg| !is_behind(**leg)).min()?];
-        let (events, events_cleared) = (freshest.events, first.superblock.events_cleared);
+        let events = freshest.events;
+        let events_cleared = first.superblock.events_cleared;
         let bitmap = if rebuilt.is_empty() { first.bitmap } else { 0 };
         let is_degraded = (0..2).any(|leg| !legs.contains(&leg) || is_behind(leg));
         let needed = if is_degraded && events_cleared != events { bitmap } else { 0 };
@@ -93,7 +94,8 @@ impl Array {
             () => State::Resyncing(u16::MAX),
         });
         let is_unsaved = !rebuilt.is_empty();
-        let (is_suspended, has_stopped) = (false, false);
+        let is_suspended = false;
+        let has_stopped = false;
         Some(Self { legs, write: None, is_suspended, has_stopped, events, events_cleared, bitmap, needed, is_unsaved })
     }
 
@@ -124,7 +126,8 @@ impl Array {
     pub fn fail(&mut self, leg: usize) -> bool {
         let has_other = self.legs[1 - leg] == State::InSync;
         if has_other {
-            (self.legs[leg], self.is_unsaved) = (State::Dead, true);
+            self.legs[leg] = State::Dead;
+            self.is_unsaved = true;
         }
         has_other
     }
@@ -162,7 +165,8 @@ impl Array {
         for leg in 0..2 {
             let State::Resyncing(regions) = self.legs[leg] else { continue };
             if regions == 0 {
-                (self.legs[leg], disks[leg].is_foreign) = (State::InSync, false);
+                self.legs[leg] = State::InSync;
+                disks[leg].is_foreign = false;
                 self.save_superblocks(disks);
                 return true;
             }
@@ -192,7 +196,8 @@ impl Array {
 
     /// Writes the superblocks. The kernel also does this when the writes pause. All legs must work.
     pub fn save_superblocks(&mut self, disks: &mut [Disk; 2]) {
-        (self.events, self.is_unsaved) = (self.events + 1, false);
+        self.events = self.events + 1;
+        self.is_unsaved = false;
         let failed = (0..2).filter(|leg| matches!(self.legs[*leg], State::Absent | State::Dead)).map(Meta::bit).sum();
         for leg in self.live() {
             let is_resyncing = self.legs[leg] != State::InSync;
@@ -208,7 +213,8 @@ impl Array {
     pub fn save_bitmap_on(&self, disks: &mut [Disk; 2], works: [bool; 2]) {
         for leg in self.live().filter(|leg| works[*leg]) {
             disks[leg].flush();
-            (disks[leg].bitmap, disks[leg].superblock.events_cleared) = (self.bitmap, self.events_cleared);
+            disks[leg].bitmap = self.bitmap;
+            disks[leg].superblock.events_cleared = self.events_cleared;
         }
     }
 }

@@ -42,7 +42,8 @@ impl World {
     pub(super) fn guest_uses_legs(&mut self, id: u64, guest: u64) {
         let Some(works) = self.run_array(id) else { return };
         self.wear_disks();
-        let (leg, number) = (self.extra_random.index(2), self.number());
+        let leg = self.extra_random.index(2);
+        let number = self.number();
         let Some(array) = &mut self.host(id).kept.raid.array else { return };
         let region = usize::try_from((guest + number / 1024) % REGIONS as u64).unwrap_or_default();
         let busy = array.write.get_or_insert(Write { region, number }).region;
@@ -59,8 +60,9 @@ impl World {
     fn run_array(&mut self, id: u64) -> Option<[bool; 2]> {
         let works = self.try_legs(id)?;
         self.advance_write(id, works);
-        let (fills, clears, pauses) =
-            (self.extra_random.one_in(2), self.extra_random.one_in(8), self.extra_random.one_in(20));
+        let fills = self.extra_random.one_in(2);
+        let clears = self.extra_random.one_in(8);
+        let pauses = self.extra_random.one_in(20);
         let has_caches = self.plan.flaws;
         let (array, disks) = self.array(id)?;
         if has_caches && clears && array.live().any(|leg| !works[leg]) {

@@ -134,7 +134,8 @@ impl World {
 
     /// Plans the next table. `None`: no in-sync leg is reachable.
     fn plan_legs(&mut self, id: u64, mirror: &Mirror) -> Option<Plan> {
-        let (mut usable, is_running) = (self.usable_legs(id, mirror), self.host(id).kept.raid.array.is_some());
+        let mut usable = self.usable_legs(id, mirror);
+        let is_running = self.host(id).kept.raid.array.is_some();
         let mut metas = [None; 2];
         if needs_metas(mirror, &usable, is_running) {
             for leg in 0..2 {
@@ -142,7 +143,8 @@ impl World {
                 metas[leg] = usable[leg].then(|| self.legs[leg].meta());
             }
         }
-        let (legs, now): (Vec<_>, _) = ((0..2).filter(|leg| usable[*leg]).collect(), self.unix(id));
+        let legs: Vec<_> = (0..2).filter(|leg| usable[*leg]).collect();
+        let now = self.unix(id);
         let plan = plan(
             &mirror.with_only(&usable, now).ok()?,
             &Found { legs: &legs, metas: &metas, is_running, sectors: 0, now },
@@ -188,7 +190,8 @@ impl World {
             former.save_bitmap_on(disks, works);
         }
         let kept = &mut self.host(id).kept;
-        (kept.raid.array, kept.raid.loaded) = (Some(array), None);
+        kept.raid.array = Some(array);
+        kept.raid.loaded = None;
         (0..2).filter(|leg| !plan.legs.contains(leg)).for_each(|leg| _ = kept.gates.remove(LEGS[leg]));
         true
     }
@@ -205,7 +208,8 @@ impl World {
     fn vg_tool_is_gone(&mut self, id: u64, then: Option<Create>, is_done: bool) {
         let time = self.time;
         let kept = &mut self.host(id).kept;
-        (kept.raid.vg_tool, kept.raid.ended) = (None, time);
+        kept.raid.vg_tool = None;
+        kept.raid.ended = time;
         kept.vg_keeper.forget_news();
         match then {
             Some(stage) if is_done => self.create_goes_on(id, DOMAIN.into(), stage, None),

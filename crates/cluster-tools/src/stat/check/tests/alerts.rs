@@ -14,7 +14,8 @@ const DAY: u64 = 86_400;
 fn after(change: fn(&mut Status), ledger: Ledger) -> Survey {
     let place = Some(Place { host: "xen2.san".into(), boot: "first".into() });
     let mut status = status([Member; 2], true);
-    (status.members[1].boot, status.members[1].since) = ("first".into(), Some(NOW - 61));
+    status.members[1].boot = "first".into();
+    status.members[1].since = Some(NOW - 61);
     change(&mut status);
     let mut survey = with_web(status, &[(keys::outages("web"), json!(Ledger { place, ..ledger }))]);
     survey.situation.held.get_mut("web").unwrap().since = NOW - 60;
@@ -22,7 +23,8 @@ fn after(change: fn(&mut Status), ledger: Ledger) -> Survey {
 }
 
 fn fenced(status: &mut Status) {
-    (status.votes, status.members[1].state) = (2, Fenced);
+    status.votes = 2;
+    status.members[1].state = Fenced;
 }
 
 fn rebooted(status: &mut Status) {
@@ -159,7 +161,9 @@ fn nobody_is_asked_to_acknowledge_while_a_watchdog_counts() {
 fn one_host_and_no_repository_are_notices_and_a_fault_changes_the_level() {
     let alone = |status: &mut Status| {
         status.members.truncate(1);
-        (status.votes, status.votes_needed, status.votes_expected) = (1, 1, 1);
+        status.votes = 1;
+        status.votes_needed = 1;
+        status.votes_expected = 1;
     };
     let notices = |survey: &Survey| -> Vec<_> { notices(survey).into_iter().map(|it| it.cause.to_string()).collect() };
     let mut survey = changed(alone, &[]);

@@ -48,7 +48,9 @@ pub fn create(
     how: Mirroring,
     within: &[Run],
 ) -> Result<Vg> {
-    let (old, hosts, name) = (opened.vg(), hosts(opened), new.name.clone());
+    let old = opened.vg();
+    let hosts = hosts(opened);
+    let name = new.name.clone();
     let places = Places { within, hosts: &hosts };
     // A percentage stands for the space of all legs together, and is an upper limit.
     if !matches!(request.size, Some(Size::Length(Length::Bytes(_) | Length::Extents(_)))) {

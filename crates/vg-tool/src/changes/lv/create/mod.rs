@@ -73,7 +73,8 @@ fn make(
     erased: Option<Erased>,
 ) -> Result<(String, bool)> {
     change_opened(session, opened, |opened| {
-        let (old, is_erased) = (opened.vg(), erased.is_some());
+        let old = opened.vg();
+        let is_erased = erased.is_some();
         let mut vg = match erased {
             Some(erased) => erased.hand_out(opened)?,
             None => edit(session, opened, request, &name)?,
@@ -97,7 +98,9 @@ fn make(
             Some(mode) if has_device => mode,
             _ => return Ok((Change::Write(vg), (name, false))),
         };
-        let (wipe, zero, yes) = (request.wipe, request.zero, session.options.has("yes"));
+        let wipe = request.wipe;
+        let zero = request.zero;
+        let yes = session.options.has("yes");
         let first = FirstActivation { volume: name.clone(), mode, wipe, zero, is_erased, yes };
         Ok((Change::WriteAndActivate(vg, first), (name, zero)))
     })
@@ -124,7 +127,8 @@ fn edit(session: &Session, opened: &mut Opened, request: &Request, name: &str) -
     let new = NewVolume { tags: request.tags.clone(), ..new_volume(session, name, extents)? };
     match &request.kind {
         Kind::Linear => {
-            let (new, mut runs) = (shaped(session, &old, request, new, &within)?, free(&old, &within));
+            let new = shaped(session, &old, request, new, &within)?;
+            let mut runs = free(&old, &within);
             // As with LVM2, a volume that needs several runs gets the longest ones.
             if runs.iter().all(|run| u64::from(run.count) < new.extents) {
                 runs.sort_by_key(|run| std::cmp::Reverse(run.count));
@@ -150,14 +154,16 @@ fn edit(session: &Session, opened: &mut Opened, request: &Request, name: &str) -
 /// Gives a new volume its shape, and a length of whole stripes.
 fn shaped(session: &Session, vg: &Vg, request: &Request, mut new: NewVolume, within: &[Run]) -> Result<NewVolume> {
     let shape = request.stripes.after(session, vg, Shape::Linear)?;
-    let (given, width) = (new.extents, u64::from(shape.width()));
+    let given = new.extents;
+    let width = u64::from(shape.width());
     new.alloc.shape = Some(shape);
     new.extents = given.checked_next_multiple_of(width).unwrap_or(given);
     if width > 1 && matches!(request.size, Some(Size::Length(length)) if length.is_share()) {
         new.extents = new.extents.min(new.alloc.striped_room(vg, None, shape, within)).max(width);
     }
     let size = |extents: u64| format!("{} ({extents} extents)", in_words(extents.saturating_mul(vg.extent_size)));
-    let (say, rounded) = (session.say, new.extents);
+    let say = session.say;
+    let rounded = new.extents;
     if rounded > given {
         say.result(format_args!("Rounding size {} up to stripe boundary size {}.", size(given), size(rounded)));
     } else if rounded < given {
@@ -168,7 +174,8 @@ fn shaped(session: &Session, vg: &Vg, request: &Request, mut new: NewVolume, wit
 
 fn pool(session: &Session, vg: Vg, request: &Request, new: NewVolume, within: &[Run]) -> Result<Vg> {
     let profile = request.properties.profile.clone().flatten().or_else(|| vg.profile.clone());
-    let (conf, name) = (session.conf.for_group(&Vg { profile, ..vg.clone() })?, new.name.clone());
+    let conf = session.conf.for_group(&Vg { profile, ..vg.clone() })?;
+    let name = new.name.clone();
     let given = conf.text("allocation", "thin_pool_discards").unwrap_or("passdown");
     let discards = DISCARDS.into_iter().find(|word| given.eq_ignore_ascii_case(word));
     let pool = NewPool {
@@ -233,7 +240,8 @@ pub fn thin(session: &Session, opened: &mut Opened, new: NewVolume, pool: &str, 
     mappable(&old, pool)?;
     opened.lock_alone(pool)?;
     if promised > pool.extents() {
-        let (promised, size) = (in_words(promised.saturating_mul(old.extent_size)), in_words(old.sectors(pool)));
+        let promised = in_words(promised.saturating_mul(old.extent_size));
+        let size = in_words(old.sectors(pool));
         session.say.warning(format_args!(
             "Sum of all thin volume sizes ({promised}) exceeds the size of thin pool {}/{} ({size}).",
             old.name, pool.name

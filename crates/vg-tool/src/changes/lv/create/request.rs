@@ -78,7 +78,8 @@ impl Request {
             }
             _ => group_and_devices(session, is_snapshot)?,
         };
-        let (size, name) = (length(options)?, options.value("name").and_then(|name| name.rsplit('/').next()));
+        let size = length(options)?;
+        let name = options.value("name").and_then(|name| name.rsplit('/').next());
         let name = name.map(str::to_owned);
         let thin_size = options.value("virtualsize").map(|text| bytes("virtualsize", text)).transpose()?;
         if given.is_some_and(|kind| {

@@ -145,7 +145,8 @@ pub fn before<P, T>(
         opened = Opened::lock_and_read(session, group, Purpose::Change)?;
     }
     let (rest, work) = change_opened(session, opened, |opened| {
-        let (old, (planned, rest)) = (Vg::clone(&opened.vg()), plan(opened)?);
+        let old = Vg::clone(&opened.vg());
+        let (planned, rest) = plan(opened)?;
         separation::check(session, &old, &planned)?;
         let mut reserve = reserve(&old, &planned, new_volume(session, "", 0)?)?;
         if reserve.segments.is_empty() || session.is_test {
@@ -153,7 +154,8 @@ pub fn before<P, T>(
         }
         reserve.name = format!("erasing_{}", reserve.id.compact().replace(['!', '#'], "_"));
         VolumeProperty::ActivationSkip.set(&mut reserve, true);
-        let (mut vg, hold) = (old.clone(), Hold::take(session, &old, &reserve)?);
+        let mut vg = old.clone();
+        let hold = Hold::take(session, &old, &reserve)?;
         vg.insert_lv(reserve.clone());
         let samples = Samples::of(opened, &old, &reserve)?;
         Ok((Change::Write(vg), (rest, Some((Erased { old, planned, reserve, hold }, hosts(opened), samples)))))

@@ -58,7 +58,8 @@ impl Samples {
 
 /// The last page of each of some equal parts, because a request that is cut short leaves its end out.
 fn pages(bytes: &Range<u64>) -> impl Iterator<Item = Range<u64>> {
-    let (length, Range { start, end }) = (bytes.end - bytes.start, bytes.clone());
+    let length = bytes.end - bytes.start;
+    let Range { start, end } = bytes.clone();
     let count = length.div_ceil(STEP).clamp(1, MAX_SAMPLES);
     let ends = (0..count).map(move |number| end - length / count * number / PAGE * PAGE);
     ends.map(move |end| end.saturating_sub(PAGE).max(start)..end)

@@ -41,7 +41,8 @@ impl Asked {
     /// # Errors
     /// A host has not loaded the table in time.
     pub fn wait(&self) -> Result<()> {
-        let (volume, until) = (&self.volume, Instant::now() + RELOAD_TIMEOUT);
+        let volume = &self.volume;
+        let until = Instant::now() + RELOAD_TIMEOUT;
         for (host, key) in &self.keys {
             if !await_deletion(key, until).unwrap_or(false) {
                 return Err(Stop::failed(format_args!("{volume} has grown, but its device on {host} has not yet."))

@@ -147,7 +147,8 @@ fn carry_out(session: &Session, request: &Request, make: impl FnOnce(&mut Opened
         return commit(session, opened, request, make);
     }
     let first = |opened: &mut Opened| {
-        let (plan, vg) = (make(opened)?, opened.vg());
+        let plan = make(opened)?;
+        let vg = opened.vg();
         // Refuse now what would be refused after hours.
         if let Some(mirrored) = Mirrored::of(&vg, &plan.lv) {
             Record::read(&vg, &plan.lv, &mirrored)?.check_whole("change the size")?;
@@ -216,7 +217,9 @@ fn find<'a>(vg: &'a Vg, request: &Request) -> Result<&'a Lv> {
 
 /// The length in extents that the command line asks for. Tells the user if the size had to be rounded or limited.
 fn new_length(session: &Session, opened: &Opened, request: &Request, direction: Direction) -> Result<u64> {
-    let (vg, size, say) = (opened.vg(), request.size, session.say);
+    let vg = opened.vg();
+    let size = request.size;
+    let say = session.say;
     let lv = find(&vg, request)?;
     let within = ranges::named(opened, &request.devices)?;
     let named = (!request.devices.is_empty() || !opened.group().failed().is_empty()).then_some(within.as_slice());
@@ -225,7 +228,8 @@ fn new_length(session: &Session, opened: &Opened, request: &Request, direction: 
     if matches!(size.amount, Amount::Length(Length::Bytes(bytes)) if bytes % (vg.extent_size * 512) != 0) {
         say.result(format_args!("Rounding size to boundary between physical extents: {}.", words(amount)));
     }
-    let (new, old) = (size.in_extents(&vg, lv, named)?, lv.extents());
+    let new = size.in_extents(&vg, lv, named)?;
+    let old = lv.extents();
     if let Amount::Length(Length::OfGroup(percent)) = size.amount
         && size.sign == Sign::None
         && new < amount
@@ -258,8 +262,8 @@ fn limit(session: &Session, opened: &mut Opened, request: &Request, mut extents:
     if let Some(longest) = longest
         && extents > longest
     {
-        let (what, size) =
-            (if vg.snapshot(lv).is_some() { "COW" } else { "metadata" }, in_words(longest * vg.extent_size));
+        let what = if vg.snapshot(lv).is_some() { "COW" } else { "metadata" };
+        let size = in_words(longest * vg.extent_size);
         session.say.result(format_args!("Reached maximum {what} size {size} ({longest} extents)."));
         extents = longest;
     }
@@ -367,7 +371,8 @@ fn warn_of_new_disks(session: &Session, opened: &Opened, plan: &Plan) {
     for (index, pv) in old.pvs.iter().enumerate() {
         let is_used = |vg: &Vg| volumes_on(vg, &[pv.id]).contains(&plan.lv.name);
         if is_used(&plan.vg) && !is_used(&old) {
-            let (name, device) = (&plan.lv.name, opened.group().device_name(&opened.world, index));
+            let name = &plan.lv.name;
+            let device = opened.group().device_name(&opened.world, index);
             session.say.warning(format_args!("{}/{name} grows onto {device}, and then needs that disk too.", old.name));
         }
     }

@@ -56,7 +56,8 @@ impl Request {
     /// # Errors
     /// The command line is wrong.
     pub fn parse(session: &Session, direction: Direction) -> Result<Vec<Self>> {
-        let (command, options) = (session.command, &session.options);
+        let command = session.command;
+        let options = &session.options;
         let mut args = options.args.as_slice();
         let given = match (options.value("size"), options.value("extents"), args) {
             (Some(_), Some(_), _) => {

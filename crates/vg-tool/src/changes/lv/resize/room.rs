@@ -23,13 +23,16 @@ impl Room {
     /// # Errors
     /// The command line names a device that the volume cannot use, or the cluster has no majority.
     pub fn of(opened: &mut Opened, lv: &Lv, request: &Request) -> Result<Self> {
-        let (vg, mut within) = (opened.vg(), ranges::named(opened, &request.devices)?);
+        let vg = opened.vg();
+        let mut within = ranges::named(opened, &request.devices)?;
         let is_free = request.alloc.policy_for(&vg, Some(lv)) == Policy::Anywhere;
         let halves = if is_free { Vec::new() } else { other_halves(opened, &vg, lv)? };
         if halves.is_empty() {
             return Ok(Self { within, avoided: Vec::new() });
         }
-        let (hosts, own, all) = (hosts(opened), disks(&vg, lv), within.len());
+        let hosts = hosts(opened);
+        let own = disks(&vg, lv);
+        let all = within.len();
         let theirs: Vec<usize> = halves.iter().flat_map(|half| disks(&vg, half)).collect();
         within.retain(|run| is_apart(&hosts, &own, &theirs, run.pv));
         if within.len() == all {

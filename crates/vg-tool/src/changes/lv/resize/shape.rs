@@ -13,7 +13,8 @@ use crate::changes::session::Session;
 pub fn fit(session: &Session, opened: &mut Opened, request: &Request, extents: u64) -> Result<(u64, Option<Shape>)> {
     let vg = opened.vg();
     let lv = find(&vg, request)?;
-    let (old, stripes) = (lv.extents(), request.stripes);
+    let old = lv.extents();
+    let stripes = request.stripes;
     let is_plain = matches!(lv.kind(), "striped" | "zero" | "error") && vg.root(lv).id == lv.id;
     let is_striped_pool = lv.is_pool() && !stripes.is_virtual();
     if stripes.is_special() && !is_plain && !is_striped_pool {
@@ -24,7 +25,8 @@ pub fn fit(session: &Session, opened: &mut Opened, request: &Request, extents: u
     }
     let grown = if extents > old { Some(stripes.after(session, &vg, Shape::at_end(&vg, lv))?) } else { None };
     let shape = grown.unwrap_or(Shape::Linear);
-    let (mut new, may_stay) = (shape.round(&vg, lv, extents), session.options.has("or-less"));
+    let mut new = shape.round(&vg, lv, extents);
+    let may_stay = session.options.has("or-less");
     if shape.width() > 1 && (may_stay || matches!(request.size.amount, Amount::Length(length) if length.is_share())) {
         new = new.min(old + request.alloc.striped_room(&vg, Some(lv), shape, &Room::of(opened, lv, request)?.within));
     }

@@ -92,7 +92,8 @@ mod tests {
     #[test]
     fn the_files_have_their_golden_form_and_are_for_root_alone() {
         let top = tempfile::tempdir().unwrap();
-        let (mut kept, folder) = (Kept::new(top.path().join("repair")), top.path().join("repair/leg"));
+        let mut kept = Kept::new(top.path().join("repair"));
+        let folder = top.path().join("repair/leg");
         kept.add("leg", 0, &[1; 1 << 17], &[2; 1 << 17], &[0..512, 1024..67_072]).unwrap();
         kept.add("leg", 1 << 41, &[3; 2048], &[0; 2048], &[512..1024, 1536..2048]).unwrap();
         let read = |name| fs::read(folder.join(name)).unwrap();

@@ -82,7 +82,8 @@ pub fn repair_from(session: &Session, group: &str, lv: &str, leg: &str) -> Resul
     })?;
     // Do not hold the group's lock while a person thinks.
     let volume = open(session, group, lv)?.1;
-    let (name, leg) = (volume.name.clone(), leg.strip_prefix(&format!("{group}/")).unwrap_or(leg));
+    let name = volume.name.clone();
+    let leg = leg.strip_prefix(&format!("{group}/")).unwrap_or(leg);
     let source = volume.leg_names.iter().position(|known| known == leg).ok_or_else(|| {
         Stop::failed(format_args!("{name} has no leg {leg}. Its legs are {}.", volume.leg_names.join(", ")))
     })?;
@@ -102,7 +103,8 @@ pub fn repair_from(session: &Session, group: &str, lv: &str, leg: &str) -> Resul
     if !session.options.has("yes") && !ask(question) {
         return Err(Stop::failed(format_args!("Logical volume {name} not changed.")));
     }
-    let (control, kept) = (Control::open().at(&name)?, Kept::new(kept::folder(group, lv)));
+    let control = Control::open().at(&name)?;
+    let kept = Kept::new(kept::folder(group, lv));
     let mut repair = Repair { session, group, lv, volume, source, control, limit, kept, overwritten: 0, end: 0 };
     let result = ranges.into_iter().try_for_each(|range| repair.run(range));
     session.say.result(format_args!("{name}: {} bytes are overwritten from {leg}.", repair.overwritten));
@@ -126,7 +128,8 @@ fn leg_and_ranges(text: &str) -> Option<(&str, Vec<Range<u64>>)> {
 /// Locks the group, and checks that all legs are in sync and in use on this host.
 fn open(session: &Session, group: &str, lv: &str) -> Result<(Opened, Volume)> {
     let mut opened = Opened::lock_and_read(session, group, Purpose::Activate)?;
-    let (vg, name) = (opened.vg(), format!("{group}/{lv}"));
+    let vg = opened.vg();
+    let name = format!("{group}/{lv}");
     let lv = clustered(&vg, lv)?;
     let mirrored = match Mirrored::of(&vg, lv) {
         Some(mirrored) if lv.kind() == "raid1" => mirrored,
@@ -147,10 +150,12 @@ impl Repair<'_> {
     fn run(&mut self, range: Range<u64>) -> Result<()> {
         let name = self.volume.name.clone();
         let progress = Progress::new(self.session.say, &name, range.end - range.start);
-        let (mut at, mut unreadable) = (range.start, 0);
+        let mut at = range.start;
+        let mut unreadable = 0;
         self.end = range.end;
         while at < self.end && unreadable < MOST_UNREADABLE {
-            let (piece, began) = (self.piece(at), Instant::now());
+            let piece = self.piece(at);
+            let began = Instant::now();
             at = match self.legs()?.read(&piece) {
                 Ok(pieces) if unequal_sectors(&pieces).next().is_some() => self.suspend_and_overwrite(at)?,
                 Ok(_) => piece.end,
@@ -192,7 +197,8 @@ impl Repair<'_> {
 
     /// Repairs from byte `start` on for a moment. Returns the byte at which to go on.
     fn suspend_and_overwrite(&mut self, start: u64) -> Result<u64> {
-        let (session, mut opened) = (self.session, self.reopen()?);
+        let session = self.session;
+        let mut opened = self.reopen()?;
         let vg = opened.vg();
         let lv = clustered(&vg, self.lv)?;
         let reached = opened.activation(session)?.without_requests(lv, || self.overwrite_from(&vg, lv, start));
@@ -202,7 +208,9 @@ impl Repair<'_> {
     fn overwrite_from(&mut self, vg: &Vg, lv: &Lv, start: u64) -> Result<u64> {
         // One of the guest's last writes may have failed on the chosen leg.
         check_idle(self.session, vg, lv, "repair")?;
-        let (legs, began, mut at) = (self.legs()?, Instant::now(), start);
+        let legs = self.legs()?;
+        let began = Instant::now();
+        let mut at = start;
         loop {
             let pieces = match legs.read(&self.piece(at)) {
                 // The search reads this piece again, and reports it.
@@ -245,7 +253,8 @@ impl Repair<'_> {
     }
 
     fn at_limit(&self, at: u64) -> Stop {
-        let (name, leg) = (&self.volume.name, self.session.options.value("repair-from").unwrap_or_default());
+        let name = &self.volume.name;
+        let leg = self.session.options.value("repair-from").unwrap_or_default();
         Stop::failed(format_args!(
             "{name} still differs from byte {at} on: the saved bytes have reached the limit of --keep."
         ))

@@ -101,7 +101,8 @@ pub fn dump(say: Say, subject: &Subject, sector: u64) -> Result<()> {
         say.result("zero metadata copies");
     }
     for (number, area) in (1..=2).zip(areas) {
-        let (mut cursor, name) = (Cursor::new(say, subject, area.offset)?, format!("mda_header_{number}"));
+        let mut cursor = Cursor::new(say, subject, area.offset)?;
+        let name = format!("mda_header_{number}");
         cursor.print(&name, " # metadata area", AREA);
         for (slot, what) in ["commit", "precommit"].into_iter().enumerate() {
             let wrapped =

@@ -32,14 +32,17 @@ pub fn repair(session: &Session, path: &str, file: &str, settings: &Settings) ->
     let mut global = session.lock_global()?;
     let _lock = session.file_lock(&format!("V_{}", vg.name), Kind::Exclusive)?;
     let world = World::scan(&session.conf, &session.filter);
-    let (device, subject) = (dev::find(&world.devices, path)?, Subject::open(path)?);
+    let device = dev::find(&world.devices, path)?;
+    let subject = Subject::open(path)?;
     let pv = described(&vg, &subject, settings)?;
     check_disk(session, &world, device, &vg, pv)?;
     in_use::all_others(session, global.cluster.as_mut(), &vg)?;
-    let (text, label) = (text(session, &world, &vg)?, label(&subject, settings, &vg, pv));
+    let text = text(session, &world, &vg)?;
+    let label = label(&subject, settings, &vg, pv);
     check_fit(&vg, pv, lvm2_edit::Disk { device: path, size: subject.size, label: &label })?;
     // The first four sectors are for the label.
-    let (mut areas, mut free_from) = (Vec::new(), 4 * SECTOR as u64);
+    let mut areas = Vec::new();
+    let mut free_from = 4 * SECTOR as u64;
     for &Region { offset, size } in &label.metadata {
         let is_aligned = offset % 512 == 0 && size % 512 == 0;
         if offset < free_from || !is_aligned || size < PAGE || offset.saturating_add(size) > subject.size {
@@ -129,7 +132,8 @@ fn text(session: &Session, world: &World, vg: &Vg) -> Result<Vec<u8>> {
 fn label(subject: &Subject, settings: &Settings, vg: &Vg, pv: &Pv) -> Label {
     let bytes =
         |(start, size): (u64, u64)| Region { offset: start.saturating_mul(512), size: size.saturating_mul(512) };
-    let (data, bootloader) = (bytes((pv.pe_start, 0)), pv.bootloader.map(bytes));
+    let data = bytes((pv.pe_start, 0));
+    let bootloader = pv.bootloader.map(bytes);
     let known: Vec<Region> = match &subject.label {
         Ok(label) => label.metadata.clone(),
         Err(_) => {

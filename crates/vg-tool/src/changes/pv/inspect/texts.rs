@@ -35,7 +35,8 @@ pub(super) fn committed(say: Say, subject: &Subject, area: Region) -> Result<Vec
 /// # Errors
 /// The disk cannot be read, the committed text is damaged, or the file cannot be created.
 pub fn dump(session: &Session, subject: &Subject, settings: &Settings, what: &str) -> Result<()> {
-    let (say, file) = (session.say, session.options.value("file"));
+    let say = session.say;
+    let file = session.options.value("file");
     if let Err(cause) = &subject.label {
         say.result(format_args!("CHECK: {cause}"));
     }
@@ -49,7 +50,8 @@ pub fn dump(session: &Session, subject: &Subject, settings: &Settings, what: &st
                 Region { offset: PAGE, size: ALIGNMENT - PAGE }
             };
             let area = listed.unwrap_or(usual);
-            let (offset, size) = (settings.offset[0].unwrap_or(area.offset), settings.size[0].unwrap_or(area.size));
+            let offset = settings.offset[0].unwrap_or(area.offset);
+            let size = settings.size[0].unwrap_or(area.size);
             say.result(format_args!("Searching for metadata at offset {offset} size {size}"));
             search(say, subject, settings, Region { offset, size })?
         }
@@ -96,13 +98,15 @@ fn read(subject: &Subject, area: Region) -> Result<Vec<u8>> {
 
 /// Lists the texts in an area that the settings select, and returns them one after the other.
 fn search(say: Say, subject: &Subject, settings: &Settings, area: Region) -> Result<Vec<u8>> {
-    let (bytes, mut all) = (read(subject, area)?, Vec::new());
+    let bytes = read(subject, area)?;
+    let mut all = Vec::new();
     for Salvaged { offset, text, name, id, seqno } in texts(bytes.get(SECTOR..).unwrap_or_default()) {
         let at = area.offset + (SECTOR + offset) as u64;
         if settings.seqno.is_some_and(|it| it != u64::from(seqno)) || settings.text_offset.is_some_and(|it| it != at) {
             continue;
         }
-        let (length, sum) = (text.len(), crc(&text));
+        let length = text.len();
+        let sum = crc(&text);
         say.result(format_args!("metadata at {at} length {length} crc {sum:08x} vg {name} seqno {seqno} id {id}"));
         if !all.is_empty() {
             all.extend(b"\n--\n");

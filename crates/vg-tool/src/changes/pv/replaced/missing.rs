@@ -107,7 +107,8 @@ fn confirm(
     if !lost.is_empty() {
         session.say.warning(format_args!("These volumes have no other copy, and lose their data: {}", names(&lost)));
         for snapshot in lost.iter().filter_map(|lv| vg.snapshot(lv)).filter(|snapshot| snapshot.is_merging) {
-            let (store, origin) = (&snapshot.store.name, &snapshot.origin.name);
+            let store = &snapshot.store.name;
+            let origin = &snapshot.origin.name;
             session.say.warning(format_args!("The merge of {store} cannot end, so {origin} may stay half merged."));
         }
         if !session.is_test && !session.options.has("yes") && !ask(format_args!("Is PV {} gone for good?", pv.id)) {
@@ -147,7 +148,8 @@ fn without_other_copy<'a>(opened: &mut Opened, vg: &'a Vg, index: usize) -> Resu
 
 /// The index of the missing disk to replace: the disk with `id`, or else the only missing disk.
 fn choose(opened: &Opened, id: Option<&String>) -> Result<usize> {
-    let (vg, named) = (opened.vg(), id.map(|id| ranges::disk(opened, id)).transpose()?);
+    let vg = opened.vg();
+    let named = id.map(|id| ranges::disk(opened, id)).transpose()?;
     let is_meant = |index: &usize| opened.group().devices[*index].is_none() && named.is_none_or(|it| it == *index);
     match (0..vg.pvs.len()).filter(is_meant).collect::<Vec<_>>()[..] {
         [index] => Ok(index),

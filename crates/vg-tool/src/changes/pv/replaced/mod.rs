@@ -30,7 +30,8 @@ pub fn adopt(session: &Session, world: &World, vg: &mut Vg, left_out: &[Id]) -> 
     // Take the stamps from the current metadata: a restored backup file may have older stamps.
     let now = world.groups.iter().find(|group| group.vg.id == vg.id).map_or(&vg.pvs, |group| &group.vg.pvs);
     let pvs: Vec<_> = vg.pvs.iter().map(|pv| now.iter().find(|now| now.id == pv.id).unwrap_or(pv).clone()).collect();
-    let (used, devices) = (vg.used(), world.devices_of(vg));
+    let used = vg.used();
+    let devices = world.devices_of(vg);
     let present = devices.iter().enumerate().filter_map(|(index, device)| Some((index, (*device)?)));
     let is_new = |(index, device): &(usize, usize)| {
         used.iter().any(|(pv, ..)| pv == index) && is_replaced(&pvs[*index], &world.pvs[*device])
@@ -66,7 +67,8 @@ pub fn adopt(session: &Session, world: &World, vg: &mut Vg, left_out: &[Id]) -> 
             Some(former) if new.contains(&(index, device)) => stamp(found, former)?,
             _ => found.identity.life,
         };
-        let (is_clustered, tags) = (vg.is_clustered(), &mut vg.pvs[index].tags);
+        let is_clustered = vg.is_clustered();
+        let tags = &mut vg.pvs[index].tags;
         tags.retain(|tag| !is_stamp(tag));
         if is_clustered && let Life::Stamped(stamp) = life {
             tags.push(format!("{TAG}{stamp}"));

@@ -26,7 +26,8 @@ pub fn mark_old(session: &Session, vg: &Vg, blank: &[usize], is_test: bool) -> R
     let id = |lv: &Lv| vg.id_of(lv);
     let lost: Vec<_> = vg.lvs.iter().filter(|lv| lies_on(vg, lv, blank, MAX_DEPTH)).map(id).collect();
     let mut client = Client::connect(None).at(&vg.name)?;
-    let (mut mirrors, mut domains) = (Vec::new(), Vec::new());
+    let mut mirrors = Vec::new();
+    let mut domains = Vec::new();
     for (lv, mirrored) in vg.lvs.iter().filter_map(|lv| Some((lv, Mirrored::of(vg, lv)?))) {
         let name = format!("{}/{}", vg.name, lv.name);
         let stored = Stored::get(&mut client, &id(lv)).at(&name)?;

@@ -48,7 +48,8 @@ impl<'a> Area<'a> {
     /// # Errors
     /// The text does not fit, or the disk fails.
     pub fn prepare(&self, text: &[u8]) -> Result<Slot> {
-        let (name, size) = (self.device.name(), text.len() as u64);
+        let name = self.device.name();
+        let size = text.len() as u64;
         let slot = Slot { offset: self.header.place(size).at(&name)?, size, crc: crc(text), flags: 0 };
         let disk = self.open()?;
         write_text(&disk, &self.header, slot.offset, text).and_then(|()| disk.sync()).at(&name)?;
@@ -61,8 +62,10 @@ impl<'a> Area<'a> {
     /// The disk fails.
     pub fn commit(&mut self, slot: Slot, label: Option<&Label>) -> Result<()> {
         self.header.slots = [slot, Slot::default()];
-        let (name, disk) = (self.device.name(), self.open()?);
-        let (mut start, mut bytes) = (self.header.start, Vec::new());
+        let name = self.device.name();
+        let disk = self.open()?;
+        let mut start = self.header.start;
+        let mut bytes = Vec::new();
         if let Some(label) = label {
             start = label.sector * SECTOR as u64;
             let between = self

@@ -178,7 +178,8 @@ fn check_distinct(all: &World, found: &Found) -> Result<()> {
     let mark = Host::new_id()?;
     let at = area.header.start + area.prepare(mark.as_bytes())?.offset;
     for twin in twins(all, found) {
-        let (name, other) = (found.device.name(), twin.device.name());
+        let name = found.device.name();
+        let other = twin.device.name();
         if Disk::open(&twin.device.path, false, false).and_then(|disk| disk.read(at, 32)).at(&other)? == mark.as_bytes()
         {
             return Err(Stop::failed(format_args!("{name} is not a copy: it is the same disk as {other}.")));

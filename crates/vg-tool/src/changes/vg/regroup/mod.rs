@@ -63,7 +63,8 @@ pub fn give_to_group(session: &Session, from: &mut Opened, to: &str, ids: &[Id])
 /// # Errors
 /// The groups are unchanged, unless the message says otherwise.
 pub fn give_disks(session: &Session, from: &mut Opened, to: Vg, lock: Option<&Cluster>, ids: &[Id]) -> Result<()> {
-    let (old, before) = (from.vg(), to.clone());
+    let old = from.vg();
+    let before = to.clone();
     check_resizeable(&old)?;
     check_resizeable(&to)?;
     let (rest, mut new) = move_disks(Vg::clone(&old), to, ids)?;
@@ -105,10 +106,12 @@ pub fn renew_group_id(session: &Session, opened: &mut Opened, vg: Vg) -> Result<
 /// # Errors
 /// As [`give_disks`].
 pub fn renew_disk_id(session: &Session, opened: &mut Opened, mut vg: Vg, path: &str) -> Result<()> {
-    let (old, (index, at)) = (opened.vg(), opened.present(path)?);
+    let old = opened.vg();
+    let (index, at) = opened.present(path)?;
     check_unbound(session, opened, &old.lvs.iter().collect::<Vec<_>>())?;
     opened.archive(session)?;
-    let (found, lock) = (&opened.world.pvs[at], opened.cluster.as_ref());
+    let found = &opened.world.pvs[at];
+    let lock = opened.cluster.as_ref();
     let area = Area::all([found]).into_iter().find(|area| area.is_beside_label() && !area.header.is_ignored());
     let mut area = area.ok_or("has no metadata area in use, so a crash could take it out of its group").at(path)?;
     let label = Label { id: Host::new_id()?, ..found.label.clone() };
@@ -167,11 +170,14 @@ fn hand_over(
     lock: Option<&Cluster>,
 ) -> Result<()> {
     from.archive(session)?;
-    let (old, world, own) = (from.vg(), &from.world, from.cluster.as_ref());
+    let old = from.vg();
+    let world = &from.world;
+    let own = from.cluster.as_ref();
     let locked = || still_locked(own, &old.name).and_then(|()| still_locked(lock, &old.name));
     let is_leaving = |found: &&Found| new.pvs.iter().any(|pv| pv.id == found.label.id);
     let (leaving, staying): (Vec<_>, Vec<_>) = disks(world, &old).partition(is_leaving);
-    let (mut leaving, mut staying) = (Area::all(leaving), Area::all(staying));
+    let mut leaving = Area::all(leaving);
+    let mut staying = Area::all(staying);
     let (deciding, others) = match leaving.split_first_mut() {
         Some(areas) if rest.is_none() || !staying.is_empty() => areas,
         _ => {

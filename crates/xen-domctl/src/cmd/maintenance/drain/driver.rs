@@ -43,7 +43,8 @@ pub fn marker() -> PathBuf {
 impl Driver {
     /// Runs a machine to its end.
     pub fn run(&self, mut step: impl FnMut(u64, Event) -> Vec<Action>) -> Exit {
-        let (began, mut event) = (Instant::now(), Some(Event::Done));
+        let began = Instant::now();
+        let mut event = Some(Event::Done);
         while let Some(last) = event.take() {
             for action in step(began.elapsed().as_secs(), last) {
                 if let Action::End(exit) = action {
@@ -150,7 +151,8 @@ impl Driver {
     }
 
     pub fn order(&self, switch: Switch) -> anyhow::Result<()> {
-        let (node, going_down) = (self.node().into(), self.limits.is_going_down);
+        let node = self.node().into();
+        let going_down = self.limits.is_going_down;
         maintenance(&self.context, &Order { node, switch: Some(switch), drain: true, going_down, ..Order::default() })
             .map(drop)
     }

@@ -31,7 +31,8 @@ impl Stop {
 
     /// The next actions. There are none when all is done.
     pub fn step(&mut self, now: u64, event: Event) -> Vec<Action> {
-        let (name, left) = (self.name.clone(), (self.asked + self.limit).saturating_sub(now));
+        let name = self.name.clone();
+        let left = (self.asked + self.limit).saturating_sub(now);
         let say = |what: &str| Action::Say(format!("{name}: {what}"));
         let id = match &event {
             Event::Running(Some(all)) => all.iter().find(|guest| guest.name == name).map(|guest| guest.id),

@@ -62,7 +62,9 @@ pub struct Args {
 /// The user is not root, or the daemons do not start.
 pub fn main(args: &Args) -> anyhow::Result<Exit> {
     anyhow::ensure!(nix::unistd::geteuid().is_root(), "only root can do that");
-    let (moves, stall, stop) = (args.moves.map(u64::from), args.stall.into(), args.stop.into());
+    let moves = args.moves.map(u64::from);
+    let stall = args.stall.into();
+    let stop = args.stop.into();
     if args.poweroff_cluster {
         return site::power_off(stop);
     }

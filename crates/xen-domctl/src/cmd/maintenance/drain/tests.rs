@@ -26,8 +26,9 @@ fn looked(words: &[Vec<&str>]) -> Emptiness {
                 });
             }
             ["sent", bytes, allowance] => {
-                let (domain, to, [bytes, allowance]) =
-                    ("web".into(), "n2".into(), [bytes, allowance].map(|it| it.parse().unwrap()));
+                let domain = "web".into();
+                let to = "n2".into();
+                let [bytes, allowance] = [bytes, allowance].map(|it| it.parse().unwrap());
                 seen.migrations.push(Migration { domain, to, pid: 9, bytes, allowance });
             }
             [name, why] => {
@@ -67,7 +68,9 @@ fn machine(line: &str) -> Box<dyn FnMut(u64, Event) -> Vec<Action>> {
         return Box::new(move |now, event| stop.step(now, event));
     }
     let number = |name: &str| line.split(' ').find_map(|word| word.strip_prefix(name)?.parse().ok());
-    let (moves, stop, is_going_down) = (number("move="), number("stop=").unwrap_or(120), line.contains("going-down"));
+    let moves = number("move=");
+    let stop = number("stop=").unwrap_or(120);
+    let is_going_down = line.contains("going-down");
     let mut drain = Drain::new(Limits { moves, stall: 120, stop, is_going_down });
     if line.starts_with("moving") {
         let events = [Event::Done, event("quorum", &[vec!["yes"]]), event("looked", &[]), Event::Done];
