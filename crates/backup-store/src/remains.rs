@@ -83,7 +83,7 @@ fn with_table(top: &Path) -> anyhow::Result<(Index, Option<Gap>)> {
     let pieces = || contents.volumes.iter().map(|saved| saved.bytes.div_ceil(PIECE as u64));
     let length = start + pieces().sum::<u64>() * size_of::<Hash>() as u64;
     ensure!(length <= file.metadata()?.len(), No("the backup's list of checksums is too short".into()));
-    let mut hashes: Vec<_> = pieces().map(|count| Vec::from_iter((0..count).map(|_| UNKNOWN))).collect();
+    let mut hashes: Vec<_> = pieces().map(|count| (0..count).map(|_| UNKNOWN).collect::<Vec<_>>()).collect();
     let gap = read_hashes(&mut hashes, |part, offset| file.read_exact_at(part, start + offset));
     Ok((Index { contents, hashes }, gap))
 }

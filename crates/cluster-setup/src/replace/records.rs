@@ -38,7 +38,7 @@ impl Records {
         let (status, entries, locks) = records::snapshot(&mut client)?;
 
         let legs = entries.iter().filter_map(|entry| Some(Stored::read(entry)?.ok()?.mirror.legs));
-        let mut mirrors: Vec<_> = legs.map(|legs| Vec::from_iter(legs.into_iter().map(|leg| leg.copy))).collect();
+        let mut mirrors: Vec<_> = legs.map(|legs| legs.into_iter().map(|leg| leg.copy).collect::<Vec<_>>()).collect();
         for halves in domains.iter().map(|entry| &entry.record.copies) {
             let arrays: BTreeSet<_> = halves.iter().map(|half| &half.array).collect();
             mirrors.extend(arrays.iter().map(|it| halves.iter().filter(|half| half.array == **it).cloned().collect()));

@@ -31,7 +31,7 @@ impl Rings {
     /// The more often this is called, the more writes are known to have followed the last flush.
     pub fn count(&mut self) {
         for (disk, requests) in &mut self.disks {
-            requests.look(&disk.back_end(self.row.id));
+            requests.sample(&disk.back_end(self.row.id));
         }
     }
 
@@ -49,7 +49,7 @@ impl Rings {
                     return Ok(false);
                 }
             };
-            requests.look(&disk.back_end(self.row.id));
+            requests.sample(&disk.back_end(self.row.id));
             requests.note_emptied();
             can &= pending.into_iter().all(|kind| requests.allow(kind, slots, avoids_reads(self.row.vcpus, tried)));
         }

@@ -39,7 +39,7 @@ pub fn restore(
     let mut places = Places { old_name: &contents.name, name, group, named, disks, ..Places::default() };
     let placed = saved.iter().map(|saved| places.place(saved)).collect::<anyhow::Result<Vec<_>>>()?;
     let targets: Vec<_> =
-        placed.iter().map(|copies| Vec::from_iter(copies.iter().map(|new| new.volume.clone()))).collect();
+        placed.iter().map(|copies| copies.iter().map(|new| new.volume.clone()).collect::<Vec<_>>()).collect();
     let making = Making::of(name)?;
     let all = placed.into_iter().flatten().collect::<Vec<_>>();
     work.undo.after(Step::Unmake(making.clone()), || making.create(context, &all))?;
