@@ -58,9 +58,8 @@ fn unpack(mut frame: Vec<u8>, at: At, link: u64, shared: &Shared) -> Option<Vec<
         return None;
     };
     let header = u128::from_be_bytes(*header);
-    // Each cast takes one half of the header.
-    #[allow(clippy::cast_possible_truncation)]
     let run = (header >> 64) as u64;
+    #[allow(clippy::cast_possible_truncation, reason = "this is the lower half")]
     let number = header as u64;
     if number != 0 {
         let is_first_copy = locked(&shared.sessions).fresh(at, link, run, number);
