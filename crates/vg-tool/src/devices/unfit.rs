@@ -108,7 +108,9 @@ impl Activation<'_> {
             if is_long && *is_full {
                 let name = &mirrored.legs[*index].image.name;
                 error(format_args!("WARNING: {}/{name}: its resync begins when another one has ended.", vg.name));
-                waiting::tell(&vg.name, whole_name(name));
+                if let Some(whole) = vg.whole(mirrored.legs[*index].image) {
+                    waiting::tell(&vg.name, &whole.name);
+                }
                 unfit[*index] = Some(Unfit::Waiting);
             }
         }
