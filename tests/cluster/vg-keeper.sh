@@ -22,6 +22,9 @@ put lvm/groups/id '{"name":"vg","committed":7,"begun":7,"moves":1}'
 put "xen/stalls/$net.1" '[{"kind":"gate","volume":"vg/gone"},{"kind":"work","volume":"vg","detail":"a bad disk"}]'
 # While the host was away, db has gone on without its leg there. web has no other copy.
 put xen/mirrors/db "{\"legs\":[$(leg 0 e0.1 false),$(leg 1 e0.2 true)]}"
+# The leg of mail has been rebuilt on another host since.
+rebuilt=$(leg 0 e2.1 true | jq -c '.id = "leg" | .home = "elsewhere" | .since = 1798000000')
+put xen/mirrors/mail "{\"legs\":[$rebuilt,$(leg 1 e0.2 true | jq -c '.id = "other"')]}"
 put xen/copies/web '{"generation":0,"copies":[],"singles":[{"volume":"vg/web","id":"web","exports":["e0.1"]}]}'
 cp "$top/tests/golden/records/failed-flushes.json" /var/lib/vg-keeper/failed-flushes
 # Without a PATH it loads no modules into this machine's kernel, and each run of vg-tool fails.
@@ -35,6 +38,7 @@ has "xen/stalls/$net.1" 'any(.kind == "work")' || fail 'the report of the failin
 echo 'the failed flush is recorded'
 wait_for 10 test ! -e /var/lib/vg-keeper/failed-flushes
 has xen/mirrors/db '[.legs[].rebuild] == [true, false]' || fail 'the leg that has lost writes gets no full resync'
+has xen/mirrors/mail 'all(.legs[]; .current)' || fail 'a leg on another disk is stale'
 has xen/unflushed/web '.disk == "sdb"' || fail 'the loss of the only copy is forgotten'
 
 echo 'a connection that this host lacks is broken'

@@ -73,6 +73,20 @@ impl Records {
         written
     }
 
+    /// Leaves out the copies that have been rebuilt on another host since the failure. A rebuild keeps a copy's id.
+    pub fn forget_rebuilt(&self, loss: &mut Loss) {
+        let legs = self.mirrors.iter().flat_map(|stored| &stored.mirror.legs).map(|leg| &leg.copy);
+        let halves = self.domains.iter().flat_map(|entry| &entry.record.copies);
+        for copy in legs.chain(halves) {
+            let has_other_home = !copy.home.is_empty() && copy.home != self.node;
+            let has_other_disk = !copy.exports.is_empty() && copy.exports.is_disjoint(&loss.exports);
+            if has_other_home && has_other_disk {
+                loss.ids.remove(&copy.id);
+                loss.written.remove(&copy.id);
+            }
+        }
+    }
+
     /// The mirrors and domains that are in use while these locks are held.
     fn in_use(&self, locks: &BTreeSet<String>) -> (Vec<&Stored>, Vec<&Entry>) {
         let running = self.domains.iter().filter(|entry| locks.contains(&domain_lock::resource(&entry.domain)));

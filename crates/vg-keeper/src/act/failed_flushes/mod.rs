@@ -253,6 +253,10 @@ impl Flushes {
             return Ok(Attempt::DiskIsDead);
         }
 
+        if presence == Presence::Gone && !loss.exports.is_empty() {
+            records.forget_rebuilt(&mut loss);
+        }
+
         loop {
             match records.apply(&mut client, loss.clone(), &disk, now(), |cost| self.tell(&disk, &cost)) {
                 Ok(()) => return Ok(Attempt::Recorded),
