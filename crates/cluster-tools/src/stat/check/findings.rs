@@ -267,12 +267,12 @@ fn of_groups(survey: &Survey) -> Vec<Finding> {
             && free < MIN_FREE_PERCENT
         {
             let note = Note::new(NoteKind::Disk, format!("{name} has {free} % free")).with("vg-tool pvs");
-            findings.push(Finding::warning(Cause::GroupFull { group: name.clone() }, note));
+            findings.push(Finding::warning(Cause::GroupFull { group: name.clone() }, note).with_counts());
         }
         if group.metadata >= METADATA_WARNING {
             let what = format!("the metadata of {name} takes {} % of its smallest area", group.metadata);
             let note = Note::new(NoteKind::Disk, what).with("vg-tool pvs -o +pv_mda_size");
-            findings.push(Finding::warning(Cause::MetadataFull { group: name.clone() }, note));
+            findings.push(Finding::warning(Cause::MetadataFull { group: name.clone() }, note).with_counts());
         }
     }
     findings
