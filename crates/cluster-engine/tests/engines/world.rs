@@ -387,7 +387,7 @@ impl World {
                 Some(Write::Replace { snapshot, log, .. }) => {
                     host.snapshot = Some(snapshot);
                     host.log = log;
-                    self.snapshots = self.snapshots + 1;
+                    self.snapshots += 1;
                 }
                 Some(Write::StartOver { log }) => (host.snapshot, host.log) = (None, log),
             }

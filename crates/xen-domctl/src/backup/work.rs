@@ -109,7 +109,7 @@ pub fn open(volume: &Volume, write: bool) -> anyhow::Result<Disk> {
 pub fn show_progress(volume: &Volume, offset: u64, bytes: u64) {
     let done = (offset >> 20) + 1;
     let total = bytes.div_ceil(1 << 20);
-    if (done % 16 == 0 || done == total) && stderr().is_terminal() {
+    if (done.is_multiple_of(16) || done == total) && stderr().is_terminal() {
         let text = if done < total {
             format!("{volume}: {done} of {total} MiB, {}%", done * 100 / total)
         } else {

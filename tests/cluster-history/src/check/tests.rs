@@ -336,8 +336,8 @@ fn long(count: u64, last: Option<Row>) -> History {
         }
         rows.push((8, 1 + now, now + 5, now + 80, lock(Ex), granted(generation + 9)));
         rows.push((8, 1 + now, now + 81, now + 85, unlock(), DONE));
-        now = now + 90;
-        generation = generation + 9;
+        now += 90;
+        generation += 9;
     }
     if let Some((client, session, called, returned, asked, _)) = last {
         rows.push((client, session + now, now + called, now + returned, asked, granted(generation + 1)));

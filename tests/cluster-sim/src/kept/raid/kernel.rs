@@ -196,7 +196,7 @@ impl Array {
 
     /// Writes the superblocks. The kernel also does this when the writes pause. All legs must work.
     pub fn save_superblocks(&mut self, disks: &mut [Disk; 2]) {
-        self.events = self.events + 1;
+        self.events += 1;
         self.is_unsaved = false;
         let failed = (0..2).filter(|leg| matches!(self.legs[*leg], State::Absent | State::Dead)).map(Meta::bit).sum();
         for leg in self.live() {
