@@ -156,6 +156,13 @@ pub fn fail(disks: &[&Disk]) -> io::Result<()> {
     result
 }
 
+/// Whether this host's kernel still waits for all its requests on the connection that a disk's host calls `name`. AoE has no
+/// connections.
+#[must_use]
+pub fn is_unbroken(name: &str) -> bool {
+    nvme::is_connected(name)
+}
+
 /// Looks for disks that are new or back. They appear a moment later.
 pub fn discover() {
     DRIVERS.iter().for_each(|driver| driver.discover());

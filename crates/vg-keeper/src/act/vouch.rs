@@ -47,7 +47,7 @@ fn follow(socket: Option<&Path>) -> Result<(), ClientError> {
 
 fn answer(client: &mut Client, entry: &KeyEntry) -> Result<(), ClientError> {
     let Ok(Question { nqn, is_unbroken: None }) = serde_json::from_str(&entry.value) else { return Ok(()) };
-    let is_unbroken = Some(transport::nvme::is_connected(&nqn));
+    let is_unbroken = Some(transport::is_unbroken(&nqn));
     let value = serde_json::to_string(&Question { nqn, is_unbroken }).ok();
     client.replace(&entry.key, value, entry.revision)?;
     Ok(())
