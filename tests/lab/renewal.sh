@@ -11,10 +11,10 @@ transport=nvme
 three_hosts
 on node1 'vg-tool vgcreate vg /dev/vdc /dev/etherd/e0.2'
 two_guests vg /dev/vdc
-for guest in web db; do
-    on node1 "xen-domctl enroll $guest --rebuild-after never --prefer node1"
-    begins_to_write node1 $guest
-done
+on node1 'xen-domctl enroll web --rebuild-after never --prefer node1'
+# By default the cluster would make the mirror that a person makes below.
+on node1 'xen-domctl enroll db --copies 1 --rebuild-after never --prefer node1'
+for guest in web db; do begins_to_write node1 $guest; done
 are_all_on() { for guest in web db; do wait_for 120 are_on node1 $guest "$1" && goes_on $guest; done; }
 # Emulation alone can stop a writer for over a second. Most commands touch both guests, so a third writer shows how long
 # that is. It is on the same host, and on a disk that no command touches.
@@ -43,6 +43,7 @@ echo 'a linear volume gets a mirror, from another host'
 await node1 30 'cluster-stat | grep "if node1 fails, no copy of vg/db is left"'
 pauses example --on node3 fivenines-trouble.7 mirror
 are_all_on 'node1 node2'
+on node1 'xen-domctl set db --copies 2'
 
 echo 'a scrub finds a change behind the mirror'
 example fivenines-trouble.7 scrub
