@@ -72,8 +72,12 @@ pub fn look_up<'a>(tree: impl Tree + 'a, path: &[u8]) -> anyhow::Result<Lookup<'
     Ok(Lookup { found, doubt, crossing: trail.crossing })
 }
 
-/// Only the guest's root has an fstab. One that cannot be reached mounts nothing.
+/// The mount points in this file system's /etc/fstab. There are none if it lacks that file, or has only a dead link there.
 fn read_mount_points(tree: &impl Tree) -> anyhow::Result<Vec<PathBuf>> {
+    // A damaged /etc must be an error here, and not count as a file system without mounts.
+    if !is_guests_root(tree, &tree.root()?)? {
+        return Ok(Vec::new());
+    }
     let Ok(Some(fstab)) = walk(tree, b"/etc/fstab", &[], &mut Trail::default()) else { return Ok(Vec::new()) };
     if fstab.kind != InodeKind::Plain(Kind::File) {
         return Ok(Vec::new());
