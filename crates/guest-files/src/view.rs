@@ -45,7 +45,7 @@ impl Files {
 }
 
 impl fuse_view::View for Files {
-    /// Without a cache nothing is read ahead, so a read that fails is one that a tool has needed.
+    /// With a cache the kernel would read ahead, and a damaged block that no tool needs would fail the command.
     const IS_CACHED: bool = false;
 
     fn attributes(&self, inode: u64) -> Option<Attributes> {

@@ -52,7 +52,8 @@ fn ask(engine: &mut Engine, request: &Value) -> Value {
     panic!("{request}: no answer");
 }
 
-/// The parts of an answer that depend on clocks, sessions and the leader, or that the daemon words for people.
+/// The test does not compare these fields: the daemon computes them from its clock, its sessions and its leader, or
+/// writes them as sentences.
 const NOT_STORED: [&str; 13] = [
     "/fences/pending/*/state",
     "/fences/nodes/*/bound",

@@ -29,8 +29,8 @@ impl Machine {
     }
 }
 
-/// The addresses by which a machine is known. One that no vendor has assigned, such as a bridge's, changes with the
-/// installation or with each boot, and counts only if there is no other.
+/// The MAC addresses that identify a machine. A locally administered address, such as a bridge's, changes with the
+/// installation or with each boot. So it counts only if the machine has no address from a vendor.
 #[must_use]
 pub fn lasting(addresses: &BTreeSet<String>) -> BTreeSet<String> {
     let first_byte = |address: &str| u8::from_str_radix(address.get(..2)?, 16).ok();
