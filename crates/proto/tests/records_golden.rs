@@ -114,6 +114,8 @@ fn a_group_keeps_the_names_of_its_fields_and_those_of_later_versions() {
 fn the_disks_in_reach_and_the_moved_volumes_keep_the_names_of_their_fields() {
     let text = r#"{"groups":{"g":{"own":["a"],"remote":["b"],"failed":["c"]}}}"#;
     assert_eq!(again::<Reach>(text).unwrap(), text);
+    let text = include_str!("../../../tests/golden/records/reach-size.json").trim_end();
+    assert_eq!(again::<Reach>(text).unwrap(), text);
     let group: Group = serde_json::from_str(r#"{"name":"v","committed":7,"begun":7,"moved":{"abcdefgh":6}}"#).unwrap();
     assert!(group.has_moved("abcdefghijkl", 5));
 }

@@ -135,8 +135,7 @@ impl Situation {
             situation.add(entry, &mirrors);
         }
         situation.name_hosts_of_disks(status, entries);
-        let behind = |id: &str| situation.groups.get(id).map(|group| group.behind.clone()).unwrap_or_default();
-        situation.reach = Views::all(status, entries, behind);
+        situation.reach = Views::all(status, entries, |id| situation.groups.get(id));
         situation.add_locks(locks);
         situation.find_loose(&mirrors);
         situation.find_strays(entries);

@@ -46,7 +46,7 @@ impl Records {
 
         let is_of_node = |entry: &&KeyEntry| status.members.iter().any(|node| entry.key == keys::reach(&node.name));
         let of_nodes: Vec<_> = entries.iter().filter(is_of_node).cloned().collect();
-        let [views, views_of_nodes] = [&entries, &of_nodes].map(|it| Views::all(&status, it, |_| Vec::new()));
+        let [views, views_of_nodes] = [&entries, &of_nodes].map(|it| Views::all(&status, it, |_| None));
 
         let (_, machines) = client.keys(keys::MACHINES, true)?;
         let fences = client.fences()?;

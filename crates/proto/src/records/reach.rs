@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::groups::group_of;
+use super::groups::{Group, group_of};
 use super::keys::REACH;
 use crate::ctl::{KeyEntry, MemberState, Status};
 
@@ -50,6 +50,9 @@ pub struct Disks {
     /// The disks in `own` and `failed` that lie on a LUKS device.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub encrypted: BTreeMap<String, Luks>,
+    /// The [`Group::size`] that this view is about. It stays behind while the host looks for a disk that was added.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size: Option<u64>,
 }
 
 /// Why a host cannot read a disk that has returned no error.
@@ -140,13 +143,20 @@ pub struct Views {
     /// For each member, the disks that it reads and that count in the vote.
     counted: BTreeMap<String, BTreeSet<String>>,
     members: BTreeSet<String>,
+    /// See [`Group::behind`].
     behind: Vec<String>,
+    /// See [`Group::size`].
+    size: u64,
 }
 
 impl Views {
-    /// The views of each group, by its id. `behind` returns a group's [`super::groups::Group::behind`].
+    /// The views of each group, by its id. `record` returns the record of the group with an id.
     #[must_use]
-    pub fn all(status: &Status, entries: &[KeyEntry], behind: impl Fn(&str) -> Vec<String>) -> BTreeMap<String, Self> {
+    pub fn all<'a>(
+        status: &Status,
+        entries: &[KeyEntry],
+        record: impl Fn(&str) -> Option<&'a Group>,
+    ) -> BTreeMap<String, Self> {
         let mut groups = BTreeMap::<_, BTreeMap<_, _>>::new();
         for entry in entries {
             let Some(node) = entry.key.strip_prefix(REACH) else { continue };
@@ -155,11 +165,18 @@ impl Views {
             }
         }
         let members = status.members.iter().filter(|member| member.state == MemberState::Member);
-        let members = || members.clone().map(|member| member.name.clone()).collect();
-        groups.into_iter().map(|(id, reports)| (id.clone(), Self::new(reports, members(), behind(&id)))).collect()
+        let members: BTreeSet<_> = members.map(|member| member.name.clone()).collect();
+
+        let mut views = BTreeMap::new();
+        for (id, reports) in groups {
+            let behind = record(&id).map(|group| group.behind.clone()).unwrap_or_default();
+            let size = record(&id).map_or(0, |group| group.size);
+            views.insert(id, Self::new(reports, members.clone(), behind, size));
+        }
+        views
     }
 
-    fn new(reports: BTreeMap<String, Disks>, members: BTreeSet<String>, behind: Vec<String>) -> Self {
+    fn new(reports: BTreeMap<String, Disks>, members: BTreeSet<String>, behind: Vec<String>, size: u64) -> Self {
         let of_members = || reports.iter().filter(|(node, _)| members.contains(*node));
         let works: BTreeSet<_> = of_members().flat_map(|(_, disks)| &disks.own).collect();
         let has_host: BTreeSet<_> = reports.values().flat_map(|disks| disks.own.iter().chain(&disks.failed)).collect();
@@ -167,7 +184,7 @@ impl Views {
         // newest metadata does not count either: nobody can lose the group by it.
         let counts = |id: &&String| (works.contains(id) || !has_host.contains(id)) && !behind.contains(id);
         let counted = of_members().map(|(node, disks)| (node.clone(), disks.read().filter(counts).cloned().collect()));
-        Self { counted: counted.collect(), reports, members, behind }
+        Self { counted: counted.collect(), reports, members, behind, size }
     }
 
     /// Replaces the report of the member `node` with what it has just read, see [`Disks::next`].
@@ -176,12 +193,17 @@ impl Views {
         let disks = self.reports.entry(node.to_owned()).or_default();
         *disks = disks.next(read);
         self.members.insert(node.to_owned());
-        Self::new(self.reports, self.members, self.behind)
+        Self::new(self.reports, self.members, self.behind, self.size)
+    }
+
+    /// Whether the group has grown since the report of `node`. Such a report cannot show that the host misses a disk.
+    fn is_outdated(&self, node: &str) -> bool {
+        self.reports.get(node).and_then(|disks| disks.size).is_some_and(|reported| reported < self.size)
     }
 
     /// The members that read a disk which counts, and which `node` misses.
     pub fn against<'a>(&'a self, node: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-        let own = self.counted.get(node);
+        let own = if self.is_outdated(node) { None } else { self.counted.get(node) };
         let others = self.counted.iter().filter(move |(_, disks)| own.is_some_and(|own| !disks.is_subset(own)));
         others.map(|(other, _)| other.as_str())
     }
@@ -212,6 +234,9 @@ impl Views {
     /// Whether `node` is known to miss a disk that works in the member `home`.
     #[must_use]
     pub fn misses_disk_of(&self, node: &str, home: &str) -> bool {
+        if self.is_outdated(node) {
+            return false;
+        }
         let (Some(own), Some(theirs)) = (self.reports.get(node), self.reports.get(home)) else { return false };
         self.members.contains(home) && theirs.own.iter().any(|id| !own.own.contains(id) && !own.remote.contains(id))
     }
@@ -298,7 +323,7 @@ mod tests {
             reports.insert(node.to_string(), Disks { own, remote, failed: ids(failed, |_| true), ..Disks::default() });
             members.extend((!word.starts_with('-')).then(|| node.to_string()));
         }
-        Views::new(reports, members, behind.chars().map(String::from).collect())
+        Views::new(reports, members, behind.chars().map(String::from).collect(), 0)
     }
 
     fn sides(hosts: &str, behind: &str) -> String {
@@ -320,6 +345,26 @@ mod tests {
     fn a_disk_that_its_own_host_cannot_read_does_not_count_whatever_others_report() {
         assert_eq!(sides("A ab!b", ""), "Healthy Healthy");
         assert_eq!(sides("Ac -aBc abC", ""), "Healthy Healthy");
+    }
+
+    #[test]
+    fn a_host_misses_a_new_disk_only_once_it_has_looked_for_it() {
+        let after_growth = |reported: u64| {
+            let mut views = views("Ab aBc abC", "");
+            views.size = 3;
+            views.reports.get_mut("0").unwrap().size = Some(reported);
+            views
+        };
+
+        let before_search = after_growth(2);
+        assert_eq!(before_search.side("0"), Side::Healthy);
+        assert!(!before_search.misses_disk_of("0", "2"));
+        let own_finding = [("a".to_owned(), true), ("b".to_owned(), false)];
+        assert_eq!(before_search.with("0", own_finding).side("0"), Side::Odd, "vg-tool has just looked");
+
+        let after_search = after_growth(3);
+        assert_eq!(after_search.side("0"), Side::Odd);
+        assert!(after_search.misses_disk_of("0", "2"));
     }
 
     #[test]

@@ -79,7 +79,7 @@ impl Reached {
             let record = client.get(&keys::group(id), true)?.1;
             let record: Group = record.and_then(|entry| serde_json::from_str(&entry.value).ok()).unwrap_or_default();
             let status = client.status()?;
-            let views = Views::all(&status, &entries, |_| record.behind.clone()).remove(id).unwrap_or_default();
+            let views = Views::all(&status, &entries, |_| Some(&record)).remove(id).unwrap_or_default();
             let read = self.devices.iter().map(|(id, device)| (id.to_string(), device.remote_address().is_none()));
             Ok(Vote { views: views.with(&status.node, read), node: status.node, name: self.name.clone(), revision })
         };

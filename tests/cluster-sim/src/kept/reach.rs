@@ -94,7 +94,7 @@ impl World {
         if !members.contains(&id) || !members.iter().all(has_reported) {
             return;
         }
-        let side = Views::all(status, entries, |_| Vec::new()).get(GROUP).map(|views| views.side(&name(id)));
+        let side = Views::all(status, entries, |_| None).get(GROUP).map(|views| views.side(&name(id)));
         let read = |id: u64| members.iter().filter(|home| self.reaches_disk(id, **home)).collect::<BTreeSet<_>>();
         let locked_out: Vec<_> = members.iter().copied().filter(|other| read(*other).is_disjoint(&read(id))).collect();
         if side == Some(Side::Healthy) {

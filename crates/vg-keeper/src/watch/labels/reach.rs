@@ -29,6 +29,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time between two searches while a disk is missing.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a disk that was added to a group may take to be found, before the report says that this host misses it.
+const NEW_DISK_TIMEOUT: Duration = Duration::from_secs(20);
 /// A report names at most this many lost volumes, so that it fits into its key. The others follow as these are rebuilt.
 const MOST_LOST: usize = 800;
 const MOST_MODELS: usize = 16;
@@ -108,6 +110,8 @@ struct Watch {
     searched: Option<(Mark, Instant)>,
     /// All disks of the groups worked in the last round.
     is_whole: bool,
+    /// When this host, which read all disks, saw a group grow. `None` once it reads the new disks too.
+    growth_seen: Option<Instant>,
     /// The ids of the disks that vg-tool could not write. They count as failed.
     unwritable: BTreeSet<String>,
     readings: Readings,
@@ -147,13 +151,33 @@ impl Watch {
         let key = keys::reach(&client.status()?.node);
         let (_, entry) = client.get(&key, true)?;
         let former: Reach = entry.as_ref().and_then(|it| serde_json::from_str(&it.value).ok()).unwrap_or_default();
-        let reach = self.read(groups.keys(), &former);
+        let was_whole = self.is_whole;
+        let mut reach = self.read(groups.keys(), &former);
+        let is_looking = self.is_looking_for_new_disks(&groups, &former, was_whole);
+        for (id, disks) in &mut reach.groups {
+            disks.size = if is_looking { reported_size(&former, id) } else { groups.get(id).map(|group| group.size) };
+        }
         self.note_slow(&groups);
         if reach != former {
             let value = if groups.is_empty() { None } else { serde_json::to_string(&reach).ok() };
             client.replace(&key, value, entry.map_or(0, |entry| entry.revision))?;
         }
         Ok(())
+    }
+
+    /// Whether a group has gained a disk that this host may yet find. Until then nobody should conclude that it misses one.
+    fn is_looking_for_new_disks(&mut self, groups: &Groups, former: &Reach, was_whole: bool) -> bool {
+        let has_grown =
+            groups.iter().any(|(id, group)| reported_size(former, id).is_some_and(|size| size < group.size));
+        let has_searched =
+            self.search.is_none() && self.searched.as_ref().is_some_and(|(mark, _)| mark.groups == *groups);
+        let has_found_all = has_searched && self.is_whole;
+        if !has_grown || has_found_all {
+            self.growth_seen = None;
+        } else if was_whole && self.growth_seen.is_none() {
+            self.growth_seen = Some(Instant::now());
+        }
+        self.growth_seen.is_some_and(|seen| seen.elapsed() < NEW_DISK_TIMEOUT)
     }
 
     /// Notes the slow disks of each group whose newest metadata is on a quick one too. A failure costs starts only time.
@@ -244,6 +268,10 @@ impl Watch {
         self.is_whole = is_whole;
         reach
     }
+}
+
+fn reported_size(report: &Reach, group: &str) -> Option<u64> {
+    report.groups.get(group)?.size
 }
 
 /// Notes the models of the failed disks and of this host's own, and the LUKS devices of its own.
