@@ -239,7 +239,7 @@ const fn length_of<T>() -> libc::socklen_t {
 }
 
 /// Sets an option to a number or one of the kernel's structures.
-fn set_option<T: Copy>(socket: &Socket, level: libc::c_int, name: libc::c_int, value: T) -> io::Result<()> {
+pub(crate) fn set_option<T: Copy>(socket: &Socket, level: libc::c_int, name: libc::c_int, value: T) -> io::Result<()> {
     let pointer = &raw const value;
     let length = length_of::<T>();
     // SAFETY: `pointer` and `length` describe `value`, which outlives the call; setsockopt(2) only

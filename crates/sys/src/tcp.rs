@@ -59,8 +59,8 @@ mod tests {
             stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
             (stream, listener.accept().unwrap().0)
         });
-        let drops_all = socket2::SockFilter::new(libc::BPF_RET.try_into().unwrap(), 0, 0, 0);
-        socket2::SockRef::from(&gone).attach_filter(&[drops_all]).unwrap();
+        // No packet arrives with the highest TTL, so this socket drops them all. A socket filter would need root.
+        crate::packet::set_option(&socket2::SockRef::from(&gone), libc::IPPROTO_IP, libc::IP_MINTTL, 255).unwrap();
         assert_eq!(to_gone.read(&mut [0]).unwrap_err().kind(), io::ErrorKind::TimedOut);
         quiet.write_all(b"x").unwrap();
         assert_eq!(to_quiet.read(&mut [0]).unwrap(), 1);
