@@ -18,7 +18,7 @@ note_findings() {
 # starves HOST LOOPS: that many endless loops run there, until /run/starves is removed.
 starves() {
     on "$1" "touch /run/starves; for loop in \$(seq $2); do"'
-        setsid timeout 600 sh -c "while [ -e /run/starves ]; do :; done" >/dev/null 2>&1 </dev/null &
+        setsid timeout 1200 sh -c "while [ -e /run/starves ]; do :; done" >/dev/null 2>&1 </dev/null &
     done'
 }
 
@@ -26,8 +26,8 @@ connected=$(connections)
 before=$(legs)
 start findings note_findings
 mark
-starves "$other" 12
-starves "$here" 4
+starves "$other" 40
+starves "$here" 8
 measured 'the start of the load' $(($(now) - marked))
 mark
 on "$here" 'xen-domctl set web --new-disk xvdb=32m'
