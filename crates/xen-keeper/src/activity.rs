@@ -1,5 +1,5 @@
-//! Follows the signs of life that a guest gives its host: its disk requests and its frames. Their absence proves nothing by
-//! itself, because a calm guest gives none for hours.
+//! Watches the disk and network counters of this host's guests. The keeper uses them to tell when a guest has booted, and
+//! when it last worked. Counters that stand still prove nothing by themselves, because an idle guest may do no I/O for hours.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::Sender;
@@ -21,7 +21,7 @@ pub struct Activity {
     /// When it first and last had a disk or a NIC.
     pub first_seen: u64,
     pub last_seen: u64,
-    /// It ran before this keeper did, so its first write may have been long before it was seen.
+    /// The domain ran before this keeper did, so its first write may have been long before it was seen.
     pub was_running: bool,
     /// xen-blkback serves one of its disks. The requests to other disks cannot be seen.
     pub has_disks: bool,
@@ -40,17 +40,24 @@ struct Counts {
     frames: u64,
 }
 
+#[derive(Debug)]
+struct Tracked {
+    /// The counters at the last reading.
+    counts: Counts,
+    activity: Activity,
+}
+
 /// The activity of this host's domains, by xl's id.
 #[derive(Debug, Clone, Default)]
-pub struct Activities(Arc<Mutex<BTreeMap<u32, (Counts, Activity)>>>);
+pub struct Activities(Arc<Mutex<BTreeMap<u32, Tracked>>>);
 
 impl Activities {
     /// Reads the counters from now on, and reports the first write and the first frame of each domain.
     pub fn watch(news: Sender<News>) -> Self {
         let activities = Self::default();
         activities.note(nines_cli::now(), &read_counts());
-        for (_, activity) in activities.0.lock().unwrap_or_else(PoisonError::into_inner).values_mut() {
-            activity.was_running = true;
+        for domain in activities.0.lock().unwrap_or_else(PoisonError::into_inner).values_mut() {
+            domain.activity.was_running = true;
         }
         let shared = activities.clone();
         thread::spawn(move || {
@@ -67,7 +74,7 @@ impl Activities {
 
     /// `None`: no device of the domain has been seen.
     pub fn of(&self, id: u32) -> Option<Activity> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&id).map(|(_, activity)| *activity)
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&id).map(|domain| domain.activity)
     }
 
     /// Returns whether a domain has written or sent for the first time.
@@ -75,23 +82,26 @@ impl Activities {
         let mut domains = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut has_news = false;
         for (id, now) in counts {
-            let new = (Counts::default(), Activity { first_seen: time, ..Activity::default() });
-            let (former, activity) = domains.entry(*id).or_insert(new);
+            let new =
+                Tracked { counts: Counts::default(), activity: Activity { first_seen: time, ..Activity::default() } };
+            let Tracked { counts: former, activity } = domains.entry(*id).or_insert(new);
             activity.last_seen = time;
             activity.has_disks |= now.has_disks;
             // A sum falls when a device goes, which is no sign of life.
             if now.reads > former.reads || now.writes > former.writes || now.frames > former.frames {
                 activity.last_sign = Some(time);
             }
-            for (count, first) in [(now.writes, &mut activity.first_write), (now.frames, &mut activity.first_frame)] {
-                if count > 0 && first.is_none() {
-                    *first = Some(time);
-                    has_news = true;
-                }
+            if now.writes > 0 && activity.first_write.is_none() {
+                activity.first_write = Some(time);
+                has_news = true;
+            }
+            if now.frames > 0 && activity.first_frame.is_none() {
+                activity.first_frame = Some(time);
+                has_news = true;
             }
             *former = *now;
         }
-        domains.retain(|_, (_, activity)| activity.last_seen.abs_diff(time) <= RETENTION);
+        domains.retain(|_, domain| domain.activity.last_seen.abs_diff(time) <= RETENTION);
         has_news
     }
 }

@@ -20,8 +20,8 @@ pub fn read() -> Option<u64> {
     fs::read_to_string(folder().join("alive")).ok()?.trim().parse().ok()
 }
 
-/// Starts a thread that writes the timestamps, so that a slow disk does not block the keeper. It writes none behind a seal,
-/// because the outage has then begun, and no host may ever get to record that.
+/// Starts a thread that writes the timestamps, so that a slow disk does not block the keeper. It writes none while the
+/// host is sealed (its network traffic is blocked). The outage has begun with the seal, and no host may ever get to record that.
 pub fn keep_writing(stalls: Stalls) {
     thread::spawn(move || {
         let folder = folder();

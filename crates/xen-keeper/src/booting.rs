@@ -1,6 +1,7 @@
-//! Finds out when a guest has booted: at its first write or frame or, if it has a probe, at its first answer.
+//! Finds out when a guest has finished booting, because its downtime ends then. A guest has booted at its first disk write
+//! or network frame. If it has a TCP probe, it has booted at its first answer.
 //!
-//! A guest that does neither is calm, or stuck. It counts as stuck only if an earlier boot of it has written.
+//! A guest that neither writes nor sends is idle, or stuck. It counts as stuck only if an earlier boot of it has written.
 
 use std::time::Duration;
 
@@ -13,12 +14,15 @@ pub const BOOT_TIMEOUT: Duration = Duration::from_secs(120);
 /// A guest without a xen-blkback disk counts as booted after this time, once a listing has shown its domain as built.
 const UNSEEN_BOOT_TIME: Duration = Duration::from_secs(10);
 
-/// What one look has shown of a guest's domain.
+/// What one pass of the main loop has observed of a guest's domain.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Evidence {
+    /// The host's uptime at the observation.
     pub uptime: Duration,
+    /// xl's id of the domain.
     pub id: u32,
-    /// xl lists a new domain before it adds the disks, and on a busy host long before.
+    /// xl has finished building the domain. xl lists a new domain before it adds the disks, and on a
+    /// busy host long before.
     pub is_built: bool,
     /// The result of its probe, if it has one.
     pub answers: Option<bool>,
@@ -47,14 +51,17 @@ pub struct Booting {
     run: Option<Run>,
     /// The reboot that is under way.
     reboot: Option<Stall>,
-    /// `xen-domctl reboot` has asked for it.
+    /// `xen-domctl reboot` has asked for that reboot.
     is_ordered: bool,
+    /// The last finished reboots.
     reboots: Vec<Stall>,
 }
 
+/// One domain of the guest. Each reboot makes a new one.
 #[derive(Debug, Clone, Copy)]
 struct Run {
     id: u32,
+    /// The host's uptime when the guest could begin to boot.
     since: Duration,
     phase: Phase,
     has_ended: bool,
@@ -66,6 +73,7 @@ impl Booting {
         self.run.map(|run| run.id)
     }
 
+    /// `None`: the guest has no domain.
     pub fn phase(&self) -> Option<Phase> {
         self.run.filter(|run| !run.has_ended).map(|run| run.phase)
     }
@@ -86,6 +94,7 @@ impl Booting {
         self.reboot = None;
     }
 
+    /// Notes that `xen-domctl reboot` is rebooting the guest, so the downtime is planned.
     pub fn note_order(&mut self) {
         self.is_ordered = true;
     }
@@ -93,7 +102,9 @@ impl Booting {
     /// `former` is the activity of the domain [`Self::id`]. Returns when the boot has ended, in seconds since 1970, if this
     /// look is the first to show that and the time is known.
     pub fn update(&mut self, evidence: Evidence, former: Option<Activity>) -> Option<u64> {
-        if self.id() != Some(evidence.id) && self.phase().is_some() && !evidence.is_resumed && self.reboot.is_none() {
+        let has_new_id = self.id() != Some(evidence.id);
+        let has_rebooted = has_new_id && self.phase().is_some() && !evidence.is_resumed;
+        if has_rebooted && self.reboot.is_none() {
             self.reboot = former.map(|former| Stall { from: former.last_seen, until: None, why: Why::Unknown });
         }
 
@@ -111,7 +122,7 @@ impl Booting {
             run.since = evidence.uptime;
         }
 
-        let (phase, booted) = judge(run, evidence);
+        let (phase, booted) = next_phase(run, evidence);
         self.run = Some(Run { phase, has_ended: false, ..run });
         if phase == Phase::Booted {
             self.end_reboot(booted);
@@ -132,8 +143,8 @@ impl Booting {
     }
 }
 
-/// The run's next phase, and the time at which it has just booted.
-fn judge(run: Run, evidence: Evidence) -> (Phase, Option<u64>) {
+/// The run's next phase. If the guest has just booted and the time of that is known, also that time in seconds since 1970.
+fn next_phase(run: Run, evidence: Evidence) -> (Phase, Option<u64>) {
     let age = evidence.uptime.saturating_sub(run.since);
     let booted_if = |has_booted| (if has_booted { Phase::Booted } else { Phase::Boots }, None);
     if run.phase == Phase::Booted {
@@ -158,12 +169,13 @@ fn judge(run: Run, evidence: Evidence) -> (Phase, Option<u64>) {
     } else if evidence.is_writer {
         (Phase::Stuck, None)
     } else {
-        // Nothing shows that this calm guest was down since its domain was built.
-        (Phase::Booted, Some(activity.last_seen.saturating_sub(age.as_secs()).max(activity.first_seen)))
+        // Nothing shows that this idle guest was down since its domain was built.
+        let built_at = activity.last_seen.saturating_sub(age.as_secs());
+        (Phase::Booted, Some(built_at.max(activity.first_seen)))
     }
 }
 
-/// Whether this boot is one of a guest that can be expected to write in each boot.
+/// Whether the guest has written within [`BOOT_TIMEOUT`] of its start. If so, it can be expected to write in each boot.
 pub fn has_written_early(activity: Activity) -> bool {
     let is_early = |first: u64| first.saturating_sub(activity.first_seen) < BOOT_TIMEOUT.as_secs();
     !activity.was_running && activity.first_write.is_some_and(is_early)

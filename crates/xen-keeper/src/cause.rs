@@ -37,6 +37,7 @@ pub fn is_watchdog(domain: &str) -> bool {
     last_end(&present_log(domain)) == Some(End::Reason(WATCHDOG))
 }
 
+/// The end of xl's log of the domain's last run. Empty if there is no such log.
 fn present_log(domain: &str) -> String {
     noted_at(domain).and_then(|started| newest_log(&log_folder(), domain, started)).unwrap_or_default()
 }
@@ -46,9 +47,15 @@ fn present_log(domain: &str) -> String {
 fn newest_log(folder: &Path, domain: &str, started: SystemTime) -> Option<String> {
     let files = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let logs = files.filter(|file| is_log(file, domain));
-    let newest = logs.filter_map(|log| Some((fs::metadata(&log).ok()?.modified().ok()?, log))).max();
-    let newest = newest.filter(|(written, _)| *written >= started);
-    newest.and_then(|(_, log)| end_of(&log).ok())
+    let dated_logs = logs.filter_map(|log| {
+        let written = fs::metadata(&log).ok()?.modified().ok()?;
+        Some((written, log))
+    });
+    let (written, newest) = dated_logs.max()?;
+    if written < started {
+        return None;
+    }
+    end_of(&newest).ok()
 }
 
 fn end_of(log: &Path) -> std::io::Result<String> {
@@ -78,7 +85,9 @@ fn last_end(text: &str) -> Option<End> {
         if line.contains("has been destroyed") {
             return Some(End::Destroyed);
         }
-        line.split_once("reason code ")?.1.split_whitespace().next()?.parse().ok().map(End::Reason)
+        let (_, rest) = line.split_once("reason code ")?;
+        let code = rest.split_whitespace().next()?;
+        code.parse().ok().map(End::Reason)
     })
 }
 

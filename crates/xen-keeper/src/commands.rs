@@ -1,5 +1,6 @@
 //! Runs `xen-domctl` to carry out the keeper's decisions. Each command has a thread that waits for it. A command keeps
-//! running if the keeper ends. It holds the domain's guard until it is done, so the next keeper cannot disturb it.
+//! running if the keeper ends. It holds the domain's guard, a local lock, until it is done. So the next keeper cannot
+//! disturb it.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -67,20 +68,25 @@ impl Domctl {
         self.spawn(&arguments, news, |outcome| News::Ended(Ended { domain, outcome }));
     }
 
-    /// Starts a command. When the command has ended, `tell` turns its outcome into the `News` for the main loop.
-    pub fn spawn(&self, arguments: &[&str], news: Sender<News>, tell: impl FnOnce(Outcome) -> News + Send + 'static) {
+    /// Starts a command. When the command has ended, `to_news` turns its outcome into the `News` for the main loop.
+    pub fn spawn(
+        &self,
+        arguments: &[&str],
+        news: Sender<News>,
+        to_news: impl FnOnce(Outcome) -> News + Send + 'static,
+    ) {
         log(format_args!("xen-domctl {}", arguments.join(" ")));
         let command = self.command(arguments);
         thread::spawn(move || {
             let outcome = run(command);
             // The send fails only while the program ends.
-            let _ = news.send(tell(outcome));
+            let _ = news.send(to_news(outcome));
         });
     }
 }
 
 /// What xl and vg-tool print in front of the cause of a failure.
-const CAUSES: [&str; 2] = ["libxl: error: ", "Refusing activation of "];
+const CAUSE_PREFIXES: [&str; 2] = ["libxl: error: ", "Refusing activation of "];
 
 /// Runs `xen-domctl` to its end, and logs what it writes. The reason for a failure is in its last line. If xl
 /// or vg-tool has failed, that line has only an exit status, and the program's first error has the cause.
@@ -96,7 +102,8 @@ fn run(mut command: Command) -> Outcome {
             log(format_args!("{line}"));
             line.strip_prefix("xen-domctl: ").unwrap_or(line).clone_into(&mut why);
             if cause.is_none() {
-                cause = CAUSES.iter().find_map(|mark| why.split_once(mark)).map(|(_, cause)| format!(": {cause}"));
+                cause =
+                    CAUSE_PREFIXES.iter().find_map(|mark| why.split_once(mark)).map(|(_, cause)| format!(": {cause}"));
             }
         });
     }

@@ -1,10 +1,13 @@
-//! The CPU features of this host and its guests. They change only at a boot, so each is queried once.
+//! Caches the CPU features of this host and of its guests. They decide to which hosts a guest can move. They change only
+//! at a boot, so each is queried once.
 
 use std::collections::BTreeMap;
 
 use nines_cli::log;
 use nines_proto::records::processor::{GuestCpu, HostCpu};
 use xen_host::processor;
+
+use crate::listing::Listed;
 
 #[derive(Debug, Default)]
 pub struct Cpus {
@@ -16,17 +19,18 @@ pub struct Cpus {
 }
 
 impl Cpus {
-    /// Updates the cache from this host's domains: each has its name, its id, and whether xl has finished building it.
-    pub fn update<'a>(&mut self, domains: impl Iterator<Item = (&'a str, u32, bool)>) {
+    /// Updates the cache from a listing of this host's domains.
+    pub fn update(&mut self, domains: &[Listed]) {
         if self.host.is_none() {
-            self.host = self.logged(processor::of_host());
+            self.host = self.ok_or_log(processor::of_host());
         }
         let Some(host) = self.host.clone() else { return };
         let mut known = std::mem::take(&mut self.guests);
-        for (name, id, is_built) in domains {
-            let key = (name.to_owned(), id);
+        for listed in domains {
+            let Some(id) = listed.id else { continue };
+            let key = (listed.name.clone(), id);
             let cpu = match known.remove(&key) {
-                None if is_built => self.logged(processor::of_guest(&host, name, id)),
+                None if listed.is_built() => self.ok_or_log(processor::of_guest(&host, &listed.name, id)),
                 cached => cached,
             };
             if let Some(cpu) = cpu {
@@ -35,7 +39,7 @@ impl Cpus {
         }
     }
 
-    fn logged<T>(&mut self, result: anyhow::Result<T>) -> Option<T> {
+    fn ok_or_log<T>(&mut self, result: anyhow::Result<T>) -> Option<T> {
         let trouble = match result {
             Ok(value) => return Some(value),
             Err(error) => format!("{error:#}"),

@@ -1,5 +1,7 @@
-//! Keeps the limits of the guests' disks in force. xen-blkback makes new threads whenever a guest connects a disk, which
-//! the guest can cause at any time, and nothing reports that. So a thread looks for them while any guest has a limit.
+//! Enforces the limits on the guests' disk I/O, by putting the processes that serve a guest's disks into a cgroup.
+//!
+//! xen-blkback makes new threads whenever a guest connects a disk. The guest can do so at any time, and nothing reports it.
+//! So a thread of the keeper scans `/proc` for them while any guest has a limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
@@ -30,22 +32,24 @@ pub struct Limited {
 /// The name and the limit of each such domain on this host, by its id.
 type Present = BTreeMap<u32, (String, Limit)>;
 
+/// The main loop's handle on the scanning thread.
 #[derive(Debug)]
 pub struct DiskLimits {
     orders: Sender<Wanted>,
+    /// What was last sent to the thread.
     ordered: Option<Wanted>,
     /// `None` until the thread's first scan.
     defects: Arc<Mutex<Option<Vec<Defect>>>>,
 }
 
 impl DiskLimits {
-    /// `tell` is called when the defect has changed.
+    /// Starts the thread. It calls `tell` when a limit cannot be applied, or can be applied again.
     pub fn start(tell: impl Fn() + Send + 'static) -> Self {
         let (orders, inbox) = mpsc::channel();
         let defects = Arc::new(Mutex::new(None));
         let shared = Arc::clone(&defects);
         thread::spawn(move || {
-            keep(&inbox, |found| {
+            enforce(&inbox, |found| {
                 let found: Vec<Defect> = found.into_iter().collect();
                 let former = shared.lock().unwrap_or_else(PoisonError::into_inner).replace(found.clone());
                 if former != Some(found) {
@@ -56,6 +60,7 @@ impl DiskLimits {
         Self { orders, ordered: None, defects }
     }
 
+    /// Sends the limits to the thread, if they have changed.
     pub fn want(&mut self, wanted: Wanted) {
         if self.ordered.as_ref() == Some(&wanted) {
             return;
@@ -65,13 +70,14 @@ impl DiskLimits {
         }
     }
 
-    /// `reported` is from this host's last report, and stands until the first scan.
+    /// The failure to apply the limits, if any. Until the first scan this returns `reported`, from this host's last report.
     pub fn defects(&self, reported: Vec<Defect>) -> Vec<Defect> {
         self.defects.lock().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or(reported)
     }
 }
 
-fn keep(orders: &Receiver<Wanted>, report: impl Fn(Option<Defect>)) {
+/// The thread's loop. After each scan, `report` gets the failure or `None`.
+fn enforce(orders: &Receiver<Wanted>, report: impl Fn(Option<Defect>)) {
     let mut servers = Servers::default();
     let mut wanted = Wanted::new();
     let mut is_idle = true;
@@ -103,7 +109,8 @@ fn apply(id: u32, limit: Limit, servers: Option<&[u32]>) -> anyhow::Result<()> {
     servers.map_or(Ok(()), |pids| disk_limit::apply(id, limit, pids))
 }
 
-/// The keeper lists a domain only seconds after a migration or a restore. But these note its id before the guest runs on.
+/// The wanted domains that are on this host. The keeper lists a domain only seconds after a migration or a restore, but
+/// those commands note its id before the guest resumes.
 fn present(wanted: &Wanted, run: &RunDir) -> Present {
     let mut present = Present::new();
     for (name, limited) in wanted {
@@ -146,7 +153,7 @@ struct Qemu {
 }
 
 impl Servers {
-    /// Their pids, by domain.
+    /// The pids of the processes that serve the disks of the `wanted` domains, by the domain's id.
     fn find(&mut self, wanted: &Present) -> BTreeMap<u32, Vec<u32>> {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let pids: BTreeSet<u32> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
@@ -207,7 +214,7 @@ fn served_domain(stat: &str) -> Option<u32> {
     id.parse().ok()
 }
 
-/// libxl writes this key, and the guest cannot.
+/// The pid of the domain's qemu. libxl writes this key, and the guest cannot.
 fn qemu_of(id: u32) -> Option<u32> {
     let key = format!("/local/domain/{id}/image/device-model-pid");
     Program::named("xenstore-read").ask(&[&key], XENSTORE_TIMEOUT).ok()?.trim().parse().ok()

@@ -13,11 +13,26 @@ const MAX_POSTPONEMENT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub struct Freshness {
-    /// When the last listing began, and this host's locks at that time. `None`: the listing has expired.
-    listed: Option<(Duration, BTreeMap<String, Holder>)>,
-    /// The domains that should run but are down, and for each whether some host holds its lock.
-    down: Vec<(String, bool)>,
+    /// `None`: the last listing has expired.
+    listed: Option<Listing>,
+    /// A change of this list is a step of a failover.
+    down: Vec<Down>,
     postponed_until: Duration,
+}
+
+#[derive(Debug)]
+struct Listing {
+    began: Duration,
+    /// This host's locks at that time, by domain.
+    locks: BTreeMap<String, Holder>,
+}
+
+/// A domain that should run, but is down.
+#[derive(Debug, PartialEq, Eq)]
+struct Down {
+    domain: String,
+    /// Some host holds the domain's lock.
+    is_locked: bool,
 }
 
 impl Freshness {
@@ -29,7 +44,7 @@ impl Freshness {
     /// Notes a listing that began at `now`, in this situation.
     pub fn renew(&mut self, now: Duration, situation: &Situation) {
         let locks = own_locks(situation).map(|(domain, holder)| (domain.clone(), holder.clone()));
-        self.listed = Some((now, locks.collect()));
+        self.listed = Some(Listing { began: now, locks: locks.collect() });
     }
 
     /// Whether a new listing is due: this host's locks have changed, or the last listing is older than `max_age` (longer
@@ -46,11 +61,11 @@ impl Freshness {
             self.postponed_until = if down.is_empty() { now } else { now + FAILOVER_POSTPONEMENT };
             self.down = down;
         }
-        let Some((then, locks)) = &self.listed else { return true };
-        let counts = |(domain, _): &(&String, &Holder)| !is_busy(domain);
-        let expiry = *then + max_age;
-        own_locks(situation).filter(counts).ne(locks.iter().filter(counts))
-            || now >= self.postponed_until.clamp(expiry, expiry + MAX_POSTPONEMENT)
+        let Some(listing) = &self.listed else { return true };
+        let is_idle = |(domain, _): &(&String, &Holder)| !is_busy(domain);
+        let have_locks_changed = own_locks(situation).filter(is_idle).ne(listing.locks.iter().filter(is_idle));
+        let expiry = listing.began + max_age;
+        have_locks_changed || now >= self.postponed_until.clamp(expiry, expiry + MAX_POSTPONEMENT)
     }
 }
 
@@ -58,13 +73,13 @@ fn own_locks(situation: &Situation) -> impl Iterator<Item = (&String, &Holder)> 
     situation.held.iter().filter(|(_, holder)| holder.node == situation.node)
 }
 
-fn down(situation: &Situation) -> Vec<(String, bool)> {
+fn down(situation: &Situation) -> Vec<Down> {
     let is_up = |domain: &str| {
         situation.held.get(domain).is_some_and(|holder| situation.is_member(&holder.node))
             && !situation.plan.value.starts.contains_key(domain)
     };
     let down = situation.domains.keys().filter(|domain| situation.wanted(domain).is_some() && !is_up(domain));
-    down.map(|domain| (domain.clone(), situation.held.contains_key(domain))).collect()
+    down.map(|domain| Down { domain: domain.clone(), is_locked: situation.held.contains_key(domain) }).collect()
 }
 
 #[cfg(test)]

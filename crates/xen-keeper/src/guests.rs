@@ -1,4 +1,5 @@
-//! Judges each guest of this host: whether it boots, is stalled, or shows a symptom of a hang.
+//! Finds out for each guest of this host whether it is booting, is stalled, or shows a symptom of a hang. It combines xl's
+//! listing, the guest's TCP probe and the counters of its devices. `xen-plan` then decides what to do about a symptom.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::mpsc::Sender;
@@ -14,7 +15,7 @@ use crate::activity::Activities;
 use crate::booting::{BOOT_TIMEOUT, Phase};
 use crate::cause;
 use crate::listing::Listed;
-use crate::lives::{Life, Sight};
+use crate::lives::{Life, Observation};
 use crate::news::News;
 use crate::probes::Answers;
 use crate::reported::Reported;
@@ -22,18 +23,18 @@ use crate::shutdowns::Shutdowns;
 use crate::signs::{self, Facts};
 use crate::stalls::Stalls;
 
-/// What one look knows of the guests, beside their listing.
+/// What one pass of the main loop knows of the guests, beside their listing.
 #[derive(Debug, Clone, Copy)]
 pub struct Look<'a> {
     pub situation: &'a Situation,
     pub uptime: Duration,
     pub probes: &'a BTreeMap<String, Answers>,
-    /// The ids of the domains with a port that leads nowhere.
+    /// The ids of the domains with a NIC whose bridge port is down, or not in its bridge.
     pub portless: &'a BTreeSet<u32>,
     pub stalls: &'a Stalls,
 }
 
-/// What the keeper remembers of this host's guests between looks.
+/// What the keeper remembers of this host's guests between two passes of the main loop.
 #[derive(Debug)]
 pub struct Guests {
     /// The ids of the domains whose guests have answered their probe at least once.
@@ -41,11 +42,11 @@ pub struct Guests {
     /// The ids of the domains that xl has finished building.
     built: BTreeSet<u32>,
     /// Whether a guest is paused, or has stopped answering its probe.
-    has_silent: bool,
+    has_unresponsive: bool,
     is_first_look: bool,
     activities: Activities,
     lives: BTreeMap<String, Life>,
-    /// What the guests' history lacks so far.
+    /// The events that have not been written to the guests' history yet.
     events: VecDeque<Event>,
     shutdowns: Shutdowns,
 }
@@ -66,11 +67,14 @@ impl Probed {
     fn of(answers: Option<&Answers>, life: &Life, time: u64) -> Self {
         let Some(answers) = answers else { return Self::default() };
         let mut stalls = answers.stalls.clone();
-        let silence = stalls.last().filter(|it| it.until.is_none()).map_or(0, |it| time.saturating_sub(it.from));
+        let silence = match stalls.last() {
+            Some(stall) if stall.until.is_none() => time.saturating_sub(stall.from),
+            _ => 0,
+        };
         // A silence that begins with the shutdown is planned, and no symptom.
         if let Some(last) = stalls.last_mut()
-            && life.asked.is_some_and(|asked| last.from >= asked)
-            && !life.is_deaf(time)
+            && life.shutdown_asked_at.is_some_and(|asked| last.from >= asked)
+            && !life.ignores_shutdown(time)
         {
             last.why = Why::Planned;
             return Self { answers: None, is_down: false, silence, stalls };
@@ -88,7 +92,7 @@ impl Guests {
         Self {
             answered: BTreeSet::new(),
             built: BTreeSet::new(),
-            has_silent: false,
+            has_unresponsive: false,
             is_first_look: true,
             activities: Activities::watch(news.clone()),
             lives: BTreeMap::new(),
@@ -103,8 +107,8 @@ impl Guests {
         self.built.retain(|id| ids.contains(id));
     }
 
-    pub fn has_silent(&self) -> bool {
-        self.has_silent
+    pub fn has_unresponsive(&self) -> bool {
+        self.has_unresponsive
     }
 
     pub fn take_event(&mut self) -> Option<Event> {
@@ -115,7 +119,7 @@ impl Guests {
     pub fn observe(&mut self, listing: &[Listed], look: Look<'_>, here: &mut Here) {
         let situation = look.situation;
         self.lives.retain(|name, _| situation.is_on(name, &situation.node));
-        self.has_silent = false;
+        self.has_unresponsive = false;
         for listed in listing {
             let name = &listed.name;
             let reported = Reported::of(situation, name);
@@ -141,27 +145,31 @@ impl Guests {
         let situation = look.situation;
         let name = &listed.name;
         let time = here.time;
-        life.asked = if situation.is_asked_to_end(name) { life.asked.or(Some(time)) } else { None };
-        // The command outlives its keeper, and has the domain's guard until it ends.
+        if situation.is_asked_to_end(name) {
+            life.shutdown_asked_at.get_or_insert(time);
+        } else {
+            life.shutdown_asked_at = None;
+        }
+        // The start command outlives its keeper, and has the domain's guard until it ends.
         life.has_stuck_start = life.has_stuck_start && RunDir::from_env().is_guarded(name);
 
         let is_paused = self.check_pause(listed, inherited);
         let probed = Probed::of(look.probes.get(name), life, time);
         let is_offline = is_offline(listed, &probed, look, here);
         let silent = self.check_silence(listed, &probed);
-        if life.asked.is_some() {
+        if life.shutdown_asked_at.is_some() {
             self.ask_to_shut_down(listed);
         }
 
         let found = here.domains.get(name).copied();
         let has_crashed = found == Some(Found::Ended(Cause::Crashed));
-        let sight = Sight {
+        let seen = Observation {
             uptime: look.uptime,
             time,
             id: listed.id,
             found,
             answers: probed.is_up(),
-            obeys: !listed.is_built() && !life.loops() && RunDir::from_env().is_guarded(name),
+            is_ordered_to_reboot: !listed.is_built() && !life.loops() && RunDir::from_env().is_guarded(name),
             is_cut_off: is_offline || look.stalls.is_sealed(),
             by_watchdog: has_crashed && (listed.is_ended_by_watchdog() || cause::is_watchdog(name)),
         };
@@ -174,11 +182,11 @@ impl Guests {
             was_silent: inherited == Some(Hang::Silent),
         };
         let former_phase = life.booting.phase();
-        let signs = signs::update(&mut life.booting, &self.activities, sight, facts);
+        let signs = signs::update(&mut life.booting, &self.activities, seen, facts);
         here.signs.insert(name.clone(), signs);
         let phase = life.booting.phase();
 
-        if let Some(what) = life.update(sight) {
+        if let Some(what) = life.update(seen) {
             self.record(situation, name, time, what);
         }
         if former_phase == Some(Phase::Boots) && phase == Some(Phase::Stuck) {
@@ -199,7 +207,7 @@ impl Guests {
         stalls.sort_by_key(|stall| (stall.from, stall.why));
         here.stalls.insert(name.clone(), stalls);
 
-        let is_wanted = situation.wanted(name).is_some() || life.asked.is_some();
+        let is_wanted = situation.wanted(name).is_some() || life.shutdown_asked_at.is_some();
         let without_restart = |hang| Some(Symptom { hang, restartable: None });
         let symptom = if life.loops() {
             without_restart(Hang::Loops)
@@ -209,7 +217,7 @@ impl Guests {
             without_restart(Hang::Starting)
         } else if is_paused && is_wanted {
             without_restart(Hang::Paused)
-        } else if life.is_deaf(time) && listed.runs() {
+        } else if life.ignores_shutdown(time) && listed.runs() {
             without_restart(Hang::Deaf)
         } else if is_offline {
             without_restart(Hang::Offline)
@@ -227,7 +235,7 @@ impl Guests {
         }
     }
 
-    /// Whether somebody has paused the guest.
+    /// Whether somebody has paused the guest. Also updates `built` and `has_unresponsive`.
     fn check_pause(&mut self, listed: &Listed, inherited: Option<Hang>) -> bool {
         if listed.is_built() || inherited == Some(Hang::Paused) {
             self.built.extend(listed.id);
@@ -237,11 +245,11 @@ impl Guests {
         // xl also lists a domain as paused while it builds it. A migration slows its guest by pauses, and a save pauses it.
         let has_run = is_marked || listed.id.is_some_and(|id| self.built.contains(&id));
         let is_paused = has_run && listed.runs() && !listed.is_built() && !run.is_guarded(&listed.name);
-        self.has_silent |= is_marked || is_paused;
+        self.has_unresponsive |= is_marked || is_paused;
         is_paused
     }
 
-    /// The symptom of a guest that does not answer its probe.
+    /// The symptom of a guest that does not answer its probe. Also updates `answered` and `has_unresponsive`.
     fn check_silence(&mut self, listed: &Listed, probed: &Probed) -> Option<Symptom> {
         let id = listed.id?;
         if probed.is_up() {
@@ -252,7 +260,7 @@ impl Guests {
         }
         // If the guest has never answered, the probe's address may be wrong, or fsck may be running.
         let restartable = self.answered.get(&id).copied();
-        self.has_silent |= restartable.is_some();
+        self.has_unresponsive |= restartable.is_some();
         listed.is_built().then_some(Symptom { hang: Hang::Silent, restartable })
     }
 

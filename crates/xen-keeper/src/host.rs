@@ -1,6 +1,8 @@
-//! What this host knows of its domains and of itself.
+//! Collects everything that the keeper observes on its own host: the domains, the free memory, the network and the host's
+//! faults. The result is a [`Here`], from which `xen-plan` decides.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::mpsc::Sender;
 use std::thread::JoinHandle;
@@ -30,15 +32,16 @@ use crate::trials::Trials;
 use crate::vlans::Vlans;
 use crate::{cause, network, news, parts};
 
-/// This host. Its domains and its free memory are cached between looks, because listing them runs other programs.
+/// This host. Its domains and its free memory are cached, because listing them runs other programs.
 #[derive(Debug)]
 pub struct Host {
     /// The domains whose locks this host had at the last listing.
     domains: Vec<Listed>,
+    /// The free memory in MiB. `None`: it is not known.
     free: Option<u64>,
     /// Why no domain can start here.
     trouble: Option<String>,
-    /// Set while xl does not answer.
+    /// While xl does not answer: the thread that ends when it answers again.
     awaits_xl: Option<JoinHandle<()>>,
     guests: Guests,
     cpus: Cpus,
@@ -95,11 +98,17 @@ impl Host {
 
         let ids: BTreeSet<u32> = self.domains.iter().filter_map(|listed| listed.id).collect();
         self.guests.retain_ids(&ids);
-        self.cpus.update(self.domains.iter().filter_map(|listed| Some((&*listed.name, listed.id?, listed.is_built()))));
-        (self.free, self.trouble) = match free_memory(situation) {
-            Ok(free) => (Some(free), None),
-            Err(error) => (None, Some(format!("no domain can start here: {error:#}"))),
-        };
+        self.cpus.update(&self.domains);
+        match free_memory(situation) {
+            Ok(free) => {
+                self.free = Some(free);
+                self.trouble = None;
+            }
+            Err(error) => {
+                self.free = None;
+                self.trouble = Some(format!("no domain can start here: {error:#}"));
+            }
+        }
         Ok(())
     }
 
@@ -114,8 +123,8 @@ impl Host {
     }
 
     /// Whether a guest is paused, or has stopped answering its probe. It must be polled: no event reports a pause, or its end.
-    pub fn has_silent(&self) -> bool {
-        self.guests.has_silent()
+    pub fn has_unresponsive(&self) -> bool {
+        self.guests.has_unresponsive()
     }
 
     /// Removes the oldest event that the guests' history lacks, and returns it.
@@ -177,10 +186,14 @@ impl Host {
 
     /// `portless` has the ids of the domains with a port that leads nowhere.
     fn observe_guests(&mut self, situation: &Situation, now: Duration, portless: &BTreeSet<u32>, here: &mut Here) {
-        here.domains.extend(self.domains.iter().filter_map(|it| Some((it.name.clone(), found(it, cause::of)?))));
+        for listed in &self.domains {
+            if let Some(state) = found(listed, cause::of) {
+                here.domains.insert(listed.name.clone(), state);
+            }
+        }
         // A probe goes on through a reboot.
         let running = here.domains.iter().filter(|(_, found)| matches!(found, Found::Running { .. }));
-        let addresses = running.filter_map(|(name, _)| Some((name.clone(), situation.wanted(name)?.probe?)));
+        let addresses = running.filter_map(|(name, _)| probe_of(situation, name));
         let probes = self.probes.update(addresses.collect(), situation);
 
         let look = Look { situation, uptime: now, probes: &probes, portless, stalls: &self.stalls };
@@ -190,7 +203,7 @@ impl Host {
     /// Guests run on without xenstored, but then only their probes show it.
     fn observe_without_xl(&mut self, situation: &Situation, mut here: Here) -> Here {
         let own = || situation.held.keys().filter(|domain| situation.is_on(domain, &situation.node));
-        let probe = |domain: &String| Some((domain.clone(), situation.wanted(domain)?.probe?));
+        let probe = |domain: &String| probe_of(situation, domain);
         let probes = self.probes.update(own().filter_map(probe).collect(), situation);
         for domain in own() {
             if probes.get(domain).is_some_and(|answers| answers.is_up) {
@@ -201,6 +214,12 @@ impl Host {
         }
         Here { xl_fails: true, ..here }
     }
+}
+
+/// The domain's name and the address of its TCP probe, if the domain should run and has a probe.
+fn probe_of(situation: &Situation, domain: &str) -> Option<(String, SocketAddr)> {
+    let address = situation.wanted(domain)?.probe?;
+    Some((domain.to_owned(), address))
 }
 
 /// The enrolled domains that have a disk limit. `listing` has the domains of this host.
@@ -219,8 +238,8 @@ fn limited_domains(situation: &Situation, listing: &[Listed]) -> disk_limits::Wa
 fn free_memory(situation: &Situation) -> anyhow::Result<u64> {
     let arrivals = arrivals::under_way(&RunDir::from_env())?;
     let before = Memory::of_host()?.free + arrivals.iter().map(|arrival| arrival.taken).sum::<u64>();
-    let strangers = arrivals.iter().filter(|arrival| !situation.domains.contains_key(&arrival.domain));
-    Ok(strangers.fold(before, |free, arrival| free.saturating_sub(arrival.reserved)))
+    let unenrolled = arrivals.iter().filter(|arrival| !situation.domains.contains_key(&arrival.domain));
+    Ok(unenrolled.fold(before, |free, arrival| free.saturating_sub(arrival.reserved)))
 }
 
 /// The things that enrolled domains need and this host does not have. Each thing is listed once.

@@ -1,4 +1,14 @@
-//! Keeps the cluster's domains running. `xen-plan` decides; this program observes, writes keys and runs `xen-domctl`.
+//! The daemon that keeps the cluster's domains running. Each host runs one. The crate `xen-plan` decides; this program
+//! observes, writes the cluster's keys and runs `xen-domctl`. Begin with `serve.rs`, the main loop.
+//!
+//! Terms of this crate:
+//! - A **look** is one pass of the main loop.
+//! - A **listing** is the output of `xen-domctl list` for this host. It is slow to get, so several looks share one.
+//! - A **report** is the key in which a host's keeper tells the other keepers what it has observed.
+//! - A **defect** is a fault of the host itself in that report, such as a full disk.
+//! - A **stall** is a period in which a guest's domain exists, but the guest does not work. It counts as downtime.
+//! - A **probe** is a TCP connection to a port of the guest, which shows that the guest works.
+//! - A domain's **guard** is a local lock that `xen-domctl` holds while it works on the domain.
 #![forbid(unsafe_code)]
 
 mod activity;

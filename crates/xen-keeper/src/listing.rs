@@ -31,8 +31,10 @@ pub struct Listed {
     running: Option<bool>,
     pub id: Option<u32>,
     memory: Option<u64>,
+    /// The six letters of `xl list`, such as `-b----`: running, blocked, paused, shut down, the reason for the
+    /// shutdown, dying. `None`: xl does not list the domain.
     state: Option<String>,
-    /// The id of a copy that has one of xl's names for a migration.
+    /// The id of a copy of the domain that still has the temporary name that xl gives it during a migration.
     half_moved: Option<u32>,
     /// An earlier run of the domain has left a zombie.
     zombie: bool,
@@ -61,7 +63,8 @@ impl Listed {
     /// The kind of hang that the domain's state would be if it lasted.
     pub fn symptom(&self) -> Option<Symptom> {
         let letters = self.state.as_ref().and_then(|state| state.as_bytes().get(3..5));
-        let (hang, restartable) = match (letters, self.running?) {
+        let is_running = self.running?;
+        let (hang, restartable) = match (letters, is_running) {
             (Some(b"ss"), _) => (Hang::Suspended, self.id),
             (None, _) if self.half_moved.is_some() => (Hang::Suspended, self.half_moved),
             (None, false) if self.zombie => (Hang::Dying, None),
@@ -88,7 +91,8 @@ pub fn list(domctl: &Domctl, situation: &Situation) -> anyhow::Result<Option<Vec
     let text = String::from_utf8_lossy(&output);
     let mut domains: Vec<Listed> = text.lines().map(read).collect::<Result<_, _>>()?;
     domains.retain(|listed| listed.host == situation.node && situation.is_on(&listed.name, &situation.node));
-    Ok(domains.iter().all(|listed| listed.running.is_some()).then_some(domains))
+    let has_xl_answered = domains.iter().all(|listed| listed.running.is_some());
+    Ok(has_xl_answered.then_some(domains))
 }
 
 /// `xl list` reads the names of the domains from xenstored.
@@ -108,9 +112,10 @@ pub fn await_xl(news: Sender<News>) -> JoinHandle<()> {
     })
 }
 
-/// Whether the domain runs or has ended. `cause` is asked for one that xl no longer lists.
+/// Whether the domain runs or has ended. `cause` is asked for one that xl no longer lists. `None`: xl has not answered.
 pub fn found(listed: &Listed, cause: impl Fn(&str) -> Cause) -> Option<Found> {
-    if !listed.running? && listed.half_moved.is_none() {
+    let is_running = listed.running?;
+    if !is_running && listed.half_moved.is_none() {
         return Some(Found::Ended(cause(&listed.name)));
     }
     if !listed.ended || listed.untended {

@@ -1,5 +1,7 @@
-//! Follows each guest by its name, because xl gives it a new id at each reboot: its crashes, its reboot loops, and its times
-//! without a network. The times are kept in memory, because a host that is cut off cannot record them.
+//! Follows each guest across its reboots, to detect crashes, reboot loops and times without a network. A guest is known by
+//! its name here, because xl gives it a new id at each reboot. A *run* is the time from one boot to the next.
+//!
+//! The times are kept in memory, because a host that is cut off from the cluster cannot record them.
 
 use std::time::Duration;
 
@@ -17,52 +19,59 @@ const SHORT_RUN: Duration = Duration::from_secs(180);
 /// A loop is over when a run has lasted twice as long as its longest, and at least this long.
 const MIN_STEADY_RUN: Duration = Duration::from_secs(30);
 /// The history gets this many reboots of a guest in an hour, because all guests share its room.
-const MAX_TOLD_REBOOTS: usize = 6;
+const MAX_RECORDED_REBOOTS: usize = 6;
 const HOUR: Duration = Duration::from_secs(3600);
 /// A guest that was asked to shut down hangs after this many seconds.
 const SHUTDOWN_TIMEOUT: u64 = 300;
 
-/// What one look has shown of a guest.
+/// What one pass of the main loop has observed of a guest.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Sight {
+pub struct Observation {
+    /// The host's uptime.
     pub uptime: Duration,
     /// In seconds since 1970.
     pub time: u64,
+    /// xl's id of the domain. `None`: xl does not list it.
     pub id: Option<u32>,
     pub found: Option<Found>,
     /// It answers its probe.
     pub answers: bool,
-    /// It obeys `xen-domctl reboot`.
-    pub obeys: bool,
+    /// The guest reboots because of `xen-domctl reboot`.
+    pub is_ordered_to_reboot: bool,
+    /// The guest cannot reach the network.
     pub is_cut_off: bool,
     /// Xen's watchdog has ended it.
     pub by_watchdog: bool,
 }
 
-impl Sight {
+impl Observation {
     pub fn has_ended(self) -> bool {
         matches!(self.found, Some(Found::Ended(_)))
     }
 }
 
+/// What the keeper remembers of one guest while this host has its lock.
 #[derive(Debug, Default)]
 pub struct Life {
-    /// The first sight of the present run.
-    run: Option<Sight>,
+    /// The first observation of the present run. Its flags `answers` and `is_ordered_to_reboot` also collect later ones.
+    run: Option<Observation>,
     /// The short runs right before it.
     series: Option<Series>,
     has_crashed: bool,
-    /// When the last reboots were told.
-    told: Vec<Duration>,
+    /// When the reboots happened that were last written to the history.
+    recorded_reboots: Vec<Duration>,
     /// Since when the guest is asked to shut down, in seconds since 1970.
-    pub asked: Option<u64>,
+    pub shutdown_asked_at: Option<u64>,
     /// A start that an earlier keeper has begun still stands still.
     pub has_stuck_start: bool,
     pub booting: Booting,
+    /// The downtimes caused by reboot loops.
     loops: Vec<Stall>,
+    /// The times without a network.
     cuts: Vec<Stall>,
 }
 
+/// Short runs in a row.
 #[derive(Debug, Clone, Copy)]
 struct Series {
     count: u32,
@@ -83,7 +92,7 @@ impl Life {
     pub fn begin(reported: Reported, time: u64) -> Self {
         let mut life = Self::default();
         match reported.hang {
-            Some(Hang::Deaf) => life.asked = Some(time.saturating_sub(SHUTDOWN_TIMEOUT)),
+            Some(Hang::Deaf) => life.shutdown_asked_at = Some(time.saturating_sub(SHUTDOWN_TIMEOUT)),
             Some(Hang::Starting) => life.has_stuck_start = true,
             Some(Hang::Loops) => {
                 let silent = reported.down_since.map(|since| SilentRuns { count: LOOP_RUNS, since });
@@ -97,48 +106,52 @@ impl Life {
     }
 
     /// Whether the guest has ignored the request to shut down for too long.
-    pub fn is_deaf(&self, time: u64) -> bool {
-        self.asked.is_some_and(|asked| time >= asked + SHUTDOWN_TIMEOUT)
+    pub fn ignores_shutdown(&self, time: u64) -> bool {
+        self.shutdown_asked_at.is_some_and(|asked| time >= asked + SHUTDOWN_TIMEOUT)
     }
 
-    /// Returns an event for the guest's history.
-    pub fn update(&mut self, sight: Sight) -> Option<Happening> {
-        stalls::update(&mut self.cuts, sight.time, sight.is_cut_off.then_some(sight.time), Why::Network);
+    /// Takes in a new observation. If the guest has crashed or rebooted, this may return an event for the guest's history.
+    pub fn update(&mut self, seen: Observation) -> Option<Happening> {
+        stalls::update(&mut self.cuts, seen.time, seen.is_cut_off.then_some(seen.time), Why::Network);
         let had_crashed = self.has_crashed;
-        self.has_crashed = sight.found == Some(Found::Ended(Cause::Crashed));
-        if sight.has_ended() {
+        self.has_crashed = seen.found == Some(Found::Ended(Cause::Crashed));
+        if seen.has_ended() {
             self.run = None;
-            self.end_series(sight.time);
-            let what = if sight.by_watchdog { Happening::EndedByWatchdog } else { Happening::Crashed };
+            self.end_series(seen.time);
+            let what = if seen.by_watchdog { Happening::EndedByWatchdog } else { Happening::Crashed };
             return (self.has_crashed && !had_crashed).then_some(what);
         }
 
         // During a reboot, xl does not list the domain.
-        let id = sight.id?;
-        let run = *self.run.get_or_insert(sight);
-        let age = sight.uptime.saturating_sub(run.uptime);
+        let id = seen.id?;
+        let run = *self.run.get_or_insert(seen);
+        let age = seen.uptime.saturating_sub(run.uptime);
         let was_looping = self.loops();
         let is_short = age < self.steady_run();
-        if sight.obeys || !is_short {
+        if seen.is_ordered_to_reboot || !is_short {
             self.end_series(run.time);
-        } else if sight.answers {
+        } else if seen.answers {
             self.end_silence(run.time);
         }
         if run.id == Some(id) {
-            self.run = Some(Sight { answers: run.answers || sight.answers, obeys: run.obeys || sight.obeys, ..run });
+            self.run = Some(Observation {
+                answers: run.answers || seen.answers,
+                is_ordered_to_reboot: run.is_ordered_to_reboot || seen.is_ordered_to_reboot,
+                ..run
+            });
             return None;
         }
 
         // The domain has a new id, so the guest has rebooted.
-        self.run = Some(Sight { answers: false, obeys: false, ..sight });
-        if is_short && !run.obeys {
-            self.count_short_run(run, age, sight.time);
+        self.run = Some(Observation { answers: false, is_ordered_to_reboot: false, ..seen });
+        if is_short && !run.is_ordered_to_reboot {
+            self.count_short_run(run, age, seen.time);
         }
-        self.told.retain(|then| sight.uptime.saturating_sub(*then) < HOUR);
-        if was_looping || self.told.len() >= MAX_TOLD_REBOOTS {
+        self.recorded_reboots.retain(|then| seen.uptime.saturating_sub(*then) < HOUR);
+        if was_looping || self.recorded_reboots.len() >= MAX_RECORDED_REBOOTS {
             return None;
         }
-        self.told.push(sight.uptime);
+        self.recorded_reboots.push(seen.uptime);
         Some(if self.loops() { Happening::RebootLoop } else { Happening::Rebooted })
     }
 
@@ -151,7 +164,7 @@ impl Life {
     }
 
     /// Adds a run to the series. It has lasted for `length`, and has ended at `time`.
-    fn count_short_run(&mut self, run: Sight, length: Duration, time: u64) {
+    fn count_short_run(&mut self, run: Observation, length: Duration, time: u64) {
         let series = self.series.get_or_insert(Series { count: 0, silent: None, longest: length });
         series.count = series.count.saturating_add(1);
         series.longest = series.longest.max(length);
@@ -180,6 +193,7 @@ impl Life {
         self.series = None;
     }
 
+    /// Whether the guest is in a reboot loop.
     pub fn loops(&self) -> bool {
         self.series.is_some_and(|series| series.count >= LOOP_RUNS)
     }
@@ -193,8 +207,8 @@ impl Life {
 mod tests {
     use super::*;
 
-    fn at(time: u64, id: u32) -> Sight {
-        Sight { uptime: Duration::from_secs(time), time, id: Some(id), ..Sight::default() }
+    fn at(time: u64, id: u32) -> Observation {
+        Observation { uptime: Duration::from_secs(time), time, id: Some(id), ..Observation::default() }
     }
 
     #[test]
@@ -229,20 +243,21 @@ mod tests {
         let mut life = Life::default();
         for id in 1..6 {
             life.update(at(u64::from(id) * 20, id));
-            life.update(Sight { answers: true, ..at(u64::from(id) * 20 + 10, id) });
+            life.update(Observation { answers: true, ..at(u64::from(id) * 20 + 10, id) });
         }
         assert_eq!((life.loops(), life.stalls().count()), (true, 0));
-        life.update(Sight { answers: true, ..at(140, 5) });
+        life.update(Observation { answers: true, ..at(140, 5) });
         assert!(!life.loops());
     }
 
     #[test]
     fn runs_that_are_told_to_reboot_or_end_in_a_crash_are_no_loop() {
-        for (obeys, found) in [(true, None), (false, Some(Found::Ended(Cause::Crashed)))] {
+        for (is_ordered_to_reboot, found) in [(true, None), (false, Some(Found::Ended(Cause::Crashed)))] {
             let mut life = Life::default();
             for id in 1..10 {
                 life.update(at(id.into(), id));
-                let told = [(); 2].map(|()| life.update(Sight { obeys, found, ..at(id.into(), id) }));
+                let told =
+                    [(); 2].map(|()| life.update(Observation { is_ordered_to_reboot, found, ..at(id.into(), id) }));
                 assert_eq!((told, life.stalls().count()), ([found.map(|_| Happening::Crashed), None], 0));
                 assert!(!life.loops());
             }

@@ -1,5 +1,6 @@
-//! Voids the proofs of this node's fence devices if its system has moved to another machine. The devices would switch the
-//! former one, and report success while the guests run on here. A move takes a boot, so one check at the start is enough.
+//! Detects that this node's system has moved to another machine, by the addresses of its NICs. Its fence devices would then
+//! switch off the former machine, and report success while the guests run on here. So this removes their *proofs*, the
+//! records in `cluster.conf` that they have passed a trial. A move takes a boot, so one check at the start is enough.
 
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -38,7 +39,7 @@ fn check(socket: Option<&Path>) -> Result<()> {
     let mut client = Client::connect(socket)?;
     let node = client.status()?.node;
     let key = keys::machine(&node);
-    let entry = client.get(&key, false)?.1;
+    let (_, entry) = client.get(&key, false)?;
     let former: Machine = entry.as_ref().and_then(|it| serde_json::from_str(&it.value).ok()).unwrap_or_default();
 
     let present = if former.differs_from(&nics) {
@@ -49,17 +50,21 @@ fn check(socket: Option<&Path>) -> Result<()> {
         Machine { cards: &former.cards | &nics, ..former.clone() }
     };
     if present != former {
-        client.replace(&key, Some(serde_json::to_string(&present)?), entry.map_or(0, |it| it.revision))?;
+        let value = serde_json::to_string(&present)?;
+        let revision = entry.map_or(0, |it| it.revision);
+        client.replace(&key, Some(value), revision)?;
     }
     Ok(())
 }
 
-/// Returns the node's fence methods.
+/// Removes the node's proofs from `cluster.conf`. Returns the node's fence methods.
 fn void_proofs(client: &mut Client, node: &str) -> Result<Vec<Method>> {
-    let conf = Conf::parse("cluster.conf", &client.conf(None)?.text.unwrap_or_default())?;
+    let present_text = client.conf(None)?.text.unwrap_or_default();
+    let conf = Conf::parse("cluster.conf", &present_text)?;
     let text = without_proofs(&conf.text, node)?;
     if text != conf.text {
-        client.conf_update(&with_version(&text, conf.version.saturating_add(1))?, Some(UPDATE_TIMEOUT))?;
+        let next_version = with_version(&text, conf.version.saturating_add(1))?;
+        client.conf_update(&next_version, Some(UPDATE_TIMEOUT))?;
         log(format_args!("{node} has other NICs now, so its fence devices need a new trial: see cluster-stat"));
     }
     Ok(conf.nodes.iter().filter(|it| it.name == node).flat_map(|it| it.all_methods()).cloned().collect())

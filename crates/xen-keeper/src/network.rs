@@ -1,4 +1,5 @@
-//! This host's NICs, and whether they have a link.
+//! Reads this host's network interfaces from sysfs, for the host's report: their Ethernet addresses, and which bridges have
+//! lost their link to the network.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -73,8 +74,12 @@ fn is_blocked(port: &Path) -> bool {
 fn has_carrier(interface: &Path) -> Option<bool> {
     let lower = entries(interface).filter(|(name, _)| name.starts_with("lower_"));
     let is_bridge = interface.join("bridge").exists();
-    let passes = |(_, lower): (_, PathBuf)| Some(has_carrier(&lower)? && !(is_bridge && is_blocked(&lower)));
-    let below = nic_address(interface).is_some() || lower.filter_map(passes).max()?;
+    let passes_frames = |(_, lower): (_, PathBuf)| {
+        let has_link = has_carrier(&lower)?;
+        Some(has_link && !(is_bridge && is_blocked(&lower)))
+    };
+    // `max` is true if any lower interface passes frames, and `None` if none of them has a NIC.
+    let below = if nic_address(interface).is_some() { true } else { lower.filter_map(passes_frames).max()? };
     // The file cannot be read while the interface is set down.
     Some(below && fs::read_to_string(interface.join("carrier")).is_ok_and(|carrier| carrier.trim() == "1"))
 }
@@ -93,9 +98,11 @@ fn leads_to_guest(interface: &Path) -> bool {
 fn address(interface: &Path) -> Option<String> {
     let address = fs::read_to_string(interface.join("address")).ok()?.trim().replace(':', "");
     // Xen gives the first to the host's end of every guest's NIC. The second is that of lo.
-    (!["feffffffffff", "000000000000", ""].contains(&address.as_str())).then_some(address)
+    let is_placeholder = matches!(address.as_str(), "feffffffffff" | "000000000000" | "");
+    if is_placeholder { None } else { Some(address) }
 }
 
+/// The name and the path of each entry of the folder. A folder that cannot be read has none.
 pub fn entries(folder: &Path) -> impl Iterator<Item = (String, PathBuf)> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()))

@@ -36,17 +36,18 @@ const DEVICE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The prefix of all keys about domains: ours, vg-keeper's, and `xen-domctl/NAME`, which changes when a domain starts.
 const KEYS: &str = "xen";
-/// The keys that change once or more for each guest when a host dies or returns.
+/// The keys that change once or more for each guest when a host dies or returns. No failover waits for them.
 const RECORDS: [&str; 6] = [MIRRORS, COPIES, OUTAGES, REGISTRY, BACKUPS, SCRUBS];
 
+/// A message to the main loop.
 #[derive(Debug)]
 pub enum News {
     /// Something has changed: the members, this host's network links, or whether a guest is stalled.
     Changed,
     /// A key has changed that a failover may wait for.
-    Written,
+    UrgentKey,
     /// Only keys have changed that no failover waits for.
-    Noted,
+    RoutineKey,
     /// A domain of this host has ended.
     Released,
     /// A command for a domain has ended.
@@ -92,7 +93,7 @@ fn watch_keys(client: &mut Client, news: &Sender<News>) -> Result<(), ClientErro
         let (next, events) = client.watch(KEYS, revision, None)?;
         let is_urgent = events.iter().any(|event| RECORDS.iter().all(|prefix| !event.key.starts_with(prefix)));
         // The send fails only while the program ends.
-        let _ = news.send(if is_urgent { News::Written } else { News::Noted });
+        let _ = news.send(if is_urgent { News::UrgentKey } else { News::RoutineKey });
         revision = next;
     }
 }
@@ -113,6 +114,7 @@ fn watch_log(client: &mut Client, news: &Sender<News>) -> Result<(), ClientError
     }
 }
 
+/// Wakes the main loop.
 pub fn tell(news: &Sender<News>) {
     // The send fails only while the program ends.
     let _ = news.send(News::Changed);
@@ -164,6 +166,7 @@ fn watch_back_ends() -> bool {
     true
 }
 
+/// Runs xenstore-watch until it has got `count` events about the end of domains. False: it has failed.
 fn wait_for_events(count: &str) -> bool {
     let mut command = Command::new("xenstore-watch");
     command.args(["-n", count, "@releaseDomain"]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());

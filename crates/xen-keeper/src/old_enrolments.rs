@@ -11,7 +11,8 @@ use xen_plan::{Change, Decision, Situation};
 /// The writes that complete the enrolments. If several keepers try the same write, one of them succeeds.
 pub fn writes(situation: &Situation) -> impl Iterator<Item = Decision> {
     situation.domains.iter().filter_map(|(domain, enrolled)| {
-        let change = Change::Enrolment { domain: domain.clone(), now: Box::new(completed(&enrolled.value)?) };
+        let new = completed(&enrolled.value)?;
+        let change = Change::Enrolment { domain: domain.clone(), now: Box::new(new) };
         Some(Decision::Write { change, revision: enrolled.revision })
     })
 }
@@ -30,9 +31,13 @@ fn completed(old: &Enrolment) -> Option<Enrolment> {
     if old.volumes.is_empty() {
         new.volumes = domain.disks.iter().filter_map(|disk| Some(volume_at(disk.path()?)?.to_string())).collect();
     }
-    new.needs
-        .extend(needs::of_emulation(&domain).into_iter().filter(|it| needs::is_here(it) && !old.needs.contains(it)));
-    (new != *old && serde_json::to_string(&new).ok()?.len() <= MAX_ENROLMENT).then_some(new)
+    let emulation_needs = needs::of_emulation(&domain);
+    new.needs.extend(emulation_needs.into_iter().filter(|it| needs::is_here(it) && !old.needs.contains(it)));
+    if new == *old {
+        return None;
+    }
+    let length = serde_json::to_string(&new).ok()?.len();
+    (length <= MAX_ENROLMENT).then_some(new)
 }
 
 /// The volume that a path names. The path's text is enough, because an enrolled disk is a volume or an AoE device.

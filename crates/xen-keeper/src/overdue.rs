@@ -20,6 +20,7 @@ const LOCK_TIMEOUT_MS: u64 = 10_000;
 pub struct Overdue(BTreeMap<String, Duration>);
 
 impl Overdue {
+    /// Whether a timer runs, so that the main loop must wake up without an event.
     pub fn counts_time(&self) -> bool {
         !self.0.is_empty()
     }

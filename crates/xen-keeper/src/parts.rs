@@ -1,4 +1,5 @@
-//! Finds the parts that a failover to this host would miss. An idle host uses none of them, so nothing else would tell.
+//! Checks that this host has what a failover to it needs: the watchdog device, and a running vg-keeper. An idle host uses
+//! neither, so nothing else would notice that one is missing. The keeper's own end is reported here too.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -35,6 +36,7 @@ pub fn report_end(socket: Option<PathBuf>) {
     let _ = ended.recv_timeout(LAST_REPORT_TIMEOUT);
 }
 
+/// Returns the new revision of the report. `None`: it could not be written.
 fn mark_as_ended(socket: Option<&Path>) -> Option<u64> {
     let mut client = Client::connect(socket).ok()?;
     let status = client.status().ok()?;
@@ -42,7 +44,9 @@ fn mark_as_ended(socket: Option<&Path>) -> Option<u64> {
         return None;
     }
     let key = keys::host(&status.node);
-    let entry = client.get(&key, true).ok()?.1?;
+    let (_, entry) = client.get(&key, true).ok()?;
+    let entry = entry?;
     let report = serde_json::from_str::<Report>(&entry.value).ok()?.ended();
-    client.replace(&key, Some(serde_json::to_string(&report).ok()?), entry.revision).ok()
+    let value = serde_json::to_string(&report).ok()?;
+    client.replace(&key, Some(value), entry.revision).ok()
 }

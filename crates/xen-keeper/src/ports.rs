@@ -1,5 +1,6 @@
-//! Watches the way from each guest's port to the host's cable, and puts a port back that has lost its bridge. `ifdown`
-//! removes a bridge, and `ifup` gives the new one only its NIC.
+//! Watches the network path of each guest: from its bridge port (`vif7.0`) through the bridge to the host's cable. A port
+//! that has lost its bridge is put back. That happens because `ifdown` removes a bridge, and `ifup` gives the new bridge
+//! only the host's NIC.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -20,9 +21,10 @@ const XENSTORE_TIMEOUT: Duration = Duration::from_secs(5);
 const FIRST_TRY: u32 = 2;
 const IFF_UP: u32 = 1;
 
+/// Where the guests' network paths are interrupted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Breaks {
-    /// See [`unplugged`].
+    /// The bridges without a link to the network, see [`unplugged`].
     pub bridges: BTreeSet<String>,
     /// The ids of the domains with a port that is down, or not in its bridge.
     pub domains: BTreeSet<u32>,
@@ -30,12 +32,12 @@ pub struct Breaks {
 
 #[derive(Debug, Default)]
 struct Port {
-    /// Where it was last seen, or else where Xen's script has put it. `None`: it is new, or routed.
+    /// The bridge in which the port was last seen, or else the one that xenstore names. `None`: the port is new, or routed.
     bridge: Option<String>,
     /// How many polls in a row have found it in no bridge.
-    loose: u32,
-    /// What the log has last said about it.
-    said: String,
+    polls_without_bridge: u32,
+    /// The last message about the port, so that it is not logged again.
+    last_logged: String,
 }
 
 /// A guest's NIC.
@@ -52,12 +54,12 @@ impl Ports {
     /// `tell` is called when the breaks have changed.
     pub fn watch(tell: impl Fn() + Send + 'static) -> Self {
         let mut ports = BTreeMap::new();
-        let found = Arc::new(Mutex::new(tend_all(&mut ports)));
+        let found = Arc::new(Mutex::new(check_and_repair_all(&mut ports)));
         let place = Arc::clone(&found);
         thread::spawn(move || {
             loop {
                 thread::sleep(POLL_INTERVAL);
-                let breaks = tend_all(&mut ports);
+                let breaks = check_and_repair_all(&mut ports);
                 let former =
                     std::mem::replace(&mut *place.lock().unwrap_or_else(PoisonError::into_inner), breaks.clone());
                 if former != breaks {
@@ -73,15 +75,15 @@ impl Ports {
     }
 }
 
-/// `ports` go by the index of their interface, because a later NIC may get the same name and another bridge.
-fn tend_all(ports: &mut BTreeMap<String, Port>) -> Breaks {
+/// The key of `ports` is the index of the interface, because a later NIC may get the same name and another bridge.
+fn check_and_repair_all(ports: &mut BTreeMap<String, Port>) -> Breaks {
     let mut former = std::mem::take(ports);
     let mut domains = BTreeSet::new();
     for (name, folder) in entries(Path::new(INTERFACES)) {
         let Some(nic) = nic_of(&name) else { continue };
         let index = read(&folder.join("ifindex"));
         let mut port = former.remove(&index).unwrap_or_default();
-        let is_sound = port.tend(&name, &folder, nic);
+        let is_sound = port.check_and_repair(&name, &folder, nic);
         if !is_sound {
             domains.insert(nic.domain);
         }
@@ -92,7 +94,7 @@ fn tend_all(ports: &mut BTreeMap<String, Port>) -> Breaks {
 
 impl Port {
     /// Returns whether the port is as it should be.
-    fn tend(&mut self, name: &str, folder: &Path, nic: Nic) -> bool {
+    fn check_and_repair(&mut self, name: &str, folder: &Path, nic: Nic) -> bool {
         let flags = u32::from_str_radix(read(&folder.join("flags")).trim_start_matches("0x"), 16).unwrap_or(0);
         let is_up = flags & IFF_UP != 0;
         if let Ok(master) = fs::read_link(folder.join("master")) {
@@ -104,24 +106,24 @@ impl Port {
             return self.bridge.is_none();
         }
 
-        self.loose = self.loose.saturating_add(1);
-        if self.loose < FIRST_TRY {
+        self.polls_without_bridge = self.polls_without_bridge.saturating_add(1);
+        if self.polls_without_bridge < FIRST_TRY {
             return true;
         }
         // A routed port stays without a bridge, so xenstore is asked ever more seldom.
-        if self.bridge.is_none() && self.loose.is_power_of_two() {
+        if self.bridge.is_none() && self.polls_without_bridge.is_power_of_two() {
             self.bridge = recorded_bridge(nic);
         }
         let Some(bridge) = &self.bridge else { return true };
 
         let result = bridges::put_back(name, bridge);
-        let told = match &result {
+        let message = match &result {
             Ok(()) => format!("{name} had lost its bridge, and is in {bridge} again"),
             Err(error) => format!("the guest's interface {name} is in no bridge, and cannot be put back: {error:#}"),
         };
-        if told != self.said {
-            log(format_args!("{}", clean(&told)));
-            self.said = told;
+        if message != self.last_logged {
+            log(format_args!("{}", clean(&message)));
+            self.last_logged = message;
         }
         result.is_ok()
     }
@@ -138,10 +140,12 @@ fn nic_of(interface: &str) -> Option<Nic> {
     numbers(name, "vif").or_else(renamed)
 }
 
+/// The bridge that xenstore names for this NIC. `None` also if the NIC's script is not `vif-bridge`.
 fn recorded_bridge(Nic { domain, number }: Nic) -> Option<String> {
     let keys = ["script", "bridge"].map(|key| format!("backend/vif/{domain}/{number}/{key}"));
     let values = Program::named("xenstore-read").ask(&[&keys[0], &keys[1]], XENSTORE_TIMEOUT).ok()?;
-    Some(values.split_once("/vif-bridge\n")?.1.trim_end().into())
+    let (_script_folder, bridge) = values.split_once("/vif-bridge\n")?;
+    Some(bridge.trim_end().into())
 }
 
 fn read(file: &Path) -> String {

@@ -1,10 +1,10 @@
-//! Stores the times at which crashed domains were restarted, for the next keeper of this host. The file is in /run, so
-//! it is gone after a reboot. The times count from the host's boot.
+//! Stores the times at which crashed domains were restarted, so that the next keeper of this host still recognizes a crash
+//! loop. The file is in /run, so it is gone after a reboot. The times count from the host's boot.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Write;
-use std::path::PathBuf;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -32,12 +32,20 @@ pub fn read() -> Restarts {
     fs::read(path()).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
 }
 
+fn write_to(path: &Path, restarts: &Restarts) -> io::Result<()> {
+    if let Some(folder) = path.parent() {
+        fs::create_dir_all(folder)?;
+    }
+    replace(path, 0o600, |file| {
+        let json = serde_json::to_vec(restarts)?;
+        file.write_all(&json)
+    })
+}
+
+/// Replaces the file. A failure is only logged.
 pub fn write(restarts: &Restarts) {
     let path = path();
-    let written = path
-        .parent()
-        .map_or(Ok(()), fs::create_dir_all)
-        .and_then(|()| replace(&path, 0o600, |file| file.write_all(&serde_json::to_vec(restarts)?)));
+    let written = write_to(&path, restarts);
     if let Err(error) = written {
         log(format_args!("{}: {error}", path.display()));
     }

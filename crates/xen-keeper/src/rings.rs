@@ -1,5 +1,6 @@
 //! Finds out whether a guest's requests wait at a suspended volume. device-mapper queues them before Linux counts them, so
-//! only the guest's ring shows them. A ring is read only while its volume is suspended.
+//! only the guest's ring shows them, the shared memory in which it hands its requests to the host. A ring is read only while
+//! its volume is suspended.
 
 use std::collections::BTreeMap;
 use std::fs::File;

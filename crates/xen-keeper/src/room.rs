@@ -1,5 +1,5 @@
-//! Deletes old history and changed-block maps when the keys fill up, see [`nines_proto::records::room`]. This has a thread
-//! of its own, because it may write a key for each guest.
+//! Deletes old history and changed-block maps when the cluster's key store fills up, see [`nines_proto::records::room`].
+//! This has a thread of its own, because it may write a key for each guest.
 
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -15,22 +15,24 @@ const GROWTH: usize = 16 << 10;
 
 pub fn keep(socket: Option<PathBuf>) {
     thread::spawn(move || {
-        let mut least = 0;
+        let mut baseline = 0;
         loop {
             // The main loop logs it if cluster-join does not answer. A lost race is tried again.
-            least = make_room(socket.as_deref(), least).unwrap_or(0);
+            baseline = make_room(socket.as_deref(), baseline).unwrap_or(0);
             thread::sleep(POLL_INTERVAL);
         }
     });
 }
 
-/// Takes and returns the bytes that the keys had when room was last made.
-fn make_room(socket: Option<&Path>, least: usize) -> Result<usize, ClientError> {
+/// Deletes what it can, if the store has grown by [`GROWTH`] beyond `baseline` bytes. Returns the next baseline: the store's
+/// smallest size since nothing was left to delete, or 0 after a deletion.
+fn make_room(socket: Option<&Path>, baseline: usize) -> Result<usize, ClientError> {
     let mut client = Client::connect(socket)?;
     let status = client.status()?;
-    let Some(fill) = status.fill.filter(|fill| status.quorate && fill.bytes >= least + GROWTH) else {
-        return Ok(status.fill.map_or(0, |fill| least.min(fill.bytes)));
-    };
+    let Some(fill) = status.fill else { return Ok(0) };
+    if !status.quorate || fill.bytes < baseline + GROWTH {
+        return Ok(baseline.min(fill.bytes));
+    }
     let (history, maps) = room::make(&mut client, fill.bytes)?;
     if history + maps == 0 {
         return Ok(fill.bytes);

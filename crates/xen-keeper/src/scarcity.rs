@@ -7,12 +7,12 @@ use nines_proto::records::DefectCause::{HostFull, HostTight};
 use nines_proto::records::{Defect, DefectCause};
 use nix::sys::statvfs::statvfs;
 
-/// What is free is measured against the whole size, but at most against this many bytes. A large disk is never tight with
-/// gigabytes left.
-const PLENTY: u64 = 2560 << 20;
-/// The percentages of that below which each cause begins, the worst one first.
+/// Free space is a percentage of the total size, but of at most this many bytes. So a large disk with gigabytes left
+/// causes no warning.
+const MAX_REFERENCE_SIZE: u64 = 2560 << 20;
+/// Each warning, with the percentage of free space below which it begins. The worst one is first.
 const LEVELS: [(u64, DefectCause); 2] = [(4, HostFull), (10, HostTight)];
-/// A cause ends only this many percent above its level, so that it does not flap.
+/// A warning ends only this many percent above its level, so that it does not flap.
 const MARGIN: u64 = 2;
 
 /// An amount of memory or of disk space, in bytes.
@@ -31,7 +31,7 @@ struct Resource {
     command: String,
 }
 
-/// The cause that each resource had at the last look.
+/// The warning that each of the three resources had at the last check.
 #[derive(Debug, Default)]
 pub struct Scarcity([Option<DefectCause>; 3]);
 
@@ -59,13 +59,21 @@ fn disk(folder: &Path) -> Resource {
 
 fn memory() -> Resource {
     let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let bytes = |name| Some(text.split_once(name)?.1.split_whitespace().next()?.parse::<u64>().ok()? << 10);
-    let room = bytes("MemAvailable:").zip(bytes("MemTotal:")).map(|(free, all)| Room { free, all });
+    let bytes = |name: &str| {
+        let (_, rest) = text.split_once(name)?;
+        let kib: u64 = rest.split_whitespace().next()?.parse().ok()?;
+        Some(kib << 10)
+    };
+    let room = match (bytes("MemAvailable:"), bytes("MemTotal:")) {
+        (Some(free), Some(all)) => Some(Room { free, all }),
+        _ => None,
+    };
     Resource { room, name: "domain 0's memory".into(), command: "free -m".into() }
 }
 
+/// The warning for this much room, if any. `former` is the warning of the last check.
 fn cause(Room { free, all }: Room, former: Option<&DefectCause>) -> Option<DefectCause> {
-    let percent = free.saturating_mul(100).checked_div(all.min(PLENTY))?;
+    let percent = free.saturating_mul(100).checked_div(all.min(MAX_REFERENCE_SIZE))?;
     for (level, cause) in LEVELS {
         let margin = if former == Some(&cause) { MARGIN } else { 0 };
         if percent < level + margin {

@@ -43,8 +43,8 @@ const MEASURING_MAX_AGE: Duration = Duration::from_secs(10);
 const BURST_GAP: Duration = Duration::from_millis(30);
 /// The main loop runs at the latest this long after the first event of a burst.
 const LONGEST_BURST: Duration = Duration::from_millis(300);
-/// A look reads all guests' keys. So news that can wait does so for this many times the length of the last look, and is
-/// taken together with what follows.
+/// A look reads all guests' keys. So an event that is not urgent waits for this many times the length of the last look,
+/// and shares one look with the events that follow.
 const GATHER_FACTOR: u32 = 10;
 const LONGEST_GATHER: Duration = Duration::from_secs(10);
 /// Starts that began together end at about the same time. Those within this time share one look.
@@ -58,8 +58,8 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
     news::watch_signals(signals, sender.clone());
     news::watch_cluster(socket.as_deref(), &sender);
     news::watch_clock(sender.clone());
-    let hears_ends = Arc::new(AtomicBool::new(false));
-    news::watch_domains(sender.clone(), hears_ends.clone());
+    let has_xenstore_watch = Arc::new(AtomicBool::new(false));
+    news::watch_domains(sender.clone(), has_xenstore_watch.clone());
     let stalls = Stalls::default();
     stalls.watch(Client::path(socket.as_deref()).with_extension("sealed"), sender.clone());
     crate::room::keep(socket.clone());
@@ -72,12 +72,12 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
         keeper: Keeper::new(restarts::read()),
         trouble: String::new(),
         host: Host::new(stalls.clone(), socket, &sender, alive::read()),
-        until_alive: Some(stalls),
+        heartbeat_stalls: Some(stalls),
         freshness: Freshness::default(),
         overdue: Overdue::default(),
         tending: Tending::default(),
         packages: Packages::start(),
-        hears_ends,
+        has_xenstore_watch,
         starts_twin: false,
         cost: Duration::ZERO,
         sender,
@@ -107,6 +107,7 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
     }
 }
 
+/// The state of the main loop.
 struct Serving {
     socket: Option<PathBuf>,
     domctl: Domctl,
@@ -114,14 +115,14 @@ struct Serving {
     /// The last logged problem, so that the same problem is not logged again.
     trouble: String,
     host: Host,
-    /// Set until [`alive::keep_writing`] gets it.
-    until_alive: Option<Stalls>,
+    /// The argument for [`alive::keep_writing`]. `None` once that thread has started.
+    heartbeat_stalls: Option<Stalls>,
     freshness: Freshness,
     overdue: Overdue,
     tending: Tending,
     packages: Packages,
     /// Whether xenstored reports when a domain ends.
-    hears_ends: Arc<AtomicBool>,
+    has_xenstore_watch: Arc<AtomicBool>,
     /// Whether the last look has begun to start a domain that has a twin.
     starts_twin: bool,
     /// How long the last look has taken to read the cluster's keys and to decide.
@@ -174,8 +175,16 @@ impl Serving {
             }
         }
 
-        let trouble = self.host.trouble().map(str::to_owned).or(refused);
-        Ok(trouble.or_else(|| hang(&situation)).or(situation.unreadable.into_iter().next()))
+        if let Some(trouble) = self.host.trouble() {
+            return Ok(Some(trouble.to_owned()));
+        }
+        if refused.is_some() {
+            return Ok(refused);
+        }
+        if let Some(message) = hang(&situation) {
+            return Ok(Some(message));
+        }
+        Ok(situation.unreadable.into_iter().next())
     }
 
     /// Starts the work that needs no decision of the keeper: the heartbeat, overdue fencings, and `xen-domctl tend`.
@@ -183,7 +192,7 @@ impl Serving {
         // The last timestamp from before the boot must not be overwritten until this host's report contains it.
         if situation.quorate
             && situation.has_reported_boot()
-            && let Some(stalls) = self.until_alive.take()
+            && let Some(stalls) = self.heartbeat_stalls.take()
         {
             alive::keep_writing(stalls);
         }
@@ -208,14 +217,16 @@ impl Serving {
             self.freshness.expire();
         }
 
-        let is_calm = unsettled.is_empty()
-            && !self.host.has_silent()
+        let can_use_cache = unsettled.is_empty()
+            && !self.host.has_unresponsive()
             && self.host.trouble().is_none()
-            && self.hears_ends.load(Ordering::Relaxed);
-        let max_age = match (is_calm, self.keeper.measures_room()) {
-            (false, _) => Duration::ZERO,
-            (true, true) => MEASURING_MAX_AGE,
-            (true, false) => LISTING_MAX_AGE,
+            && self.has_xenstore_watch.load(Ordering::Relaxed);
+        let max_age = if !can_use_cache {
+            Duration::ZERO
+        } else if self.keeper.measures_room() {
+            MEASURING_MAX_AGE
+        } else {
+            LISTING_MAX_AGE
         };
         self.freshness.is_due(now, situation, max_age, is_busy)
     }
@@ -230,7 +241,7 @@ impl Serving {
 
     /// Waits for an event, at most until the next periodic pass. Returns false if the program has to end.
     fn wait(&mut self, news: &Receiver<News>) -> anyhow::Result<bool> {
-        let is_idle = self.hears_ends.load(Ordering::Relaxed)
+        let is_idle = self.has_xenstore_watch.load(Ordering::Relaxed)
             && !self.keeper.counts_time()
             && !self.overdue.counts_time()
             && !self.tending.counts_time()
@@ -244,17 +255,17 @@ impl Serving {
             match news.recv_timeout(limit.min(latest.saturating_duration_since(Instant::now()))) {
                 Ok(News::Stop) => return Ok(false),
                 // That start writes many keys while clients wait, and a look at each would take the CPU from it.
-                Ok(News::Changed | News::Written | News::Noted) if starts_twin => continue,
-                Ok(News::Noted) => {
+                Ok(News::Changed | News::UrgentKey | News::RoutineKey) if starts_twin => continue,
+                Ok(News::RoutineKey) => {
                     latest = latest.min(Instant::now() + gather);
                     continue;
                 }
                 // Each start changes the plan and this host's report, and its end brings a look anyway.
-                Ok(News::Written) if self.keeper.is_starting() => {
+                Ok(News::UrgentKey) if self.keeper.is_starting() => {
                     latest = latest.min(Instant::now() + gather.min(BUSY_INTERVAL));
                     continue;
                 }
-                Ok(News::Changed | News::Written) => {}
+                Ok(News::Changed | News::UrgentKey) => {}
                 Ok(News::Released) => self.freshness.expire(),
                 Ok(News::Tended(ended)) => {
                     self.freshness.expire();
@@ -326,6 +337,7 @@ fn write(
     Ok(())
 }
 
+/// Adds an event to the domain's history, if this change has given the domain up.
 fn note_give_up(client: &mut Client, situation: &Situation, change: &Change) {
     let Change::Enrolment { domain, now } = change else { return };
     if now.state == Wanted::GivenUp && situation.wanted(domain).is_some() {

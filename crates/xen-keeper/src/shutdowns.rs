@@ -1,4 +1,4 @@
-//! Asks the guests to shut down for which `xen-domctl stop` or `restart` was typed.
+//! Carries out `xen-domctl stop` and `restart` on the guest's host: it runs `xl shutdown`, in a thread because xl may block.
 
 use std::collections::BTreeMap;
 use std::thread::{self, JoinHandle};
@@ -12,19 +12,19 @@ const REPEAT_DELAY: Duration = Duration::from_secs(10);
 /// xl waits a minute for the guest to acknowledge.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The last request, by xl's id of the domain.
+/// The thread of the last request, by xl's id of the domain.
 #[derive(Debug, Default)]
 pub struct Shutdowns(BTreeMap<u32, JoinHandle<()>>);
 
 impl Shutdowns {
+    /// Asks the guest to shut down, unless a request is under way or has ended less than [`REPEAT_DELAY`] ago.
     pub fn ask(&mut self, name: &str, id: u32) {
         self.0.retain(|_, request| !request.is_finished());
         self.0.entry(id).or_insert_with(|| {
             let name = name.to_owned();
             thread::spawn(move || {
-                if let Err(error) =
-                    Xl::from_env().program.ask(&["shutdown", "-F", &id.to_string()], ACKNOWLEDGE_TIMEOUT)
-                {
+                let asked = Xl::from_env().program.ask(&["shutdown", "-F", &id.to_string()], ACKNOWLEDGE_TIMEOUT);
+                if let Err(error) = asked {
                     log(format_args!("{name}: {error:#}; the guest will be asked again to shut down"));
                 }
                 thread::sleep(REPEAT_DELAY);

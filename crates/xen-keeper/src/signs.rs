@@ -1,4 +1,5 @@
-//! Judges a guest by its signs of life: whether it boots, is stuck in its boot, or has hung before its end.
+//! Derives from a guest's disk and network activity when its downtime began and when it ended. The guest's ledger, the
+//! record of its outages, needs these times after a boot, a stuck boot, or a hang that the watchdog has ended.
 
 use nines_proto::records::outages::{Boot, Ledger};
 use xen_host::notes::RunDir;
@@ -6,14 +7,14 @@ use xen_plan::Signs;
 
 use crate::activity::Activities;
 use crate::booting::{self, Booting, Evidence, Phase};
-use crate::lives::Sight;
+use crate::lives::Observation;
 
 /// The seconds after which the watchdog of guest-setup ends a guest. The host cannot read a guest's own setting.
 const WATCHDOG_TIMEOUT: u64 = 120;
 /// The end of a domain is seen when its devices go. On a busy host that can be this many seconds later.
 const TEARDOWN_TIME: u64 = 15;
 
-/// What else is known of the guest at a look.
+/// What is known of the guest beside its [`Observation`].
 #[derive(Debug, Clone, Copy)]
 pub struct Facts<'a> {
     pub name: &'a str,
@@ -27,25 +28,25 @@ pub struct Facts<'a> {
     pub was_silent: bool,
 }
 
-/// Updates `booting`, and returns what the guest's account needs.
-pub fn update(booting: &mut Booting, activities: &Activities, sight: Sight, facts: Facts<'_>) -> Signs {
+/// Updates `booting`, and returns what the guest's ledger needs.
+pub fn update(booting: &mut Booting, activities: &Activities, seen: Observation, facts: Facts<'_>) -> Signs {
     let former = booting.id().and_then(|id| activities.of(id));
-    if sight.has_ended() {
+    if seen.has_ended() {
         booting.note_end();
-        let ended = former.map_or(sight.time, |former| former.last_seen.min(sight.time));
-        let down_since = if sight.by_watchdog { hang_began(former.and_then(|it| it.last_sign), ended) } else { ended };
+        let ended = former.map_or(seen.time, |former| former.last_seen.min(seen.time));
+        let down_since = if seen.by_watchdog { hang_began(former.and_then(|it| it.last_sign), ended) } else { ended };
         return Signs { down_since: Some(down_since), ..Signs::default() };
     }
-    if sight.obeys {
+    if seen.is_ordered_to_reboot {
         booting.note_order();
     }
 
-    let Some(id) = sight.id else { return Signs::default() };
+    let Some(id) = seen.id else { return Signs::default() };
     let has_booted = booting.id() == Some(id) && booting.phase() == Some(Phase::Booted);
     let is_resumed = !has_booted && RunDir::from_env().resumed_id(facts.name) == Some(id);
     let activity = activities.of(id);
     let evidence = Evidence {
-        uptime: sight.uptime,
+        uptime: seen.uptime,
         id,
         is_built: facts.is_built,
         answers: facts.answers,
@@ -61,14 +62,18 @@ pub fn update(booting: &mut Booting, activities: &Activities, sight: Sight, fact
     // A write soon after a migration says nothing about the guest's boots.
     let has_written_early =
         activity.is_some_and(booting::has_written_early) && RunDir::from_env().resumed_id(facts.name) != Some(id);
-    Signs { down_since: if booting.phase() == Some(Phase::Stuck) { began } else { None }, booted, has_written_early }
+    let down_since = if booting.phase() == Some(Phase::Stuck) { began } else { None };
+    Signs { down_since, booted, has_written_early }
 }
 
-/// When the hang began that the watchdog has `ended`. A calm guest's last sign may be much older than its
+/// When the hang began that the watchdog has `ended`. An idle guest's last sign may be much older than its
 /// hang, but the guest has fed the watchdog since.
 fn hang_began(last_sign: Option<u64>, ended: u64) -> u64 {
     let last_fed = ended.saturating_sub(WATCHDOG_TIMEOUT);
-    last_sign.filter(|sign| last_fed.saturating_sub(*sign) <= TEARDOWN_TIME).unwrap_or(last_fed).min(ended)
+    match last_sign {
+        Some(sign) if last_fed.saturating_sub(sign) <= TEARDOWN_TIME => sign.min(ended),
+        _ => last_fed,
+    }
 }
 
 #[cfg(test)]

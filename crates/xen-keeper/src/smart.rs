@@ -34,6 +34,7 @@ const LIFE_ATTRIBUTES: [&str; 3] = ["Wear_Leveling_Count", "SSD_Life_Left", "Per
 
 #[derive(Debug, Clone, Default)]
 pub struct Health {
+    /// The disks that are about to fail, each as `smartctl's arguments # (model, serial)`.
     pub failing: Vec<String>,
     pub worn: Vec<Defect>,
 }
@@ -52,6 +53,7 @@ struct Silent {
     model: String,
 }
 
+/// The result of the last scan, which a thread repeats. `None` before the first scan, and after a failed one.
 #[derive(Debug)]
 pub struct Smart(Arc<Mutex<Option<Scan>>>);
 
@@ -75,28 +77,37 @@ impl Smart {
         let Some(Scan { mut health, silent }) = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone() else {
             return reported;
         };
-        let stands = |disk: Option<&str>, finding: &str| {
+        let is_about_silent_disk = |disk: Option<&str>, finding: &str| {
             silent.iter().any(|it| disk == Some(&it.disk) && finding.contains(&it.model))
         };
-        health.failing.extend(reported.failing.into_iter().filter(|it| stands(it.split(" # ").next(), it)));
-        health
-            .worn
-            .extend(reported.worn.into_iter().filter(|it| stands(it.command.strip_prefix(SHOW_COMMAND), &it.what)));
+        for finding in reported.failing {
+            if is_about_silent_disk(finding.split(" # ").next(), &finding) {
+                health.failing.push(finding);
+            }
+        }
+        for defect in reported.worn {
+            if is_about_silent_disk(defect.command.strip_prefix(SHOW_COMMAND), &defect.what) {
+                health.worn.push(defect);
+            }
+        }
         health.failing.truncate(MAX_DISKS);
         health.worn.truncate(MAX_DISKS);
         health
     }
 }
 
-/// `None` if smartctl could not start, did not end in time, or crashed. If it is not installed, its answer is empty.
+/// Returns smartctl's exit status and output. `None` if it could not start, did not end in time, or crashed. If it is not
+/// installed, the status is 0 and the output is empty.
 fn smartctl(arguments: &[&str]) -> Option<(i32, String)> {
     let mut command = Command::new("smartctl");
-    let (status, output) = match child::output(command.args(arguments).stderr(Stdio::null()), 1 << 20, SMARTCTL_TIMEOUT)
-    {
+    command.args(arguments).stderr(Stdio::null());
+    let (status, output) = match child::output(&mut command, 1 << 20, SMARTCTL_TIMEOUT) {
+        Ok(Some(ended)) => ended,
         Err(error) if error.kind() == ErrorKind::NotFound => Default::default(),
-        ended => ended.ok()??,
+        Ok(None) | Err(_) => return None,
     };
-    Some((status.code()?, String::from_utf8_lossy(&output).into_owned()))
+    let code = status.code()?;
+    Some((code, String::from_utf8_lossy(&output).into_owned()))
 }
 
 fn scan() -> Option<Scan> {
@@ -129,7 +140,8 @@ fn scan() -> Option<Scan> {
 fn model(answer: &str) -> Option<String> {
     let answer: Value = serde_json::from_str(answer).ok()?;
     let name = answer["model_name"].as_str().or(answer["scsi_model_name"].as_str())?;
-    Some(format!("({name:.40}, serial {:.40})", answer["serial_number"].as_str()?))
+    let serial = answer["serial_number"].as_str()?;
+    Some(format!("({name:.40}, serial {serial:.40})"))
 }
 
 fn has_attributes(answer: &str) -> bool {

@@ -27,7 +27,7 @@ pub struct Stalls(Arc<Mutex<Guests>>);
 
 impl Stalls {
     /// Watches the disks from now on, and reports when a stall or a seal begins or ends. cluster-join fills the file `seal`
-    /// while this host is sealed.
+    /// while this host is sealed, which means that its network traffic is blocked.
     pub fn watch(&self, seal: PathBuf, news: Sender<News>) {
         let guests = self.0.clone();
         thread::spawn(move || {
@@ -73,6 +73,7 @@ struct Disk {
     is_suspended: bool,
     /// The sum of the kernel's counters of reads, writes and discards.
     counted: u64,
+    /// The number of requests in flight.
     under_way: u64,
 }
 
@@ -89,8 +90,9 @@ impl Busy {
     /// Whether the disk has completed no request since the last sample. Some kernels count a request to a volume when
     /// it ends, others when it begins, so both cases are checked.
     fn is_stuck(&self, disk: &Disk) -> bool {
-        let new = disk.under_way.checked_sub(self.under_way);
-        new.is_some_and(|new| [0, new].contains(&disk.counted.wrapping_sub(self.counted)))
+        let Some(newly_begun) = disk.under_way.checked_sub(self.under_way) else { return false };
+        let newly_counted = disk.counted.wrapping_sub(self.counted);
+        newly_counted == 0 || newly_counted == newly_begun
     }
 }
 
@@ -134,7 +136,8 @@ impl Guests {
 pub fn update(stalls: &mut Vec<Stall>, time: u64, since: Option<u64>, why: Why) -> bool {
     // After the clock was set back, drop the stalls that now lie in the future, or they would be counted twice.
     stalls.retain(|stall| stall.until.unwrap_or(stall.from) <= time);
-    match (stalls.last_mut().filter(|stall| stall.until.is_none()), since) {
+    let open_stall = stalls.last_mut().filter(|stall| stall.until.is_none());
+    match (open_stall, since) {
         (Some(open), None) => open.until = Some(time),
         (None, Some(since)) => stalls.push(Stall { from: time.min(since), until: None, why }),
         _ => return false,

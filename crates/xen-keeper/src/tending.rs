@@ -10,6 +10,7 @@ use xen_plan::Outcome;
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(5);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 
+/// The state of the retries, by domain.
 #[derive(Debug, Default)]
 pub struct Tending(BTreeMap<String, Try>);
 
@@ -35,6 +36,7 @@ impl Tending {
         due
     }
 
+    /// Notes that the command for `domain` has ended, and sets the time of the next one.
     pub fn ended(&mut self, now: Duration, domain: &str, outcome: &Outcome) {
         if let Some(tried) = self.0.get_mut(domain) {
             // Pause after a success too, so that a command that found nothing to do is not repeated at once.
@@ -47,6 +49,7 @@ impl Tending {
         }
     }
 
+    /// Whether a timer runs, so that the main loop must wake up without an event.
     pub fn counts_time(&self) -> bool {
         !self.0.is_empty()
     }

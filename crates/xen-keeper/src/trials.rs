@@ -1,4 +1,5 @@
-//! Repeats the trials of node-setup(8), so that a new switch or a changed firewall is found before a failover needs them.
+//! Runs `node-setup --trials` again and again. It tests this host's setup, such as the MTU and the open ports on the way to
+//! the other hosts. So a new switch or a changed firewall is found before a failover depends on it.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -27,16 +28,18 @@ const MAX_DEFECTS: usize = 8;
 /// The causes of faults on the way to another host.
 const NETWORK_CAUSES: [DefectCause; 2] = [DefectCause::Mtu, DefectCause::Port];
 
+/// The result of one run of `node-setup --trials`.
 #[derive(Debug, Clone, PartialEq)]
 struct Run {
     defects: Vec<Defect>,
     /// node-setup has come to its end, with or without faults.
     is_finished: bool,
-    /// node-setup leaves out the hosts that are away, and the links that are down.
+    /// All hosts and links were up. node-setup leaves out the hosts that are away, and the links that are down.
     tried_all_ways: bool,
 }
 
 impl Run {
+    /// Whether this run shows that the defect is gone.
     fn clears(&self, defect: &Defect) -> bool {
         let was_tried = self.is_finished && (self.tried_all_ways || !NETWORK_CAUSES.contains(&defect.cause));
         was_tried && !self.defects.contains(defect)
@@ -45,7 +48,7 @@ impl Run {
 
 #[derive(Debug)]
 pub struct Trials {
-    /// The last two runs.
+    /// The last two runs, the older one first. `None` until there have been two.
     runs: Arc<Mutex<Option<[Run; 2]>>>,
     socket: Option<PathBuf>,
     /// `None` once the trials have begun.
@@ -101,9 +104,11 @@ impl Trials {
 fn run(socket: Option<&Path>) -> Option<Run> {
     let were_up = all_ways_are_up(socket);
     let mut command = Command::new("node-setup");
-    let (status, output) = match child::output(command.arg("--trials").stderr(Stdio::null()), 1 << 16, RUN_TIMEOUT) {
+    command.arg("--trials").stderr(Stdio::null());
+    let (status, output) = match child::output(&mut command, 1 << 16, RUN_TIMEOUT) {
+        Ok(Some(ended)) => ended,
         Err(error) if error.kind() == ErrorKind::NotFound => Default::default(),
-        ended => ended.ok()??,
+        Ok(None) | Err(_) => return None,
     };
     Some(Run {
         defects: String::from_utf8_lossy(&output).lines().filter_map(|line| serde_json::from_str(line).ok()).collect(),

@@ -25,10 +25,11 @@ pub struct Vlans {
 }
 
 impl Vlans {
+    /// Makes the bridges that are missing. A failure is logged once, and tried again after [`RETRY_DELAY`].
     pub fn provide(&mut self, situation: &Situation, now: Duration) {
         let mut failed = std::mem::take(&mut self.failed);
-        for bridge in situation.domains.values().flat_map(|enrolled| enrolled.value.bridges()).collect::<BTreeSet<_>>()
-        {
+        let needed: BTreeSet<_> = situation.domains.values().flat_map(|enrolled| enrolled.value.bridges()).collect();
+        for bridge in needed {
             if bridges::is_foreign(bridge) {
                 self.foreign.insert(bridge.to_owned());
             }
