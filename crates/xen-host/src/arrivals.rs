@@ -1,7 +1,8 @@
 //! Reserves memory for the domains that are migrating to this host. Xen gives such a domain each page only when it
 //! arrives. Until then the memory looks free, and another domain could take it.
 //!
-//! A reservation is a mark with a number of MiB. Its process keeps the file locked, so a killed one reserves nothing.
+//! A reservation is a small file ([`Mark::Arriving`]) with a number of MiB. The receiving process keeps the file locked. If
+//! that process is killed, the lock goes, and the file no longer counts.
 
 use std::fs::{self, File};
 use std::io;
@@ -44,6 +45,7 @@ pub fn under_way(run: &RunDir) -> anyhow::Result<Vec<Arrival>> {
 /// `None`: the process that has made the reservation has ended.
 fn read_reservation(run: &RunDir, domain: String) -> Option<Arrival> {
     let file = File::open(run.path_of(&domain, Mark::Arriving)).ok()?;
+    // The reservation counts only if its process still has the lock, so that ours fails.
     let Err((file, _)) = Flock::lock(file, FlockArg::LockSharedNonblock) else { return None };
     let reserved = io::read_to_string(file).ok()?.parse().ok()?;
     Some(Arrival { domain, reserved, taken: 0 })
@@ -57,7 +59,11 @@ fn with_overhead(memory: u64) -> u64 {
 /// Refuses to give a guest `memory` more MiB if that would hinder an arrival, or would have to wait for one.
 pub fn check_room(run: &RunDir, memory: u64) -> anyhow::Result<()> {
     let arrivals = under_way(run)?;
-    if arrivals.is_empty() { Ok(()) } else { Ok(check(&arrivals, Memory::of_host()?, memory)?) }
+    if arrivals.is_empty() {
+        return Ok(());
+    }
+    let host = Memory::of_host()?;
+    Ok(check(&arrivals, host, memory)?)
 }
 
 fn check(arrivals: &[Arrival], host: Memory, memory: u64) -> Result<(), No> {

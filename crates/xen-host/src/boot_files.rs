@@ -1,6 +1,6 @@
-//! The files that enrolled domains boot from, and their Debian packages on this host. Two files protect these packages:
-//! `apt.conf` hides them from `apt autoremove`, and the hooks of apt and dpkg refuse to remove those in `boot-files`.
-//! Both files are persistent, because packages are also removed while the cluster does not run.
+//! Keeps apt from removing a package that an enrolled domain boots from, such as its kernel. This module finds those
+//! packages, and writes two files: `apt.conf` hides the packages from `apt autoremove`, and the hooks of apt and dpkg refuse
+//! to remove those in `boot-files`. Both files are persistent, because packages are also removed while the cluster does not run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -55,7 +55,8 @@ pub fn is_noted() -> bool {
 /// dpkg-query fails.
 pub fn table(needed: &Needed) -> anyhow::Result<String> {
     let sources: Vec<_> = needed.keys().map(|file| sources(Path::new(file))).collect();
-    let owned = search(&sources.iter().flatten().collect())?;
+    let all_sources: BTreeSet<_> = sources.iter().flatten().collect();
+    let owned = search(&all_sources)?;
     let former = fs::read_to_string(folder().join(TABLE)).unwrap_or_default();
 
     let mut table = String::new();
@@ -65,7 +66,8 @@ pub fn table(needed: &Needed) -> anyhow::Result<String> {
             packages.extend(former.lines().filter(|line| line.split('\t').next() == Some(file)).flat_map(packages_in));
         }
         let domains: Vec<_> = domains.iter().map(String::as_str).collect();
-        writeln!(table, "{}", record([file, &Vec::from_iter(packages).join(","), &domains.join(",")]))?;
+        let packages: Vec<_> = packages.into_iter().collect();
+        writeln!(table, "{}", record([file, &packages.join(","), &domains.join(",")]))?;
     }
     Ok(table)
 }
@@ -91,6 +93,7 @@ pub fn protect(table: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The packages in a line of [`table`].
 fn packages_in(line: &str) -> impl Iterator<Item = &str> {
     line.split('\t').nth(1).unwrap_or_default().split(',').filter(|name| is_package(name))
 }

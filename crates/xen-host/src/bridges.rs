@@ -1,7 +1,8 @@
 //! Makes the bridge of a VLAN when a guest needs it, and keeps a guest's MTU from changing that of its bridge.
 //!
-//! Xen's script has no VLANs. So each VLAN has a bridge of its own, whose name says all about it: `xenbr0v30` is VLAN 30
-//! on the NIC of `xenbr0`. A host that cannot make it lacks a bridge, and never puts the guest into another network.
+//! Xen's script `vif-bridge` cannot tag a guest's frames. So each VLAN has a bridge of its own, whose name describes it:
+//! `xenbr0v30` is VLAN 30 on the NIC of `xenbr0`. On a host that cannot make that bridge, the guest does not start. It never
+//! lands in another network.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,8 +26,10 @@ const IP_TIMEOUT: Duration = Duration::from_secs(30);
 pub fn vlan_of(bridge: &str) -> Option<(&str, u16)> {
     let (base, digits) = bridge.rsplit_once('v')?;
     let is_plain = bridge.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
-    let id = digits.parse().ok().filter(|id| (1..4095).contains(id) && !digits.starts_with('0'))?;
-    (is_plain && base.starts_with(char::is_alphanumeric)).then_some((base, id))
+    let id: u16 = digits.parse().ok()?;
+    let is_valid_id = (1..4095).contains(&id) && !digits.starts_with('0');
+    let is_valid_base = is_plain && base.starts_with(char::is_alphanumeric);
+    if is_valid_id && is_valid_base { Some((base, id)) } else { None }
 }
 
 /// Whether this host has a Linux bridge of that name.
@@ -66,7 +69,7 @@ pub fn is_foreign(bridge: &str) -> bool {
     !group.is_empty() && group != GROUP
 }
 
-/// Whether this is a bridge of ours that leads nowhere. A VLAN's interface goes away with the bond below it.
+/// Whether this is a bridge of ours without an uplink. A VLAN's interface goes away with the bond below it.
 #[must_use]
 pub fn is_unfinished(bridge: &str) -> bool {
     read(&path(bridge), "netdev_group") == GROUP && uplinks(Path::new(INTERFACES), bridge).is_empty()
@@ -85,7 +88,8 @@ pub fn provide(bridge: &str) -> anyhow::Result<()> {
 
 fn make(bridge: &str, base: &str, id: &str) -> anyhow::Result<()> {
     ensure!(bridge.len() <= LONGEST_NAME, "{bridge} is too long for the name of a bridge");
-    let (nic, port) = port_for(Path::new(INTERFACES), &fs::read_to_string(VLANS).unwrap_or_default(), base, id)?;
+    let vlans = fs::read_to_string(VLANS).unwrap_or_default();
+    let (nic, port) = port_for(Path::new(INTERFACES), &vlans, base, id)?;
     for (name, kind) in [(&*port, &["link", &nic, "type", "vlan", "id", id][..]), (bridge, &["type", "bridge"])] {
         if !path(name).exists() {
             ip(&[&["add", "name", name, "group", GROUP], kind].concat())?;

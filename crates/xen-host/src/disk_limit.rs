@@ -1,8 +1,10 @@
 //! Limits a guest's disks with `io.max` of a cgroup (Linux, `Documentation/admin-guide/cgroup-v2.rst`).
 //!
-//! The cgroup has the guest's threads of xen-blkback, and its qemu. The limit is on the device that the guest is given, so
-//! a resync below it is free. A request that the limit holds has not reached device-mapper: it is not in flight there, and
-//! no drain would wait for it. So [`lift`] comes before each suspension, but only just before it.
+//! The cgroup contains the guest's threads of xen-blkback, and its qemu. The limit is on the device that the guest is given,
+//! so the resync of a mirror below that device is not limited.
+//!
+//! A request that the limit delays has not reached device-mapper yet. Waiting for the requests in flight there would miss
+//! it. So [`lift`] must be called just before a guest is suspended.
 
 use std::fs::{self, File};
 use std::io;
@@ -18,10 +20,10 @@ use crate::blkfront::frontend::BACK_ENDS;
 use crate::notes::RunDir;
 
 pub const CGROUPS: &str = "/sys/fs/cgroup";
-/// While this cgroup hands `io` on, systemd cannot take that controller away.
+/// The parent of the guests' cgroups. While it enables `io` for its children, systemd cannot take that controller away.
 const PARENT: &str = "/sys/fs/cgroup/fivenines";
 
-/// The bytes and the requests of a second, for reading and for writing.
+/// The most bytes and requests per second. Each limit applies to reading and to writing separately. `None`: no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Limit {
     pub bytes: Option<u64>,
@@ -29,7 +31,7 @@ pub struct Limit {
 }
 
 impl Limit {
-    /// As the kernel prints it.
+    /// The line of `io.max` for this device, as the kernel prints it.
     fn line(self, device: &str) -> String {
         let text = |number: Option<u64>| number.map_or_else(|| "max".into(), |number| number.to_string());
         let bytes = text(self.bytes);
@@ -67,7 +69,7 @@ fn make(cgroup: &Path) -> anyhow::Result<()> {
     fs::create_dir(cgroup).with_context(|| cgroup.display().to_string())
 }
 
-/// A lock keeps [`apply`] and [`lift`] apart.
+/// Why a domain's lock is taken. The lock keeps [`apply`] and [`lift`] apart.
 #[derive(Debug, Clone, Copy)]
 enum Purpose {
     /// The lock is exclusive, and is not waited for.
@@ -78,14 +80,17 @@ enum Purpose {
 
 /// Locks the byte of the domain `id` in a file, until the result is dropped. `None`: another process has it.
 fn lock(id: u32, purpose: Purpose) -> anyhow::Result<Option<File>> {
-    let file = open_lock(&RunDir::open()?.hidden("limits.lock"))?;
+    let path = RunDir::open()?.hidden("limits.lock");
+    let file = open_lock(&path)?;
     let byte = libc::flock { l_type: 0, l_whence: 0, l_start: id.into(), l_len: 1, l_pid: 0 };
     let locked = match purpose {
         Purpose::Apply => {
-            fcntl(&file, FcntlArg::F_OFD_SETLK(&libc::flock { l_type: libc::F_WRLCK.try_into()?, ..byte }))
+            let exclusive = libc::flock { l_type: libc::F_WRLCK.try_into()?, ..byte };
+            fcntl(&file, FcntlArg::F_OFD_SETLK(&exclusive))
         }
         Purpose::Lift => {
-            fcntl(&file, FcntlArg::F_OFD_SETLKW(&libc::flock { l_type: libc::F_RDLCK.try_into()?, ..byte }))
+            let shared = libc::flock { l_type: libc::F_RDLCK.try_into()?, ..byte };
+            fcntl(&file, FcntlArg::F_OFD_SETLKW(&shared))
         }
     };
     match locked {
@@ -95,7 +100,8 @@ fn lock(id: u32, purpose: Purpose) -> anyhow::Result<Option<File>> {
     }
 }
 
-/// Gives each disk of the domain `id` this limit, for the requests of the `servers`. It does nothing while the limit is lifted.
+/// Gives each disk of the domain `id` this limit, and moves the processes `servers` into its cgroup. It does nothing while
+/// the limit is lifted.
 ///
 /// # Errors
 /// The kernel refuses.

@@ -13,12 +13,13 @@ pub struct Identity {
     /// The domain's name in the cluster, which is part of its lock's name.
     pub name: String,
     uuid: Option<String>,
+    /// The UUIDs of all domains of this host, so that a match by name does not hit one of the others.
     all: Identities,
     /// Match by UUID only, because another domain may have taken the name meanwhile.
     uuid_only: bool,
 }
 
-/// The UUIDs in all notes of this host, by the names of their domains.
+/// The UUID of each domain of this host, by the domain's name. They come from the stored configurations in [`RunDir`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Identities(Arc<BTreeMap<String, String>>);
 
@@ -26,8 +27,15 @@ impl Identities {
     /// # Errors
     /// The folder of the notes cannot be read. A damaged note must not keep another domain from being found.
     pub fn read(run: &RunDir) -> anyhow::Result<Self> {
-        let with_uuid = |name: String| run.read(&name).ok()??.uuid().map(|uuid| (name, uuid));
-        Ok(Self(Arc::new(run.domains()?.into_iter().filter_map(with_uuid).collect())))
+        let mut uuids = BTreeMap::new();
+        for name in run.domains()? {
+            if let Ok(Some(domain)) = run.read(&name)
+                && let Some(uuid) = domain.uuid()
+            {
+                uuids.insert(name, uuid);
+            }
+        }
+        Ok(Self(Arc::new(uuids)))
     }
 
     #[must_use]

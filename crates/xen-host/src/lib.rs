@@ -1,4 +1,5 @@
-//! One host's Xen, as `xen-domctl` and the keepers see it. This crate asks no other host.
+//! A library for working with Xen on the local host: it reads domain files, runs xl, and keeps the host's records of its
+//! running domains. `xen-domctl`, `xen-keeper` and other programs share it. It asks no other host.
 //!
 //! ```text
 //! file        the syntax of domain files
@@ -7,11 +8,15 @@
 //! needs       what each boot of a domain needs of its host
 //! boot_files  the packages that those files belong to
 //! bridges     makes the bridges of VLANs
-//! notes       this host's note of each domain that it runs, and the lock on it
+//! notes       the stored configuration ("note") of each running domain, and its local lock ("guard")
 //! identity    tells domains apart, whatever xl calls them
 //! xl          runs xl; `row` reads its table, and `monitor` finds its process for a domain
 //! stream      the records in the stream of `xl migrate`
 //! pause       keeps the pause at the end of that stream short
+//! transport   gets hold of that stream; `handshake` has the messages before and after it
+//! blkfront    checks that a suspended Linux guest can safely resume
+//! standby     how other programs deal with the hot standby of a guest
+//! sharing     speeds up Xen's hotplug script for disks
 //! program     runs a program with a time limit
 //! scope       keeps a domain's processes out of the login session
 //! vnc         keeps a console without a password from other users

@@ -1,4 +1,4 @@
-//! How much memory a new domain could have on this host.
+//! Asks xl how much memory a new domain could have on this host. That includes what xl would take from domain 0.
 
 use std::fs;
 use std::time::Duration;
@@ -41,9 +41,11 @@ impl Memory {
         };
         let number = |name| field(name)?.parse::<u64>().ok();
         let mut free = number("free_memory").ok_or_else(|| anyhow!("xl info: its output lacks free_memory"))?;
-        let balloons = balloons(&fs::read(XL_CONF).unwrap_or_default(), field("xen_commandline").unwrap_or_default());
+        let xl_conf = fs::read(XL_CONF).unwrap_or_default();
+        let balloons = balloons(&xl_conf, field("xen_commandline").unwrap_or_default());
         if balloons {
             let table = xl(&["list", "0"])?;
+            // The third column of domain 0's row is its memory.
             let own = table.lines().nth(1).and_then(|row| row.split_whitespace().nth(2)?.parse().ok());
             free += spare(own.unwrap_or(0), number("total_memory").unwrap_or(0));
         }

@@ -26,8 +26,12 @@ pub fn of(domain: &str) -> anyhow::Result<Option<u32>> {
 /// The pids of all programs. The kernel's own threads are left out, because each mirrored volume has about fifteen.
 fn processes() -> io::Result<Vec<u32>> {
     let pid = |entry: fs::DirEntry| entry.file_name().to_str()?.parse().ok();
-    let mut all: Vec<u32> =
-        fs::read_dir("/proc")?.filter_map(|entry| entry.map(pid).transpose()).collect::<io::Result<_>>()?;
+    let mut all: Vec<u32> = Vec::new();
+    for entry in fs::read_dir("/proc")? {
+        if let Some(pid) = pid(entry?) {
+            all.push(pid);
+        }
+    }
     if fs::read("/proc/2/comm").is_ok_and(|name| name == b"kthreadd\n") {
         let children = fs::read_to_string("/proc/2/task/2/children").unwrap_or_default();
         let threads: HashSet<u32> = children.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect();
@@ -43,12 +47,13 @@ pub fn is_being_copied(domain: &str, id: u32) -> bool {
     has_xl(&["save", "migrate", "remus"], domain, id)
 }
 
-/// The same without `xl remus`, which never ends and lets the guest run between its checkpoints.
+/// As [`is_being_copied`], but without `xl remus`, which never ends and lets the guest run between its checkpoints.
 #[must_use]
 pub fn is_leaving(domain: &str, id: u32) -> bool {
     has_xl(&["save", "migrate"], domain, id)
 }
 
+/// Whether an xl runs with one of these verbs for the domain with this name or id.
 fn has_xl(verbs: &[&str], domain: &str, id: u32) -> bool {
     let processes = processes().into_iter().flatten().map(|pid| PathBuf::from(format!("/proc/{pid}")));
     // The name is checked first, because reading the arguments of a process can block while it waits for a disk.
@@ -73,7 +78,8 @@ fn operand<'a>(arguments: &'a str, verbs: &[&str]) -> Option<&'a str> {
 
 /// The log file of xl's monitor process for `domain`, if there is such a process.
 pub fn log_of(domain: &str) -> anyhow::Result<Option<PathBuf>> {
-    Ok(of(domain)?.and_then(|pid| fs::read_link(format!("/proc/{pid}/fd/1")).ok()))
+    let Some(pid) = of(domain)? else { return Ok(None) };
+    Ok(fs::read_link(format!("/proc/{pid}/fd/1")).ok())
 }
 
 /// The folder of xl's logs. `$XL_LOGS` replaces it.

@@ -1,5 +1,6 @@
-//! What a domain needs of its host at each boot, such as its kernel. A migration works without these things. But on a
-//! host without the kernel, the guest would run only until its next reboot.
+//! Lists what a domain needs of its host at each boot, such as its kernel and its bridges, and checks whether this host has
+//! those things. A migration may work without them. But on a host without the kernel, the guest would run only until its
+//! next reboot.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -57,12 +58,15 @@ pub fn is_here(need: &Need) -> bool {
             need.name.contains('/')
                 || (Path::new("/sys/class/net").join(&need.name).exists() && !bridges::is_unfinished(&need.name))
         }
-        "mtu" => mtu_in(need).is_none_or(|(mtu, bridge)| bridges::carries(bridge).is_none_or(|own| own >= mtu)),
+        "mtu" => {
+            let Some((mtu, bridge)) = mtu_in(need) else { return true };
+            bridges::carries(bridge).is_none_or(|own| own >= mtu)
+        }
         _ => true,
     }
 }
 
-/// The name of such a need is `9000 on xenbr0`.
+/// The MTU and the bridge, if this is a need of the kind `mtu`. The name of such a need is `9000 on xenbr0`.
 fn mtu_in(need: &Need) -> Option<(u32, &str)> {
     if need.kind != "mtu" || need.name.contains('/') {
         return None;
@@ -131,6 +135,7 @@ pub fn of_emulation(domain: &Domain) -> Vec<Need> {
     used.map(|(_, what, path)| need("file", what, path)).collect()
 }
 
+/// The scripts, bridges and MTUs that these NICs need.
 #[must_use]
 pub fn of_cards(vifs: &[String]) -> Vec<Need> {
     let mut needs = Vec::new();
@@ -193,6 +198,7 @@ pub fn files(domain: &Domain) -> Vec<&str> {
     named_files(domain).into_iter().map(|(_, path)| path).collect()
 }
 
+/// The boot files that the domain file names, each as its key and its path.
 fn named_files(domain: &Domain) -> Vec<(&'static str, &str)> {
     // With a boot loader, kernel and ramdisk are files in the guest.
     let in_guest = |key: &str| matches!(key, "kernel" | "ramdisk") && domain.text("bootloader").is_some();

@@ -1,4 +1,9 @@
-//! This host's notes of the domains that it runs: the configuration of each is in `/run/xen-domctl/NAME.cfg`.
+//! This host's records of the domains that it runs, in `/run/xen-domctl`. They let separate commands and daemons work
+//! together. The main files of a domain are:
+//!
+//! - its **note**, `NAME.cfg`: the configuration that it runs with;
+//! - its **guard**, `NAME.lock`: a lock that lets only one command at a time work on the domain;
+//! - **marks**, such as `NAME.paused`: small files that each record one state, see [`Mark`].
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -53,7 +58,9 @@ impl AsFd for Guard {
 /// When the domain's note was written. Each start writes it before running xl. `None`: this host has no such note.
 #[must_use]
 pub fn noted_at(domain: &str) -> Option<SystemTime> {
-    fs::metadata(RunDir::open().ok()?.config(domain)).ok()?.modified().ok()
+    let run = RunDir::open().ok()?;
+    let metadata = fs::metadata(run.config(domain)).ok()?;
+    metadata.modified().ok()
 }
 
 /// The domains on which a command was interrupted: they have its mark, but no process holds their guard.
@@ -77,11 +84,13 @@ impl RunDir {
         Self(std::env::var_os("XEN_DOMCTL_RUN").map_or_else(|| RUN.into(), PathBuf::from))
     }
 
+    /// As [`Self::open`], for the folder `path`.
     pub fn at(path: PathBuf) -> anyhow::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(&path).with_context(|| path.display().to_string())?;
         Ok(Self(path))
     }
 
+    /// The path of the domain's note.
     #[must_use]
     pub fn config(&self, domain: &str) -> PathBuf {
         self.0.join(format!("{domain}.cfg"))
@@ -102,7 +111,11 @@ impl RunDir {
         for entry in fs::read_dir(&self.0).with_context(|| self.0.display().to_string())? {
             let name = entry?.file_name();
             let name = name.to_str().and_then(|name| name.strip_suffix(ending));
-            names.extend(name.filter(|name| check_name(name).is_ok()).map(str::to_owned));
+            if let Some(name) = name
+                && check_name(name).is_ok()
+            {
+                names.push(name.to_owned());
+            }
         }
         names.sort();
         Ok(names)
@@ -226,7 +239,7 @@ impl RunDir {
     }
 
     /// Notes that the guest of the domain `id` goes on from a copy of its memory. A failure is only logged, because the guest
-    /// matters more than its account.
+    /// matters more than the record of its downtime.
     pub fn mark_resumed(&self, domain: &str, id: u32) {
         if let Err(error) = self.mark(domain, Mark::Resumed, &id.to_string()) {
             nines_cli::log(format_args!("{error:#}"));

@@ -1,4 +1,4 @@
-//! Lets `xend` find the daemons, and keep them stopped although init respawns them.
+//! Lets our command `xend` find this host's Xen daemons, and keep them stopped although init respawns them.
 //!
 //! Each daemon has a file, and holds fcntl locks on some of its bytes. The kernel frees such a lock when its process
 //! ends, does not pass it on to children, and reports which process holds it.
@@ -35,6 +35,7 @@ pub enum Daemon {
 pub enum Byte {
     /// The daemon's process exists. It may be waiting for `xend start`.
     Present,
+    /// The daemon does its work: it is not stopped by `xend stop`.
     Works,
     /// The process was started by `xend`, not by init, so it is not respawned when it ends.
     Unsupervised,
@@ -81,9 +82,9 @@ impl Daemon {
         }
         loop {
             while stop_file(&run).exists() {
-                if poll(&mut [PollFd::new(signals.as_fd(), PollFlags::POLLIN)], PollTimeout::from(POLL_INTERVAL_MS))?
-                    > 0
-                {
+                let mut watched = [PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
+                let has_signal = poll(&mut watched, PollTimeout::from(POLL_INTERVAL_MS))? > 0;
+                if has_signal {
                     return Ok(None);
                 }
             }
@@ -127,7 +128,8 @@ impl Presence {
         let mut region = region(F_WRLCK, byte);
         fcntl(&self.0, FcntlArg::F_GETLK(&mut region))?;
         // A process in another PID namespace is reported as pid 0, which kill(2) would take for our process group.
-        Ok((c_int::from(region.l_type) != F_UNLCK && region.l_pid > 0).then(|| Pid::from_raw(region.l_pid)))
+        let is_locked = c_int::from(region.l_type) != F_UNLCK;
+        Ok((is_locked && region.l_pid > 0).then(|| Pid::from_raw(region.l_pid)))
     }
 }
 

@@ -29,7 +29,7 @@ const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A warning is logged only once within this time.
 const REPEAT_WINDOW: Duration = Duration::from_secs(60);
 /// xl prints these errors whenever we cancel a migration. We hide them, because they wrongly blame the destination.
-const ECHOES: [&str; 2] = ["Target reports startup failure", "due to problems at target"];
+const MISLEADING_ERRORS: [&str; 2] = ["Target reports startup failure", "due to problems at target"];
 
 /// A program, and its name in messages.
 #[derive(Debug, Clone)]
@@ -131,6 +131,7 @@ pub enum CalledOff {
 pub struct Process {
     /// The program has a process group of its own, so that Ctrl-C on the terminal reaches only `xen-domctl`.
     pub group: Group,
+    /// Gets a message when the program's stderr has been logged to its end.
     relayed: Option<Receiver<()>>,
 }
 
@@ -197,6 +198,7 @@ impl Process {
     }
 }
 
+/// Reads `stdout` to its end in a thread.
 fn collect(stdout: impl Read + Send + 'static) -> Receiver<io::Result<Vec<u8>>> {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
@@ -220,13 +222,14 @@ fn is_repeated(text: &str) -> bool {
     is_known
 }
 
+/// Logs `stderr` line by line in a thread. The result gets a message at its end.
 fn relay(stderr: impl Read + Send + 'static, label: &'static str) -> Receiver<()> {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
         each_line(stderr, |line| {
             // libxl overwrites its progress line with carriage returns; only the last text counts.
             let text = line.rsplit('\r').next().unwrap_or_default();
-            let is_hidden = text.is_empty() || ECHOES.iter().any(|echo| text.contains(echo));
+            let is_hidden = text.is_empty() || MISLEADING_ERRORS.iter().any(|echo| text.contains(echo));
             if !is_hidden && !is_repeated(text) {
                 log(format_args!("{label}: {text}"));
             }

@@ -1,4 +1,5 @@
-//! Has pygrub read a guest's file system without root.
+//! Makes pygrub run as an ordinary user. pygrub is the boot loader that reads a guest's kernel from the guest's own file
+//! system. It runs on the host, so as root a crafted file system could take the host over.
 //!
 //! Xen 4.17 knows no `bootloader_restrict` in a domain file, but since 4.17.3 it reads the same environment as 4.20 does
 //! (`tools/libs/light/libxl_bootloader.c`). An earlier Xen ignores that. xl's monitor inherits the environment, so it also
@@ -37,10 +38,11 @@ const READABLE_BY_ALL: u32 = 0o004;
 /// understand the options that xl adds.
 fn is_wanted(domain: &Domain) -> bool {
     let is_pygrub = domain.text("bootloader").is_some_and(|path| path.rsplit('/').next() == Some("pygrub"));
-    is_pygrub && !domain.is_hvm() && !is_restrict(domain, 0) && domain.get("bootloader_user").is_none()
+    is_pygrub && !domain.is_hvm() && !sets_restrict_to(domain, 0) && domain.get("bootloader_user").is_none()
 }
 
-fn is_restrict(domain: &Domain, value: u8) -> bool {
+/// Whether the domain file sets `bootloader_restrict` to this value.
+fn sets_restrict_to(domain: &Domain, value: u8) -> bool {
     let key = "bootloader_restrict";
     domain.number(key) == Some(value.into()) || domain.text(key) == Some(value.to_string().as_str())
 }
@@ -50,8 +52,8 @@ fn loads_large_files(xl: &Program) -> bool {
     minor.is_some_and(|minor| minor >= MINOR_WITH_LARGER_FILES)
 }
 
-/// `xl`, so that the domain's pygrub runs without root. If it could not boot the guest then, this says why, and returns
-/// `xl` as it is.
+/// Returns `xl` with the environment that makes the domain's pygrub run without root. If pygrub could not boot the guest
+/// that way, this logs why, and returns `xl` unchanged.
 #[must_use]
 pub fn restricted(xl: &Program, domain: &Domain) -> Program {
     if !is_wanted(domain) {
@@ -61,7 +63,7 @@ pub fn restricted(xl: &Program, domain: &Domain) -> Program {
     let mut variables = vec!["LIBXL_BOOTLOADER_RESTRICT=1", "LIBXL_BOOTLOADER_TIMEOUT=0"];
     if loads_large_files(xl) {
         variables.push(LARGER_FILES);
-    } else if !is_restrict(domain, 1) {
+    } else if !sets_restrict_to(domain, 1) {
         let why = "otherwise this Xen would boot no ramdisk of over 128 MiB; bootloader_restrict=1 accepts that";
         log(format_args!("{}: pygrub reads this guest's disk as root: {why}", domain.name));
         return xl.clone();
@@ -88,6 +90,7 @@ pub fn share_new_disks(domain: &Domain) {
     }
 }
 
+/// Makes the domain's disks readable for [`USER`]. An error says why pygrub has to run as root.
 fn share_disks(domain: &Domain) -> anyhow::Result<()> {
     ensure!(!shows_menu(domain), "its bootloader_args ask for the menu, which only root gets");
     ensure!(User::from_name(USER_RANGE)?.is_none(), "with {USER_RANGE}, xl would choose a user that cannot read it");

@@ -15,7 +15,8 @@ const OPTIONS: [&str; 4] = ["--scope", "--quiet", "--collect", "--property=Defau
 const LITERALLY: &str = "--expand-environment=no";
 const SYSTEMD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// `xl`, so that the processes which it leaves behind for `domain` outlive the caller's session.
+/// Returns `xl` wrapped in `systemd-run`, so that the processes which it leaves behind for `domain` outlive the caller's
+/// session. Returns `xl` unchanged where that is not needed, or does not work.
 #[must_use]
 pub fn around(xl: &Program, domain: &str) -> Program {
     // The keeper's unit ends no child, and a failover must not wait for systemd.
@@ -25,6 +26,7 @@ pub fn around(xl: &Program, domain: &str) -> Program {
     }
     let runner = Program::named("systemd-run");
     let description = format!("--description=Xen domain {domain}");
+    // Try each set of options with `true` first.
     for more in [&[LITERALLY, &description, "--"][..], &[&description, "--"]] {
         let options = [&OPTIONS, more].concat();
         if Program::named("true").run_by(&runner, &options).ask(&[], SYSTEMD_TIMEOUT).is_ok() {

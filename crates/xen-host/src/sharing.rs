@@ -1,8 +1,9 @@
-//! Spares Xen's hotplug script `block` its search for another guest with the same disk. That starts a process for each disk
-//! of each guest of the host, under one lock. A volume that nothing has open cannot be another guest's.
+//! Speeds up the start of a domain, by skipping a slow check in Xen's hotplug script `block`: its search for another guest
+//! with the same disk. The search starts a process for each disk of each guest of the host, under one lock. It is not needed
+//! for a volume that nothing has open.
 //!
-//! A script of our own would stay in the domain's configuration, so bash's `BASH_ENV` does it: that names a file which runs
-//! before each script, and is ignored once it is gone. The script's check for mounts stays.
+//! A script of our own would stay in the domain's configuration. So this uses bash's `BASH_ENV`, which names a file that runs
+//! before each script, and is ignored once the file is gone. The script's check for mounts stays.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -15,10 +16,12 @@ use crate::domain::Domain;
 use crate::notes::RunDir;
 use crate::program::Program;
 
+/// Shell code that makes the script's function `check_sharing` find no guests.
 const NO_GUESTS: &str = r#"xenstore-list() { [ "${FUNCNAME[1]-}" = check_sharing ] || command xenstore-list "$@"; }
 "#;
 
-/// The search is left out until this is dropped. So a reboot of the guest has it again.
+/// The search is skipped until this value is dropped, so a reboot of the guest has the search again. The field is the file
+/// for `BASH_ENV`, or `None` if the search is not skipped.
 #[derive(Debug, Default)]
 pub struct NoSearch(Option<PathBuf>);
 
@@ -38,10 +41,13 @@ impl NoSearch {
         }
     }
 
+    /// Returns `xl` with `BASH_ENV` set, if the search is skipped.
     #[must_use]
     pub fn applied_to(&self, xl: &Program) -> Program {
-        let with = |file: &PathBuf| xl.run_by(&Program::named("env"), &[&format!("BASH_ENV={}", file.display())]);
-        self.0.as_ref().map_or_else(|| xl.clone(), with)
+        match &self.0 {
+            Some(file) => xl.run_by(&Program::named("env"), &[&format!("BASH_ENV={}", file.display())]),
+            None => xl.clone(),
+        }
     }
 }
 
@@ -54,13 +60,14 @@ impl Drop for NoSearch {
     }
 }
 
-/// Only a volume is claimed in the cluster, which keeps two simultaneous starts apart.
+/// Whether the disk is an LVM volume that nothing has open. `None`: that cannot be found out. Other disks do not count,
+/// because only a volume is claimed in the cluster, which keeps two simultaneous starts apart.
 fn is_unused(disk: &Path) -> Option<bool> {
     let device = fs::metadata(disk).ok()?.rdev();
     let uuid = fs::read_to_string(format!("/sys/dev/block/{}:{}/dm/uuid", major(device), minor(device))).ok()?;
     if !uuid.starts_with("LVM-") {
         return Some(false);
     }
-    let status = Control::open().ok()?.status(By::Uuid(uuid.trim_end())).ok()??;
+    let Ok(Some(status)) = Control::open().ok()?.status(By::Uuid(uuid.trim_end())) else { return None };
     Some(status.open_count == 0)
 }

@@ -1,7 +1,9 @@
-//! Where xen-standby(8) and the other programs of a host meet.
+//! What the other programs of a host need to know about xen-standby(8). That daemon keeps a *twin* of a guest: a paused copy
+//! on another host, which takes over if the guest's host fails. The guest's output is held until the twin has caught up.
 //!
-//! On the guest's host the domain has [`Mark::Standby`]. xen-standby gives the twin up as soon as somebody has the domain's
-//! guard, so no command has to know about twins. On the other host it has [`Mark::Twin`], and the twin has a socket.
+//! On the guest's host the domain has [`Mark::Standby`]. xen-standby gives the twin up as soon as a command takes the domain's
+//! guard, so no command has to know about twins. On the twin's host the domain has [`Mark::Twin`], and a socket through which
+//! the twin is told to run.
 
 use std::io::{self, Read, Write};
 use std::net::Shutdown;
@@ -33,23 +35,30 @@ const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long a guest's output may wait for its twin.
 pub const LONGEST_HOLD: Duration = Duration::from_secs(16);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// xen-standby's answer when the twin has taken over.
 const RUNS: &str = "runs";
 /// The most memory of a guest with a twin, in MiB. Each renewal copies all of it.
 const MAX_MEMORY: u64 = 4096;
 /// Devices whose output cannot be held, beside those of the host.
-const UNHELD: [&str; 10] = ["channel", "p9", "pvcalls", "usbctrl", "vdispl", "vfb", "virtio", "vkb", "vsnd", "vtpm"];
+const UNBUFFERED_DEVICES: [&str; 10] =
+    ["channel", "p9", "pvcalls", "usbctrl", "vdispl", "vfb", "virtio", "vkb", "vsnd", "vtpm"];
 
 /// # Errors
 /// A twin would do the guest more harm than good, or could take back what the guest has shown.
 pub fn check(domain: &Domain) -> Result<(), No> {
-    match needs::devices(domain).chain(UNHELD.into_iter().filter(|key| domain.lists(key))).next() {
-        Some(key) => Err(No(format!(
+    let unbuffered = UNBUFFERED_DEVICES.into_iter().filter(|key| domain.lists(key));
+    if let Some(key) = needs::devices(domain).chain(unbuffered).next() {
+        return Err(No(format!(
             "--standby cannot hold the output of the devices in `{key}' back until the twin is in sync"
-        ))),
-        None if domain.memory() > MAX_MEMORY => Err(No(format!("--standby is for guests of up to {MAX_MEMORY} MiB"))),
-        None if !domain.may_be_linux() => Err(No("--standby needs Linux in the guest".into())),
-        None => Ok(()),
+        )));
     }
+    if domain.memory() > MAX_MEMORY {
+        return Err(No(format!("--standby is for guests of up to {MAX_MEMORY} MiB")));
+    }
+    if !domain.may_be_linux() {
+        return Err(No("--standby needs Linux in the guest".into()));
+    }
+    Ok(())
 }
 
 /// The paths of a domain's disks.
@@ -124,7 +133,8 @@ pub fn ask(run: &RunDir, name: &str, guard: &Guard, id: Option<&str>) -> anyhow:
     if run.marked(name, Mark::Twin).is_none() {
         return Ok(false);
     }
-    if call(&socket(run, name), guard, id.unwrap_or_default()).is_ok_and(|answer| answer == RUNS) {
+    let answer = call(&socket(run, name), guard, id.unwrap_or_default());
+    if answer.is_ok_and(|answer| answer == RUNS) {
         return Ok(true);
     }
     clear_away(run, name)?;
@@ -171,9 +181,11 @@ impl Call {
     pub fn next(listener: &UnixListener) -> Option<Self> {
         let (stream, _) = listener.accept().ok()?;
         let guard = nines_sys::fds::receive(&stream).ok()?;
-        Some(Self { id: io::read_to_string((&stream).take(256)).ok()?, stream, _guard: guard })
+        let id = io::read_to_string((&stream).take(256)).ok()?;
+        Some(Self { id, stream, _guard: guard })
     }
 
+    /// Tells the caller whether the twin runs now, or was destroyed.
     pub fn answer(mut self, runs: bool) -> io::Result<()> {
         self.stream.write_all(if runs { RUNS } else { "destroyed" }.as_bytes())
     }

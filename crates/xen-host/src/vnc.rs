@@ -1,7 +1,7 @@
 //! Keeps a guest's screen and keyboard from the host's other users.
 //!
 //! By default xl gives each HVM guest VNC on a port of 127.0.0.1, without a password. Such a console goes to a socket in
-//! the folder of the notes instead, which only root can enter. The change is made in what xl reads, and not in the note,
+//! [`RunDir`] instead, which only root can enter. The change is made in what xl reads, and not in the stored configuration,
 //! so the running domain still equals its file.
 
 use std::net::Ipv4Addr;
@@ -75,6 +75,7 @@ pub fn with_socket(run: &RunDir, domain: &Domain) -> Option<Domain> {
         return Some(changed);
     }
 
+    // The value as text, without quotes.
     let plain =
         |key: &str| domain.get(key).map(|value| domain.text(key).map_or_else(|| value.to_string(), str::to_owned));
     let has_console = match plain("vnc") {
@@ -90,7 +91,7 @@ pub fn with_socket(run: &RunDir, domain: &Domain) -> Option<Domain> {
     Some(changed)
 }
 
-/// The same for an entry of `vfb`, such as `vnc=1,keymap=de`. There VNC is on unless it is switched off.
+/// As [`with_socket`], for an entry of `vfb`, such as `vnc=1,keymap=de`. There VNC is on unless it is switched off.
 fn frame_buffer_with(entry: &str, address: &str) -> Option<String> {
     // xl stops at the first part without `=`.
     let parts = entry.split(',').filter(|part| !part.is_empty());
@@ -104,7 +105,7 @@ fn frame_buffer_with(entry: &str, address: &str) -> Option<String> {
     Some(format!("{kept}vnclisten={address},vncunused=0"))
 }
 
-/// The same for libxl's JSON in a migration, whose domain may have been started by version 0.6.0.
+/// As [`with_socket`], for libxl's JSON in a migration, whose domain may have been started by version 0.6.0.
 #[must_use]
 pub fn json_with_socket(run: &RunDir, config: &[u8]) -> Option<Vec<u8>> {
     let mut config: Json = serde_json::from_slice(config).ok()?;

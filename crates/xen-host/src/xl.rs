@@ -65,7 +65,7 @@ pub fn utf8(path: &Path) -> anyhow::Result<&str> {
 
 /// Sleeps between two polls. On a busy host a poll is slow, and would take the CPU from the hotplug scripts that are
 /// waited for, which xl kills after 40 s. So polling gets a quarter of the time.
-fn rest_after(polled: Instant) {
+fn sleep_after_poll(polled: Instant) {
     std::thread::sleep((3 * polled.elapsed()).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
 }
 
@@ -83,10 +83,13 @@ impl Xl {
 
     /// Replaces this process by xl. Returns only if that fails.
     pub fn exec(&self, arguments: &[impl AsRef<OsStr>]) -> anyhow::Error {
-        anyhow::Error::from(unblock_signals(self.program.command(&[]).args(arguments)).exec()).context("xl")
+        let mut command = self.program.command(&[]);
+        command.args(arguments);
+        let error = unblock_signals(&mut command).exec();
+        anyhow::Error::from(error).context("xl")
     }
 
-    /// All domains of this host, and the host itself.
+    /// All domains of this host, and the host itself. The twins of xen-standby are left out.
     pub fn list(&self) -> anyhow::Result<Vec<Row>> {
         let mut rows = self.list_as_it_is()?;
         crate::standby::hide(&mut rows);
@@ -140,7 +143,7 @@ impl Xl {
                 }
                 _ => return Ok((rows, polled)),
             }
-            rest_after(polled);
+            sleep_after_poll(polled);
         }
     }
 
@@ -161,7 +164,7 @@ impl Xl {
         Self { program: pygrub::restricted(&self.program, &domain) }
     }
 
-    /// Builds the domain. xl inherits the guard as its stdin, because xl goes on if this process is killed. Otherwise
+    /// Builds the domain. xl inherits the [`Guard`] as its stdin, because xl goes on if this process is killed. Otherwise
     /// another command could take the domain for ended before xl lists it, and release its lock. xl's monitor process
     /// does not keep the guard, because it closes its stdin (`do_daemonize`).
     pub fn create(&self, domain: &Domain, config: &Path, guard: &Guard, stop: BorrowedFd<'_>) -> anyhow::Result<()> {
@@ -255,6 +258,7 @@ impl Xl {
         self.end(identity.clone(), |_, _| {})
     }
 
+    /// Destroys the domain's copies, and waits until they are gone. `before` is called for each copy first.
     fn end(&self, mut identity: Identity, before: impl Fn(&Identity, &Row)) -> anyhow::Result<()> {
         let mut ended = Vec::new();
         let mut failure = Ok(());
@@ -271,9 +275,8 @@ impl Xl {
                     before(&identity, row);
                     // A failed `xl destroy` is reported only if the domain is still listed in the end, because the
                     // domain may have ended by itself.
-                    if let Err(error) =
-                        self.program.run(&["destroy", &row.id.to_string()], BUILD_TIMEOUT + allowance(row.memory), None)
-                    {
+                    let limit = BUILD_TIMEOUT + allowance(row.memory);
+                    if let Err(error) = self.program.run(&["destroy", &row.id.to_string()], limit, None) {
                         failure = Err(error);
                     }
                     until = Instant::now() + REMOVAL_TIMEOUT + allowance(row.memory);
@@ -306,7 +309,7 @@ impl Xl {
             if is_done(&rows)? || began.elapsed() >= limit {
                 return Ok(rows);
             }
-            rest_after(polled);
+            sleep_after_poll(polled);
         }
     }
 }

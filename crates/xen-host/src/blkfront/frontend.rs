@@ -46,7 +46,10 @@ impl Frontend {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             names => names.context(BACK_ENDS)?,
         };
-        let devices = names.filter_map(|entry| entry.ok()?.file_name().to_str()?.strip_prefix(&prefix)?.parse().ok());
+        let devices = names.flatten().filter_map(|entry| {
+            let name = entry.file_name();
+            name.to_str()?.strip_prefix(&prefix)?.parse().ok()
+        });
         let devices: Vec<u32> = devices.collect();
         if devices.is_empty() {
             return Ok(Vec::new());
@@ -61,7 +64,9 @@ impl Frontend {
         let folder = format!("/device/vbd/{device}/");
         let pairs = listing.lines().filter_map(|line| {
             let (path, value) = line.split_once(" = \"")?;
-            Some((path.split_once(&folder)?.1, value.strip_suffix('"')?))
+            let (_, key) = path.split_once(&folder)?;
+            let value = value.strip_suffix('"')?;
+            Some((key, value))
         });
         let keys: BTreeMap<&str, &str> = pairs.collect();
         let number = |key: &str| keys.get(key)?.parse::<u32>().ok();
@@ -91,6 +96,7 @@ impl Frontend {
         Some(Self { device, rings, is_32_bit: keys.get("protocol") == Some(&"x86_32-abi") })
     }
 
+    /// How many queues each of these disks has.
     pub fn queues(disks: &[Self]) -> Queues {
         disks.iter().filter_map(|disk| Some((disk.device, u32::try_from(disk.rings.len()).ok()?))).collect()
     }
@@ -103,8 +109,8 @@ impl Frontend {
             let mut bytes = Vec::new();
             for grant in grants {
                 let page = gntdev::read_page(gntdev, id.try_into()?, *grant);
-                bytes
-                    .extend(page.with_context(|| format!("cannot read the request ring of its disk {}", self.device))?);
+                let page = page.with_context(|| format!("cannot read the request ring of its disk {}", self.device))?;
+                bytes.extend(page);
             }
             let ring = Ring { bytes: &bytes, is_32_bit: self.is_32_bit };
             pending.extend(ring.pending());

@@ -1,5 +1,5 @@
-//! Keeps the number of queues of each disk the same when a guest resumes. By default a host offers one queue for each
-//! CPU of its domain 0, and the guest takes up to four.
+//! Keeps the number of queues of each disk the same when a guest resumes on another host, because Linux's xen-blkfront can
+//! hang if it changes. By default a host offers one queue for each CPU of its domain 0, and the guest takes up to four.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,7 @@
-//! Counts the requests of one disk, and decides from that whether the guest can resume with those that are in flight.
+//! Decides whether a suspended guest can safely resume with the requests that one of its disks has in flight.
+//!
+//! A write that belongs to a flush is not safe (see the parent module), but the ring does not show which writes do. So this
+//! counts the disk's writes and flushes: after enough writes without a flush, those in flight must be plain writes.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +11,8 @@ use super::ring::Pending;
 /// A write that belongs to a flush follows that flush at once. So after this many full rings of writes without a flush,
 /// the writes in flight are plain writes. Without this rule a guest that copies a large file could never migrate.
 const RINGFULS: u64 = 4;
-/// How many tries a [`Pending::Read`] may cost. Its risk is small, and a guest that always reads has to move too.
+/// How often a suspension is cancelled for a [`Pending::Read`]. Its risk is small, and a guest that always reads has to
+/// move too.
 const TRIES_FOR_READS: u32 = 2;
 
 /// Whether try number `tried`, counted from 1, is cancelled for a read in flight.
@@ -17,10 +21,18 @@ pub fn avoids_reads(vcpus: u32, tried: u32) -> bool {
     vcpus > 1 && tried <= TRIES_FOR_READS
 }
 
+/// The counters of a disk's back end.
+#[derive(Debug, Clone, Copy)]
+struct Sample {
+    writes: u64,
+    flushes: u64,
+}
+
+/// What is known of one disk's writes since its last flush.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Requests {
-    /// The counts of writes and flushes at the last sample.
-    last: Option<(u64, u64)>,
+    /// `None`: the counters could not be read, or have not been read yet.
+    last: Option<Sample>,
     /// At least this many writes have followed the last flush.
     since_flush: u64,
     /// How often the rings were emptied since then, each time after further writes.
@@ -34,13 +46,18 @@ impl Requests {
     pub fn sample(&mut self, back_end: &Path) {
         let read = |name: &str| fs::read_to_string(back_end.join("statistics").join(name)).ok()?.trim().parse().ok();
         // Writes are read first, so a flush between the reads is not missed.
-        self.note(read("wr_req").zip(read("f_req")));
+        let writes = read("wr_req");
+        let flushes = read("f_req");
+        match (writes, flushes) {
+            (Some(writes), Some(flushes)) => self.note(Some(Sample { writes, flushes })),
+            _ => self.note(None),
+        }
     }
 
-    fn note(&mut self, now: Option<(u64, u64)>) {
-        match self.last.zip(now) {
-            Some(((former_writes, former_flushes), (writes, flushes))) if flushes == former_flushes => {
-                self.since_flush += writes.saturating_sub(former_writes);
+    fn note(&mut self, now: Option<Sample>) {
+        match (self.last, now) {
+            (Some(former), Some(now)) if now.flushes == former.flushes => {
+                self.since_flush += now.writes.saturating_sub(former.writes);
             }
             _ => *self = Self::default(),
         }
@@ -74,7 +91,9 @@ mod tests {
 
     fn after(looks: &[Option<(u64, u64)>]) -> Requests {
         let mut requests = Requests::default();
-        looks.iter().for_each(|look| requests.note(*look));
+        for look in looks {
+            requests.note(look.map(|(writes, flushes)| Sample { writes, flushes }));
+        }
         requests
     }
 
@@ -98,8 +117,8 @@ mod tests {
     #[test]
     fn checkpoints_count_as_full_rings_while_the_guest_writes_and_does_not_flush() {
         let mut requests = after(&[Some((0, 7))]);
-        let allowed = [(9, 7), (18, 7), (18, 7), (27, 7), (36, 7), (45, 8), (54, 8)].map(|look| {
-            requests.note(Some(look));
+        let allowed = [(9, 7), (18, 7), (18, 7), (27, 7), (36, 7), (45, 8), (54, 8)].map(|(writes, flushes)| {
+            requests.note(Some(Sample { writes, flushes }));
             requests.note_emptied();
             requests.allow(Pending::Write, 128, false)
         });

@@ -11,6 +11,11 @@
 use std::collections::BTreeSet;
 
 const HEADER: usize = 64;
+/// The offsets of the header's numbers.
+const REQUESTS_AT: usize = 0;
+const RESPONSES_AT: usize = 8;
+const INTERRUPT_AT: usize = 12;
+/// The operations of a request.
 const READ: u8 = 0;
 const WRITE: u8 = 1;
 const DISCARD: u8 = 5;
@@ -44,7 +49,8 @@ impl Ring<'_> {
     /// How many requests can be in flight.
     #[must_use]
     pub fn slots(self) -> usize {
-        (self.bytes.len().saturating_sub(HEADER) / self.slot_size()).checked_ilog2().map_or(0, |power| 1 << power)
+        let fitting = self.bytes.len().saturating_sub(HEADER) / self.slot_size();
+        fitting.checked_ilog2().map_or(0, |power| 1 << power)
     }
 
     /// The kinds of requests that are still in flight from the suspended guest's point of view.
@@ -56,16 +62,20 @@ impl Ring<'_> {
     /// Whether the back end owes the guest a response. This needs only the ring's first page, and the guest may run.
     #[must_use]
     pub fn has_unanswered(self) -> bool {
-        self.number(0).zip(self.number(8)).is_some_and(|(requests, responses)| requests != responses)
+        match (self.number(REQUESTS_AT), self.number(RESPONSES_AT)) {
+            (Some(requests), Some(responses)) => requests != responses,
+            _ => false,
+        }
     }
 
     fn number(self, at: usize) -> Option<u32> {
         Some(u32::from_le_bytes(*self.bytes.get(at..)?.first_chunk()?))
     }
 
+    /// The kinds of the requests whose responses the guest has not taken yet. `None`: the ring is invalid.
     fn untaken(self) -> Option<BTreeSet<Pending>> {
-        let responses = self.number(8)?;
-        let taken = self.number(12)?.wrapping_sub(1);
+        let responses = self.number(RESPONSES_AT)?;
+        let taken = self.number(INTERRUPT_AT)?.wrapping_sub(1);
         let count = responses.wrapping_sub(taken);
         let slots = self.slots();
         if slots == 0 || count as usize > slots {

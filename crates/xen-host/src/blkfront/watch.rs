@@ -38,11 +38,13 @@ pub fn tell_retry(name: &str, tried: u32) {
 pub struct Watch {
     id: u32,
     disks: Vec<Frontend>,
+    /// A read in flight also cancels this try.
     avoids_reads: bool,
     /// `None` for a guest that has no disks, or is not Linux.
     counter: Option<Counter>,
 }
 
+/// The thread that samples the counters.
 #[derive(Debug)]
 struct Counter {
     gntdev: File,

@@ -28,7 +28,7 @@ pub enum Backing {
 /// A disk of a domain, in the form that is passed to xl.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Disk {
-    /// xl's disk specification. `phy:vg/lv` has become `phy:/dev/vg/lv`.
+    /// xl's disk specification. A relative path is made absolute: `phy:vg/lv` becomes `phy:/dev/vg/lv`.
     pub specification: String,
     pub backing: Backing,
     pub access: Access,
@@ -60,14 +60,18 @@ impl Disk {
         if let Some(mode) = shared {
             disk.replace(mode, "w");
         }
-        let Some(name) = target.map(|target| &text[target]) else { return Ok(disk) };
-        disk.backing = if backend.is_some_and(|domain| !matches!(domain.as_str(), "0" | "Domain-0")) {
+        let Some(target) = target else { return Ok(disk) };
+        let name = &text[target];
+        let is_foreign = backend.is_some_and(|domain| !matches!(domain.as_str(), "0" | "Domain-0"));
+        let has_own_script =
+            script.is_some_and(|script| Path::new(&script).file_name().is_none_or(|file| file != "block"));
+        disk.backing = if is_foreign {
             Backing::Foreign(name.to_owned())
         } else if from_dev && name.is_empty() {
             return Err(format!("`{text}' names no device"));
         } else if name.is_empty() {
             Backing::Nothing
-        } else if script.is_some_and(|script| Path::new(&script).file_name().is_none_or(|file| file != "block")) {
+        } else if has_own_script {
             Backing::Script(name.to_owned())
         } else if name.starts_with('/') {
             Backing::Path(name.into())
@@ -107,6 +111,7 @@ impl Disk {
         }
     }
 
+    /// Replaces a byte range of `specification`.
     fn replace(&mut self, part: Range<usize>, new: &str) {
         let grown = new.len();
         let length = part.len();

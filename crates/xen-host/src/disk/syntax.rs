@@ -44,7 +44,7 @@ impl Parameters {
                 break;
             }
             if rest.starts_with("target=") {
-                let end = text.len() - usize::from(rest.ends_with(','));
+                let end = if rest.ends_with(',') { text.len() - 1 } else { text.len() };
                 read.target(text, at + "target=".len()..end)?;
                 break;
             }
@@ -79,6 +79,7 @@ impl Parameters {
         Ok(self)
     }
 
+    /// Reads `KEY=VALUE`. `place` is the position of the value.
     fn keyed(&mut self, key: &str, value: &str, place: Range<usize>) -> Result<(), String> {
         match key {
             "format" => self.format(value),
@@ -94,7 +95,7 @@ impl Parameters {
                 self.avoids_blkback |= value != "phy";
                 Ok(())
             }
-            // Accept an unknown key and let xl judge it, because other versions of xl know other parameters.
+            // Accept an unknown key and let xl check it, because other versions of xl know other parameters.
             _ if key.starts_with(|c: char| c.is_ascii_lowercase())
                 && key.bytes().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, b'-' | b'_')) =>
             {

@@ -1,26 +1,55 @@
-//! The name that a disk has in its guest: xen-vbd-interface(7). libxl checks it only when it builds the domain
-//! (`libxl__device_disk_dev_number`), which `xl -N create` does not reach.
+//! Checks the name that a disk has in its guest, such as `xvdb1`: see xen-vbd-interface(7). libxl checks the name only when
+//! it builds the domain (`libxl__device_disk_dev_number`), which the dry run `xl -N create` does not reach.
 
-/// Each prefix, with how many disks it has and the highest partition.
-const FAMILIES: [(&str, u32, u32); 3] = [("xvd", 1 << 20, 255), ("hd", 4, 63), ("sd", 16, 15)];
+/// The names with one prefix.
+struct Family {
+    prefix: &'static str,
+    disks: u32,
+    last_partition: u32,
+}
 
-/// The prefix, the disk and the partition, which is 0 for the whole disk.
-fn parts(vdev: &str) -> Option<(&'static str, u32, u32)> {
-    let (prefix, disks, partitions) = FAMILIES.into_iter().find(|(prefix, ..)| vdev.starts_with(prefix))?;
-    let name = &vdev[prefix.len()..];
-    let (letters, digits) = name.split_at(name.find(|it: char| !it.is_ascii_lowercase()).unwrap_or(name.len()));
+const FAMILIES: [Family; 3] = [
+    Family { prefix: "xvd", disks: 1 << 20, last_partition: 255 },
+    Family { prefix: "hd", disks: 4, last_partition: 63 },
+    Family { prefix: "sd", disks: 16, last_partition: 15 },
+];
+
+/// The parts of a name such as `xvdb1`.
+struct Name {
+    prefix: &'static str,
+    /// Counted from 1.
+    disk: u32,
+    /// 0 for the whole disk.
+    partition: u32,
+}
+
+/// `None`: this is no valid name of one of the [`FAMILIES`].
+fn parse(vdev: &str) -> Option<Name> {
+    let family = FAMILIES.into_iter().find(|family| vdev.starts_with(family.prefix))?;
+    let name = &vdev[family.prefix.len()..];
+    let letter_count = name.find(|it: char| !it.is_ascii_lowercase()).unwrap_or(name.len());
+    let (letters, digits) = name.split_at(letter_count);
     // As the columns of a spreadsheet: a is 1, and aa is 27.
-    let disk = letters.bytes().try_fold(0u32, |sum, it| sum.checked_mul(26)?.checked_add(u32::from(it - b'a') + 1))?;
+    let mut disk = 0u32;
+    for letter in letters.bytes() {
+        disk = disk.checked_mul(26)?.checked_add(u32::from(letter - b'a') + 1)?;
+    }
     if digits.starts_with('0') {
         return None;
     }
     let partition = if digits.is_empty() { 0 } else { digits.parse().ok()? };
-    ((1..=disks).contains(&disk) && partition <= partitions).then_some((prefix, disk, partition))
+    let is_in_range = (1..=family.disks).contains(&disk) && partition <= family.last_partition;
+    is_in_range.then_some(Name { prefix: family.prefix, disk, partition })
 }
 
-/// The place of a whole disk on an HVM guest's IDE or AHCI controller, from 0 on, if that has so many.
+/// The position that a disk would have on an HVM guest's IDE or AHCI controller, counted from 0. `None` for a partition
+/// and for a SCSI disk.
 pub(crate) fn ata_position(vdev: &str) -> Option<u32> {
-    parts(vdev).filter(|(prefix, _, partition)| *prefix != "sd" && *partition == 0).map(|(_, disk, _)| disk - 1)
+    let name = parse(vdev)?;
+    if name.prefix == "sd" || name.partition != 0 {
+        return None;
+    }
+    Some(name.disk - 1)
 }
 
 /// A number as C reads it: decimal, octal or hexadecimal.
@@ -31,14 +60,18 @@ fn number(text: &str) -> Option<u32> {
     }
 }
 
+/// Whether this is a valid name of the form `d1p2`: disk 1, partition 2.
+fn is_numbered(vdev: &str) -> bool {
+    let Some(numbers) = vdev.strip_prefix('d') else { return false };
+    let Some((disk, partition)) = numbers.split_once('p') else { return false };
+    number(disk).is_some_and(|disk| disk < 1 << 20) && number(partition).is_some_and(|partition| partition < 256)
+}
+
 /// # Errors
 /// Xen would not start a guest that has a disk of this name.
 pub fn check(vdev: &str) -> Result<(), String> {
-    let numbered = || {
-        let (disk, partition) = vdev.strip_prefix('d')?.split_once('p')?;
-        Some(number(disk)? < 1 << 20 && number(partition)? < 256)
-    };
-    if parts(vdev).is_some() || numbered() == Some(true) || number(vdev).is_some_and(|it| i32::try_from(it).is_ok()) {
+    let is_device_number = number(vdev).is_some_and(|it| i32::try_from(it).is_ok());
+    if parse(vdev).is_some() || is_numbered(vdev) || is_device_number {
         return Ok(());
     }
     Err(format!("Xen cannot start a guest with a disk named `{vdev}': use a name such as xvdb or xvdb1"))
@@ -58,9 +91,10 @@ pub fn check_beside<'a>(vdev: &str, mut others: impl Iterator<Item = &'a str>) -
 
 /// Whether one name is that of a disk, and the other that of one of its partitions.
 fn overlap(one: &str, other: &str) -> bool {
-    let Some((prefix, disk, partition)) = parts(one) else { return false };
-    let Some((other_prefix, other_disk, other_partition)) = parts(other) else { return false };
-    prefix == other_prefix && disk == other_disk && (partition == 0) != (other_partition == 0)
+    let Some(one) = parse(one) else { return false };
+    let Some(other) = parse(other) else { return false };
+    let is_same_disk = one.prefix == other.prefix && one.disk == other.disk;
+    is_same_disk && (one.partition == 0) != (other.partition == 0)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! How a domain boots: its type, its kernel and the kernel's arguments, with the meaning that xm gave to its keys.
+//! Works out from a domain file how the domain boots: its type, its kernel and the kernel's arguments. Keys of xm, Xen's
+//! former toolstack, keep the meaning that they had there.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -21,6 +22,7 @@ pub const ARGUMENTS: [&str; 11] = [
     "dhcp",
 ];
 
+/// The inputs for working out the boot settings of one domain file.
 pub struct Boot<'a> {
     pub file: &'a [Assignment],
     /// Tells whether a file exists on this host. `None`: the configuration is resolved already, so no file is checked.
@@ -33,11 +35,20 @@ impl<'a> Boot<'a> {
     pub fn settings(&mut self) -> Result<Vec<(&'static str, String)>, SyntaxError> {
         let (kind, builder) = self.kind()?;
         let is_hvm = kind.or(builder) == Some("hvm");
-        let named = [("type", kind), ("builder", builder), ("bootloader", self.loader()?)];
-        let mut settings: Vec<_> =
-            named.into_iter().filter_map(|(key, value)| Some((key, value?.to_owned()))).collect();
-        settings.extend(self.kernel(is_hvm)?);
-        settings.extend(self.command_line(is_hvm, kind == Some("pvh"))?.map(|line| ("cmdline", line)));
+        let loader = self.loader()?;
+        let named = [("type", kind), ("builder", builder), ("bootloader", loader)];
+        let mut settings = Vec::new();
+        for (key, value) in named {
+            if let Some(value) = value {
+                settings.push((key, value.to_owned()));
+            }
+        }
+        let files = self.kernel(is_hvm)?;
+        settings.extend(files);
+        let is_pvh = kind == Some("pvh");
+        if let Some(line) = self.command_line(is_hvm, is_pvh)? {
+            settings.push(("cmdline", line));
+        }
         Ok(settings)
     }
 
@@ -49,6 +60,7 @@ impl<'a> Boot<'a> {
         self.find(key).map(text).transpose()
     }
 
+    /// Whether this host is known to lack the file.
     fn lacks(&self, path: &str) -> bool {
         self.exists.is_some_and(|exists| !exists(Path::new(path)))
     }
@@ -59,7 +71,10 @@ impl<'a> Boot<'a> {
         let given = text(assignment)?;
         let word = words.iter().copied().find(|word| word.starts_with(&given.to_ascii_lowercase()));
         let cause = || format!("`{given}' is not a {key} of a domain: there are {}", words.join(", "));
-        word.map(Some).ok_or_else(|| SyntaxError::new(assignment.value_at, cause()))
+        match word {
+            Some(word) => Ok(Some(word)),
+            None => Err(SyntaxError::new(assignment.value_at, cause())),
+        }
     }
 
     /// Returns the value of one of xm's network keys. A value that is not a string is ignored.
@@ -79,9 +94,11 @@ impl<'a> Boot<'a> {
     /// The values of `type` and `builder`.
     fn kind(&mut self) -> Result<(Option<&'a str>, Option<&'a str>), SyntaxError> {
         let builder = self.word("builder", &["hvm", "generic", "linux", "pv", "pvh"])?;
-        match (self.word("type", &["hvm", "pv", "pvh"])?, builder) {
+        let kind = self.word("type", &["hvm", "pv", "pvh"])?;
+        match (kind, builder) {
             (kind, Some("linux")) => return Ok((kind.or(Some("pv")), None)),
-            (Some(kind), Some(builder)) if kind != builder && (kind, builder) != ("pv", "generic") => {
+            (Some("pv"), Some("generic")) => return Ok((kind, builder)),
+            (Some(kind), Some(builder)) if kind != builder => {
                 let at = self.find("builder").map_or(At { line: 1, column: 1 }, |builder| builder.value_at);
                 return Err(SyntaxError::new(
                     at,
@@ -96,6 +113,7 @@ impl<'a> Boot<'a> {
             given => return Ok(given),
         }
 
+        // The file names no type. That means PVH, unless the guest needs a device that PVH lacks.
         let is_on = |assignment: &&Assignment| match &assignment.value {
             Value::List(items) => !items.is_empty(),
             Value::Number(number) => *number != 0,
@@ -115,6 +133,7 @@ impl<'a> Boot<'a> {
         Ok(self.text("bootloader")?.map(|path| if has_moved(path) { "pygrub" } else { path }))
     }
 
+    /// The settings `kernel` and `ramdisk`, as far as the domain has them.
     fn kernel(&self, is_hvm: bool) -> Result<Vec<(&'static str, String)>, SyntaxError> {
         let has_loader = self.find("bootloader").is_some();
         let kernel = if is_hvm && self.has_firmware_as_kernel() { None } else { self.find("kernel") };
@@ -123,7 +142,9 @@ impl<'a> Boot<'a> {
             return if is_hvm || has_loader { Ok(Vec::new()) } else { Err(missing) };
         };
         let mut files = vec![("kernel", text(kernel)?.to_owned())];
-        files.extend(self.text("ramdisk")?.map(|path| ("ramdisk", path.to_owned())));
+        if let Some(path) = self.text("ramdisk")? {
+            files.push(("ramdisk", path.to_owned()));
+        }
         // With a boot loader, the kernel and the ramdisk are on the guest's disk and need not exist here.
         if let Some((key, path)) = files.iter().find(|(_, path)| !has_loader && self.lacks(path)) {
             return Err(SyntaxError::new(self.find(key).unwrap_or(kernel).value_at, format!("{path}: no such {key}")));
@@ -148,10 +169,12 @@ impl<'a> Boot<'a> {
         } else {
             let root = self.text("root")?.map(|root| format!("root={root}"));
             // The full `ip=` value is built only if xl loads the kernel, not for an HVM guest that boots firmware.
-            let ip = self.address(is_hvm && (self.find("kernel").is_none() || self.has_firmware_as_kernel()))?;
+            let boots_firmware = is_hvm && (self.find("kernel").is_none() || self.has_firmware_as_kernel());
+            let ip = self.address(boots_firmware)?;
             let server = self.network("nfs_server").map(|server| format!("{server}:")).unwrap_or_default();
             let nfs = self.network("nfs_root").map(|path| format!("nfsroot={server}{path}"));
-            let parts = [root, ip.map(|ip| format!("ip={ip}")), nfs, self.text("extra")?.map(str::to_owned)];
+            let extra = self.text("extra")?.map(str::to_owned);
+            let parts = [root, ip.map(|ip| format!("ip={ip}")), nfs, extra];
             parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
         };
 
@@ -165,7 +188,7 @@ impl<'a> Boot<'a> {
             let parts = [line[..end].trim_end(), "console=hvc0", &line[end..]];
             line = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ");
         }
-        Ok(Some(line).filter(|line| !line.is_empty()))
+        Ok(if line.is_empty() { None } else { Some(line) })
     }
 
     /// The value of the kernel's `ip=`: see Linux, `Documentation/admin-guide/nfs/nfsroot.rst`.

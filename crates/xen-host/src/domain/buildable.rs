@@ -1,5 +1,5 @@
-//! Settings that xl reads without complaint, and that libxl refuses on every host when it builds the domain. `xl -N create`
-//! ends before that. The rules are those that Xen 4.17 and 4.20 have in common.
+//! Finds settings with which a domain could never start. xl reads them without complaint, and libxl refuses them only when it
+//! builds the domain, which the dry run `xl -N create` does not reach. The rules are those that Xen 4.17 and 4.20 have in common.
 
 use nines_proto::records::Access;
 
@@ -92,7 +92,10 @@ impl Domain {
         let has_mode = matches!(self.text("altp2m"), Some("mixed" | "external" | "limited"));
         let has_altp2m = has_mode || (self.is_hvm() && self.is_on("altp2mhvm"));
         refuse_if(has_altp2m && self.is_on("nestedhvm"), "Xen cannot combine `nestedhvm' with `altp2m'")?;
-        let is_on_demand = self.integer("memory").zip(self.integer("maxmem")).is_some_and(|(size, most)| size < most);
+        let is_on_demand = match (self.integer("memory"), self.integer("maxmem")) {
+            (Some(size), Some(most)) => size < most,
+            _ => false,
+        };
         let needs_all_pages = [("pci", has_pci), ("vnuma", self.lists("vnuma")), ("altp2m", has_altp2m)];
         match needs_all_pages.into_iter().find(|(_, is_used)| *is_used && is_on_demand) {
             Some((key, _)) => Err(format!("with `{key}', Xen needs maxmem to be the same as memory")),

@@ -1,4 +1,4 @@
-//! Reads and changes the settings of a resolved domain.
+//! The accessors of [`Domain`]: they read and change single settings of its configuration for xl.
 
 use super::{Domain, SHARED, SYSTEM, shared};
 use crate::disk::Disk;
@@ -26,7 +26,7 @@ impl Domain {
         }
     }
 
-    /// Whether the key is a list with an item.
+    /// Whether the key's value is a list that is not empty.
     #[must_use]
     pub fn lists(&self, key: &str) -> bool {
         matches!(self.get(key), Some(Value::List(items)) if !items.is_empty())
@@ -40,12 +40,17 @@ impl Domain {
 
     #[must_use]
     pub fn is_hvm(&self) -> bool {
-        self.text("type").or(self.text("builder")) == Some("hvm")
+        self.kind() == Some("hvm")
+    }
+
+    /// The domain's type. `builder` is the older key for it.
+    fn kind(&self) -> Option<&str> {
+        self.text("type").or(self.text("builder"))
     }
 
     #[must_use]
     pub fn is_pv(&self) -> bool {
-        matches!(self.text("type").or(self.text("builder")), Some("pv" | "generic"))
+        matches!(self.kind(), Some("pv" | "generic"))
     }
 
     #[must_use]
@@ -90,7 +95,9 @@ impl Domain {
     /// Declares the same operating system as `other` does.
     pub fn set_system_of(&mut self, other: &Self) {
         self.settings.retain(|(key, _)| key != SYSTEM);
-        self.settings.extend(other.get(SYSTEM).map(|system| (SYSTEM.into(), system.clone())));
+        if let Some(system) = other.get(SYSTEM) {
+            self.settings.push((SYSTEM.into(), system.clone()));
+        }
     }
 
     pub fn set_name(&mut self, name: &str) {
@@ -109,13 +116,13 @@ impl Domain {
     /// Replaces a disk's path by `path`, which is the same on every host.
     pub fn point_disk(&mut self, index: usize, path: &str) {
         self.disks[index].point_to(path);
-        self.list_disks();
+        self.update_disk_settings();
     }
 
     /// Removes the disk with this specification.
     pub fn remove_disk(&mut self, specification: &str) {
         self.disks.retain(|disk| disk.specification != specification);
-        self.list_disks();
+        self.update_disk_settings();
     }
 
     /// # Errors
@@ -127,10 +134,10 @@ impl Domain {
 
     pub fn push_disk(&mut self, disk: Disk) {
         self.disks.push(disk);
-        self.list_disks();
+        self.update_disk_settings();
     }
 
-    fn list_disks(&mut self) {
+    fn update_disk_settings(&mut self) {
         self.set("disk", Value::list(self.disks.iter().map(|disk| disk.specification.as_str())));
         match shared(&self.disks) {
             Some(shared) => self.set(SHARED, shared),

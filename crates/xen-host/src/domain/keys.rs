@@ -1,4 +1,4 @@
-//! The keys that xl 4.17 to 4.20 know, from xl.cfg(5) and its parser.
+//! The keys that xl 4.17 to 4.20 know, from xl.cfg(5) and its parser. Any other key in a domain file gets a warning.
 
 /// Keys that go to xl unchanged, sorted.
 #[rustfmt::skip]

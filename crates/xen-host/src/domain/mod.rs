@@ -1,4 +1,5 @@
-//! Turns a domain file into a configuration for xl.
+//! Turns a domain file into a configuration for xl. The file may be written for xl, or for xm and xend, Xen's former
+//! toolstack. *Resolving* it checks the values, translates xm's keys, and fills in defaults such as the domain's type.
 
 mod boot;
 mod buildable;
@@ -78,6 +79,7 @@ impl Domain {
         Self::read(file, None)
     }
 
+    /// `exists` is `None` if the configuration is resolved already, so that no file is checked.
     fn read(file: &[Assignment], exists: Option<&dyn Fn(&Path) -> bool>) -> Result<Self, SyntaxError> {
         let find = |key: &str| file.iter().find(|assignment| assignment.key == key);
         let start = At { line: 1, column: 1 };
@@ -117,13 +119,18 @@ impl Domain {
         if let Some(shared) = shared(&disks) {
             set(SHARED, shared);
         }
-        let timeouts = find(TIMEOUTS).map(|assignment| timeouts(assignment, &disks)).transpose()?.unwrap_or_default();
+        let timeouts = match find(TIMEOUTS) {
+            Some(assignment) => timeouts(assignment, &disks)?,
+            None => BTreeMap::new(),
+        };
         let unknown_keys = pass_on_others(file, &mut settings, &mut warnings)?;
 
         let mut domain = Self { name: name_text.to_owned(), disks, timeouts, settings, warnings, unknown_keys };
         if domain.boots_by_uefi() && find("bios_path_override").is_none() {
             let cause = "Debian's OVMF does not run on Xen: name another in `bios_path_override', see domu-new(8)";
-            domain.warnings.extend(find("bios").or(find("firmware")).map(|it| SyntaxError::new(it.at, cause)));
+            if let Some(firmware) = find("bios").or(find("firmware")) {
+                domain.warnings.push(SyntaxError::new(firmware.at, cause));
+            }
         }
         Ok(domain)
     }
@@ -270,6 +277,7 @@ fn shared(disks: &[Disk]) -> Option<Value> {
     (!vdevs.is_empty()).then(|| Value::list(vdevs.into_iter()))
 }
 
+/// Reads the value of the key [`TIMEOUTS`], a list of `DISK=SECONDS`.
 fn timeouts(assignment: &Assignment, disks: &[Disk]) -> Result<BTreeMap<String, u64>, SyntaxError> {
     let parse = |(text, at): (&str, At)| {
         let parts = text.split_once('=').and_then(|(vdev, seconds)| Some((vdev.trim(), seconds.trim().parse().ok()?)));

@@ -86,7 +86,7 @@ impl<'a> Lexer<'a> {
         Ok((token, at))
     }
 
-    /// As [`Self::next`], but also returns the token's byte range. After an error, the next call continues past it.
+    /// As [`Self::next`], but also returns the token's byte range. `None`: a syntax error. The next call continues past it.
     pub fn next_spanned(&mut self) -> Option<(Token, Range<usize>)> {
         self.skip_blanks();
         let start = self.position;
@@ -107,6 +107,7 @@ impl<'a> Lexer<'a> {
         self.bytes.get(self.position).copied()
     }
 
+    /// Consumes the next byte.
     fn bump(&mut self) -> Option<u8> {
         let byte = self.peek()?;
         self.position += 1;
@@ -188,6 +189,7 @@ impl<'a> Lexer<'a> {
         Ok(byte)
     }
 
+    /// Appends from `fewest` to `most` digits to the number `start`. `None`: too few digits, or the number is no byte.
     fn digits(&mut self, start: u32, fewest: usize, most: usize, radix: u32) -> Option<u8> {
         let mut value = start;
         let mut count = 0;

@@ -167,7 +167,11 @@ pub fn assign(text: &str, key: &str, value: Option<&Value>) -> String {
     }
     edited += &text[copied..];
     let gap = if edited.is_empty() || edited.ends_with('\n') { "" } else { "\n" };
-    new.map_or(edited.clone(), |new| format!("{edited}{gap}{new}\n"))
+    match new {
+        // The key was not in the file.
+        Some(new) => format!("{edited}{gap}{new}\n"),
+        None => edited,
+    }
 }
 
 /// The byte ranges of all assignments to `key`, each from the key to the end of its value.

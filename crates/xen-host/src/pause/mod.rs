@@ -1,4 +1,5 @@
-//! Measures and limits the time for which a guest stands still while xl copies it, and books it as an outage.
+//! Measures and limits the time for which a guest stands still at the end of a migration, while xl copies the last of its
+//! memory. A guest that writes to its memory too fast is slowed down first. The pause is recorded as an outage.
 
 pub mod reconnect;
 mod rounds;
@@ -17,9 +18,12 @@ use throttle::Throttle;
 
 /// Reads the value of `--max-pause`, and returns it in milliseconds.
 pub fn parse_limit(seconds: &str) -> Result<u64, &'static str> {
-    let seconds = seconds.parse().ok().filter(|seconds| (0.1..=86_400.0).contains(seconds));
-    let milliseconds = seconds.and_then(|seconds| Duration::from_secs_f64(seconds).as_millis().try_into().ok());
-    milliseconds.ok_or("must be a number of seconds from 0.1 to 86400")
+    const OUT_OF_RANGE: &str = "must be a number of seconds from 0.1 to 86400";
+    let seconds: f64 = seconds.parse().map_err(|_| OUT_OF_RANGE)?;
+    if !(0.1..=86_400.0).contains(&seconds) {
+        return Err(OUT_OF_RANGE);
+    }
+    u64::try_from(Duration::from_secs_f64(seconds).as_millis()).map_err(|_| OUT_OF_RANGE)
 }
 
 /// A time in which the guest has stood still.
@@ -47,7 +51,9 @@ impl Pause {
                 break;
             }
             let ledger = ledger.paused(from, self.ended);
-            match client.replace(&key, Some(serde_json::to_string(&ledger)?), entry.revision) {
+            let value = serde_json::to_string(&ledger)?;
+            match client.replace(&key, Some(value), entry.revision) {
+                // Another writer was faster, so read the key again.
                 Err(error) if error.refusal().is_some_and(|it| it.kind == ErrorKind::Changed) => {}
                 result => return result.map(drop).context(key),
             }
@@ -56,14 +62,16 @@ impl Pause {
     }
 }
 
-/// Watches xl's stream for one migration, or for the first copy to a twin.
+/// Watches xl's stream for one migration, or for the first copy to a twin. It slows the guest, or has the copy called off,
+/// to keep the pause short.
 #[derive(Debug)]
 pub struct Pacer {
     reader: Reader,
     rounds: Rounds,
     throttle: Throttle,
-    /// `None` also once the copy is over.
+    /// The value of `--max-pause`. `None`: there is no limit, or the copy is over.
     limit: Option<Duration>,
+    /// The pause has passed its limit.
     is_overdue: bool,
     /// The stream has a format that this version cannot follow.
     is_unreadable: bool,
@@ -124,6 +132,7 @@ impl Pacer {
         self.excess("has stood")
     }
 
+    /// Removes the limit, and returns the message that it is exceeded. `stands` is the verb of that message.
     fn excess(&mut self, stands: &str) -> String {
         let limit = self.limit.take().unwrap_or_default().as_secs_f64();
         format!("the guest {stands} still for more than the {limit} s of --max-pause")

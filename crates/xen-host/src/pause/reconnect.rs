@@ -20,15 +20,16 @@ pub fn measure(id: u32) -> Option<Pause> {
     until_connected(CONNECT_TIMEOUT, || states(Path::new(BACK_ENDS), id))
 }
 
+/// `read_states` returns for each device whether it is connected.
 fn until_connected(limit: Duration, mut read_states: impl FnMut() -> Vec<bool>) -> Option<Pause> {
     let since = Instant::now();
-    let mut most = 0;
+    let mut most_connected = 0;
     let mut pause = None;
     loop {
         let states = read_states();
         let connected = states.iter().filter(|is_connected| **is_connected).count();
-        if connected > most {
-            most = connected;
+        if connected > most_connected {
+            most_connected = connected;
             pause = Some(Pause::since(since));
         }
         if connected == states.len() {

@@ -1,4 +1,5 @@
-//! Follows the rounds in which xl copies the memory, and decides how the guest's pause is kept short. It has no clock.
+//! Follows the rounds in which xl copies a migrating guest's memory, and forecasts the final pause. If that would be too
+//! long, it advises to slow the guest down or to call the migration off. The caller passes the time in.
 //!
 //! The first round has all pages, and each later one those that the guest has written meanwhile. After five rounds, or
 //! after a tiny one, xl suspends the guest and copies the rest, however much that is (Xen 4.17 to 4.20,
@@ -13,10 +14,10 @@ const LIVE_ROUNDS: usize = 5;
 const TINY_ROUND: u64 = 50;
 /// Without a limit, a guest is slowed if its last round would take longer than this.
 const TARGET_PAUSE: Duration = Duration::from_secs(2);
-/// A guest keeps this fraction of its CPUs at least, so that it still answers and feeds its watchdog.
-const SLOWEST: u32 = 32;
-/// Replaces [`SLOWEST`] in the second round, which is long and says little about the later ones.
-const SLOWEST_AT_FIRST: u32 = 4;
+/// A guest's CPU time is divided by at most this, so that it still answers and feeds its watchdog.
+const MAX_DIVISOR: u32 = 32;
+/// Replaces [`MAX_DIVISOR`] in the second round, which is long and says little about the later ones.
+const MAX_EARLY_DIVISOR: u32 = 4;
 /// During a shorter round the guest may write no page. xl then suspends it, and the stream does not show that.
 const QUICK_ROUND: Duration = Duration::from_secs(1);
 
@@ -34,6 +35,7 @@ struct Round {
     /// When its latest record had passed.
     ended: Instant,
     pages: u64,
+    /// The number of the latest page. Within a round the numbers rise.
     last_page: u64,
     /// Its last record has begun.
     is_complete: bool,
@@ -43,9 +45,12 @@ struct Round {
 
 #[derive(Debug)]
 pub struct Rounds {
+    /// The longest pause that is allowed.
     limit: Option<Duration>,
     rounds: Vec<Round>,
+    /// By how much the guest's CPU time is divided now.
     divisor: u32,
+    /// When xl asked the guest to suspend.
     suspended: Option<Instant>,
     has_had_quick_round: bool,
 }
@@ -70,15 +75,18 @@ impl Rounds {
         self.suspended.is_some() || self.has_had_quick_round
     }
 
-    /// Whether the guest has obeyed, so that the last round has begun.
+    /// Whether the guest has suspended, so that the last round has begun.
     pub fn has_stopped(&self) -> bool {
-        self.rounds.last().zip(self.suspended).is_some_and(|(round, suspended)| round.began >= suspended)
+        let Some(suspended) = self.suspended else { return false };
+        self.rounds.last().is_some_and(|round| round.began >= suspended)
     }
 
+    /// Takes in the start or the end of a record of the stream. `None`: nothing has to change.
     pub fn step(&mut self, edge: Edge, now: Instant) -> Option<Advice> {
         match edge {
             Edge::Start(Record::Pages { count, first, last }) => {
-                if self.rounds.last().is_none_or(|round| round.is_complete || first <= round.last_page) {
+                let is_new_round = self.rounds.last().is_none_or(|round| round.is_complete || first <= round.last_page);
+                if is_new_round {
                     self.end_round();
                     let began = self.rounds.last().map_or(now, |round| round.ended);
                     let divisor = self.divisor;
@@ -113,9 +121,14 @@ impl Rounds {
     }
 
     fn end_round(&mut self) {
-        self.has_had_quick_round |= self.rounds.last().is_some_and(|round| round.ended - round.began < QUICK_ROUND);
-        let last_live = self.rounds.last().filter(|round| self.rounds.len() == LIVE_ROUNDS || round.pages < TINY_ROUND);
-        self.suspended = self.suspended.or(last_live.map(|round| round.ended));
+        let Some(round) = self.rounds.last() else { return };
+        if round.ended - round.began < QUICK_ROUND {
+            self.has_had_quick_round = true;
+        }
+        let is_last_live_round = self.rounds.len() == LIVE_ROUNDS || round.pages < TINY_ROUND;
+        if is_last_live_round && self.suspended.is_none() {
+            self.suspended = Some(round.ended);
+        }
     }
 
     fn advise(&mut self, now: Instant) -> Option<Advice> {
@@ -130,9 +143,9 @@ impl Rounds {
 
         // The other half of a limit is for setting up the guest's devices.
         let aim = self.limit.map_or(TARGET_PAUSE, |limit| limit / 2);
-        let slowest = if self.count() == 2 { SLOWEST_AT_FIRST } else { SLOWEST };
+        let max_divisor = if self.count() == 2 { MAX_EARLY_DIVISOR } else { MAX_DIVISOR };
         let before = self.divisor;
-        while self.divisor < slowest && forecast > aim * (self.divisor / round.divisor) {
+        while self.divisor < max_divisor && forecast > aim * (self.divisor / round.divisor) {
             self.divisor *= 2;
         }
         (self.divisor != before).then_some(Advice::Slow(self.divisor))
@@ -154,7 +167,7 @@ mod tests {
         let mut now = Instant::now();
         let mut pages = 256 * GIB;
         let mut divisor = 1;
-        let mut slowest = 1;
+        let mut max_divisor = 1;
         let mut suspended = None;
         for number in 1.. {
             let mut written = 1;
@@ -165,10 +178,10 @@ mod tests {
                 let advice = rounds.step(Edge::Start(record), now);
                 now += Duration::from_secs(count.into()) / LINK;
                 match rounds.step(Edge::End(record), now).or(advice) {
-                    Some(Advice::Slow(by)) => (divisor, slowest) = (by, slowest.max(by)),
+                    Some(Advice::Slow(by)) => (divisor, max_divisor) = (by, max_divisor.max(by)),
                     Some(Advice::CallOff) => {
                         assert_eq!(suspended, None, "too late");
-                        return (slowest, None);
+                        return (max_divisor, None);
                     }
                     None => {}
                 }
@@ -182,7 +195,7 @@ mod tests {
         assert_eq!((rounds.suspended(), divisor), (suspended, 1));
         rounds.step(Edge::Start(Record::Libxc(8)), now);
         assert_eq!(rounds.suspended(), suspended);
-        (slowest, suspended.map(|since| (now - since).as_secs_f64()))
+        (max_divisor, suspended.map(|since| (now - since).as_secs_f64()))
     }
 
     /// Whether the copy is ending after each of these rounds, which have 500 pages and take so many milliseconds.
@@ -221,8 +234,8 @@ mod tests {
 
     #[test]
     fn only_a_limit_calls_a_move_off_and_does_so_while_the_guest_runs() {
-        assert!(matches!(moved(8 * GIB, 4000, None), (SLOWEST, Some(70.0..))));
-        assert_eq!(moved(8 * GIB, 4000, Some(10)), (SLOWEST, None));
+        assert!(matches!(moved(8 * GIB, 4000, None), (MAX_DIVISOR, Some(70.0..))));
+        assert_eq!(moved(8 * GIB, 4000, Some(10)), (MAX_DIVISOR, None));
         assert!(matches!(moved(8 * GIB, 4000, Some(200)), (1, Some(_))));
     }
 }

@@ -1,5 +1,7 @@
-//! Slows a migrating guest with the cap of Xen's scheduler. The copy on the destination has the guest's own cap,
-//! because xl has sent its configuration before. A mark keeps that cap, in case this process is killed.
+//! Slows a migrating guest that writes to its memory faster than xl can copy it, with the CPU cap of Xen's scheduler.
+//!
+//! The copy on the destination has the guest's original cap, because xl has sent its configuration before. On the source,
+//! the file [`Mark::Slowed`] stores the original cap, in case this process is killed.
 
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
@@ -30,7 +32,8 @@ impl Cap {
     fn of(xl: &Xl, id: u32) -> anyhow::Result<Self> {
         let read = |verb: &str| {
             let table = xl.program.ask(&[verb, "-d", &id.to_string()], XL_TIMEOUT).ok()?;
-            Some(Self { id, verb: verb.into(), percent: table.split_whitespace().last()?.parse().ok()? })
+            let percent = table.split_whitespace().last()?.parse().ok()?;
+            Some(Self { id, verb: verb.into(), percent })
         };
         let cap = ["sched-credit2", "sched-credit"].into_iter().find_map(read);
         cap.ok_or_else(|| anyhow!("its scheduler is neither credit2 nor credit"))
@@ -43,13 +46,23 @@ impl Cap {
 
 /// Runs xl in a thread, so that the stream does not wait. Dropping this value gives the guest its own cap back.
 #[derive(Debug)]
-pub struct Throttle(Option<(Sender<u32>, JoinHandle<()>)>);
+pub struct Throttle {
+    /// `None` only during the drop.
+    worker: Option<Worker>,
+}
+
+#[derive(Debug)]
+struct Worker {
+    /// Takes the divisors to the thread.
+    orders: Sender<u32>,
+    thread: JoinHandle<()>,
+}
 
 impl Throttle {
     /// `row` is the domain in a fresh listing.
     pub fn new(xl: Xl, run: RunDir, name: String, row: &Row) -> std::io::Result<Self> {
         let (orders, ordered) = mpsc::channel();
-        let first = (Instant::now(), row.clone());
+        let first = Sample { at: Instant::now(), row: row.clone() };
         let thread = thread::Builder::new().name("throttle".into()).spawn(move || {
             if let Err(error) = slow(&xl, &run, &name, first, &ordered) {
                 log(format_args!("{name}: cannot be slowed: {error:#}"));
@@ -58,13 +71,13 @@ impl Throttle {
                 log(format_args!("{error:#}"));
             }
         })?;
-        Ok(Self(Some((orders, thread))))
+        Ok(Self { worker: Some(Worker { orders, thread }) })
     }
 
     /// Divides the guest's CPU time by `divisor`. 1 ends the slowing for good.
     pub fn set(&self, divisor: u32) {
-        if let Some((orders, _)) = &self.0 {
-            let _ = orders.send(divisor);
+        if let Some(worker) = &self.worker {
+            let _ = worker.orders.send(divisor);
         }
     }
 }
@@ -72,18 +85,28 @@ impl Throttle {
 impl Drop for Throttle {
     fn drop(&mut self) {
         self.set(1);
-        if let Some((orders, thread)) = self.0.take() {
+        if let Some(Worker { orders, thread }) = self.worker.take() {
             drop(orders);
             let _ = thread.join();
         }
     }
 }
 
-type Sample = (Instant, Row);
+/// The guest's row of `xl list`, which has its CPU time, and when it was read.
+#[derive(Clone)]
+struct Sample {
+    at: Instant,
+    row: Row,
+}
 
+/// Samples the guest's CPU time until the first order to slow it, and then carries out the orders.
 fn slow(xl: &Xl, run: &RunDir, name: &str, first: Sample, ordered: &Receiver<u32>) -> anyhow::Result<()> {
-    let (_, Row { id, .. }) = first;
-    let sample = || xl.list().ok()?.into_iter().find(|row| row.id == id).map(|row| (Instant::now(), row));
+    let id = first.row.id;
+    let sample = || {
+        let rows = xl.list().ok()?;
+        let row = rows.into_iter().find(|row| row.id == id)?;
+        Some(Sample { at: Instant::now(), row })
+    };
     let mut older = first.clone();
     let mut newer = first;
     let divisor = loop {
@@ -99,7 +122,8 @@ fn slow(xl: &Xl, run: &RunDir, name: &str, first: Sample, ordered: &Receiver<u32
         }
     };
 
-    let used = used(&older, &sample().unwrap_or(newer));
+    let latest = sample().unwrap_or(newer);
+    let used = used(&older, &latest);
     let own = Cap::of(xl, id)?;
     run.mark(name, Mark::Slowed, &serde_json::to_string(&own)?)?;
     let whole = if own.percent == 0 { used } else { used.min(own.percent) };
@@ -118,11 +142,11 @@ fn slow(xl: &Xl, run: &RunDir, name: &str, first: Sample, ordered: &Receiver<u32
 
 /// The percentage of a CPU that the guest has used, and at least 100. Xen's cap is one budget for all CPUs of
 /// a guest, so a share of their number would not touch a guest that leaves most of them idle.
-fn used((then, before): &Sample, (now, after): &Sample) -> u32 {
+fn used(before: &Sample, after: &Sample) -> u32 {
     // xl rounds to tenths of a second.
-    let time = Duration::try_from_secs_f64(after.time - before.time - 0.1).unwrap_or_default();
-    let percent = time.as_millis() * 100 / (*now - *then).as_millis().max(1);
-    u32::try_from(percent).unwrap_or(u32::MAX).min(100 * after.vcpus).max(100)
+    let time = Duration::try_from_secs_f64(after.row.time - before.row.time - 0.1).unwrap_or_default();
+    let percent = time.as_millis() * 100 / (after.at - before.at).as_millis().max(1);
+    u32::try_from(percent).unwrap_or(u32::MAX).min(100 * after.row.vcpus).max(100)
 }
 
 /// Gives a slowed guest its own cap back. The caller holds the domain's guard, or feeds its twin.
@@ -149,7 +173,8 @@ mod tests {
         let then = Instant::now();
         let text = String::new;
         let row = |time| Row { name: text(), id: 1, memory: 0, vcpus: 16, state: text(), time, uuid: text() };
-        let after = |time| used(&(then, row(50.0)), &(then + SAMPLE_INTERVAL, row(time)));
+        let before = Sample { at: then, row: row(50.0) };
+        let after = |time| used(&before, &Sample { at: then + SAMPLE_INTERVAL, row: row(time) });
         assert_eq!([0.0, 50.0, 60.0, 90.15, 999.0].map(after), [100, 100, 100, 400, 1600]);
     }
 }

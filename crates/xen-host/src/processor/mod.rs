@@ -22,7 +22,8 @@ fn xen_cpuid(arguments: &[&str]) -> anyhow::Result<String> {
 /// # Errors
 /// xen-cpuid is missing, fails, or prints something else.
 pub fn of_host() -> anyhow::Result<HostCpu> {
-    policy::host(&xen_cpuid(&["--policy"])?).context("xen-cpuid --policy")
+    let output = xen_cpuid(&["--policy"])?;
+    policy::host(&output).context("xen-cpuid --policy")
 }
 
 /// The CPU of the domain that runs on `host` with this id.
@@ -30,9 +31,12 @@ pub fn of_host() -> anyhow::Result<HostCpu> {
 /// # Errors
 /// As [`of_host`], or this host has no note of the domain.
 pub fn of_guest(host: &HostCpu, name: &str, id: u32) -> anyhow::Result<GuestCpu> {
-    let pv = RunDir::open()?.read(name)?.context("this host has no record of the running domain")?.is_pv();
+    let run = RunDir::open()?;
+    let domain = run.read(name)?.context("this host has no record of the running domain")?;
+    let pv = domain.is_pv();
     let option = format!("--policy={id}");
-    let seen = policy::domain(&xen_cpuid(&[&option])?, id)
+    let output = xen_cpuid(&[&option])?;
+    let seen = policy::domain(&output, id)
         .with_context(|| format!("cannot read the guest's CPU features with xen-cpuid {option}"))?;
     host.guest(pv, &seen).context("xen-cpuid --policy lists no CPU features for guests of this domain's type")
 }
@@ -45,8 +49,15 @@ pub fn to_travel_with(name: &str, id: u32) -> Option<GuestCpu> {
 /// Refuses a guest that cannot run on the CPU of this host, `node`. `guest` is `None` if its features
 /// could not be read where it ran before.
 pub fn admit(name: &str, guest: Option<&GuestCpu>, node: &str) -> Result<(), No> {
-    let compare = |guest| of_host().inspect_err(|error| warn(name, error)).ok()?.mismatch(guest);
-    let Some(mismatch) = guest.and_then(compare) else { return Ok(()) };
+    let Some(guest) = guest else { return Ok(()) };
+    let host = match of_host() {
+        Ok(host) => host,
+        Err(error) => {
+            warn(name, &error);
+            return Ok(());
+        }
+    };
+    let Some(mismatch) = host.mismatch(guest) else { return Ok(()) };
     let advice = match mismatch {
         Mismatch::Vendor { .. } => "shut it down and start it there instead",
         Mismatch::Lacks(_) => {

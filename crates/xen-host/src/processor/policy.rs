@@ -11,7 +11,8 @@
 //! PV Max policy not supported by Xen
 //! ```
 //!
-//! Leaves that are all zero are left out.
+//! A *policy* is a set of CPUID leaves and MSRs: those of the real CPU, those that a guest gets by default or at most, or
+//! those of one domain. Leaves that are all zero are left out.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,10 @@ pub fn host(text: &str) -> anyhow::Result<HostCpu> {
     let offer = |kind: &str| -> anyhow::Result<Option<Offer>> {
         let default = find(text, &format!("{kind} Default"))?;
         let max = find(text, &format!("{kind} Max"))?;
-        Ok(default.zip(max).map(|(default, max)| Offer { default: default.features(), max: max.features() }))
+        match (default, max) {
+            (Some(default), Some(max)) => Ok(Some(Offer { default: default.features(), max: max.features() })),
+            _ => Ok(None),
+        }
     };
     let vendor = find(text, "Host")?.context("has no policy of the host")?.vendor();
     Ok(HostCpu { vendor, hvm: offer("HVM")?, pv: offer("PV")? })
@@ -51,6 +55,7 @@ fn find(text: &str, name: &str) -> anyhow::Result<Option<Policy>> {
     }
     let announced = counts.strip_suffix(" MSRs").and_then(|counts| counts.rsplit(' ').next()?.parse().ok());
     let mut policy = Policy::default();
+    // How many MSRs have been read. `None` until their heading.
     let mut msrs = None;
     for line in lines.take_while(|line| line.starts_with(' ')) {
         let not_understood = || format!("{title}: `{}' is not understood", line.trim());
@@ -69,6 +74,7 @@ fn find(text: &str, name: &str) -> anyhow::Result<Option<Policy>> {
 }
 
 impl Policy {
+    /// Adds the line `place -> value`. `None`: it is not understood.
     fn add(&mut self, place: &str, value: &str) -> Option<()> {
         let word = |digits: &str| if digits.len() == 8 { u32::from_str_radix(digits, 16).ok() } else { None };
         if let Some((leaf, subleaf)) = place.split_once(':') {
@@ -79,7 +85,10 @@ impl Policy {
         } else {
             let index = word(place)?;
             let (high, low) = value.split_at_checked(8)?;
-            self.0.extend([(Register::Msr(index, 0), word(low)?), (Register::Msr(index, 32), word(high)?)]);
+            let low = word(low)?;
+            let high = word(high)?;
+            self.0.insert(Register::Msr(index, 0), low);
+            self.0.insert(Register::Msr(index, 32), high);
         }
         Some(())
     }

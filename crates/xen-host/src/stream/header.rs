@@ -12,6 +12,7 @@ const CONFIG_AT: usize = 52;
 /// A longer configuration passes as it is.
 const LONGEST_CONFIG: usize = 16 << 20;
 
+/// How far the stream's header has come.
 #[derive(Debug)]
 pub enum Header {
     /// What has come of the stream so far.
@@ -35,7 +36,8 @@ impl Header {
         let length = word(held, LENGTH_AT + 4);
         let is_plain = |length: usize| length <= LONGEST_CONFIG && word(held, LENGTH_AT) == Some(length + 4);
         let is_known = is_xl && length.is_none_or(is_plain);
-        if is_known && length.is_none_or(|length| held.len() < CONFIG_AT + length) {
+        let is_incomplete = |length: usize| held.len() < CONFIG_AT + length;
+        if is_known && length.is_none_or(is_incomplete) {
             return Vec::new();
         }
         let bytes = std::mem::take(held);
@@ -51,6 +53,7 @@ fn word(bytes: &[u8], at: usize) -> Option<usize> {
     usize::try_from(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?)).ok()
 }
 
+/// `bytes` with the changed configuration. `length` is that of the old one. `None`: it stays as it is.
 fn changed(bytes: &[u8], length: usize, change: impl FnOnce(&[u8]) -> Option<Vec<u8>>) -> Option<Vec<u8>> {
     let (config, rest) = bytes[CONFIG_AT..].split_at(length);
     let config = change(config.strip_suffix(b"\0")?)?;

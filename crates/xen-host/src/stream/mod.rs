@@ -77,8 +77,9 @@ pub struct Reader {
     part: Part,
     /// What has come of `part` so far.
     held: Vec<u8>,
-    /// How many bytes come before `part`, and the record that they belong to.
+    /// How many bytes come before `part`.
     skip: u64,
+    /// The record that those bytes belong to.
     open: Option<Record>,
 }
 
@@ -116,7 +117,10 @@ impl Reader {
             // After an error, the rest of the stream is ignored.
             self.part = Part::Nothing;
             self.held.clear();
-            (self.open, self.skip, self.part) = parsed?;
+            let step = parsed?;
+            self.open = step.record;
+            self.skip = step.skip;
+            self.part = step.next;
             if let Some(record) = self.open {
                 return Ok(Some(Edge::Start(record)));
             }
@@ -128,36 +132,53 @@ fn take<'a>(bytes: &mut &'a [u8], most: usize) -> &'a [u8] {
     bytes.split_off(..most.min(bytes.len())).unwrap_or_default()
 }
 
-/// Reads a whole part. Returns the record that starts, how many bytes are to be skipped, and the part after them.
-fn parse(part: Part, bytes: &[u8]) -> Result<(Option<Record>, u64, Part), Unknown> {
+/// What follows from one part of the stream.
+struct Step {
+    /// The record that starts, if any.
+    record: Option<Record>,
+    /// How many bytes come before `next`.
+    skip: u64,
+    next: Part,
+}
+
+/// Reads a whole part.
+fn parse(part: Part, bytes: &[u8]) -> Result<Step, Unknown> {
     let word = |at: usize| u32::from_le_bytes(std::array::from_fn(|index| bytes[at + index]));
     let number = |at: usize| (u64::from(word(at)) | u64::from(word(at + 4)) << 32) & NUMBER;
     let body = || u64::from(word(4)).next_multiple_of(8);
+    let go_to = |next: Part| Step { record: None, skip: 0, next };
+    let start = |record: Record, next: Part| Step { record: Some(record), skip: body(), next };
     Ok(match part {
-        Part::XlHeader if bytes.starts_with(XL_MAGIC) => (None, word(44).into(), Part::LibxlHeader),
-        Part::LibxlHeader if bytes.starts_with(LIBXL_MAGIC) => (None, 0, Part::LibxlRecord),
+        Part::XlHeader if bytes.starts_with(XL_MAGIC) => {
+            Step { record: None, skip: word(44).into(), next: Part::LibxlHeader }
+        }
+        Part::LibxlHeader if bytes.starts_with(LIBXL_MAGIC) => go_to(Part::LibxlRecord),
         Part::LibxcHeader if bytes.starts_with(LIBXC_MAGIC) && matches!(word(12).swap_bytes(), 2 | 3) => {
-            (None, 0, Part::LibxcRecord)
+            go_to(Part::LibxcRecord)
         }
         Part::XlHeader | Part::LibxlHeader | Part::LibxcHeader => return Err(Unknown("header")),
         Part::LibxlRecord => match word(0) {
-            END => (Some(Record::Libxl(END)), body(), Part::Nothing),
-            LIBXC_CONTEXT => (Some(Record::Libxl(LIBXC_CONTEXT)), body(), Part::LibxcHeader),
-            CHECKPOINT_END => (Some(Record::CheckpointEnd), body(), Part::LibxcRecord),
-            kind => (Some(Record::Libxl(kind)), body(), part),
+            END => start(Record::Libxl(END), Part::Nothing),
+            LIBXC_CONTEXT => start(Record::Libxl(LIBXC_CONTEXT), Part::LibxcHeader),
+            CHECKPOINT_END => start(Record::CheckpointEnd, Part::LibxcRecord),
+            kind => start(Record::Libxl(kind), part),
         },
         Part::LibxcRecord => match word(0) {
-            PAGE_DATA => (None, 0, Part::PageCount(body())),
-            kind @ (END | CHECKPOINT) => (Some(Record::Libxc(kind)), body(), Part::LibxlRecord),
-            kind => (Some(Record::Libxc(kind)), body(), part),
+            PAGE_DATA => go_to(Part::PageCount(body())),
+            kind @ (END | CHECKPOINT) => start(Record::Libxc(kind), Part::LibxlRecord),
+            kind => start(Record::Libxc(kind), part),
         },
-        Part::PageCount(body) => match (word(0), body.checked_sub(8 + 8 * u64::from(word(0)))) {
-            (count @ 1..=MAX_PAGES, Some(rest)) => (None, 0, Part::PageNumbers { count, rest }),
-            _ => return Err(Unknown("list of pages")),
-        },
-        Part::PageNumbers { count, rest } => {
-            (Some(Record::Pages { count, first: number(0), last: number(bytes.len() - 8) }), rest, Part::LibxcRecord)
+        Part::PageCount(body) => {
+            let count = word(0);
+            match body.checked_sub(8 + 8 * u64::from(count)) {
+                Some(rest) if (1..=MAX_PAGES).contains(&count) => go_to(Part::PageNumbers { count, rest }),
+                _ => return Err(Unknown("list of pages")),
+            }
         }
-        Part::Nothing => (None, u64::MAX, part),
+        Part::PageNumbers { count, rest } => {
+            let record = Record::Pages { count, first: number(0), last: number(bytes.len() - 8) };
+            Step { record: Some(record), skip: rest, next: Part::LibxcRecord }
+        }
+        Part::Nothing => Step { record: None, skip: u64::MAX, next: part },
     })
 }
