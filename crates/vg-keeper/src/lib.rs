@@ -2,6 +2,9 @@
 //! only then does the guest get the error. When the disk is back, vg-keeper has it attached to the guest again, and
 //! records the copy as in sync once the guest has resynced it.
 //!
+//! A copy is "stale" when it has missed writes, and "in sync" otherwise. Each copy has a gate in front of it, which
+//! queues failed requests (see [`replica::gate`]). A "round" is one pass of the main loop.
+//!
 //! The modules are layers, from the bottom up: `decide`, `cluster`, `watch`, `act` and `daemon`. None imports a later one.
 #![forbid(unsafe_code)]
 

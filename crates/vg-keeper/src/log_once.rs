@@ -1,13 +1,14 @@
-//! Logs an error that keeps coming back only once.
+//! Keeps the log short when an attempt is repeated and fails each time: the same error is logged only once in a row.
 
 use nines_cli::log;
 
 /// The last logged error, so that it is not logged again.
 #[derive(Debug, Default)]
-pub struct Trouble(String);
+pub struct LastError(String);
 
-impl Trouble {
-    /// Logs the error of an attempt after `prefix`, unless the last attempt had the same. Empty: there was no error.
+impl LastError {
+    /// Logs `prefix` and `error`, unless the last call had the same `error`. An empty `error` means that the attempt
+    /// has succeeded: nothing is logged, and the next error is logged again.
     pub fn report(&mut self, prefix: &str, error: &str) {
         if !error.is_empty() && error != self.0 {
             log(format_args!("{prefix}{error}"));

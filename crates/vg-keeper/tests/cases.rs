@@ -11,7 +11,7 @@ use replica::gate::Gate;
 use vg_keeper::decide::cluster_view::Known;
 use vg_keeper::decide::gates::{Domain, Seen, Step};
 use vg_keeper::decide::rounds::{Gates, Rounds};
-use vg_keeper::decide::silent_disks::{Silent, is_cut_off};
+use vg_keeper::decide::silent_disks::{DiskState, SilentDisk, is_cut_off};
 
 /// With `aoe_deadsecs=8` the driver gives a disk up after this many seconds.
 const DRIVER: u64 = 9;
@@ -89,8 +89,11 @@ impl World {
     fn watch_disk(&mut self, second: u64) -> bool {
         let known = self.known();
         let (Some(since), Some(seen)) = (self.silent, self.gates.get_mut("n1")) else { return false };
-        let disk =
-            Silent { owner: "mac".into(), time: Duration::from_secs(second - since), is_exposed: self.is_exposed };
+        let disk = SilentDisk {
+            owner: "mac".into(),
+            silent_for: Duration::from_secs(second - since),
+            has_ungated_user: self.is_exposed,
+        };
         let is_dead = !seen.gate.failed && disk.is_dead(&known);
         seen.gate.failed |= is_dead || second >= since + DRIVER;
         is_dead
@@ -100,7 +103,10 @@ impl World {
         let now = Duration::from_secs(second);
         self.keeper.learn(now, Some((self.known(), !self.is_alone)));
         let is_up = self.silent.is_none_or(|since| second < since + DRIVER);
-        let disks = [("mac".to_owned(), is_up), ("third".to_owned(), is_up || !self.has_third)];
+        let disks = [
+            DiskState { owner: "mac".into(), is_up },
+            DiskState { owner: "third".into(), is_up: is_up || !self.has_third },
+        ];
         self.keeper.note_cut_off(now, is_cut_off(&self.known(), &disks));
         for (host, seen) in &mut self.gates {
             let is_own = host == "n2";

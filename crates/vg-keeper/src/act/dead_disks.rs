@@ -1,4 +1,8 @@
-//! Watches the remote disks that domains use or may need, and fails a disk when [`Silent::is_dead`] says so.
+//! Watches the remote disks that domains use or may need. When a disk stops answering because its host is lost, this
+//! module makes the driver fail the disk at once, so that guests need not wait for the driver's timeout.
+//! [`SilentDisk::is_dead`] decides that.
+//!
+//! The "owner" of a disk is the name by which the transport knows the disk's host, see [`Disk::owner`].
 //!
 //! This has its own thread, because the main loop may block for seconds on xl or on a quorum read.
 
@@ -18,8 +22,8 @@ use transport::{Disk, Watch, folder};
 
 use crate::act::reconnect::{holders, is_shielded};
 use crate::decide::cluster_view::Known;
-use crate::decide::silent_disks::Silent;
-use crate::log_once::Trouble;
+use crate::decide::silent_disks::{DiskState, SilentDisk};
+use crate::log_once::LastError;
 
 /// Time between two checks of the disks. The kernel sends no event when a request is late.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -32,34 +36,50 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(3);
 /// The system allows no more threads.
 pub fn start(socket: Option<PathBuf>) -> io::Result<Targets> {
     let targets = Targets::default();
-    let mut disks = Disks { socket, disks: BTreeMap::new(), targets: targets.clone(), trouble: Trouble::default() };
+    let mut disks =
+        Disks { socket, disks: BTreeMap::new(), targets: targets.clone(), last_error: LastError::default() };
     thread::Builder::new().name("disks".into()).spawn(move || disks.run())?;
     Ok(targets)
 }
 
-/// The owner and the folder of each remote disk, by its name. They are kept here because a failed disk is removed.
+/// All remote disks that were ever seen, by name. They are remembered here because the driver removes a failed disk.
 #[derive(Clone, Default)]
-pub struct Targets(Arc<Mutex<BTreeMap<String, (String, PathBuf)>>>);
+pub struct Targets(Arc<Mutex<BTreeMap<String, SeenDisk>>>);
+
+struct SeenDisk {
+    owner: String,
+    /// The disk's folder in sysfs.
+    folder: PathBuf,
+}
 
 impl Targets {
     fn note(&self, disks: &[Disk]) {
-        let owned = disks.iter().filter_map(|disk| Some((disk.name.clone(), (disk.owner()?, disk.folder.clone()))));
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(owned);
+        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        for disk in disks {
+            if let Some(owner) = disk.owner() {
+                seen.insert(disk.name.clone(), SeenDisk { owner, folder: disk.folder.clone() });
+            }
+        }
     }
 
-    /// The owner of each disk, and whether the disk is up.
-    pub fn states(&self) -> Vec<(String, bool)> {
+    /// The present state of each disk.
+    pub fn states(&self) -> Vec<DiskState> {
         let disks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        disks.values().map(|(owner, disk)| (owner.clone(), !folder::is_down(&folder::present(disk)))).collect()
+        let state = |disk: &SeenDisk| {
+            let is_down = folder::is_down(&folder::present(&disk.folder));
+            DiskState { owner: disk.owner.clone(), is_up: !is_down }
+        };
+        disks.values().map(state).collect()
     }
 }
 
+/// The state of the thread.
 struct Disks {
     socket: Option<PathBuf>,
     /// The watched disks, by name, such as `e0.1`.
     disks: BTreeMap<String, (Disk, Box<dyn Watch>)>,
     targets: Targets,
-    trouble: Trouble,
+    last_error: LastError,
 }
 
 impl Disks {
@@ -96,7 +116,7 @@ impl Disks {
                 Ok(watch) => {
                     self.disks.insert(disk.name.clone(), (disk, watch));
                 }
-                Err(error) => self.trouble.report(
+                Err(error) => self.last_error.report(
                     "",
                     &format!("cannot watch a remote disk: {error}: a lost host may stop guests for 15 seconds"),
                 ),
@@ -108,13 +128,13 @@ impl Disks {
         self.disks.get_mut(&disk.name).is_some_and(|(_, watch)| watch.covers(disk))
     }
 
-    fn silent_disks(&mut self) -> Vec<(Silent, Disk)> {
+    fn silent_disks(&mut self) -> Vec<(SilentDisk, Disk)> {
         let mut silent = Vec::new();
         for (disk, watch) in self.disks.values_mut() {
-            if let Some(time) = watch.silence()
+            if let Some(silent_for) = watch.silence()
                 && let Some(owner) = disk.owner()
             {
-                silent.push((Silent { time, owner, is_exposed: is_exposed(disk) }, disk.clone()));
+                silent.push((SilentDisk { silent_for, owner, has_ungated_user: has_ungated_user(disk) }, disk.clone()));
             }
         }
         silent
@@ -135,15 +155,16 @@ impl Disks {
         let names = dead.iter().map(|disk| disk.name.as_str()).collect::<Vec<_>>().join(" ");
         match transport::fail(&dead) {
             Ok(()) => {
-                self.trouble = Trouble::default();
+                self.last_error = LastError::default();
                 log(format_args!("{names}: I/O is failed on purpose, because the exporting host is lost"));
             }
             Err(error) => self
-                .trouble
+                .last_error
                 .report("", &format!("{names}: its host is lost, but the disk cannot be failed yet: {error}")),
         }
     }
 
+    /// Asks cluster-join which hosts are lost or fenced, and which host each owner is. This needs no quorum.
     fn hosts(&self) -> Result<Known, ClientError> {
         let mut client = Client::connect(self.socket.as_deref())?;
         let status = client.status()?;
@@ -153,12 +174,13 @@ impl Disks {
     }
 }
 
+/// The uuids of the devices that are built on the disk.
 fn users(disk: &Disk) -> Vec<String> {
     holders(&disk.folder).unwrap_or_default()
 }
 
 /// Whether something uses the disk without a gate, and so would get I/O errors if the disk were failed.
-fn is_exposed(disk: &Disk) -> bool {
+fn has_ungated_user(disk: &Disk) -> bool {
     let users = users(disk);
     if users.is_empty() {
         return disk.is_in_use();
@@ -167,7 +189,8 @@ fn is_exposed(disk: &Disk) -> bool {
     !users.iter().all(|uuid| is_shielded(&control, uuid) || is_of_backup(&control, uuid))
 }
 
-/// Errors of this device cost only a backup's snapshot (Linux, `drivers/md/dm-snap.c`, `pending_complete`).
+/// Whether the device is the store of a backup's snapshot. Its errors cost only that snapshot (Linux,
+/// `drivers/md/dm-snap.c`, `pending_complete`).
 fn is_of_backup(control: &Control, uuid: &str) -> bool {
     matches!(control.status(By::Uuid(uuid)), Ok(Some(device)) if device.name.ends_with(&format!("{BACKUP_SNAPSHOT}-cow")))
 }

@@ -31,31 +31,31 @@ pub fn start() -> io::Result<()> {
 fn run() {
     let mut done = BTreeSet::new();
     loop {
-        for (disk, plugging) in exported_disks() {
-            if done.contains(&(disk.clone(), plugging.clone())) {
+        for (disk, disk_sequence) in exported_disks() {
+            if done.contains(&(disk.clone(), disk_sequence.clone())) {
                 continue;
             }
             if try_to_limit(&disk) {
-                done.insert((disk, plugging));
+                done.insert((disk, disk_sequence));
             }
         }
         thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// The SCSI and SATA disks below this host's exports, each with the kernel's number for this plugging of it.
+/// The SCSI and SATA disks below this host's exports, each with its `diskseq`, which changes when it is plugged in again.
 fn exported_disks() -> Vec<(PathBuf, String)> {
     let targets = Target::all().unwrap_or_default();
     let exports = targets.iter().filter_map(|target| target.exports(POLL_INTERVAL).ok()).flat_map(|(served, _)| served);
     let folders = exports.flat_map(|export| below(Path::new(&export.path)));
     let disk = |folder: PathBuf| {
-        let plugging = fs::read_to_string(folder.join("diskseq")).unwrap_or_default();
-        Some((Path::new("/dev").join(folder.file_name()?), plugging))
+        let disk_sequence = fs::read_to_string(folder.join("diskseq")).unwrap_or_default();
+        Some((Path::new("/dev").join(folder.file_name()?), disk_sequence))
     };
     folders.filter(|folder| folder.join("device/scsi_disk").exists()).filter_map(disk).collect()
 }
 
-/// Returns false if smartctl is not installed, or has not ended.
+/// Sets the limit of one disk, and logs the result. Returns false if smartctl is not installed, or has timed out.
 fn try_to_limit(disk: &Path) -> bool {
     match limit(|setting| smartctl(disk, setting)) {
         Some(Outcome::Set) => log(format_args!("{}: now gives up on a bad sector within 7 seconds", disk.display())),
@@ -68,6 +68,7 @@ fn try_to_limit(disk: &Path) -> bool {
     true
 }
 
+/// Runs `smartctl --json -l SETTING` for the disk. `None`: smartctl could not be run, or has timed out.
 fn smartctl(disk: &Path, setting: &str) -> Option<Value> {
     let ended = output(Command::new("smartctl").args(["--json", "-l", setting]).arg(disk), 1 << 16, SMARTCTL_TIMEOUT);
     let (_status, answer) = ended.ok()??;
@@ -82,7 +83,8 @@ enum Outcome {
     Refused,
 }
 
-/// `smartctl` returns the answer to `smartctl --json -l SETTING`.
+/// Shortens the disk's limits if they are off or too long. `smartctl` returns the answer to
+/// `smartctl --json -l SETTING`. `None`: smartctl gave no answer.
 fn limit(mut smartctl: impl FnMut(&str) -> Option<Value>) -> Option<Outcome> {
     let before = smartctl("scterc")?;
     if before["ata_sct_erc"].is_null() || !short_limits(&before).contains(&None) {

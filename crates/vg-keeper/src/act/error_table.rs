@@ -1,5 +1,8 @@
-//! Gives a volume a table that refuses all requests, so that the volume closes its disks. The real table is kept in a
-//! file until the same disks are back.
+//! Makes a volume close its disks while they are down, and reconnects it when they are back.
+//!
+//! A remote disk that its driver has failed works again only after all users have closed it. So the volume gets a
+//! device-mapper table of the type `error`, which refuses all requests and has no disk open. The real table is kept in
+//! a file until the same disks are back.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -27,6 +30,7 @@ const LABEL_TIMEOUT: Duration = Duration::from_millis(100);
 /// A table, with the device numbers and the sysfs folder of each disk. A disk may come back with other numbers.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Mapping {
+    /// For each disk: its `major:minor` as the table has it, and its folder in sysfs.
     disks: Vec<(String, PathBuf)>,
     table: Vec<Target>,
 }
@@ -42,6 +46,7 @@ impl Mapping {
         Ok(Self { disks, table: control.table(By::Uuid(uuid), false)? })
     }
 
+    /// The form in which the mapping is stored in a file. [`Self::parse`] reads it.
     fn text(&self) -> String {
         let disks = self.disks.iter().map(|(number, disk)| format!("disk {number} {}\n", disk.display()));
         let target = |Target { start, length, kind, params }: &Target| format!("{start} {length} {kind} {params}\n");
@@ -77,19 +82,20 @@ impl Mapping {
     }
 
     /// For each disk, whether it is the one that the device `uuid` was made on.
-    pub fn verdicts(&self, labels: &mut Labels, uuid: &str, patience: Duration) -> Vec<Verdict> {
+    pub fn verdicts(&self, labels: &mut Labels, uuid: &str, timeout: Duration) -> Vec<Verdict> {
         let verdict = |(number, disk): &(String, PathBuf)| {
             if is_down(disk) {
                 labels.forget(disk);
                 return Verdict::Unread;
             }
-            labels.recognise(Place { uuid, table: &self.table, disk, number }, patience)
+            labels.recognise(Place { uuid, table: &self.table, disk, number }, timeout)
         };
         self.disks.iter().map(verdict).collect()
     }
 }
 
-/// A disk that is back over another transport may have a write cache now. Its flushes must not go to the sink then.
+/// Returns the line of a table without its flush sink, if its disk now has a write cache. The sink is a local device
+/// that takes the flushes of a disk without a cache. A disk that is back over another transport may have one.
 fn with_real_flushes(target: Target) -> Target {
     let place: Vec<_> = target.params.split(' ').take(2).collect();
     let cache = || blk::queue(&Path::new("/sys/dev/block").join(place[0]), "write_cache");
@@ -100,10 +106,12 @@ fn with_real_flushes(target: Target) -> Target {
     Target { params: format!("{} 0", place.join(" ")), ..target.clone() }
 }
 
+/// The `major:minor` of the disk with this folder in sysfs.
 fn number(disk: &Path) -> io::Result<String> {
     Ok(fs::read_to_string(disk.join("dev"))?.trim_end().to_owned())
 }
 
+/// Whether the device has the table that refuses all requests.
 pub fn refuses(control: &Control, uuid: &str) -> bool {
     control.table(By::Uuid(uuid), false).is_ok_and(|table| table.first().is_some_and(|target| target.kind == "error"))
 }

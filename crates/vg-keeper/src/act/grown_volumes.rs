@@ -1,4 +1,5 @@
-//! Reloads the tables of volumes that are active here, when vg-tool has extended them on another host.
+//! Reloads the tables of volumes that are active here, when vg-tool has extended them on another host. vg-tool asks for
+//! that with a cluster key, which is deleted here once the volume has its new size.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use nines_proto::records::keys;
 
 use crate::act::vg_tool::{Parked, refresh};
 use crate::cluster::keep_following;
-use crate::log_once::Trouble;
+use crate::log_once::LastError;
 
 /// Time between two tries while cluster-join does not answer, there is no majority, or vg-tool fails.
 const RETRY_DELAY: Duration = Duration::from_secs(3);
@@ -20,12 +21,12 @@ const RETRY_DELAY: Duration = Duration::from_secs(3);
 /// # Errors
 /// The system allows no more threads.
 pub fn start(socket: Option<PathBuf>) -> io::Result<()> {
-    let mut trouble = Trouble::default();
-    keep_following("grown-volumes", RETRY_DELAY, move || follow(socket.as_deref(), &mut trouble))
+    let mut last_error = LastError::default();
+    keep_following("grown-volumes", RETRY_DELAY, move || follow(socket.as_deref(), &mut last_error))
 }
 
-/// Reloads each volume that a cluster key reports as extended, until an error occurs. `trouble` is the last one logged.
-fn follow(socket: Option<&Path>, trouble: &mut Trouble) -> Result<(), ClientError> {
+/// Reloads each volume that a cluster key reports as extended, until an error occurs. `last_error` is the last one logged.
+fn follow(socket: Option<&Path>, last_error: &mut LastError) -> Result<(), ClientError> {
     let mut client = Client::connect(socket)?;
     let node = client.status()?.node;
     let prefix = keys::grown(&node);
@@ -46,7 +47,7 @@ fn follow(socket: Option<&Path>, trouble: &mut Trouble) -> Result<(), ClientErro
             }
             client.replace(&entry.key, None, entry.revision)?;
         }
-        trouble.report("", &failures.join("; "));
+        last_error.report("", &failures.join("; "));
         if !failures.is_empty() {
             return Ok(());
         }

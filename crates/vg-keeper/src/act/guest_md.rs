@@ -1,4 +1,7 @@
-//! Pauses a domain whose guest runs without a copy while the loss of that copy cannot be recorded.
+//! Pauses and resumes domains with xl, and remembers which ones vg-keeper has paused.
+//!
+//! A guest that mirrors its own disks with md can drop a copy by itself. It is paused while that loss cannot be
+//! recorded in the cluster. [`crate::decide::guest_md::pausing`] decides when.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,6 +19,7 @@ const PAUSED: &str = "/run/vg-keeper/paused";
 const XL_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_OUTPUT: usize = 64 << 10;
 
+/// The domains that vg-keeper has paused.
 #[derive(Debug)]
 pub struct Pauses {
     folder: PathBuf,
@@ -34,8 +38,13 @@ impl Pauses {
 
     fn of(folder: &Path) -> io::Result<Self> {
         fs::create_dir_all(folder)?;
-        let names = fs::read_dir(folder)?.map(|entry| Ok((entry?.file_name().to_string_lossy().into_owned(), true)));
-        Ok(Self { folder: folder.to_owned(), domains: names.collect::<io::Result<_>>()? })
+        let mut domains = BTreeMap::new();
+        for entry in fs::read_dir(folder)? {
+            let domain = entry?.file_name().to_string_lossy().into_owned();
+            let is_confirmed = true;
+            domains.insert(domain, is_confirmed);
+        }
+        Ok(Self { folder: folder.to_owned(), domains })
     }
 
     #[must_use]
@@ -55,6 +64,7 @@ impl Pauses {
         self.resume_with(domain, xl)
     }
 
+    /// `xl` stands for the function [`xl`], so that tests can replace it. Its second argument is true for a pause.
     fn pause_with(&mut self, domain: &str, xl: impl Fn(&str, bool) -> io::Result<()>) -> io::Result<()> {
         fs::write(self.folder.join(domain), "")?;
         let paused = xl(domain, true);
@@ -75,26 +85,31 @@ fn xl(domain: &str, paused: bool) -> io::Result<()> {
     set(run_xl, &RunDir::from_env().path_of(domain, Mark::Paused), domain, paused)
 }
 
-/// Returns xl's output if xl succeeds.
+/// Runs xl, and returns its output. `None`: xl has exited with an error.
 fn run_xl(arguments: &[&str]) -> io::Result<Option<String>> {
     let ended = output(&mut Xl::from_env().program.command(arguments), MAX_OUTPUT, XL_TIMEOUT)?;
     let (status, output) = ended.ok_or_else(|| io::Error::other(format!("xl {}: timed out", arguments.join(" "))))?;
     Ok(status.success().then(|| String::from_utf8_lossy(&output).into_owned()))
 }
 
-/// The logic of [`xl`]. `run` is as [`run_xl`]. The file `wish` exists if an admin paused the domain.
-fn set(run: impl Fn(&[&str]) -> io::Result<Option<String>>, wish: &Path, domain: &str, paused: bool) -> io::Result<()> {
+/// The logic of [`xl`]. `run` is as [`run_xl`]. The file `admin_pause_file` exists if an admin paused the domain.
+fn set(
+    run: impl Fn(&[&str]) -> io::Result<Option<String>>,
+    admin_pause_file: &Path,
+    domain: &str,
+    paused: bool,
+) -> io::Result<()> {
     let state = || {
         let listed = run(&["list"])?.ok_or_else(|| io::Error::other("xl list has failed"))?;
         io::Result::Ok(is_paused(&listed, domain))
     };
-    if wish.exists() {
+    if admin_pause_file.exists() {
         if !paused {
             return Ok(());
         }
         // If the domain runs, the admin's pause was ended with plain xl, and its file is out of date.
         if state().is_ok_and(|state| state == Some(false)) {
-            let _ = fs::remove_file(wish);
+            let _ = fs::remove_file(admin_pause_file);
         }
     }
 
@@ -137,17 +152,17 @@ mod tests {
     #[test]
     fn a_domain_that_a_person_has_paused_stays_paused() {
         let folder = tempfile::tempdir().unwrap();
-        let wish = folder.path().join("web.paused");
+        let admin_pause_file = folder.path().join("web.paused");
         for (by_person, left) in [(1, 2), (0, 0)] {
-            fs::write(&wish, "").unwrap();
+            fs::write(&admin_pause_file, "").unwrap();
             let pauses = std::cell::Cell::new(by_person);
             let run = |arguments: &[&str]| {
                 pauses.set(pauses.get() + i32::from(arguments[0] == "pause") - i32::from(arguments[0] == "unpause"));
                 Ok(Some(format!("web 1 128 1 {} 3.1", if pauses.get() > 0 { "--p---" } else { "-b----" })))
             };
-            set(run, &wish, "web", true).unwrap();
-            set(run, &wish, "web", false).unwrap();
-            assert_eq!((pauses.get(), wish.exists()), (left, by_person > 0));
+            set(run, &admin_pause_file, "web", true).unwrap();
+            set(run, &admin_pause_file, "web", false).unwrap();
+            assert_eq!((pauses.get(), admin_pause_file.exists()), (left, by_person > 0));
         }
     }
 

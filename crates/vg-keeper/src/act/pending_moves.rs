@@ -20,7 +20,7 @@ use crate::act::vg_tool::vg_tool;
 use crate::cluster::keep_following;
 use crate::cluster::stalls::{Finder, Stalls, published};
 use crate::decide::failing_moves::Failures;
-use crate::log_once::Trouble;
+use crate::log_once::LastError;
 use crate::watch::labels::reach;
 
 /// Polling interval while any group has pending work.
@@ -36,7 +36,7 @@ const REBUILD_INTERVAL: Duration = Duration::from_secs(20);
 struct Runs {
     thread: Option<JoinHandle<Result<(), String>>>,
     ended: Option<Instant>,
-    trouble: Trouble,
+    last_error: LastError,
     failures: Failures,
 }
 
@@ -50,6 +50,8 @@ pub fn start(socket: Option<PathBuf>, stalls: Stalls) -> io::Result<()> {
     keep_following("groups", POLL_INTERVAL, move || follow(socket.as_deref(), &mut runs, &stalls))
 }
 
+/// Watches the groups' keys, starts vg-tool for each group with pending work, and reports work that keeps failing.
+/// `runs` is by the key of the group. Returns only with an error.
 fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>, stalls: &Stalls) -> Result<(), ClientError> {
     let mut client = Client::connect(socket)?;
     let mut inherited = if runs.is_empty() { published(&mut client, true)? } else { Vec::new() };
@@ -70,7 +72,7 @@ fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>, stalls: &Sta
                 failing.push(Stall { kind: Stalled::Work, volume: group.name.clone(), detail: error.into() });
             }
             if let Some(pause) = pause_between_runs(group_id, &group, is_filling) {
-                runs.keep(group, is_filling, pause);
+                runs.run_if_due(group, is_filling, pause);
                 is_unfinished = true;
             }
         }
@@ -93,6 +95,7 @@ fn unfilled_mirrors(client: &mut Client) -> Result<Vec<Stored>, ClientError> {
     Ok(mirrors.filter(|stored| stored.mirror.legs.iter().any(is_new)).collect())
 }
 
+/// How long to wait between two runs of vg-tool for the group. `is_filling`: a new leg in it is not in sync yet.
 /// `None`: the group has no pending work.
 fn pause_between_runs(id: &str, group: &Group, is_filling: bool) -> Option<Duration> {
     let is_rebuilding = is_filling || group.rebuilds > 0 || group.erasing > 0;
@@ -117,11 +120,14 @@ impl Runs {
     }
 
     /// Starts vg-tool for the group, unless the last run is still going on or has ended less than `pause` ago.
-    fn keep(&mut self, group: Group, is_filling: bool, pause: Duration) {
+    fn run_if_due(&mut self, group: Group, is_filling: bool, pause: Duration) {
         if let Some(thread) = self.thread.take_if(|thread| thread.is_finished()) {
-            let trouble = thread.join().ok().and_then(Result::err).unwrap_or_default();
-            self.trouble.report(&format!("{}: ", clean(&group.name)), &trouble);
-            self.failures.note(&group, is_filling, &trouble);
+            let error = match thread.join() {
+                Ok(Err(error)) => error,
+                Ok(Ok(())) | Err(_) => String::new(),
+            };
+            self.last_error.report(&format!("{}: ", clean(&group.name)), &error);
+            self.failures.note(&group, is_filling, &error);
             self.ended = Some(Instant::now());
         }
         if self.thread.is_none() && self.ended.is_none_or(|ended| ended.elapsed() >= pause) {

@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// For how long [`close_idle`] may keep the main loop from the gates.
 const CLOSE_TIME_SLICE: Duration = Duration::from_millis(500);
 
-/// Tries to reconnect the disks behind these gates, and returns the gates whose disks are there. `patience` is how long
+/// Tries to reconnect the disks behind these gates, and returns the gates whose disks are there. `timeout` is how long
 /// the driver may take to find the disks.
 ///
 /// # Errors
@@ -32,7 +32,7 @@ pub fn revive<'a>(
     control: &Control,
     labels: &mut Labels,
     gates: &[&'a Gate],
-    patience: Duration,
+    timeout: Duration,
 ) -> io::Result<Vec<&'a Gate>> {
     let mut disks = BTreeSet::new();
     for gate in gates {
@@ -45,7 +45,7 @@ pub fn revive<'a>(
     let is_away = |gate: &Gate| layers(control, &gate.behind_uuid()).iter().any(|uuid| refuses(control, uuid));
     if gates.iter().any(|gate| is_away(gate)) {
         transport::discover();
-        let polling = Polling::new(patience, POLL_INTERVAL);
+        let polling = Polling::new(timeout, POLL_INTERVAL);
         while gates.iter().any(|gate| is_away(gate)) && polling.again() {
             restore(control, labels)?;
         }
@@ -54,7 +54,7 @@ pub fn revive<'a>(
     // Check the labels even if a disk was never away: during a disk swap, its target keeps answering, with errors.
     let mut back = Vec::new();
     for gate in gates.iter().copied().filter(|gate| !is_away(gate)) {
-        if layers(control, &gate.behind_uuid()).iter().all(|uuid| has_same_disks(control, labels, uuid, patience)) {
+        if layers(control, &gate.behind_uuid()).iter().all(|uuid| has_same_disks(control, labels, uuid, timeout)) {
             back.push(gate);
         }
     }
@@ -62,9 +62,9 @@ pub fn revive<'a>(
 }
 
 /// Reads the labels of the disks of the device `uuid`. Returns whether it was made on these disks.
-fn has_same_disks(control: &Control, labels: &mut Labels, uuid: &str, patience: Duration) -> bool {
+fn has_same_disks(control: &Control, labels: &mut Labels, uuid: &str, timeout: Duration) -> bool {
     let Ok(mapping) = Mapping::of(control, uuid) else { return false };
-    mapping.verdicts(labels, uuid, patience).iter().all(|verdict| *verdict == Verdict::Same)
+    mapping.verdicts(labels, uuid, timeout).iter().all(|verdict| *verdict == Verdict::Same)
 }
 
 /// The folders of the disks and partitions that a volume's table uses.
@@ -77,7 +77,11 @@ fn layers(control: &Control, uuid: &str) -> Vec<String> {
     // The first 36 characters of a uuid are `LVM-` and the id of the volume group.
     let is_layer = |other: &String| other.get(..36) == uuid.get(..36);
     let below = disks(control, uuid).unwrap_or_default().into_iter().filter_map(|device| uuid_of(&device));
-    [uuid.to_owned()].into_iter().chain(below.filter(is_layer).flat_map(|layer| layers(control, &layer))).collect()
+    let mut all = vec![uuid.to_owned()];
+    for layer in below.filter(is_layer) {
+        all.extend(layers(control, &layer));
+    }
+    all
 }
 
 /// Like [`disks`], but returns only the disks that hold data of the volume or of its hidden layers.
@@ -97,7 +101,8 @@ fn data_disks(control: &Control, uuid: &str) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// For each disk of the volume `id`, its owner, or `None` for a local disk.
+/// For each disk of the volume `id`, the name by which the transport knows its host (see [`Disk::owner`]), or `None`
+/// for a local disk.
 ///
 /// # Errors
 /// The volume is gone.
@@ -145,7 +150,8 @@ pub fn close_idle(control: &Control, labels: &mut Labels) -> io::Result<bool> {
         // An error means that the disk was removed meanwhile.
         let Ok(users) = holders(&disk.folder) else { continue };
         let shielded = users.iter().filter(|uuid| is_shielded(control, uuid)).count();
-        let may_close = shielded == users.len() || shielded > 0 && disk.needs_flushes();
+        let are_all_shielded = shielded == users.len();
+        let may_close = are_all_shielded || (shielded > 0 && disk.needs_flushes());
         if !may_close {
             continue;
         }

@@ -1,4 +1,7 @@
 //! Runs the vg-tool commands that were typed on other hosts, for volumes that are active here.
+//!
+//! The other host writes the command into a cluster key, an [`Order`], and holds a lock of the same name while it
+//! waits. The command's status and output go back into that key.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -41,15 +44,17 @@ fn follow(socket: Option<&Path>) -> Result<(), ClientError> {
     }
 }
 
+/// Runs the command in one key, and writes the answer back. Deletes the key if nobody waits for the answer any more.
 fn serve(client: &mut Client, entry: &KeyEntry) -> Result<(), ClientError> {
     let is_awaited = client.locks()?.iter().any(|lock| lock.resource == entry.key && !lock.granted.is_empty());
     if !is_awaited {
         return client.replace(&entry.key, None, entry.revision).map(drop);
     }
+    let Ok(order) = serde_json::from_str::<Order>(&entry.value) else { return Ok(()) };
     // A command is never run twice: `--mirrors +1` would add two legs.
-    let Some(order) = serde_json::from_str::<Order>(&entry.value).ok().filter(|order| !order.taken) else {
+    if order.taken {
         return Ok(());
-    };
+    }
     let mut order = Order { taken: true, ..order };
     let revision = client.replace(&entry.key, serde_json::to_string(&order).ok(), entry.revision)?;
     log(format_args!("running for another host: vg-tool {}", clean(&order.args.join(" "))));

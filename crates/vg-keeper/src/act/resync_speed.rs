@@ -27,7 +27,7 @@ const UNLIMITED: u64 = 50_000_000;
 /// A resync loses one percent of its speed for each write in a second, from this many on. Even idle guests write a little.
 const IDLE_WRITES: u64 = 10;
 /// The least percentage of the full speed for a volume that has one copy left.
-const EXPOSED_FLOOR: u64 = 60;
+const ONE_COPY_FLOOR: u64 = 60;
 /// The same for other resyncs, and for scrubs.
 const FLOOR: u64 = 5;
 
@@ -39,16 +39,18 @@ struct Counters {
     /// A count of the sectors that a resync or a scrub has read. `None`: none runs, or the volume has its own limit.
     position: Option<u64>,
     /// Only one leg is in sync.
-    is_exposed: bool,
+    has_one_copy: bool,
     is_scrub: bool,
 }
 
 /// The counters of all raid1 volumes at one moment, by the id of the volume.
 type Sample = BTreeMap<String, Counters>;
 
+/// Adjusts md's speed limit for resyncs. Dropping it restores the former limit.
 #[derive(Debug)]
 pub struct Throttle {
     sysctl: Sysctl,
+    /// When the last sample was taken, and that sample.
     last: (Instant, Sample),
     /// The speed without a limit in KiB a second, and when it was measured. `None`: there is no limit now.
     full: Option<(u64, Instant)>,
@@ -61,19 +63,20 @@ impl Throttle {
         Self { sysctl, last: (Instant::now(), Sample::new()), full: None }
     }
 
-    /// Sets or restores md's limit, if it is time to measure again. `is_calm`: no resync or scrub runs.
-    pub fn adjust(&mut self, control: &Control, is_calm: bool) {
+    /// Sets or restores md's limit, if it is time to measure again. `is_idle`: no resync or scrub runs.
+    pub fn adjust(&mut self, control: &Control, is_idle: bool) {
         let (since, before) = &self.last;
         if since.elapsed() < SAMPLE_INTERVAL {
             return;
         }
-        let now = if is_calm { Sample::new() } else { sample(control) };
-        let pace = pace(before, &now, since.elapsed()).filter(|(_, share)| *share < 100);
+        let now = if is_idle { Sample::new() } else { sample(control) };
+        // `None`: no resync has to be slowed down.
+        let slowdown = allowed_speed(before, &now, since.elapsed()).filter(|(_, share)| *share < 100);
         // A scrub is in no hurry, and keeps the kernel's limit.
         let is_resyncing = now.values().any(|volume| volume.position.is_some() && !volume.is_scrub);
         self.last = (Instant::now(), now);
 
-        self.full = match (self.full, pace) {
+        self.full = match (self.full, slowdown) {
             (Some((speed, measured)), Some(_)) if measured.elapsed() < FULL_SPEED_LIFETIME => Some((speed, measured)),
             // A resync that has made no progress yet tells nothing about its full speed.
             (None, Some((speed @ 1.., share))) => {
@@ -82,7 +85,7 @@ impl Throttle {
             }
             _ => None,
         };
-        let limit = match (self.full, pace) {
+        let limit = match (self.full, slowdown) {
             (Some((full_speed, _)), Some((_, share))) => (full_speed * share).div_ceil(100),
             _ => UNLIMITED,
         };
@@ -109,8 +112,10 @@ fn warn(result: io::Result<()>) {
 /// The sectors read and the number of writes of the device `MAJOR:MINOR` (Linux, Documentation/block/stat.rst).
 fn stat(numbers: &str) -> Option<(u64, u64)> {
     let text = fs::read_to_string(format!("/sys/dev/block/{numbers}/stat")).ok()?;
-    let field = |index| text.split_whitespace().nth(index)?.parse().ok();
-    field(2).zip(field(4))
+    let field = |index| text.split_whitespace().nth(index)?.parse::<u64>().ok();
+    let sectors_read = field(2)?;
+    let writes = field(4)?;
+    Some((sectors_read, writes))
 }
 
 fn sample(control: &Control) -> Sample {
@@ -128,7 +133,7 @@ fn counters(top: &Top, numbers: &str) -> Option<Counters> {
     let (read, writes) = stat(numbers)?;
     let is_scrub = matches!(top.action, SyncAction::Check | SyncAction::Repair);
     let is_running = top.max_rate == 0 && !matches!(top.action, SyncAction::Idle | SyncAction::Frozen);
-    let is_exposed = top.action == SyncAction::Recover && top.whole_legs() < 2;
+    let has_one_copy = top.action == SyncAction::Recover && top.whole_legs() < 2;
     let position = if is_running {
         // md reports its position only every few seconds. So count what it reads from the legs for itself.
         let read_from_legs: u64 = top.parts.keys().filter_map(|leg| stat(leg)).map(|(read, _)| read).sum();
@@ -137,17 +142,17 @@ fn counters(top: &Top, numbers: &str) -> Option<Counters> {
     } else {
         None
     };
-    Some(Counters { writes, position, is_exposed, is_scrub })
+    Some(Counters { writes, position, has_one_copy, is_scrub })
 }
 
 /// The speed of the fastest resync between two samples in KiB a second, and the percentage of the full speed that it may
 /// have. `None`: no resync runs.
-fn pace(before: &Sample, now: &Sample, elapsed: Duration) -> Option<(u64, u64)> {
+fn allowed_speed(before: &Sample, now: &Sample, elapsed: Duration) -> Option<(u64, u64)> {
     let per_second = |count: u64| u64::try_from(u128::from(count) * 1000 / elapsed.as_millis().max(1)).ok();
     let both = || now.iter().filter_map(|(id, now)| Some((before.get(id)?, now)));
     let writes = per_second(both().map(|(before, now)| now.writes.saturating_sub(before.writes)).sum())?;
     let sectors = both().filter_map(|(before, now)| Some(now.position?.saturating_sub(before.position?))).max()?;
-    let floor = if now.values().any(|it| it.is_exposed && it.position.is_some()) { EXPOSED_FLOOR } else { FLOOR };
+    let floor = if now.values().any(|it| it.has_one_copy && it.position.is_some()) { ONE_COPY_FLOOR } else { FLOOR };
     let share = (100 + IDLE_WRITES).saturating_sub(writes).clamp(floor, 100);
     Some((per_second(sectors / 2)?, share))
 }
@@ -198,7 +203,7 @@ mod tests {
         (0..)
             .zip(volumes)
             .map(|(id, &(writes, position))| {
-                (format!("{id}"), Counters { writes, position, is_exposed: id == 1, is_scrub: false })
+                (format!("{id}"), Counters { writes, position, has_one_copy: id == 1, is_scrub: false })
             })
             .collect()
     }
@@ -216,7 +221,7 @@ mod tests {
             // The resync has begun again.
             ([(0, Some(0)), (0, None)], Some((0, 100))),
         ] {
-            assert_eq!(pace(&before, &sample(&now), Duration::from_secs(5)), wanted, "{now:?}");
+            assert_eq!(allowed_speed(&before, &sample(&now), Duration::from_secs(5)), wanted, "{now:?}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! Runs vg-tool.
+//! Runs vg-tool as a child process, and turns its output into results and error messages for vg-keeper's log.
 
 use std::process::{Command, Output, Stdio};
 

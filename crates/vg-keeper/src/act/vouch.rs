@@ -1,5 +1,8 @@
-//! Tells other hosts whether this host's NVMe/TCP connections are unbroken, see [`nines_proto::records::vouch`]. So their
-//! starts need not wait while this host's nvme-disks hangs.
+//! Answers other hosts that ask, through a cluster key, whether an NVMe/TCP connection of this host is still unbroken.
+//! See [`nines_proto::records::vouch`].
+//!
+//! A disk's host asks that before a domain starts, to rule out late writes from a broken connection. Normally this
+//! host's nvme-disks answers. vg-keeper answers too, so that the start need not wait while nvme-disks hangs.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,6 +26,7 @@ pub fn start(socket: Option<PathBuf>) -> io::Result<()> {
     keep_following("vouch", RETRY_DELAY, move || follow(socket.as_deref()))
 }
 
+/// Answers the questions to this host as they come, and deletes abandoned ones. Returns only with an error.
 fn follow(socket: Option<&Path>) -> Result<(), ClientError> {
     let mut client = Client::connect(socket)?;
     let prefix = keys::vouch(&client.status()?.node);
@@ -45,6 +49,7 @@ fn follow(socket: Option<&Path>) -> Result<(), ClientError> {
     }
 }
 
+/// Writes the answer into the question's key, unless it has one already.
 fn answer(client: &mut Client, entry: &KeyEntry) -> Result<(), ClientError> {
     let Ok(Question { nqn, is_unbroken: None }) = serde_json::from_str(&entry.value) else { return Ok(()) };
     let is_unbroken = Some(transport::is_unbroken(&nqn));

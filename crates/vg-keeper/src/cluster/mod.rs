@@ -1,4 +1,5 @@
-//! The connection to cluster-join. It is made when it is needed, and made again after it broke.
+//! vg-keeper's connection to cluster-join, through which it reads the cluster's state and writes the records of copies.
+//! The connection is made when it is needed, and made again after it broke.
 
 pub mod stalls;
 
@@ -14,49 +15,54 @@ use nines_proto::records::mirrors::{Mirror, Stored};
 use nines_proto::records::unreadable::{Searched, Unreadable};
 
 use crate::decide::cluster_view::{Known, View};
-use crate::log_once::Trouble;
+use crate::log_once::LastError;
 
 #[derive(Debug)]
 pub struct Cluster {
     socket: Option<PathBuf>,
     client: Option<Client>,
-    trouble: Trouble,
+    last_error: LastError,
     /// What the cluster was like at the last read.
-    mark: Option<Mark>,
+    fingerprint: Option<Fingerprint>,
 }
 
 /// Enough of the cluster's state to notice a change.
 #[derive(Debug, PartialEq, Eq)]
-struct Mark {
+struct Fingerprint {
     quorate: bool,
     members: Vec<MemberState>,
     /// The revision of all keys.
     revision: u64,
 }
 
-fn mark(client: &mut Client) -> Result<Mark, ClientError> {
+fn fingerprint(client: &mut Client) -> Result<Fingerprint, ClientError> {
     let status = client.status()?;
     let (revision, _) = client.get(keys::PLAN, true)?;
-    Ok(Mark { quorate: status.quorate, members: status.members.iter().map(|it| it.state).collect(), revision })
+    Ok(Fingerprint { quorate: status.quorate, members: status.members.iter().map(|it| it.state).collect(), revision })
 }
 
 impl Cluster {
     #[must_use]
     pub fn new(socket: Option<PathBuf>) -> Self {
-        Self { socket, client: None, trouble: Trouble::default(), mark: None }
+        Self { socket, client: None, last_error: LastError::default(), fingerprint: None }
     }
 
     /// Reads the cluster's present state, and whether it has quorum. `None`: cluster-join does not answer.
     pub fn read(&mut self) -> Option<(Known, bool)> {
-        match self.with(|client| Ok((mark(client)?, read(client)?))) {
-            Ok((mark, (known, quorate, broken))) => {
-                self.mark = Some(mark);
-                self.trouble.report("", &broken.join("; "));
+        let answer = self.with(|client| {
+            let fingerprint = fingerprint(client)?;
+            let state = read(client)?;
+            Ok((fingerprint, state))
+        });
+        match answer {
+            Ok((fingerprint, ClusterState { known, quorate, broken })) => {
+                self.fingerprint = Some(fingerprint);
+                self.last_error.report("", &broken.join("; "));
                 Some((known, quorate))
             }
             Err(error) => {
-                self.mark = None;
-                self.trouble.report("", &error.to_string());
+                self.fingerprint = None;
+                self.last_error.report("", &error.to_string());
                 None
             }
         }
@@ -64,7 +70,7 @@ impl Cluster {
 
     /// Whether a key or a member has changed since the last read. The cost does not depend on the number of guests.
     pub fn has_changed(&mut self) -> bool {
-        self.with(mark).ok() != self.mark
+        self.with(fingerprint).ok() != self.fingerprint
     }
 
     /// Writes a domain's record. Returns whether the cluster has accepted it.
@@ -98,6 +104,7 @@ impl Cluster {
         })
     }
 
+    /// Calls `ask` with the connection, and connects first if there is none.
     fn with<T>(&mut self, ask: impl FnOnce(&mut Client) -> Result<T, ClientError>) -> Result<T, ClientError> {
         let mut client = match self.client.take() {
             Some(client) => client,
@@ -113,7 +120,7 @@ impl Cluster {
     }
 }
 
-/// Gives this host's key with this prefix a value, or deletes it.
+/// Sets the key that consists of `prefix` and this host's name. A `value` of `None` deletes the key.
 pub fn publish(socket: Option<&Path>, prefix: &str, value: Option<String>) -> Result<(), ClientError> {
     let mut client = Client::connect(socket)?;
     let key = format!("{prefix}{}", client.status()?.node);
@@ -124,19 +131,25 @@ pub fn publish(socket: Option<&Path>, prefix: &str, value: Option<String>) -> Re
     Ok(())
 }
 
-/// Reads the cluster's state. Also returns whether there is quorum, and an error message for each record that cannot be
-/// parsed. Without quorum, the state is this host's local copy, which may be out of date.
+struct ClusterState {
+    known: Known,
+    quorate: bool,
+    /// An error message for each record that cannot be parsed.
+    broken: Vec<String>,
+}
+
+/// Reads the cluster's state. Without quorum, the state is this host's local copy, which may be out of date.
 ///
 /// [`Client::snapshot`] is not enough here, because it reads only the local copy. So this function reads the status
 /// first, and then does a quorum read of the keys if the status says that there is quorum.
-fn read(client: &mut Client) -> Result<(Known, bool, Vec<String>), ClientError> {
+fn read(client: &mut Client) -> Result<ClusterState, ClientError> {
     let status = client.status()?;
     let (_, mut entries) = client.keys(keys::XEN, !status.quorate)?;
     let (_, groups) = client.keys(keys::GROUPS, true)?;
     entries.extend(groups);
     let locks = client.locks()?;
     let (known, broken) = Known::read(&status, &entries, &locks);
-    Ok((known, status.quorate, broken))
+    Ok(ClusterState { known, quorate: status.quorate, broken })
 }
 
 /// Starts a thread that calls `follow` again and again, with a pause in between.

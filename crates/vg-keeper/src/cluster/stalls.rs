@@ -1,4 +1,5 @@
-//! Tells the cluster what stands still on this host, so that `cluster-stat --check` shows it.
+//! Publishes this host's stalls in a cluster key, so that `cluster-stat --check` shows them. A stall is something that
+//! makes no progress or needs an admin, such as a guest that waits for its disk, or a resync that has stopped.
 //!
 //! Most stalls are reported only when they have lasted for a while. So a new vg-keeper inherits those of the former one,
 //! and keeps each until it has found it again, or has seen its end.
@@ -42,6 +43,7 @@ impl Finder {
     }
 }
 
+/// The stalls that each part of vg-keeper has last reported.
 #[derive(Debug, Default)]
 struct Findings {
     found: BTreeMap<Finder, BTreeSet<Stall>>,
@@ -59,7 +61,9 @@ impl Findings {
             let Some(finder) = Finder::of(stall.kind) else { return false };
             let Some(found) = self.found.get(&finder) else { return true };
             let is_same = |other: &Stall| other.kind == stall.kind && other.volume == stall.volume;
-            !found.iter().any(is_same) && self.suspected.get(&finder).is_some_and(|all| all.iter().any(is_same))
+            let is_found_again = found.iter().any(is_same);
+            let is_suspected = self.suspected.get(&finder).is_some_and(|all| all.iter().any(is_same));
+            is_suspected && !is_found_again
         });
 
         let mut all = Vec::new();
@@ -72,7 +76,7 @@ impl Findings {
     }
 }
 
-/// What the parts of vg-keeper have found.
+/// A shared handle through which the parts of vg-keeper report their stalls.
 #[derive(Debug, Clone, Default)]
 pub struct Stalls(Arc<Mutex<Findings>>);
 
@@ -107,7 +111,8 @@ impl Stalls {
         self.tell_with_suspects(finder, found, Vec::new);
     }
 
-    /// As [`Self::tell`], but the inherited stalls among the `suspects` stay. That is called only while there are any.
+    /// As [`Self::tell`]. `suspects` lists what may be a stall, but has not lasted long enough yet. An inherited stall
+    /// stays published while it is in that list. `suspects` is called only while there may be inherited stalls.
     pub fn tell_with_suspects(
         &self,
         finder: Finder,

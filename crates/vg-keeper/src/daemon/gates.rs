@@ -1,5 +1,7 @@
-//! Collects what is known about this host's gates for one round, and does what needs no decision: it searches for bad
-//! sectors, and tells what stands still.
+//! Collects what is known about this host's gates, for each round (pass) of the main loop. It also does the work that
+//! needs no decision: it searches for bad sectors, and reports the volumes whose I/O or resync makes no progress.
+//!
+//! All times of the type `Duration` count from the start of vg-keeper.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,10 +25,10 @@ use crate::decide::rounds::{Gates, Rounds};
 use crate::decide::silent_disks::is_cut_off;
 use crate::decide::slow_copies::Load;
 use crate::decide::stalled_resyncs::Progress;
-use crate::log_once::Trouble;
+use crate::log_once::LastError;
 use crate::watch::guest_md::Comparisons;
 use crate::watch::mirror_tables::Device;
-use crate::watch::test_reads::Reader;
+use crate::watch::test_reads::{LastRead, Reader};
 
 /// A disk is reported when its guest has waited this long. Most guests that can run degraded do so sooner.
 const STALL_REPORT_DELAY: Duration = Duration::from_secs(30);
@@ -39,16 +41,20 @@ const LOCATE_INTERVAL: Duration = Duration::from_secs(30);
 /// vg-tool changes a volume's table within this time after its group.
 const TABLE_CHANGE_DELAY: Duration = Duration::from_secs(5);
 
+/// What is remembered about the volume behind one gate.
 struct Volume {
+    /// The major and minor numbers of the device behind the gate.
     path: (u32, u32),
-    /// `None`: the gate is below a pool or a snapshot, or in front of a part whose death would change nothing: a leg's
-    /// metadata, a stale leg or a last one.
+    /// The thread that tests the volume with reads. `None`: the gate is below a pool or a snapshot, or in front of a
+    /// part whose failure would change nothing: a leg's metadata, a stale leg or the last leg in sync.
     reader: Option<Reader>,
-    /// The targets of the volume's disks, see [`targets`].
+    /// The host of each of the volume's disks, as [`targets`] returns them. `None`: the disk is local.
     disks: Vec<Option<String>>,
+    /// The addresses of the volume's remote disks, such as `e0.1`.
     exports: BTreeSet<String>,
 }
 
+/// The state that is kept about this host's gates from one round to the next.
 pub struct Watched {
     /// The volumes behind this host's gates, by their ids.
     volumes: BTreeMap<String, Volume>,
@@ -56,15 +62,15 @@ pub struct Watched {
     located: Duration,
     /// The last revision of the groups.
     groups_revision: u64,
-    /// When that was first seen, or data was last being moved.
+    /// When that revision was first seen, or data was last being moved.
     groups_changed: Duration,
     comparisons: Comparisons,
     pub sectors: Sectors,
     progress: Progress,
-    /// Since when each suspended mirror has been so, by its id.
+    /// When each suspended mirror was first seen suspended, by its id.
     suspended: BTreeMap<String, Duration>,
     stalls: Stalls,
-    trouble: Trouble,
+    last_error: LastError,
 }
 
 impl Watched {
@@ -79,7 +85,7 @@ impl Watched {
             progress: Progress::default(),
             suspended: BTreeMap::new(),
             stalls,
-            trouble: Trouble::default(),
+            last_error: LastError::default(),
         }
     }
 
@@ -93,7 +99,7 @@ impl Watched {
     ) -> io::Result<Gates> {
         // Collect before the gates are read, so that what a rescue has done to its gate is over when that is believed.
         for id in self.sectors.collect(control) {
-            keeper.explained(&id);
+            keeper.note_bad_sector(&id);
         }
 
         let mut gates = Gate::all(control)?;
@@ -107,7 +113,7 @@ impl Watched {
         }
         for gate in &mut gates {
             self.watch(gate, keeper)?;
-            let is_dead = self.volumes[&gate.id].reader.as_ref().is_some_and(Reader::take_death);
+            let is_dead = self.volumes[&gate.id].reader.as_ref().is_some_and(Reader::take_disk_failure);
             if self.sectors.has_gate(&gate.id) {
                 gate.failed = true;
                 gate.holds |= self.sectors.is_undecided(&gate.id);
@@ -123,7 +129,7 @@ impl Watched {
         let mut all = Gates::new();
         for gate in gates {
             let volume = &self.volumes[&gate.id];
-            let (superblock, is_blank) = volume.reader.as_ref().map(Reader::latest).unwrap_or_default();
+            let LastRead { superblock, is_blank } = volume.reader.as_ref().map(Reader::latest).unwrap_or_default();
             let home = keeper.view.known.home(&volume.disks).map(str::to_owned);
             let was_tried = keeper.was_tried(now, &gate, home.as_deref());
             let failing = keeper.failing(now, &gate);
@@ -143,7 +149,7 @@ impl Watched {
             all.insert(seen.gate.id.clone(), seen);
         }
 
-        keeper.pace(now, &mut all, |gate| Load::of(control, gate), |id| Load::of_writes(control, id));
+        keeper.find_slow_copies(now, &mut all, |gate| Load::of(control, gate), |id| Load::of_writes(control, id));
         self.comparisons.update(&keeper.view.known.domains, &mut all)?;
         Ok(all)
     }
@@ -194,17 +200,25 @@ impl Watched {
 
     /// Goes on with the searches for bad sectors, and tells what stands still. An error is logged, and the next round
     /// tries again.
-    pub fn tend(&mut self, control: &Control, now: Duration, keeper: &Rounds, gates: &Gates, devices: &[Device]) {
+    pub fn check_sectors_and_stalls(
+        &mut self,
+        control: &Control,
+        now: Duration,
+        keeper: &Rounds,
+        gates: &Gates,
+        devices: &[Device],
+    ) {
         let known = &keeper.view.known;
         let awaits_source = |Device { id, table, .. }: &Device| {
             let facts = |mirror| LegFacts { mirror, gates, table, known, now: 0 };
             !known.unreadable.is_empty()
                 && known.mirrors.iter().any(|it| it.id == *id && facts(&it.mirror).awaits_source())
         };
-        self.progress
-            .note(now, devices.iter().map(|device| (device.id.as_str(), &device.table, awaits_source(device))));
-        let error = self.tend_sectors(control, now, known, gates, devices).err();
-        self.trouble.report("cannot handle bad sectors: ", &error.map(|error| error.to_string()).unwrap_or_default());
+        let tables = devices.iter().map(|device| (device.id.as_str(), &device.table, awaits_source(device)));
+        self.progress.note(now, tables);
+        let error = self.check_sectors(control, now, known, gates, devices).err();
+        self.last_error
+            .report("cannot handle bad sectors: ", &error.map(|error| error.to_string()).unwrap_or_default());
 
         // A parked volume has no legs, and waits for its guest.
         let suspended = devices.iter().filter(|it| it.table.is_changing && !it.table.parts.is_empty());
@@ -217,7 +231,7 @@ impl Watched {
         self.tell_slow_disks(control, now, keeper, gates);
     }
 
-    fn tend_sectors(
+    fn check_sectors(
         &mut self,
         control: &Control,
         now: Duration,
@@ -225,7 +239,7 @@ impl Watched {
         gates: &Gates,
         devices: &[Device],
     ) -> io::Result<()> {
-        self.sectors.tend_idle(control, known, !devices.is_empty())?;
+        self.sectors.handle_idle_gates(control, known, !devices.is_empty())?;
         self.scan_sources(now, known, gates)?;
         self.sectors.follow_kernel(control, known, gates)
     }
@@ -284,7 +298,7 @@ impl Watched {
         });
     }
 
-    /// Reads or mends the recorded bad sectors. The cluster must just have been asked.
+    /// Reads or repairs the recorded bad sectors. The cluster must just have been asked.
     pub fn reread(&mut self, control: &Control, keeper: &Rounds, gates: &Gates) {
         if !keeper.view.quorate {
             return;

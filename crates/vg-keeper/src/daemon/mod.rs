@@ -1,4 +1,5 @@
 //! The main loop: checks the gates after each device-mapper event and at intervals, and does what [`Rounds`] decides.
+//! One pass of the loop is called a round. [`run`] also starts the threads that work beside the loop.
 
 mod gates;
 
@@ -25,7 +26,7 @@ use transport::Disk;
 
 use crate::act::error_table::restore;
 use crate::act::guest_md::Pauses;
-use crate::act::mirrors::{Means, Mirrors, Refreshes, hold, tables_with_gaps};
+use crate::act::mirrors::{Handles, Mirrors, Refreshes, hold, tables_with_gaps};
 use crate::act::reconnect::{close_exchanged, close_idle, revive};
 use crate::act::resync_speed::Throttle;
 use crate::act::{
@@ -48,14 +49,16 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 const URGENT_ROUND_INTERVAL: Duration = Duration::from_millis(250);
 /// Time between two rounds while all volumes are raid1 over NVMe/TCP, and nothing happens to them. Each of their failures
 /// is an event, so these rounds only compare the speeds of the disks.
-const CALM_ROUND_INTERVAL: Duration = Duration::from_secs(5);
+const IDLE_ROUND_INTERVAL: Duration = Duration::from_secs(5);
 /// Time between two checks of whether a vg-tool has ended, or of the kernel's events while tables change.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A round reads all volumes. So changes that can wait are gathered for this many times the CPU time of the last one.
+/// A round reads all volumes, which costs CPU time. So after a change that is not urgent, the next round is delayed by
+/// this many times the CPU time of the last round, and handles all changes of that time together.
 const GATHER_FACTOR: u32 = 20;
 /// How long the driver may take to find a disk again, before a guest continues without that disk.
 const REVIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Starts all threads, and runs the main loop until a signal ends it.
 pub fn run(socket: Option<&Path>, ready_fd: Option<u32>) -> anyhow::Result<()> {
     let socket = socket.map(Path::to_owned);
     let signals = signal_fd(&[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP])?;
@@ -116,23 +119,23 @@ pub fn run(socket: Option<&Path>, ready_fd: Option<u32>) -> anyhow::Result<()> {
         let began = cpu_time();
         // Arm the poll before the round, so that a device-mapper event during the round also ends the wait below.
         daemon.events.has_failure(&daemon.control).context(CONTROL)?;
-        let mut rest = daemon.round()?;
+        let mut wait = daemon.round()?;
         // Closing a disk takes time for each of its volumes, so do it only when no step is due for a guest. It fails
         // while a volume is being deactivated; the next round retries.
-        if !rest.pause.is_zero() {
+        if !wait.pause.is_zero() {
             match daemon.close_disks() {
-                Ok(true) => rest.pause = Duration::ZERO,
+                Ok(true) => wait.pause = Duration::ZERO,
                 Ok(false) => {}
                 Err(error) => {
                     log(format_args!("cannot hold the I/O of volumes on a disk that is down or exchanged: {error}"));
                 }
             }
         }
-        throttle.adjust(&daemon.control, rest.pause == CALM_ROUND_INTERVAL);
+        throttle.adjust(&daemon.control, wait.pause == IDLE_ROUND_INTERVAL);
         pulse.beat();
 
         let cost = cpu_time().saturating_sub(began);
-        if daemon.rest(&signals, &rest, cost)? == Woken::Signal {
+        if daemon.wait_for_next_round(&signals, &wait, cost)? == Woken::Signal {
             daemon.watched.sectors.end();
             pulse.end();
             return Ok(());
@@ -161,6 +164,7 @@ fn working_disks() -> Vec<Disk> {
     Disk::all().into_iter().filter(|disk| !disk.is_down()).collect()
 }
 
+/// What has ended a wait.
 #[derive(PartialEq, Eq)]
 enum Woken {
     Signal,
@@ -169,7 +173,7 @@ enum Woken {
 }
 
 /// The wait until the next round.
-struct Rest {
+struct Wait {
     pause: Duration,
     /// A guest waits for a disk.
     is_urgent: bool,
@@ -191,6 +195,7 @@ fn sleep(signals: &SignalFd, control: Option<&Control>, until: Instant) -> anyho
     })
 }
 
+/// The state of the main loop.
 struct Daemon {
     control: Control,
     cluster: Cluster,
@@ -216,18 +221,18 @@ struct Daemon {
 impl Daemon {
     /// Waits until the next round is due, or something has changed. A failure and a waiting guest end the wait within
     /// [`POLL_INTERVAL`]. Other changes are gathered, in proportion to the `cost` of the last round.
-    fn rest(&mut self, signals: &SignalFd, rest: &Rest, cost: Duration) -> anyhow::Result<Woken> {
-        let is_pressing = rest.is_urgent || !rest.has_events || self.mirrors.is_pressing(&self.refreshes);
-        let gathered =
-            Instant::now() + if is_pressing { Duration::ZERO } else { (cost * GATHER_FACTOR).min(CALM_ROUND_INTERVAL) };
-        let mut until = Instant::now() + rest.pause;
-        if !rest.pause.is_zero() {
+    fn wait_for_next_round(&mut self, signals: &SignalFd, wait: &Wait, cost: Duration) -> anyhow::Result<Woken> {
+        let must_not_delay = wait.is_urgent || !wait.has_events || self.mirrors.is_urgent(&self.refreshes);
+        let delay = if must_not_delay { Duration::ZERO } else { (cost * GATHER_FACTOR).min(IDLE_ROUND_INTERVAL) };
+        let gathered = Instant::now() + delay;
+        let mut until = Instant::now() + wait.pause;
+        if !wait.pause.is_zero() {
             until = until.max(gathered);
         }
         loop {
             let poll_interval = if self.refreshes.is_running() {
                 POLL_INTERVAL
-            } else if rest.is_urgent {
+            } else if wait.is_urgent {
                 URGENT_ROUND_INTERVAL
             } else {
                 ROUND_INTERVAL
@@ -238,7 +243,7 @@ impl Daemon {
             }
             if woken == Woken::Event {
                 let began = cpu_time();
-                if rest.is_urgent || self.events.has_failure(&self.control).context(CONTROL)? {
+                if wait.is_urgent || self.events.has_failure(&self.control).context(CONTROL)? {
                     return Ok(woken);
                 }
                 until = until.min(gathered);
@@ -249,15 +254,16 @@ impl Daemon {
                 return Ok(Woken::Event);
             }
             // What a refresh changes can wait for its end.
-            let follows = rest.is_urgent || rest.is_degraded && !self.refreshes.is_running();
-            if follows && until > gathered && self.cluster.has_changed() {
+            let polls_cluster = wait.is_urgent || (wait.is_degraded && !self.refreshes.is_running());
+            if polls_cluster && until > gathered && self.cluster.has_changed() {
                 until = gathered;
             }
         }
     }
 
-    /// How long to wait after a round that has left nothing to do.
-    fn pause(&self, gates: &Gates, volumes: &Volumes, is_settled: bool) -> Rest {
+    /// How long to wait after a round that has left nothing to do. `is_settled`: the round had no need to ask the
+    /// cluster, and no volume waits for a refresh.
+    fn pause(&self, gates: &Gates, volumes: &Volumes, is_settled: bool) -> Wait {
         let is_urgent = gates.values().any(|seen| seen.gate.is_waiting());
         // Only a round finds out what a guest's md has done, that an AoE address has got another disk, or that a migration
         // has left a volume parked.
@@ -267,10 +273,10 @@ impl Daemon {
             && volumes.parked.is_empty();
         let pause = match (is_urgent, has_events) {
             (true, false) => URGENT_ROUND_INTERVAL,
-            (false, true) if is_settled && !gates.is_empty() && volumes.are_still() => CALM_ROUND_INTERVAL,
+            (false, true) if is_settled && !gates.is_empty() && volumes.are_all_idle() => IDLE_ROUND_INTERVAL,
             _ => ROUND_INTERVAL,
         };
-        Rest { pause, is_urgent, has_events, is_degraded: self.keeper.is_degraded(gates) }
+        Wait { pause, is_urgent, has_events, is_degraded: self.keeper.is_degraded(gates) }
     }
 
     /// Closes the disks that are down or exchanged. Returns true if that has to go on after the next round.
@@ -303,14 +309,20 @@ impl Daemon {
     }
 
     /// Reads the gates and does what is due.
-    fn round(&mut self) -> anyhow::Result<Rest> {
+    fn round(&mut self) -> anyhow::Result<Wait> {
         self.collect_changes()?;
         let gates = self.read_gates()?;
         let volumes = self.read_volumes();
         // Block volumes that have lost a leg before asking the cluster, because its answer may take seconds.
         self.hold(&gates, &volumes);
         self.mirrors.note_turns(&volumes, &mut self.refreshes);
-        self.watched.tend(&self.control, self.started.elapsed(), &self.keeper, &gates, &volumes.mirrored);
+        self.watched.check_sectors_and_stalls(
+            &self.control,
+            self.started.elapsed(),
+            &self.keeper,
+            &gates,
+            &volumes.mirrored,
+        );
         if self.keeper.view.quorate {
             let has_recorded = self.watched.sectors.record(&self.control, &mut self.cluster);
             if has_recorded {
@@ -320,7 +332,8 @@ impl Daemon {
         if self.keeper.is_degraded(&gates) && !self.cluster.has_changed() {
             self.keeper.note_unchanged(self.started.elapsed());
         }
-        if volumes.parked.is_empty() && self.gaps.is_empty() && (gates.is_empty() || self.can_rest(&gates, &volumes)) {
+        let needs_cluster = !volumes.parked.is_empty() || !self.gaps.is_empty();
+        if !needs_cluster && (gates.is_empty() || self.can_rest(&gates, &volumes)) {
             return Ok(self.pause(&gates, &volumes, !self.mirrors.has_healing_left()));
         }
 
@@ -345,9 +358,9 @@ impl Daemon {
             self.watched.reread(&self.control, &self.keeper, &gates);
         }
 
-        let rest = self.pause(&gates, &volumes, false);
+        let wait = self.pause(&gates, &volumes, false);
         // If a step was done, further steps may be due now.
-        Ok(Rest { pause: if done { Duration::ZERO } else { rest.pause }, ..rest })
+        Ok(Wait { pause: if done { Duration::ZERO } else { wait.pause }, ..wait })
     }
 
     fn read_cluster(&mut self) {
@@ -373,19 +386,20 @@ impl Daemon {
         loop {
             let gates = self.read_gates()?;
             let volumes = self.read_volumes();
-            let means = Means {
+            let handles = Handles {
                 control: &self.control,
                 cluster: &mut self.cluster,
                 refreshes: &mut self.refreshes,
                 sectors: &self.watched.sectors,
             };
-            let has_changed = self.mirrors.keep(means, &mut self.keeper.view, &gates, &volumes);
+            let has_changed = self.mirrors.keep(handles, &mut self.keeper.view, &gates, &volumes);
             if !has_changed {
                 return Ok((gates, volumes));
             }
         }
     }
 
+    /// Whether nothing is due, so that the round can end without asking the cluster.
     fn can_rest(&self, gates: &Gates, volumes: &Volumes) -> bool {
         !self.watched.sectors.is_busy()
             && self.keeper.can_rest(self.started.elapsed(), now(), gates, self.pauses.domains())
@@ -411,7 +425,7 @@ impl Daemon {
 
     /// Notes the result of a finished `xen-domctl heal`, and logs its error unless that was logged last time.
     fn healed(&mut self, thread: JoinHandle<io::Result<Output>>) {
-        let ailment = match thread.join() {
+        let failure = match thread.join() {
             Ok(Ok(output)) if output.status.success() => None,
             // Drop vg-tool's warnings about a missing disk, because it repeats them at each call.
             Ok(Ok(output)) => {
@@ -421,9 +435,9 @@ impl Daemon {
             Ok(Err(error)) => Some(format!("cannot run xen-domctl heal: {error}")),
             Err(_) => Some("internal error: the thread that runs xen-domctl heal has crashed".into()),
         };
-        let is_new = self.keeper.healed(ailment.as_deref());
+        let is_new = self.keeper.healed(failure.as_deref());
         if is_new {
-            log(format_args!("{}", ailment.unwrap_or_default()));
+            log(format_args!("{}", failure.unwrap_or_default()));
         }
     }
 
@@ -440,7 +454,7 @@ impl Daemon {
     /// Blocks the volumes from which the kernel has dropped a leg, until the loss is recorded.
     fn hold(&mut self, gates: &Gates, volumes: &Volumes) {
         hold(&self.control, &mut self.keeper, gates, &volumes.mirrored);
-        self.watched.sectors.call_off(|id| self.keeper.is_held(id));
+        self.watched.sectors.cancel(|id| self.keeper.is_held(id));
     }
 
     /// Returns whether the step has changed something.
@@ -492,15 +506,15 @@ impl Daemon {
         // moment, and must not wait for this attempt then.
         let view = &self.keeper.view;
         let is_away = |id: &String| gates[id].home.as_ref().is_some_and(|home| view.known.is_away(home));
-        let patience = if !view.quorate || ids.iter().any(is_away) { URGENT_ROUND_INTERVAL } else { REVIVE_TIMEOUT };
+        let timeout = if !view.quorate || ids.iter().any(is_away) { URGENT_ROUND_INTERVAL } else { REVIVE_TIMEOUT };
         let failed: Vec<_> = ids.iter().map(|id| &gates[id].gate).collect();
-        let revived = revive(&self.control, &mut self.labels, &failed, patience);
+        let revived = revive(&self.control, &mut self.labels, &failed, timeout);
         // Read the clock after the attempt, so that the retry interval counts from the attempt's end.
         self.keeper.revived(self.started.elapsed(), ids);
 
         let mut revived = revived.context("cannot retry the failed disks of mirrors")?;
         for gate in failed.iter().filter(|gate| !revived.contains(gate)) {
-            self.keeper.missed(&gate.id);
+            self.keeper.note_unreachable(&gate.id);
         }
         // A host that has lost its disk's cache records that before it serves the disk again.
         if !revived.is_empty() && Disk::all().iter().any(Disk::needs_flushes) {

@@ -33,7 +33,7 @@ pub struct Known {
     pub members: BTreeSet<String>,
     /// This host's name.
     pub node: String,
-    /// The host for each owner of a remote disk.
+    /// The host's name for each name or MAC address by which a transport knows a host, see [`transport::Disk::owner`].
     pub owners: BTreeMap<String, String>,
     /// The recorded bad sectors, by the id of the volume.
     pub unreadable: BTreeMap<String, Unreadable>,
@@ -45,8 +45,9 @@ pub struct Known {
     pub groups_changed: u64,
     /// A failover is under way, or will be when a lost host is fenced.
     pub awaits_starts: bool,
-    /// For the id of each part, the indexes of its `mirrors`. Each round asks for every gate several times. The index is
-    /// made at the first question, and stays right because vg-keeper adds no part to a record.
+    /// An index for [`Self::mirrors_with`]: for the id of each sub-volume, the positions in `mirrors` of the records
+    /// that have it. Each round looks every gate up several times. The index is made at the first lookup, and stays
+    /// right because vg-keeper adds no sub-volume to a record.
     pub parts: OnceLock<HashMap<String, Vec<usize>>>,
 }
 
@@ -76,9 +77,9 @@ impl Known {
         }
 
         let copying = copying_hosts(&records, &mirrors, locks);
-        let own = own(locks, &status.node);
+        let own_domains = own_domains(locks, &status.node);
         let domains = records.into_iter().filter_map(|entry| {
-            let generation = *own.get(entry.domain.as_str())?;
+            let generation = *own_domains.get(entry.domain.as_str())?;
             Some(Domain { entry, generation })
         });
         let hosts = |state| -> BTreeSet<_> {
@@ -119,8 +120,8 @@ impl Known {
     pub fn must_leave(&self, id: &str) -> bool {
         let mut mirrors = self.mirrors_with(id).map(|stored| &stored.mirror).filter(|mirror| mirror.has_current());
         let leg = mirrors.find_map(|mirror| mirror.legs.iter().find(|leg| leg.parts().any(|part| part == id)));
-        leg.is_some_and(|leg| !leg.copy.is_in_sync() && leg.copy.fill.is_none())
-            || self.copy(id).is_some_and(|copy| copy.state == State::Replaced)
+        let is_stale_without_progress = leg.is_some_and(|leg| !leg.copy.is_in_sync() && leg.copy.fill.is_none());
+        is_stale_without_progress || self.copy(id).is_some_and(|copy| copy.state == State::Replaced)
     }
 
     /// The other copies in sync of the same data.
@@ -235,7 +236,7 @@ fn resyncing_hosts<'a>(copies: impl Iterator<Item = &'a Copy> + Clone) -> Vec<St
 }
 
 /// The domains whose locks the host `node` holds, with the generation of each lock.
-fn own<'a>(locks: &'a [LockState], node: &str) -> BTreeMap<&'a str, u64> {
+fn own_domains<'a>(locks: &'a [LockState], node: &str) -> BTreeMap<&'a str, u64> {
     let held = locks.iter().filter_map(domain_lock::held).filter(|(_, holder)| holder.node == node);
     held.map(|(domain, holder)| (domain, holder.generation)).collect()
 }
@@ -326,6 +327,6 @@ mod tests {
             LockState { resource: domain_lock::resource(domain), granted: vec![holder], waiting: Vec::new() }
         };
         let locks = [lock("web", "n1", true), lock("db", "n2", true), lock("taken-by-clvm-lock", "n1", false)];
-        assert_eq!(own(&locks, "n1"), BTreeMap::from([("web", 4)]));
+        assert_eq!(own_domains(&locks, "n1"), BTreeMap::from([("web", 4)]));
     }
 }

@@ -1,22 +1,29 @@
-//! Decides whether a move or a rebuild keeps failing.
+//! Decides whether the background work in a volume group keeps failing, so that it has to be reported to the admin.
+//! That work is a move of data (`pvmove`) or the rebuild of a leg, and vg-keeper runs vg-tool for it again and again.
 //!
-//! The hosts take turns at the move of an inactive volume. A run of vg-tool also ends well if another host has the turn,
-//! and may be failing at it just then. So during a move, such a run counts only if data has moved since the last failure.
-//! Rebuilds come first, and let a move wait for hours. Meanwhile each good run counts, and the check is not OK anyway.
+//! A successful run does not always prove that the work goes on. The hosts take turns at moving an inactive volume, and
+//! vg-tool also succeeds if another host has the turn, even if the move is failing there. So during a move, a
+//! successful run resets the count of failures only if data has moved since the last failure.
+//!
+//! Rebuilds come before moves, and can delay them for hours. During a rebuild each successful run resets the count,
+//! because `cluster-stat --check` reports the group anyway.
 
 use nines_proto::records::groups::Group;
 
-/// After this many failures, the cluster is told at most [`MAX_ERROR_LENGTH`] characters of the last error.
+/// The work is reported after this many failures.
 const REPORT_AFTER_FAILURES: u32 = 3;
+/// A report has at most this many characters of the last error.
 const MAX_ERROR_LENGTH: usize = 300;
 
 /// This host's failures in one group, since the work there has last been seen to go on.
 #[derive(Debug, Default)]
 pub struct Failures {
     count: u32,
-    /// The error of the last one, and how far the moves had got by then.
+    /// The error of the last failure.
     error: String,
+    /// How many moves the group had at that time.
     moves: usize,
+    /// The value of [`last_moved`] at that time.
     moved: u32,
 }
 
@@ -33,7 +40,10 @@ impl Failures {
             let count = self.count.saturating_add(1);
             let error = error.chars().take(MAX_ERROR_LENGTH).collect();
             *self = Self { count, error, moves: group.moves, moved: last_moved(group) };
-        } else if !is_moving || group.moves < self.moves || last_moved(group) > self.moved {
+            return;
+        }
+        let has_advanced = group.moves < self.moves || last_moved(group) > self.moved;
+        if !is_moving || has_advanced {
             *self = Self::default();
         }
     }
@@ -42,11 +52,11 @@ impl Failures {
     pub fn lasting_error(&mut self, group: &Group, is_filling: bool) -> Option<&str> {
         // This host's run may take hours. With other work in the group, only its end shows whether all goes on.
         let has_other = is_filling || group.rebuilds > 0 || group.erasing > 0 || !group.unwritable.is_empty();
-        let goes_on = !has_other && self.moves == 1 && group.moves == 1 && last_moved(group) > self.moved;
+        let is_advancing = !has_other && self.moves == 1 && group.moves == 1 && last_moved(group) > self.moved;
         // A piece that is undone looks like progress too, so that only ends a report, and prevents none.
         let is_reported = self.count >= REPORT_AFTER_FAILURES;
         let is_finished = !is_filling && !group.is_copying();
-        if goes_on && is_reported || is_finished {
+        if (is_advancing && is_reported) || is_finished {
             *self = Self::default();
         }
         (self.count >= REPORT_AFTER_FAILURES).then_some(&self.error)

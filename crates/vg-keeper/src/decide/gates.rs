@@ -1,5 +1,8 @@
 //! Decides what to do about this host's gates (dm-multipath devices that queue a volume's failed I/O) and the mirror
 //! halves behind them.
+//!
+//! [`decide`] is a pure function from [`CopyFacts`] to a list of [`Step`]s. A copy is "stale" if it has missed writes.
+//! The main rule is that a guest gets the errors of a copy only after the cluster has recorded that copy as stale.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +33,8 @@ pub struct Seen {
     pub exports: BTreeSet<String>,
     /// Since the domain last started, a comparison has found all data of this copy equal to that of an in-sync copy.
     pub was_equal: bool,
-    /// The copy slows its guest down, while another copy is fast: the seconds for which to do without it.
+    /// If the copy slows its guest down while another copy is fast: for how many seconds the mirror should run without
+    /// it.
     pub slow: Option<u64>,
     /// The copy is the source of a resync that has stopped, and its bad sectors are known by now.
     pub is_searched: bool,
@@ -46,6 +50,7 @@ pub struct Domain {
     pub generation: u64,
 }
 
+/// The input of [`decide`].
 #[derive(Debug)]
 pub struct CopyFacts<'a> {
     /// This host's gates, by the id of the volume.
@@ -64,6 +69,7 @@ pub struct CopyFacts<'a> {
     pub now: u64,
 }
 
+/// An action for the main loop.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Write the domain's record. The steps that depend on the new record are decided after the write.
@@ -88,6 +94,8 @@ pub fn decide(facts: &CopyFacts<'_>) -> Vec<Step> {
     // Pauses come first, because a guest keeps writing until it is paused.
     let mut steps = pauses(facts);
 
+    // The failed gates whose disks are to be reconnected. A copy that the guest can do without gets no step in this loop:
+    // `change` records it as stale further down.
     let mut ids = Vec::new();
     for (id, seen) in gates.iter().filter(|(_, seen)| seen.gate.failed && seen.gate.holds) {
         match owner(domains, id) {
@@ -99,8 +107,12 @@ pub fn decide(facts: &CopyFacts<'_>) -> Vec<Step> {
             _ => ids.push(id.clone()),
         }
     }
-    let passing = gates.iter().filter(|(_, seen)| seen.gate.holds && !seen.gate.failed);
-    steps.extend(passing.filter(|(id, _)| must_be_failed(facts, id)).map(|(id, _)| Step::Fail { id: id.clone() }));
+    let working = gates.iter().filter(|(_, seen)| seen.gate.holds && !seen.gate.failed);
+    for (id, _) in working {
+        if must_be_failed(facts, id) {
+            steps.push(Step::Fail { id: id.clone() });
+        }
+    }
     if !ids.is_empty() {
         ids.sort();
         steps.push(Step::Revive { ids });
@@ -110,7 +122,7 @@ pub fn decide(facts: &CopyFacts<'_>) -> Vec<Step> {
         let busy = resync::busy(facts);
         for domain in *domains {
             let name = &domain.entry.domain;
-            let can_return = |copy: &Copy| !rests(facts, copy) && is_away(gates, domain, copy);
+            let can_return = |copy: &Copy| !is_set_aside(facts, copy) && is_away(gates, domain, copy);
             if let Some((record, why)) = change(facts, domain) {
                 steps.push(Step::Record { domain: name.clone(), record, why });
             } else if resync::has_room(&busy, domain) && domain.entry.record.copies.iter().any(can_return) {
@@ -127,7 +139,7 @@ fn owner<'a>(domains: &'a [Domain], id: &str) -> Option<(&'a Domain, &'a Copy)> 
 }
 
 /// Whether the copy is not to be used for now, although its disk may answer.
-fn rests(facts: &CopyFacts<'_>, copy: &Copy) -> bool {
+fn is_set_aside(facts: &CopyFacts<'_>, copy: &Copy) -> bool {
     facts.vacated.contains(&copy.home) || copy.state.is_slow()
 }
 
@@ -136,7 +148,7 @@ fn rests(facts: &CopyFacts<'_>, copy: &Copy) -> bool {
 /// is slow, needs a full resync, or could be booted from.
 fn must_be_failed(facts: &CopyFacts<'_>, id: &str) -> bool {
     let Some((domain, copy)) = owner(facts.domains, id) else { return false };
-    !copy.is_in_sync() && (rests(facts, copy) || copy.overwrite || could_boot_alone(facts.gates, domain, copy))
+    !copy.is_in_sync() && (is_set_aside(facts, copy) || copy.overwrite || could_boot_alone(facts.gates, domain, copy))
 }
 
 /// Whether this volume has no mirror, and its guest has waited as long as the domain file allows.

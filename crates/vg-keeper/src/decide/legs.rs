@@ -1,4 +1,9 @@
-//! Decides what to do about one volume that this host mirrors.
+//! Decides the next step for one volume that this host mirrors: which legs to record as stale or as in sync, which
+//! gates to fail, and when to load a new table. It compares the cluster's record of the volume with the kernel's table
+//! and gates.
+//!
+//! A "part" is a sub-volume of the mirror: a leg's data, a leg's metadata, or the log. A leg "rests" while it is left
+//! out on purpose, because it is too slow or its host is in maintenance.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +30,8 @@ pub struct Table {
     pub is_changing: bool,
     /// The kernel neither resyncs nor scrubs this `raid1` volume now.
     pub is_idle: bool,
-    /// The resync has ended, and only a new table lets its bits expire, see [`replica::host_raid::WHOLE`].
+    /// The resync has ended, but the bitmap may keep dirty bits until the table is replaced, see
+    /// [`replica::host_raid::WHOLE`].
     pub keeps_bits: bool,
     /// A resync in this table has met a bad sector of its source. Its targets lack data, whatever the kernel says of them.
     pub has_gap: bool,
@@ -51,6 +57,7 @@ impl Table {
         self.is_raid && self.parts.get(id) == Some(&Health::Dead)
     }
 
+    /// The ids of the parts that the kernel has not dropped.
     fn survivors(&self) -> impl Iterator<Item = &String> {
         self.parts.keys().filter(|id| !self.has_dropped(id))
     }
@@ -77,6 +84,7 @@ pub struct LegFacts<'a> {
     pub now: u64,
 }
 
+/// An action for the main loop.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Write this record of the volume to the cluster, and log the reason.
@@ -92,7 +100,7 @@ pub enum Step {
     Heal,
 }
 
-/// The next step. The record must have been read before the table.
+/// The next step. `None`: nothing is to be done. The record must have been read before the table.
 #[must_use]
 pub fn decide(facts: &LegFacts<'_>, quorate: bool) -> Option<Step> {
     let LegFacts { mirror, gates, table, .. } = facts;
@@ -103,15 +111,17 @@ pub fn decide(facts: &LegFacts<'_>, quorate: bool) -> Option<Step> {
     if let Some(step) = facts.note_failed_resync().or_else(|| facts.note_slow_resync()) {
         return Some(step);
     }
-    let going = facts.parts_to_fail();
-    if !going.is_empty() {
-        return Some(Step::Fail(going));
+    let to_fail = facts.parts_to_fail();
+    if !to_fail.is_empty() {
+        return Some(Step::Fail(to_fail));
     }
     if let Some(step) = facts.follow_drop().or_else(|| facts.drop_leg()) {
         return Some(step);
     }
-    if table.is_changing || mirror.parts().any(|id| gates.get(id).is_some_and(|seen| !seen.gate.holds)) {
-        return (facts.has_working_source() || facts.has_kept_wrong_leg()).then_some(Step::Reload);
+    let has_failed_part = mirror.parts().any(|id| gates.get(id).is_some_and(|seen| !seen.gate.holds));
+    if table.is_changing || has_failed_part {
+        let can_reload = facts.has_working_source() || facts.has_kept_wrong_leg();
+        return can_reload.then_some(Step::Reload);
     }
     if let Some(step) = facts.restart().or_else(|| facts.take_leg()).or_else(|| facts.follow()) {
         return Some(step);
@@ -167,6 +177,7 @@ impl LegFacts<'_> {
         self.has_bad_source() && self.mirror.legs.iter().any(|leg| leg.rebuild && self.may_be_back(leg))
     }
 
+    /// Whether every leg in sync has recorded bad sectors.
     fn has_bad_source(&self) -> bool {
         let mut sources = self.mirror.legs.iter().filter(|leg| leg.copy.is_in_sync());
         self.mirror.has_current() && sources.all(|leg| self.known.unreadable.contains_key(&leg.copy.id))
@@ -176,6 +187,7 @@ impl LegFacts<'_> {
         self.mirror.legs.iter().any(|leg| self.gates.get(&leg.copy.id).is_some_and(|seen| seen.is_searching))
     }
 
+    /// Whether this leg is outside the table, and nothing is known that would keep it out.
     fn may_be_back(&self, leg: &Leg) -> bool {
         !leg.rests && !self.table.parts.contains_key(&leg.copy.id) && !self.known.is_away(&leg.copy.home)
     }
@@ -271,6 +283,7 @@ impl LegFacts<'_> {
         !copy.is_in_sync() && (copy.state.is_slow() || self.known.vacated.contains(&copy.home))
     }
 
+    /// The volume's record, with the leg `index` in a new state.
     fn changed(&self, index: usize, state: State, why: &str) -> Mirror {
         let mut next = self.mirror.clone();
         let leg = &mut next.legs[index];
@@ -288,9 +301,10 @@ impl LegFacts<'_> {
         if !next.legs.iter().any(|leg| leg.copy.is_in_sync() && !table.has_dropped(&leg.copy.id)) {
             // The kernel never drops its last in-sync leg. So it must have just finished the resync of another leg.
             let is_whole = |id: &&String| table.parts[*id] == Health::Whole || table.survivors().count() == 1;
-            let heir = table.survivors().filter(is_whole).find(|id| gates.get(*id).is_some_and(|it| it.gate.holds))?;
-            let heir = next.legs.iter_mut().find(|leg| leg.copy.id == *heir)?;
-            heir.mark(true, self.now, "");
+            let is_queueing = |id: &&String| gates.get(*id).is_some_and(|seen| seen.gate.holds);
+            let resynced_id = table.survivors().filter(is_whole).find(is_queueing)?;
+            let resynced = next.legs.iter_mut().find(|leg| leg.copy.id == *resynced_id)?;
+            resynced.mark(true, self.now, "");
         }
         Some(Step::Record(next, format!("goes on without {}: {FAILED}", mirror.legs[index].copy.volume)))
     }
@@ -302,10 +316,18 @@ impl LegFacts<'_> {
             // The kernel decides by a leg's superblock, so it may resync a leg that the record lists as in sync.
             let has_source = || current().any(|(_, other)| self.health(&other.copy.id) == Some(Health::Whole));
             let is_behind = matches!(self.health(&leg.copy.id), Some(Health::Resyncing(_))) && has_source();
-            let stale = self.loss(leg).or(is_behind.then_some(KERNEL_RESYNCS)).map(|why| (State::Stale, why));
-            let pause = self.gates.get(&leg.copy.id).and_then(|seen| seen.slow);
-            let (state, why) = stale.or(pause.map(|it| (State::Slow { until: self.now.saturating_add(it) }, SLOW)))?;
-            current().find(|(other, partner)| *other != index && self.works(partner))?;
+            let (state, why) = if let Some(why) = self.loss(leg) {
+                (State::Stale, why)
+            } else if is_behind {
+                (State::Stale, KERNEL_RESYNCS)
+            } else {
+                let pause = self.gates.get(&leg.copy.id)?.slow?;
+                (State::Slow { until: self.now.saturating_add(pause) }, SLOW)
+            };
+            let has_working_partner = current().any(|(other, partner)| other != index && self.works(partner));
+            if !has_working_partner {
+                return None;
+            }
             let message = format!("goes on without {}: {}", leg.copy.volume, Wording::People.reason(why));
             Some(Step::Record(self.changed(index, state, why), message))
         })

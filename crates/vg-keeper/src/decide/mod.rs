@@ -1,5 +1,6 @@
-//! What is to be done, from what was seen. Nothing here uses a clock, a disk or the cluster, so the simulator runs it too.
-//! [`rounds`] is the centre: it keeps the state between two rounds, and asks the others.
+//! Decides what is to be done, from what was seen. Nothing here uses a clock, a disk or the cluster, so the simulator
+//! runs this code too. [`rounds`] is the entry point: it keeps the state between two passes of the main loop, and calls
+//! the other modules.
 
 pub mod cluster_view;
 pub(crate) mod failing_moves;

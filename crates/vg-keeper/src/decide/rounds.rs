@@ -1,4 +1,10 @@
-//! The state that vg-keeper keeps from one round to the next, and the steps that are due. Its times count from the start of vg-keeper.
+//! The state that vg-keeper keeps from one round (pass of the main loop) to the next, and the steps that are due.
+//!
+//! This module adds time to the decisions of [`crate::decide::gates`]: how long a guest waits for a failed disk before
+//! it runs degraded, and when an attempt is repeated. All times of the type `Duration` count from the start of
+//! vg-keeper.
+//!
+//! To "heal" a domain is to attach its stale copies to the guest again, with `xen-domctl heal`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,7 +15,7 @@ use replica::gate::Gate;
 use crate::decide::cluster_view::{Known, View};
 use crate::decide::gates::{CopyFacts, Seen, Step, decide};
 use crate::decide::legs::Table;
-use crate::decide::slow_copies::{Load, Paces};
+use crate::decide::slow_copies::{IoHistories, Load};
 
 /// The cluster's keys and locks are read at least this often, and always before something is done.
 const READ_INTERVAL: Duration = Duration::from_secs(30);
@@ -34,15 +40,16 @@ const FLAPPING_WINDOW: Duration = Duration::from_secs(60);
 /// The gates of this host, by the id of the volume.
 pub type Gates = BTreeMap<String, Seen>;
 
+/// vg-keeper's memory between two rounds.
 #[derive(Debug, Default)]
 pub struct Rounds {
     pub view: View,
     /// The end of the grace period after a network outage. Until then no guest runs degraded because of a silent disk,
     /// since the disk may come back too.
-    settled: Duration,
+    grace_end: Duration,
     /// The end of the same grace period for the disks of a lost host. This period is short if quorum was lost only
     /// briefly, as in an election.
-    settled_for_lost: Duration,
+    grace_end_for_lost: Duration,
     /// For each host whose disk has appeared within the grace period: until when its gates may take to open.
     returning: BTreeMap<String, Duration>,
     /// When quorum was lost. `None`: the cluster has quorum.
@@ -59,22 +66,29 @@ pub struct Rounds {
     has_new_disk: bool,
     /// When vg-keeper last tried to reconnect a disk (by the id of its volume) or to heal a domain (by its name).
     tried: BTreeMap<String, Duration>,
-    /// When each failing disk was first and last seen to have failed, by the id of its volume.
-    failing: BTreeMap<String, (Duration, Duration)>,
+    /// The present outage of each failing disk, by the id of its volume.
+    failing: BTreeMap<String, Outage>,
     /// The domain for which `xen-domctl heal` is running.
     healing: Option<String>,
-    /// By the name of each domain whose healing has failed.
-    ailments: BTreeMap<String, Ailment>,
+    /// The last error of each domain whose healing has failed, by the domain's name.
+    heal_failures: BTreeMap<String, HealFailure>,
     /// The legs whose I/O stays blocked until the loss of another leg is recorded, see [`Rounds::hold`].
     held: BTreeSet<String>,
-    paces: Paces,
+    io_histories: IoHistories,
 }
 
 #[derive(Debug, Default)]
-struct Ailment {
+struct HealFailure {
     error: String,
     /// The number of failures since a host last returned.
     failures: u32,
+}
+
+/// When a disk was first and last seen to have failed.
+#[derive(Debug)]
+struct Outage {
+    first: Duration,
+    last: Duration,
 }
 
 impl Rounds {
@@ -88,35 +102,40 @@ impl Rounds {
         }
         let known = &self.view.known;
         let home = home.unwrap_or_default();
-        let is_late = known.lost.contains(home) && now >= self.settled_for_lost
-            || self.tried.contains_key(&gate.id) && now >= self.settled;
-        known.fenced.contains(home) || is_late && self.returning.get(home).is_none_or(|until| now >= *until)
+        if known.fenced.contains(home) {
+            return true;
+        }
+        let has_lost_host = known.lost.contains(home) && now >= self.grace_end_for_lost;
+        let was_retried = self.tried.contains_key(&gate.id) && now >= self.grace_end;
+        let is_returning = self.returning.get(home).is_some_and(|until| now < *until);
+        (has_lost_host || was_retried) && !is_returning
     }
 
     /// For how many seconds the disk behind this gate has been failing.
     pub fn failing(&mut self, now: Duration, gate: &Gate) -> u64 {
         if gate.failed {
-            let (first, last) = self.failing.entry(gate.id.clone()).or_insert((now, now));
+            let Outage { first, last } =
+                self.failing.entry(gate.id.clone()).or_insert(Outage { first: now, last: now });
             // While this keeper was held up, nobody has tried whether the disk is back.
             *first += now.saturating_sub(*last).saturating_sub(RELAPSE_WINDOW);
             *last = now;
         } else {
             self.unreached.remove(&gate.id);
-            if self.failing.get(&gate.id).is_some_and(|(_, last)| now >= *last + RELAPSE_WINDOW) {
+            if self.failing.get(&gate.id).is_some_and(|outage| now >= outage.last + RELAPSE_WINDOW) {
                 self.failing.remove(&gate.id);
             }
         }
-        self.failing.get(&gate.id).map_or(0, |(first, last)| last.saturating_sub(*first).as_secs())
+        self.failing.get(&gate.id).map_or(0, |outage| outage.last.saturating_sub(outage.first).as_secs())
     }
 
     /// Notes that a bad sector explains the failure of this gate, so its next failure is a new one.
-    pub fn explained(&mut self, id: &str) {
+    pub fn note_bad_sector(&mut self, id: &str) {
         self.tried.remove(id);
         self.failing.remove(id);
     }
 
     /// Notes that an attempt has not found the disk behind this gate.
-    pub fn missed(&mut self, id: &str) {
+    pub fn note_unreachable(&mut self, id: &str) {
         if !self.view.quorate || self.is_cut_off {
             self.unreached.insert(id.to_owned());
         }
@@ -135,7 +154,7 @@ impl Rounds {
 
     /// Notes the counters of the gates, and finds the copies that are too slow, see [`Seen::slow`]. `writes` reads the counters
     /// of a mirrored volume, by its id.
-    pub fn pace(
+    pub fn find_slow_copies(
         &mut self,
         now: Duration,
         gates: &mut Gates,
@@ -145,10 +164,10 @@ impl Rounds {
         let known = &self.view.known;
         let mirrors = gates.keys().flat_map(|id| known.mirrors_with(id));
         let mirrors: BTreeSet<_> = mirrors.map(|stored| stored.id.as_str()).collect();
-        self.paces.retain(now, |id| gates.contains_key(id) || mirrors.contains(id));
+        self.io_histories.retain(now, |id| gates.contains_key(id) || mirrors.contains(id));
         for id in mirrors {
-            if self.paces.is_due(now, id) {
-                self.paces.note(now, id, writes(id), false);
+            if self.io_histories.is_due(now, id) {
+                self.io_histories.note(now, id, writes(id), false);
             }
         }
 
@@ -156,12 +175,12 @@ impl Rounds {
             let leg = leg_with(known, id);
             let copy = leg.map(|leg| &leg.copy).or_else(|| known.copy(id));
             if copy.is_some_and(|copy| copy.state.is_slow()) || leg.is_some_and(|leg| leg.rest.is_some()) {
-                self.paces.dropped(now, id);
+                self.io_histories.dropped(now, id);
             }
-            if gate.failed || self.paces.is_due(now, id) {
+            if gate.failed || self.io_histories.is_due(now, id) {
                 let is_copying = copy.is_some_and(|copy| known.is_copying(copy));
                 let counters = if gate.failed { None } else { load(gate) };
-                self.paces.note(now, id, counters, is_copying);
+                self.io_histories.note(now, id, counters, is_copying);
             }
         }
 
@@ -173,13 +192,13 @@ impl Rounds {
     /// If the copy `id` is too slow: the seconds for which to do without it.
     fn pause_of_slow_copy(&self, id: &str) -> Option<u64> {
         let known = &self.view.known;
-        let is_held_up = known.mirrors_with(id).any(|stored| self.paces.is_held_up(&stored.id));
+        let is_held_up = known.mirrors_with(id).any(|stored| self.io_histories.is_held_up(&stored.id));
         let is_stale = known.copy(id).is_some_and(|copy| copy.state.is_stale());
         let compare = |own: &str, others: Vec<&str>| {
             if !is_stale {
-                self.paces.pause(own, others.into_iter(), is_held_up)
+                self.io_histories.pause(own, others.into_iter(), is_held_up)
             } else if is_held_up {
-                self.paces.pause_of_resync(own, others.into_iter())
+                self.io_histories.pause_of_resync(own, others.into_iter())
             } else {
                 None
             }
@@ -198,19 +217,19 @@ impl Rounds {
     /// Whether the disk behind this gate is so slow that the guest of its mirror can hardly write.
     #[must_use]
     pub fn holds_up(&self, now: Duration, id: &str) -> bool {
-        self.view.known.mirrors_with(id).any(|stored| self.paces.holds_up(now, id, &stored.id))
+        self.view.known.mirrors_with(id).any(|stored| self.io_histories.holds_up(now, id, &stored.id))
     }
 
     /// For how long the disk behind this open gate has not finished any of its requests.
     #[must_use]
     pub fn stands_still(&self, id: &str) -> Duration {
-        self.paces.stands_still(id)
+        self.io_histories.stands_still(id)
     }
 
     /// Whether this open gate had requests when it was first seen, and has not finished any since.
     #[must_use]
     pub fn has_ended_nothing(&self, id: &str) -> bool {
-        self.paces.has_ended_nothing(id)
+        self.io_histories.has_ended_nothing(id)
     }
 
     /// Whether the gate must stay closed until the loss of another leg is recorded.
@@ -230,7 +249,7 @@ impl Rounds {
     /// Notes whether the disks of all other hosts are down, see [`crate::decide::silent_disks::is_cut_off`].
     pub fn note_cut_off(&mut self, now: Duration, is_cut_off: bool) {
         if is_cut_off && !self.is_cut_off {
-            self.settled = self.settled.max(now + CUT_OFF_GRACE_PERIOD);
+            self.grace_end = self.grace_end.max(now + CUT_OFF_GRACE_PERIOD);
         }
         self.is_cut_off = is_cut_off;
     }
@@ -266,12 +285,12 @@ impl Rounds {
                 || known.domains.iter().any(|of| of.entry.record.has(id))
         };
         let is_waiting = |seen: &Seen| seen.gate.is_waiting();
-        let is_calm = paused.is_empty() && gates.keys().all(has_owner) && !gates.values().any(is_waiting);
+        let is_idle = paused.is_empty() && gates.keys().all(has_owner) && !gates.values().any(is_waiting);
         let is_fresh = |read: Duration| {
             now < read + READ_INTERVAL
                 && (now < read.max(self.unchanged) + DEGRADED_READ_INTERVAL || !self.is_degraded(gates))
         };
-        is_calm && self.last_read.is_some_and(is_fresh) && self.steps(now, unix, gates, paused).is_empty()
+        is_idle && self.last_read.is_some_and(is_fresh) && self.steps(now, unix, gates, paused).is_empty()
     }
 
     /// Whether a copy of this host's volumes is stale.
@@ -293,7 +312,7 @@ impl Rounds {
     /// reconnect it.
     pub fn note_new_disk(&mut self, now: Duration, owner: Option<&str>) {
         self.has_new_disk = true;
-        if now < self.settled
+        if now < self.grace_end
             && let Some(host) = owner.and_then(|owner| self.view.known.owners.get(owner))
         {
             self.returning.insert(host.clone(), now + GRACE_PERIOD);
@@ -312,7 +331,7 @@ impl Rounds {
                 let before = &self.view.known;
                 let has_returned = before.lost.union(&before.fenced).any(|host| !known.is_away(host));
                 if quorate && has_returned {
-                    self.ailments.values_mut().for_each(|ailment| ailment.failures = 0);
+                    self.heal_failures.values_mut().for_each(|failure| failure.failures = 0);
                 }
                 self.view.learn(known, quorate);
             }
@@ -322,8 +341,8 @@ impl Rounds {
 
         self.quorum_lost = if self.view.quorate { None } else { Some(self.quorum_lost.unwrap_or(now)) };
         if let Some(since) = self.quorum_lost {
-            self.settled_for_lost = now + MAX_GRACE_PERIOD.min(now.saturating_sub(since) / 2);
-            self.settled = self.settled.max(now + GRACE_PERIOD).max(self.settled_for_lost);
+            self.grace_end_for_lost = now + MAX_GRACE_PERIOD.min(now.saturating_sub(since) / 2);
+            self.grace_end = self.grace_end.max(now + GRACE_PERIOD).max(self.grace_end_for_lost);
         }
     }
 
@@ -336,7 +355,7 @@ impl Rounds {
         steps.retain_mut(|step| match step {
             Step::Heal { .. } if self.healing.is_some() => false,
             Step::Heal { domain } => {
-                let failures = self.ailments.get(domain).map_or(0, |ailment| ailment.failures);
+                let failures = self.heal_failures.get(domain).map_or(0, |failure| failure.failures);
                 is_due(domain, HEAL_RETRY_DELAY * (1 << failures.min(5))) && self.is_worth_healing(domain, gates)
             }
             Step::Revive { ids } => {
@@ -378,18 +397,18 @@ impl Rounds {
         true
     }
 
-    /// Notes that `xen-domctl heal` has ended, with the error `ailment` if it failed. Returns whether the error is new.
-    pub fn healed(&mut self, ailment: Option<&str>) -> bool {
+    /// Notes that `xen-domctl heal` has ended, with the error `failure` if it failed. Returns whether the error is new.
+    pub fn healed(&mut self, failure: Option<&str>) -> bool {
         self.last_read = None;
         let Some(domain) = self.healing.take() else { return false };
-        let Some(error) = ailment else {
-            self.ailments.remove(&domain);
+        let Some(error) = failure else {
+            self.heal_failures.remove(&domain);
             return false;
         };
-        let ailment = self.ailments.entry(domain).or_default();
-        let is_new = ailment.error != error;
-        ailment.error = error.to_owned();
-        ailment.failures = ailment.failures.saturating_add(1);
+        let failure = self.heal_failures.entry(domain).or_default();
+        let is_new = failure.error != error;
+        failure.error = error.to_owned();
+        failure.failures = failure.failures.saturating_add(1);
         is_new
     }
 }

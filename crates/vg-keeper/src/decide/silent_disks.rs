@@ -1,6 +1,10 @@
-//! Decides when the driver has to give up a silent disk. Its own timeout must
-//! be long enough for the restart of a target. Meanwhile guests hang, and no domain starts, because vg-tool reads all
-//! disks.
+//! Decides when to fail a remote disk that has stopped answering, without waiting for its driver's timeout.
+//!
+//! That timeout is long, because it must outlast the restart of a target. Until it ends, guests that use the disk hang,
+//! and no domain can start, because vg-tool reads all disks. If the cluster already knows that the disk's host is lost
+//! or fenced, waiting is pointless.
+//!
+//! This module also tells the failure of other hosts from a failure of this host's own storage network.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,29 +16,52 @@ const LOST_HOST_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// A remote disk that does not answer its requests.
 #[derive(Debug, Clone)]
-pub struct Silent {
-    /// See [`transport::Disk::owner`].
+pub struct SilentDisk {
+    /// The name by which the transport knows the host that exports the disk, see [`transport::Disk::owner`].
     pub owner: String,
-    pub time: Duration,
-    /// Somebody uses the disk without a gate, and would see the errors.
-    pub is_exposed: bool,
+    /// For how long the disk has not answered.
+    pub silent_for: Duration,
+    /// Something uses the disk without a gate, and would get I/O errors if the disk were failed.
+    pub has_ungated_user: bool,
 }
 
-impl Silent {
-    /// Whether the driver should give this disk up. The decision needs no quorum, because the errors wait in the gates.
-    /// So the guests can continue as soon as quorum is back.
+impl SilentDisk {
+    /// Whether the disk should be failed now. The decision needs no quorum, because the failed requests wait in the
+    /// gates. So the guests can continue as soon as quorum is back.
     #[must_use]
     pub fn is_dead(&self, known: &Known) -> bool {
         let Some(host) = known.owners.get(&self.owner) else { return false };
-        known.fenced.contains(host) || known.lost.contains(host) && self.time >= LOST_HOST_TIMEOUT && !self.is_exposed
+        if known.fenced.contains(host) {
+            return true;
+        }
+        // A lost host may still come back, so its disk is failed only if no user would see an error.
+        known.lost.contains(host) && self.silent_for >= LOST_HOST_TIMEOUT && !self.has_ungated_user
     }
 }
 
-/// Whether the fault is probably this host's storage cable or the switch: the driver has given up all disks of the other
-/// members, and these are at least two hosts. `disks` has the owner of each remote disk, and whether it is up.
+/// A remote disk, as its driver on this host sees it.
+#[derive(Debug, Clone)]
+pub struct DiskState {
+    /// See [`SilentDisk::owner`].
+    pub owner: String,
+    /// False if the driver has failed the disk.
+    pub is_up: bool,
+}
+
+/// Whether this host is probably cut off from the storage network, by a fault of its own cable or of the switch. That is
+/// assumed if all disks of the cluster's other members are down, and these disks belong to at least two hosts.
 #[must_use]
-pub fn is_cut_off(known: &Known, disks: &[(String, bool)]) -> bool {
-    let hosts = disks.iter().filter_map(|(owner, is_up)| Some((known.owners.get(owner)?, *is_up)));
-    let members: BTreeSet<_> = hosts.filter(|(host, _)| known.members.contains(*host)).collect();
-    members.len() >= 2 && members.iter().all(|(_, is_up)| !is_up)
+pub fn is_cut_off(known: &Known, disks: &[DiskState]) -> bool {
+    let mut unreachable_hosts = BTreeSet::new();
+    for disk in disks {
+        let Some(host) = known.owners.get(&disk.owner) else { continue };
+        if !known.members.contains(host) {
+            continue;
+        }
+        if disk.is_up {
+            return false;
+        }
+        unreachable_hosts.insert(host);
+    }
+    unreachable_hosts.len() >= 2
 }

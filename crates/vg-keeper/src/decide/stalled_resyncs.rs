@@ -1,4 +1,7 @@
-//! Notices resyncs that stand still.
+//! Follows the progress of the resyncs of this host's mirrored volumes, to notice those that the kernel has given up or
+//! that make no progress. vg-keeper reports both kinds, and searches the source of a given-up resync for bad sectors.
+//!
+//! All times count from the start of vg-keeper.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,9 +20,11 @@ pub struct Progress(BTreeMap<String, Resync>);
 
 #[derive(Debug)]
 struct Resync {
+    /// How far the resync has come, see [`Table::position`].
     position: u64,
+    /// The kernel has given the resync up, or the resync cannot begin because its source has bad sectors.
     has_stopped: bool,
-    /// When one of these has last changed.
+    /// When `position` or `has_stopped` last changed.
     since: Duration,
 }
 
@@ -29,14 +34,16 @@ impl Progress {
     pub fn note<'a>(&mut self, now: Duration, tables: impl Iterator<Item = (&'a str, &'a Table, bool)>) {
         let former = std::mem::take(&mut self.0);
         for (id, table, awaits_source) in tables {
-            let is_unfinished = awaits_source || table.is_resyncing() && !table.is_changing;
+            let is_unfinished = awaits_source || (table.is_resyncing() && !table.is_changing);
             if !is_unfinished {
                 continue;
             }
             let position = table.position;
             let has_stopped = awaits_source || table.has_stopped();
-            let unchanged = former.get(id).filter(|it| it.position == position && it.has_stopped == has_stopped);
-            let since = unchanged.map_or(now, |resync| resync.since);
+            let since = match former.get(id) {
+                Some(before) if before.position == position && before.has_stopped == has_stopped => before.since,
+                _ => now,
+            };
             self.0.insert(id.to_owned(), Resync { position, has_stopped, since });
         }
     }

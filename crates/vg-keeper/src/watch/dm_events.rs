@@ -15,23 +15,29 @@ impl Events {
     /// Whether anything may have failed since the last call. Any later event makes `control` readable.
     pub fn has_failure(&mut self, control: &Control) -> io::Result<bool> {
         control.await_event()?;
-        let with_news = self.note(control.list()?);
+        let changed = self.note(control.list()?);
         // A raid1 also reports the end of a resync.
-        Ok(!with_news.iter().all(|uuid| is_sound_raid(control, uuid)))
+        Ok(!changed.iter().all(|uuid| is_raid_without_failed_leg(control, uuid)))
     }
 
     /// Returns the uuids of the devices that have new events.
     fn note(&mut self, devices: Vec<Listed>) -> Vec<String> {
-        let counts =
-            devices.into_iter().filter(|device| device.events > 0).filter_map(|it| Some((it.uuid?, it.events)));
-        let former = std::mem::replace(&mut self.0, counts.collect());
+        let former = std::mem::take(&mut self.0);
+        for device in devices {
+            if let Some(uuid) = device.uuid
+                && device.events > 0
+            {
+                self.0.insert(uuid, device.events);
+            }
+        }
         self.0.iter().filter(|(uuid, count)| former.get(*uuid) != Some(count)).map(|(uuid, _)| uuid.clone()).collect()
     }
 }
 
-fn is_sound_raid(control: &Control, uuid: &str) -> bool {
-    let top = uuid.strip_prefix("LVM-").and_then(|id| Top::of(control, id.strip_suffix(LEGS)?));
-    top.is_some_and(|top| top.is_raid && top.parts.values().all(|health| *health != Health::Dead))
+fn is_raid_without_failed_leg(control: &Control, uuid: &str) -> bool {
+    let Some(id) = uuid.strip_prefix("LVM-").and_then(|rest| rest.strip_suffix(LEGS)) else { return false };
+    let Some(top) = Top::of(control, id) else { return false };
+    top.is_raid && top.parts.values().all(|health| *health != Health::Dead)
 }
 
 #[test]

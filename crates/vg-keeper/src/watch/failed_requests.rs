@@ -1,4 +1,5 @@
-//! Failed requests in the kernel's log. It alone tells of the errors that pass a gate, and of those that md ignores.
+//! Parses the lines of the kernel's log about failed reads and flushes. The log is the only sign of the errors that no
+//! gate queues, such as a medium error, and of the failed flushes that md ignores.
 
 use replica::kernel_log::text_of;
 
@@ -11,7 +12,7 @@ pub struct Failure {
     /// The name in sysfs of a whole disk, or of a leg's gate.
     pub device: String,
     pub request: Request,
-    /// No gate holds such an error back.
+    /// No gate queues an error of this kind, so the layers above have got it.
     pub passes: bool,
 }
 
@@ -23,6 +24,8 @@ pub enum Request {
 }
 
 impl Failure {
+    /// Parses a line of the log. `None`: it is about no failed read or flush.
+    ///
     /// The line is that of `blk_print_req_error` (Linux, `block/blk-mq.c`), or of `md_end_flush` (`drivers/md/md.c`). The
     /// kernel prints only ten of the first kind in five seconds, and Linux 6.1 lacks the second.
     #[must_use]
@@ -36,7 +39,9 @@ impl Failure {
         let (kind, rest) = text.split_once(" error, dev ")?;
         let (disk, rest) = rest.split_once(", sector ")?;
         let (sector, rest) = rest.split_once(" op ")?;
-        let request = match rest.split_once(':')?.0 {
+        let (operation, _) = rest.split_once(':')?;
+        let request = match operation {
+            // These are the kernel's `REQ_OP_READ` and `REQ_OP_WRITE`.
             "0x0" => Request::Read(sector.parse().ok()?),
             // The kernel does not log the flush itself, but the empty write that has asked for it.
             "0x1" if rest.contains(" phys_seg 0 ") => Request::Flush,

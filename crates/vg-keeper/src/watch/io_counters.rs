@@ -1,4 +1,6 @@
-//! How many requests a block device has, from sysfs (Linux, `Documentation/block/stat.rst`).
+//! Reads the I/O counters of block devices from sysfs (Linux, `Documentation/block/stat.rst`). vg-keeper uses them to
+//! find slow or hanging disks, and to wait until a device has no requests in flight. A function returns `None` if the
+//! device is gone.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,19 +11,23 @@ use replica::gate::Gate;
 use crate::decide::slow_copies::Load;
 
 impl Load {
-    /// The requests that go through a gate. vg-keeper's own go past it.
+    /// The counters of the requests that go through a gate. vg-keeper's own requests bypass the gate, and are not
+    /// counted.
     pub(crate) fn of(control: &Control, gate: &Gate) -> Option<Self> {
         let device = control.status(By::Uuid(&gate.uuid())).ok()??;
         Self::of_numbers((device.major, device.minor))
     }
 
-    /// The writes of a volume. Those that md holds back count only there, and not in the device with the legs.
+    /// The counters of a mirrored volume's writes. They come from its top device, because the writes that md holds back
+    /// are not counted in the device with the legs.
     pub(crate) fn of_writes(control: &Control, id: &str) -> Option<Self> {
         let device = control.status(By::Uuid(&format!("LVM-{id}"))).ok()??;
         let folder = PathBuf::from(format!("/sys/dev/block/{}:{}", device.major, device.minor));
         let all = numbers_in(&folder.join("stat"))?;
         let in_flight = numbers_in(&folder.join("inflight"))?;
-        Some(Self { ended: *all.get(4)?, millis: *all.get(7)?, under_way: *in_flight.get(1)? })
+        let [_, _, _, _, writes, _, _, write_millis, ..] = all[..] else { return None };
+        let [_, writes_in_flight, ..] = in_flight[..] else { return None };
+        Some(Self { ended: writes, millis: write_millis, under_way: writes_in_flight })
     }
 
     /// The requests that a gate has sent to its disk.
@@ -33,11 +39,11 @@ impl Load {
         Self::read(Path::new(&format!("/sys/dev/block/{major}:{minor}")))
     }
 
-    /// `device` is a folder in sysfs.
+    /// The counters of the device with this folder in sysfs.
     pub(crate) fn read(device: &Path) -> Option<Self> {
         let numbers = numbers_in(&device.join("stat"))?;
-        let [reads, _, _, reading, writes, _, _, writing, under_way, ..] = numbers[..] else { return None };
-        Some(Self { ended: reads.wrapping_add(writes), millis: reading.wrapping_add(writing), under_way })
+        let [reads, _, _, read_millis, writes, _, _, write_millis, under_way, ..] = numbers[..] else { return None };
+        Some(Self { ended: reads.wrapping_add(writes), millis: read_millis.wrapping_add(write_millis), under_way })
     }
 }
 
@@ -56,6 +62,7 @@ pub(crate) fn exists(gate: &Gate) -> bool {
     folder(gate).is_some()
 }
 
+/// The folder in sysfs of the gate's own device.
 fn folder(gate: &Gate) -> Option<PathBuf> {
     let uuid = format!("LVM-{}\n", gate.id);
     let mut holders = fs::read_dir(gate.behind_in_sysfs().join("holders")).ok()?.flatten().map(|entry| entry.path());

@@ -1,4 +1,5 @@
-//! Reads the tables of this host's mirrored volumes from the kernel.
+//! Reads the device-mapper tables of this host's mirrored volumes, which show the kernel's view of their legs. The main
+//! loop compares that view with the cluster's records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -10,11 +11,13 @@ use replica::host_raid::{LEGS, SyncAction, Top};
 use crate::decide::cluster_view::View;
 use crate::decide::legs::Table;
 
+/// A mirrored volume that is active or parked on this host.
 pub struct Device {
+    /// The UUIDs of the group and of the volume.
     pub id: String,
     /// The device's path below /dev/mapper.
     pub path: String,
-    /// The numbers of the device with the legs.
+    /// The major and minor numbers of the device that combines the legs.
     pub numbers: (u32, u32),
     /// The minor numbers of the gates in its table.
     pub minors: BTreeSet<u32>,
@@ -39,7 +42,8 @@ impl Volumes {
         let listed = control.list().unwrap_or_default();
         let by_id = listed.iter().filter_map(|it| Some((it.uuid.as_deref()?.strip_prefix("LVM-")?, it)));
         let by_id: BTreeMap<_, _> = by_id.collect();
-        let ids: BTreeMap<_, _> = by_id.iter().map(|(id, it)| (format!("{}:{}", it.major, it.minor), *id)).collect();
+        let id_by_numbers: BTreeMap<_, _> =
+            by_id.iter().map(|(id, it)| (format!("{}:{}", it.major, it.minor), *id)).collect();
         let is_suspended = |id: &str| {
             by_id.contains_key(id)
                 && matches!(control.status(By::Uuid(&format!("LVM-{id}"))), Ok(Some(it)) if it.suspended)
@@ -59,7 +63,8 @@ impl Volumes {
                 volumes.parked.push((id.to_owned(), path.clone()));
             }
 
-            let parts = top.parts.iter().filter_map(|(numbers, it)| Some(((*ids.get(numbers)?).to_owned(), *it)));
+            let parts =
+                top.parts.iter().filter_map(|(numbers, it)| Some(((*id_by_numbers.get(numbers)?).to_owned(), *it)));
             let is_idle = top.action == SyncAction::Idle;
             let (position, _total) = top.synced;
             let table = Table {
@@ -78,9 +83,9 @@ impl Volumes {
     }
 
     /// Whether all are of type `raid1`, and the kernel does nothing with them but serve their requests.
-    pub fn are_still(&self) -> bool {
-        let is_still = |table: &Table| table.is_raid && table.is_idle && !table.is_changing && !table.is_resyncing();
-        self.mirrored.iter().all(|device| is_still(&device.table))
+    pub fn are_all_idle(&self) -> bool {
+        let is_idle = |table: &Table| table.is_raid && table.is_idle && !table.is_changing && !table.is_resyncing();
+        self.mirrored.iter().all(|device| is_idle(&device.table))
     }
 
     /// The paths of the active volumes that are recorded as mirrors, but have no mirror table yet. vg-tool is converting

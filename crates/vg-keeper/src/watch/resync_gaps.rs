@@ -1,4 +1,7 @@
-//! Remembers which resyncs have left a [`Gap`], until their targets have left the tables.
+//! Remembers which resyncs have skipped a bad sector of their source, and so have left a [`Gap`] in their target legs.
+//!
+//! The kernel may still call such a leg in sync, and only its log shows the gap. So the gap is remembered until the leg
+//! has left the table, and the leg is not recorded as in sync meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
@@ -15,16 +18,17 @@ const POSITION: &str = "/run/vg-keeper/gaps-position";
 const BURST: usize = 10;
 const BURST_PERIOD: Duration = Duration::from_secs(5);
 
+/// The gaps in the kernel's log that are not dealt with yet.
 #[derive(Debug)]
 pub struct Gaps {
     log: KernelLog,
-    /// What [`POSITION`] has.
+    /// The line number that is saved in [`POSITION`].
     saved: u64,
     /// The number of the last line that has told of a gap.
     last: u64,
-    /// When the last such lines were read.
+    /// When the last [`BURST`] lines about gaps were read, the newest first.
     times: VecDeque<Instant>,
-    /// By the minor number of a source's gate: the number of its last line.
+    /// The number of the last line about each source, by the minor number of the source's gate.
     sources: BTreeMap<u32, u64>,
 }
 
@@ -37,7 +41,9 @@ impl Gaps {
     /// Sets `has_gap` in tables that were just read. The kernel logs a gap before its status can hide it.
     pub fn mark(&mut self, volumes: &mut Volumes) {
         for line in self.log.rest() {
-            if let Some((gap, number)) = Gap::parse(&line).zip(number(&line).filter(|it| *it > self.saved)) {
+            let Some(gap) = Gap::parse(&line) else { continue };
+            let Some(number) = number(&line) else { continue };
+            if number > self.saved {
                 self.sources.insert(gap.source, number);
                 self.last = number;
                 self.times.push_front(Instant::now());
@@ -47,13 +53,13 @@ impl Gaps {
 
         // While the kernel leaves lines out, any resync may have a gap.
         if self.times.len() == BURST {
-            let is_silent = self.times[0] - self.times[BURST - 1] < BURST_PERIOD;
-            if is_silent {
+            let is_rate_limited = self.times[0] - self.times[BURST - 1] < BURST_PERIOD;
+            if is_rate_limited {
                 let minors = volumes.mirrored.iter().flat_map(|device| &device.minors);
                 self.sources.extend(minors.map(|minor| (*minor, self.last)));
             }
             // Once the rate limit has ended, this call has marked every table that it could affect.
-            if !is_silent || self.times[0].elapsed() >= BURST_PERIOD {
+            if !is_rate_limited || self.times[0].elapsed() >= BURST_PERIOD {
                 self.times.pop_back();
             }
         }

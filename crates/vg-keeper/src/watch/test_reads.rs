@@ -26,17 +26,29 @@ const LEG_READ_INTERVAL: Duration = Duration::from_secs(5);
 /// A disk is dead after this many attempts in a row could read nothing.
 const DEAD_AFTER_READS: u32 = 3;
 
+/// What the thread has found so far.
 #[derive(Debug, Default)]
 struct Latest {
-    /// The time of the last successful read, and the superblock that it found.
+    /// The time of the last read, and the superblock that it found, which is `None` on a blank copy. The whole field is
+    /// `None` if that read has failed or has settled nothing.
     superblock: Option<(Instant, Option<Superblock>)>,
+    /// How many attempts in a row could read nothing.
     failures: u32,
+}
+
+/// What a recent read has shown. With neither a superblock nor `is_blank`, nothing is known.
+#[derive(Debug, Default)]
+pub struct LastRead {
+    pub superblock: Option<Superblock>,
+    /// The copy is readable, but has no superblock.
+    pub is_blank: bool,
 }
 
 /// A thread that reads one copy again and again. It ends when this value is dropped.
 #[derive(Debug)]
 pub struct Reader {
     latest: Arc<Mutex<Latest>>,
+    /// The copy is a leg of a host's mirror, and not a half of a guest's.
     pub is_leg: bool,
 }
 
@@ -47,24 +59,24 @@ impl Reader {
     /// The system allows no more threads.
     pub fn start(device: PathBuf, is_leg: bool) -> io::Result<Self> {
         let latest = Arc::default();
-        let place = Arc::downgrade(&latest);
-        thread::Builder::new().name("look".into()).spawn(move || keep_reading(&device, is_leg, &place))?;
+        let shared_latest = Arc::downgrade(&latest);
+        thread::Builder::new().name("look".into()).spawn(move || keep_reading(&device, is_leg, &shared_latest))?;
         Ok(Self { latest, is_leg })
     }
 
-    /// The last superblock that was read, and whether the copy is readable but has no superblock.
+    /// The result of the last read, unless it has expired.
     #[must_use]
-    pub fn latest(&self) -> (Option<Superblock>, bool) {
+    pub fn latest(&self) -> LastRead {
         let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let fresh = latest.superblock.as_ref().filter(|(read, _)| read.elapsed() < SUPERBLOCK_LIFETIME);
         match fresh {
-            Some((_, superblock)) => (superblock.clone(), superblock.is_none()),
-            None => (None, false),
+            Some((_, superblock)) => LastRead { superblock: superblock.clone(), is_blank: superblock.is_none() },
+            None => LastRead::default(),
         }
     }
 
-    /// Whether the disk is dead. The count begins again then, so that old failures do not condemn a disk that is back.
-    pub fn take_death(&self) -> bool {
+    /// Whether the disk is dead. The count begins again then, so that old failures do not count against a disk that is back.
+    pub fn take_disk_failure(&self) -> bool {
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let is_dead = latest.failures >= DEAD_AFTER_READS;
         if is_dead {
@@ -79,16 +91,17 @@ impl Reader {
     }
 }
 
-fn keep_reading(path: &Path, is_leg: bool, place: &Weak<Mutex<Latest>>) {
+fn keep_reading(path: &Path, is_leg: bool, shared_latest: &Weak<Mutex<Latest>>) {
     let mut blank = 0;
-    while place.strong_count() > 0 {
+    while shared_latest.strong_count() > 0 {
         // The device is opened for each read, because lvchange needs it to be closed in between.
         let disk = Disk::open_killable(path).ok();
+        // `None`: no superblock was asked for, or the read has failed. `Some(None)`: the copy has no superblock.
         let read = if is_leg { None } else { disk.as_ref().and_then(|disk| Superblock::of(disk).ok()) };
         let is_dead = read.is_none() && disk.as_ref().is_some_and(is_dead);
         drop(disk);
 
-        let Some(shared) = place.upgrade() else { return };
+        let Some(shared) = shared_latest.upgrade() else { return };
         blank = if matches!(read, Some(None)) { BLANK_AFTER_READS.min(blank + 1) } else { 0 };
         let found = read.filter(|found| found.is_some() || blank == BLANK_AFTER_READS);
         let mut latest = shared.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,5 +1,9 @@
-//! The idle gate of a volume that has become a mirror while it was in use. After one error of the mirror it would fail all
-//! requests. A medium error passes the gate of its leg, so no rescue sees that coming.
+//! Keeps one bad sector from failing a whole volume that was converted to a mirror while it was in use.
+//!
+//! Such a volume still has its former gate on top. That gate is called idle, because each leg now has a gate of its
+//! own. But after one error of the mirror, the idle gate would fail all requests. A medium error is not queued by the
+//! gate of its leg, so the search for bad sectors does not see it coming. This module therefore turns queueing on in
+//! the idle gate, and after an error runs a [`pass`], which fails only the request that has met the bad sector.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,10 +21,15 @@ pub struct IdleGates(BTreeMap<String, Option<JoinHandle<io::Result<()>>>>);
 
 impl IdleGates {
     /// Turns queueing on in the gates of mirrors with only one copy, and gives each waiting request the mirror's own answer.
-    pub fn tend(&mut self, control: &Control, gates: Vec<Gate>, has_one_copy: impl Fn(&str) -> bool) -> io::Result<()> {
-        let (ended, running): (BTreeMap<_, _>, _) = std::mem::take(&mut self.0)
-            .into_iter()
-            .partition(|(_, it)| it.as_ref().is_none_or(JoinHandle::is_finished));
+    pub fn handle_failures(
+        &mut self,
+        control: &Control,
+        gates: Vec<Gate>,
+        has_one_copy: impl Fn(&str) -> bool,
+    ) -> io::Result<()> {
+        let passes = std::mem::take(&mut self.0);
+        let (ended, running): (BTreeMap<_, _>, _) =
+            passes.into_iter().partition(|(_, thread)| thread.as_ref().is_none_or(JoinHandle::is_finished));
         self.0 = running;
 
         for gate in gates {

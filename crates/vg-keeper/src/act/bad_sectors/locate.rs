@@ -79,7 +79,9 @@ impl Statistics<'_> {
     }
 }
 
-/// `round` counts in areas of a given number of sectors, within the given ranges, and returns the areas with reads.
+/// Narrows a volume of this many `sectors` down to the ranges with waiting reads. The result is empty if too many
+/// sectors remain. `round` counts in areas of a given number of sectors, within the given ranges, and returns the areas
+/// with reads.
 fn narrow(
     sectors: u64,
     mut round: impl FnMut(&[Range<u64>], u64) -> io::Result<Vec<Range<u64>>>,

@@ -1,4 +1,7 @@
-//! Bad sectors. A gate cannot tell one from a lost disk, so each failure of a disk that still answers is examined.
+//! Finds bad sectors, repairs them from another copy, and records those that no copy can supply.
+//!
+//! A gate fails in the same way for one bad sector as for a lost disk. So when a gate has failed although its disk
+//! still answers, a thread examines the disk. That examination is called a rescue.
 //!
 //! ```text
 //! rescue   writes a bad sector again from another copy                 (a thread for each gate)
@@ -43,18 +46,19 @@ use crate::decide::rounds::Gates;
 use idle::IdleGates;
 pub use pass::finish_earlier;
 use reported::Reported;
-use rescue::{Others, Outcome, Rescue};
+use rescue::{OtherCopies, Outcome, Rescue};
 use scan::Scans;
 use trace::Trace;
 pub use trace::failed_read;
 
-/// A rescue that takes longer is called off, so that the guest can go on with another copy.
+/// A rescue that takes longer is cancelled, so that the guest can go on with another copy.
 const RESCUE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Recorded sectors are read again after this time, because the guest may have overwritten them.
 const REREAD_INTERVAL: Duration = Duration::from_secs(600);
 /// A copy that needs more than [`MOST_PAGES`] pages written again within this time counts as failed.
-const WEAR_PERIOD: Duration = Duration::from_secs(86_400);
+const REPAIR_COUNT_PERIOD: Duration = Duration::from_secs(86_400);
 
+/// The main loop's handle on all work on bad sectors: the running threads, and their results that are not recorded yet.
 #[derive(Debug, Default)]
 pub struct Sectors {
     /// The rescues that are under way, by the id of the gate.
@@ -65,9 +69,9 @@ pub struct Sectors {
     trace: Trace,
     /// The ranges that the kernel has reported while a scan of their volume ran, by the id of the gate.
     reported: BTreeMap<String, Vec<Range<u64>>>,
-    /// By the id of the gate.
-    mended: BTreeMap<String, Mended>,
-    /// For each gate with recorded sectors.
+    /// The recent repairs of each copy, by the id of the gate.
+    repaired: BTreeMap<String, Repaired>,
+    /// When the recorded bad sectors of each volume were last read, by the id of the gate.
     reread: BTreeMap<String, Reread>,
     /// What the cluster has yet to record, with the id of each gate.
     unrecorded: Vec<(String, Searched)>,
@@ -75,7 +79,7 @@ pub struct Sectors {
 
 /// How many pages of a copy were written again, and since when.
 #[derive(Debug)]
-struct Mended {
+struct Repaired {
     pages: usize,
     since: Instant,
 }
@@ -88,11 +92,12 @@ struct Reread {
     began: Instant,
 }
 
+/// A rescue whose thread has been started.
 #[derive(Debug)]
 struct Running {
     thread: JoinHandle<io::Result<Outcome>>,
     began: Instant,
-    is_called_off: Arc<AtomicBool>,
+    is_cancelled: Arc<AtomicBool>,
     /// The gates that count as failed because of this one.
     above: Vec<String>,
 }
@@ -120,19 +125,19 @@ impl Sectors {
         if self.rescues.contains_key(&gate.id) {
             return Ok(());
         }
-        let others = others(known, gates, &gate.id);
+        let others = other_copies(known, gates, &gate.id);
         let above = gate.above();
-        self.mended.retain(|_, mended| mended.since.elapsed() < WEAR_PERIOD);
-        let is_worn = self.mended.get(&gate.id).is_some_and(|mended| mended.pages >= MOST_PAGES);
-        if is_worn && others != Others::None {
+        self.repaired.retain(|_, repaired| repaired.since.elapsed() < REPAIR_COUNT_PERIOD);
+        let has_too_many_repairs = self.repaired.get(&gate.id).is_some_and(|repaired| repaired.pages >= MOST_PAGES);
+        if has_too_many_repairs && others != OtherCopies::None {
             return gate.open(control);
         }
 
         let idle = Gate::idle(control)?.into_iter().find(|idle| above.contains(&idle.id));
-        let is_called_off = Arc::<AtomicBool>::default();
-        let rescue = Rescue { gate: gate.clone(), others, suspects, idle, is_called_off: Arc::clone(&is_called_off) };
+        let is_cancelled = Arc::<AtomicBool>::default();
+        let rescue = Rescue { gate: gate.clone(), others, suspects, idle, is_cancelled: Arc::clone(&is_cancelled) };
         let thread = thread::Builder::new().name("rescue".into()).spawn(move || rescue.run())?;
-        self.rescues.insert(gate.id.clone(), Running { thread, began: Instant::now(), is_called_off, above });
+        self.rescues.insert(gate.id.clone(), Running { thread, began: Instant::now(), is_cancelled, above });
         Ok(())
     }
 
@@ -145,7 +150,7 @@ impl Sectors {
             return Ok(());
         }
 
-        for (id, seen) in gates.iter().filter(|(id, _)| others(known, gates, id) == Others::None) {
+        for (id, seen) in gates.iter().filter(|(id, _)| other_copies(known, gates, id) == OtherCopies::None) {
             // The kernel also reports our own reads of the pages that are found already.
             let found = self.found_pages(known, id);
             let mut ranges: Vec<_> = news.iter().filter_map(|reported| reported.behind(control, &seen.gate)).collect();
@@ -173,14 +178,14 @@ impl Sectors {
         unrecorded.chain(recorded).flatten().copied().collect()
     }
 
-    /// See [`IdleGates::tend`].
-    pub fn tend_idle(&mut self, control: &Control, known: &Known, has_mirrors: bool) -> io::Result<()> {
+    /// See [`IdleGates::handle_failures`].
+    pub fn handle_idle_gates(&mut self, control: &Control, known: &Known, has_mirrors: bool) -> io::Result<()> {
         let has_one_copy = |id: &str| {
             let legs = known.mirrors.iter().filter(|stored| stored.id == id).flat_map(|stored| &stored.mirror.legs);
             legs.filter(|leg| leg.copy.is_in_sync()).count() == 1
         };
         let gates = if has_mirrors { Gate::idle(control)? } else { Vec::new() };
-        self.idle.tend(control, gates, has_one_copy)
+        self.idle.handle_failures(control, gates, has_one_copy)
     }
 
     /// Whether a rescue opens and closes this gate now. It counts as closed meanwhile.
@@ -190,7 +195,7 @@ impl Sectors {
 
     /// Whether a rescue has yet to find out if the disk behind this gate has failed.
     pub fn is_undecided(&self, id: &str) -> bool {
-        let mut rescues = self.rescues.iter().filter(|(_, rescue)| !rescue.is_called_off.load(Relaxed));
+        let mut rescues = self.rescues.iter().filter(|(_, rescue)| !rescue.is_cancelled.load(Relaxed));
         rescues.any(|(own, rescue)| own == id || rescue.above.iter().any(|above| above == id))
     }
 
@@ -203,24 +208,24 @@ impl Sectors {
         !self.rescues.is_empty() || !self.unrecorded.is_empty() || self.idle.is_busy()
     }
 
-    /// Calls off the rescues that take too long, and those whose gates `must_stay_closed`.
-    pub fn call_off(&self, must_stay_closed: impl Fn(&str) -> bool) {
+    /// Cancels the rescues that take too long, and those whose gates `must_stay_closed`.
+    pub fn cancel(&self, must_stay_closed: impl Fn(&str) -> bool) {
         for (id, rescue) in &self.rescues {
             if rescue.began.elapsed() >= RESCUE_TIMEOUT || must_stay_closed(id) {
-                rescue.is_called_off.store(true, Relaxed);
+                rescue.is_cancelled.store(true, Relaxed);
             }
         }
     }
 
-    /// Fails a copy. Its rescue is called off first, which would otherwise open the gate again.
+    /// Fails a copy. Its rescue is cancelled first, which would otherwise open the gate again.
     pub fn fail(&self, control: &Control, gate: &Gate) -> io::Result<()> {
-        self.call_off(|id| id == gate.id);
+        self.cancel(|id| id == gate.id);
         gate.fail(control)
     }
 
-    /// Calls all rescues off, and waits for those that let a read fail. Their gates do not queue meanwhile.
+    /// Cancels all rescues, and waits for those that let a read fail. Their gates do not queue meanwhile.
     pub fn end(&self) {
-        self.call_off(|_| true);
+        self.cancel(|_| true);
         if !self.rescues.is_empty() || self.idle.is_busy() {
             thread::sleep(pass::KERNEL_DELAY);
             rescue::wait_until(RESCUE_TIMEOUT, pass::is_finished);
@@ -232,10 +237,10 @@ impl Sectors {
         self.unrecorded.extend(self.scans.collect());
         let ended: Vec<_> =
             self.rescues.iter().filter(|(_, it)| it.thread.is_finished()).map(|(id, _)| id.clone()).collect();
-        let mut sound = Vec::new();
+        let mut working = Vec::new();
         for (id, Running { thread, above, .. }) in ended.iter().filter_map(|id| self.rescues.remove_entry(id)) {
             let name = volume(control, &format!("LVM-{id}")).unwrap_or_else(|| id.clone());
-            let Outcome { searched, mended, is_explained } = match thread.join() {
+            let Outcome { searched, repaired, is_explained } = match thread.join() {
                 Ok(Ok(outcome)) => outcome,
                 Ok(Err(error)) if error.kind() != io::ErrorKind::Interrupted => {
                     log(format_args!("{name}: {error}"));
@@ -243,22 +248,25 @@ impl Sectors {
                 }
                 Ok(Err(_)) | Err(_) => continue,
             };
-            for page in &mended {
+            for page in &repaired {
                 log(format_args!("{name}: had a bad sector at byte {page}, which is written again from another copy"));
-                self.mended.entry(id.clone()).or_insert_with(|| Mended { pages: 0, since: Instant::now() }).pages += 1;
+                self.repaired
+                    .entry(id.clone())
+                    .or_insert_with(|| Repaired { pages: 0, since: Instant::now() })
+                    .pages += 1;
             }
             if let Some(page) = searched.pages.first() {
                 log(format_args!("{name}: has a bad sector at byte {page}, and no copy in sync has its data"));
             }
             if is_explained {
-                sound.extend(above.into_iter().chain([id.clone()]));
+                working.extend(above.into_iter().chain([id.clone()]));
             }
             // Without quorum a guest may meet the same sector again and again.
             if !searched.ranges.is_empty() && !self.unrecorded.contains(&(id.clone(), searched.clone())) {
                 self.unrecorded.push((id, searched));
             }
         }
-        sound
+        working
     }
 
     /// Writes what was found to the cluster. Returns whether anything was written.
@@ -277,7 +285,7 @@ impl Sectors {
         self.unrecorded.len() < before
     }
 
-    /// Reads the recorded sectors of this host's volumes again when that is due, and mends them if another copy can.
+    /// Reads the recorded sectors of this host's volumes again when that is due, and repairs them if another copy can.
     /// `known` must be fresh: once a domain's lock is offered, another host may write to its volumes.
     pub fn reread(&mut self, control: &Control, known: &Known, gates: &Gates) -> io::Result<()> {
         self.reread.retain(|id, _| gates.contains_key(id) && known.unreadable.contains_key(volume_id(id)));
@@ -288,7 +296,7 @@ impl Sectors {
         let is_lowest = |id: &String| !gates.contains_key(&format!("{id}{LEGS}"));
         for (id, seen) in gates.iter().filter(|(id, seen)| is_lowest(id) && seen.gate.holds && !seen.gate.failed) {
             let Some(record) = known.unreadable.get(volume_id(id)) else { continue };
-            let has_other = matches!(others(known, gates, id), Others::Legs(_) | Others::Halves(_));
+            let has_other = matches!(other_copies(known, gates, id), OtherCopies::Legs(_) | OtherCopies::Halves(_));
             let is_fresh = self.reread.get(id).is_some_and(|last| {
                 last.record == *record && last.had_other_copy == has_other && last.began.elapsed() < REREAD_INTERVAL
             });
@@ -316,19 +324,19 @@ fn volume_id(gate: &str) -> &str {
 }
 
 /// The other copies in sync of the data behind the gate `id`.
-fn others(known: &Known, gates: &Gates, id: &str) -> Others {
+fn other_copies(known: &Known, gates: &Gates, id: &str) -> OtherCopies {
     let id = id.strip_suffix(LEGS).unwrap_or(id);
     let gate = |copy: &Copy| gates.get(&copy.id).filter(|seen| seen.gate.holds);
     if let Some(stored) = known.mirrors_with(id).next() {
         let leg = stored.mirror.legs.iter().find(|leg| leg.parts().any(|part| part == id));
-        let Some(leg) = leg else { return Others::Spare };
+        let Some(leg) = leg else { return OtherCopies::Spare };
         let others: Vec<_> = known.partners(&leg.copy.id).filter_map(gate).map(|seen| seen.gate.clone()).collect();
         return if others.is_empty() {
-            Others::None
+            OtherCopies::None
         } else if leg.copy.id == id {
-            Others::Legs(others)
+            OtherCopies::Legs(others)
         } else {
-            Others::Spare
+            OtherCopies::Spare
         };
     }
 
@@ -336,5 +344,5 @@ fn others(known: &Known, gates: &Gates, id: &str) -> Others {
     // Where md lists bad blocks, a half can be read but does not have the guest's data.
     let whole = halves.filter(|seen| seen.superblock.as_ref().is_some_and(|it| !it.lacks_data()));
     let whole: Vec<_> = whole.map(|seen| seen.gate.clone()).collect();
-    if whole.is_empty() { Others::None } else { Others::Halves(whole) }
+    if whole.is_empty() { OtherCopies::None } else { OtherCopies::Halves(whole) }
 }

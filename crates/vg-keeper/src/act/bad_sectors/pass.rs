@@ -1,4 +1,5 @@
 //! Gives each request that waits in a gate the disk's own answer: a read of a bad sector fails, and the others succeed.
+//! This procedure is called a pass. It is needed when no other copy has the data of the bad sector.
 //!
 //! A gate that passes errors on fails every request after the first error. So the waiting requests are first collected
 //! in the device behind the gate, which is suspended. Then the gate is suspended too. That turns its queueing off, and
@@ -28,7 +29,8 @@ pub fn pass(control: &Control, gate: &Gate, idle: Option<&Gate>) -> io::Result<(
     let behind = gate.behind_uuid();
     let lock = mapped::lock()?;
     // vg-tool has suspended the device, and only it may resume it. The gate fails again, and is examined then.
-    if control.status(By::Uuid(&behind))?.is_none_or(|info| info.suspended) || mapped::held().contains(&behind) {
+    let is_suspended_or_gone = control.status(By::Uuid(&behind))?.is_none_or(|info| info.suspended);
+    if is_suspended_or_gone || mapped::held().contains(&behind) {
         return gate.open(control);
     }
     note(gate, HOLDS)?;
@@ -37,7 +39,8 @@ pub fn pass(control: &Control, gate: &Gate, idle: Option<&Gate>) -> io::Result<(
     let resumed = control.swap(By::Uuid(&behind), Event::OURS);
     drop(lock);
     resumed?;
-    begun?.join().unwrap_or_else(|_| Err(io::Error::other("a thread that handles bad sectors has crashed")))
+    let suspending = begun?;
+    suspending.join().unwrap_or_else(|_| Err(io::Error::other("a thread that handles bad sectors has crashed")))
 }
 
 /// Collects the waiting requests in the device behind the gate, and begins to suspend the gates.
@@ -47,25 +50,25 @@ fn begin(control: &Control, gate: &Gate, idle: Option<&Gate>) -> io::Result<Join
     // An earlier pass still suspends the idle gate if the mirror has tried the same read again.
     if let Some(idle) = idle.filter(|idle| !is_passing(idle)) {
         // With queueing, the requests that come meanwhile survive until the idle gate is open again.
-        let then = if idle.holds { HOLDS } else { FAIL };
+        let final_message = if idle.holds { HOLDS } else { FAIL };
         // With `HOLDS` in the note, the next vg-keeper would also resume the device behind it, which is not ours.
         note(idle, FAIL)?;
         control.message(By::Uuid(&idle.uuid()), HOLDS)?;
         // Nobody waits for this thread: the requests in the mirror may need `gate` again.
-        drop(suspend(control, idle, then)?);
+        drop(suspend(control, idle, final_message)?);
     }
     suspend(control, gate, HOLDS)
 }
 
-/// Starts a thread that suspends the gate until its requests have ended, and sends it the message `then` afterwards.
+/// Starts a thread that suspends the gate until its requests have ended, and sends it the message `final_message` afterwards.
 /// Returns when the gate has stopped queueing.
-fn suspend(control: &Control, gate: &Gate, then: &'static str) -> io::Result<JoinHandle<io::Result<()>>> {
+fn suspend(control: &Control, gate: &Gate, final_message: &'static str) -> io::Result<JoinHandle<io::Result<()>>> {
     let own = gate.clone();
     let uuid = gate.uuid();
     let thread = thread::Builder::new().name("pass".into()).spawn(move || {
         let control = Control::open()?;
         let suspended = control.suspend(By::Uuid(&own.uuid()), false);
-        finish(&control, &own, then)?;
+        finish(&control, &own, final_message)?;
         suspended.map(drop)
     })?;
     let queues = || control.table(By::Uuid(&uuid), false).is_ok_and(|table| !passes_errors(&table));
@@ -74,19 +77,22 @@ fn suspend(control: &Control, gate: &Gate, then: &'static str) -> io::Result<Joi
     Ok(thread)
 }
 
-fn note(gate: &Gate, then: &str) -> io::Result<()> {
+/// Writes the gate's file in [`UNFINISHED`], so that the next vg-keeper can finish the pass after a crash.
+fn note(gate: &Gate, final_message: &str) -> io::Result<()> {
     fs::create_dir_all(UNFINISHED)?;
-    fs::write(Path::new(UNFINISHED).join(&gate.id), then)
+    fs::write(Path::new(UNFINISHED).join(&gate.id), final_message)
 }
 
-fn finish(control: &Control, gate: &Gate, then: &str) -> io::Result<()> {
+/// Resumes and opens the gate, sends it `final_message`, and removes its file in [`UNFINISHED`].
+fn finish(control: &Control, gate: &Gate, final_message: &str) -> io::Result<()> {
     let uuid = gate.uuid();
     control.swap(By::Uuid(&uuid), Event::OURS)?;
     gate.open(control)?;
-    control.message(By::Uuid(&uuid), then)?;
+    control.message(By::Uuid(&uuid), final_message)?;
     fs::remove_file(Path::new(UNFINISHED).join(&gate.id))
 }
 
+/// Whether a pass through this gate has begun and is not finished.
 pub fn is_passing(gate: &Gate) -> bool {
     Path::new(UNFINISHED).join(&gate.id).exists()
 }

@@ -1,5 +1,8 @@
-//! The bad sectors that disks report as such. A medium error passes every gate (Linux, `blk_path_error`). A mirror then
-//! mends the sector itself, but for a last copy the guest gets the error, and only the kernel's log and its trace tell.
+//! Finds the bad sectors that a disk has reported to the kernel, and maps them to bytes of a volume.
+//!
+//! No gate queues a medium error (Linux, `blk_path_error`). A mirror with another copy then repairs the sector itself.
+//! But with only one copy left the guest gets the error, and vg-keeper learns of it only from the kernel's log or
+//! trace.
 
 use std::fs;
 use std::ops::Range;
@@ -17,7 +20,7 @@ const MAX_REQUEST: u64 = 4 << 20;
 /// A read that has failed.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Reported {
-    /// The name in sysfs of a whole disk, or of a gate. `None`: it may be any disk. Reading a sound disk there costs little.
+    /// The name in sysfs of a whole disk, or of a gate. `None`: it may be any disk. Reading a good disk there costs little.
     disk: Option<String>,
     sector: u64,
 }
@@ -47,29 +50,35 @@ impl Reported {
         let sector = if self.disk == Some(format!("dm-{}", own.minor)) {
             self.sector
         } else {
-            table.iter().find_map(|target| self.within(target))?
+            table.iter().find_map(|target| self.sector_in_volume(target))?
         };
         Some(sector * 512..sector * 512 + MAX_REQUEST)
     }
 
     /// The number of the sector in the volume, if this line of its table maps it.
-    fn within(&self, target: &Target) -> Option<u64> {
+    fn sector_in_volume(&self, target: &Target) -> Option<u64> {
         let mut words = target.params.split(' ');
-        let on_device = self.on(&Path::new("/sys/dev/block").join(words.next()?))?;
+        let on_device = self.sector_on_device(&Path::new("/sys/dev/block").join(words.next()?))?;
         let first: u64 = words.next()?.parse().ok()?;
         let offset = on_device.checked_sub(first).filter(|offset| *offset < target.length)?;
         Some(target.start + offset)
     }
 
     /// The number of the sector on the device with this folder in sysfs: the disk, a partition, or an md mirror of these.
-    fn on(&self, folder: &Path) -> Option<u64> {
-        let number = |file: &Path| fs::read_to_string(file).ok()?.trim().parse().ok();
+    fn sector_on_device(&self, folder: &Path) -> Option<u64> {
+        let number = |file: &Path| fs::read_to_string(file).ok()?.trim().parse::<u64>().ok();
         let folder = fs::canonicalize(folder).ok()?;
         if let Some(start) = number(&folder.join("start")) {
-            return self.on(folder.parent()?)?.checked_sub(start);
+            // The device is a partition, and its parent is the whole disk.
+            let on_disk = self.sector_on_device(folder.parent()?)?;
+            return on_disk.checked_sub(start);
         }
-        let member = |member: &Path| self.on(&member.join("block"))?.checked_sub(number(&member.join("offset"))?);
-        if let Some(in_array) = transport::folder::entries(folder.join("md")).find_map(|entry| member(&entry)) {
+        let through_member = |member: &Path| {
+            let on_member = self.sector_on_device(&member.join("block"))?;
+            let data_offset = number(&member.join("offset"))?;
+            on_member.checked_sub(data_offset)
+        };
+        if let Some(in_array) = transport::folder::entries(folder.join("md")).find_map(|entry| through_member(&entry)) {
             return Some(in_array);
         }
         let is_this_disk = self.disk.as_ref().is_none_or(|disk| folder.ends_with(disk));
@@ -90,8 +99,8 @@ mod tests {
             fs::write(path(folder).join(file), text).unwrap();
         }
         std::os::unix::fs::symlink(path("sda/sda3"), path("md3/md/dev-sda3/block")).unwrap();
-        let on_array = |disk: &str, sector| Reported { disk: Some(disk.into()), sector }.on(&path("md3"));
+        let on_array = |disk: &str, sector| Reported { disk: Some(disk.into()), sector }.sector_on_device(&path("md3"));
         assert_eq!([on_array("sda", 1234), on_array("sda", 1100), on_array("sdb", 1234)], [Some(34), None, None]);
-        assert_eq!(Reported::on_any_disk(1234).on(&path("md3")), Some(34));
+        assert_eq!(Reported::on_any_disk(1234).sector_on_device(&path("md3")), Some(34));
     }
 }

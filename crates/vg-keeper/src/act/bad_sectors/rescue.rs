@@ -28,7 +28,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Where else the bytes of a gate's volume are.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Others {
+pub enum OtherCopies {
     /// Nowhere.
     None,
     /// Behind these gates, at the same offset.
@@ -39,29 +39,31 @@ pub enum Others {
     Spare,
 }
 
+/// One examination of the disk behind a gate. It runs in a thread of its own.
 pub struct Rescue {
     pub gate: Gate,
-    pub others: Others,
-    /// The recorded pages to mend. `None`: those that the reads in the gate wait for.
+    pub others: OtherCopies,
+    /// The recorded pages to repair. `None`: those that the reads in the gate wait for.
     pub suspects: Option<Vec<Range<u64>>>,
-    /// See [`pass`].
+    /// The former gate above the mirror, if the volume was converted while in use. See [`pass`].
     pub idle: Option<Gate>,
     /// Once this is set, the gate is neither opened nor written past.
-    pub is_called_off: Arc<AtomicBool>,
+    pub is_cancelled: Arc<AtomicBool>,
 }
 
+/// What a rescue has found and repaired.
 #[derive(Debug, Default)]
 pub struct Outcome {
     /// What was read, with the pages that no copy has.
     pub searched: Searched,
     /// The pages that were written again.
-    pub mended: Vec<u64>,
+    pub repaired: Vec<u64>,
     /// Bad sectors explain the failure of the gate, so its disk has not failed.
     pub is_explained: bool,
 }
 
 impl Rescue {
-    /// Opens the gate in the end, unless the rescue is called off.
+    /// Opens the gate in the end, unless the rescue is cancelled.
     pub fn run(&self) -> io::Result<Outcome> {
         let control = Control::open()?;
         // A gate also counts as failed while a gate below it has failed.
@@ -69,12 +71,13 @@ impl Rescue {
             return Ok(Outcome::default());
         }
         let outcome = self.examine(&control);
-        self.ensure_not_called_off()?;
-        match &outcome {
-            Ok(it) if it.is_explained && !it.searched.pages.is_empty() && self.suspects.is_none() => {
-                pass(&control, &self.gate, self.idle.as_ref())?;
-            }
-            _ => self.gate.open(&control)?,
+        self.ensure_not_cancelled()?;
+        let has_lost_pages = outcome.as_ref().is_ok_and(|found| found.is_explained && !found.searched.pages.is_empty());
+        if has_lost_pages && self.suspects.is_none() {
+            // A waiting read needs a page that no copy has, so that read has to fail.
+            pass(&control, &self.gate, self.idle.as_ref())?;
+        } else {
+            self.gate.open(&control)?;
         }
         outcome
     }
@@ -82,17 +85,17 @@ impl Rescue {
     fn examine(&self, control: &Control) -> io::Result<Outcome> {
         self.close(control)?;
         match &self.suspects {
-            Some(recorded) => self.mend_recorded(control, recorded),
+            Some(recorded) => self.repair_recorded(control, recorded),
             None => self.search_waiting_reads(control),
         }
     }
 
     /// These pages are known to be bad, and a read of each may take seconds. So they are not searched for.
-    fn mend_recorded(&self, control: &Control, recorded: &[Range<u64>]) -> io::Result<Outcome> {
+    fn repair_recorded(&self, control: &Control, recorded: &[Range<u64>]) -> io::Result<Outcome> {
         let mut outcome = Outcome { is_explained: true, ..Outcome::default() };
         outcome.searched.ranges = recorded.to_vec();
         for page in recorded.iter().map(|range| range.start) {
-            self.mend_or_note(control, page, &mut outcome)?;
+            self.repair_or_note(control, page, &mut outcome)?;
         }
         Ok(outcome)
     }
@@ -107,7 +110,7 @@ impl Rescue {
         // The guest waits meanwhile. So the search ends at a page that no copy has: its read has to fail anyway.
         let searched = search(&own, &suspects, |page| {
             outcome.is_explained = works_beside(&own, page);
-            goes_on = if outcome.is_explained { self.mend_or_note(control, page, &mut outcome) } else { Ok(false) };
+            goes_on = if outcome.is_explained { self.repair_or_note(control, page, &mut outcome) } else { Ok(false) };
             matches!(goes_on, Ok(true))
         });
         goes_on?;
@@ -126,41 +129,41 @@ impl Rescue {
 
     /// Opens the gate for a moment.
     fn let_through(&self, control: &Control) -> io::Result<()> {
-        self.ensure_not_called_off()?;
+        self.ensure_not_cancelled()?;
         self.gate.open(control)?;
         thread::sleep(KERNEL_DELAY);
         self.close(control)
     }
 
-    /// Mends a bad page, or notes that no copy has it. Returns whether it is mended.
-    fn mend_or_note(&self, control: &Control, page: u64, outcome: &mut Outcome) -> io::Result<bool> {
+    /// Repairs a bad page, or notes that no copy has it. Returns whether it is repaired.
+    fn repair_or_note(&self, control: &Control, page: u64, outcome: &mut Outcome) -> io::Result<bool> {
         loop {
             self.close(control)?;
-            if !self.mend(page)? {
+            if !self.repair(page)? {
                 outcome.searched.pages.insert(page);
                 return Ok(false);
             }
             // A new table opens the gate, as in lvextend. The page may then have had a newer write, which the other copy has.
             if self.gate.has_failed(control) {
-                outcome.mended.push(page);
+                outcome.repaired.push(page);
                 return Ok(true);
             }
         }
     }
 
     /// Writes a page again. Returns false if no copy has it. An error means that the mirror should do without this copy.
-    fn mend(&self, page: u64) -> io::Result<bool> {
+    fn repair(&self, page: u64) -> io::Result<bool> {
         let own = &Behind(&self.gate);
         let in_metadata = || io::Error::other(format!("cannot read its mirror's superblock or bitmap at byte {page}"));
         let gates = match &self.others {
-            Others::None => return Ok(false),
-            Others::Spare => return Err(in_metadata()),
-            Others::Legs(gates) | Others::Halves(gates) => gates,
+            OtherCopies::None => return Ok(false),
+            OtherCopies::Spare => return Err(in_metadata()),
+            OtherCopies::Legs(gates) | OtherCopies::Halves(gates) => gates,
         };
         let mut others = Vec::new();
         for gate in gates {
             let disk = Behind(gate);
-            let is_half = matches!(self.others, Others::Halves(_));
+            let is_half = matches!(self.others, OtherCopies::Halves(_));
             let place = if is_half { same_place([own, &disk], page..page + PAGE)? } else { Some(page) };
             others.push((gate, disk, place.ok_or_else(in_metadata)?));
         }
@@ -180,7 +183,7 @@ impl Rescue {
             }
         };
 
-        self.ensure_not_called_off()?;
+        self.ensure_not_cancelled()?;
         let written = own.write(page, &bytes).and_then(|()| own.read(page, PAGE));
         written.map(|_| true).map_err(|error| io::Error::other(format!("cannot write byte {page} again: {error}")))
     }
@@ -189,16 +192,17 @@ impl Rescue {
     fn close(&self, control: &Control) -> io::Result<()> {
         self.gate.close(control)?;
         let is_empty = || Load::behind(&self.gate).is_none_or(|load| load.under_way == 0);
-        wait_until(Duration::MAX, || is_empty() || self.ensure_not_called_off().is_err());
-        self.ensure_not_called_off()
+        wait_until(Duration::MAX, || is_empty() || self.ensure_not_cancelled().is_err());
+        self.ensure_not_cancelled()
     }
 
-    fn ensure_not_called_off(&self) -> io::Result<()> {
-        if self.is_called_off.load(Relaxed) { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
+    fn ensure_not_cancelled(&self) -> io::Result<()> {
+        if self.is_cancelled.load(Relaxed) { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
     }
 }
 
-/// The kernel sends no event when a device has finished its requests.
+/// Polls until `is_true` holds, and returns false if the time `limit` has passed first. The kernel sends no event when
+/// a device has finished its requests.
 pub fn wait_until(limit: Duration, is_true: impl Fn() -> bool) -> bool {
     Polling::new(limit, KERNEL_DELAY / 10).until(is_true)
 }

@@ -22,18 +22,20 @@ use crate::decide::cluster_view::Known;
 use crate::decide::rounds::Gates;
 
 /// One thread reads this many bytes of a source. The next round starts the next thread.
-const STRETCH: u64 = 256 << 20;
+const BYTES_PER_THREAD: u64 = 256 << 20;
 
+/// The scans of this host. A scan is a thread that reads ranges of one volume and returns the unreadable pages.
 #[derive(Debug, Default)]
 pub struct Scans {
     /// By the id of the gate. A thread returns `None` if the disk has failed as a whole.
     threads: BTreeMap<String, JoinHandle<Option<Searched>>>,
-    /// When that last happened, by the id of the gate.
+    /// When a scan last found that the disk had failed as a whole, by the id of the gate.
     given_up: BTreeMap<String, Instant>,
     /// The sources of the stopped resyncs, by the id of the gate.
     sources: BTreeMap<String, Source>,
 }
 
+/// How far the source of a stopped resync has been scanned.
 #[derive(Debug)]
 struct Source {
     /// Up to which byte it was read.
@@ -79,15 +81,17 @@ impl Scans {
     /// Goes on reading the `sources` of stopped resyncs. Each has the percentage that its resync is known to have reached.
     pub fn follow(&mut self, sources: &BTreeMap<String, u8>, known: &Known, gates: &Gates) -> io::Result<()> {
         self.sources.retain(|id, _| sources.contains_key(id));
-        for (gate, percent) in sources.iter().filter_map(|(id, percent)| Some((&gates.get(id)?.gate, *percent))) {
+        for (id, &percent) in sources {
+            let Some(seen) = gates.get(id) else { continue };
+            let gate = &seen.gate;
             let pages = known.unreadable.get(&gate.id).map_or(0, |record| record.pages.len());
             let start = Source { position: gate.size / 100 * u64::from(percent), had_bad: false };
             let Source { position, had_bad } = self.sources.entry(gate.id.clone()).or_insert(start);
             *had_bad |= pages > 0;
             if *position < gate.size && pages < MOST_PAGES && !self.threads.contains_key(&gate.id) {
-                let stretch = *position..gate.size.min(*position + STRETCH);
-                *position = stretch.end;
-                self.start(gate, vec![stretch])?;
+                let range = *position..gate.size.min(*position + BYTES_PER_THREAD);
+                *position = range.end;
+                self.start(gate, vec![range])?;
             }
         }
         Ok(())
@@ -100,7 +104,7 @@ impl Scans {
     }
 }
 
-/// `None`: the disk has failed as a whole.
+/// Searches these ranges of bytes for bad sectors. `None`: the disk has failed as a whole.
 fn scan(gate: &Gate, ranges: &[Range<u64>]) -> Option<Searched> {
     let disk = Behind(gate);
     let mut works = true;

@@ -1,5 +1,7 @@
-//! The failed reads in the kernel's trace. The log has only ten failed requests in five seconds, and a dying disk uses those
-//! up. The event `block_rq_error` has them all (Linux, `blk_update_request`).
+//! Learns of failed reads from the kernel's tracing, so that their bad sectors can be recorded.
+//!
+//! The kernel's log is not enough: it has only ten failed requests in five seconds, and a dying disk uses those up. The
+//! trace event `block_rq_error` has them all (Linux, `blk_update_request`).
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
@@ -24,11 +26,13 @@ const SETTINGS: [(&str, &str); 4] = [
 /// One call takes at most this many events.
 const MAX_EVENTS: usize = 1000;
 
-/// A reader of the events. It has none if the kernel does not allow tracing.
+/// A reader of the trace events. `None`: tracing has not begun, or the kernel does not allow it.
 #[derive(Debug, Default)]
 pub struct Trace(Option<BufReader<File>>);
 
 impl Trace {
+    /// Turns the trace event on, and opens the pipe that delivers it.
+    ///
     /// # Errors
     /// The kernel has no such event, or is locked down.
     pub fn begin() -> io::Result<Self> {

@@ -19,7 +19,7 @@ use transport::target::Target;
 
 use crate::cluster::keep_following;
 use crate::decide::cluster_view::Known;
-use crate::log_once::Trouble;
+use crate::log_once::LastError;
 use targets::{Targets, Wanted};
 
 /// Time between two checks of the targets if no member changes. A target that restarts may have lost its denials.
@@ -32,14 +32,15 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// # Errors
 /// The system allows no more threads.
 pub fn start(socket: Option<PathBuf>) -> io::Result<()> {
-    let mut denier = Denier { socket, targets: Targets::read(), trouble: Trouble::default() };
+    let mut denier = Denier { socket, targets: Targets::read(), last_error: LastError::default() };
     keep_following("deny", RETRY_DELAY, move || denier.follow())
 }
 
+/// The state of the thread.
 struct Denier {
     socket: Option<PathBuf>,
     targets: Targets,
-    trouble: Trouble,
+    last_error: LastError,
 }
 
 impl Denier {
@@ -47,6 +48,7 @@ impl Denier {
     fn follow(&mut self) -> Result<(), ClientError> {
         let mut client = Client::connect(self.socket.as_deref())?;
         let mut last_record = 0;
+        // The hosts that the targets are known to deny. `None`: the targets must be checked again.
         let mut denied = None;
         let mut next_check = Instant::now();
         loop {
@@ -76,37 +78,37 @@ impl Denier {
         let (_, entries) = client.keys(keys::DENIALS, false)?;
         let status = client.status()?;
         let key = keys::denials(&status.node);
-        let due = denials::due(&status);
+        let fenced_hosts = denials::due(&status);
         let entry = entries.iter().find(|entry| entry.key == key);
         let all = Target::all().unwrap_or_default();
         if all.is_empty() && entry.is_none() {
-            return Ok(Some(due));
+            return Ok(Some(fenced_hosts));
         }
 
         let former: Option<Denials> = entry.and_then(|entry| serde_json::from_str(&entry.value).ok());
         let mut next = former.clone().unwrap_or_default();
-        let mut wanted = Wanted { is_new: next.hosts != due || next.only.is_some(), ..Wanted::default() };
-        if !due.is_empty() {
+        let mut wanted = Wanted { is_new: next.hosts != fenced_hosts || next.only.is_some(), ..Wanted::default() };
+        if !fenced_hosts.is_empty() {
             let (_, entries) = client.keys(keys::XEN, true)?;
             let (known, _broken) = Known::read(&status, &entries, &[]);
             wanted.hosts = known.owners;
-            wanted.hosts.retain(|_, host| due.contains_key(host));
+            wanted.hosts.retain(|_, host| fenced_hosts.contains_key(host));
             let (domains, _broken) = copies::with_legs(&entries);
             let places = domains.iter().flat_map(|domain| domain.record.places());
             wanted.exports = places.flat_map(|(_, _, exports)| exports).cloned().collect();
         }
 
-        let (done, trouble) = self.targets.adjust(&all, &wanted);
-        let trouble = trouble.join("; ");
+        let (done, errors) = self.targets.adjust(&all, &wanted);
+        let errors = errors.join("; ");
         if wanted.is_new {
             // If a disk hangs, publish the exports that are done, so that domains can start on this host's other disks.
-            next.hosts = due.clone();
-            next.only = if trouble.is_empty() { None } else { Some(done) };
+            next.hosts = fenced_hosts.clone();
+            next.only = if errors.is_empty() { None } else { Some(done) };
         }
-        self.trouble.report("", &trouble);
+        self.last_error.report("", &errors);
         if former.as_ref() != Some(&next) {
             client.replace(&key, serde_json::to_string(&next).ok(), entry.map_or(0, |entry| entry.revision))?;
         }
-        Ok(trouble.is_empty().then_some(due))
+        Ok(errors.is_empty().then_some(fenced_hosts))
     }
 }

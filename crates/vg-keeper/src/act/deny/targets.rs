@@ -21,13 +21,15 @@ const TARGET_TIMEOUT: Duration = Duration::from_secs(3);
 /// The hosts that the targets have to deny, and the exports where they do that.
 #[derive(Debug, Default)]
 pub struct Wanted {
-    /// The host's name for each word by which a transport knows it.
+    /// The names of the hosts to deny, by each name or MAC address under which a transport knows them.
     pub hosts: BTreeMap<String, String>,
+    /// The addresses of the exports, such as `e0.1`.
     pub exports: BTreeSet<String>,
     /// The denials must be sent even if a target lists them already: it lists a host before the host's writes end.
     pub is_new: bool,
 }
 
+/// Changes the denials of this host's targets, and remembers which of them are vg-keeper's own.
 #[derive(Debug)]
 pub struct Targets {
     /// The denials that vg-keeper has made: export and initiator.
@@ -50,15 +52,15 @@ impl Targets {
             self.save();
         }
         let mut done = BTreeSet::new();
-        let mut trouble = Vec::new();
+        let mut errors = Vec::new();
         if wanted.hosts.is_empty() && self.ours.is_empty() {
-            return (done, trouble);
+            return (done, errors);
         }
         for target in targets {
             let exports = match target.exports(TARGET_TIMEOUT) {
                 Ok((served, _refused)) => served,
                 Err(error) => {
-                    trouble.push(may_still_write(target.0.display(), &error));
+                    errors.push(may_still_write(target.0.display(), &error));
                     continue;
                 }
             };
@@ -67,11 +69,11 @@ impl Targets {
                     Ok(()) => {
                         done.insert(export.export);
                     }
-                    Err(error) => trouble.push(may_still_write(&export.export, &error)),
+                    Err(error) => errors.push(may_still_write(&export.export, &error)),
                 }
             }
         }
-        (done, trouble)
+        (done, errors)
     }
 
     fn adjust_export(&mut self, target: &Target, export: &Export, wanted: &Wanted) -> Result<(), String> {

@@ -1,5 +1,8 @@
-//! Failed flushes. A disk says only once that it could not write its cache out, to whoever has flushed. md ignores that, and
-//! a gate sends the flush again, which then succeeds. The lost writes may be those of any volume on the disk, on any host.
+//! Watches the kernel's log for failed flushes, and records in the cluster which copies may have lost writes.
+//!
+//! A disk reports only once that it could not write its cache out, to whoever has sent the flush. md ignores that
+//! error, and a gate sends the flush again, which then succeeds. So only the kernel's log shows the loss. The lost
+//! writes may be those of any volume on the disk, on any host.
 
 mod store;
 
@@ -25,14 +28,14 @@ use transport::folder::{below, entries};
 use transport::target::Target;
 
 use crate::cluster::stalls::{Finder, Stalls};
-use crate::log_once::Trouble;
+use crate::log_once::LastError;
 use crate::watch::failed_requests::{Failure, Request};
 use store::Store;
 
 /// The number of the last line of the kernel's log that was read, and then the devices whose failures are not recorded yet.
 /// The next vg-keeper goes on there.
 const POSITION: &str = "/run/vg-keeper/log-position";
-/// For how long the check tells of a failed flush that has cost only a resync.
+/// For how long `cluster-stat --check` reports a failed flush that has cost only a resync.
 const REPORT_PERIOD: Duration = Duration::from_secs(86_400);
 /// A report names at most this many volumes, because the size of a key is limited.
 const MAX_REPORTED_VOLUMES: usize = 20;
@@ -60,7 +63,7 @@ pub fn start(socket: Option<PathBuf>, stalls: Stalls) -> io::Result<Arc<AtomicBo
         locks: BTreeSet::new(),
         locks_read: None,
         has_changed: Arc::clone(&has_changed),
-        trouble: Trouble::default(),
+        last_error: LastError::default(),
     };
     thread::Builder::new().name("flushes".into()).spawn(move || flushes.run(&stalls))?;
     Ok(has_changed)
@@ -95,6 +98,7 @@ enum Presence {
     Gone,
 }
 
+/// The state of the thread.
 struct Flushes {
     socket: Option<PathBuf>,
     /// The id of this boot.
@@ -111,7 +115,7 @@ struct Flushes {
     locks: BTreeSet<String>,
     locks_read: Option<Instant>,
     has_changed: Arc<AtomicBool>,
-    trouble: Trouble,
+    last_error: LastError,
 }
 
 impl Flushes {
@@ -184,13 +188,15 @@ impl Flushes {
         }
     }
 
-    /// `None`: it is too early for that, or cluster-join does not answer.
+    /// The names of the locks that are held in the cluster. `None`: it is too early to ask again, or cluster-join does
+    /// not answer.
     fn read_locks(&mut self) -> Option<BTreeSet<String>> {
         if self.locks_read.is_some_and(|read| read.elapsed() < LOCKS_INTERVAL) {
             return None;
         }
         self.locks_read = Some(Instant::now());
-        held_locks(&mut Client::connect(self.socket.as_deref()).ok()?).ok()
+        let mut client = Client::connect(self.socket.as_deref()).ok()?;
+        held_locks(&mut client).ok()
     }
 
     fn save_position(&mut self) {
@@ -223,7 +229,7 @@ impl Flushes {
             }
             left.push(failure);
         }
-        self.trouble.report("a failed flush is not recorded yet: ", &errors.join("; "));
+        self.last_error.report("a failed flush is not recorded yet: ", &errors.join("; "));
         self.store.replace(left.iter().map(|failure| failure.pending.clone()).collect());
         self.unrecorded = left;
     }
@@ -258,7 +264,7 @@ impl Flushes {
         }
 
         loop {
-            match records.apply(&mut client, loss.clone(), &disk, now(), |cost| self.tell(&disk, &cost)) {
+            match records.apply(&mut client, loss.clone(), &disk, now(), |cost| self.log_cost(&disk, &cost)) {
                 Ok(()) => return Ok(Attempt::Recorded),
                 Err(error) if error.refusal().is_some_and(|refusal| refusal.kind == ErrorKind::Changed) => {
                     records = Records::read(&mut client)?;
@@ -268,15 +274,15 @@ impl Flushes {
         }
     }
 
-    fn tell(&self, disk: &str, cost: &Cost) {
-        let fate = match cost {
+    fn log_cost(&self, disk: &str, cost: &Cost) {
+        let consequence = match cost {
             Cost::Writes(volume) => format!("{volume} may have lost writes"),
             Cost::Resync => {
                 self.has_changed.store(true, Relaxed);
                 "a copy on this disk is stale, and will be resynced".into()
             }
         };
-        log(format_args!("{disk}: has failed to flush its cache: {fate}"));
+        log(format_args!("{disk}: has failed to flush its cache: {consequence}"));
     }
 }
 

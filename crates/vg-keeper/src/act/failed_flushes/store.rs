@@ -1,5 +1,5 @@
-//! Keeps the failures that are not recorded yet in a file. A thread of its own writes it, because the file may lie on the
-//! failing disk, and the cluster must learn of the failure even then.
+//! Keeps the failed flushes that the cluster has not recorded yet in a file, so that they survive a reboot. A separate
+//! thread writes the file, because it may lie on the failing disk, and the cluster must learn of the failure even then.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,7 +10,7 @@ use std::{io, thread};
 use nines_cli::log;
 use replica::lost_cache::Pending;
 
-use crate::log_once::Trouble;
+use crate::log_once::LastError;
 
 const FILE: &str = "/var/lib/vg-keeper/failed-flushes";
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -39,6 +39,7 @@ impl Store {
         &self.content
     }
 
+    /// Has the thread write `content` to the file, unless that is unchanged. Does not wait for the write.
     pub fn replace(&mut self, content: BTreeSet<Pending>) {
         if content != self.content {
             self.content.clone_from(&content);
@@ -49,10 +50,10 @@ impl Store {
 }
 
 fn write_changes(changes: &Receiver<BTreeSet<Pending>>) {
-    let mut trouble = Trouble::default();
+    let mut last_error = LastError::default();
     while let Ok(mut content) = changes.recv() {
         while let Err(error) = Pending::save(Path::new(FILE), &content) {
-            trouble.report(&format!("{FILE}: a reboot would forget a failed flush: "), &error.to_string());
+            last_error.report(&format!("{FILE}: a reboot would forget a failed flush: "), &error.to_string());
             match changes.recv_timeout(RETRY_DELAY) {
                 Ok(newer) => content = newer,
                 Err(RecvTimeoutError::Timeout) => {}

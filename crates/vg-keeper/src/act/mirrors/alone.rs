@@ -25,7 +25,10 @@ pub fn go_on(
     let works = |id: &str| gates.get(id).is_some_and(|seen| seen.gate.holds && !seen.gate.failed);
     let index = stored.mirror.legs.iter().position(|leg| leg.copy.is_in_sync() && works(&leg.copy.id));
     let is_running = running_length(control, legs)?.is_some();
-    let (Some(index), true) = (index, is_running) else { return Ok(None) };
+    let Some(index) = index else { return Ok(None) };
+    if !is_running {
+        return Ok(None);
+    }
 
     let mut next = stored.mirror.clone();
     next.log_is_old = true;

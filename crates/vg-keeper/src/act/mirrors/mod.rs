@@ -1,4 +1,7 @@
-//! Does what [`decide`] says about the volumes that this host mirrors (see `replica::host_raid`).
+//! Carries out the steps that [`decide`] chooses for the volumes that this host mirrors (see `replica::host_raid`): it
+//! records the state of their legs in the cluster, fails the gates of lost legs, and has vg-tool load new tables.
+//!
+//! Only [`RESYNCS`] long resyncs may run on a host at a time. The permission to run one is called a turn.
 
 mod alone;
 mod refresh;
@@ -43,7 +46,8 @@ struct Due {
 }
 
 impl Due {
-    /// `former` was due in the last round.
+    /// `former` is what was due in the last round. Its start time is kept if the step and the revision are still the
+    /// same.
     fn after(former: Option<&Self>, step: Step, revision: u64) -> Self {
         let same = former.filter(|it| it.revision == revision && discriminant(&it.step) == discriminant(&step));
         Self { step, revision, since: same.map_or_else(Instant::now, |it| it.since) }
@@ -57,16 +61,17 @@ impl Due {
 }
 
 /// What [`Mirrors::keep`] works with.
-pub struct Means<'a> {
+pub struct Handles<'a> {
     pub control: &'a Control,
     pub cluster: &'a mut Cluster,
     pub refreshes: &'a mut Refreshes,
     pub sectors: &'a Sectors,
 }
 
+/// What is remembered about the mirrored volumes from one round to the next.
 #[derive(Debug, Default)]
 pub struct Mirrors {
-    /// By the id of the volume.
+    /// The steps of the last round, by the id of the volume.
     due: BTreeMap<String, Due>,
     /// The threads of [`alone::go_on`], by the id of the volume.
     swaps: BTreeMap<String, JoinHandle<()>>,
@@ -85,7 +90,8 @@ pub fn hold(control: &Control, keeper: &mut Rounds, gates: &Gates, devices: &[De
     }
 }
 
-/// The minor numbers in the tables that still use a leg with a gap.
+/// The minor numbers of the gates in those tables that still use a leg with a gap: a range that its resync has skipped,
+/// see [`replica::kernel_log::Gap`].
 pub fn tables_with_gaps(devices: &[Device], known: &Known, gates: &Gates) -> BTreeSet<u32> {
     let has_gap = |device: &&Device| {
         let mut mirrors = known.mirrors.iter().filter(|stored| stored.id == device.id).map(|stored| &stored.mirror);
@@ -118,6 +124,7 @@ struct Task<'a> {
     is_long: bool,
 }
 
+/// Decides the next step of each mirrored volume, and leaves out the steps that have to wait.
 fn tasks<'a>(devices: &'a [Device], view: &View, gates: &Gates, refreshes: &Refreshes) -> Vec<Task<'a>> {
     let known = &view.known;
     let indexes: BTreeMap<_, _> = known.mirrors.iter().enumerate().map(|(index, stored)| (&stored.id, index)).collect();
@@ -189,10 +196,11 @@ impl Mirrors {
 
     /// Whether the next round must not be put off: a guest waits for a table, or nothing else would end a resync or begin
     /// the next one. The end of a refresh brings a round anyway.
-    pub fn is_pressing(&self, refreshes: &Refreshes) -> bool {
+    pub fn is_urgent(&self, refreshes: &Refreshes) -> bool {
         let awaits_reload = self.due.values().any(|due| due.step == Step::Reload);
         let awaits_confirmation = self.due.values().any(|due| matches!(due.step, Step::Confirm(..)));
-        awaits_reload || !refreshes.is_running() && (self.is_full || awaits_confirmation)
+        let follows_resyncs = self.is_full || awaits_confirmation;
+        awaits_reload || (follows_resyncs && !refreshes.is_running())
     }
 
     /// If a turn has come free, the volumes that wait for one are tried at once.
@@ -205,8 +213,8 @@ impl Mirrors {
     }
 
     /// Performs the steps that are due for the mirrored volumes. Returns whether more steps may be due at once.
-    pub fn keep(&mut self, means: Means<'_>, view: &mut View, gates: &Gates, volumes: &Volumes) -> bool {
-        let Means { control, cluster, refreshes, sectors } = means;
+    pub fn keep(&mut self, handles: Handles<'_>, view: &mut View, gates: &Gates, volumes: &Volumes) -> bool {
+        let Handles { control, cluster, refreshes, sectors } = handles;
         let former = std::mem::take(&mut self.due);
         for path in volumes.unconverted(view) {
             refreshes.hurry(path);

@@ -1,11 +1,12 @@
-//! Runs `vg-tool lvchange --refresh` in threads, because it reads all disks and may wait for a lock.
+//! Runs `vg-tool lvchange --refresh`, which gives a mirrored volume a new table: without the legs that have failed, or
+//! with stale legs that are back. vg-tool runs in threads, because it reads all disks and may wait for a lock.
 
 use std::collections::BTreeMap;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crate::act::vg_tool::{Parked, Refreshed, refresh};
-use crate::log_once::Trouble;
+use crate::log_once::LastError;
 
 /// Time between two runs of vg-tool for a volume with blocked I/O.
 const URGENT_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -15,6 +16,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// One run of vg-tool gets at most this many volumes. It reads the disks only once, but a start waits for all of them.
 const BATCH: usize = 8;
 
+/// The running and the recent runs of vg-tool.
 #[derive(Debug, Default)]
 pub struct Refreshes {
     /// The runs for each volume, by its path.
@@ -26,24 +28,26 @@ pub struct Refreshes {
 /// A volume whose stale legs may go into its table again.
 pub struct Healing {
     pub path: String,
-    /// That begins a long resync.
+    /// Putting the legs back begins a long resync, of which only a few may run at a time.
     pub is_long: bool,
 }
 
+/// The recent runs of vg-tool for one volume.
 #[derive(Debug)]
 struct Runs {
     is_running: bool,
     /// When the last run began, or was seen to have ended.
     ended: Instant,
+    /// How many runs there were. The delay before the next one grows with this number.
     count: u32,
     /// The last run has left a leg out, because its resync is long.
     waits: bool,
-    trouble: Trouble,
+    last_error: LastError,
 }
 
 impl Runs {
     fn new() -> Self {
-        Self { is_running: false, ended: Instant::now(), count: 0, waits: false, trouble: Trouble::default() }
+        Self { is_running: false, ended: Instant::now(), count: 0, waits: false, last_error: LastError::default() }
     }
 }
 
@@ -57,7 +61,7 @@ impl Refreshes {
             for (path, runs) in self.runs.iter_mut().filter(|(path, _)| paths.contains(path)) {
                 runs.waits = waiting.contains(path);
                 // One error is logged only once, for all volumes of the run.
-                runs.trouble.report(&format!("{}: ", paths.join(" ")), &error.take().unwrap_or_default());
+                runs.last_error.report(&format!("{}: ", paths.join(" ")), &error.take().unwrap_or_default());
                 runs.ended = Instant::now();
                 runs.is_running = false;
             }
@@ -75,22 +79,23 @@ impl Refreshes {
         self.threads.iter().any(|(_, thread)| thread.is_finished())
     }
 
-    /// Ends the pauses between the runs, because these can do more now.
+    /// Resets the retry delays, because a run can achieve more now.
     pub fn forget_pauses(&mut self) {
         self.runs.values_mut().for_each(|runs| runs.count = 0);
     }
 
+    /// Whether the last run has left a leg of this volume out, because too many long resyncs were running.
     pub fn waits_for_turn(&self, path: &str) -> bool {
         self.runs.get(path).is_some_and(|runs| runs.waits)
     }
 
     /// Whether [`in_turn`](Self::in_turn) would start a run.
     pub fn is_due(&self, path: &str) -> bool {
-        let is_rested =
+        let has_waited =
             |runs: &Runs| !runs.is_running && runs.ended.elapsed() >= (RETRY_DELAY * runs.count).min(MAX_RETRY_DELAY);
         // A run that hangs in the kernel must not keep the other volumes from healing.
         let hangs = |path: &String| self.runs.get(path).is_none_or(|runs| runs.ended.elapsed() >= MAX_RETRY_DELAY * 2);
-        self.threads.iter().flat_map(|(paths, _)| paths).all(hangs) && self.runs.get(path).is_none_or(is_rested)
+        self.threads.iter().flat_map(|(paths, _)| paths).all(hangs) && self.runs.get(path).is_none_or(has_waited)
     }
 
     /// Starts one vg-tool for the first of these volumes, unless it is running for any volume. It leaves out those for

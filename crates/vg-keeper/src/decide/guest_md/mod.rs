@@ -1,4 +1,7 @@
-//! The halves of mirrors that guests keep with their own md: which of them are in sync, by their superblocks.
+//! Keeps the cluster's record of a domain up to date, for a guest that mirrors its disks with its own md. From the
+//! gates and from md's superblocks it finds out which copies have become stale, and which are in sync again.
+//!
+//! The "partners" of a copy are the other copies of the same data that the record lists as in sync.
 
 pub mod pausing;
 pub mod resync;
@@ -62,7 +65,8 @@ fn loss(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy, seen: &Seen) -> Opt
     } else if facts.vacated.contains(&copy.home) {
         Some((State::Stale, "its host is in maintenance"))
     } else {
-        seen.slow.map(|pause| (State::Slow { until: facts.now.saturating_add(pause) }, SLOW))
+        let pause = seen.slow?;
+        Some((State::Slow { until: facts.now.saturating_add(pause) }, SLOW))
     }
 }
 
@@ -107,7 +111,7 @@ fn change_progress(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, St
     let mut next = record.clone();
     next.copies = record.copies.iter().map(|copy| resync::follow(facts, domain, copy)).collect();
     let changed = next.copies.iter().find(|copy| !record.copies.contains(copy))?;
-    let idle = if changed.state == State::Blank {
+    let without_progress = if changed.state == State::Blank {
         "without a superblock"
     } else if changed.is_in_sync() {
         "a member again"
@@ -116,10 +120,15 @@ fn change_progress(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, St
     } else {
         "not being resynced"
     };
-    let why = format!("{} is {}", changed.volume, changed.progress_for(Wording::People).unwrap_or_else(|| idle.into()));
+    let why = format!(
+        "{} is {}",
+        changed.volume,
+        changed.progress_for(Wording::People).unwrap_or_else(|| without_progress.into())
+    );
     Some((next, why))
 }
 
+/// The superblock that was last read from the copy. `None`: there is none, or the copy's gate is missing or has failed.
 fn superblock<'a>(gates: &'a BTreeMap<String, Seen>, copy: &Copy) -> Option<&'a Superblock> {
     gates.get(&copy.id).filter(|seen| !seen.gate.failed)?.superblock.as_ref()
 }
@@ -147,7 +156,8 @@ fn has_dropped_one(gates: &BTreeMap<String, Seen>, domain: &Domain, array: &str)
     let members: Vec<_> = current.iter().filter_map(|copy| superblock(gates, copy)).collect();
     let has_dropped = members.iter().any(|member| member.active() < current.len())
         || current.iter().any(|copy| is_lost(gates, domain, copy));
-    (has_dropped || members.len() == current.len()).then_some(has_dropped)
+    let are_all_readable = members.len() == current.len();
+    if has_dropped || are_all_readable { Some(has_dropped) } else { None }
 }
 
 /// Whether the guest's md has dropped this copy or is still resyncing it, while another in-sync copy has all data.
@@ -155,7 +165,9 @@ fn is_lost(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool
     let Some(own) = superblock(gates, copy) else { return false };
     let mut partners = domain.entry.record.partners(copy).filter_map(|partner| superblock(gates, partner));
     partners.any(|partner| {
-        (!partner.counts(own) || own.lacks_data_of(partner)) && own.counts(partner) && !partner.lacks_data_of(own)
+        let is_behind = !partner.counts(own) || own.lacks_data_of(partner);
+        let partner_has_all = own.counts(partner) && !partner.lacks_data_of(own);
+        is_behind && partner_has_all
     })
 }
 

@@ -21,16 +21,18 @@ pub fn pauses(facts: &CopyFacts<'_>) -> Vec<Step> {
     steps
 }
 
+/// The step that pauses or resumes this domain. `None`: the domain stays as it is.
 fn step_for(facts: &CopyFacts<'_>, domain: &Domain) -> Option<Step> {
     let CopyFacts { gates, quorate, paused, .. } = *facts;
     let name = &domain.entry.domain;
     let copies = &domain.entry.record.copies;
     let arrays: BTreeSet<_> = copies.iter().map(|copy| &copy.array).collect();
+    // For each array, whether the guest has dropped a copy. `None`: that is unknown.
     let dropped: Vec<_> = arrays.into_iter().map(|array| has_dropped_one(gates, domain, array)).collect();
 
-    let why = if copies.iter().any(|copy| is_old_and_alone(gates, domain, copy)) {
+    let why = if copies.iter().any(|copy| runs_on_stale_copy(gates, domain, copy)) {
         "the guest runs on a stale copy of its data alone; destroy it, and start it when the newest copy is back"
-    } else if copies.iter().any(|copy| has_parted(gates, domain, copy)) {
+    } else if copies.iter().any(|copy| has_split_brain(gates, domain, copy)) {
         "split brain: each copy of its data has writes that another one lacks; destroy the guest, \
          and see xen-domctl create"
     } else if dropped.contains(&Some(true)) && !quorate {
@@ -54,7 +56,7 @@ fn is_stale_and_unread(gates: &BTreeMap<String, Seen>, copy: &Copy) -> bool {
 
 /// Whether the guest writes only to this stale copy. md may keep using a copy that has missed writes, and the guest may
 /// boot from it when the newest copy is away. md may then even overwrite the newest copy with the stale one.
-fn is_old_and_alone(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
+fn runs_on_stale_copy(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
     if copy.is_in_sync() || !is_open(gates, copy) {
         return false;
     }
@@ -72,12 +74,12 @@ pub fn could_boot_alone(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &
     let has_failed = |partner: &Copy| gates.get(&partner.id).is_some_and(|seen| seen.gate.failed);
     domain.entry.record.partners(copy).all(has_failed)
         && superblock(gates, copy).is_some_and(|own| !own.is_unfinished())
-        && !is_old_and_alone(gates, domain, copy)
+        && !runs_on_stale_copy(gates, domain, copy)
 }
 
 /// Detects split brain: this in-sync copy and another have each marked the other as failed. That can happen if two md
 /// arrays run on the same volumes.
-fn has_parted(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
+fn has_split_brain(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
     if !copy.is_in_sync() {
         return false;
     }

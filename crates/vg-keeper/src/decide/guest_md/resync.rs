@@ -1,4 +1,7 @@
 //! Tracks the guests' resyncs of stale copies, and limits how many run at a time.
+//!
+//! A guest's own md does the resync, so its progress is known only from md's superblocks. The cluster's record of a
+//! copy keeps that progress in `fill`, and the highest progress so far in `furthest`.
 
 use md_format::Superblock;
 use nines_proto::records::copies::{Copy, DROPPED, LET_GO_EARLY, Resync, State};
@@ -26,9 +29,9 @@ pub fn busy<'a>(facts: &CopyFacts<'a>) -> Vec<&'a str> {
             && copy.state != State::Dropped
             && copy.furthest.is_none_or(|furthest| is_recent(furthest.noted, STUCK_SECONDS))
     };
-    let has_turn =
+    let has_slot =
         |domain: &&Domain| domain.entry.record.copies.iter().any(|copy| is_busy(follow(facts, domain, copy)));
-    facts.domains.iter().filter(has_turn).map(|domain| domain.entry.domain.as_str()).collect()
+    facts.domains.iter().filter(has_slot).map(|domain| domain.entry.domain.as_str()).collect()
 }
 
 /// Whether a stale copy may be attached to this domain. Each domain resyncs one copy at a time, so that a guest with
@@ -43,8 +46,9 @@ pub fn is_done(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy) -> bool {
     let is_over = if copy.state.is_settling() {
         // During md's resync after a crash, the members' superblocks are equal, but none is marked clean.
         let is_clean = |copy: &Copy| superblock(facts.gates, copy).is_some_and(Superblock::is_all_clean);
-        is_clean(copy) && domain.entry.record.partners(copy).all(is_clean)
-            || facts.gates.get(&copy.id).is_some_and(|seen| seen.was_equal)
+        let are_all_clean = is_clean(copy) && domain.entry.record.partners(copy).all(is_clean);
+        let was_found_equal = facts.gates.get(&copy.id).is_some_and(|seen| seen.was_equal);
+        are_all_clean || was_found_equal
     } else {
         copy.fill.is_some_and(is_steady)
     };
@@ -55,8 +59,13 @@ pub fn is_done(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy) -> bool {
 pub fn follow(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy) -> Copy {
     let CopyFacts { gates, vacated, now, .. } = *facts;
     let source = domain.entry.record.partners(copy).find_map(|partner| superblock(gates, partner));
-    let is_dropped = source.zip(superblock(gates, copy)).is_some_and(|(source, own)| source.has_dropped(own));
-    if copy.state.is_settling() && (is_dropped || gates.get(&copy.id).is_some_and(|seen| !seen.gate.holds)) {
+    let own = superblock(gates, copy);
+    let is_dropped = match (source, own) {
+        (Some(source), Some(own)) => source.has_dropped(own),
+        _ => false,
+    };
+    let was_failed = gates.get(&copy.id).is_some_and(|seen| !seen.gate.holds);
+    if copy.state.is_settling() && (is_dropped || was_failed) {
         let (state, why) = if is_dropped { (State::Dropped, DROPPED) } else { (State::Stale, LET_GO_EARLY) };
         return Copy { state, why: why.into(), ..copy.clone() };
     }
@@ -70,7 +79,7 @@ pub fn follow(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy) -> Copy {
     }
 
     let mut next = copy.clone();
-    if let Some((own, source)) = superblock(gates, copy).zip(source) {
+    if let (Some(own), Some(source)) = (own, source) {
         let fill = |percent| Some(Resync::after(copy.fill, percent, now));
         next.fill = if is_whole(gates, domain, copy) {
             fill(Some(100))

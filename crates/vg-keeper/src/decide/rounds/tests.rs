@@ -49,16 +49,16 @@ fn a_disk_that_is_back_just_in_time_gets_the_time_to_open_its_gates() {
 fn only_a_disk_that_was_missed_in_an_outage_is_not_searched_for_bad_sectors() {
     let mut keeper = Rounds::default();
     keeper.learn(Duration::ZERO, None);
-    ["m1", "m2"].into_iter().for_each(|id| keeper.missed(id));
+    ["m1", "m2"].into_iter().for_each(|id| keeper.note_unreachable(id));
     keeper.learn(GRACE_PERIOD, Some((Known::default(), true)));
     assert_eq!(["m0", "m1", "m1"].map(|id| keeper.blames_outage(id)), [false, true, false]);
 
     keeper.failing(GRACE_PERIOD, &Gate { id: "m2".into(), ..Gate::default() });
     assert!(!keeper.blames_outage("m2"), "its gate was open in between");
-    keeper.missed("m1");
+    keeper.note_unreachable("m1");
     assert!(!keeper.blames_outage("m1"), "a bad sector can make a disk too slow to be found");
     keeper.note_cut_off(GRACE_PERIOD, true);
-    keeper.missed("m1");
+    keeper.note_unreachable("m1");
     assert!(keeper.blames_outage("m1"));
 }
 
@@ -68,7 +68,7 @@ fn a_gate_that_opened_without_a_search_gets_one_before_its_copy_is_dropped() {
     let mut keeper = Rounds::default();
     let ids = ["m1".to_owned()];
     keeper.learn(Duration::ZERO, None);
-    keeper.missed("m1");
+    keeper.note_unreachable("m1");
     keeper.learn(GRACE_PERIOD, Some((Known::default(), true)));
     let mut is_dropped_after_an_attempt = || {
         keeper.revived(MAX_GRACE_PERIOD, &ids);
@@ -121,8 +121,9 @@ fn beside_a_slow_leg(state: State, write: u64, partner_millis: u64, is_moving: b
                 under_way,
             })
         };
-        keeper
-            .pace(now, &mut gates, load, |_| Some(Load { ended: writes, millis: writes * write * 1000, under_way: 1 }));
+        keeper.find_slow_copies(now, &mut gates, load, |_| {
+            Some(Load { ended: writes, millis: writes * write * 1000, under_way: 1 })
+        });
         assert_eq!(gates["b"].slow, None);
         found[0] = found[0].or(["a", "a-meta"].iter().any(|id| keeper.holds_up(now, id)).then_some(second));
         found[1] = found[1].or(gates["a"].slow.map(|_| second));

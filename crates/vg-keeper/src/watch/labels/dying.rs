@@ -1,4 +1,6 @@
-//! Tries the disks that all others leave alone: see [`replica::dying`].
+//! Tests whether a dying disk has recovered. A disk counts as dying when a read of its label takes long and then fails.
+//! All other programs skip such a disk (see [`replica::dying`]), so vg-keeper keeps reading it, and removes the mark
+//! when the reads no longer fail slowly.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -11,11 +13,12 @@ use nines_cli::log;
 use nines_sys::blk::Disk;
 use replica::dying;
 
-/// A thread for each such disk.
+/// The thread that tests each dying disk, by the disk's path.
 #[derive(Debug, Default)]
 pub struct Probes(BTreeMap<PathBuf, JoinHandle<()>>);
 
 impl Probes {
+    /// Keeps the marks of the dying disks from expiring, and starts a thread for each disk that has none.
     pub fn renew(&mut self) {
         self.0.retain(|_, probe| !probe.is_finished());
         for device in dying::renew() {
@@ -38,7 +41,7 @@ fn probe(device: &Path) {
     dying::forget(device);
 }
 
-/// Reads the disk's label once.
+/// Reads the disk's label once. Returns whether that has taken long and has failed.
 fn fails_slowly(device: &Path) -> bool {
     let began = Instant::now();
     let read = Disk::open_killable(device).and_then(|disk| disk.read(0, START));

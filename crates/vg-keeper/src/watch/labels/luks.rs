@@ -1,5 +1,5 @@
-//! Tells a disk that is locked from one that is gone. A locked disk shows nothing of its volume group, so its LUKS device
-//! is noted while it is open.
+//! Tells an encrypted disk that is only locked from one that is gone, so that the admin gets the right advice. A locked
+//! disk shows nothing of its volume group. So the name and UUID of its LUKS device are noted while that device is open.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Identifies remote disks by their LVM2 labels. The driver assumes that the disk at an address is always the same.
+//! Identifies remote disks by their LVM2 labels. A driver assumes that the disk at an address is always the same, so
+//! after a disk was swapped, a volume would read and write the wrong disk. vg-keeper checks the label to prevent that.
 
 mod dying;
 mod luks;
@@ -18,17 +19,20 @@ use replica::mapped;
 
 use read::Readings;
 
+/// The cached labels of the remote disks.
 #[derive(Debug, Default)]
 pub struct Labels {
     readings: Readings,
     /// When a disk's label was first seen to differ from the expected one, by the device's uuid and the disk's name.
-    doubts: BTreeMap<(String, String), Instant>,
+    mismatches: BTreeMap<(String, String), Instant>,
 }
 
+/// The result of checking a disk's label.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     /// The disk is the same one that the device was created on.
     Same,
+    /// Another disk is at this address now.
     Other(WrongDisk),
     /// The label cannot be read, because the disk returns errors or does not answer.
     Unread,
@@ -50,26 +54,32 @@ pub struct Place<'a> {
 struct Names {
     /// See [`transport::Disk::noted_name`].
     name: String,
+    /// The disk's name, such as `e0.1`.
     address: String,
+    /// The path of its device node.
     path: String,
 }
 
-/// `None` for a local disk, which cannot be swapped while it is open.
+/// The names of the disk with this folder in sysfs. `None` for a local disk, which cannot be swapped while it is open.
 fn names(disk: &Path) -> Option<Names> {
     let disk = transport::Disk::of(disk)?;
     Some(Names { name: disk.noted_name(), address: disk.name.clone(), path: disk.device().display().to_string() })
 }
 
 impl Labels {
-    /// Checks by its label that a disk is still the same after an outage. `patience` is the timeout for the read.
-    pub fn recognise(&mut self, place: Place<'_>, patience: Duration) -> Verdict {
+    /// Checks by its label that a disk is still the same after an outage. It waits up to `timeout` for the read.
+    pub fn recognise(&mut self, place: Place<'_>, timeout: Duration) -> Verdict {
         let Some(Names { name, address, path }) = names(place.disk) else { return Verdict::Same };
         let noted = mapped::read(place.uuid).remove(&name);
-        let Some(reading) = self.readings.get(&path, noted.is_none(), patience) else { return Verdict::Unread };
+        let Some(reading) = self.readings.get(&path, noted.is_none(), timeout) else { return Verdict::Unread };
         // If no identity was saved, take the PV id from the metadata. Reject a disk that is stamped as having reused
         // this id, because it may have replaced the disk on which the device was created.
-        let listed = || Some(Identity { id: listed(reading.group.as_ref()?.as_ref()?, place)?, life: Life::First });
-        if noted.or_else(listed).is_some_and(|expected| expected.is(reading.identity)) {
+        let from_metadata = || {
+            let Some(Some(vg)) = &reading.group else { return None };
+            let id = listed(vg, place)?;
+            Some(Identity { id, life: Life::First })
+        };
+        if noted.or_else(from_metadata).is_some_and(|expected| expected.is(reading.identity)) {
             return Verdict::Same;
         }
         let [expected, found] = [noted, reading.identity].map(|identity| identity.map(|it| it.to_string()));
@@ -82,18 +92,18 @@ impl Labels {
         let Some(Names { name, path, .. }) = names(disk) else { return false };
         let Some(reading) = self.readings.get(&path, false, Duration::ZERO) else { return false };
         let mut noted = mapped::read(uuid);
-        let doubt = (uuid.to_owned(), name.clone());
+        let key = (uuid.to_owned(), name.clone());
         if noted.get(&name).is_some_and(|expected| expected.is(reading.identity)) {
-            self.doubts.remove(&doubt);
+            self.mismatches.remove(&key);
             return false;
         }
 
         // Wait for a newer read: this one may date from before the disk joined its group and the device was created.
-        let first_doubt = *self.doubts.entry(doubt.clone()).or_insert_with(Instant::now);
-        if reading.began <= first_doubt {
+        let first_mismatch = *self.mismatches.entry(key.clone()).or_insert_with(Instant::now);
+        if reading.began <= first_mismatch {
             return false;
         }
-        self.doubts.remove(&doubt);
+        self.mismatches.remove(&key);
         if noted.contains_key(&name) {
             return true;
         }
@@ -115,7 +125,7 @@ impl Labels {
 
     /// Deletes the identity files of devices that are gone. Tools other than vg-tool leave these files behind.
     pub fn tidy(&mut self, exists: impl Fn(&str) -> bool) {
-        self.doubts.retain(|(uuid, _), _| exists(uuid));
+        self.mismatches.retain(|(uuid, _), _| exists(uuid));
         for note in std::fs::read_dir(mapped::FOLDER).into_iter().flatten().flatten() {
             if note.file_name().to_str().is_some_and(|uuid| uuid.starts_with("LVM-") && !exists(uuid)) {
                 let _ = std::fs::remove_file(note.path());

@@ -21,7 +21,7 @@ use super::dying::Probes;
 use super::luks;
 use super::read::{Answer, Readings};
 use crate::cluster::keep_following;
-use crate::log_once::Trouble;
+use crate::log_once::LastError;
 
 /// Time between two reads of a label. vg-tool waits twice as long and more for a new report.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -35,6 +35,7 @@ const NEW_DISK_TIMEOUT: Duration = Duration::from_secs(20);
 const MOST_LOST: usize = 800;
 const MOST_MODELS: usize = 16;
 
+/// A disk of a volume group, as vg-tool has listed it.
 #[derive(Default)]
 struct Disk {
     /// `None`: the disk is missing.
@@ -49,6 +50,7 @@ struct Disk {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Works {
+        /// The disk is in this host, and not reached over the network.
         is_own: bool,
     },
     /// It fails reads or writes.
@@ -57,7 +59,7 @@ enum State {
 }
 
 impl Disk {
-    /// `name` is vg-tool's. That of a missing disk is no path.
+    /// Looks up the disk that vg-tool lists as `name`. For a missing disk that name is no path.
     fn named(name: &str) -> Self {
         let device = if name.starts_with('/') { fs::canonicalize(name).ok() } else { None };
         let model = device.as_ref().and_then(|device| blk::model_and_serial(&blk::sysfs_of(device)?));
@@ -65,7 +67,8 @@ impl Disk {
         Self { device, model, luks, volumes: BTreeSet::new() }
     }
 
-    /// `former` is this host's last report. A disk of which nothing new is known stays as it was there.
+    /// Reads the label, and checks that it has the PV id `id`. `former` is this host's last report. A disk of which
+    /// nothing new is known stays as it was there.
     fn state(&self, id: &str, former: &Disks, readings: &mut Readings) -> State {
         let Some(device) = &self.device else { return State::Absent(Absence::Missing) };
         let is_own = !device.starts_with(transport::devices());
@@ -90,33 +93,37 @@ type Groups = BTreeMap<String, GroupState>;
 
 #[derive(Clone, PartialEq, Eq)]
 struct GroupState {
+    /// The size in the group's record. A change of it calls for a new search.
     size: u64,
     /// The disks that lack the group's newest metadata.
     behind: Vec<String>,
 }
 
-/// What calls for a new search when it changes.
+/// The groups and the remote disks at the time of a search. A change of these calls for a new search.
 #[derive(PartialEq, Eq)]
-struct Mark {
+struct SearchInputs {
     groups: Groups,
     remote_disks: BTreeSet<String>,
 }
 
+/// The state of the thread. A "search" is one run of `vg-tool pvs`.
 #[derive(Default)]
 struct Watch {
     /// `None`: no search has ended yet.
     devices: Option<Devices>,
+    /// The channel on which the running search will deliver its result.
     search: Option<Receiver<Result<Devices, String>>>,
-    searched: Option<(Mark, Instant)>,
+    /// The inputs and the start time of the last search.
+    searched: Option<(SearchInputs, Instant)>,
     /// All disks of the groups worked in the last round.
-    is_whole: bool,
+    all_work: bool,
     /// When this host, which read all disks, saw a group grow. `None` once it reads the new disks too.
     growth_seen: Option<Instant>,
     /// The ids of the disks that vg-tool could not write. They count as failed.
     unwritable: BTreeSet<String>,
     readings: Readings,
     probes: Probes,
-    trouble: Trouble,
+    last_error: LastError,
 }
 
 /// Starts the thread. It ends with the process.
@@ -142,7 +149,7 @@ impl Watch {
         }
 
         let remote_disks = transport::Disk::all().into_iter().map(|disk| disk.name).collect();
-        self.start_search(Mark { groups: groups.clone(), remote_disks });
+        self.start_search(SearchInputs { groups: groups.clone(), remote_disks });
         self.collect_search();
         if self.devices.is_none() {
             return Ok(());
@@ -151,9 +158,9 @@ impl Watch {
         let key = keys::reach(&client.status()?.node);
         let (_, entry) = client.get(&key, true)?;
         let former: Reach = entry.as_ref().and_then(|it| serde_json::from_str(&it.value).ok()).unwrap_or_default();
-        let was_whole = self.is_whole;
+        let all_worked_before = self.all_work;
         let mut reach = self.read(groups.keys(), &former);
-        let is_looking = self.is_looking_for_new_disks(&groups, &former, was_whole);
+        let is_looking = self.is_looking_for_new_disks(&groups, &former, all_worked_before);
         for (id, disks) in &mut reach.groups {
             disks.size = if is_looking { reported_size(&former, id) } else { groups.get(id).map(|group| group.size) };
         }
@@ -166,15 +173,15 @@ impl Watch {
     }
 
     /// Whether a group has gained a disk that this host may yet find. Until then nobody should conclude that it misses one.
-    fn is_looking_for_new_disks(&mut self, groups: &Groups, former: &Reach, was_whole: bool) -> bool {
+    fn is_looking_for_new_disks(&mut self, groups: &Groups, former: &Reach, all_worked_before: bool) -> bool {
         let has_grown =
             groups.iter().any(|(id, group)| reported_size(former, id).is_some_and(|size| size < group.size));
         let has_searched =
-            self.search.is_none() && self.searched.as_ref().is_some_and(|(mark, _)| mark.groups == *groups);
-        let has_found_all = has_searched && self.is_whole;
+            self.search.is_none() && self.searched.as_ref().is_some_and(|(inputs, _)| inputs.groups == *groups);
+        let has_found_all = has_searched && self.all_work;
         if !has_grown || has_found_all {
             self.growth_seen = None;
-        } else if was_whole && self.growth_seen.is_none() {
+        } else if all_worked_before && self.growth_seen.is_none() {
             self.growth_seen = Some(Instant::now());
         }
         self.growth_seen.is_some_and(|seen| seen.elapsed() < NEW_DISK_TIMEOUT)
@@ -198,16 +205,16 @@ impl Watch {
     }
 
     /// Begins a search if one is due.
-    fn start_search(&mut self, mark: Mark) {
+    fn start_search(&mut self, inputs: SearchInputs) {
         let is_fresh =
-            |(then, at): &(Mark, Instant)| *then == mark && (self.is_whole || at.elapsed() < SEARCH_INTERVAL);
-        if self.search.is_some() || mark.groups.is_empty() || self.searched.as_ref().is_some_and(is_fresh) {
+            |(then, at): &(SearchInputs, Instant)| *then == inputs && (self.all_work || at.elapsed() < SEARCH_INTERVAL);
+        if self.search.is_some() || inputs.groups.is_empty() || self.searched.as_ref().is_some_and(is_fresh) {
             return;
         }
         let (done, answer) = mpsc::channel();
         let thread = thread::Builder::new().name("search".into()).spawn(move || done.send(list()).is_ok());
         self.search = thread.is_ok().then_some(answer);
-        self.searched = Some((mark, Instant::now()));
+        self.searched = Some((inputs, Instant::now()));
     }
 
     /// Takes the result of the search, if that ends soon.
@@ -217,7 +224,7 @@ impl Watch {
             Some(answer) => answer.unwrap_or_else(|error| Err(error.to_string())),
         };
         self.search = None;
-        self.trouble.report("vg-tool pvs: ", result.as_ref().err().map_or("", String::as_str));
+        self.last_error.report("vg-tool pvs: ", result.as_ref().err().map_or("", String::as_str));
         let Ok(mut found) = result else {
             self.searched = None;
             return;
@@ -234,7 +241,7 @@ impl Watch {
     /// Reads the labels. Returns the report that follows `former`.
     fn read<'a>(&mut self, groups: impl Iterator<Item = &'a String>, former: &Reach) -> Reach {
         let mut reach = Reach::default();
-        let mut is_whole = true;
+        let mut all_work = true;
         let mut room = MOST_LOST;
         for group in groups {
             let listed: BTreeMap<_, _> = (self.devices.iter().flatten())
@@ -262,10 +269,10 @@ impl Watch {
                 explain(&mut disks, &former, &id, states.get(&id).copied());
             }
             disks.date(&former, nines_cli::now());
-            is_whole &= !listed.is_empty() && disks.own.len() + disks.remote.len() == listed.len();
+            all_work &= !listed.is_empty() && disks.own.len() + disks.remote.len() == listed.len();
             reach.groups.insert(group.clone(), disks);
         }
-        self.is_whole = is_whole;
+        self.all_work = all_work;
         reach
     }
 }
@@ -303,6 +310,7 @@ fn explain(disks: &mut Disks, former: &Disks, id: &str, state: Option<State>) {
     }
 }
 
+/// Runs `vg-tool pvs`, and returns the disks of all groups.
 fn list() -> Result<Devices, String> {
     const FIELDS: [&str; 4] = ["vg_uuid", "pv_uuid", "pv_name", "lv_uuid"];
     let mut command = Command::new("vg-tool");

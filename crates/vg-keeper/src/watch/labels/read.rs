@@ -39,16 +39,16 @@ pub enum Answer {
     Error,
 }
 
-/// Tells a silent disk from a busy host by the kernel's counters. A late thread makes a read late too, but leaves the disk
-/// without requests.
+/// Tells a silent disk from a busy host by the kernel's counters. On a busy host the reading thread may be late, but
+/// then the disk has no request in flight.
 #[derive(Debug, Default)]
-struct Standstill {
+struct HangDetector {
     /// How many requests the disk had ended, and when it was first seen with that number and with further requests.
     since: Option<(u64, Instant)>,
 }
 
-impl Standstill {
-    /// For how long the disk has been seen to stand still.
+impl HangDetector {
+    /// Notes the disk's counters. Returns for how long the disk has had requests in flight without ending any.
     fn observe(&mut self, load: Option<Load>, now: Instant) -> Duration {
         let Some(load) = load.filter(|load| load.under_way > 0) else {
             self.since = None;
@@ -68,10 +68,11 @@ impl Standstill {
 pub struct Reading {
     pub began: Instant,
     took: Duration,
+    /// The first bytes of the disk, which contain the label.
     start: Vec<u8>,
     /// `None`: the disk has no label.
     pub identity: Option<Identity>,
-    /// The metadata on the disk. The outer `None`: no caller has asked for the metadata.
+    /// The metadata on the disk. `None`: no caller has asked for it. `Some(None)`: the disk has no readable metadata.
     pub group: Option<Option<Vg>>,
 }
 
@@ -79,6 +80,7 @@ pub struct Reading {
 #[derive(Debug, Default)]
 pub struct Readings(BTreeMap<String, Reads>);
 
+/// The last and the running read of one disk.
 #[derive(Debug, Default)]
 struct Reads {
     /// A caller has asked for the metadata since the disk appeared.
@@ -86,16 +88,18 @@ struct Reads {
     last: Option<Reading>,
     /// Why there is no `last`, if a read has failed.
     failure: Option<Answer>,
-    standstill: Standstill,
+    hang_detector: HangDetector,
     /// When the first of the slow reads in a row began.
     slow_since: Option<Instant>,
+    /// When the running read began, and the channel on which its thread delivers the result.
     under_way: Option<(Instant, Receiver<Result<Reading, Answer>>)>,
 }
 
 impl Readings {
-    /// Reads a disk's label, with the timeout `patience` from the start of the read. After a timeout it returns the
-    /// previous result, so that a busy host makes progress too. `None`: the previous read failed, or there was none.
-    pub fn get(&mut self, path: &str, with_group: bool, patience: Duration) -> Option<&Reading> {
+    /// Reads a disk's label, and its metadata too if `with_group` is set. It waits until `timeout` after the start of
+    /// the read. Then it returns the previous result, so that a busy host makes progress too. `None`: the previous read
+    /// failed, or there was none.
+    pub fn get(&mut self, path: &str, with_group: bool, timeout: Duration) -> Option<&Reading> {
         let reads = self.0.entry(path.to_owned()).or_default();
         reads.with_group |= with_group;
         reads.collect(Duration::ZERO);
@@ -104,17 +108,17 @@ impl Readings {
         if reads.under_way.is_none() && last.is_none_or(|last| last.began.elapsed() >= REREAD_INTERVAL) {
             reads.start(path.to_owned());
         }
-        reads.collect(patience);
+        reads.collect(timeout);
         reads.last.as_ref().filter(serves)
     }
 
     /// As [`Self::get`], but also says why there is no label. Call it regularly, so that it notices a silent disk.
-    pub fn answer(&mut self, path: &str, patience: Duration) -> Answer {
-        let label = self.get(path, false, patience).map(|reading| Answer::Label(reading.identity));
+    pub fn answer(&mut self, path: &str, timeout: Duration) -> Answer {
+        let label = self.get(path, false, timeout).map(|reading| Answer::Label(reading.identity));
         let reads = self.0.entry(path.to_owned()).or_default();
         let waited = reads.under_way.as_ref().map(|(began, _)| began.elapsed());
         let load = if waited.is_some() { blk::sysfs_of(path.as_ref()).and_then(|it| Load::read(&it)) } else { None };
-        let stands_still = reads.standstill.observe(load, Instant::now());
+        let stands_still = reads.hang_detector.observe(load, Instant::now());
         let is_silent = stands_still >= SILENCE_TIMEOUT || waited >= Some(READ_TIMEOUT);
         match reads.failure {
             Some(Answer::Error) => Answer::Error,
@@ -126,7 +130,11 @@ impl Readings {
     /// The first block of a disk, if that is slow.
     pub fn of_slow(&self, path: &str) -> Option<&[u8]> {
         let reads = self.0.get(path)?;
-        let since = reads.slow_since.or(reads.under_way.as_ref().map(|(began, _)| *began))?;
+        let since = match (reads.slow_since, &reads.under_way) {
+            (Some(since), _) => since,
+            (None, Some((began, _))) => *began,
+            (None, None) => return None,
+        };
         if since.elapsed() < SLOW_PERIOD {
             return None;
         }
@@ -156,9 +164,10 @@ impl Reads {
         }
     }
 
-    fn collect(&mut self, patience: Duration) {
+    /// Takes the result of the running read, if that ends within `timeout` after its start.
+    fn collect(&mut self, timeout: Duration) {
         let Some((began, answer)) = &self.under_way else { return };
-        match answer.recv_timeout(patience.saturating_sub(began.elapsed())) {
+        match answer.recv_timeout(timeout.saturating_sub(began.elapsed())) {
             Err(RecvTimeoutError::Timeout) => {}
             answer => {
                 let answer = answer.unwrap_or(Err(Answer::Unknown));
@@ -218,12 +227,12 @@ mod tests {
     #[test]
     fn a_disk_stands_still_only_while_it_has_requests_and_ends_none() {
         let began = Instant::now();
-        let mut standstill = Standstill::default();
+        let mut hang_detector = HangDetector::default();
         for (second, ended, under_way, still) in
             [(0, 5, 0, 0), (30, 5, 0, 0), (60, 5, 1, 0), (71, 5, 3, 11), (90, 6, 3, 0), (92, 6, 3, 2), (99, 6, 0, 0)]
         {
             let load = Load { ended, millis: 0, under_way };
-            assert_eq!(standstill.observe(Some(load), began + Duration::from_secs(second)).as_secs(), still);
+            assert_eq!(hang_detector.observe(Some(load), began + Duration::from_secs(second)).as_secs(), still);
         }
     }
 

@@ -1,4 +1,7 @@
 //! Reports wrong disks to the cluster: disks found at the address of another disk, and disks that local targets refuse.
+//!
+//! Both happen when a disk was swapped: its LVM2 label is not the expected one. `cluster-stat --check` shows the
+//! report.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
@@ -23,6 +26,7 @@ const MAX_VOLUMES: usize = 3;
 #[derive(Debug)]
 pub struct Report {
     news: Sender<Vec<WrongDisk>>,
+    /// What was last sent to the thread.
     told: Vec<WrongDisk>,
 }
 
@@ -39,13 +43,12 @@ impl Report {
 
     /// Logs and publishes changes. `found` lists all wrong disks, each with the name of an affected volume.
     pub fn tell(&mut self, mut found: Vec<(WrongDisk, String)>) {
-        found.sort_by(|(a, first), (b, second)| {
-            (&a.address, &a.expected, first).cmp(&(&b.address, &b.expected, second))
-        });
+        found.sort_by_key(|(disk, volume)| (disk.address.clone(), disk.expected.clone(), volume.clone()));
         let mut disks: Vec<WrongDisk> = Vec::new();
-        for of_one in found.chunk_by(|(a, _), (b, _)| a == b) {
-            let volumes = of_one.iter().take(MAX_VOLUMES).map(|(_, volume)| volume.clone()).collect();
-            disks.push(WrongDisk { volumes, ..of_one[0].0.clone() });
+        for same_disk in found.chunk_by(|(a, _), (b, _)| a == b) {
+            let volumes = same_disk.iter().take(MAX_VOLUMES).map(|(_, volume)| volume.clone()).collect();
+            let (disk, _) = &same_disk[0];
+            disks.push(WrongDisk { volumes, ..disk.clone() });
         }
 
         for WrongDisk { address, expected, found, .. } in disks.iter().filter(|disk| !self.told.contains(disk)) {
