@@ -1,9 +1,12 @@
-//! Where a raid1 volume was written since its last backup.
+//! Tracks which areas of a raid1 volume were written since its last backup, so that the next backup reads only those.
 //!
-//! Before its snapshot, a backup starts counters on the device with the legs, under the name of its mark. They end with
-//! that device, so a host that gives the volume up first adds them to the [`Map`] in the cluster. The next host starts
-//! counters of that name only if the record of the legs still has the same revision: every version changes it at each
-//! activation. So wherever the counters exist, they and the map have every write since the mark.
+//! Before it takes its snapshot, a backup starts device-mapper's I/O counters on the device that combines the legs. The
+//! counters are named with the backup's "mark", a hexadecimal id. They disappear with that device, so a host that
+//! deactivates the volume first adds them to the [`Map`], which is stored in the cluster.
+//!
+//! The next host starts counters with the same mark only if the record of the legs still has the revision that the map
+//! has noted. Every version of vg-tool changes that revision at each activation, so no uncounted write can lie in
+//! between. Wherever the counters exist, they and the map together have every write since the backup.
 
 use std::{fs, io};
 
@@ -14,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::counters::{areas, regions};
 
+/// The name under which device-mapper's statistics list these counters.
 const PROGRAM: &str = "domu-backup";
 const COUNTERS_MEMORY: &str = "/sys/module/dm_mod/parameters/stats_current_allocated_bytes";
 const POSSIBLE_CPUS: &str = "/sys/devices/system/cpu/possible";
@@ -22,10 +26,12 @@ const MAX_AREAS: u64 = 16_384;
 /// The smallest area, in sectors.
 const MIN_AREA: u64 = 32_768;
 
-/// The key `lvm/changes/ID`.
+/// A bitmap of the areas of a volume that were written. It is the value of the key `lvm/changes/ID`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Map {
+    /// The id of the backup since which the writes are counted.
     pub mark: String,
+    /// The size of the volume.
     pub sectors: u64,
     /// The sectors in an area.
     area: u64,
@@ -43,17 +49,20 @@ impl Map {
         Self { mark: mark.into(), sectors, area, written, closed: 0 }
     }
 
-    /// `None`: this version would not have written that.
+    /// Reads the value of a key. `None`: it is no map that this version would have written.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let map: Self = serde_json::from_str(text).ok()?;
         let new = Self::new("", map.sectors);
         let fits = map.area == new.area && map.written.len() == new.written.len();
         let is_hex = |text: &str| text.bytes().all(|it| it.is_ascii_hexdigit());
-        (fits && !map.mark.is_empty() && is_hex(&map.mark) && is_hex(&map.written)).then_some(map)
+        let has_mark = !map.mark.is_empty() && is_hex(&map.mark);
+        if fits && has_mark && is_hex(&map.written) { Some(map) } else { None }
     }
 
-    /// The map of the volume with this id. With `stale`, the caller must just have read another key with a majority.
+    /// Reads the map of the volume with this id. `None`: there is no valid one, or the cluster does not answer. With
+    /// `stale`, this host's local copy of the key is read, so the caller must just have read another key with a
+    /// majority.
     pub fn get(client: &mut Client, id: &str, stale: bool) -> Option<Self> {
         let (_, entry) = client.get(&format!("{CHANGES}{id}"), stale).ok()?;
         Self::parse(&entry?.value)
@@ -85,7 +94,8 @@ impl Map {
     pub fn has(&self, offset: u64) -> bool {
         let area = offset / 512 / self.area;
         let digit = usize::try_from(area / 4).ok().and_then(|place| self.written.as_bytes().get(place));
-        digit.and_then(|digit| char::from(*digit).to_digit(16)).is_none_or(|digit| digit >> (area % 4) & 1 == 1)
+        let Some(bits) = digit.and_then(|digit| char::from(*digit).to_digit(16)) else { return true };
+        (bits >> (area % 4)) & 1 == 1
     }
 
     /// Adds the writes in an answer to `@stats_print`. `None`: it does not cover the volume.
@@ -110,6 +120,8 @@ impl Map {
 pub struct Counters<F>(pub F);
 
 impl<F: Fn(&str) -> io::Result<String>> Counters<F> {
+    /// Starts counting the writes under the map's mark.
+    ///
     /// # Errors
     /// They would take too much of the host's memory.
     pub fn start(&self, map: &Map) -> io::Result<()> {
@@ -163,7 +175,10 @@ fn is_memory_used_up() -> bool {
     let number = |file: &str, word| fs::read_to_string(file).ok()?.split_whitespace().nth(word)?.parse::<u64>().ok();
     let used = number(COUNTERS_MEMORY, 0);
     let total_kib = number("/proc/meminfo", 1);
-    used.zip(total_kib).is_some_and(|(used, kib)| used >= (kib << 10) / 8)
+    match (used, total_kib) {
+        (Some(used), Some(total_kib)) => used >= (total_kib << 10) / 8,
+        _ => false,
+    }
 }
 
 fn possible_cpus() -> u64 {

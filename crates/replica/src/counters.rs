@@ -1,8 +1,10 @@
-//! Device-mapper's statistics: how many requests each area of a device has finished (Linux,
-//! `Documentation/admin-guide/device-mapper/statistics.rst`). A request that has failed counts too.
+//! Parses the answers of device-mapper's statistics, which count the finished requests in each area of a device (Linux,
+//! `Documentation/admin-guide/device-mapper/statistics.rst`). A request that has failed counts too. Backups, moves and
+//! the search for bad sectors use them to learn where a volume is read or written.
 
 use std::ops::Range;
 
+/// The counters of one range of sectors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Area {
     pub sectors: Range<u64>,
@@ -14,13 +16,14 @@ pub struct Area {
 /// Reads the answer to `@stats_print`. `None`: it has an unknown form.
 #[must_use]
 pub fn areas(text: &str) -> Option<Vec<Area>> {
-    text.lines().map(area).collect::<Option<Vec<_>>>().filter(|areas| !areas.is_empty())
+    let areas = text.lines().map(area).collect::<Option<Vec<_>>>()?;
+    if areas.is_empty() { None } else { Some(areas) }
 }
 
 /// Reads the ids of the regions from the answer to `@stats_list`.
 #[must_use]
 pub fn regions(text: &str) -> Vec<String> {
-    text.lines().filter_map(|line| Some(line.split_once(':')?.0.to_owned())).collect()
+    text.lines().filter_map(|line| line.split_once(':')).map(|(id, _)| id.to_owned()).collect()
 }
 
 /// Joins ranges that touch. They must be in their order.

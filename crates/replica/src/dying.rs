@@ -1,7 +1,9 @@
-//! Disks that take long to fail a read of their label, as a dying hard disk does. All hosts' commands would queue there.
+//! Marks the disks that take long to fail a read of their label, as a dying hard disk does. Every vg-tool command reads
+//! all labels, so without the mark all commands would wait for that disk.
 //!
-//! Whoever meets such a read notes the disk. From then on it counts as unreadable without a read, which is what the read
-//! would have found. Only vg-keeper tries it, with no lock, and keeps the note fresh until a read succeeds or fails at once.
+//! The program that meets such a read creates a file for the disk, called its note. While the note is fresh, other
+//! programs treat the disk as unreadable without reading it. Only vg-keeper keeps trying the disk, without holding a
+//! lock. It renews the note until a read succeeds or fails at once.
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
@@ -15,6 +17,7 @@ const FOLDER: &str = "/run/lvm/dying";
 /// A failure that takes this long is worth avoiding.
 pub const SLOW_FAILURE_THRESHOLD: Duration = Duration::from_secs(1);
 
+/// The path of the note for this device node.
 fn file(device: &Path) -> Option<PathBuf> {
     Some(Path::new(FOLDER).join(name(&nines_sys::blk::sysfs_of(device)?)?))
 }
@@ -29,6 +32,7 @@ pub fn note_failure(device: &Path, took: Duration) {
     }
 }
 
+/// Whether the device has a fresh note, and so should not be read.
 #[must_use]
 pub fn is_noted(device: &Path) -> bool {
     let age = || fs::metadata(file(device)?).ok()?.modified().ok()?.elapsed().ok();
@@ -42,7 +46,11 @@ pub fn renew() -> Vec<PathBuf> {
 }
 
 fn renew_note(note: &Path) -> Option<PathBuf> {
-    let device = PathBuf::from(fs::read_to_string(note).ok().filter(|text| !text.is_empty())?);
+    let text = fs::read_to_string(note).ok()?;
+    if text.is_empty() {
+        return None;
+    }
+    let device = PathBuf::from(text);
     if file(&device).as_deref() != Some(note) {
         let _ = fs::remove_file(note);
         return None;
@@ -51,6 +59,7 @@ fn renew_note(note: &Path) -> Option<PathBuf> {
     Some(device)
 }
 
+/// Removes the device's note.
 pub fn forget(device: &Path) {
     if let Some(file) = file(device) {
         // A note that stays is tried again.

@@ -19,7 +19,8 @@ use crate::host_raid::{LEGS, maps_legs};
 
 /// The device behind a gate has the volume's name and uuid, with this suffix added.
 pub const BEHIND: &str = "-path";
-/// While a volume has a device with this suffix, its gate belongs to xen-standby, which may have writes that it lacks.
+/// While a volume has a device with this suffix, xen-standby controls the volume's gate, and may hold writes that the
+/// volume does not have yet.
 pub const HELD: &str = "-held";
 /// With this variable, `vg-tool lvchange --gate` also gives a mirrored volume a gate of its own.
 pub const FOR_STANDBY: &str = "VG_TOOL_FOR_STANDBY";
@@ -159,8 +160,10 @@ impl Gate {
 
     /// Asks the kernel about one gate. `None`: it has just been removed.
     fn ask(control: &Control, id: &str, path: (u32, u32)) -> Option<Self> {
-        let state = |status| control.table(By::Uuid(&format!("LVM-{id}")), status).unwrap_or_default();
-        Self::read(id, path, &state(false), &state(true))
+        let uuid = format!("LVM-{id}");
+        let table = control.table(By::Uuid(&uuid), false).unwrap_or_default();
+        let status = control.table(By::Uuid(&uuid), true).unwrap_or_default();
+        Self::read(id, path, &table, &status)
     }
 
     /// Whether the gate's own path has failed now, and not only a gate below it.
@@ -202,10 +205,12 @@ impl Gate {
         in_sysfs(self.path)
     }
 
+    /// Parses the table and the status of a gate. `None`: they are not those of a gate in front of the device `path`.
     fn read(id: &str, path: (u32, u32), table: &[Target], status: &[Target]) -> Option<Self> {
         let [table] = table else { return None };
         let [status] = status else { return None };
-        let number = format!("{}:{}", path.0, path.1);
+        let (major, minor) = path;
+        let number = format!("{major}:{minor}");
         // In the status, the path's number is followed by A (active) or F (failed).
         let state = status.params.split(' ').skip_while(|word| *word != number).nth(1)?;
         let holds = !passes_errors(std::slice::from_ref(table));
@@ -216,7 +221,8 @@ impl Gate {
     /// The path of the device behind the gate. A request to the gate itself could wait for ever.
     #[must_use]
     pub fn device(&self) -> PathBuf {
-        format!("/dev/dm-{}", self.path.1).into()
+        let (_major, minor) = self.path;
+        format!("/dev/dm-{minor}").into()
     }
 
     /// Fails the copy: the queued requests get errors, and so do all later requests.
@@ -224,7 +230,7 @@ impl Gate {
     /// # Errors
     /// The gate is gone.
     pub fn fail(&self, control: &Control) -> io::Result<()> {
-        self.tell(control, FAIL)?;
+        self.send_message(control, FAIL)?;
         self.close(control)
     }
 
@@ -233,7 +239,8 @@ impl Gate {
     /// # Errors
     /// The gate is gone.
     pub fn close(&self, control: &Control) -> io::Result<()> {
-        self.tell(control, &format!("fail_path {}:{}", self.path.0, self.path.1))
+        let (major, minor) = self.path;
+        self.send_message(control, &format!("fail_path {major}:{minor}"))
     }
 
     /// Sends the waiting requests to the disk. Call this when the disk is back.
@@ -241,10 +248,11 @@ impl Gate {
     /// # Errors
     /// The gate is gone.
     pub fn open(&self, control: &Control) -> io::Result<()> {
-        self.tell(control, &format!("reinstate_path {}:{}", self.path.0, self.path.1))
+        let (major, minor) = self.path;
+        self.send_message(control, &format!("reinstate_path {major}:{minor}"))
     }
 
-    fn tell(&self, control: &Control, message: &str) -> io::Result<()> {
+    fn send_message(&self, control: &Control, message: &str) -> io::Result<()> {
         control.message(By::Uuid(&self.uuid()), message).map(drop)
     }
 }

@@ -14,7 +14,7 @@ use nix::poll::{PollFd, PollFlags};
 /// One call takes at most this many lines from the log.
 const MAX_LINES: usize = 1000;
 
-/// A reader of the log, which begins at the oldest line.
+/// A reader of the log, which begins at the oldest line. If `/dev/kmsg` cannot be opened, it never returns a line.
 #[derive(Debug)]
 pub struct KernelLog(Option<File>);
 

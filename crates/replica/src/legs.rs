@@ -1,4 +1,5 @@
-//! Reads and writes single legs of an active raid1, past md and past their gates.
+//! Reads and writes single legs of an active raid1 volume directly, bypassing md and the gates. That is needed to
+//! compare the legs with each other, and to repair one from another.
 
 use std::io;
 use std::ops::Range;
@@ -38,7 +39,8 @@ impl Legs {
         self.0.iter().map(read).collect()
     }
 
-    /// The caller must hold the group's lock, so that the device stays this leg's, and must have suspended the volume.
+    /// Opens the device of the leg with this index. The caller must hold the group's lock, so that the device stays
+    /// this leg's, and must have suspended the volume.
     ///
     /// # Errors
     /// As open(2).
@@ -49,6 +51,7 @@ impl Legs {
 
 /// The sectors in which `pieces` of equal length are not all the same, as ranges of bytes.
 pub fn unequal_sectors(pieces: &[Vec<u8>]) -> impl Iterator<Item = Range<usize>> {
-    let sectors = (0..pieces.first().map_or(0, Vec::len) / SECTOR).map(|number| number * SECTOR..(number + 1) * SECTOR);
+    let length = pieces.first().map_or(0, Vec::len);
+    let sectors = (0..length / SECTOR).map(|number| number * SECTOR..(number + 1) * SECTOR);
     sectors.filter(|sector| pieces.windows(2).any(|pair| pair[0][sector.clone()] != pair[1][sector.clone()]))
 }

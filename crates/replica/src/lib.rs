@@ -17,6 +17,7 @@
 //! changes      where a raid1 volume was written since its last backup
 //! mapped       which disks a device was created on, so that a swapped disk is noticed
 //! slow         which disks a start should not wait for
+//! dying        which disks fail reads so slowly that nobody should read them
 //! keeper_lock  whether vg-keeper runs; volumes get gates only if it does
 //! ```
 //!

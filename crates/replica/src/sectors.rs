@@ -19,20 +19,20 @@ const SHORT: u64 = 8 * PAGE;
 pub type Source<'a> = (&'a dyn Medium, u64);
 
 /// Reads these ranges of bytes, and ends early when [`MOST_PAGES`] pages are unreadable. It also ends early when
-/// `goes_on` says so, which it asks after each page that is unreadable.
-pub fn search(copy: &dyn Medium, ranges: &[Range<u64>], mut goes_on: impl FnMut(u64) -> bool) -> Searched {
+/// `should_continue` says so, which it asks after each page that is unreadable.
+pub fn search(copy: &dyn Medium, ranges: &[Range<u64>], mut should_continue: impl FnMut(u64) -> bool) -> Searched {
     let mut searched = Searched { ranges: Vec::new(), pages: BTreeSet::new() };
     for range in ranges {
         let range = range.start / PAGE * PAGE..range.end;
         let end = range.end.min(copy.size());
-        for piece in steps(range.start..end, PIECE) {
+        for piece in offsets(range.start..end, PIECE) {
             // A short range is searched because it probably has a bad sector. Reading it whole would only cost time.
             if end - range.start > SHORT && copy.read(piece, PIECE.min(end - piece)).is_ok() {
                 continue;
             }
-            for page in steps(piece..end.min(piece + PIECE), PAGE).filter(|page| copy.read(*page, PAGE).is_err()) {
+            for page in offsets(piece..end.min(piece + PIECE), PAGE).filter(|page| copy.read(*page, PAGE).is_err()) {
                 searched.pages.insert(page);
-                if searched.pages.len() >= MOST_PAGES || !goes_on(page) {
+                if searched.pages.len() >= MOST_PAGES || !should_continue(page) {
                     searched.ranges.push(range.start..page + PAGE);
                     return searched;
                 }
@@ -63,7 +63,7 @@ pub struct Page {
 #[must_use]
 pub fn collect(copy: &dyn Medium, page: u64, others: &[Source<'_>]) -> Page {
     let mut collected = Page::default();
-    for within in steps(0..PAGE.min(copy.size().saturating_sub(page)), SECTOR) {
+    for within in offsets(0..PAGE.min(copy.size().saturating_sub(page)), SECTOR) {
         let read = |(medium, start): &Source<'_>| medium.read(start + within, SECTOR).ok();
         let sector = [(copy, page)].iter().chain(others).filter_map(read).find(|bytes| bytes.len() as u64 == SECTOR);
         if sector.is_none() {
@@ -74,7 +74,7 @@ pub fn collect(copy: &dyn Medium, page: u64, others: &[Source<'_>]) -> Page {
     collected
 }
 
-fn steps(range: Range<u64>, step: u64) -> impl Iterator<Item = u64> {
+fn offsets(range: Range<u64>, step: u64) -> impl Iterator<Item = u64> {
     (0..range.end.saturating_sub(range.start).div_ceil(step)).map(move |number| range.start + number * step)
 }
 

@@ -12,6 +12,7 @@ const FOLDER: &str = "/run/lvm/slow";
 /// An older file is from a vg-keeper that has ended.
 pub(crate) const NOTE_LIFETIME: Duration = Duration::from_secs(15);
 
+/// The path of the file for the disk or partition with this folder in sysfs.
 fn file(device: &Path) -> Option<PathBuf> {
     Some(Path::new(FOLDER).join(name(device)?))
 }

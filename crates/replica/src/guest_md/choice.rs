@@ -1,4 +1,7 @@
 //! Chooses the copies of one array that a domain starts with, from the cluster's record and the md superblocks.
+//!
+//! A guest must not start from a copy that has missed writes. So a copy is "current" only if the record lists it as in
+//! sync and the superblocks agree. The others are left out, and are resynced later.
 
 use md_format::superblock::Superblock;
 use nines_proto::records::copies::{self, Copy, Record};
@@ -8,12 +11,14 @@ use super::{Refusal, Start, State, Volume, member};
 /// A volume that can be read, and its superblock.
 type Member<'a> = (&'a Volume, &'a Superblock);
 
+/// The copies of one md array: as they are found on the disks, and as the cluster has recorded them.
 struct Array<'a> {
     volumes: &'a [&'a Volume],
     recorded: Vec<&'a Copy>,
 }
 
-/// Chooses among `volumes`, the copies of one array, and adds the result to `start`.
+/// Chooses among `volumes`, the copies of the array `name`, and adds the result to `start`. `stale` is an admin's
+/// reason to start from a stale copy if no current one can be used.
 pub(super) fn choose_in(
     start: &mut Start,
     record: Option<&Record>,
@@ -27,8 +32,9 @@ pub(super) fn choose_in(
     let (mut current, reason) = match array.current() {
         Ok(current) => (current, String::new()),
         Err(refusal) => {
-            let (Some(word), Some(newest)) = (stale, array.newest()) else { return Err(refusal) };
-            (vec![newest], format!("{}{word}", copies::STARTED_FROM_STALE))
+            let Some(admin_reason) = stale else { return Err(refusal) };
+            let Some(newest) = array.newest() else { return Err(refusal) };
+            (vec![newest], format!("{}{admin_reason}", copies::STARTED_FROM_STALE))
         }
     };
 
@@ -36,9 +42,9 @@ pub(super) fn choose_in(
     // the first member is in sync. If the domain ends during that resync, md continues it at the next start.
     current.sort_by_key(|(_, member)| member.role());
     let (_, source) = current[0];
-    let goes_on =
-        |(volume, own): &Member<'_>| own.equals(source) && own.was_written_with(source) && array.was_resync(volume);
-    current.extend(array.members().filter(goes_on));
+    let continues_resync =
+        |(volume, own): &Member<'_>| own.equals(source) && own.was_written_with(source) && array.was_resyncing(volume);
+    current.extend(array.members().filter(continues_resync));
     let is_clean = current.iter().all(|(_, member)| member.is_all_clean());
     let resyncing = if is_clean { Vec::new() } else { current.split_off(1) };
 
@@ -54,11 +60,11 @@ pub(super) fn choose_in(
         copy.fill = None;
         copy.furthest = None;
 
-        let has_all = copy.is_in_sync() || copy.state == copies::State::Settling { was_in_sync: true };
+        let had_all_data = copy.is_in_sync() || copy.state == copies::State::Settling { was_in_sync: true };
         copy.state = match copy.state {
             _ if is_among(&current) => copies::State::InSync,
             _ if is_among(&resyncing) => {
-                copies::State::Settling { was_in_sync: has_all && old.is_some_and(|old| old.array == name) }
+                copies::State::Settling { was_in_sync: had_all_data && old.is_some_and(|old| old.array == name) }
             }
             state if state.is_stale() => state,
             _ => copies::State::Stale,
@@ -98,7 +104,8 @@ impl<'a> Array<'a> {
         self.recorded.is_empty() || self.recorded_as(volume, |copy| copy.is_in_sync())
     }
 
-    fn was_resync(&self, volume: &Volume) -> bool {
+    /// Whether the record says that md may still have been resyncing this copy, after a crash or in a new array.
+    fn was_resyncing(&self, volume: &Volume) -> bool {
         self.recorded_as(volume, |copy| copy.state.is_settling())
     }
 
@@ -157,7 +164,7 @@ impl<'a> Array<'a> {
     fn differs_unknown_to_md(&self, volume: &Volume, source: &Superblock) -> bool {
         let is_paired = |own: &&Superblock| source.counts(own) && own.counts(source) && !own.is_unfinished();
         let Some(own) = member(volume).filter(is_paired) else { return false };
-        if self.is_listed(volume) || self.was_resync(volume) {
+        if self.is_listed(volume) || self.was_resyncing(volume) {
             !own.was_written_with(source)
         } else {
             // A volume that is not in the record may have data that an admin has put there.
@@ -176,6 +183,7 @@ impl<'a> Array<'a> {
         }
     }
 
+    /// The refusal for an array in which no usable copy is listed as in sync.
     fn only_old(&self) -> Refusal {
         let newest = || self.volumes.iter().filter(|volume| self.is_listed(volume));
         let missing = newest().find_map(|volume| match &volume.state {

@@ -22,12 +22,14 @@ pub struct Volume {
     pub state: State,
 }
 
+/// What was found on a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum State {
     /// The volume cannot be used on this host now, for this reason.
     Missing(String),
     /// The volume has no md superblock.
     Single,
+    /// The volume is a member of an md mirror.
     Member(Superblock),
 }
 
@@ -119,7 +121,10 @@ pub fn choose(record: Option<&Record>, volumes: &[Volume], stale: Option<&str>, 
 /// Volumes with several arrays go by the name of one array. The recorded name is kept when the guest adds an array.
 #[must_use]
 pub fn array(record: Option<&Record>, volumes: &[Volume], volume: &Volume) -> Option<String> {
-    let recorded_array = || Some(place(record?, volumes, volume)?.array.clone());
+    let recorded_array = || {
+        let copy = recorded_copy(record?, volumes, volume)?;
+        Some(copy.array.clone())
+    };
     let Some(own) = member(volume) else { return recorded_array() };
     let related: Vec<_> = volumes.iter().filter_map(member).filter(|other| other.shares_array(own)).collect();
     let mut all: BTreeSet<_> = related.iter().flat_map(|member| array_names(member)).collect();
@@ -149,7 +154,7 @@ fn array_names(member: &Superblock) -> BTreeSet<String> {
 }
 
 /// The volume's copy in the record, or the copy that it replaces.
-fn place<'a>(record: &'a Record, volumes: &[Volume], volume: &Volume) -> Option<&'a Copy> {
+fn recorded_copy<'a>(record: &'a Record, volumes: &[Volume], volume: &Volume) -> Option<&'a Copy> {
     let is_there = |copy: &Copy| volumes.iter().any(|volume| volume.id == copy.id);
     // If all volumes are new, the record is left over from a deleted domain.
     let has_partner = |copy: &Copy| record.copies.iter().any(|other| other.array == copy.array && is_there(other));
@@ -157,6 +162,7 @@ fn place<'a>(record: &'a Record, volumes: &[Volume], volume: &Volume) -> Option<
     record.copy(&volume.id).or_else(|| record.copies.iter().find(is_replaced))
 }
 
+/// The volume's md superblock, if it has one.
 fn member(volume: &Volume) -> Option<&Superblock> {
     match &volume.state {
         State::Member(superblock) => Some(superblock),

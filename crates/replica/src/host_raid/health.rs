@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 
 use nines_sys::dm::{By, Control, Target};
 
-/// A harmless setting that marks the table with which a `raid1` grows. That table must be replaced before it gets a write:
-/// md counts new regions as dirty without setting their bits, and so sets none for a write there either (Linux,
-/// `drivers/md/md-bitmap.c`, `__bitmap_resize` and `bitmap_startwrite`).
+/// A parameter of dm-raid that has no real effect, used as a marker: this table makes a `raid1` larger. Such a table
+/// must be replaced before it gets a write: md counts new regions as dirty without setting their bits, and so sets none
+/// for a write there either (Linux, `drivers/md/md-bitmap.c`, `__bitmap_resize` and `bitmap_startwrite`).
 pub const GROWS: &str = "min_recovery_rate 1";
-/// A harmless setting that marks a table which has begun with all legs in sync. Any other table is replaced once they are:
-/// md never clears the bit of a region that was written behind a resync's position, not even at an orderly stop (Linux,
-/// `md-bitmap.c`, `bitmap_endwrite`). The next activation would take these bits for a crash. A new table lets them expire.
+/// Another such marker: all legs were in sync when this table was loaded. A table without it is replaced once all legs
+/// are in sync. The reason is that md never clears the bitmap's bit of a region that was written behind a resync's
+/// position, not even at an orderly stop (Linux, `md-bitmap.c`, `bitmap_endwrite`). The next activation would take
+/// these bits for a crash. With a new table, md clears them.
 pub const WHOLE: &str = "min_recovery_rate 0";
 
 /// The state of one part (a leg or the log) of an active mirrored volume.
@@ -97,8 +98,9 @@ impl Top {
     #[must_use]
     pub fn of(control: &Control, id: &str) -> Option<Self> {
         let uuid = format!("LVM-{id}{}", super::LEGS);
-        let table = |status| control.table(By::Uuid(&uuid), status).ok();
-        Self::read(&table(false)?, &table(true)?)
+        let table = control.table(By::Uuid(&uuid), false).ok()?;
+        let status = control.table(By::Uuid(&uuid), true).ok()?;
+        Self::read(&table, &status)
     }
 
     /// Parses the table and the status of a device. `None`: the device is not a mirrored volume.
@@ -176,6 +178,7 @@ fn resyncing((done, all): (u64, u64)) -> Health {
     Health::Resyncing(u8::try_from(percent).unwrap_or(0))
 }
 
+/// Parses the words of the table and of the status of a `raid` target.
 fn raid(params: &[&str], state: &[&str]) -> Option<Top> {
     let [_, _, letters, synced, action, rest @ ..] = state else { return None };
     let synced = ratio(synced)?;
@@ -183,7 +186,8 @@ fn raid(params: &[&str], state: &[&str]) -> Option<Top> {
     // The table ends with two devices for each leg: its metadata and its data.
     let devices = params.get(params.len().checked_sub(2 * letters.len())?..)?;
     // The action `check` only compares the legs. Otherwise a leg is in sync only when the resync has finished.
-    let is_done = action == SyncAction::Check || action == SyncAction::Idle && synced.0 == synced.1;
+    let (done, all) = synced;
+    let is_done = action == SyncAction::Check || (action == SyncAction::Idle && done == all);
     let health = |letter| match letter {
         'A' if is_done || letters.contains('a') => Health::Whole,
         'A' | 'a' => resyncing(synced),
@@ -214,14 +218,16 @@ fn raid(params: &[&str], state: &[&str]) -> Option<Top> {
     })
 }
 
+/// Parses the words of the status of a `mirror` target.
 fn mirror(state: &[&str]) -> Option<Top> {
     let (count, rest) = state.split_first()?;
     let (legs, rest) = rest.split_at_checked(count.parse().ok()?)?;
     let [synced, _, letters, _, log @ ..] = rest else { return None };
     let synced = ratio(synced)?;
+    let (done, all) = synced;
     let health = |index, letter| match letter {
         // The kernel copies from the first leg to the others, so that leg has all data.
-        'A' if index == 0 || synced.0 == synced.1 => Health::Whole,
+        'A' if index == 0 || done == all => Health::Whole,
         'A' => resyncing(synced),
         _ => Health::Dead,
     };

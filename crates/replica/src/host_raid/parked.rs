@@ -1,4 +1,6 @@
-//! The placeholder of a parked volume. Its table fails every request, so requests wait only while it is suspended.
+//! Controls the placeholder device of a parked volume: a mirrored volume that a guest can open on this host while it is
+//! still active on another one, as in a migration. The placeholder's table fails every request, so requests wait only
+//! while the device is suspended.
 
 use std::io;
 
@@ -28,11 +30,16 @@ pub enum Requests {
 pub fn set(vg: &str, lv: &str, requests: Requests) -> io::Result<()> {
     let control = Control::open()?;
     let Some(own) = control.status(By::Name(&dm_name(vg, lv)))? else { return Ok(()) };
-    if !own.uuid.strip_prefix("LVM-").and_then(|id| Top::of(&control, id)).is_some_and(|top| top.is_parked) {
+    let Some(id) = own.uuid.strip_prefix("LVM-") else { return Ok(()) };
+    let is_parked = Top::of(&control, id).is_some_and(|top| top.is_parked);
+    if !is_parked {
         return Ok(());
     }
     let behind_gate = control.status(By::Uuid(&format!("{}{BEHIND}", own.uuid)))?;
-    let (uuid, event) = behind_gate.map_or((own.uuid, Event::NAMED), |behind| (behind.uuid, Event::HIDDEN));
+    let (uuid, event) = match behind_gate {
+        Some(behind) => (behind.uuid, Event::HIDDEN),
+        None => (own.uuid, Event::NAMED),
+    };
     match requests {
         Requests::Wait => control.hold(By::Uuid(&uuid)).map(drop),
         Requests::Fail => control.swap(By::Uuid(&uuid), event).map(drop),

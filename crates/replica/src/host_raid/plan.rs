@@ -81,7 +81,9 @@ pub fn plan(mirror: &Mirror, found: &Found<'_>) -> Plan {
     // The kernel may have dropped a leg just before a crash, when there was no time to record that.
     let is_missed = |index| trusted.iter().any(|other| metas[*other].is_some_and(|meta| meta.misses(index)));
     let rank = |index: &usize| metas[*index].map(|meta| (!meta.is_resyncing, !is_missed(*index), meta.events));
-    let source = trusted.iter().copied().rev().max_by_key(rank).and_then(|index| Some((index, metas[index]?)));
+    // Of equally good legs, the first one becomes the source.
+    let best = trusted.iter().copied().rev().max_by_key(rank);
+    let source = best.and_then(|index| metas[index].map(|meta| (index, meta)));
 
     let mut running = mirror.clone();
     for index in old {
@@ -97,7 +99,7 @@ pub fn plan(mirror: &Mirror, found: &Found<'_>) -> Plan {
     // A leg that was being resynced may be the source only if the record lists a leg as in sync.
     let source = source.filter(|(_, meta)| !found.is_running && (mirror.has_current() || !meta.is_resyncing));
     let source = match source {
-        Some(source) => follow(&mut running, source, &trusted, found),
+        Some(source) => resync_from_source(&mut running, source, &trusted, found),
         None => None,
     };
 
@@ -119,7 +121,9 @@ pub fn plan(mirror: &Mirror, found: &Found<'_>) -> Plan {
 pub fn resume(mirror: &Mirror, found: &Found<'_>) -> Option<Plan> {
     let metas = found.metas.iter().copied().collect::<Option<Vec<_>>>()?;
     let fits = |(index, meta): (usize, &Meta)| {
-        (meta.events, meta.sectors, meta.is_resyncing) == (metas[0].events, found.sectors, mirror.is_old(index))
+        meta.events == metas[0].events
+            && meta.sectors == found.sectors
+            && meta.is_resyncing == mirror.is_old(index)
             && mirror.legs[index].copy.state != State::Replaced
     };
     let agree = found.legs.len() == metas.len() && mirror.has_current() && metas.iter().enumerate().all(fits);
@@ -127,8 +131,8 @@ pub fn resume(mirror: &Mirror, found: &Found<'_>) -> Option<Plan> {
 }
 
 /// Marks the `trusted` legs that differ from the source as stale. If any leg is stale, returns the source and the
-/// metadata that makes the kernel resync the stale legs from it.
-fn follow(
+/// metadata that makes the kernel resync the stale legs from it. `lead` is the source's present metadata.
+fn resync_from_source(
     mirror: &mut Mirror,
     (source, lead): (usize, Meta),
     trusted: &[usize],

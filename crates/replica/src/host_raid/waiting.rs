@@ -1,4 +1,6 @@
-//! How vg-tool tells vg-keeper that it has left a leg out, because its long resync has to wait: see [`RESYNCS`](super::RESYNCS).
+//! Lets vg-tool tell vg-keeper that it has left a stale leg out of a table, because too many long resyncs are running
+//! (see [`RESYNCS`](super::RESYNCS)). vg-tool prints a line for each such volume. vg-keeper reads these lines, and
+//! tries the volume again when a resync has ended.
 
 use std::io::{self, Write};
 

@@ -1,10 +1,12 @@
-//! Decides which legs of a `raid1` volume may be marked as write-mostly, so that md does not read from them.
+//! Decides which legs of a `raid1` volume may be marked as write-mostly, so that md does not read from them. The mark
+//! is wanted for legs on other hosts, because a local disk answers faster.
 
 use md_format::Meta;
 
 use super::Plan;
 
-/// Those of the `remote` legs that can be marked without harm. `headers` are those of the legs that are not stale.
+/// Returns those of the `remote` legs that can be marked without harm. Legs are given by their indexes. `headers` has
+/// the first bytes of the metadata of each leg that is not stale, and `sectors` is the volume's size.
 #[must_use]
 pub fn safe_marks(mut remote: Vec<usize>, plan: &Plan, headers: &[Vec<u8>], sectors: u64) -> Vec<usize> {
     if headers.iter().any(|bytes| Meta::writes_behind(bytes)) {

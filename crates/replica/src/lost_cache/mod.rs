@@ -1,4 +1,5 @@
-//! Decides what a failed flush means for the copies on its disk.
+//! Decides what a failed flush means for the copies on its disk. The disk may have lost writes that it had
+//! acknowledged, so its copies can no longer count as in sync.
 //!
 //! No bitmap is sure to name the lost writes, because md clears a bit after the next flush that succeeds. So a copy is
 //! overwritten in full, if another one can be its source.
@@ -15,8 +16,9 @@ pub use records::{Cost, Records, held_locks};
 
 const WHY: &str = "its disk has failed to flush";
 
-/// The copies and volumes that get writes, by id. A copy has the time of its last change of state, if its bitmap keeps the
-/// lost writes once it is dropped.
+/// The copies and volumes that were being written when the flush failed, by id. The value is `Some` for a copy whose
+/// bitmap keeps the lost writes if the copy is dropped soon. It is then the time of the copy's last change of state, by
+/// which such a drop is noticed. With `None`, no bitmap helps.
 pub type Written = BTreeMap<String, Option<u64>>;
 
 /// A volume of which no other copy has the lost writes.
@@ -27,12 +29,14 @@ struct Lost {
     volume: String,
 }
 
+/// A disk that has failed a flush, and what lies on it.
 #[derive(Debug, Clone, Default)]
 pub struct Loss {
     /// The volumes on the disk that are active on this host.
     pub ids: BTreeSet<String>,
     /// The disk's addresses, by which the records of other hosts' volumes name it.
     pub exports: BTreeSet<String>,
+    /// The hosts that are members of the cluster. Only their copies can be the source of a resync.
     pub members: BTreeSet<String>,
     /// See [`Records::written`].
     pub written: Written,
@@ -59,9 +63,9 @@ impl Loss {
 
     /// The next record of a mirrored volume, and the volume if no other leg has the writes.
     fn of_mirror(&self, mirror: &Mirror, now: u64) -> (Mirror, Vec<Lost>) {
-        let (spoiled, lost) = self.sort(&mirror.legs.iter().map(|leg| &leg.copy).collect::<Vec<_>>());
-        let mut next = mirror.after_distrusting(&spoiled, now).unwrap_or_else(|_| mirror.clone());
-        for leg in next.legs.iter_mut().filter(|leg| spoiled.contains(&leg.copy.id)) {
+        let (to_overwrite, lost) = self.classify(&mirror.legs.iter().map(|leg| &leg.copy).collect::<Vec<_>>());
+        let mut next = mirror.after_distrusting(&to_overwrite, now).unwrap_or_else(|_| mirror.clone());
+        for leg in next.legs.iter_mut().filter(|leg| to_overwrite.contains(&leg.copy.id)) {
             leg.copy.why = WHY.into();
         }
         (next, lost)
@@ -69,40 +73,46 @@ impl Loss {
 
     /// The same for a guest's own mirrors, and for its volumes that are not `mirrored` by the host either.
     fn of_domain(&self, record: &Record, mirrored: &BTreeSet<String>, now: u64) -> (Record, Vec<Lost>) {
-        let (spoiled, mut lost) = self.sort(&Vec::from_iter(&record.copies));
+        let (to_overwrite, mut lost) = self.classify(&record.copies.iter().collect::<Vec<_>>());
         let singles =
             record.singles.iter().filter(|it| !mirrored.contains(&it.id) && self.written.contains_key(&it.id));
         lost.extend(singles.map(|single| Lost { id: single.id.clone(), volume: single.volume.clone() }));
-        (spoiled.iter().fold(record.clone(), |next, id| next.with_spoiled(id, now, WHY)), lost)
+        let mut next = record.clone();
+        for id in &to_overwrite {
+            next = next.with_spoiled(id, now, WHY);
+        }
+        (next, lost)
     }
 
+    /// Whether the copy or volume with this id and these disk addresses lies on the disk.
     fn has(&self, id: &str, exports: &BTreeSet<String>) -> bool {
         self.ids.contains(id) || !exports.is_disjoint(&self.exports)
     }
 
     /// The ids of the copies to overwrite, and the volumes that have no source for that.
-    fn sort(&self, copies: &[&Copy]) -> (Vec<String>, Vec<Lost>) {
+    fn classify(&self, copies: &[&Copy]) -> (Vec<String>, Vec<Lost>) {
         let is_source = |it: &Copy| {
             it.is_in_sync()
                 && !self.has(&it.id, &it.exports)
                 && !self.written.contains_key(&it.id)
                 && self.members.contains(&it.home)
         };
-        let can_go =
+        let can_be_overwritten =
             |copy: &&&Copy| !copy.is_in_sync() || copies.iter().any(|it| it.array == copy.array && is_source(it));
-        let is_hit = |copy: &&&Copy| match self.written.get(&copy.id) {
+        let has_lost_writes = |copy: &&&Copy| match self.written.get(&copy.id) {
             None => false,
             Some(None) => true,
             // Its bitmap has the lost writes if it was dropped since.
             Some(Some(since)) => is_written(copy) && copy.since == *since,
         };
-        let (spoiled, last): (Vec<&Copy>, Vec<&Copy>) = copies.iter().filter(is_hit).partition(can_go);
+        let (to_overwrite, last): (Vec<&Copy>, Vec<&Copy>) =
+            copies.iter().filter(has_lost_writes).partition(can_be_overwritten);
         let lost = |copy: &Copy| {
             let volume = whole_name(&copy.volume);
             let id = if volume == copy.volume { &copy.id } else { &copy.array };
             Lost { id: id.clone(), volume: volume.into() }
         };
-        (spoiled.iter().map(|it| it.id.clone()).collect(), last.into_iter().map(lost).collect())
+        (to_overwrite.iter().map(|it| it.id.clone()).collect(), last.into_iter().map(lost).collect())
     }
 }
 

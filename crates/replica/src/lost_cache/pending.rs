@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Loss, Written};
 
+/// One failed flush.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Pending {

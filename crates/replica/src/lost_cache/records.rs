@@ -1,4 +1,5 @@
-//! Writes a failed flush into the cluster's records.
+//! Writes the consequences of a failed flush into the cluster's records: the copies on the disk become stale, and
+//! volumes without another copy are marked as having lost writes.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -97,7 +98,7 @@ impl Records {
         (active, running)
     }
 
-    /// The same if all volumes of `loss` are in use.
+    /// As [`Self::written`], but assumes that all volumes on the disk are in use.
     #[must_use]
     pub fn all_written(&self, loss: &Loss) -> Written {
         loss.written_now(&self.mirrors.iter().collect::<Vec<_>>(), &self.domains.iter().collect::<Vec<_>>())
