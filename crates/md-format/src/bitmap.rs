@@ -67,8 +67,10 @@ impl Bitmap {
         // Version 5 is for arrays that several hosts use at once, and has a bitmap for each of them.
         let is_known = u32_at(header, 0)? == MAGIC && (3..=4).contains(&u32_at(header, 4)?);
         // The superblock may be one event ahead of the bitmap, because they are not written at the same moment.
-        let is_fresh = u32_at(header, 48)? & UNTRUSTED == 0 && events.saturating_sub(u64_at(header, 24)?) <= 1;
-        (is_known && is_fresh && chunk.is_power_of_two() && chunk >= SECTOR).then_some(Self { place, chunk })
+        let is_fresh = events.saturating_sub(u64_at(header, 24)?) <= 1;
+        let is_trusted = u32_at(header, 48)? & UNTRUSTED == 0;
+        let has_valid_chunk = chunk.is_power_of_two() && chunk >= SECTOR;
+        if is_known && is_fresh && is_trusted && has_valid_chunk { Some(Self { place, chunk }) } else { None }
     }
 
     /// Returns the clean or dirty range of data that begins at byte `from`. Bits beyond the volume's end count as set.

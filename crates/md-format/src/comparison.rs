@@ -1,6 +1,7 @@
-//! Finds out when two copies are equal again after a crash, or in a new mirror.
+//! Finds out when two copies of a guest's md mirror are equal again after a crash, or in a new mirror. Only then may
+//! vg-keeper record the second copy as in sync.
 //!
-//! In both cases md resyncs the first member to the others. The superblocks show the end of the resync only when writes
+//! In both cases the guest's md resyncs the mirror. The superblocks show the end of the resync only when writes
 //! pause, and many guests never pause. So this module compares the data itself. A block that was equal once stays
 //! equal, because the guest writes to both copies. Chunks that are clean in md's bitmap are skipped.
 //!
@@ -19,6 +20,7 @@ use crate::superblock::{Member, members};
 
 /// The most bytes of each copy that one step reads.
 const STEP: u64 = 4 << 20;
+/// The data is compared in blocks of this many bytes.
 const BLOCK: usize = 4096;
 /// How often a block that differs is read again at once. The guest may just have been writing to it.
 const TRIES: usize = 3;
@@ -30,10 +32,30 @@ const BOOT_ALLOWANCE: Duration = Duration::from_secs(300);
 /// The progress of a comparison. It is valid for one run of the domain, because the next crash makes new differences.
 #[derive(Debug, Default)]
 pub struct Comparison {
-    /// For each array on the volume, how many bytes have been checked. `None`: the whole array is done.
-    arrays: BTreeMap<u128, Option<u64>>,
+    /// The progress in each md array, by the array's UUID. A volume with partitions can belong to several arrays.
+    arrays: BTreeMap<u128, Progress>,
     /// How many bytes were compared. md's resync has to copy the same bytes.
     compared: u64,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Progress {
+    /// The array's data is checked up to this byte.
+    CheckedUpTo(u64),
+    Finished,
+}
+
+/// One of the two volumes, and its member of the array that is being compared.
+struct Side<'a, M> {
+    volume: &'a M,
+    member: &'a Member,
+}
+
+impl<M: Medium> Side<'_, M> {
+    /// Reads `length` bytes of the array's data, from its byte `offset` on.
+    fn read(&self, offset: u64, length: u64) -> io::Result<Vec<u8>> {
+        self.volume.read(self.member.data.saturating_add(offset), length)
+    }
 }
 
 /// The result of a step.
@@ -54,85 +76,100 @@ impl Comparison {
     /// # Errors
     /// A volume cannot be read.
     pub fn step(&mut self, source: &impl Medium, copy: &impl Medium, age: Option<Duration>) -> io::Result<Compared> {
-        let sources = members(source)?;
-        let copies = members(copy)?;
+        let source_members = members(source)?;
+        let copy_members = members(copy)?;
         // Remember each array that was seen, because a superblock is unreadable at the moment when md writes it.
-        for member in sources.iter().chain(&copies) {
-            self.arrays.entry(member.superblock.array).or_insert(Some(0));
+        for member in source_members.iter().chain(&copy_members) {
+            self.arrays.entry(member.superblock.array).or_insert(Progress::CheckedUpTo(0));
         }
-        let Some((array, mut done)) = self.arrays.iter().find_map(|(array, done)| Some((*array, (*done)?))) else {
-            return Ok(if self.arrays.is_empty() { Compared::Different } else { Compared::Equal });
-        };
-        let is_it = |member: &&Member| member.superblock.array == array;
-        let (Some(from), Some(to)) = (sources.iter().find(is_it), copies.iter().find(is_it)) else {
+        if self.arrays.is_empty() {
             return Ok(Compared::Different);
-        };
+        }
+        let Some((array, mut checked)) = self.first_unfinished() else { return Ok(Compared::Equal) };
 
-        let size = from.superblock.size.saturating_mul(SECTOR);
-        let bitmap = match from.bitmap {
-            Some(place) => Bitmap::at(source, place, from.superblock.events)?,
+        let is_in_array = |member: &&Member| member.superblock.array == array;
+        let Some(source_member) = source_members.iter().find(is_in_array) else { return Ok(Compared::Different) };
+        let Some(copy_member) = copy_members.iter().find(is_in_array) else { return Ok(Compared::Different) };
+
+        let size = source_member.superblock.size.saturating_mul(SECTOR);
+        let bitmap = match source_member.bitmap {
+            Some(place) => Bitmap::at(source, place, source_member.superblock.events)?,
             None => None,
         };
         let stretch = match bitmap {
-            Some(bitmap) => bitmap.stretch(source, done)?,
+            Some(bitmap) => bitmap.stretch(source, checked)?,
             None => Stretch::Dirty(size),
         };
 
         let mut result = Compared::Partly;
         match stretch {
-            Stretch::Clean(end) => done = end,
+            Stretch::Clean(end) => checked = end,
             Stretch::Dirty(end) => {
-                let length = end.min(size).saturating_sub(done).min(STEP);
-                let copied =
-                    age.map_or(0, |age| age.saturating_sub(BOOT_ALLOWANCE).as_secs().saturating_mul(MIN_RESYNC_RATE));
-                let equal =
-                    equal_bytes((source, from), (copy, to), done..done + length, copied.saturating_sub(self.compared))?;
-                done += equal;
+                let length = end.min(size).saturating_sub(checked).min(STEP);
+                let resynced = age.map_or(0, least_resynced_bytes);
+                let ignored = resynced.saturating_sub(self.compared);
+                let source = Side { volume: source, member: source_member };
+                let copy = Side { volume: copy, member: copy_member };
+                let equal = equal_bytes(&source, &copy, checked..checked + length, ignored)?;
+                checked += equal;
                 self.compared += equal;
                 if equal < length {
                     result = Compared::Different;
                 }
             }
         }
-        self.arrays.insert(array, (done < size).then_some(done));
+        let progress = if checked < size { Progress::CheckedUpTo(checked) } else { Progress::Finished };
+        self.arrays.insert(array, progress);
         Ok(result)
+    }
+
+    /// The UUID of the first array that is not finished, and the byte up to which it is checked.
+    fn first_unfinished(&self) -> Option<(u128, u64)> {
+        self.arrays.iter().find_map(|(array, progress)| match progress {
+            Progress::CheckedUpTo(checked) => Some((*array, *checked)),
+            Progress::Finished => None,
+        })
     }
 }
 
+/// How many bytes md has resynced at least, when the domain has run for the time `age`.
+fn least_resynced_bytes(age: Duration) -> u64 {
+    let resync_time = age.saturating_sub(BOOT_ALLOWANCE);
+    resync_time.as_secs().saturating_mul(MIN_RESYNC_RATE)
+}
+
 /// Returns how many bytes at the start of `range` are equal on two members of a mirror. Differences in the first
-/// `copied` bytes are ignored.
+/// `ignored` bytes do not count.
 fn equal_bytes(
-    (source, from): (&impl Medium, &Member),
-    (copy, to): (&impl Medium, &Member),
+    source: &Side<'_, impl Medium>,
+    copy: &Side<'_, impl Medium>,
     range: Range<u64>,
-    copied: u64,
+    ignored: u64,
 ) -> io::Result<u64> {
-    let read = |at: u64, length: u64| {
-        let from = from.data.saturating_add(at);
-        let to = to.data.saturating_add(at);
-        io::Result::Ok((source.read(from, length)?, copy.read(to, length)?))
-    };
     let length = range.end - range.start;
-    let (first, second) = read(range.start, length)?;
+    let source_bytes = source.read(range.start, length)?;
+    let copy_bytes = copy.read(range.start, length)?;
     // A superblock may claim more data than its volume has.
-    if first.len() as u64 != length || second.len() != first.len() {
+    if source_bytes.len() as u64 != length || copy_bytes.len() != source_bytes.len() {
         return Ok(0);
     }
 
     let mut equal = 0;
-    for (first, second) in first.chunks(BLOCK).zip(second.chunks(BLOCK)) {
-        let mut is_equal = first == second || equal < copied;
+    for (source_block, copy_block) in source_bytes.chunks(BLOCK).zip(copy_bytes.chunks(BLOCK)) {
+        let block_length = source_block.len() as u64;
+        let mut is_equal = source_block == copy_block || equal < ignored;
         for _ in 0..TRIES {
             if is_equal {
                 break;
             }
-            let (first, second) = read(range.start + equal, first.len() as u64)?;
-            is_equal = first == second;
+            let source_again = source.read(range.start + equal, block_length)?;
+            let copy_again = copy.read(range.start + equal, block_length)?;
+            is_equal = source_again == copy_again;
         }
         if !is_equal {
             break;
         }
-        equal += first.len() as u64;
+        equal += block_length;
     }
     Ok(equal)
 }

@@ -1,5 +1,5 @@
-//! Reads and writes a volume directly on its disks. So the volume need not be active here, no gate holds the
-//! requests, and extents can be written before the volume gets them.
+//! Reads and writes an LVM2 volume directly on its disks, without its device-mapper device. So the volume need not be
+//! active on this host, no gate queues the requests, and new extents can be written before the volume gets them.
 
 use std::io;
 use std::ops::Range;
@@ -14,7 +14,7 @@ use crate::superblock::Patch;
 #[derive(Debug, PartialEq, Eq)]
 pub struct Extents(pub Vec<Segment>);
 
-/// All numbers are bytes.
+/// A part of the volume that lies on one disk, or is striped over several. All numbers are bytes.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Segment {
     /// The disk of each stripe, and where the stripe begins on it.
@@ -40,12 +40,12 @@ impl Extents {
         let mut pieces: Vec<(&Path, Range<u64>)> = Vec::new();
         for Segment { stripes, chunk, length: size } in &self.0 {
             while offset < *size && length > 0 {
-                let number = offset / chunk;
-                let within = offset % chunk;
-                let count = stripes.len() as u64;
-                let (disk, first) = &stripes[usize::try_from(number % count).unwrap_or(0)];
-                let start = first + number / count * chunk + within;
-                let taken = length.min(chunk - within);
+                let chunk_number = offset / chunk;
+                let offset_in_chunk = offset % chunk;
+                let stripe_count = stripes.len() as u64;
+                let (disk, first) = &stripes[usize::try_from(chunk_number % stripe_count).unwrap_or(0)];
+                let start = first + chunk_number / stripe_count * chunk + offset_in_chunk;
+                let taken = length.min(chunk - offset_in_chunk);
                 match pieces.last_mut() {
                     Some((last, piece)) if last == disk && piece.end == start => piece.end += taken,
                     _ => pieces.push((disk, start..start + taken)),

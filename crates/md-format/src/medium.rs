@@ -1,4 +1,5 @@
-//! The source from which superblocks and partition tables are read.
+//! The trait through which this crate reads superblocks and partition tables, so that the same code works on a disk and
+//! on a byte slice. The file also has the functions that read little-endian numbers.
 
 use std::io;
 

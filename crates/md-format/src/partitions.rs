@@ -1,5 +1,6 @@
-//! The partitions that a guest has made on a volume: MBR with its logical partitions, and GPT (UEFI 2.10, sections 5.2
-//! and 5.3). Sectors have 512 bytes, as on every AoE disk.
+//! Reads the partition table that a guest has made on a volume, because the members of its md mirrors may lie in
+//! partitions. It knows MBR with its logical partitions, and GPT (UEFI 2.10, sections 5.2 and 5.3). Sectors have 512
+//! bytes, as on every AoE disk.
 
 use std::io;
 use std::ops::Range;
@@ -72,8 +73,10 @@ fn logical(volume: &impl Medium, first: u64) -> io::Result<Vec<Range<u64>>> {
     Ok(found)
 }
 
+/// The sectors of each partition in the GPT. Empty: its header or table is invalid.
 fn gpt(volume: &impl Medium) -> io::Result<Vec<Range<u64>>> {
-    let Some(GptTable { place, length, checksum }) = gpt_header(volume.read(SECTOR, SECTOR)?) else {
+    let header = volume.read(SECTOR, SECTOR)?;
+    let Some(GptTable { place, length, checksum }) = gpt_header(header) else {
         return Ok(Vec::new());
     };
     let table = volume.read(place, length)?;
@@ -81,7 +84,13 @@ fn gpt(volume: &impl Medium) -> io::Result<Vec<Range<u64>>> {
         return Ok(Vec::new());
     }
     let used = table.chunks_exact(GPT_ENTRY).filter(|entry| entry[..16] != [0; 16]);
-    Ok(used.filter_map(|entry| Some(u64_at(entry, 32)?..u64_at(entry, 40)?.checked_add(1)?)).collect())
+    let sectors = |entry: &[u8]| {
+        let first = u64_at(entry, 32)?;
+        let last = u64_at(entry, 40)?;
+        let end = last.checked_add(1)?;
+        Some(first..end)
+    };
+    Ok(used.filter_map(sectors).collect())
 }
 
 /// What a GPT's header says of its table of entries. The numbers are bytes.
@@ -91,6 +100,7 @@ struct GptTable {
     checksum: u32,
 }
 
+/// Parses the sector with a GPT's header. `None`: it is invalid.
 fn gpt_header(mut header: Vec<u8>) -> Option<GptTable> {
     let length = u32_at(&header, 12)?;
     let sum = u32_at(&header, 16)?;

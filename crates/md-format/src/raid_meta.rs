@@ -18,6 +18,7 @@ use std::ops::Range;
 
 use crate::medium::{SECTOR, u32_at, u64_at};
 
+// The byte offsets of the fields, as in the table above.
 const LEGS: usize = 8;
 const PLACE: usize = 12;
 const EVENTS: usize = 16;
@@ -56,7 +57,8 @@ pub struct Meta {
     pub region: u32,
     /// The legs may differ: the host has crashed, a leg was missing, or the initial resync has not finished.
     pub is_dirty: bool,
-    /// It is dirty for more than an unfinished resync.
+    /// The bitmap has a dirty region in the part of the volume that was resynced already. So the legs may differ
+    /// because of writes, and not only because of an unfinished resync.
     pub has_writes: bool,
     /// The event count when a bit was last cleared. If it equals `events`, a degraded start forgets the dirty regions.
     pub events_cleared: u64,
@@ -126,7 +128,10 @@ impl Meta {
     #[must_use]
     pub fn read(bytes: &[u8], sectors: u64) -> Option<Self> {
         // The bits behind the former end of a volume that has grown mean nothing: md fills a new bitmap's pages with ones.
-        let former = u64_at(bytes, SECTORS).filter(|former| *former > 0).map_or(sectors, |former| former.min(sectors));
+        let former = match u64_at(bytes, SECTORS) {
+            None | Some(0) => sectors,
+            Some(former) => former.min(sectors),
+        };
         let unsynced = unsynced(bytes, former)?;
         let has_writes = (0..unsynced.start).any(|region| is_set(bytes, region));
         Some(Self {
@@ -161,7 +166,7 @@ impl Meta {
     /// Whether a bit means the same region in both legs' bitmaps.
     #[must_use]
     pub fn has_geometry_of(&self, other: &Self) -> bool {
-        (self.sectors, self.region) == (other.sectors, other.region)
+        self.sectors == other.sectors && self.region == other.region
     }
 
     /// Sets the bit of each region that may differ according to the metadata part `other`. That is every region if
@@ -179,7 +184,8 @@ impl Meta {
     /// How many bytes of the volume may differ according to this metadata part.
     #[must_use]
     pub fn dirty_bytes(bytes: &[u8], sectors: u64) -> u64 {
-        let Some((rest, size)) = unsynced(bytes, sectors).zip(u32_at(bytes, REGION)) else { return sectors * SECTOR };
+        let Some(rest) = unsynced(bytes, sectors) else { return sectors * SECTOR };
+        let Some(size) = u32_at(bytes, REGION) else { return sectors * SECTOR };
         // The bits behind the end of the bytes count as set.
         let known = rest.start.min((bytes.len().saturating_sub(BITS) as u64) * 8);
         let dirty = (0..known).filter(|region| is_set(bytes, *region)).count() as u64;
@@ -189,8 +195,10 @@ impl Meta {
     /// Whether this metadata part vouches that the legs are equal in the region with the volume's byte `offset`.
     #[must_use]
     pub fn is_clean_at(bytes: &[u8], sectors: u64, offset: u64) -> bool {
-        let region = u32_at(bytes, REGION).and_then(|size| offset.checked_div(size.into()));
-        unsynced(bytes, sectors).zip(region).is_some_and(|(rest, region)| region < rest.start && !is_set(bytes, region))
+        let Some(size) = u32_at(bytes, REGION) else { return false };
+        let Some(region) = offset.checked_div(size.into()) else { return false };
+        let Some(rest) = unsynced(bytes, sectors) else { return false };
+        region < rest.start && !is_set(bytes, region)
     }
 
     /// Makes the kernel go on with a resync at the sector `reached`, or earlier if the superblock says so. No leg counts as
@@ -250,11 +258,13 @@ fn unsynced(bytes: &[u8], sectors: u64) -> Option<Range<u64>> {
     Some(if resynced >= sectors { end..end } else { resynced / region..end })
 }
 
-/// Bits beyond the end of the bytes count as set.
+/// Whether the bitmap marks the region as dirty. Bits beyond the end of the bytes count as set.
 fn is_set(bytes: &[u8], region: u64) -> bool {
-    place(region).and_then(|(at, bit)| Some(bytes.get(at)? & bit)) != Some(0)
+    let Some((at, bit)) = place(region) else { return true };
+    bytes.get(at).is_none_or(|byte| byte & bit != 0)
 }
 
+/// Marks those of the `regions` as dirty that `is_meant` selects.
 fn set(bytes: &mut [u8], regions: Range<u64>, is_meant: impl Fn(u64) -> bool) {
     for region in regions {
         let Some((at, bit)) = place(region).filter(|(at, _)| *at < bytes.len()) else { return };

@@ -1,4 +1,5 @@
-//! Reads two members of a guest's mirror while the guest uses them, and counts the blocks that differ.
+//! Scrubs a guest's mirror from the host: reads two of its members while the guest uses them, and counts the blocks
+//! that differ. The members' data may begin at different offsets, so their superblocks are read first.
 
 use std::io;
 use std::ops::Range;
@@ -25,7 +26,8 @@ pub struct Piece {
 /// # Errors
 /// A volume cannot be read.
 pub fn pieces<M: Medium>(volumes: [&M; 2]) -> io::Result<impl Iterator<Item = Piece> + Clone + use<M>> {
-    Ok(arrays(volumes)?.into_iter().flat_map(|Piece { places: starts, length: size }| {
+    let arrays = arrays(volumes)?;
+    Ok(arrays.into_iter().flat_map(|Piece { places: starts, length: size }| {
         let piece = move |at: u64| Piece { places: starts.map(|start| start + at), length: PIECE.min(size - at) };
         (0..size.div_ceil(PIECE)).map(move |number| piece(number * PIECE))
     }))
@@ -44,10 +46,12 @@ pub fn same_place(volumes: [&impl Medium; 2], bytes: Range<u64>) -> io::Result<O
 
 /// The data of each array that both volumes are members of.
 fn arrays([first, second]: [&impl Medium; 2]) -> io::Result<Vec<Piece>> {
-    let seconds = members(second)?;
+    let second_members = members(second)?;
     let mut arrays = Vec::new();
     for one in members(first)? {
-        let Some(other) = seconds.iter().find(|it| it.superblock.array == one.superblock.array) else { continue };
+        let Some(other) = second_members.iter().find(|it| it.superblock.array == one.superblock.array) else {
+            continue;
+        };
         // A superblock may claim more data than its volume has.
         let room = first.size().saturating_sub(one.data).min(second.size().saturating_sub(other.data));
         let length = one.superblock.size.saturating_mul(SECTOR).min(room);

@@ -12,6 +12,7 @@ use crate::{bitmap, partitions};
 /// A member of an md mirror. All positions are in bytes from the start of the volume.
 pub(crate) struct Member {
     pub superblock: Superblock,
+    /// Where the superblock is.
     pub place: u64,
     /// Where the mirror's data begins.
     pub data: u64,
@@ -19,6 +20,7 @@ pub(crate) struct Member {
     pub bitmap: Option<u64>,
 }
 
+/// The members of md mirrors on a volume: the volume itself, or some of its partitions.
 pub(crate) fn members(volume: &impl Medium) -> io::Result<Vec<Member>> {
     let (members, _unmirrored) = find(volume)?;
     Ok(members)
@@ -115,7 +117,8 @@ fn find(volume: &impl Medium) -> io::Result<(Vec<Member>, usize)> {
     let is_mirror = |member: &Member| member.superblock.level == 1;
     let all = 0..volume.size();
     if let Some(found) = find_v1(volume, &all)? {
-        return Ok((Vec::from_iter(Some(found).filter(is_mirror)), 0));
+        let members = if is_mirror(&found) { vec![found] } else { Vec::new() };
+        return Ok((members, 0));
     }
 
     // Search the partitions first. A superblock of version 0.90 does not record its own position, and the end of the
@@ -130,7 +133,9 @@ fn find(volume: &impl Medium) -> io::Result<(Vec<Member>, usize)> {
         members.extend(found.filter(is_mirror));
     }
     if members.is_empty() {
-        return Ok((Vec::from_iter(find_v0(volume, &all)?.filter(is_mirror)), 0));
+        let found = find_v0(volume, &all)?;
+        members.extend(found.filter(is_mirror));
+        return Ok((members, 0));
     }
     let unmirrored = partitions.len() - members.len();
     Ok((members, unmirrored))
@@ -142,7 +147,9 @@ pub(super) fn find_v1(volume: &impl Medium, within: &Range<u64>) -> io::Result<O
     for offset in [last, 0, 4096] {
         let place = within.start + offset;
         let bytes = volume.read(place, LENGTH as u64)?;
-        if let Some((superblock, (data, bitmap))) = v1::parse(&bytes, offset / SECTOR).zip(v1::places(&bytes)) {
+        if let Some(superblock) = v1::parse(&bytes, offset / SECTOR)
+            && let Some((data, bitmap)) = v1::places(&bytes)
+        {
             let bitmap = if superblock.has_bitmap { place.checked_add_signed(bitmap) } else { None };
             return Ok(Some(Member { superblock, place, data: within.start.saturating_add(data), bitmap }));
         }
@@ -150,13 +157,16 @@ pub(super) fn find_v1(volume: &impl Medium, within: &Range<u64>) -> io::Result<O
     Ok(None)
 }
 
+/// Looks for a superblock of version 0.90 in these bytes of the volume.
 pub(super) fn find_v0(volume: &impl Medium, within: &Range<u64>) -> io::Result<Option<Member>> {
     let Some(offset) = v0::place(within.end - within.start) else { return Ok(None) };
     let place = within.start + offset;
-    let member = v0::parse(&volume.read(place, LENGTH as u64)?);
+    let bytes = volume.read(place, LENGTH as u64)?;
+    let Some(superblock) = v0::parse(&bytes) else { return Ok(None) };
     // The data is in front of the superblock, and must fit there.
-    Ok(member.filter(|member| member.size <= offset / SECTOR).map(|superblock| {
-        let bitmap = superblock.has_bitmap.then_some(place + LENGTH as u64);
-        Member { superblock, place, data: within.start, bitmap }
-    }))
+    if superblock.size > offset / SECTOR {
+        return Ok(None);
+    }
+    let bitmap = superblock.has_bitmap.then_some(place + LENGTH as u64);
+    Ok(Some(Member { superblock, place, data: within.start, bitmap }))
 }

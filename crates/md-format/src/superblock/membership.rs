@@ -1,4 +1,5 @@
-//! What a single device says of the array that it belongs to, whatever the array's level.
+//! Reads which md array a single device belongs to, whatever the array's RAID level, and under which name Linux would
+//! assemble that array.
 
 use std::io;
 
@@ -6,6 +7,7 @@ use super::Superblock;
 use super::find::{find_v0, find_v1};
 use crate::medium::{Medium, u32_at};
 
+/// A device's superblock, with the name of its array.
 #[derive(Debug)]
 pub struct Membership {
     pub superblock: Superblock,
@@ -16,7 +18,7 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Reads the superblock of the device itself, and not those of its partitions.
+    /// Reads the superblock of the device itself, and not those of its partitions. `None`: it has none.
     ///
     /// # Errors
     /// The device cannot be read.

@@ -29,7 +29,9 @@ const FAILED: u16 = 0xfffe;
 /// methods cover all of them: a volume is in sync only if each of its members is.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Superblock {
+    /// The UUID of the array.
     pub array: u128,
+    /// The RAID level. A mirror has level 1.
     pub level: i32,
     /// How many members a complete array has.
     pub members: u32,
@@ -76,6 +78,7 @@ impl Superblock {
         self.parts().map(|own| (own, other.parts().find(|other| other.array == own.array)))
     }
 
+    /// Whether this one superblock gives the member `other` an active role.
     fn lists(&self, other: &Self) -> bool {
         self.roles.get(other.number as usize).is_some_and(|role| u32::from(*role) < self.members)
     }
@@ -148,6 +151,7 @@ impl Superblock {
         self.parts().any(|part| part.is_resyncing)
     }
 
+    /// Whether a member on this volume is being resynced, or has bad blocks.
     #[must_use]
     pub fn lacks_data(&self) -> bool {
         self.parts().any(|part| part.is_resyncing || part.has_bad_blocks)

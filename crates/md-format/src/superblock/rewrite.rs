@@ -53,6 +53,7 @@ impl Superblock {
                 return Ok(None);
             }
             let Some(place) = v1::at_end(size) else { return Ok(None) };
+            // The bytes of the bitmap and of the list of bad blocks, which lie in front of the superblock.
             let before = v1::reserved(&superblock).filter(|before| *before <= member.place.min(MAX_MOVED));
             let before = before.ok_or_else(|| invalid("its md superblock has a bitmap outside of the volume"))?;
             let mut bytes = volume.read(member.place - before, before)?;

@@ -1,4 +1,5 @@
-//! md's superblock of version 0.90. Numbers have the guest's byte order, which is little endian under Xen.
+//! Parses md's superblock of version 0.90, which old guests still use. Numbers have the guest's byte order, which is
+//! little endian under Xen. The fields, by their byte offsets:
 //!
 //! ```text
 //!   0  magic, version             40  members               156  events
@@ -34,14 +35,19 @@ pub(super) fn place(size: u64) -> Option<u64> {
 pub fn parse(bytes: &[u8]) -> Option<Superblock> {
     let bytes = bytes.get(..LENGTH)?;
     let word = |at: usize| u32_at(bytes, at);
+    let is_version_0_90 = word(0)? == MAGIC && word(4)? == 0 && word(8)? == 90;
     // Early kernels added up the words differently on each kind of CPU. The sums agree modulo 0xffff.
-    if [word(0)?, word(4)?, word(8)?] != [MAGIC, 0, 90] || checksum(bytes) % 0xffff != word(CHECKSUM)? % 0xffff {
+    if !is_version_0_90 || checksum(bytes) % 0xffff != word(CHECKSUM)? % 0xffff {
         return None;
+    }
+    let mut array = 0u128;
+    for at in [20, 52, 56, 60] {
+        array = (array << 32) | u128::from(word(at)?);
     }
     let members = word(40)?;
     let flags = word(132)?;
     Some(Superblock {
-        array: [20, 52, 56, 60].into_iter().try_fold(0, |uuid, at| Some(uuid << 32 | u128::from(word(at)?)))?,
+        array,
         level: word(28)?.cast_signed(),
         members,
         number: word(OWN)?,

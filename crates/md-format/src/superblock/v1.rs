@@ -1,4 +1,4 @@
-//! md's superblock of version 1. All numbers are little endian.
+//! Parses and changes md's superblock of version 1. All numbers are little endian. The fields, by their byte offsets:
 //!
 //! ```text
 //!   0  magic, version, features       136  room for data         188  the place of the list of bad blocks
@@ -46,7 +46,8 @@ impl BadBlockList {
     /// `superblock` lies at the byte `place`.
     fn of(superblock: &[u8], place: u64) -> Option<Self> {
         let [_, shift, low, high] = u32_at(superblock, 184)?.to_le_bytes();
-        let start = place.checked_add_signed(i64::from(u32_at(superblock, 188)?.cast_signed()) * 512)?;
+        let sectors_from_superblock = i64::from(u32_at(superblock, 188)?.cast_signed());
+        let start = place.checked_add_signed(sectors_from_superblock * 512)?;
         let sectors = u64::from(u16::from_le_bytes([low, high]));
         if sectors > 8 {
             return None;
@@ -107,7 +108,9 @@ pub fn parse(bytes: &[u8], sector: u64) -> Option<Superblock> {
 
 /// Returns two byte offsets: of the data from the start of the member, and of the bitmap from the superblock.
 pub(super) fn places(bytes: &[u8]) -> Option<(u64, i64)> {
-    Some((u64_at(bytes, 128)?.saturating_mul(512), i64::from(u32_at(bytes, 96)?.cast_signed()) * 512))
+    let data_sector = u64_at(bytes, 128)?;
+    let bitmap_sector = i64::from(u32_at(bytes, 96)?.cast_signed());
+    Some((data_sector.saturating_mul(512), bitmap_sector * 512))
 }
 
 /// Returns the `bytes` of a superblock in which all members except `present` are marked as failed. `None`: there is
@@ -125,7 +128,7 @@ pub(super) fn without_others(mut bytes: Vec<u8>, present: &[u32]) -> Option<Vec<
     for at in others {
         bytes[at..at + 2].copy_from_slice(&FAILED.to_le_bytes());
     }
-    sealed(bytes)
+    with_checksum(bytes)
 }
 
 /// Whether this superblock is of version 1.0, which comes after the data.
@@ -136,7 +139,10 @@ pub(super) fn is_at_end(bytes: &[u8]) -> bool {
 /// The bytes that the bitmap and the bad block list occupy in front of a superblock of version 1.0.
 pub(super) fn reserved(bytes: &[u8]) -> Option<u64> {
     let bitmap = if u32_at(bytes, 8)? & BITMAP == 0 { 0 } else { u32_at(bytes, 96)?.cast_signed() };
-    Some(u64::from(bitmap.min(u32_at(bytes, 188)?.cast_signed()).min(0).unsigned_abs()) * 512)
+    let bad_blocks = u32_at(bytes, 188)?.cast_signed();
+    // Both are in sectors from the superblock, and so negative if they lie in front of it.
+    let first = bitmap.min(bad_blocks).min(0);
+    Some(u64::from(first.unsigned_abs()) * 512)
 }
 
 /// Adapts a superblock to a disk of `size` bytes. `None`: the array's data does not fit on that disk.
@@ -153,7 +159,7 @@ pub(super) fn placed(mut bytes: Vec<u8>, size: u64) -> Option<Vec<u8>> {
         return None;
     }
     bytes[136..144].copy_from_slice(&room.to_le_bytes());
-    sealed(bytes)
+    with_checksum(bytes)
 }
 
 /// Turns a member's superblock into that of a spare, as `mdadm --add` writes it. `None`: the role table is full.
@@ -169,11 +175,11 @@ pub(super) fn as_spare(mut bytes: Vec<u8>, uuid: [u8; 16]) -> Option<Vec<u8>> {
     put(168, &uuid);
     put(200, &[0; 8]);
     put(TABLE + 2 * number as usize, &SPARE.to_le_bytes());
-    sealed(bytes)
+    with_checksum(bytes)
 }
 
 /// Updates the checksum in the `bytes` of a superblock.
-fn sealed(mut bytes: Vec<u8>) -> Option<Vec<u8>> {
+fn with_checksum(mut bytes: Vec<u8>) -> Option<Vec<u8>> {
     let sum = checksum(bytes.get(..TABLE + 2 * u32_at(&bytes, 220)? as usize)?);
     bytes[CHECKSUM..CHECKSUM + 4].copy_from_slice(&sum.to_le_bytes());
     Some(bytes)
