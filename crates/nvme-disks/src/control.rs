@@ -1,4 +1,6 @@
-//! The control socket. It takes the requests of aoe-vblade's, and knows a host by its node's name.
+//! The daemon's control socket, through which local programs list the exports, deny or admit a host, and wait for late
+//! writes ("settle"). The requests are the same as on aoe-vblade's socket, but a host is named by its node name instead
+//! of a MAC address.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -18,6 +20,7 @@ use crate::target::Export;
 use crate::wire::{Call, Link};
 use crate::{locked, nvmet};
 
+/// Answers the requests of one client, a line of JSON each, until the client closes the connection.
 pub fn serve(daemon: &Daemon, mut stream: &UnixStream) -> anyhow::Result<()> {
     let mut lines = BufReader::new(stream);
     loop {
@@ -26,8 +29,11 @@ pub fn serve(daemon: &Daemon, mut stream: &UnixStream) -> anyhow::Result<()> {
         if !line.ends_with(b"\n") {
             return Ok(());
         }
-        let answer = serde_json::from_slice(&line).map_err(Into::into).and_then(|request| answer(daemon, request));
-        let answer = answer.unwrap_or_else(|error| Answer::Error { error: format!("{error:#}") });
+        let result = match serde_json::from_slice(&line) {
+            Ok(request) => answer(daemon, request),
+            Err(error) => Err(error.into()),
+        };
+        let answer = result.unwrap_or_else(|error| Answer::Error { error: format!("{error:#}") });
         writeln!(stream, "{}", serde_json::to_string(&answer)?)?;
     }
 }
@@ -36,7 +42,7 @@ fn answer(daemon: &Daemon, request: Request) -> anyhow::Result<Answer> {
     match request {
         Request::Exports => return Ok(describe(daemon)),
         Request::Deny { export, mac: node } => {
-            let exports = meant(daemon, export)?;
+            let exports = selected_exports(daemon, export)?;
             ensure!(
                 exports.is_empty() || node.parse::<Mac>().is_err(),
                 "with NVMe/TCP, name a host by its node name, not by a MAC address"
@@ -45,16 +51,18 @@ fn answer(daemon: &Daemon, request: Request) -> anyhow::Result<Answer> {
             exports.iter().try_for_each(|export| export.close(|name| name.initiator == node))?;
         }
         Request::Admit { export, mac: node } => {
-            let is_meant = |of: &String| export.as_ref().is_none_or(|export| export == of);
-            daemon.change(|state| state.denied.retain(|(of, who)| !is_meant(of) || *who != node));
+            let is_selected = |of: &String| export.as_ref().is_none_or(|export| export == of);
+            daemon.change(|state| state.denied.retain(|(of, who)| !is_selected(of) || *who != node));
         }
         Request::Settle { export } => {
             let remote =
                 Note::all().into_iter().find(|note| Some(&note.name.export) == export.as_ref() && note.is_live());
             match remote {
-                Some(note) => pass_on(daemon, &note).with_context(|| format!("nvme-disks on {}", note.name.target))?,
+                Some(note) => {
+                    settle_remote(daemon, &note).with_context(|| format!("nvme-disks on {}", note.name.target))?;
+                }
                 None => {
-                    for export in meant(daemon, export)? {
+                    for export in selected_exports(daemon, export)? {
                         export.settle(daemon)?;
                     }
                 }
@@ -66,7 +74,7 @@ fn answer(daemon: &Daemon, request: Request) -> anyhow::Result<Answer> {
 }
 
 /// The export with this address, or all.
-fn meant(daemon: &Daemon, address: Option<String>) -> anyhow::Result<Vec<Arc<Export>>> {
+fn selected_exports(daemon: &Daemon, address: Option<String>) -> anyhow::Result<Vec<Arc<Export>>> {
     match address {
         None => Ok(daemon.exports()),
         Some(address) => Ok(vec![daemon.export(&address)?]),
@@ -74,12 +82,12 @@ fn meant(daemon: &Daemon, address: Option<String>) -> anyhow::Result<Vec<Arc<Exp
 }
 
 /// Asks another host to settle its disk. Its daemon may be restarting.
-fn pass_on(daemon: &Daemon, note: &Note) -> anyhow::Result<()> {
-    let patience = Polling::new(SETTLE_TIMEOUT / 2, ROUND_INTERVAL);
+fn settle_remote(daemon: &Daemon, note: &Note) -> anyhow::Result<()> {
+    let retries = Polling::new(SETTLE_TIMEOUT / 2, ROUND_INTERVAL);
     let call = Call::Settle(note.name.export.clone());
     loop {
         let reply = Link::to(&daemon.hosts(), &note.name.target).and_then(|mut link| link.call(&call, SETTLE_TIMEOUT));
-        if reply.is_ok() || !note.is_live() || !patience.again() {
+        if reply.is_ok() || !note.is_live() || !retries.again() {
             return reply.map(drop);
         }
     }
@@ -93,6 +101,7 @@ fn describe(daemon: &Daemon) -> Answer {
     Answer::Exports { exports, refused }
 }
 
+/// `None`: the export has no open disk, and nothing is left to deny or settle.
 fn describe_export(export: &Export, state: &State) -> Option<control::Export> {
     let medium = export.served();
     let path = match &medium {

@@ -1,4 +1,6 @@
-//! The daemon has a thread for each export, for each other host, and for each call. The main thread reads the files.
+//! The daemon's shared state and its threads. There is a thread for each export, for each other host, and for each call
+//! from another host. The main thread handles signals, reads the table of exports, and removes the device nodes of
+//! broken connections.
 
 use std::collections::BTreeMap;
 use std::net::{TcpListener, TcpStream};
@@ -37,26 +39,30 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The filter is set again after this time, because the reload of a firewall removes it.
 const FILTER_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The state that all threads share.
 pub struct Daemon {
+    /// The kernel's id of this boot.
     pub boot: String,
     /// The daemon has found no state file.
-    pub is_afresh: bool,
+    pub had_no_state_file: bool,
     pub devices: Devices,
     hosts: Mutex<Arc<Hosts>>,
     exports: Mutex<BTreeMap<String, Arc<Export>>>,
     state: Mutex<KeptState>,
 }
 
+/// The state that is saved in a file.
 struct KeptState {
     state: State,
     /// Why the state is not saved. Empty: it is.
-    trouble: String,
+    last_error: String,
 }
 
 fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
     thread::Builder::new().name(name.into()).spawn(work)
 }
 
+/// Runs the daemon until a signal ends it.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     nines_cli::never_wait_for_stderr();
     let signals = signal_fd(&[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGUSR1])?;
@@ -70,14 +76,17 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let state = State::read()?;
     let daemon: &'static Daemon = Box::leak(Box::new(Daemon {
         boot: fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim_end().to_owned(),
-        is_afresh: state.is_none(),
+        had_no_state_file: state.is_none(),
         devices: Devices::default(),
         hosts: Mutex::new(Arc::new(hosts)),
         exports: Mutex::default(),
-        state: Mutex::new(KeptState { state: state.unwrap_or_default(), trouble: String::new() }),
+        state: Mutex::new(KeptState { state: state.unwrap_or_default(), last_error: String::new() }),
     }));
     daemon.devices.tidy();
-    Note::all().into_iter().filter(Note::is_live).try_for_each(|note| daemon.devices.add(note))?;
+    // Connections outlast a restart of the daemon.
+    for note in Note::all().into_iter().filter(Note::is_live) {
+        daemon.devices.add(note)?;
+    }
     daemon.load(&args.config)?;
     daemon.listen(callers)?;
     spawn("hosts", || daemon.follow_hosts())?;
@@ -92,7 +101,8 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         if !has_signal {
             continue;
         }
-        match signals.read_signal()?.and_then(|signal| Signal::try_from(signal.ssi_signo.cast_signed()).ok()) {
+        let received = signals.read_signal()?;
+        match received.and_then(|info| Signal::try_from(info.ssi_signo.cast_signed()).ok()) {
             None => {}
             Some(Signal::SIGHUP) => daemon.load(&args.config)?,
             // For a restart: the kernel goes on serving.
@@ -129,13 +139,14 @@ impl Daemon {
         self.state().denied.contains(&(name.export.clone(), name.initiator.clone()))
     }
 
-    /// A state that cannot be saved holds all the same, because a full disk must not stop a failover.
+    /// Changes the state, and saves it. The change applies even if it cannot be saved, because a full disk must not
+    /// stop a failover.
     pub fn change(&self, change: impl FnOnce(&mut State)) {
-        let KeptState { state, trouble } = &mut *locked(&self.state);
+        let KeptState { state, last_error } = &mut *locked(&self.state);
         let before = state.clone();
         change(state);
-        if *state != before || !trouble.is_empty() {
-            log_once(trouble, "cannot save the state file, so a reboot would lose it", state.save());
+        if *state != before || !last_error.is_empty() {
+            log_once(last_error, "cannot save the state file, so a reboot would lose it", state.save());
         }
     }
 
@@ -144,7 +155,8 @@ impl Daemon {
         locked(&self.state).state.record_writer(writer, State::save)
     }
 
-    /// Gives each export its line. An export that has none any more stays in the list, until the daemon ends.
+    /// Reads the table, gives each export its line, and starts a thread for each new export. An export that has no line
+    /// any more stays in the list, until the daemon ends.
     fn load(&'static self, table: &Path) -> anyhow::Result<()> {
         let choice = fs::read_to_string(table.with_file_name("transport")).unwrap_or_default();
         let lines = if choice.lines().any(|line| line.trim() == "nvme") { table::read(table) } else { Ok(Vec::new()) };
@@ -161,7 +173,7 @@ impl Daemon {
             *locked(&export.line) = lines.iter().find(|line| line.export == *address).cloned();
             export.is_due.store(true, Ordering::SeqCst);
             if is_new {
-                spawn("export", move || self.keep_tending(&export))?;
+                spawn("export", move || self.keep_updating(&export))?;
             }
         }
         Ok(())
@@ -177,11 +189,11 @@ impl Daemon {
         self.exports().iter().filter_map(|it| locked(&it.line).clone()).chain(served).collect()
     }
 
-    fn keep_tending(&self, export: &Export) {
-        let mut trouble = String::new();
+    fn keep_updating(&self, export: &Export) {
+        let mut last_error = String::new();
         loop {
-            let tended = export.tend(self);
-            log_once(&mut trouble, &export.address, tended);
+            let updated = export.update(self);
+            log_once(&mut last_error, &export.address, updated);
             thread::sleep(POLL_INTERVAL);
         }
     }
@@ -190,14 +202,14 @@ impl Daemon {
     fn follow_hosts(&'static self) {
         let mut followers = BTreeMap::<String, JoinHandle<()>>::new();
         let mut filtered: Option<(Arc<Hosts>, Instant)> = None;
-        let mut filter_trouble = String::new();
-        let mut conf_trouble = String::new();
+        let mut last_filter_error = String::new();
+        let mut last_conf_error = String::new();
         loop {
             let hosts = self.hosts();
             if filtered.as_ref().is_none_or(|(then, at)| *then != hosts || at.elapsed() >= FILTER_INTERVAL) {
                 let set = hosts.filter();
                 log_once(
-                    &mut filter_trouble,
+                    &mut last_filter_error,
                     "cannot set the packet filter, so any machine can reach the NVMe/TCP port",
                     set,
                 );
@@ -216,7 +228,7 @@ impl Daemon {
             // This saves a state that could not be saved before.
             self.change(|_| ());
             let updated = self.update_hosts(&hosts);
-            log_once(&mut conf_trouble, "cannot update the list of hosts from cluster.conf", updated);
+            log_once(&mut last_conf_error, "cannot update the list of hosts from cluster.conf", updated);
         }
     }
 

@@ -1,8 +1,8 @@
-//! Gives each connected disk its node in /dev/etherd. The kernel's own name for it changes with each connection.
+//! Gives each connected disk a device node with a fixed name in /dev/etherd, such as `e0.1`. The kernel's own name for
+//! the disk changes with each connection. A [`Note`] describes one connection and the numbers of its disk.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
 use std::sync::Mutex;
 
 use anyhow::Context;
@@ -17,21 +17,28 @@ use crate::locked;
 #[derive(Debug, Default)]
 pub struct Devices(Mutex<Vec<(Note, File)>>);
 
+/// The device number of the connection's disk.
 fn number(note: &Note) -> Option<u64> {
     let (major, minor) = note.numbers.split_once(':')?;
     Some(makedev(major.parse().ok()?, minor.parse().ok()?))
 }
 
-/// The initiator takes a disk's optimal size for its longest request, and many USB bridges name 32 MiB. The target fails
-/// requests over 4 MiB without announcing that limit (Linux, `drivers/nvme/target/tcp.c`, `nvmet_tcp_map_data`).
+/// Limits the size of the requests to a disk. The initiator takes a disk's optimal size for its longest request, and
+/// many USB bridges name 32 MiB. The target fails requests over 4 MiB without announcing that limit (Linux,
+/// `drivers/nvme/target/tcp.c`, `nvmet_tcp_map_data`).
 fn limit_requests(note: &Note) -> anyhow::Result<()> {
     const LIMIT: &str = "max_sectors_kb";
-    let is_too_long = |disk: &PathBuf| blk::queue(disk, LIMIT).and_then(|kib| kib.parse::<u64>().ok()) > Some(4096);
-    let mut disks = note.disks().into_iter().filter(is_too_long);
-    disks.try_for_each(|disk| fs::write(disk.join("queue").join(LIMIT), "1024")).context(LIMIT)
+    for disk in note.disks() {
+        let kib = blk::queue(&disk, LIMIT).and_then(|kib| kib.parse::<u64>().ok());
+        if kib.is_some_and(|kib| kib > 4096) {
+            fs::write(disk.join("queue").join(LIMIT), "1024").context(LIMIT)?;
+        }
+    }
+    Ok(())
 }
 
 impl Devices {
+    /// Creates the device node and the note's folder for a new connection.
     pub fn add(&self, note: Note) -> anyhow::Result<()> {
         limit_requests(&note)?;
         let mut open = locked(&self.0);

@@ -1,4 +1,6 @@
-//! The hosts of cluster.conf. They are read from the file, because disks must be served while cluster-join is not running.
+//! The cluster's hosts and their IP addresses, and the packet filter that lets only these hosts reach the exported
+//! disks. The hosts are read from cluster.conf itself, because disks must be served even while cluster-join is not
+//! running.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, UdpSocket};
@@ -12,36 +14,41 @@ use transport::nvme::PORT;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hosts {
-    /// This host's name and address.
+    /// This host's name.
     pub own: String,
+    /// This host's address.
     pub address: IpAddr,
     /// All other nodes but the witnesses. `None`: the name has no address.
     pub others: BTreeMap<String, Option<IpAddr>>,
     /// The ids of all nodes.
     pub ids: BTreeMap<String, u64>,
+    /// The file with the cluster's key.
     pub key: PathBuf,
 }
 
 impl Hosts {
-    /// A name that cannot be resolved now keeps its address of `former`.
+    /// Reads cluster.conf. `former` is the result of the last call: a name that cannot be resolved now keeps its
+    /// address from there.
     pub fn read(former: Option<&Self>) -> anyhow::Result<Self> {
         let path = file::path();
         let name = path.display().to_string();
-        Self::of(&name, &Conf::parse(&name, &file::read(&path)?)?, former)
+        let text = file::read(&path)?;
+        let conf = Conf::parse(&name, &text)?;
+        Self::of(&name, &conf, former)
     }
 
     fn of(file: &str, conf: &Conf, former: Option<&Self>) -> anyhow::Result<Self> {
         let mut others = BTreeMap::new();
-        let mut seconds = BTreeMap::new();
+        let mut second_addresses = BTreeMap::new();
         for node in conf.nodes.iter().filter(|node| !node.witness) {
             let [found, second] = node.resolve(0).unwrap_or_default().map(|all| Some(all.first()?.ip()));
-            seconds.insert(node.name.clone(), second);
+            second_addresses.insert(node.name.clone(), second);
             others.insert(node.name.clone(), found.or_else(|| former?.address_of(&node.name).ok()));
         }
 
         let own = match former {
             Some(former) => Some((former.own.clone(), former.address)),
-            None => find_own(&others, &seconds),
+            None => find_own(&others, &second_addresses),
         };
         let (own, address) = own.with_context(|| format!("{file}: no node has an address of this host"))?;
         ensure!(
@@ -92,14 +99,14 @@ impl Hosts {
 
 /// This host's name and first address, from the first and second addresses of all hosts.
 fn find_own(
-    firsts: &BTreeMap<String, Option<IpAddr>>,
-    seconds: &BTreeMap<String, Option<IpAddr>>,
+    first_addresses: &BTreeMap<String, Option<IpAddr>>,
+    second_addresses: &BTreeMap<String, Option<IpAddr>>,
 ) -> Option<(String, IpAddr)> {
     let is_own = |address: IpAddr| UdpSocket::bind((address, 0)).is_ok();
-    let hosts = || firsts.iter().filter_map(|(name, address)| Some((name.clone(), (*address)?)));
+    let hosts = || first_addresses.iter().filter_map(|(name, address)| Some((name.clone(), (*address)?)));
     let by_first = hosts().find(|(_, address)| is_own(*address));
     // A NIC without a carrier may have no address, such as that of a cable to a dead host.
-    by_first.or_else(|| hosts().find(|(name, _)| seconds[name].is_some_and(is_own)))
+    by_first.or_else(|| hosts().find(|(name, _)| second_addresses[name].is_some_and(is_own)))
 }
 
 #[cfg(test)]

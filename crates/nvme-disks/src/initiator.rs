@@ -1,5 +1,6 @@
-//! Connects the disks of one other host, and again when a connection has broken. The kernel never does that by itself,
-//! because a write of the former connection could land after a newer one.
+//! Connects this host to the disks that one other host exports, and reconnects a disk whose connection has broken. The
+//! kernel is told never to reconnect by itself, because a write of the former connection could then land after a newer
+//! one.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -30,19 +31,19 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(600);
 /// After this many seconds of silence the kernel gives a connection up. The aoe driver gets as many.
 const KEEP_ALIVE_SECONDS: u32 = 8;
 
-/// Runs until `node` has left cluster.conf.
+/// Keeps the disks of the host `node` connected. Runs until that host has left cluster.conf.
 pub fn follow(daemon: &'static Daemon, node: &str) {
     let mut exports = Vec::<String>::new();
     let mut asked: Option<Instant> = None;
-    let mut trouble = String::new();
+    let mut last_list_error = String::new();
     // A thread for each disk, because one that hangs must not hold the others up.
     let mut tries: BTreeMap<String, JoinHandle<String>> = BTreeMap::new();
     // When the host last had a disk, or did not answer.
-    let mut expected = Instant::now();
+    let mut last_had_disks = Instant::now();
     while daemon.hosts().others.contains_key(node) {
         let next = Instant::now() + ROUND_INTERVAL;
         let is_urgent = if exports.is_empty() {
-            expected.elapsed() < BOOT_GRACE_PERIOD
+            last_had_disks.elapsed() < BOOT_GRACE_PERIOD
         } else {
             exports.iter().any(|export| is_missing(export))
         };
@@ -50,10 +51,10 @@ pub fn follow(daemon: &'static Daemon, node: &str) {
             asked = Some(Instant::now());
             let reply = Link::to(&daemon.hosts(), node).and_then(|mut link| link.call(&Call::List, REPLY_TIMEOUT));
             if reply.is_err() || !exports.is_empty() {
-                expected = Instant::now();
+                last_had_disks = Instant::now();
             }
             exports = if let Ok(Reply::Exports(exports)) = &reply { exports.clone() } else { Vec::new() };
-            log_once(&mut trouble, node, reply.map(drop));
+            log_once(&mut last_list_error, node, reply.map(drop));
         }
 
         for export in &exports {
@@ -72,7 +73,7 @@ fn is_missing(export: &str) -> bool {
     !Note::all().iter().any(|note| note.name.export == export && note.is_live())
 }
 
-/// The thread logs its error unless that is the `last_error`, and returns it.
+/// Starts a thread that connects one disk. The thread logs its error unless that equals `last_error`, and returns it.
 fn start_connecting(
     daemon: &'static Daemon,
     node: String,
@@ -124,6 +125,7 @@ fn queues() -> u16 {
     thread::available_parallelism().map_or(1, |count| u16::try_from(count.get()).unwrap_or(QUEUES)).min(QUEUES)
 }
 
+/// Has the kernel connect with the ticket, and waits until the disk's block device has appeared.
 fn attach(name: &Name, ticket: &Ticket, route: &str) -> anyhow::Result<Note> {
     let queues = queues();
     let secret = ticket.secret_text().map(|secret| format!(",dhchap_secret={secret}")).unwrap_or_default();
@@ -148,6 +150,7 @@ fn attach(name: &Name, ticket: &Ticket, route: &str) -> anyhow::Result<Note> {
     }
 }
 
+/// Destroys a domain that has lost writes on a disk of the host `node`, so that it is started again.
 fn restart(domain: &str, node: &str) -> anyhow::Result<()> {
     log(format_args!(
         "{}: destroying this guest, because {node} has crashed with the only copy of its last writes",

@@ -84,6 +84,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
+/// Prints the exports of the running daemon.
 fn list(json: bool) -> anyhow::Result<()> {
     let socket = transport::nvme::socket();
     anyhow::ensure!(socket.exists(), nines_cli::No("the daemon does not run: systemctl start nvme-disks".into()));

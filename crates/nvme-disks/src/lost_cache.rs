@@ -1,5 +1,8 @@
-//! Over NVMe/TCP a write is answered from the disk's write cache. If this host crashes, other hosts live on and believe
-//! in writes that are lost. Their next flush would succeed. So before such a disk is used again:
+//! Handles the loss of a disk's write cache in a crash of this host.
+//!
+//! Over NVMe/TCP a write is answered from the disk's write cache. If this host crashes, the other hosts that wrote to
+//! the disk, called survivors, keep running and believe that the lost writes are stored. Their next flush would
+//! succeed. So before such a disk is used again:
 //!
 //! - its stale `raid1` legs are marked for a resync by their own bitmaps too, and other stale copies for a full one
 //! - a copy in sync that a survivor has written is replaced from another one
@@ -25,9 +28,10 @@ struct Loss<'a> {
     now: u64,
 }
 
-/// Corrects the cluster's records. Returns the `writers` that must not use the disk yet, each with the domains that it
-/// must restart. A lost host with locks has none, but may still come back.
-pub fn reckon(export: &str, writers: &[Writer]) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
+/// Corrects the cluster's records for the disk at `export`, whose cache had writes of the `writers`. Returns the hosts
+/// that must not use the disk yet, each with the domains that it must restart first. The list is empty for a lost host
+/// that still has locks: it may come back.
+pub fn record_loss(export: &str, writers: &[Writer]) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
     let mut client = Client::connect(None)?;
     // This needs a majority, so what is read next is up to date too.
     let mut entries = Entry::all(&mut client)?;
@@ -48,8 +52,8 @@ pub fn reckon(export: &str, writers: &[Writer]) -> anyhow::Result<BTreeMap<Strin
     for mut stored in mirrors.iter().filter_map(|entry| Stored::read(entry)?.ok()) {
         let mut holders = locks.iter().filter(|lock| lock.resource == stored.id).flat_map(|lock| &lock.granted);
         let is_in_use = holders.any(|holder| survivors.contains(&holder.node));
-        let (next, is_whole) = loss.of_mirror(&stored.mirror, is_in_use);
-        if !is_whole {
+        let (next, has_all_writes) = loss.of_mirror(&stored.mirror, is_in_use);
+        if !has_all_writes {
             broken.insert(stored.id.clone());
         }
         if next != stored.mirror {
@@ -64,13 +68,13 @@ pub fn reckon(export: &str, writers: &[Writer]) -> anyhow::Result<BTreeMap<Strin
     for entry in &mut entries {
         let holder = locks.iter().filter_map(held).find(|(domain, _)| *domain == entry.domain);
         let survivor = holder.map(|(_, holder)| &holder.node).filter(|node| survivors.contains(node));
-        let (next, is_whole) = loss.of_halves(&entry.record, survivor.is_some());
+        let (next, has_all_writes) = loss.of_halves(&entry.record, survivor.is_some());
         // With a timeout, the admin wants the guest to go on without the volume.
         let mut needed = next.singles.iter().filter(|single| single.timeout.is_none());
         let lacks_writes =
             needed.any(|it| if is_mirror(&it.id) { broken.contains(&it.id) } else { loss.has(&it.home, &it.exports) });
         if let Some(node) = survivor
-            && (lacks_writes || !is_whole)
+            && (lacks_writes || !has_all_writes)
         {
             waiting.entry(node.clone()).or_default().push(entry.domain.clone());
         }
@@ -84,10 +88,11 @@ pub fn reckon(export: &str, writers: &[Writer]) -> anyhow::Result<BTreeMap<Strin
 impl Loss<'_> {
     /// Whether a copy of the host `home`, on disks with these addresses, may lie on this disk.
     fn has(&self, home: &str, exports: &BTreeSet<String>) -> bool {
-        exports.contains(self.export) || exports.is_empty() && home == self.host
+        exports.contains(self.export) || (exports.is_empty() && home == self.host)
     }
 
-    /// The ids of the copies that a survivor has been writing and that are replaced, and whether each has a source.
+    /// Returns the ids of the copies that a survivor has been writing and that can be replaced from another copy. The
+    /// flag is false if some such copy has no source for that. `is_in_use`: a survivor uses the volume.
     fn replaced(&self, copies: &[&Copy], is_in_use: bool) -> (Vec<String>, bool) {
         let is_source =
             |it: &Copy| it.is_in_sync() && !self.has(&it.home, &it.exports) && self.members.contains(&*it.home);
@@ -100,7 +105,7 @@ impl Loss<'_> {
 
     /// The next record of a mirrored volume, and whether it still has all writes.
     fn of_mirror(&self, mirror: &Mirror, is_in_use: bool) -> (Mirror, bool) {
-        let (replaced, is_whole) =
+        let (replaced, has_all_writes) =
             self.replaced(&mirror.legs.iter().map(|leg| &leg.copy).collect::<Vec<_>>(), is_in_use);
         let mut next = mirror.after_distrusting(&replaced, self.now).unwrap_or_else(|_| mirror.clone());
         for leg in next.legs.iter_mut().filter(|it| self.has(&it.copy.home, &it.copy.exports)) {
@@ -114,15 +119,15 @@ impl Loss<'_> {
                 next.log_is_old = true;
             }
         }
-        (next, is_whole)
+        (next, has_all_writes)
     }
 
     /// The same for a guest's own mirrors.
     fn of_halves(&self, record: &Record, is_in_use: bool) -> (Record, bool) {
-        let (replaced, is_whole) = self.replaced(&Vec::from_iter(&record.copies), is_in_use);
+        let (replaced, has_all_writes) = self.replaced(&record.copies.iter().collect::<Vec<_>>(), is_in_use);
         let next = record.after_replacing(&replaced, self.now).unwrap_or_else(|_| record.clone());
         let stale = next.copies.iter().filter(|it| !it.is_in_sync() && self.has(&it.home, &it.exports));
-        (stale.fold(next.clone(), |next, copy| next.with_spoiled(&copy.id, self.now, WHY)), is_whole)
+        (stale.fold(next.clone(), |next, copy| next.with_spoiled(&copy.id, self.now, WHY)), has_all_writes)
     }
 }
 
@@ -161,11 +166,11 @@ mod tests {
         ] {
             let copies = vec![copy("n1", own), copy(other.0, other.1)];
             let legs = copies.iter().map(|copy| Leg { copy: copy.clone(), ..Leg::default() }).collect();
-            let (next, is_whole) = loss.of_mirror(&Mirror { legs, ..Mirror::default() }, is_in_use);
-            assert_eq!((next.legs[0].copy.state, next.legs[0].rebuild, is_whole), wanted, "{own:?} {other:?}");
+            let (next, has_all_writes) = loss.of_mirror(&Mirror { legs, ..Mirror::default() }, is_in_use);
+            assert_eq!((next.legs[0].copy.state, next.legs[0].rebuild, has_all_writes), wanted, "{own:?} {other:?}");
             assert_eq!(next.legs[1].copy, copies[1]);
-            let (next, is_whole) = loss.of_halves(&Record { copies, ..Record::default() }, is_in_use);
-            assert_eq!((next.copies[0].state, next.copies[0].overwrite, is_whole), wanted, "{own:?} {other:?}");
+            let (next, has_all_writes) = loss.of_halves(&Record { copies, ..Record::default() }, is_in_use);
+            assert_eq!((next.copies[0].state, next.copies[0].overwrite, has_all_writes), wanted, "{own:?} {other:?}");
         }
     }
 }

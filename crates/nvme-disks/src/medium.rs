@@ -1,5 +1,7 @@
-//! An exported disk. Its address gets no other physical volume than it had before, as with aoe-vblade, which keeps the
-//! same file for that.
+//! Opens and locks a disk that is to be exported, and checks that it is the right disk.
+//!
+//! Other hosts know a disk only by its address. So the identity in the disk's LVM2 label is saved in a file, and a disk
+//! with another label is refused at that address. aoe-vblade does the same, with the same file.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -18,12 +20,15 @@ use transport::folder::entries;
 use crate::state::FOLDER;
 use crate::table::Line;
 
+/// An open disk.
 #[derive(Debug)]
 pub struct Medium {
-    /// Without symbolic links.
+    /// The path of the device, without symbolic links.
     pub path: PathBuf,
     pub disk: blk::Disk,
+    /// The device number.
     number: u64,
+    /// The file with the label that this address is known to have.
     label_file: PathBuf,
     _lock: Flock<File>,
 }
@@ -44,7 +49,8 @@ fn sysfs(number: u64) -> PathBuf {
     format!("/sys/dev/block/{}:{}", major(number), minor(number)).into()
 }
 
-/// An md array always says that it has a cache, although it has only those of its disks.
+/// Whether the device with this folder in sysfs has a volatile write cache. An md array always says that it has one, so
+/// its disks are asked instead.
 fn has_write_cache(folder: &Path) -> bool {
     let whole = if folder.join("partition").exists() { folder.join("..") } else { folder.into() };
     let members: Vec<_> = if whole.join("md").exists() { entries(whole.join("slaves")).collect() } else { Vec::new() };
@@ -55,7 +61,7 @@ fn has_write_cache(folder: &Path) -> bool {
 }
 
 impl Medium {
-    /// The inner error: the address had another disk.
+    /// Opens and locks the disk of this line. The inner error means that the address had another disk before.
     pub fn open(line: &Line) -> anyhow::Result<Result<Self, Refused>> {
         let path = fs::canonicalize(&line.path)?;
         let number = check(&path)?;
@@ -68,7 +74,9 @@ impl Medium {
         let label_file = Path::new(FOLDER).join(format!("{}.pv", line.export));
         let medium = Self { disk: blk::Disk::open_killable(&path)?, path, number, label_file, _lock: lock };
         let found = medium.label()?;
-        let missing = medium.former_label()?.filter(|former| !former.is(found) && line.replaces != Some(*former));
+        let former = medium.former_label()?;
+        // The disk that had this address, unless it is this one, or the admin has declared it replaced.
+        let missing = former.filter(|former| !former.is(found) && line.replaces != Some(*former));
         Ok(match missing {
             None => Ok(medium),
             Some(former) => Err(Refused {
@@ -89,10 +97,12 @@ impl Medium {
         has_write_cache(&sysfs(self.number))
     }
 
+    /// Reads the disk's label. `None`: it has none.
     pub fn label(&self) -> io::Result<Option<Identity>> {
         Ok(Identity::find(&self.disk.read(0, START)?))
     }
 
+    /// The label that is saved for this address. `None`: none is saved.
     pub fn former_label(&self) -> anyhow::Result<Option<Identity>> {
         let read = match fs::read_to_string(&self.label_file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -103,7 +113,7 @@ impl Medium {
         })
     }
 
-    /// A disk usually gets its label while it is served.
+    /// Saves the disk's present label for this address. A disk usually gets its label while it is already served.
     pub fn note_label(&self) -> anyhow::Result<()> {
         let label = self.label()?;
         if label == self.former_label()? {

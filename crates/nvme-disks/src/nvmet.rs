@@ -1,4 +1,7 @@
-//! The kernel's NVMe target, as configfs shows it (Linux, drivers/nvme/target/configfs.c).
+//! Configures the kernel's NVMe target through configfs (Linux, drivers/nvme/target/configfs.c).
+//!
+//! A subsystem is NVMe's unit of export. Here each connection has a subsystem of its own, with one disk. It is
+//! "offered" from its creation until the host with the [`Ticket`] has connected, and admits nobody afterwards.
 
 use std::net::IpAddr;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -41,7 +44,7 @@ fn set(folder: &Path, file: &str, value: impl AsRef<[u8]>) -> anyhow::Result<()>
     fs::write(folder.join(file), value).with_context(|| format!("nvmet: {file}"))
 }
 
-fn unless_gone(result: io::Result<()>) -> io::Result<()> {
+fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {
     result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
@@ -50,6 +53,7 @@ pub fn all() -> Vec<Name> {
     entries(format!("{ROOT}/subsystems")).filter_map(|path| Name::parse(path.file_name()?.to_str()?)).collect()
 }
 
+/// The subsystems of the export with this address.
 pub fn connections(export: &str) -> Vec<Name> {
     all().into_iter().filter(|name| name.export == export).collect()
 }
@@ -61,7 +65,7 @@ pub fn disk(name: &Name) -> PathBuf {
 
 /// Makes a subsystem that the holder of the ticket can connect. The ticket loses its secret if this kernel has no use for it.
 pub fn open(name: &Name, ticket: &mut Ticket, disk: &Path, address: IpAddr, queues: u16) -> anyhow::Result<()> {
-    static PORT_TURN: Mutex<()> = Mutex::new(());
+    static PORT_LOCK: Mutex<()> = Mutex::new(());
     let folder = subsystem(name);
     let host = PathBuf::from(format!("{ROOT}/hosts/{}", ticket.host_name()));
     let namespace = folder.join("namespaces/1");
@@ -84,7 +88,7 @@ pub fn open(name: &Name, ticket: &mut Ticket, disk: &Path, address: IpAddr, queu
     set(&namespace, "device_path", disk.as_os_str().as_encoded_bytes())?;
     set(&namespace, "enable", "1")?;
 
-    let _turn = locked(&PORT_TURN);
+    let _port_lock = locked(&PORT_LOCK);
     let port = port();
     // The kernel listens while the port has a subsystem.
     if entries(port.join("subsystems")).next().is_none() {
@@ -98,7 +102,7 @@ pub fn open(name: &Name, ticket: &mut Ticket, disk: &Path, address: IpAddr, queu
         .with_context(|| format!("cannot export on TCP port {PORT} of {address}"))
 }
 
-/// Whether the ticket is still good. Its holder sends no write until then.
+/// Whether the subsystem still admits a new connection. The ticket's holder sends no write until that has ended.
 pub fn is_offered(name: &Name) -> bool {
     entries(subsystem(name).join("allowed_hosts")).next().is_some()
 }
@@ -120,15 +124,15 @@ pub fn end_offer(name: &Name) -> io::Result<()> {
 
 /// Ends the connection. Its requests may still be under way.
 pub fn cut(name: &Name) -> io::Result<()> {
-    unless_gone(fs::remove_file(port().join(format!("subsystems/{name}"))))
+    ignore_not_found(fs::remove_file(port().join(format!("subsystems/{name}"))))
 }
 
 /// Waits until all requests of a connection that was cut have ended, and removes its subsystem.
 pub fn drain(name: &Name) -> io::Result<()> {
     // Writing 0 to `enable` would wait with a lock that all other subsystems need. The removal waits without it.
-    unless_gone(fs::remove_dir(subsystem(name).join("namespaces/1")))?;
+    ignore_not_found(fs::remove_dir(subsystem(name).join("namespaces/1")))?;
     end_offer(name)?;
-    unless_gone(fs::remove_dir(subsystem(name)))
+    ignore_not_found(fs::remove_dir(subsystem(name)))
 }
 
 /// Tells the initiator if the disk has another size now.

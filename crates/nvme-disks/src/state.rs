@@ -1,4 +1,5 @@
-//! What must outlast a reboot of this host.
+//! The part of the daemon's state that must outlast a reboot, and the file that keeps it: which hosts are denied, and
+//! which hosts may have writes in a disk's write cache. After a crash, the second list tells whose writes may be lost.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -22,8 +23,9 @@ pub struct State {
 pub struct Writer {
     pub export: String,
     pub node: String,
-    /// Empty: it is not known.
+    /// The boot id of the writing host. Empty: it is not known.
     pub its_boot: String,
+    /// The boot id of this host when the writer connected. If it is not the present one, the cache counts as lost.
     pub own_boot: String,
 }
 
@@ -33,6 +35,7 @@ impl Writer {
         Self { export: export.into(), node: node.into(), its_boot: String::new(), own_boot: String::new() }
     }
 
+    /// Whether this writer may be the host `node` in its boot with the id `boot`.
     pub fn may_be(&self, node: &str, boot: &str) -> bool {
         self.node == node && (self.its_boot.is_empty() || self.its_boot == boot)
     }
@@ -43,7 +46,7 @@ fn path() -> PathBuf {
 }
 
 impl State {
-    /// `None`: the file is missing.
+    /// Reads the state file. `None`: the file is missing.
     pub fn read() -> anyhow::Result<Option<Self>> {
         fs::create_dir_all(FOLDER).context(FOLDER)?;
         let read = match fs::read(path()) {
@@ -58,8 +61,8 @@ impl State {
         })
     }
 
-    /// Unlike other changes, this one holds only if `save` succeeds. After a crash nothing else tells whose writes a cache
-    /// has lost.
+    /// Adds a writer, in place of an earlier entry for the same export and node. Unlike other changes, this one applies
+    /// only if `save` succeeds, because after a crash nothing else tells whose writes a cache has lost.
     pub fn record_writer(
         &mut self,
         writer: Writer,
@@ -69,7 +72,7 @@ impl State {
             return Ok(());
         }
         let mut changed = self.clone();
-        changed.writers.retain(|it| (&it.export, &it.node) != (&writer.export, &writer.node));
+        changed.writers.retain(|it| it.export != writer.export || it.node != writer.node);
         changed.writers.insert(writer);
         save(&changed)?;
         *self = changed;

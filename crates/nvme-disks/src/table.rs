@@ -1,4 +1,5 @@
-//! The table of exports. Its lines are those of aoe-vblade, so that a cluster can change its transport.
+//! Parses the table of exports, `/etc/cluster/exports`, which says which disk is served at which address. Its lines are
+//! those of aoe-vblade, so that a cluster can change its transport without changing the file.
 
 use std::path::{Path, PathBuf};
 
@@ -8,6 +9,7 @@ use lvm2_format::Identity;
 /// Each export costs a thread, and a subsystem for each other host.
 const MAX_EXPORTS: usize = 128;
 
+/// One export in the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line {
     /// The address, such as `e0.1`.
@@ -21,6 +23,8 @@ pub(crate) fn read(path: &Path) -> anyhow::Result<Vec<Line>> {
     parse(&cluster_conf::file::read(path)?).with_context(|| path.display().to_string())
 }
 
+/// Parses the text of a table.
+///
 /// # Errors
 /// Names the first wrong line.
 pub fn parse(text: &str) -> anyhow::Result<Vec<Line>> {
@@ -34,6 +38,7 @@ pub fn parse(text: &str) -> anyhow::Result<Vec<Line>> {
     Ok(lines)
 }
 
+/// Parses `[--replaces ID] SHELF SLOT NETIF PATH`. `None`: the line is empty or a comment.
 fn line(text: &str) -> anyhow::Result<Option<Line>> {
     let words: Vec<&str> = nines_cli::words(text)?;
     let (replaces, rest) = match &words[..] {
@@ -49,7 +54,8 @@ fn line(text: &str) -> anyhow::Result<Option<Line>> {
     let address = aoe_driver::sysfs::address(&format!("e{shelf}.{slot}"));
     let export =
         address.context("the shelf must be a number up to 65534, and the slot a number up to 254")?.to_string();
-    Ok(Some(Line { export, path: path.into(), replaces: replaces.map(str::parse).transpose()? }))
+    let replaces = replaces.map(str::parse::<Identity>).transpose()?;
+    Ok(Some(Line { export, path: path.into(), replaces }))
 }
 
 #[cfg(test)]

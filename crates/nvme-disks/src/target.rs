@@ -1,4 +1,6 @@
-//! One export: admits hosts, shuts them out, and waits for their late writes. A disk that hangs holds up only its own export.
+//! Serves one exported disk: lets hosts connect, shuts them out, and waits for their late writes. A late write is one
+//! that a host has given up on, but that is still queued here. Each export has its own locks, so a disk that hangs
+//! holds up no other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -23,17 +25,18 @@ use crate::{locked, lost_cache, nvmet};
 /// How long a host may take to connect with its ticket.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(90);
 
+/// One address, such as `e0.1`, and the disk that is served there.
 #[derive(Debug, Default)]
 pub struct Export {
     pub address: String,
-    /// `None`: the table does not have this address any more.
+    /// The export's line in the table. `None`: the table does not have this address any more.
     pub line: Mutex<Option<Line>>,
-    /// `None`: the disk cannot be opened.
+    /// The open disk. `None`: it is not open. `Some(Err(_))`: it is refused, because this address had another disk.
     pub medium: Mutex<Option<Result<Arc<Medium>, Refused>>>,
-    /// Set until `tend` has seen the present `line`.
+    /// Set until `update` has seen the present `line`.
     pub is_due: AtomicBool,
     /// Held while a subsystem is made or removed.
-    turn: Mutex<()>,
+    subsystem_lock: Mutex<()>,
     /// Held until the disk is flushed and that is saved, so that the daemon does not exit in between.
     ending: Mutex<()>,
 }
@@ -43,22 +46,26 @@ impl Export {
         Self { address: address.into(), ..Self::default() }
     }
 
+    /// The disk, if it is open and not refused.
     pub fn served(&self) -> Option<Arc<Medium>> {
         locked(&self.medium).clone()?.ok()
     }
 
     /// Opens or closes the disk as its line says, and closes the connections of hosts that have left cluster.conf.
-    pub fn tend(&self, daemon: &Daemon) -> anyhow::Result<()> {
+    pub fn update(&self, daemon: &Daemon) -> anyhow::Result<()> {
         let is_due = self.is_due.swap(false, Ordering::SeqCst);
         let line = locked(&self.line).clone();
         // A link of udev may be missing for a moment.
-        let is_named =
-            |it: &Medium| line.as_ref().is_some_and(|line| !line.path.canonicalize().is_ok_and(|to| to != it.path));
-        if let Some(medium) = self.served().filter(|medium| medium.is_there() && is_named(medium)) {
+        let is_in_table = |medium: &Medium| {
+            let Some(line) = &line else { return false };
+            let names_other_disk = line.path.canonicalize().is_ok_and(|path| path != medium.path);
+            !names_other_disk
+        };
+        if let Some(medium) = self.served().filter(|medium| medium.is_there() && is_in_table(medium)) {
             let hosts = daemon.hosts();
             self.close(|name| !hosts.others.contains_key(&name.initiator))?;
             if is_due {
-                let _turn = locked(&self.turn);
+                let _subsystems = locked(&self.subsystem_lock);
                 nvmet::connections(&self.address).iter().for_each(nvmet::measure);
             }
             return medium.note_label();
@@ -73,9 +80,9 @@ impl Export {
     fn begin(&self, daemon: &Daemon, line: &Line) -> anyhow::Result<()> {
         let opened = Medium::open(line).with_context(|| line.path.display().to_string())?.map(Arc::new);
         // A daemon that was killed has left its connections. Those that were complete go on.
-        let goes_on =
+        let can_continue =
             |name: &Name| opened.as_ref().is_ok_and(|it| it.path == nvmet::disk(name)) && nvmet::is_served(name);
-        self.close(|name| !goes_on(name) || nvmet::is_offered(name) || daemon.denies(name))?;
+        self.close(|name| !can_continue(name) || nvmet::is_offered(name) || daemon.denies(name))?;
         if let Ok(medium) = &opened {
             self.assume_crash(daemon, medium)?;
         }
@@ -97,7 +104,7 @@ impl Export {
         let nodes = match medium.former_label()? {
             None => daemon.hosts().others.keys().cloned().collect(),
             // aoe-vblade leaves only the label, and has lost nothing. So no guest is ended for that.
-            Some(_) if daemon.is_afresh => vec![String::new()],
+            Some(_) if daemon.had_no_state_file => vec![String::new()],
             Some(_) => Vec::new(),
         };
         daemon.change(|state| state.writers.extend(nodes.iter().map(|node| Writer::unknown(&self.address, node))));
@@ -124,15 +131,15 @@ impl Export {
     }
 
     /// Ends these connections. Returns when none of their writes can land any more.
-    pub fn close(&self, is_meant: impl Fn(&Name) -> bool) -> anyhow::Result<()> {
-        let _turn = locked(&self.turn);
-        let meant: Vec<_> = nvmet::connections(&self.address).into_iter().filter(is_meant).collect();
-        meant.iter().try_for_each(nvmet::cut).context("nvmet")?;
-        meant.iter().try_for_each(nvmet::drain).context("nvmet")
+    pub fn close(&self, is_selected: impl Fn(&Name) -> bool) -> anyhow::Result<()> {
+        let _subsystems = locked(&self.subsystem_lock);
+        let selected: Vec<_> = nvmet::connections(&self.address).into_iter().filter(is_selected).collect();
+        selected.iter().try_for_each(nvmet::cut).context("nvmet")?;
+        selected.iter().try_for_each(nvmet::drain).context("nvmet")
     }
 
     /// Closes the connections that their hosts have given up. The host of an unbroken one still waits for its requests,
-    /// and keeps its volumes until they have ended. Returns what [`lost_cache::reckon`] does.
+    /// and keeps its volumes until they have ended. Returns what [`lost_cache::record_loss`] does.
     pub fn settle(&self, daemon: &Daemon) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
         self.close_broken(daemon)?;
         self.record_lost_cache(daemon)
@@ -140,7 +147,7 @@ impl Export {
 
     fn close_broken(&self, daemon: &Daemon) -> anyhow::Result<()> {
         let mut used = {
-            let _turn = locked(&self.turn);
+            let _subsystems = locked(&self.subsystem_lock);
             nvmet::connections(&self.address)
         };
         used.retain(|name| !nvmet::is_offered(name));
@@ -149,8 +156,8 @@ impl Export {
         thread::scope(|scope| {
             let asked: Vec<_> = used.iter().map(|name| (name, scope.spawn(move || is_unbroken(hosts, name)))).collect();
             for (name, answer) in asked {
-                let has_vouched = answer.join().unwrap_or(false);
-                if !has_vouched {
+                let is_in_use = answer.join().unwrap_or(false);
+                if !is_in_use {
                     broken.push(name);
                 }
             }
@@ -160,12 +167,12 @@ impl Export {
 
     fn record_lost_cache(&self, daemon: &Daemon) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
         let is_lost = |it: &Writer| it.export == self.address && it.own_boot != daemon.boot;
-        let _turn = locked(&self.turn);
+        let _subsystems = locked(&self.subsystem_lock);
         let writers: Vec<_> = daemon.state().writers.into_iter().filter(is_lost).collect();
         if writers.is_empty() {
             return Ok(BTreeMap::new());
         }
-        let waiting = lost_cache::reckon(&self.address, &writers)
+        let waiting = lost_cache::record_loss(&self.address, &writers)
             .context("this disk has lost its write cache, and the cluster has not recorded the loss yet")?;
         daemon.change(|state| state.writers.retain(|it| !is_lost(it) || waiting.contains_key(&it.node)));
         Ok(waiting)
@@ -215,7 +222,7 @@ impl Export {
         address: IpAddr,
         queues: u16,
     ) -> anyhow::Result<()> {
-        let _turn = locked(&self.turn);
+        let _subsystems = locked(&self.subsystem_lock);
         ensure!(!daemon.denies(name), "{} is denied until it has joined again", writer.node);
         let medium = self.served().context("is not exported")?;
         if medium.has_write_cache() {
@@ -229,7 +236,7 @@ impl Export {
         link.send(&Reply::Ticket(ticket))?;
         let call = link.receive::<Call>(CONNECT_TIMEOUT)?;
         ensure!(call == Call::Connected, "the other host has not made the NVMe/TCP connection that it asked for");
-        let _turn = locked(&self.turn);
+        let _subsystems = locked(&self.subsystem_lock);
         ensure!(nvmet::is_served(name), "the NVMe/TCP connection was closed while it was being set up");
         Ok(nvmet::end_offer(name)?)
     }

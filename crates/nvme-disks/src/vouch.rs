@@ -1,4 +1,5 @@
-//! Asks a connection's host whether it still uses that connection. Only that host knows if it has given requests up.
+//! Asks the host at the other end of a connection to confirm ("vouch") that it still uses that connection. Only that
+//! host knows whether it has given up requests, which could still land here as late writes.
 //!
 //! A host that does not vouch loses the connection, and its guests lose their copies on the disk. So a member that is only
 //! busy gets time, and whoever waits for late writes waits for its answer too. That wait must not depend on one daemon, so
@@ -29,7 +30,7 @@ const KEEPER_DELAY: Duration = Duration::from_millis(300);
 /// Every host gets this time. Init starts a daemon again within it.
 const MIN_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a host has not answered.
+/// Why a host has not answered. The reason decides how long it is waited for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Silence {
     /// It is no member, or its kernel has no TCP connection to this target left.
@@ -51,7 +52,7 @@ impl Silence {
         }
     }
 
-    /// No guest starts on the disk meanwhile, so even a member's time ends.
+    /// How long to wait for an answer. No guest starts on the disk meanwhile, so even a member gets only limited time.
     fn timeout(self) -> Duration {
         match self {
             Self::Gone => MIN_ANSWER_TIMEOUT,
@@ -117,6 +118,7 @@ fn ask_keeper(name: &Name, ended: &Receiver<()>) -> Option<bool> {
     }
 }
 
+/// Asks the host's vg-keeper through a cluster key. `None`: it has not answered.
 fn ask_by_key(name: &Name, ended: &Receiver<()>) -> anyhow::Result<Option<bool>> {
     let mut client = Client::connect(None)?;
     let key = keys::vouch(&name.initiator) + &new_serial()?;

@@ -1,5 +1,5 @@
-//! What two daemons say to each other: JSON in a session that is encrypted with the cluster's key. Each greets with its
-//! node's name. A session has one call, or `Connect` and then `Connected`.
+//! The protocol between the nvme-disks daemons of two hosts: JSON messages in a session that is encrypted with the
+//! cluster's key. Each side greets with its node's name. A session has one call, or `Connect` and then `Connected`.
 
 use std::fmt::Write;
 use std::io::{self, ErrorKind};
@@ -27,6 +27,7 @@ const SILENCE_SECONDS: u32 = 15;
 pub(crate) const QUEUES: u16 = 4;
 const MAX_MESSAGE: usize = 64 << 10;
 
+/// A request to another host's daemon.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Call {
@@ -51,6 +52,7 @@ pub enum Call {
     Settle(String),
 }
 
+/// The answer to a [`Call`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reply {
@@ -63,9 +65,10 @@ pub enum Reply {
     Error(String),
 }
 
-/// Good for one connection.
+/// The credentials with which the caller's kernel may make one NVMe/TCP connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ticket {
+    /// The name of the subsystem to connect to.
     pub nqn: String,
     /// The initiator's UUID in this connection.
     pub host: [u8; 16],
@@ -103,12 +106,14 @@ impl Ticket {
     }
 }
 
+/// A session with another host's daemon.
 pub(crate) struct Link(pub Session);
 
 /// Connects a port of another host, from this host's address in the cluster.
 pub(crate) fn dial(hosts: &Hosts, node: &str, port: u16) -> anyhow::Result<TcpStream> {
     let to = SocketAddr::new(hosts.address_of(node)?, port);
-    prepare(connect(hosts.address, to).with_context(|| format!("cannot connect to TCP port {port}"))?)
+    let stream = connect(hosts.address, to).with_context(|| format!("cannot connect to TCP port {port}"))?;
+    prepare(stream)
 }
 
 fn connect(from: IpAddr, to: SocketAddr) -> io::Result<TcpStream> {
