@@ -1,4 +1,5 @@
-//! Disks over AoE: the kernel's aoe driver, aoe-warm(8) and aoe-flush(8).
+//! The transport AoE, on the initiator's side. It reads the state of the kernel's aoe driver from sysfs, and uses
+//! aoe-warm(8) to test a disk with reads, and aoe-flush(8) to fail one.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -27,7 +28,7 @@ impl Driver for Aoe {
     }
 
     fn all(&self) -> Vec<Disk> {
-        // The folder has ten devices for each mirrored volume, so it is not read on a host that lists its modules without ours.
+        // /sys/block has ten devices for each mirrored volume, so skip reading it if the module aoe is not loaded.
         let modules = paths::sysfs().join("module");
         if !modules.join("aoe").exists() && modules.exists() {
             return Vec::new();
@@ -41,7 +42,10 @@ impl Driver for Aoe {
     }
 
     fn is_down(&self, disk: &Disk) -> bool {
-        line(&whole(&disk.folder).join("state")).map_or_else(|| !disk.folder.exists(), |it| it.starts_with("down"))
+        match line(&whole(&disk.folder).join("state")) {
+            Some(state) => state.starts_with("down"),
+            None => !disk.folder.exists(),
+        }
     }
 
     fn users(&self, disk: &Disk) -> io::Result<Vec<(String, PathBuf)>> {
@@ -54,7 +58,7 @@ impl Driver for Aoe {
         command.args(["--interval", "0.5", &disk.name]).stdin(Stdio::null()).env_remove("NOTIFY_SOCKET");
         let warm = unblock_signals(die_with_parent(&mut command, Signal::SIGTERM)).spawn();
         let warm = warm.map_err(|error| io::Error::other(format!("aoe-warm: {error}")))?;
-        Ok(Box::new(Warm { warm, name: disk.name.clone(), busy: None }))
+        Ok(Box::new(AoeWatch { warm, name: disk.name.clone(), busy: None }))
     }
 
     fn fail(&self, disks: &[&Disk]) -> io::Result<()> {
@@ -76,14 +80,15 @@ impl Driver for Aoe {
     }
 }
 
-struct Warm {
+/// Watches a disk: aoe-warm keeps reading it, and the driver's counters show whether the reads end.
+struct AoeWatch {
     warm: Child,
     name: String,
     /// The count of finished requests, and when it last changed. `None`: the disk is idle.
     busy: Option<(u64, Instant)>,
 }
 
-impl Watch for Warm {
+impl Watch for AoeWatch {
     fn covers(&mut self, disk: &Disk) -> bool {
         Aoe.disk(&disk.folder).is_some() && matches!(self.warm.try_wait(), Ok(None))
     }
@@ -102,7 +107,7 @@ impl Watch for Warm {
     }
 }
 
-impl Drop for Warm {
+impl Drop for AoeWatch {
     fn drop(&mut self) {
         let _ = self.warm.kill().and_then(|()| self.warm.wait());
     }

@@ -1,5 +1,8 @@
-//! Each block device has a folder, whose file `dev` has its numbers. That is its folder in sysfs, except for a remote
-//! disk that leaves sysfs when it fails.
+//! Identifies a block device by a directory, called its folder, and finds the devices above and below it.
+//!
+//! Usually that is the device's directory in sysfs. An NVMe/TCP disk leaves sysfs when its connection breaks, while
+//! volumes still have it open. So its folder is a directory that nvme-disks keeps for it, see [`nvme::Note`]. In both
+//! kinds, the file `dev` has the major and minor numbers.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -17,8 +20,14 @@ use crate::{Disk, nvme};
 pub fn of((major, minor): (u32, u32)) -> io::Result<PathBuf> {
     let numbers = format!("{major}:{minor}");
     match fs::canonicalize(format!("/sys/dev/block/{numbers}")) {
-        Ok(folder) => Ok(Disk::of(&folder).map_or(folder, |disk| disk.folder)),
-        Err(error) => nvme::Note::all().iter().find(|it| it.numbers == numbers).map(nvme::Note::folder).ok_or(error),
+        Ok(folder) => match Disk::of(&folder) {
+            Some(remote) => Ok(remote.folder),
+            None => Ok(folder),
+        },
+        Err(error) => match nvme::Note::all().iter().find(|note| note.numbers == numbers) {
+            Some(note) => Ok(note.folder()),
+            None => Err(error),
+        },
     }
 }
 
@@ -46,9 +55,13 @@ pub fn whole(folder: &Path) -> &Path {
 #[must_use]
 pub fn below(path: &Path) -> BTreeSet<PathBuf> {
     let mut disks = BTreeSet::new();
-    let device = fs::metadata(path).ok().filter(|file| file.file_type().is_block_device()).map(|file| file.rdev());
-    let folder = device.map(|number| format!("/sys/dev/block/{}:{}", major(number), minor(number)));
-    let mut next: Vec<_> = folder.into_iter().filter_map(|folder| fs::canonicalize(folder).ok()).collect();
+    let Ok(file) = fs::metadata(path) else { return disks };
+    if !file.file_type().is_block_device() {
+        return disks;
+    }
+    let link = format!("/sys/dev/block/{}:{}", major(file.rdev()), minor(file.rdev()));
+    let Ok(top) = fs::canonicalize(link) else { return disks };
+    let mut next = vec![top];
     while let Some(mut folder) = next.pop() {
         if folder.join("partition").exists() {
             folder.pop();
@@ -74,6 +87,7 @@ pub fn users(folder: &Path) -> io::Result<Vec<(String, PathBuf)>> {
     Disk::of(folder).map_or_else(|| holders(folder), |disk| disk.driver.users(&disk))
 }
 
+/// As [`users`], for a folder in sysfs.
 pub(crate) fn holders(disk: &Path) -> io::Result<Vec<(String, PathBuf)>> {
     let parts = fs::read_dir(disk)?.flatten().map(|entry| entry.path()).filter(|part| part.join("partition").exists());
     let mut users = Vec::new();
@@ -85,6 +99,7 @@ pub(crate) fn holders(disk: &Path) -> io::Result<Vec<(String, PathBuf)>> {
     Ok(users)
 }
 
+/// The content of a file with one line, without the newline.
 pub(crate) fn line(path: &Path) -> Option<String> {
     Some(fs::read_to_string(path).ok()?.trim_end().to_owned())
 }

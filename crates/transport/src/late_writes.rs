@@ -30,7 +30,7 @@ pub fn wait_for(devices: impl IntoIterator<Item = PathBuf>) -> Result<(), String
     Ok(())
 }
 
-/// Settles the exports whose paths `used` selects.
+/// Has the target finish the queued writes of each export whose device path `used` selects.
 fn settle(target: &Target, used: impl Fn(&str) -> bool) -> Result<(), String> {
     let (exports, _) = target.exports(SETTLE_TIMEOUT).map_err(|why| target.may_write(why))?;
     exports.iter().filter(|export| used(&export.path)).try_for_each(|export| target.settle(Some(&export.export)))

@@ -1,5 +1,6 @@
-//! All that the keepers and vg-tool ask of a transport: which disks are remote, and whose; fail one now; bring it back;
-//! shut a host out; wait for late writes. Nothing above this crate knows whether AoE or NVMe/TCP carries a disk.
+//! A common interface to the two transports that carry disks between hosts, AoE and NVMe/TCP. Through it the keepers
+//! and vg-tool learn which disks are remote and which host has them. They can also fail a disk at once, find it again,
+//! shut a host out, and wait for late writes. Nothing above this crate knows which transport carries a disk.
 //!
 //! With both, a disk has an address such as `e0.1`, and the device `/dev/etherd/e0.1`.
 #![forbid(unsafe_code)]
@@ -18,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use nines_sys::child::Running;
 
-/// The initiator's side of a transport.
+/// The initiator's side of a transport. The methods are described where [`Disk`] and this crate's functions call them.
 trait Driver: Debug + Sync {
     /// The disk that has this folder, if it is one of this driver.
     fn disk(&self, folder: &Path) -> Option<Disk>;
@@ -40,11 +41,11 @@ trait Driver: Debug + Sync {
 
 const DRIVERS: [&dyn Driver; 2] = [&aoe::Aoe, &nvme::Nvme];
 
-/// Reads a disk again and again until it is dropped, so that its silence shows at once.
+/// Reads a disk again and again until this value is dropped, so that it shows at once when the disk stops answering.
 pub trait Watch: Send {
     /// Whether it still watches this very disk. The disk at its address may have another transport now.
     fn covers(&mut self, disk: &Disk) -> bool;
-    /// For how long the disk has answered no request. Call it several times a second.
+    /// For how long the disk has answered no request. `None`: it answers. Call this several times a second.
     fn silence(&mut self) -> Option<Duration>;
 }
 
@@ -96,7 +97,8 @@ impl Disk {
         format!("{}{}", aoe::PREFIX, self.name)
     }
 
-    /// The word by which the transport knows the disk's host. `records::hosts_by_owner` has the node for it.
+    /// The name by which the transport knows the disk's host: a MAC address for AoE, a node name for NVMe/TCP.
+    /// `records::hosts_by_owner` maps it to the node.
     #[must_use]
     pub fn owner(&self) -> Option<String> {
         self.driver.owner(self)
@@ -126,6 +128,8 @@ impl Disk {
         aoe_driver::in_use(self.name.as_ref())
     }
 
+    /// Begins to test the disk with reads.
+    ///
     /// # Errors
     /// The system allows no more processes or threads.
     pub fn watch(&self) -> io::Result<Box<dyn Watch>> {

@@ -1,4 +1,5 @@
-//! The programs that export this host's disks, over their control sockets.
+//! A client for the targets on this host: the programs aoe-vblade and nvme-disks, which export its disks. Through their
+//! control sockets it lists the exports, denies and admits hosts, and waits for late writes.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -15,23 +16,26 @@ use crate::nvme;
 /// How long a target may take to finish its queued requests.
 pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A target, by its socket.
+/// A target, given by the path of its control socket.
 #[derive(Debug, Clone)]
 pub struct Target(pub PathBuf);
 
 impl Target {
+    /// The targets that have a socket on this host.
+    ///
     /// # Errors
     /// The folder of the sockets cannot be read.
     pub fn all() -> Result<Vec<Self>, String> {
         Ok(sockets(Path::new(FOLDER)).map_err(|error| error.to_string())?.into_iter().map(Self).collect())
     }
 
-    /// The kernel goes on serving when nvme-disks is killed.
+    /// Whether this is nvme-disks. Its disks are served by the kernel, which goes on even when nvme-disks is killed.
     fn is_in_kernel(&self) -> bool {
         self.0 == nvme::socket()
     }
 
-    /// How this target names a host that has the word `owner`. `None`: that is a word of the other transport.
+    /// The name under which this target denies or admits a host. `owner` is a MAC address or a node name, see
+    /// [`crate::Disk::owner`]. `None`: that kind of name belongs to the other transport.
     #[must_use]
     pub fn initiator(&self, owner: &str) -> Option<String> {
         match (owner.parse::<Mac>(), self.is_in_kernel()) {
@@ -41,8 +45,8 @@ impl Target {
         }
     }
 
-    /// `None`: the target has exited, and left its socket behind. Each request has its own connection, so that a late
-    /// answer is not mistaken for the next one.
+    /// Sends a request. `None`: the target has exited, and left its socket behind. Each request has its own connection,
+    /// so that a late answer is not mistaken for the next one.
     fn ask(&self, request: &Request, limit: Duration) -> Result<Option<Answer>, String> {
         // nvme-disks may be restarting.
         let restart = Polling::new(limit, Duration::from_millis(100));

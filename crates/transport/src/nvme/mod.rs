@@ -1,4 +1,6 @@
-//! Disks over NVMe/TCP: the kernel's nvme-tcp driver, whose connections nvme-disks(8) makes.
+//! The transport NVMe/TCP, on the initiator's side. nvme-disks(8) makes the connections of the kernel's nvme-tcp
+//! driver, and keeps a [`Note`] for each. This module finds the disks by those notes, tests them with reads, and fails
+//! them.
 
 mod name;
 mod note;
@@ -81,7 +83,7 @@ impl Driver for Nvme {
         Ok(Box::new(Reader { folder: disk.folder.clone(), began }))
     }
 
-    /// Ends the TCP connections. Deleting a controller would first wait for its requests, and for the target's farewell.
+    /// Ends the TCP connections. Deleting a controller would first wait for its requests, and for the target's answer.
     fn fail(&self, disks: &[&Disk]) -> io::Result<()> {
         let addresses: BTreeSet<_> = disks.iter().filter_map(|disk| target_address(disk)).collect();
         for address in addresses {
@@ -128,6 +130,7 @@ fn keep_reading(device: &Path, began: &Weak<Mutex<Option<Instant>>>) {
     }
 }
 
+/// Watches a disk: a thread keeps reading it.
 struct Reader {
     folder: PathBuf,
     /// When the read that is under way has begun.
@@ -141,6 +144,7 @@ impl Watch for Reader {
 
     fn silence(&mut self) -> Option<Duration> {
         let began = (*self.began.lock().unwrap_or_else(PoisonError::into_inner))?;
-        Some(began.elapsed()).filter(|time| *time >= READ_INTERVAL)
+        let waited = began.elapsed();
+        if waited >= READ_INTERVAL { Some(waited) } else { None }
     }
 }

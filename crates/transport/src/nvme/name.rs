@@ -8,6 +8,7 @@ const PREFIX: &str = "nqn.2026-12.invalid.fivenines:";
 /// NVMe Base Specification 2.0, section 4.5.
 const MAX_LENGTH: usize = 223;
 
+/// The parts of an NQN, which is written as the prefix and `EXPORT+TARGET+INITIATOR+SERIAL`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Name {
     /// The disk's address, such as `e0.1`.
@@ -16,7 +17,7 @@ pub struct Name {
     pub target: String,
     /// The node that uses it.
     pub initiator: String,
-    /// No two connections have the same.
+    /// A random word that tells this connection from all others.
     pub serial: String,
 }
 

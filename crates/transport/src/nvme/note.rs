@@ -1,5 +1,8 @@
-//! The kernel removes a disk from sysfs when its connection breaks, but volumes keep its numbers in their tables. So
-//! nvme-disks(8) keeps a folder for each connection, until nothing has the disk open any more.
+//! Remembers which device numbers belonged to which NVMe/TCP connection.
+//!
+//! The kernel removes a disk from sysfs when its connection breaks, but volumes keep the disk's numbers in their
+//! tables. So nvme-disks(8) keeps a folder for each connection, called its note, until nothing has the disk open any
+//! more. The folder's name is `MAJOR:MINOR=NQN`.
 
 use std::fs::File;
 use std::io;
@@ -47,7 +50,8 @@ impl Note {
         entries(NOTES).filter_map(|folder| Self::of(&folder)).collect()
     }
 
-    /// For a note's folder, which need not exist any more, or for a disk's folder in sysfs.
+    /// The note that belongs to this folder, which is either a note's own folder or a disk's folder in sysfs. A note's
+    /// folder need not exist any more. `None`: the folder is of no connection of ours.
     #[must_use]
     pub fn of(folder: &Path) -> Option<Self> {
         let file = folder.file_name()?.to_str()?;
@@ -59,7 +63,10 @@ impl Note {
     }
 
     fn in_sysfs(folder: &Path) -> Option<Self> {
-        Some(Self { name: Name::parse(&line(&folder.join("device/subsysnqn"))?)?, numbers: line(&folder.join("dev"))? })
+        let nqn = line(&folder.join("device/subsysnqn"))?;
+        let name = Name::parse(&nqn)?;
+        let numbers = line(&folder.join("dev"))?;
+        Some(Self { numbers, name })
     }
 
     #[must_use]
@@ -94,6 +101,7 @@ impl Note {
         below.chain([self.sysfs()]).filter(|folder| folder.join("queue").exists()).collect()
     }
 
+    /// Whether the connection is unbroken, and its disk still exists.
     #[must_use]
     pub fn is_live(&self) -> bool {
         let mut live = LIVE.lock().unwrap_or_else(PoisonError::into_inner);
