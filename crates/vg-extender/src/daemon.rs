@@ -1,4 +1,5 @@
-//! Waits for device-mapper's events, and keeps a thread for each space (a snapshot, or a pool's data or metadata).
+//! The main loop: waits for device-mapper's events, and keeps a thread for each space. A space is something that can
+//! fill up: a snapshot, or the data or the metadata of a thin pool.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -49,18 +50,20 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let Some(control) = wait_until_there(open, || wait(&signals, None))? else { return Ok(()) };
     ensure!(control.version().context(CONTROL)? >= (4, 45, 0), "{CONTROL}: Linux 5.13 or later is needed");
 
-    let (holds, left) = Holds::open(&folder.join("held"), Control::open().context(CONTROL)?).context(RUN)?;
-    let served = serve(&control, &signals, &holds, left, Duration::from_secs(args.hold.into()));
+    let (holds, inherited_holds) = Holds::open(&folder.join("held"), Control::open().context(CONTROL)?).context(RUN)?;
+    let served = serve(&control, &signals, &holds, inherited_holds, Duration::from_secs(args.hold.into()));
     let resumed = holds.end().context("resume");
     served.and(resumed)
 }
 
+/// Runs until a signal arrives. `inherited_holds` are the devices that an earlier run has left suspended. `max_hold` is
+/// the longest time that writers wait for one extension.
 fn serve(
     control: &Control,
     signals: &SignalFd,
     holds: &Arc<Holds>,
-    mut left: Vec<Arc<Hold>>,
-    patience: Duration,
+    mut inherited_holds: Vec<Arc<Hold>>,
+    max_hold: Duration,
 ) -> anyhow::Result<()> {
     let mut threads: BTreeMap<Space, JoinHandle<()>> = BTreeMap::new();
     let mut pulse = Pulse::start("vg-extender", None);
@@ -74,15 +77,15 @@ fn serve(
                 thread.thread().unpark();
             } else {
                 let thread =
-                    Watch::start(space.clone(), Arc::clone(holds), patience, starting.clone()).context("thread")?;
+                    Watch::start(space.clone(), Arc::clone(holds), max_hold, starting.clone()).context("thread")?;
                 threads.insert(space, thread);
             }
         }
-        if !left.is_empty() {
+        if !inherited_holds.is_empty() {
             // Keep the devices that an earlier run has suspended until the new threads have checked their spaces.
             drop(starting);
             let _ = started.recv_timeout(SCAN_INTERVAL);
-            left.clear();
+            inherited_holds.clear();
         }
         pulse.beat();
         let keeps_running = wait(signals, Some(control.as_fd()))?;

@@ -44,6 +44,7 @@ pub enum Job {
     Failed,
 }
 
+/// What to do after one check of a space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Decision {
     /// Begin an extension to this size.
@@ -55,6 +56,7 @@ pub struct Decision {
     pub trouble: Option<Trouble>,
 }
 
+/// Why a space may overflow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Trouble {
     /// vg-tool has found no free extent in the volume group.
@@ -67,9 +69,12 @@ pub enum Trouble {
 /// so after a power cut of this host it would return as valid. A refresh marks it in the metadata.
 #[derive(Debug, Clone, Copy, Default)]
 pub enum Loss {
+    /// The snapshot has not been found lost.
     #[default]
     Unseen,
+    /// A refresh is due at this time.
     RecordAt(Duration),
+    /// The refresh has been started.
     Recording,
     Recorded,
 }
@@ -94,12 +99,15 @@ pub struct History {
     sample: Option<(Duration, u64)>,
     /// The measured rate of filling, in bytes a second.
     pub rate: u64,
-    /// The size of the space at the last check. When it changes, `held_since` and `is_full` are reset.
+    /// The size of the space at the last check. When it changes, `held_since` and `is_group_full` are reset.
     total: u64,
     /// The size when the last extension began.
     extended_from: u64,
+    /// Since when the writers have been suspended for the present size.
     held_since: Option<Duration>,
-    is_full: bool,
+    /// The last extension has found no free extents in the group.
+    is_group_full: bool,
+    /// No extension begins before this time.
     not_before: Duration,
 }
 
@@ -108,8 +116,8 @@ fn bytes_in(rate: u64, time: Duration) -> u64 {
 }
 
 impl History {
-    /// Decides whether to extend the space and suspend its writers. They wait at most `patience` for one extension.
-    pub fn decide(&mut self, now: Duration, fill: Fill, job: Job, patience: Duration) -> Decision {
+    /// Decides whether to extend the space and suspend its writers. They wait at most `max_hold` for one extension.
+    pub fn decide(&mut self, now: Duration, fill: Fill, job: Job, max_hold: Duration) -> Decision {
         self.measure(now, fill.used);
         self.note_extension(now, fill.total, job);
         if fill.total >= fill.enough {
@@ -127,15 +135,15 @@ impl History {
 
         let reserve = bytes_in(self.rate, HOLD_HORIZON).saturating_add(burst);
         // If the group has no free space, suspending the writers would only delay the overflow.
-        let is_urgent = fill.burst.is_some() && free < reserve && !self.is_full;
+        let is_urgent = fill.burst.is_some() && free < reserve && !self.is_group_full;
         let mut hold = false;
         if is_urgent {
             let held_since = *self.held_since.get_or_insert(now);
-            hold = now.saturating_sub(held_since) < patience;
+            hold = now.saturating_sub(held_since) < max_hold;
         }
-        let trouble = if self.is_full {
+        let trouble = if self.is_group_full {
             Some(Trouble::NoSpace)
-        } else if is_urgent && !hold && !patience.is_zero() {
+        } else if is_urgent && !hold && !max_hold.is_zero() {
             Some(Trouble::HeldTooLong)
         } else {
             None
@@ -162,12 +170,12 @@ impl History {
         if total != self.total {
             self.total = total;
             self.held_since = None;
-            self.is_full = false;
+            self.is_group_full = false;
             self.not_before = now;
         }
         match job {
             Job::Succeeded if total == self.extended_from => {
-                self.is_full = true;
+                self.is_group_full = true;
                 self.not_before = now + NO_SPACE_RETRY_DELAY;
             }
             Job::Failed => self.not_before = now + FAILURE_RETRY_DELAY,

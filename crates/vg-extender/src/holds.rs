@@ -20,6 +20,7 @@ const NEEDED: [&str; 5] = ["/", "/etc/lvm", "/usr", "/usr/local", "/proc/self/ex
 pub struct Holds {
     folder: PathBuf,
     control: Control,
+    /// The device numbers of the file systems in [`NEEDED`].
     needed: Vec<u64>,
     /// The holds by device uuid. The snapshots of one origin share the hold of that origin.
     held: Mutex<HashMap<String, Weak<Hold>>>,
@@ -50,10 +51,12 @@ impl Holds {
         Ok((holds, left))
     }
 
+    /// The uuids of the devices that have a hold file.
     fn files(&self) -> io::Result<Vec<String>> {
         fs::read_dir(&self.folder)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
     }
 
+    /// Returns the device's hold, and creates it and its file if there is none. This does not suspend the device.
     fn claim(self: &Arc<Self>, uuid: &str) -> io::Result<Arc<Hold>> {
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(hold) = held.get(uuid).and_then(Weak::upgrade) {

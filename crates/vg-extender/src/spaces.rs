@@ -33,6 +33,7 @@ impl Kind {
     }
 }
 
+/// Something that can fill up: a snapshot, or the data or the metadata of a thin pool.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Space {
     pub kind: Kind,
@@ -85,6 +86,7 @@ impl Space {
         let table = control.table(By::Uuid(&uuid), false)?;
         let status = control.table(By::Uuid(&uuid), true)?;
         let ([table], [status]) = (table.as_slice(), status.as_slice()) else { return Ok(State::Changing) };
+        // The size of a chunk in sectors is the fourth parameter of a snapshot, and the third one of a pool.
         let chunk = table.params.split(' ').nth(if self.kind == Kind::Snapshot { 3 } else { 2 });
         let chunk: u64 = chunk.and_then(|word| word.parse().ok()).unwrap_or_default();
         Ok(match (Usage::of(status), self.kind) {
@@ -111,8 +113,13 @@ impl Space {
         let table = control.table(By::Uuid(&own), false)?;
         let real = table.first().and_then(|target| target.params.split(' ').next()).unwrap_or_default();
         let uuid = std::fs::read_to_string(format!("/sys/dev/block/{real}/dm/uuid"))?;
-        let origin = uuid.trim_end().strip_suffix("-real").map(|origin| behind_gate(control, origin)).transpose()?;
-        Ok(origin.into_iter().chain([own]).collect())
+        match uuid.trim_end().strip_suffix("-real") {
+            Some(origin) => {
+                let origin = behind_gate(control, origin)?;
+                Ok(vec![origin, own])
+            }
+            None => Ok(vec![own]),
+        }
     }
 }
 

@@ -25,12 +25,12 @@ const MERGE_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// What is wrong with a space.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Complaint {
+enum Problem {
     Lost,
     Filling(Trouble),
 }
 
-impl Complaint {
+impl Problem {
     fn text(self) -> &'static str {
         match self {
             Self::Lost => "is lost: it ran full, or a disk has failed",
@@ -42,21 +42,24 @@ impl Complaint {
     }
 }
 
+/// The state of the thread that watches one space.
 pub struct Watch {
     space: Space,
     control: Control,
     holds: Arc<Holds>,
-    patience: Duration,
+    max_hold: Duration,
     began: Instant,
     history: History,
     /// The thread that runs vg-tool. Its result says whether vg-tool has succeeded.
     job: Option<JoinHandle<bool>>,
+    /// The devices that are suspended for this space.
     held: Vec<Arc<Hold>>,
     held_since: Option<Instant>,
+    /// When to run vg-tool to finish the merge of this snapshot.
     merge_at: Option<Instant>,
     loss: Loss,
     /// What was last logged, if it still holds.
-    complaint: Option<Complaint>,
+    problem: Option<Problem>,
 }
 
 impl Watch {
@@ -64,14 +67,14 @@ impl Watch {
     pub fn start(
         space: Space,
         holds: Arc<Holds>,
-        patience: Duration,
+        max_hold: Duration,
         starting: Sender<()>,
     ) -> io::Result<JoinHandle<()>> {
         let watch = Self {
             space,
             control: Control::open()?,
             holds,
-            patience,
+            max_hold,
             began: Instant::now(),
             history: History::default(),
             job: None,
@@ -79,7 +82,7 @@ impl Watch {
             held_since: None,
             merge_at: None,
             loss: Loss::default(),
-            complaint: None,
+            problem: None,
         };
         thread::Builder::new().name("watch".into()).spawn(move || watch.run(Some(starting)))
     }
@@ -100,7 +103,7 @@ impl Watch {
                 State::Filling(fill) => self.filling(&name, fill),
                 State::Merging => self.merging(&name),
                 State::Lost => {
-                    self.report(&name, Complaint::Lost);
+                    self.report(&name, Problem::Lost);
                     if self.space.kind == Kind::Snapshot {
                         self.record_loss(&name);
                     }
@@ -120,6 +123,7 @@ impl Watch {
         }
     }
 
+    /// Extends the space and suspends or resumes its writers, as needed. Returns the time until the next check.
     fn filling(&mut self, name: &str, mut fill: Fill) -> Duration {
         let job = self.job();
         if job == Job::Succeeded
@@ -129,7 +133,7 @@ impl Watch {
             fill = later;
         }
 
-        let decision = self.history.decide(self.began.elapsed(), fill, job, self.patience);
+        let decision = self.history.decide(self.began.elapsed(), fill, job, self.max_hold);
         if !decision.hold {
             self.release(name);
         } else if let Err(error) = self.hold() {
@@ -147,8 +151,8 @@ impl Watch {
             self.vg_tool(&["lvextend", "--or-less", option, &format!("{size}b"), name]);
         }
         match decision.trouble {
-            Some(trouble) => self.report(name, Complaint::Filling(trouble)),
-            None => self.complaint = None,
+            Some(trouble) => self.report(name, Problem::Filling(trouble)),
+            None => self.problem = None,
         }
         decision.pause
     }
@@ -162,6 +166,7 @@ impl Watch {
         }
     }
 
+    /// Has vg-tool finish a merge that takes long. Returns the time until the next check.
     fn merging(&mut self, name: &str) -> Duration {
         let now = Instant::now();
         if self.job() == Job::Running {
@@ -224,10 +229,10 @@ impl Watch {
         self.job = thread::Builder::new().spawn(run).inspect_err(|error| log(format_args!("thread: {error}"))).ok();
     }
 
-    fn report(&mut self, name: &str, complaint: Complaint) {
-        if self.complaint != Some(complaint) {
-            self.complaint = Some(complaint);
-            log(format_args!("{name}: {}", complaint.text()));
+    fn report(&mut self, name: &str, problem: Problem) {
+        if self.problem != Some(problem) {
+            self.problem = Some(problem);
+            log(format_args!("{name}: {}", problem.text()));
         }
     }
 }
