@@ -1,4 +1,4 @@
-//! The size of a group's extents, and its limits for volumes and disks.
+//! Changes the size of a group's extents, and its limits for the numbers of volumes and disks, as `vgchange` does.
 
 use lvm2_format::roles::Roles;
 use lvm2_format::{Mapping, Vg};
@@ -10,7 +10,10 @@ use crate::refusal::Refusal;
 /// # Errors
 /// The group has more already.
 pub fn set_limits(vg: Vg, volumes: Option<u32>, disks: Option<u32>) -> Result<Vg, Refusal> {
-    let is_below = |limit: Option<u32>, count: usize| limit.is_some_and(|limit| (1..count).contains(&(limit as usize)));
+    let is_below = |limit: Option<u32>, count: usize| match limit {
+        None | Some(0) => false,
+        Some(limit) => (limit as usize) < count,
+    };
     let roles = Roles::of(&vg);
     let count = vg.lvs.iter().filter(|lv| roles.is_visible(lv)).count();
     if is_below(volumes, count) {

@@ -25,13 +25,13 @@ pub fn check_fit(vg: &Vg, pv: &Pv, disk: Disk<'_>) -> Result<(), Refusal> {
 /// The volumes of `now` that `earlier` does not have with the same name and in the same place on the disks.
 #[must_use]
 pub fn changed_volumes<'a>(now: &'a Vg, earlier: &Vg) -> Vec<&'a Lv> {
-    let stays = |lv: &Lv| {
+    let is_unchanged = |lv: &Lv| {
         let Some(old) = earlier.lv(&lv.name).filter(|old| old.id == lv.id) else { return false };
         now.extent_size == earlier.extent_size
             && lv.segments.len() == old.segments.len()
             && lv.segments.iter().zip(&old.segments).all(|(a, b)| is_same((now, a), (earlier, b)))
     };
-    now.lvs.iter().filter(|lv| !stays(lv)).collect()
+    now.lvs.iter().filter(|lv| !is_unchanged(lv)).collect()
 }
 
 /// The volumes of `now` that have left extents which they had in `earlier`. A volume that has only grown is not listed.
@@ -61,6 +61,7 @@ fn sectors(vg: &Vg, lv: &Lv) -> Vec<(Id, Range<u64>)> {
     runs
 }
 
+/// Whether two segments, each in its own version of the group, map the same extents in the same way.
 fn is_same((a_vg, a): (&Vg, &Segment), (b_vg, b): (&Vg, &Segment)) -> bool {
     let is_same_kind = match (&a.mapping, &b.mapping) {
         (Mapping::Striped { stripe_size: a, .. }, Mapping::Striped { stripe_size: b, .. }) => a == b,

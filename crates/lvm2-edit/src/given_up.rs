@@ -1,4 +1,8 @@
-//! Makes a volume of a leg whose newer writes were given up, so that no resync overwrites them.
+//! Keeps the data of a mirror leg whose writes an admin has given up.
+//!
+//! If the leg with the newest data is lost, an admin can make the volume go on from a stale leg. The writes that only
+//! the lost leg has are then "given up". Should that leg return, a resync would overwrite them. So its extents become a
+//! read-only volume of their own, from which the admin can still rescue data.
 
 use lvm2_format::vg::LV_STATUS;
 use lvm2_format::{Id, Lv, Vg};
@@ -11,7 +15,7 @@ use crate::refusal::Refusal;
 use crate::resize::resize_linear;
 use crate::volume::{NewVolume, check_room};
 
-/// Each such volume has this tag, until an administrator deletes it.
+/// A volume with given-up writes has this tag, until an administrator deletes it.
 const GIVEN_UP: &str = "vg-tool.given-up";
 
 /// A mirrored volume has this tag once such writes could not be kept, until an administrator deletes it.
@@ -35,6 +39,7 @@ pub fn note_overwritten(mut vg: Vg, name: &str) -> Result<Vg, Refusal> {
     Ok(vg)
 }
 
+/// Whether this volume keeps the writes that a mirrored volume has given up.
 #[must_use]
 pub fn is_given_up(lv: &Lv) -> bool {
     lv.tags.iter().any(|tag| tag == GIVEN_UP)
@@ -67,7 +72,10 @@ pub fn keep_leg(old: &Vg, name: &str, image: Id, new: NewVolume, places: Places<
     let needed = leg.parts().map(Lv::extents).sum();
     let runs = places.for_copy(&vg, &others, needed);
     let runs = runs.ok_or_else(|| Refusal::NoRoomForLeg { lv: name.to_owned(), legs: legs.len(), needed })?;
-    leg.parts().try_fold(vg, |vg, part| resize_linear(vg, &part.name, part.extents(), &runs, &Alloc::default()))
+    for part in leg.parts() {
+        vg = resize_linear(vg, &part.name, part.extents(), &runs, &Alloc::default())?;
+    }
+    Ok(vg)
 }
 
 /// The leg `image` has just been rebuilt elsewhere, while its disk is away. Keeps its former extents beyond the end of

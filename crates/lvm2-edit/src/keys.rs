@@ -1,4 +1,5 @@
-//! Builds and changes segments that are stored as raw keys (all types but `striped`), and their hidden volumes.
+//! Helpers for the other modules: they find volumes, create hidden ones, and build and change segments of all types but
+//! `striped`. Such segments have no struct of their own. They are kept as the `key = value` pairs of the metadata text.
 
 use lvm2_format::text::{Node, Section, Value};
 use lvm2_format::vg::LV_STATUS;
@@ -8,10 +9,12 @@ use crate::refusal::Refusal;
 use crate::space::Run;
 use crate::volume::{NewVolume, create_volume};
 
+/// The pair `key = "text"`.
 pub(crate) fn text(key: &'static str, text: &str) -> Node<'static> {
     Node::new(key, Value::Text(text.to_owned().into()))
 }
 
+/// The pair `key = number`.
 pub(crate) fn number(key: &'static str, number: u64) -> Node<'static> {
     Node::new(key, Value::Int(i64::try_from(number).unwrap_or(i64::MAX)))
 }
@@ -23,6 +26,7 @@ pub(crate) fn segment(kind: &str, extents: u64, keys: Vec<Node<'static>>) -> Res
     Ok(Segment { start: 0, count, reshape_count: None, kind: kind.into(), tags: Vec::new(), mapping })
 }
 
+/// Calls `change` with the pairs of each segment of the volume that is kept as pairs.
 pub(crate) fn edit(lv: &mut Lv, mut change: impl FnMut(&mut Vec<Node<'static>>)) {
     for segment in &mut lv.segments {
         if let Mapping::Other(keys) = &mut segment.mapping {

@@ -17,7 +17,8 @@ pub(crate) fn check_plain(vg: &Vg, lv: &Lv) -> Result<(), Refusal> {
     let is_linear = lv.segments.iter().all(|segment| run_of(vg, segment).is_some());
     let is_raid = Mirrored::of(vg, lv).is_some_and(|mirrored| mirrored.kind == Kind::Raid1);
     let is_moving = || Move::all(vg).any(|pvmove| pvmove.volume.is_some_and(|part| vg.root(part).id == lv.id));
-    let why = if !(is_linear || is_raid) || vg.root(lv).id != lv.id || !lv.is_visible() {
+    let is_standalone = vg.root(lv).id == lv.id && lv.is_visible();
+    let why = if !(is_linear || is_raid) || !is_standalone {
         "is neither linear nor raid1"
     } else if !vg.snapshots_of(lv).is_empty() {
         "has snapshots. Remove them first"
@@ -40,13 +41,13 @@ fn names_of_leg(volume: &str, number: usize) -> [String; 2] {
     ["rmeta", "rimage"].map(|part| format!("{volume}_{part}_{number}"))
 }
 
-/// Makes the volume a `raid1` with these legs, and with the other settings of `like`.
-fn with_legs(mut vg: Vg, name: &str, like: &Mirrored<'_>, names: &Names) -> Result<Vg, Refusal> {
+/// Makes the volume a `raid1` with these legs, and with the other settings of `template`.
+fn with_legs(mut vg: Vg, name: &str, template: &Mirrored<'_>, names: &Names) -> Result<Vg, Refusal> {
     let leg = |[meta, image]: &[String; 2]| Ok(Leg { meta: Some(find(&vg, meta)?), image: find(&vg, image)? });
     let legs = names.iter().map(leg).collect::<Result<Vec<_>, Refusal>>()?;
     let extents = legs[0].image.extents();
     let count = u32::try_from(extents).map_err(|_| Refusal::TooLong(extents))?;
-    let segment = Mirrored { legs, log: None, ..like.clone() }.segment(count);
+    let segment = Mirrored { legs, log: None, ..template.clone() }.segment(count);
     find_mut(&mut vg, name)?.segments = vec![segment];
     Ok(vg)
 }
@@ -76,7 +77,7 @@ pub fn add_legs(
         let mut all = (0..).map(|number| names_of_leg(&lv.name, number));
         all.find(|names| names.iter().all(|name| vg.lv(name).is_none())).unwrap_or_default()
     };
-    let like = Mirrored::of(old, lv).unwrap_or_else(|| Mirrored {
+    let template = Mirrored::of(old, lv).unwrap_or_else(|| Mirrored {
         kind: Kind::Raid1,
         region_size: region_size(old, Kind::Raid1, extents),
         max_rate: 0,
@@ -84,10 +85,10 @@ pub fn add_legs(
         log: None,
     });
 
-    let mut legs = names(&like);
+    let mut legs = names(&template);
     if legs.is_empty() {
         let [meta, image] = unused(&vg);
-        let within = beside(old, lv, places, bitmap)
+        let within = space_near(old, lv, places, bitmap)
             .ok_or_else(|| Refusal::unfit(old, &lv.name, "needs a free extent on its host, for the bitmap"))?;
         let mut first = part(&image, extents)?.into_lv(lv.segments.clone());
         first.status.set(LV_STATUS, "VISIBLE", false);
@@ -95,7 +96,7 @@ pub fn add_legs(
         vg = create_hidden(vg, part(&meta, bitmap)?, &within)?;
         vg.lvs.push(first);
         legs.push([meta, image]);
-        vg = with_legs(vg, &lv.name, &like, &legs)?;
+        vg = with_legs(vg, &lv.name, &template, &legs)?;
     }
 
     let wanted = legs.len() + count;
@@ -109,11 +110,11 @@ pub fn add_legs(
         vg = create_hidden(vg, part(&image, extents)?, &within)?;
         legs.push([meta, image]);
     }
-    with_legs(vg, &lv.name, &like, &legs)
+    with_legs(vg, &lv.name, &template, &legs)
 }
 
 /// Finds space for `needed` extents: on the volume's own disks if possible, otherwise on the hosts of these disks.
-fn beside(vg: &Vg, lv: &Lv, places: Places<'_>, needed: u64) -> Option<Vec<Run>> {
+fn space_near(vg: &Vg, lv: &Lv, places: Places<'_>, needed: u64) -> Option<Vec<Run>> {
     let own = disks(vg, lv);
     let on_disks = allocatable(vg).into_iter().filter(|run| own.contains(&run.pv)).collect();
     let is_near = |run: &&Run| own.iter().any(|pv| places.hosts[*pv] == places.hosts[run.pv]);
@@ -128,11 +129,12 @@ fn beside(vg: &Vg, lv: &Lv, places: Places<'_>, needed: u64) -> Option<Vec<Run>>
 /// # Errors
 /// The volume is of another kind, or no leg would be left.
 pub fn take_legs(old: &Vg, name: &str, images: &[Id]) -> Result<(Vg, Vec<String>), Refusal> {
-    check_plain(old, find(old, name)?)?;
+    let lv = find(old, name)?;
+    check_plain(old, lv)?;
     let mut vg = old.clone();
-    let like = mirrored(old, name)?;
+    let template = mirrored(old, name)?;
     let leaves = |[_, image]: &[String; 2]| old.lv(image).is_some_and(|image| images.contains(&image.id));
-    let (leaving, staying): (Names, Names) = names(&like).into_iter().partition(leaves);
+    let (leaving, staying): (Names, Names) = names(&template).into_iter().partition(leaves);
     let mut parts: Vec<_> = leaving.into_iter().flat_map(|[meta, image]| [image, meta]).collect();
     match &staying[..] {
         [] => return Err(Refusal::unfit(old, name, "would have no leg left")),
@@ -141,7 +143,7 @@ pub fn take_legs(old: &Vg, name: &str, images: &[Id]) -> Result<(Vg, Vec<String>
             vg.lvs.retain(|lv| lv.name != *image);
             parts.push(meta.clone());
         }
-        _ => vg = with_legs(vg, name, &like, &staying)?,
+        _ => vg = with_legs(vg, name, &template, &staying)?,
     }
     for part in &mut parts {
         find_mut(&mut vg, part)?.status.set(LV_STATUS, "VISIBLE", true);
@@ -172,9 +174,9 @@ pub fn renumber_legs(mut vg: Vg, name: &str) -> Result<Vg, Refusal> {
 /// # Errors
 /// The volume is of another kind.
 pub fn set_max_rate(old: &Vg, name: &str, rate: u64) -> Result<Vg, Refusal> {
-    let like = Mirrored::of(old, find(old, name)?).filter(|mirrored| mirrored.kind == Kind::Raid1);
-    let like = like.ok_or_else(|| Refusal::unfit(old, name, "is not of type raid1"))?;
-    with_legs(old.clone(), name, &Mirrored { max_rate: rate, ..like.clone() }, &names(&like))
+    let template = Mirrored::of(old, find(old, name)?).filter(|mirrored| mirrored.kind == Kind::Raid1);
+    let template = template.ok_or_else(|| Refusal::unfit(old, name, "is not of type raid1"))?;
+    with_legs(old.clone(), name, &Mirrored { max_rate: rate, ..template.clone() }, &names(&template))
 }
 
 #[cfg(test)]

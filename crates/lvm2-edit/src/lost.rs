@@ -1,6 +1,8 @@
-//! The extents of a copy whose disk is lost stay reserved until its successor is in sync. If the source dies during that
-//! rebuild and the lost disk returns, they have the only complete copy. A hidden linear volume, the holder, has them,
-//! and its tag names the volume that they belonged to.
+//! Keeps the extents of a copy whose disk is lost, while that copy is rebuilt on another disk.
+//!
+//! If the source of the rebuild dies and the lost disk returns, those extents have the only complete copy of the data.
+//! So they stay allocated until the rebuild has ended. They belong to a hidden linear volume, called the holder, whose
+//! tag names the volume that they came from.
 
 use lvm2_format::vg::LV_STATUS;
 use lvm2_format::{Id, Lv, Vg};
@@ -9,7 +11,7 @@ use crate::keys::{find, find_mut};
 use crate::refusal::Refusal;
 use crate::volume::NewVolume;
 
-/// The prefixes of the tag. The id of the volume follows.
+/// The prefixes of a holder's tag. The id of the volume follows. For the second one, see [`Lost::has_returned`].
 const LOST: &str = "vg-tool.lost.";
 const RETURNED: &str = "vg-tool.returned.";
 
@@ -25,10 +27,12 @@ pub struct Lost<'a> {
 }
 
 impl<'a> Lost<'a> {
+    /// All holders in the group.
     pub fn all(vg: &'a Vg) -> impl Iterator<Item = Self> {
         vg.lvs.iter().filter(|lv| !lv.is_visible()).filter_map(|holder| {
             let tag = holder.tags.iter().find(|tag| tag.starts_with(LOST) || tag.starts_with(RETURNED))?;
-            let fits = |lv: &&Lv| tag.rsplit('.').next() == Some(lv.id.compact()) && lv.extents() == holder.extents();
+            let tagged_id = tag.rsplit('.').next();
+            let fits = |lv: &&Lv| tagged_id == Some(lv.id.compact()) && lv.extents() == holder.extents();
             Some(Self { holder, successor: vg.lvs.iter().find(fits), has_returned: tag.starts_with(RETURNED) })
         })
     }
@@ -93,7 +97,7 @@ pub fn forget_lost(vg: &mut Vg, is_blank: impl Fn(&Vg, &Lv) -> bool) {
     vg.lvs.iter_mut().filter(|lv| blank.contains(&lv.id)).for_each(disown);
 }
 
-/// Makes a holder one without a successor.
+/// Changes a holder's tag so that it names no volume any more.
 pub(crate) fn disown(holder: &mut Lv) {
     holder.tags = vec![format!("{LOST}off")];
 }

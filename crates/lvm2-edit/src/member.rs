@@ -1,4 +1,4 @@
-//! Adding and removing physical volumes.
+//! Adds, resizes and removes the physical volumes (disks) of a group, and marks them as missing.
 
 use lvm2_format::vg::{Flags, PV_FLAGS, PV_STATUS};
 use lvm2_format::{Id, Label, Lv, Pv, Segment, Vg};
@@ -51,14 +51,11 @@ fn room(vg: &Vg, start: u64, Disk { device, size, label }: Disk<'_>) -> Result<(
     // The label may reserve the end of the disk for something else, or the disk may have grown since it was labelled.
     let dev_size = if label.device_size == 0 { size } else { label.device_size } / 512;
     // A second metadata area lies after the extents.
-    let end = label
-        .metadata
-        .iter()
-        .map(|area| area.offset / 512)
-        .filter(|area| *area >= start)
-        .fold(dev_size.min(size / 512), u64::min);
-    let extents = u32::try_from(end.saturating_sub(start) / vg.extent_size).ok();
-    Ok((dev_size, extents.ok_or_else(|| Refusal::BadPvSize(device.to_owned()))?))
+    let later_areas = label.metadata.iter().map(|area| area.offset / 512).filter(|area| *area >= start);
+    let end = later_areas.fold(dev_size.min(size / 512), u64::min);
+    let extents = end.saturating_sub(start) / vg.extent_size;
+    let extents = u32::try_from(extents).map_err(|_| Refusal::BadPvSize(device.to_owned()))?;
+    Ok((dev_size, extents))
 }
 
 /// Gives a physical volume as many extents as its new label has room for.
@@ -123,6 +120,7 @@ pub fn volumes_on(vg: &Vg, ids: &[Id]) -> Vec<String> {
     vg.lvs.iter().filter(uses).map(|lv| lv.name.clone()).collect()
 }
 
+/// A key such as `pv3` that no physical volume of the group has.
 pub(crate) fn unused_key(vg: &Vg) -> String {
     (vg.pvs.len()..).map(|number| format!("pv{number}")).find(|key| vg.pv(key).is_none()).unwrap_or_default()
 }

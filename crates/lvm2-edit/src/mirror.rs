@@ -1,4 +1,5 @@
-//! Creating, resizing and repairing mirrored volumes. Each leg lies on the disks of one host.
+//! Creates, resizes and repairs mirrored volumes, and chooses the disks for their legs. Each leg lies on the disks of
+//! one host, and different legs on different hosts if possible, so that a volume survives the loss of a host.
 
 use std::cmp::Reverse;
 
@@ -36,7 +37,9 @@ pub struct Mirroring {
 /// The extents that a change may use, and the host of each physical volume of the group.
 #[derive(Debug, Clone, Copy)]
 pub struct Places<'a> {
+    /// The runs of extents that may be used, if they are free.
     pub within: &'a [Run],
+    /// The host of each physical volume, by its index in the group.
     pub hosts: &'a [String],
 }
 
@@ -73,7 +76,9 @@ impl Places<'_> {
         let is_other = |lv: &Lv| others.iter().any(|other| other.id == lv.id);
         let reserves = Move::all(vg).filter(|pvmove| pvmove.volume.is_some_and(is_other)).map(|pvmove| pvmove.reserve);
         let away = self.away_from(vg, others.iter().copied().chain(reserves));
-        let hosts = Places { within: &away, ..self }.apart(1).into_iter().map(|runs| (total(&free(vg, &runs)), runs));
+        let runs_by_host = Places { within: &away, ..self }.apart(1);
+        let hosts = runs_by_host.into_iter().map(|runs| (total(&free(vg, &runs)), runs));
+        // Of hosts with equally much room, the first one wins.
         let (_, runs) = hosts.rev().filter(|(room, _)| *room >= needed).max_by_key(|(room, _)| *room)?;
         Some(one_disk(vg, &runs, needed).unwrap_or(runs))
     }
@@ -101,8 +106,9 @@ fn emptiest(vg: &Vg, sets: &[Vec<Run>], hosts: &[String], legs: usize, needed: u
     let mut chosen: Vec<usize> = Vec::new();
     for _ in 0..legs {
         let rank = |at: &usize| {
-            let near = chosen.iter().filter(|other| hosts[sets[**other][0].pv] == hosts[sets[*at][0].pv]).count();
-            (near, one_disk(vg, &sets[*at], needed).is_none(), Reverse(room(*at)))
+            let legs_on_same_host =
+                chosen.iter().filter(|other| hosts[sets[**other][0].pv] == hosts[sets[*at][0].pv]).count();
+            (legs_on_same_host, one_disk(vg, &sets[*at], needed).is_none(), Reverse(room(*at)))
         };
         let best = (0..sets.len()).filter(|at| !chosen.contains(at) && room(*at) >= needed).min_by_key(rank);
         chosen.extend(best);
@@ -159,7 +165,7 @@ pub fn create_mirror(
     };
     let mut sets = places.apart(how.legs);
     let anywhere = new.alloc.policy_for(&vg, None) == Policy::Anywhere;
-    let is_crowded = anywhere && sets.len() < how.legs;
+    let may_share_disks = anywhere && sets.len() < how.legs;
     // A local group is filled from its first disk, as by LVM2. So is one whose disks are ordered by their tags.
     if vg.is_clustered() && new.alloc.tags.is_empty() {
         sets = emptiest(&vg, &sets, places.hosts, how.legs, needed);
@@ -169,13 +175,13 @@ pub fn create_mirror(
     let mut used = Vec::new();
     let host = |runs: &[Run]| &places.hosts[runs[0].pv];
     for index in 0..how.legs {
-        let roomy = (0..sets.len()).filter(|at| total(&free(&vg, &sets[*at])) >= needed);
-        let within = match roomy.min_by_key(|at| used.iter().filter(|used| **used == host(&sets[*at])).count()) {
+        let with_room = (0..sets.len()).filter(|at| total(&free(&vg, &sets[*at])) >= needed);
+        let within = match with_room.min_by_key(|at| used.iter().filter(|used| **used == host(&sets[*at])).count()) {
             Some(at) => {
                 used.push(host(&sets[at]));
                 sets.remove(at)
             }
-            None if is_crowded => places.within.to_vec(),
+            None if may_share_disks => places.within.to_vec(),
             None => return Err(Refusal::NoRoomForLeg { lv: new.name.clone(), legs: how.legs, needed }),
         };
         let name = |part| format!("{}_{part}_{index}", new.name);

@@ -61,9 +61,13 @@ impl<'a> Move<'a> {
     /// Returns the source runs and the destination runs of the next `count` extents.
     #[must_use]
     pub fn next(&self, vg: &Vg, count: u32) -> [Vec<Run>; 2] {
-        let of =
-            |lv: Option<&Lv>, start| slice(&lv.and_then(|lv| runs(vg, lv)).unwrap_or_default(), start..start + count);
-        [of(self.volume, self.left.start), of(Some(self.reserve), 0)]
+        let runs_from = |lv: Option<&Lv>, start: u32| {
+            let all = lv.and_then(|lv| runs(vg, lv)).unwrap_or_default();
+            slice(&all, start..start + count)
+        };
+        let source = runs_from(self.volume, self.left.start);
+        let destination = runs_from(Some(self.reserve), 0);
+        [source, destination]
     }
 }
 
@@ -91,7 +95,7 @@ fn slice(runs: &[Run], range: Range<u32>) -> Vec<Run> {
 fn segments(vg: &Vg, runs: &[Run]) -> Vec<Segment> {
     let mut at = 0;
     let mut segments = Vec::new();
-    for joined in runs.chunk_by(|a, b| (a.pv, a.end()) == (b.pv, b.start)) {
+    for joined in runs.chunk_by(|a, b| a.pv == b.pv && a.end() == b.start) {
         let count = joined.iter().map(|run| run.count).sum();
         segments.push(linear(vg, joined[0], at, count));
         at += count;
@@ -174,16 +178,16 @@ pub fn begin_move(
 
 /// The extents of the best host that has room for `needed` extents.
 fn destination(vg: &Vg, leaving: Leaving<'_>, places: Places<'_>, is_anywhere: bool, needed: u64) -> Option<Vec<Run>> {
-    let is_left = |pv: usize| leaving.from.iter().any(|run| run.pv == pv);
+    let is_source = |pv: usize| leaving.from.iter().any(|run| run.pv == pv);
     let is_copy = |lv: &Lv| leaving.copies.iter().any(|copy| copy.id == lv.id);
     let reserves = Move::all(vg).filter(|pvmove| pvmove.volume.is_some_and(is_copy)).map(|pvmove| pvmove.reserve);
     let taken: Vec<_> = leaving.copies.iter().copied().chain(reserves).flat_map(|lv| disks(vg, lv)).collect();
     let own: Vec<_> = leaving.volumes.iter().flat_map(|lv| disks(vg, lv)).collect();
     let shares_host = |pv: usize, others: &[usize]| others.iter().any(|other| places.hosts[*other] == places.hosts[pv]);
     let is_apart =
-        |pv: usize| !is_left(pv) && !taken.contains(&pv) && (!shares_host(pv, &taken) || shares_host(pv, &own));
+        |pv: usize| !is_source(pv) && !taken.contains(&pv) && (!shares_host(pv, &taken) || shares_host(pv, &own));
     let within: Vec<_> = places.within.iter().filter(|run| is_anywhere || is_apart(run.pv)).copied().collect();
-    let staying: Vec<_> = own.iter().copied().filter(|pv| !is_left(*pv)).collect();
+    let staying: Vec<_> = own.iter().copied().filter(|pv| !is_source(*pv)).collect();
     let hosts = Places { within: &within, ..places }.apart(1).into_iter().map(|runs| (total(&free(vg, &runs)), runs));
     let rank =
         |(room, runs): &(u64, Vec<Run>)| (shares_host(runs[0].pv, &staying), !shares_host(runs[0].pv, &taken), *room);
@@ -207,7 +211,9 @@ pub fn advance_move(old: &Vg, reserve: &str, count: u32) -> Result<Vg, Refusal> 
     let Range { start, end } = pvmove.left;
     let count = count.min(end - start);
     let reserved = runs(old, pvmove.reserve).unwrap_or_default();
-    if let Some((volume, own)) = pvmove.volume.and_then(|volume| Some((volume, runs(old, volume)?))) {
+    if let Some(volume) = pvmove.volume
+        && let Some(own) = runs(old, volume)
+    {
         let new = [slice(&own, 0..start), slice(&reserved, 0..count), slice(&own, start + count..u32::MAX)];
         find_mut(&mut vg, &volume.name)?.segments = segments(old, &new.concat());
     }

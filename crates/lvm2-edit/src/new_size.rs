@@ -1,4 +1,4 @@
-//! The requested size of a volume, as the user gives it: `20g`, `+1g`, `-10%LV`.
+//! Computes the new length of a volume that is resized, from the size as the user gives it: `20g`, `+1g`, `-10%LV`.
 
 use lvm2_format::{Lv, Vg};
 
@@ -14,6 +14,7 @@ pub enum Sign {
     Minus,
 }
 
+/// The number in a requested size, with its unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Amount {
     Length(Length),
@@ -21,6 +22,7 @@ pub enum Amount {
     OfVolume(u64),
 }
 
+/// A requested size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NewSize {
     pub sign: Sign,

@@ -7,6 +7,7 @@ use crate::refusal::Refusal;
 use crate::shape::Shape;
 use crate::space::{Run, free, last_run, take, total};
 
+/// LVM2's allocation policies, see `--alloc` in lvm(8).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Policy {
     /// Only consecutive extents.
@@ -66,9 +67,19 @@ impl Alloc {
     /// The policy for `lv`, or for a new volume. A part has the policy of the volume that it belongs to.
     #[must_use]
     pub fn policy_for(&self, vg: &Vg, lv: Option<&Lv>) -> Policy {
-        let volumes = lv.into_iter().flat_map(|lv| [Some(lv), vg.whole(lv)]).flatten();
-        let mut words = volumes.map(|lv| &lv.allocation_policy).chain([&vg.allocation_policy]).flatten();
-        self.policy.or_else(|| words.find_map(|word| Policy::parse(word))).unwrap_or(Policy::Normal)
+        if let Some(policy) = self.policy {
+            return policy;
+        }
+        let parse = |word: &Option<String>| word.as_deref().and_then(Policy::parse);
+        if let Some(lv) = lv {
+            if let Some(policy) = parse(&lv.allocation_policy) {
+                return policy;
+            }
+            if let Some(policy) = vg.whole(lv).and_then(|whole| parse(&whole.allocation_policy)) {
+                return policy;
+            }
+        }
+        parse(&vg.allocation_policy).unwrap_or(Policy::Normal)
     }
 
     /// A tag from `self.tags` that the physical volumes `a` and `b` both have.
@@ -78,6 +89,7 @@ impl Alloc {
         vg.pvs[a].tags.iter().find(|tag| is_listed(tag) && vg.pvs[b].tags.contains(tag))
     }
 
+    /// Those of the `runs` that the policy `cling` allows beside the physical volume `pv`.
     fn clinging(&self, vg: &Vg, pv: usize, runs: &[Run]) -> Vec<Run> {
         runs.iter().filter(|run| run.pv == pv || self.shared_tag(vg, pv, run.pv).is_some()).copied().collect()
     }
@@ -89,7 +101,7 @@ impl Alloc {
         let runs = free(vg, within);
         let Some(last) = last_run(vg, lv) else { return runs };
         match self.policy_for(vg, Some(lv)) {
-            Policy::Contiguous => runs.into_iter().filter(|run| (run.pv, run.start) == (last.pv, last.end())).collect(),
+            Policy::Contiguous => runs.into_iter().filter(|run| run.pv == last.pv && run.start == last.end()).collect(),
             Policy::Cling | Policy::ClingByTags => self.clinging(vg, last.pv, &runs),
             Policy::Normal | Policy::Anywhere => runs,
         }

@@ -1,3 +1,5 @@
+//! The error type of this crate.
+
 /// Why a group cannot be changed as asked. Commands print these messages. Most are LVM2's, because scripts match them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {

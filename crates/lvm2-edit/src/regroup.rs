@@ -1,4 +1,4 @@
-//! Moves disks from one group to another, together with the volumes on them.
+//! Moves disks from one group to another, together with the volumes on them, as `vgsplit` and `vgmerge` do.
 
 use std::collections::{HashMap, HashSet};
 
@@ -39,10 +39,10 @@ pub fn move_disks(mut from: Vg, mut to: Vg, ids: &[Id]) -> Result<(Vg, Vg), Refu
     let volumes: HashSet<Id> = on_disks.into_iter().map(|lv| lv.id).collect();
     let pvs: Vec<Pv> = from.pvs.extract_if(.., |pv| ids.contains(&pv.id)).collect();
     let lvs: Vec<Lv> = from.lvs.extract_if(.., |lv| from.pvs.is_empty() || volumes.contains(&lv.id)).collect();
-    let mut keys = HashMap::new();
+    let mut new_keys = HashMap::new();
     for pv in pvs {
         let key = unused_key(&to);
-        keys.insert(pv.key.clone(), key.clone());
+        new_keys.insert(pv.key.clone(), key.clone());
         to.pvs.push(Pv { key, ..pv });
     }
     let names: HashSet<String> = to.lvs.iter().map(|lv| lv.name.clone()).collect();
@@ -58,7 +58,7 @@ pub fn move_disks(mut from: Vg, mut to: Vg, ids: &[Id]) -> Result<(Vg, Vg), Refu
         for segment in &mut lv.segments {
             let Mapping::Striped { areas, .. } = &mut segment.mapping else { continue };
             for area in areas {
-                area.on = keys.get(&area.on).unwrap_or(&area.on).clone();
+                area.on = new_keys.get(&area.on).unwrap_or(&area.on).clone();
             }
         }
         to.lvs.push(lv);
@@ -67,9 +67,12 @@ pub fn move_disks(mut from: Vg, mut to: Vg, ids: &[Id]) -> Result<(Vg, Vg), Refu
     let name = to.name.clone();
     let max_lv = to.max_lv;
     let max_pv = to.max_pv;
-    Ok((from, set_limits(rename_group(to, &name)?, Some(max_lv), Some(max_pv))?))
+    let to = rename_group(to, &name)?;
+    let to = set_limits(to, Some(max_lv), Some(max_pv))?;
+    Ok((from, to))
 }
 
+/// Checks that the two groups are alike enough to exchange disks.
 fn check_fit(from: &Vg, to: &Vg) -> Result<(), Refusal> {
     let why = if from.extent_size != to.extent_size {
         "their extent sizes differ; see vgchange -s"

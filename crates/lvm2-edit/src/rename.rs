@@ -44,13 +44,17 @@ pub(crate) fn names_in(lv: &Lv) -> impl Iterator<Item = &str> {
 pub fn rename_volume(mut vg: Vg, old: &str, new: &str) -> Result<Vg, Refusal> {
     let lv = find(&vg, old)?;
     let parts = vg.with_dependents(lv).into_iter().filter(|part| part.id == lv.id || vg.whole(part).is_some());
-    let renamed = |part: &Lv| Some((part.name.clone(), format!("{new}{}", part.name.strip_prefix(old)?)));
+    let renamed = |part: &Lv| {
+        let suffix = part.name.strip_prefix(old)?;
+        Some((part.name.clone(), format!("{new}{suffix}")))
+    };
     for (old, new) in parts.filter_map(renamed).collect::<Vec<_>>() {
         if vg.lv(&new).is_some() {
             return Err(Refusal::VolumeExists { vg: vg.name, lv: new });
         }
         check_length(&vg.name, &new)?;
-        new.clone_into(&mut find_mut(&mut vg, &old)?.name);
+        let part = find_mut(&mut vg, &old)?;
+        part.name.clone_from(&new);
         for lv in &mut vg.lvs {
             keys::edit(lv, |keys| rename_in(keys, &old, &new));
         }
@@ -58,6 +62,7 @@ pub fn rename_volume(mut vg: Vg, old: &str, new: &str) -> Result<Vg, Refusal> {
     Ok(vg)
 }
 
+/// Replaces the volume name `old` wherever these keys of a segment refer to it.
 fn rename_in(nodes: &mut [Node<'static>], old: &str, new: &str) {
     for node in nodes {
         let values = match &mut node.content {

@@ -1,4 +1,7 @@
-//! A change whose new extents must be erased first takes two steps. Meanwhile a plain volume, the reserve, has them.
+//! Keeps new extents away from a volume until they are erased, so that it never sees another volume's old data.
+//!
+//! Such a change takes two steps. First [`reserve`] gives the extents to a temporary plain volume, called the reserve,
+//! which the caller erases. Then [`hand_out`] removes the reserve and makes the planned change.
 
 use lvm2_format::{Id, Lv, Vg};
 
@@ -7,6 +10,7 @@ use crate::{NewVolume, Refusal};
 
 /// Each reserve has this tag.
 const ERASING: &str = "fivenines.erasing";
+/// See [`is_unerased`].
 const UNERASED: &str = "vg-tool.unerased";
 
 #[must_use]
@@ -30,7 +34,8 @@ pub fn set_unerased(vg: &mut Vg, id: Id, is_set: bool) {
     }
 }
 
-/// The reserve for `old`, with all extents that only `planned` uses. It has no extents if there are none.
+/// Builds the reserve for a change of the group from `old` to `planned`. It gets all extents that only `planned` uses,
+/// which may be none.
 ///
 /// # Errors
 /// There are too many extents for one volume.
@@ -49,15 +54,16 @@ pub fn reserve(old: &Vg, planned: &Vg, mut new: NewVolume) -> Result<Lv, Refusal
 /// Removes the reserve from `now`, and makes the change from `old` to `planned` there. `None`: another change is in the way.
 #[must_use]
 pub fn hand_out(now: &Vg, reserve: &Lv, old: &Vg, planned: &Vg) -> Option<Vg> {
-    let has_disks = old.pvs.iter().all(|pv| now.pvs.iter().any(|it| (&it.key, it.id) == (&pv.key, pv.id)));
-    if !has_disks || now.lvs.with_id(reserve.id)?.segments != reserve.segments {
+    let has_disks = old.pvs.iter().all(|pv| now.pvs.iter().any(|it| it.key == pv.key && it.id == pv.id));
+    let has_reserve = now.lvs.with_id(reserve.id).is_some_and(|lv| lv.segments == reserve.segments);
+    if !has_disks || !has_reserve {
         return None;
     }
     let mut vg = now.clone();
     vg.lvs.retain(|lv| lv.id != reserve.id);
     for lv in planned.lvs.iter().filter(|lv| old.lvs.with_id(lv.id) != Some(lv)) {
         match (old.lvs.with_id(lv.id), vg.lvs.index_of(&lv.name)) {
-            (Some(former), Some(at)) if (former.id, &former.segments) == (vg.lvs[at].id, &vg.lvs[at].segments) => {
+            (Some(former), Some(at)) if former.id == vg.lvs[at].id && former.segments == vg.lvs[at].segments => {
                 vg.lvs[at].segments.clone_from(&lv.segments);
             }
             (None, None) if lv.is_visible() => vg.insert_lv(lv.clone()),

@@ -25,7 +25,8 @@ pub fn resize_volume(mut vg: Vg, name: &str, extents: u64, within: &[Run], alloc
             return resize_metadata(vg, name, extents, within, alloc);
         }
         Some(pool) => {
-            let (pool, data) = (pool.name.clone(), pool.text("pool").unwrap_or_default().to_owned());
+            let data = pool.text("pool").unwrap_or_default().to_owned();
+            let pool = pool.name.clone();
             vg = resize_linear(vg, &data, extents, within, alloc)?;
             pool
         }
@@ -37,14 +38,17 @@ pub fn resize_volume(mut vg: Vg, name: &str, extents: u64, within: &[Run], alloc
     Ok(vg)
 }
 
-/// The largest useful length, in extents, of a snapshot or of a pool's metadata.
+/// The largest useful length, in extents, of a snapshot or of a pool's metadata. `None` for any other volume.
 #[must_use]
 pub fn longest_useful(vg: &Vg, lv: &Lv) -> Option<u64> {
+    if let Some(snapshot) = vg.snapshot(lv) {
+        return Some(longest_store(vg, vg.sectors(snapshot.tie), snapshot.chunk));
+    }
     let is_metadata = vg.whole(lv).is_some_and(|pool| pool.text("metadata") == Some(&lv.name));
-    let store = vg.snapshot(lv).map(|snapshot| longest_store(vg, vg.sectors(snapshot.tie), snapshot.chunk));
-    store.or(is_metadata.then(|| LONGEST_METADATA.div_ceil(vg.extent_size)))
+    if is_metadata { Some(LONGEST_METADATA.div_ceil(vg.extent_size)) } else { None }
 }
 
+/// Checks that the volume's kind, and its snapshots, allow the new length `extents`.
 pub(crate) fn check_kind(vg: &Vg, lv: &Lv, extents: u64) -> Result<(), Refusal> {
     let shrinks = extents < lv.extents();
     let snapshots = vg.snapshots_of(lv);
@@ -69,6 +73,7 @@ fn resize_metadata(vg: Vg, name: &str, extents: u64, within: &[Run], alloc: &All
     Ok(resize_linear(vg.clone(), &spare.name, extents, within, alloc).unwrap_or(vg))
 }
 
+/// Resizes a volume that has its own segments, and is not built on other volumes.
 pub(crate) fn resize_linear(
     mut vg: Vg,
     name: &str,

@@ -59,9 +59,11 @@ impl Shape {
     #[must_use]
     pub fn round(self, vg: &Vg, lv: &Lv, extents: u64) -> u64 {
         let cut = lv.segments.iter().find(|segment| extents <= u64::from(segment.start + segment.count));
-        let (start, shape) = cut.map_or((lv.extents(), self), |segment| {
-            (segment.start.into(), Self::of(vg, segment).unwrap_or(Self::Linear))
-        });
+        // A volume that shrinks ends within an existing segment, and is rounded to the stripes of that segment.
+        let (start, shape) = match cut {
+            Some(segment) => (u64::from(segment.start), Self::of(vg, segment).unwrap_or(Self::Linear)),
+            None => (lv.extents(), self),
+        };
         let rest = (extents - start).checked_next_multiple_of(shape.width().into());
         rest.map_or(u64::MAX, |rest| rest.saturating_add(start))
     }
@@ -118,7 +120,7 @@ impl Alloc {
                 }
                 Some(row)
             };
-            let following = || choose(&|at, run| (last[at].pv, last[at].end()) == (run.pv, run.start));
+            let following = || choose(&|at, run| last[at].pv == run.pv && last[at].end() == run.start);
             let clinging =
                 || choose(&|at, run| last[at].pv == run.pv || self.shared_tag(vg, last[at].pv, run.pv).is_some());
             let any = || choose(&|_, _| true);
@@ -142,6 +144,7 @@ impl Alloc {
     }
 }
 
+/// The extents of each stripe of a segment.
 fn runs_of(vg: &Vg, segment: &Segment) -> Vec<Run> {
     let run = |area: &Area| {
         Some(Run {
@@ -158,7 +161,7 @@ fn push(vg: &Vg, lv: &mut Lv, segment: Segment) {
     let start = lv.segments.last().map_or(0, |last| last.start + last.count);
     let continues = |last: &Segment| {
         Shape::of(vg, last) == Shape::of(vg, &segment)
-            && runs_of(vg, last).iter().zip(runs_of(vg, &segment)).all(|(a, b)| (a.pv, a.end()) == (b.pv, b.start))
+            && runs_of(vg, last).iter().zip(runs_of(vg, &segment)).all(|(a, b)| a.pv == b.pv && a.end() == b.start)
     };
     match lv.segments.last_mut() {
         Some(last) if continues(last) => last.count += segment.count,

@@ -1,4 +1,6 @@
-//! Copy-on-write snapshots: they save each chunk of their origin before the chunk changes.
+//! Creates, merges and invalidates copy-on-write snapshots. Such a snapshot saves each chunk of its origin before the
+//! chunk changes. LVM2 describes it with two volumes: the "store", which has the snapshot's name and the saved chunks,
+//! and a hidden volume, here called the "tie", which links the store to the origin.
 
 use lvm2_format::family::full_store;
 use lvm2_format::vg::LV_STATUS;
@@ -69,8 +71,9 @@ pub fn create_snapshot(
 
     let name = (0u32..).map(|number| format!("snapshot{number}")).find(|name| vg.lv(name).is_none());
     let keys = vec![number("chunk_size", chunk), text("origin", origin), text("cow_store", &new.name)];
-    let tie = NewVolume { id: tie, alloc: Alloc::default(), ..new.part(name.unwrap_or_default()) }
-        .into_lv(vec![keys::segment("snapshot", source.extents(), keys)?]);
+    let segment = keys::segment("snapshot", source.extents(), keys)?;
+    let tie = NewVolume { id: tie, alloc: Alloc::default(), ..new.part(name.unwrap_or_default()) };
+    let tie = tie.into_lv(vec![segment]);
     let store = new.name.clone();
     let mut vg = create_volume(vg, new, &within)?;
     find_mut(&mut vg, &store)?.status.set(LV_STATUS, "VISIBLE", false);

@@ -38,8 +38,10 @@ pub fn free(vg: &Vg, within: &[Run]) -> Vec<Run> {
     let mut free = Vec::new();
     for part in within {
         let mut next = part.start;
-        let first =
-            used.partition_point(|(pv, start, count)| (*pv, start.saturating_add(*count)) <= (part.pv, part.start));
+        // `used` is sorted, so skip the runs on earlier disks, and those that end before this part.
+        let first = used.partition_point(|(pv, start, count)| {
+            *pv < part.pv || (*pv == part.pv && start.saturating_add(*count) <= part.start)
+        });
         let on_pv = used[first..]
             .iter()
             .take_while(|(pv, start, _)| *pv == part.pv && *start < part.end())
@@ -56,6 +58,7 @@ pub fn free(vg: &Vg, within: &[Run]) -> Vec<Run> {
     free
 }
 
+/// The number of extents in these runs.
 pub(crate) fn total(runs: &[Run]) -> u64 {
     runs.iter().map(|run| u64::from(run.count)).sum()
 }

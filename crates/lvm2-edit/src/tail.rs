@@ -3,7 +3,7 @@
 
 use lvm2_format::Vg;
 
-/// In sectors.
+/// The size of a disk's tail, its last MiB, in sectors.
 const TAIL: u64 = 2048;
 
 /// Returns the group without the free extents that reach into the last MiB of a disk. `None`: it has no such extents.
@@ -12,6 +12,7 @@ const TAIL: u64 = 2048;
 /// disks to the end could not replace one with a disk of the same size.
 #[must_use]
 pub fn without_tails(vg: &Vg) -> Option<Vg> {
+    // How many extents of a disk lie before its tail. `None`: all of them, or that is unknown.
     let before_tail = |at: usize| {
         let pv = &vg.pvs[at];
         // Old metadata does not have the size.
@@ -22,16 +23,16 @@ pub fn without_tails(vg: &Vg) -> Option<Vg> {
     if !vg.is_clustered() || reaching.is_empty() {
         return None;
     }
-    let mut totals = vec![0u32; vg.pvs.len()];
-    let mut ends = totals.clone();
+    let mut used_extents = vec![0u32; vg.pvs.len()];
+    let mut used_up_to = used_extents.clone();
     for (pv, start, count) in vg.used() {
-        totals[pv] = totals[pv].saturating_add(count);
-        ends[pv] = ends[pv].max(start.saturating_add(count));
+        used_extents[pv] = used_extents[pv].saturating_add(count);
+        used_up_to[pv] = used_up_to[pv].max(start.saturating_add(count));
     }
     let mut shorter: Option<Vg> = None;
     for (at, count) in reaching {
-        let is_needed = totals.iter().any(|total| count < *total && *total <= vg.pvs[at].pe_count);
-        if ends[at] <= count && !is_needed {
+        let is_needed = used_extents.iter().any(|total| count < *total && *total <= vg.pvs[at].pe_count);
+        if used_up_to[at] <= count && !is_needed {
             shorter.get_or_insert_with(|| vg.clone()).pvs[at].pe_count = count;
         }
     }

@@ -93,6 +93,7 @@ pub fn set_zeroing(pool: &mut Lv, on: bool) {
     set_key(pool, "zero_new_blocks", on.then_some(&number("zero_new_blocks", 1)));
 }
 
+/// Sets a key of the pool's segment, or removes it if `new` is `None`. A new key goes before the pool's messages.
 fn set_key(pool: &mut Lv, key: &str, new: Option<&Node<'static>>) {
     keys::edit(pool, |keys| {
         let at = keys.iter().position(|node| node.key == key || node.key.starts_with("message")).unwrap_or(keys.len());
@@ -117,6 +118,7 @@ pub fn renew_metadata(vg: Vg, metadata: &str, kept: NewVolume, within: &[Run]) -
     Ok(vg)
 }
 
+/// The group's spare metadata volume, which reserves the space for the repair of a pool.
 pub(crate) fn spare(vg: &Vg) -> Option<&Lv> {
     vg.lvs.iter().find(|lv| lv.name.ends_with("_pmspare"))
 }
@@ -177,6 +179,7 @@ fn drop_messages(pool: &mut Lv) {
     keys::edit(pool, |keys| keys.retain(|node| !node.key.starts_with("message")));
 }
 
+/// Raises the pool's transaction number, and replaces its messages for the kernel.
 pub(crate) fn begin_transaction(pool: &mut Lv, messages: &[Node<'static>]) {
     let next = pool.number("transaction_id").unwrap_or_default() + 1;
     keys::replace(pool, "transaction_id", &number("transaction_id", next));

@@ -54,9 +54,14 @@ impl NewVolume {
 /// The name for a volume that the user has not named: lvol0, or else the number after the highest one in use.
 #[must_use]
 pub fn unused_name(vg: &Vg) -> String {
-    let number =
-        |lv: &Lv| lv.name.strip_prefix("lvol")?.split(|c: char| !c.is_ascii_digit()).next()?.parse::<u64>().ok();
-    format!("lvol{}", vg.lvs.iter().filter_map(number).max().map_or(0, |last| last.saturating_add(1)))
+    let number = |lv: &Lv| {
+        let rest = lv.name.strip_prefix("lvol")?;
+        let digits = rest.split(|c: char| !c.is_ascii_digit()).next()?;
+        digits.parse::<u64>().ok()
+    };
+    let highest = vg.lvs.iter().filter_map(number).max();
+    let next = highest.map_or(0, |highest| highest.saturating_add(1));
+    format!("lvol{next}")
 }
 
 /// Creates a volume on free extents of the runs of `within`.
