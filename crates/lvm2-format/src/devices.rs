@@ -1,4 +1,4 @@
-//! LVM2's devices file (lvmdevices(8)), in which a line names one device:
+//! Parses LVM2's devices file (lvmdevices(8)), which lists the disks that LVM2 may use. A line names one device:
 //!
 //! ```text
 //! IDTYPE=sys_wwid IDNAME=naa.600508b4 DEVNAME=/dev/sda2 PVID=S5dUH66sUNVySzk2UQF2jfjHxjtkddgS PART=2

@@ -42,7 +42,7 @@ pub enum Message<'a> {
     Delete(u64),
 }
 
-/// As what one volume names another.
+/// The role in which a volume's segment names another volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Reference {
     Part,
@@ -139,6 +139,7 @@ impl Vg {
         self.lvs.special().filter_map(|tie| self.tied_by(tie))
     }
 
+    /// The snapshot whose [`Snapshot::tie`] is this volume. `None`: the volume is of another type, or is damaged.
     fn tied_by<'a>(&'a self, tie: &'a Lv) -> Option<Snapshot<'a>> {
         if tie.kind() != "snapshot" {
             return None;

@@ -74,7 +74,8 @@ impl FromStr for Id {
             bytes[length % 32] = byte;
             length += 1;
         }
-        (length == 32).then_some(bytes).and_then(Self::from_bytes).ok_or_else(|| BadId(text.chars().take(64).collect()))
+        let id = if length == 32 { Self::from_bytes(bytes) } else { None };
+        id.ok_or_else(|| BadId(text.chars().take(64).collect()))
     }
 }
 

@@ -47,7 +47,9 @@ impl Stamp {
         let mut sector = [MAGIC, label.id.as_bytes(), &self.0].concat();
         sector.resize(SECTOR, 0);
         let bootloader = label.extension.iter().flat_map(|extension| &extension.bootloader);
-        label.data.iter().chain(&label.metadata).chain(bootloader).all(|area| area.offset >= START).then_some(sector)
+        let mut areas = label.data.iter().chain(&label.metadata).chain(bootloader);
+        let is_place_free = areas.all(|area| area.offset >= START);
+        is_place_free.then_some(sector)
     }
 }
 
@@ -64,6 +66,7 @@ pub struct Identity {
     pub life: Life,
 }
 
+/// What tells a disk from others that have had the same id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Life {
     /// No group has written its metadata to the disk since `pvcreate`.
@@ -86,7 +89,8 @@ impl Identity {
     pub fn of(label: &Label, start: &[u8]) -> Self {
         let stamp = || {
             let sector = start.get(usize::try_from(STAMP_AT).ok()?..)?;
-            Stamp::parse(sector.strip_prefix(MAGIC)?.strip_prefix(label.id.as_bytes())?.get(..8)?)
+            let after_id = sector.strip_prefix(MAGIC)?.strip_prefix(label.id.as_bytes())?;
+            Stamp::parse(after_id.get(..8)?)
         };
         // Older labels do not say whether the disk belongs to a group.
         let can_tell = label.extension.as_ref().is_some_and(|extension| extension.version >= EXTENSION_VERSION);

@@ -122,15 +122,15 @@ impl Label {
     /// # Errors
     /// What is wrong with a sector that looks like a label, or [`LabelError::Absent`] if none does.
     pub fn find(start: &[u8]) -> Result<Self, LabelError> {
-        let mut blame = LabelError::Absent;
+        let mut last_error = LabelError::Absent;
         for (sector, bytes) in (0..SECTORS).zip(start.chunks_exact(SECTOR)) {
             match Self::parse(sector, bytes) {
                 Ok(label) => return Ok(label),
                 Err(LabelError::Absent) => {}
-                Err(error) => blame = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(blame)
+        Err(last_error)
     }
 
     /// The label's sector as LVM2 writes it.
@@ -188,6 +188,7 @@ impl Label {
     }
 }
 
+/// Reads a list of areas at the offset `at`, and moves `at` behind it. `None`: the list does not end within `bytes`.
 fn regions(bytes: &[u8], at: &mut usize) -> Option<Vec<Region>> {
     let mut list = Vec::new();
     loop {
@@ -200,6 +201,7 @@ fn regions(bytes: &[u8], at: &mut usize) -> Option<Vec<Region>> {
     }
 }
 
+/// Writes a list of areas at the offset `at`, and moves `at` behind it. `None`: it does not fit.
 fn put_regions(bytes: &mut [u8], at: &mut usize, list: &[Region]) -> Option<()> {
     // A list ends with a pair of zeros. The buffer has these zeros already.
     let end = *at + 16 * (list.len() + 1);

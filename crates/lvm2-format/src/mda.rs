@@ -1,4 +1,5 @@
-//! A metadata area: a header sector, then a ring buffer with the committed text and room for the next one.
+//! Reads and writes the header of a metadata area, the place on a disk where LVM2 stores the text that describes a
+//! group. The area has a header sector, then a ring buffer with the committed text and room for the next one.
 //!
 //! ```text
 //! 0   u32 checksum of bytes 4..512

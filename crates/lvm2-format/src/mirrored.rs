@@ -22,9 +22,12 @@ impl Kind {
     }
 }
 
+/// One copy of a mirrored volume's data.
 #[derive(Debug, Clone, Copy)]
 pub struct Leg<'a> {
+    /// The hidden volume with the data.
     pub image: &'a Lv,
+    /// The hidden volume with the superblock and the bitmap. Only `raid1` has one.
     pub meta: Option<&'a Lv>,
 }
 
@@ -75,9 +78,11 @@ impl<'a> Mirrored<'a> {
             let is_striped = |segment: &Segment| matches!(segment.mapping, Mapping::Striped { .. });
             part.segments.iter().all(is_striped) && !part.flags.has("REBUILD") && !part.status.has("REBUILD")
         };
-        let is_all = mirrored.segment(segment.count).mapping == segment.mapping;
-        let is_whole = mirrored.legs.len() > 1 && mirrored.legs.iter().all(|leg| leg.image.extents() == lv.extents());
-        (is_all && is_whole && mirrored.parts().all(is_plain)).then_some(mirrored)
+        // If the segment can be built again from the struct, it has no key that the struct would lose.
+        let has_only_known_keys = mirrored.segment(segment.count).mapping == segment.mapping;
+        let has_full_legs =
+            mirrored.legs.len() > 1 && mirrored.legs.iter().all(|leg| leg.image.extents() == lv.extents());
+        (has_only_known_keys && has_full_legs && mirrored.parts().all(is_plain)).then_some(mirrored)
     }
 
     /// All hidden volumes of the mirrored volume.
@@ -90,13 +95,13 @@ impl<'a> Mirrored<'a> {
     pub fn segment(&self, count: u32) -> Segment {
         let name = |part: &Lv| Value::Text(part.name.clone().into());
         let number = |number: u64| Value::Int(number.try_into().unwrap_or(i64::MAX));
-        let (counted, listed, pairs): (_, _, Vec<_>) = match self.kind {
+        let (count_key, list_key, pairs): (_, _, Vec<_>) = match self.kind {
             Kind::Raid1 => ("device_count", "raids", self.legs.iter().flat_map(|leg| leg.parts()).map(name).collect()),
             Kind::Mirror => {
                 ("mirror_count", "mirrors", self.legs.iter().flat_map(|leg| [name(leg.image), Value::Int(0)]).collect())
             }
         };
-        let mut keys = vec![Node::new(counted, number(self.legs.len() as u64))];
+        let mut keys = vec![Node::new(count_key, number(self.legs.len() as u64))];
         if let Some(log) = self.log {
             keys.push(Node::new("mirror_log", name(log)));
         }
@@ -104,7 +109,7 @@ impl<'a> Mirrored<'a> {
         if self.max_rate > 0 {
             keys.push(Node::new("max_recovery_rate", number(self.max_rate)));
         }
-        keys.push(Node::new(listed, Value::List(pairs)));
+        keys.push(Node::new(list_key, Value::List(pairs)));
         let kind = self.kind.name().into();
         let mapping = Mapping::Other(Section(keys));
         Segment { start: 0, count, reshape_count: None, kind, tags: Vec::new(), mapping }

@@ -34,12 +34,14 @@ pub enum Role {
 /// The roles of all volumes of a group.
 #[derive(Debug)]
 pub struct Roles {
+    /// The role of each volume, by its name. Plain volumes are not listed.
     roles: HashMap<String, Role>,
+    /// The name of each snapshot's origin, by the name of the snapshot.
     origins: HashMap<String, String>,
 }
 
 impl Roles {
-    /// The group keeps the result until its volumes change.
+    /// The roles in this group. They are cached in the group until its volumes change.
     #[must_use]
     pub fn of(vg: &Vg) -> &Self {
         vg.lvs.roles.get_or_init(|| Self::find(vg))
@@ -70,9 +72,13 @@ impl Roles {
                     }
                     "snapshot" => {
                         roles.insert(lv.name.as_str(), Role::Tie);
-                        let store = name("cow_store").map(|store| (store, Role::Snapshot));
-                        let store = store.or(name("merging_store").map(|store| (store, Role::Merging)));
-                        if let (Some(origin), Some((store, role))) = (name("origin"), store) {
+                        let store = match name("cow_store") {
+                            Some(store) => Some((store, Role::Snapshot)),
+                            None => name("merging_store").map(|store| (store, Role::Merging)),
+                        };
+                        if let Some(origin) = name("origin")
+                            && let Some((store, role)) = store
+                        {
                             roles.insert(origin, Role::Origin);
                             roles.insert(store, role);
                             origins.insert(store, origin);

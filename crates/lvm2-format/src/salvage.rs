@@ -1,4 +1,5 @@
-//! Finds the texts in a metadata area without its header. The ring keeps earlier texts until it comes round again.
+//! Finds the metadata texts in a metadata area without using its header, to recover a damaged group. The area is a ring
+//! buffer, so it still has earlier versions of the text until they are overwritten.
 
 use crate::{Id, SECTOR};
 
@@ -21,16 +22,19 @@ pub fn summary(text: &[u8]) -> Option<(&str, Id, u32)> {
     let mut lines = start.split(|byte| *byte == b'\n').map_while(|line| std::str::from_utf8(line).ok());
     let name = lines.next()?.strip_suffix(" {").filter(|name| crate::name::check(name).is_ok())?;
     let id = lines.next()?.strip_prefix("id = \"")?.strip_suffix('"')?.parse().ok()?;
-    Some((name, id, lines.next()?.strip_prefix("seqno = ")?.parse().ok()?))
+    let seqno = lines.next()?.strip_prefix("seqno = ")?.parse().ok()?;
+    Some((name, id, seqno))
 }
 
 /// The texts in `ring`, the bytes of an area after its header. A text ends at a NUL, or where the next one begins.
 pub fn texts(ring: &[u8]) -> impl Iterator<Item = Salvaged> {
     (0..ring.len()).step_by(SECTOR).filter(|offset| ring[*offset] != 0).filter_map(|offset| {
         let (name, id, seqno) = summary(&ring[offset..])?;
+        // A text may wrap around the end of the ring.
         let sectors = ring[offset..].chunks(SECTOR).chain(ring[..offset].chunks(SECTOR)).enumerate();
-        let own = sectors.take_while(|(number, sector)| *number == 0 || summary(sector).is_none());
-        let text = own.flat_map(|(_, sector)| sector).copied().take_while(|byte| *byte != 0).chain([0]).collect();
+        let until_next_text = sectors.take_while(|(number, sector)| *number == 0 || summary(sector).is_none());
+        let bytes = until_next_text.flat_map(|(_, sector)| sector).copied();
+        let text = bytes.take_while(|byte| *byte != 0).chain([0]).collect();
         Some(Salvaged { offset, text, name: name.to_owned(), id, seqno })
     })
 }

@@ -25,6 +25,7 @@ pub enum Expression<T = Comparison> {
     Any(Vec<Self>),
 }
 
+/// One test of a field, such as `lv_size > 1g`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Comparison {
     pub field: String,
@@ -112,14 +113,17 @@ impl Parser<'_> {
         true
     }
 
+    /// Consumes the closing `sign`, or fails.
     fn close(&mut self, sign: &str) -> Result<(), SyntaxError> {
         if self.take(&[sign]) { Ok(()) } else { Err(self.error(format_args!("{sign} expected"))) }
     }
 
+    /// Reads the rule `any` of the grammar. `depth` counts the parentheses and negations around it.
     fn any(&mut self, depth: usize) -> Result<Expression, SyntaxError> {
         self.series(&OR, Expression::Any, |parser| parser.series(&AND, Expression::All, |parser| parser.term(depth)))
     }
 
+    /// Reads one or more parts that are separated by one of `signs`. Several parts are combined with `join`.
     fn series(
         &mut self,
         signs: &[&str],
@@ -165,6 +169,7 @@ impl Parser<'_> {
         Ok(Expression::Leaf(Comparison { field, operator, operand }))
     }
 
+    /// Reads the items of a list up to the bracket `end`. `all` builds the operand unless the items are joined by "or".
     fn list(&mut self, end: &str, all: fn(Vec<String>) -> Operand) -> Result<Operand, SyntaxError> {
         let mut items = vec![self.word(&QUOTES[..2], end)?];
         let is_any = Self(self.0).take(&OR);
@@ -186,6 +191,7 @@ impl Parser<'_> {
         }))
     }
 
+    /// Consumes and returns the text up to the first place where `is_end` is true of the rest.
     fn until(&mut self, is_end: impl Fn(&str) -> bool) -> String {
         let end = self.0.char_indices().map(|(at, _)| at).find(|at| is_end(&self.0[*at..]));
         let (word, rest) = self.0.split_at(end.unwrap_or(self.0.len()));

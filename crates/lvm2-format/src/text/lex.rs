@@ -1,5 +1,5 @@
-//! Splits a text into tokens. Keys and values have different rules: as a key, `1vg` is one name, but as a value it is
-//! the number 1 followed by a word.
+//! Splits a text in LVM2's syntax into tokens. Keys and values have different rules: as a key, `1vg` is one name, but
+//! as a value it is the number 1 followed by a word. So the parser asks for the kind of token that it expects.
 
 use std::borrow::Cow;
 
@@ -8,6 +8,7 @@ use super::{TextError, Value};
 #[derive(Debug, Clone)]
 pub(crate) struct Lexer<'a> {
     text: &'a str,
+    /// The byte offset of the first unread character.
     at: usize,
 }
 
@@ -91,6 +92,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
+    /// Reads an unquoted word. In a value, the characters of a list also end it.
     fn word(&mut self, is_value: bool) -> &'a str {
         let rest = self.rest();
         let is_end = |byte| match byte {
@@ -103,7 +105,8 @@ impl<'a> Lexer<'a> {
         &rest[..length]
     }
 
-    /// Reads a decimal number without a sign or a point. Nearly all numbers are such.
+    /// A fast path for a decimal number without a sign or a point. Nearly all numbers are such. `None`: it is another
+    /// kind, and nothing was consumed.
     fn plain_number(&mut self) -> Option<Value<'a>> {
         let rest = &self.text.as_bytes()[self.at..];
         let mut number = 0i64;

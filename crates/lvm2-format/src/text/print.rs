@@ -20,7 +20,7 @@ const TAB: usize = 8;
 const MAX_INDENT: usize = TABS.len();
 const TABS: &str = "\t\t\t\t\t";
 
-/// A value that writes itself. In a large group, this takes a fraction of the time of `format!`.
+/// A value that can append itself to a metadata text. In a large group, this takes a fraction of the time of `format!`.
 pub(crate) trait Piece {
     fn write(&self, out: &mut String);
 }
@@ -73,12 +73,13 @@ impl Piece for Value<'_> {
     }
 }
 
-/// A text that is being written.
+/// A text in LVM2's syntax that is being written, line by line.
 #[derive(Debug)]
 pub struct Sheet {
     out: String,
     /// Where the last pair begins, after its indentation.
     start: usize,
+    /// How many sections and lists are open.
     depth: usize,
     style: Style,
 }
@@ -179,7 +180,7 @@ impl Sheet {
     }
 }
 
-/// A value as a text has it.
+/// Formats a value in LVM2's syntax.
 #[must_use]
 pub fn shown(value: &Value<'_>) -> String {
     match value {

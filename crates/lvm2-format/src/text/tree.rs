@@ -1,4 +1,4 @@
-//! Builds a tree of sections and values from the tokens, in the order of the text.
+//! Parses a text in LVM2's syntax into a tree of sections and values, which keeps the order of the text.
 
 use std::borrow::Cow;
 
@@ -59,7 +59,8 @@ pub(crate) fn node<'a>(lexer: &mut Lexer<'a>, key: Cow<'a, str>, depth: usize) -
     if !lexer.take(b'{') {
         return Err(lexer.error(format!("`{}' is followed by neither `{{' nor `='", clip(&key))));
     }
-    Ok(Node { content: Content::Section(section(lexer, &key, depth)?), key })
+    let section = section(lexer, &key, depth)?;
+    Ok(Node { key, content: Content::Section(section) })
 }
 
 /// Reads what follows the opening brace of a section.

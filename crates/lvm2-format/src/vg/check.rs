@@ -50,7 +50,9 @@ pub(super) fn check(vg: &Vg) -> Result<(), Invalid> {
     let mut lengths = HashMap::with_capacity(vg.lvs.len());
     for lv in &vg.lvs {
         name::check(&lv.name)?;
-        if lengths.insert(lv.name.as_str(), u32::try_from(lv.extents()).unwrap_or(u32::MAX)).is_some() {
+        let extents = u32::try_from(lv.extents()).unwrap_or(u32::MAX);
+        let former = lengths.insert(lv.name.as_str(), extents);
+        if former.is_some() {
             return Err(Invalid::Twice(lv.name.clone()));
         }
     }

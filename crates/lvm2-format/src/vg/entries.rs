@@ -1,5 +1,5 @@
-//! Reads the known keys of one section straight from the text. A tree of the whole text would take most of a command's
-//! time and memory in a large group.
+//! Reads the known keys of one section of the metadata straight from the text, and converts their values. Building a
+//! tree of the whole text first would take most of a command's time and memory in a large group.
 
 use std::fmt::Display;
 
@@ -18,7 +18,8 @@ pub(super) struct Entry<'p, 't> {
     pub value: Option<Value<'t>>,
 }
 
-/// A section whose opening brace has been read.
+/// The keys of one section, whose opening brace has been read. `'p` is the lifetime of the section's name, and `'t`
+/// that of the text.
 pub(super) struct Entries<'p, 't, const N: usize> {
     pub known: [Entry<'p, 't>; N],
     /// All other nodes, and the repetitions of known keys.
@@ -31,7 +32,8 @@ impl<'p, 't, const N: usize> Entries<'p, 't, N> {
         Self { known: std::array::from_fn(|at| Entry { place, key: keys[at], value: None }), others: Vec::new() }
     }
 
-    /// Reads the section to its end. `inner` may read a section in it, and returns whether it did.
+    /// Reads the section to its end. For each nested section, `inner` is called with its name. It may read that
+    /// section, and returns whether it did.
     pub(super) fn read(
         &mut self,
         lexer: &mut Lexer<'t>,
@@ -39,9 +41,9 @@ impl<'p, 't, const N: usize> Entries<'p, 't, N> {
     ) -> Result<(), ReadError> {
         let mut next = 0;
         while !lexer.take(b'}') {
-            if let Some(at) =
-                (next..N).find(|at| self.known[*at].value.is_none() && lexer.take_key(self.known[*at].key))
-            {
+            // The fast path: the text goes on with one of the keys that are expected next. `take_key` consumes it.
+            let taken = (next..N).find(|at| self.known[*at].value.is_none() && lexer.take_key(self.known[*at].key));
+            if let Some(at) = taken {
                 self.known[at].read(lexer)?;
                 next = at + 1;
                 continue;
@@ -60,7 +62,7 @@ impl<'p, 't, const N: usize> Entries<'p, 't, N> {
         Ok(())
     }
 
-    /// Adds the other nodes to `unknown`.
+    /// Describes each of the other nodes in `unknown`, the list of what cannot be written back.
     pub(super) fn finish(&self, unknown: &mut Vec<String>) {
         for node in &self.others {
             let is_second = self.known.iter().any(|entry| entry.key == node.key);
@@ -105,6 +107,7 @@ impl<'t> Entry<'_, 't> {
         self.read_as("a number in its range", |value| value.as_int()?.try_into().ok())
     }
 
+    /// The value of a key that must be present and a number.
     pub(super) fn needed<N: TryFrom<i64>>(&self) -> Result<N, ReadError> {
         self.number()?.ok_or_else(|| self.missing())
     }

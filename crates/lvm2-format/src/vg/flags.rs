@@ -10,6 +10,7 @@ const USUAL: &[&str] = &["READ", "WRITE", "VISIBLE"];
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Flags(Cow<'static, [&'static str]>);
 
+// The known words of each list, for groups, physical volumes and logical volumes.
 pub const VG_STATUS: &[&str] = &["EXPORTED", "RESIZEABLE", "PVMOVE", "READ", "WRITE", "CLUSTERED", "SHARED"];
 pub const VG_FLAGS: &[&str] = &["WRITE_LOCKED", "NOAUTOACTIVATE"];
 pub const PV_STATUS: &[&str] = &["ALLOCATABLE", "EXPORTED", "MISSING"];
@@ -32,7 +33,8 @@ impl Flags {
     /// Adds a word that was read from a text. Returns false if `known` does not have it.
     pub(super) fn read(&mut self, known: &[&'static str], word: &str) -> bool {
         let Some(word) = known.iter().find(|name| **name == word) else { return false };
-        if (self.0.is_empty() || matches!(self.0, Cow::Borrowed(_))) && USUAL.get(self.0.len()) == Some(word) {
+        let is_start_of_usual = self.0.is_empty() || matches!(self.0, Cow::Borrowed(_));
+        if is_start_of_usual && USUAL.get(self.0.len()) == Some(word) {
             self.0 = Cow::Borrowed(&USUAL[..=self.0.len()]);
         } else if !self.has(word) {
             self.0.to_mut().push(word);

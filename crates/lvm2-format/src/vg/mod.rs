@@ -22,6 +22,7 @@ use std::borrow::Cow;
 use crate::Id;
 use crate::text::{Section, Value};
 
+/// A volume group. Most fields have the names of LVM2's keys.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Vg {
     pub name: String,
@@ -72,6 +73,7 @@ pub struct Pv {
     pub bootloader: Option<(u64, u64)>,
 }
 
+/// A logical volume.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Lv {
     pub name: String,

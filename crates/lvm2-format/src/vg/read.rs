@@ -1,9 +1,10 @@
-//! Reads a volume group from a text.
+//! Parses the metadata text of a volume group into a [`Vg`]. Keys and segment types that this library could not write
+//! back are collected in [`Vg::unknown`].
 
 use std::borrow::Cow;
 use std::fmt::Display;
 
-use super::entries::{Entries, value_of};
+use super::entries::{Entries, Entry, value_of};
 use super::{Area, LV_FLAGS, LV_STATUS, Lv, Mapping, PV_FLAGS, PV_STATUS, Pv, Segment, VG_FLAGS, VG_STATUS, Vg};
 use crate::text::{Content, Lexer, Node, Section, TextError, Value, parse as parse_text, tree};
 
@@ -25,7 +26,7 @@ pub enum ReadError {
 }
 
 /// Segment types whose keys are written back unchanged, with their known keys. No other text depends on these keys.
-const CARRIED: &[(&str, &[&str])] = &[
+const KNOWN_KEYS: &[(&str, &[&str])] = &[
     ("mirror", &["mirror_count", "extents_moved", "mirror_log", "region_size", "mirrors"]),
     ("raid0", &["stripe_count", "stripe_size", "raid0_lvs"]),
     ("raid0_meta", &["stripe_count", "stripe_size", "raids", "raid0_lvs"]),
@@ -185,8 +186,25 @@ fn pv(lexer: &mut Lexer<'_>, key: &str, unknown: &mut Vec<String>) -> Result<Pv,
         dev_size: size.number()?.unwrap_or_default(),
         pe_start: start.needed()?,
         pe_count: count.needed()?,
-        bootloader: ba_start.number()?.zip(ba_size.number()?),
+        bootloader: bootloader_area(ba_start, ba_size)?,
     })
+}
+
+/// The start and the size of a disk's space for a boot loader, if the text has both.
+fn bootloader_area(start: &Entry<'_, '_>, size: &Entry<'_, '_>) -> Result<Option<(u64, u64)>, ReadError> {
+    let start = start.number::<u64>()?;
+    let size = size.number::<u64>()?;
+    match (start, size) {
+        (Some(start), Some(size)) => Ok(Some((start, size))),
+        _ => Ok(None),
+    }
+}
+
+/// When and on which host a volume was created, if the text has the time.
+fn creation(time: &Entry<'_, '_>, host: &Entry<'_, '_>) -> Result<Option<(u64, String)>, ReadError> {
+    let time = time.number::<u64>()?;
+    let host = host.text()?.unwrap_or_default();
+    Ok(time.map(|time| (time, host)))
 }
 
 fn lv(lexer: &mut Lexer<'_>, name: &str, unknown: &mut Vec<String>) -> Result<Lv, ReadError> {
@@ -214,7 +232,7 @@ fn lv(lexer: &mut Lexer<'_>, name: &str, unknown: &mut Vec<String>) -> Result<Lv
         status: status.flags(LV_STATUS, unknown)?,
         flags: flags.flags(LV_FLAGS, unknown)?,
         tags: tags.tags()?,
-        creation: time.number()?.zip(Some(host.text()?.unwrap_or_default())),
+        creation: creation(time, host)?,
         lock_args: lock_args.text()?,
         allocation_policy: policy.text()?,
         profile: profile.text()?,
@@ -250,7 +268,7 @@ fn segment(lexer: &mut Lexer<'_>, place: &dyn Display, unknown: &mut Vec<String>
             tree::section(&mut again, "segment", 3)?.0.into_iter().filter(|node| !SEGMENT[..5].contains(&&*node.key));
         let mut own: Vec<Node<'static>> = own.map(Node::into_owned).collect();
         own.shrink_to_fit();
-        if let Some(keys) = carried(&kind) {
+        if let Some(keys) = known_keys(&kind) {
             let known = |key: &str| keys.contains(&key) || (kind == "thin-pool" && key.starts_with("message"));
             for node in own.iter().filter(|node| !known(&node.key)) {
                 unknown.push(format!("{} of {place}", node.key));
@@ -281,10 +299,11 @@ fn is_layered(kind: &str) -> bool {
     matches!(without_flags(kind), Some("cache" | "cache-pool" | "writecache" | "integrity" | "vdo" | "vdo-pool"))
 }
 
-fn carried(kind: &str) -> Option<&'static [&'static str]> {
+/// The keys that a segment of this type may have. `None`: this library has no list for the type.
+fn known_keys(kind: &str) -> Option<&'static [&'static str]> {
     let kind = without_flags(kind)?;
     if RAID_KINDS.contains(&kind) || kind.starts_with("raid5") || kind.starts_with("raid6") {
         return Some(RAID);
     }
-    CARRIED.iter().find(|(name, _)| *name == kind).map(|(_, keys)| *keys)
+    KNOWN_KEYS.iter().find(|(name, _)| *name == kind).map(|(_, keys)| *keys)
 }

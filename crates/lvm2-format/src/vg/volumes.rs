@@ -13,14 +13,19 @@ use crate::roles::Roles;
 /// Sorting the names costs about as much as this many searches without an index.
 const SEARCHES_WITHOUT_INDEX: usize = 32;
 
-/// It is used like a `Vec`. The indexes are built when they are needed, and any mutable access drops them.
+/// The volumes of a group. The list is used like a `Vec`. The indexes are built when they are needed, and any mutable
+/// access drops them.
 #[derive(Debug, Default)]
 pub struct Volumes {
     list: Vec<Lv>,
+    /// How often a name was looked up. The first lookups do without `by_name`.
     searches: AtomicUsize,
+    /// The positions in `list`, sorted by the volumes' names.
     by_name: OnceLock<Vec<usize>>,
+    /// The positions of the volumes that [`Self::special`] returns.
     special: OnceLock<Vec<usize>>,
     by_id: OnceLock<HashMap<Id, usize>>,
+    /// The positions of the volumes that name a volume, by that volume's id and the kind of reference.
     referrers: OnceLock<HashMap<(Id, Reference), Vec<usize>>>,
     pub(crate) roles: OnceLock<Roles>,
 }
@@ -38,7 +43,9 @@ impl Volumes {
             all.sort_by_key(name_at);
             all
         });
-        sorted.get(sorted.partition_point(|at| name_at(at) < name)).copied().filter(|at| name_at(at) == name)
+        let first_not_before = sorted.partition_point(|at| name_at(at) < name);
+        let at = sorted.get(first_not_before)?;
+        if name_at(at) == name { Some(*at) } else { None }
     }
 
     #[must_use]
