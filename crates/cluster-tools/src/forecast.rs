@@ -1,5 +1,6 @@
-//! Asks what would follow before a host leaves or the configuration changes. It says that, and refuses only if guests
-//! would stop at once or at the next reboot.
+//! Warns an administrator of the consequences for the guests before a host leaves the cluster, or before `cluster.conf`
+//! changes. The crate `xen-plan` computes the forecast. The command is refused only if guests would stop, at once or at
+//! the next reboot.
 
 use std::io::Write;
 
@@ -11,7 +12,8 @@ use nines_proto::ctl::{Client, FenceNode, Fences};
 use nines_proto::records::{self, Loss};
 use xen_plan::{Forecast, Gap, Layout, Situation};
 
-/// Before this host leaves. With `force` nothing is refused.
+/// Logs what would follow if this host left, and fails if guests would stop. With `remove`, the host would also be removed
+/// from the configuration. With `force` nothing is refused.
 pub fn before_leaving(client: &mut Client, remove: bool, force: bool) -> anyhow::Result<()> {
     // systemd sets this for a unit's ExecStop. The daemon ends in any case then.
     if std::env::var_os("SERVICE_RESULT").is_some() {
@@ -26,7 +28,7 @@ pub fn before_leaving(client: &mut Client, remove: bool, force: bool) -> anyhow:
 
     let forecast = if remove { removal(client, &situation, &fences) } else { Some(situation.forecast_without(node)) };
     let Some(forecast) = forecast else { return Ok(()) };
-    tell(&format!("without {node}"), &forecast);
+    log_forecast(&format!("without {node}"), &forecast);
     if !remove && forecast.stops.iter().any(|it| it.gap == Gap::Stall) {
         for host in situation.going_before(node) {
             log(format_args!("{} is in maintenance, and counts as switched off", clean(host)));
@@ -47,8 +49,8 @@ pub fn before_leaving(client: &mut Client, remove: bool, force: bool) -> anyhow:
     Ok(())
 }
 
-/// Whether the host must stay for this. One that only leaves goes on serving its disks, so the mirrors of the other hosts
-/// need no majority. Only a watchdog stops their guests then.
+/// Whether this reason for a stop forbids the host to leave. A host that leaves without `remove` goes on serving its disks,
+/// so the mirrors of the other hosts need no majority. Only a watchdog stops their guests then.
 fn forbids(gap: &Gap, remove: bool, has_watchdog: bool) -> bool {
     match gap {
         Gap::Stall => remove || has_watchdog,
@@ -57,12 +59,12 @@ fn forbids(gap: &Gap, remove: bool, has_watchdog: bool) -> bool {
     }
 }
 
-/// Before `text` becomes the configuration.
+/// Logs what would follow if `text` became the configuration, and fails if guests would stop.
 pub fn before_update(client: &mut Client, text: &str) -> anyhow::Result<()> {
     let Some((situation, fences)) = read(client) else { return Ok(()) };
     let Ok(conf) = Conf::parse("", text) else { return Ok(()) };
     let forecast = situation.forecast_with(&layout(&conf, &fences), is_a_person);
-    tell(&format!("with version {}", conf.version), &forecast);
+    log_forecast(&format!("with version {}", conf.version), &forecast);
     let remedy = if forecast.stops.iter().any(|it| it.gap == Gap::Stall) {
         "remove only nodes that are away"
     } else if !forecast.stops_at_reboot.is_empty() {
@@ -73,7 +75,7 @@ pub fn before_update(client: &mut Client, text: &str) -> anyhow::Result<()> {
     bail!(No(format!("version {} of cluster.conf is not used, because guests would stop: {remedy}", conf.version)))
 }
 
-/// The verb `cluster-stat forecast`, by which vg-tool asks.
+/// The hidden verb `cluster-stat forecast`, which vg-tool runs. It reads a [`Loss`] as JSON, and prints what would follow.
 pub fn answer(client: &mut Client) -> anyhow::Result<()> {
     let loss: Loss = serde_json::from_reader(std::io::stdin().lock())?;
     let lines = read_all(client).map(|(situation, _)| situation.forecast_after(&loss).lines());
@@ -99,7 +101,7 @@ fn read(client: &mut Client) -> Option<(Situation, Fences)> {
     (situation.quorate && has_guests).then_some((situation, fences))
 }
 
-/// `None`: the host cannot be removed, and the daemon says why.
+/// The forecast for a configuration without this host. `None`: the host cannot be removed, and the daemon says why.
 fn removal(client: &mut Client, situation: &Situation, fences: &Fences) -> Option<Forecast> {
     let id = NodeId(situation.nodes.get(&situation.node)?.id);
     let present = client.conf(None).ok()?.text?;
@@ -108,7 +110,8 @@ fn removal(client: &mut Client, situation: &Situation, fences: &Fences) -> Optio
     Some(situation.forecast_with(&layout(&conf, fences), is_a_person))
 }
 
-/// What the daemon would report with `conf`. A test in `now` stays valid for the same devices.
+/// The voters and the fence methods that the daemon would report with `conf`. The result of a fence test in `now` stays
+/// valid if the node keeps its devices.
 fn layout(conf: &Conf, now: &Fences) -> Layout {
     let method = |method: &Method| {
         let devices = method.devices.iter().map(|device| format!("{} ({})", device.name, device.agent));
@@ -128,7 +131,7 @@ fn layout(conf: &Conf, now: &Fences) -> Layout {
     }
 }
 
-fn tell(when: &str, forecast: &Forecast) {
+fn log_forecast(when: &str, forecast: &Forecast) {
     for line in forecast.lines() {
         log(format_args!("{}: {}", clean(when), clean(&line)));
     }

@@ -39,6 +39,7 @@ impl GivenUp {
             let held = locks.iter().filter_map(domain_lock::held).filter(|(_, holder)| holder.node == node);
             let held: Vec<_> = held.map(|(name, _)| name).collect();
 
+            // A domain that has left this host meanwhile gets its former state back.
             let gone = self.0.extract_if(.., |domain| !held.contains(&domain.name.as_str())).collect();
             Self(gone).restore(client);
 
@@ -91,7 +92,7 @@ impl GivenUp {
     }
 
     /// Logs what to do about each marked domain, for the case that it is unknown whether the host has left.
-    pub fn may_stay(self) {
+    pub fn log_unknown_outcome(self) {
         for (name, _) in self.marked() {
             log(format_args!(
                 "{name}: may be marked as given up; if this host stays in the cluster, enroll it again with xen-domctl \
@@ -101,7 +102,7 @@ impl GivenUp {
     }
 
     /// Logs how to start the marked domains again. Called after the host has left.
-    pub fn tell(self) {
+    pub fn log_how_to_restart(self) {
         for (name, _) in self.marked() {
             log(format_args!(
                 "{name}: may still run here, so no other host starts it; when it has ended here, type on another host: \
@@ -119,10 +120,8 @@ impl GivenUp {
 /// then be freed while it runs, and another host would start it a second time.
 fn refuse_arrivals(locks: &[LockState], node: &str) -> Result<(), ClientError> {
     let mut held = locks.iter().filter_map(domain_lock::held);
-    let Some((domain, _)) = held.find(|(_, holder)| holder.offered_to.as_ref().is_some_and(|(to, _)| to == node))
-    else {
-        return Ok(());
-    };
+    let arriving = held.find(|(_, holder)| holder.offered_to.as_ref().is_some_and(|(to, _)| to == node));
+    let Some((domain, _)) = arriving else { return Ok(()) };
     let message = format!("{domain} is moving to this host: try again when it has arrived, or call the migration off");
     Err(ClientError::Refused(Failure { kind: ErrorKind::Busy, message, holders: Vec::new() }))
 }

@@ -70,7 +70,7 @@ fn leave(args: &Args) -> anyhow::Result<Exit> {
     };
     if let Err(error) = left {
         let Some(refusal) = error.refusal().cloned() else {
-            domains.may_stay();
+            domains.log_unknown_outcome();
             return Err(error.into());
         };
         domains.restore(&mut client);
@@ -84,7 +84,7 @@ fn leave(args: &Args) -> anyhow::Result<Exit> {
             clean(&name)
         ));
     }
-    domains.tell();
+    domains.log_how_to_restart();
     if args.wait {
         wait_for_end(&client, until)?;
     }

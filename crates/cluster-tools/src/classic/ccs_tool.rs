@@ -1,4 +1,5 @@
-//! `ccs_tool`: gives the cluster a new configuration.
+//! `ccs_tool update`: installs a new `cluster.conf` on the whole cluster, with the command line and the output of Red Hat's
+//! tool of that name. It does the same as `cluster-conf update`.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -45,15 +45,23 @@ struct Args {
 struct Service {
     name: String,
     owner: Option<String>,
-    /// rgmanager's number and name for the state of the service.
-    state: (u32, &'static str),
+    /// rgmanager's number for the state of the service.
+    state_number: u32,
+    /// rgmanager's name for that state.
+    state_name: &'static str,
+}
+
+#[derive(Debug)]
+struct Host<'a> {
+    member: &'a Member,
+    /// It runs xen-keeper, which is shown as rgmanager.
+    has_keeper: bool,
 }
 
 #[derive(Debug)]
 struct Report<'a> {
     status: &'a Status,
-    /// Each member, and whether it runs xen-keeper.
-    members: Vec<(&'a Member, bool)>,
+    members: Vec<Host<'a>>,
     services: Vec<Service>,
 }
 
@@ -80,7 +88,7 @@ fn show(args: &Args) -> anyhow::Result<Exit> {
 
     let mut report = Report::of(&status, &Situation::read(&status, &entries, &locks));
     if let Some(name) = &args.member {
-        report.members.retain(|(member, _)| member.name == *name);
+        report.members.retain(|host| host.member.name == *name);
         report.services.clear();
         ensure!(!report.members.is_empty(), "{name}: no such node");
     }
@@ -98,13 +106,13 @@ fn show(args: &Args) -> anyhow::Result<Exit> {
         report.heading(nines_cli::now()) + &report.tables()
     };
     print(&text)?;
-    let is_offline = args.member.is_some() && report.members.iter().any(|(member, _)| !is_present(member));
+    let is_offline = args.member.is_some() && report.members.iter().any(|host| !is_present(host.member));
     Ok(if is_offline { Exit::No } else { Exit::Ok })
 }
 
 fn service(situation: &Situation, domain: &str) -> Service {
     let holder = situation.held.get(domain);
-    let state = match situation.standing(domain) {
+    let (state_number, state_name) = match situation.standing(domain) {
         Standing::Up { .. } if holder.is_some_and(|holder| holder.moving) => (120, "migrating"),
         Standing::Up { .. } => (112, "started"),
         Standing::Starts { .. } => (111, "starting"),
@@ -114,14 +122,18 @@ fn service(situation: &Situation, domain: &str) -> Service {
         Standing::Waits(_) | Standing::NotEnrolled => (110, "stopped"),
     };
     let owner = holder.map(|holder| &holder.node).or_else(|| situation.plan.value.starts.get(domain));
-    Service { name: format!("vm:{domain}"), owner: owner.cloned(), state }
+    Service { name: format!("vm:{domain}"), owner: owner.cloned(), state_number, state_name }
 }
 
 // Writing to a string does not fail.
 impl<'a> Report<'a> {
     fn of(status: &'a Status, situation: &Situation) -> Self {
         let has_keeper = |member: &Member| situation.nodes.get(&member.name).is_some_and(|node| node.report.is_some());
-        let members = status.members.iter().map(|member| (member, is_present(member) && has_keeper(member))).collect();
+        let members = status
+            .members
+            .iter()
+            .map(|member| Host { member, has_keeper: is_present(member) && has_keeper(member) })
+            .collect();
         // Without quorum no domains are listed, because they may have moved to other hosts.
         let services = if status.quorate {
             situation.domains.keys().map(|domain| service(situation, domain)).collect()
@@ -140,7 +152,7 @@ impl<'a> Report<'a> {
         let mut text = String::new();
         if !self.members.is_empty() {
             let _ = writeln!(text, " {:39} ID   Status\n {:39} ---- ------", "Member Name", "------ ----");
-            for (member, has_keeper) in &self.members {
+            for Host { member, has_keeper } in &self.members {
                 let online = if is_present(member) { "Online" } else { "Offline" };
                 let local = if member.name == self.status.node { ", Local" } else { "" };
                 let keeper = if *has_keeper { ", rgmanager" } else { "" };
@@ -150,7 +162,8 @@ impl<'a> Report<'a> {
         }
         if !self.services.is_empty() {
             let heads = [["Service Name", "Owner (Last)", "State"], ["------- ----", "----- ------", "-----"]];
-            let rows = self.services.iter().map(|of| [&of.name, of.owner.as_deref().unwrap_or("(none)"), of.state.1]);
+            let rows =
+                self.services.iter().map(|of| [&of.name, of.owner.as_deref().unwrap_or("(none)"), of.state_name]);
             for [name, owner, state] in heads.into_iter().chain(rows) {
                 let _ = writeln!(text, " {:30} {:30} {state:14}", clean(name), clean(owner));
             }
@@ -163,15 +176,17 @@ impl<'a> Report<'a> {
         let mut text = String::from("<?xml version=\"1.0\"?>\n<clustat version=\"4.1.1\">\n");
         let _ = writeln!(text, r#"  <cluster name="{}" id="{}"/>"#, escape(cluster), cluster_id(cluster));
         let _ = writeln!(text, "  <quorum quorate=\"{0}\" groupmember=\"{0}\"/>\n  <nodes>", u8::from(*quorate));
-        for (member, has_keeper) in &self.members {
-            let [state, local, keeper] = [is_present(member), member.name == *node, *has_keeper].map(u8::from);
+        for Host { member, has_keeper } in &self.members {
+            let state = u8::from(is_present(member));
+            let local = u8::from(member.name == *node);
+            let keeper = u8::from(*has_keeper);
             let name = escape(&member.name);
             let id = member.id;
             let _ = write!(text, r#"    <node name="{name}" state="{state}" local="{local}" estranged="0" "#);
             let _ = writeln!(text, r#"rgmanager="{keeper}" qdisk="0" nodeid="{id:#010x}"/>"#);
         }
         text += "  </nodes>\n  <groups>\n";
-        for Service { name, owner, state: (number, word) } in &self.services {
+        for Service { name, owner, state_number: number, state_name: word } in &self.services {
             let name = escape(name);
             let owner = escape(owner.as_deref().unwrap_or("none"));
             let _ = writeln!(text, r#"    <group name="{name}" state="{number}" state_str="{word}" owner="{owner}"/>"#);

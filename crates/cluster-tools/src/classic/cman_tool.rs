@@ -102,7 +102,9 @@ pub fn main() -> ExitCode {
             }
             Verb::Leave { how } => {
                 let mut client = connect()?;
-                before_leaving(&mut client, false, how.iter().any(|word| word == "force"))?;
+                let remove = false;
+                let force = how.iter().any(|word| word == "force");
+                before_leaving(&mut client, remove, force)?;
                 leave(&mut client, args.wait, args.time)
             }
             Verb::Wait => wait(args.quorum, until),
@@ -111,7 +113,8 @@ pub fn main() -> ExitCode {
             Verb::Services => show(&View::Services),
             Verb::Version { reload: Some(number) } => reload(&mut connect()?, *number),
             Verb::Version { reload: None } => {
-                print(&format!("{} config {}\n", cman::VERSION, connect()?.status()?.config_version))
+                let status = connect()?.status()?;
+                print(&format!("{} config {}\n", cman::VERSION, status.config_version))
             }
             Verb::Expected { votes } => expected(&mut connect()?, *votes),
         }
@@ -120,7 +123,8 @@ pub fn main() -> ExitCode {
 
 fn show(view: &View) -> anyhow::Result<Exit> {
     let mut client = Client::connect(None)?;
-    print(&view::take(view, &mut client, nines_cli::now())?.text)
+    let picture = view::take(view, &mut client, nines_cli::now())?;
+    print(&picture.text)
 }
 
 fn wait(quorum: bool, until: Option<Instant>) -> anyhow::Result<Exit> {
@@ -142,7 +146,11 @@ fn join(name: Option<&str>) -> anyhow::Result<()> {
 }
 
 fn leave(client: &mut Client, wait: bool, seconds: Option<u32>) -> anyhow::Result<Exit> {
-    let timeout = Duration::from_secs(seconds.filter(|seconds| *seconds > 0).unwrap_or(LEAVE_TIMEOUT_SECONDS).into());
+    let seconds = match seconds {
+        None | Some(0) => LEAVE_TIMEOUT_SECONDS,
+        Some(seconds) => seconds,
+    };
+    let timeout = Duration::from_secs(seconds.into());
     let until = Instant::now() + timeout;
     match client.leave(false, false, Some(timeout)) {
         Err(error) if error.refusal().is_some() => bail!("Can't leave cluster: {error}; see cluster-leave"),
@@ -179,7 +187,8 @@ fn reload(client: &mut Client, number: u32) -> anyhow::Result<Exit> {
     let present = client.status()?.config_version;
     if number != present {
         let path = file::path();
-        let found = Conf::parse(&path.display().to_string(), &file::read(&path)?)?;
+        let text = file::read(&path)?;
+        let found = Conf::parse(&path.display().to_string(), &text)?;
         ensure!(
             number == 0 || number == found.version,
             "{}: has version {}, not {number}",

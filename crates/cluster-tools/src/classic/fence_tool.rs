@@ -52,7 +52,9 @@ pub fn main() -> ExitCode {
         Verb::Leave => leave().map(|()| Exit::Ok),
         Verb::Ls => {
             let mut client = Client::connect(None)?;
-            print(&list(&client.status()?, &client.fences()?, args.nodes))
+            let status = client.status()?;
+            let fences = client.fences()?;
+            print(&list(&status, &fences, args.nodes))
         }
     })
 }
@@ -79,13 +81,16 @@ fn leave() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The output of `fence_tool ls`. With `all`, a line for each node follows.
 fn list(status: &Status, fences: &Fences, all: bool) -> String {
     let id = |name: &str| status.members.iter().find(|member| member.name == name).map_or(0, |member| member.id);
     let members: Vec<_> = status.members.iter().filter(|member| is_present(member)).collect();
-    let wait = match (fences.pending.is_empty(), status.quorate) {
-        (false, _) => "fencing",
-        (true, false) => "quorum",
-        (true, true) => "none",
+    let wait = if !fences.pending.is_empty() {
+        "fencing"
+    } else if !status.quorate {
+        "quorum"
+    } else {
+        "none"
     };
     let mut text = format!(
         "fence domain\nmember count  {}\nvictim count  {}\nvictim now    {}\nmaster nodeid {}\nwait state    {wait}\n\

@@ -1,5 +1,5 @@
-//! The commands of the cman suite, for people and scripts that know them. They have cman's output and exit codes: 1 for
-//! every failure, and 2 for a timeout.
+//! The commands of cman, Red Hat's former cluster manager, for people and scripts that know them. They have cman's output
+//! and exit codes: 1 for every failure, and 2 for a timeout.
 
 pub mod ccs_tool;
 pub mod clustat;
@@ -20,6 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// After this time, a waiting command prints what it waits for.
 const MESSAGE_DELAY: Duration = Duration::from_secs(3);
 
+/// Parses the arguments and runs `main`. Any error gives exit status 1, as in cman.
 fn run<A: clap::Parser>(program: &'static str, main: impl FnOnce(A) -> anyhow::Result<Exit>) -> ExitCode {
     nines_cli::set_program(program);
     let as_no = |error: anyhow::Error| {
@@ -55,7 +56,8 @@ fn wait_for_membership(quorum: bool, until: Option<Instant>) -> anyhow::Result<b
     let mut has_told = false;
     loop {
         let Status { quorate, reason, node, members, .. } = client.status()?;
-        if quorate || !quorum && members.iter().any(|member| member.name == node && is_present(member)) {
+        let is_member = members.iter().any(|member| member.name == node && is_present(member));
+        if quorate || (is_member && !quorum) {
             return Ok(true);
         }
         let now = Instant::now();

@@ -56,8 +56,13 @@ pub fn ensure(
     let mut child = nines_sys::proc::in_new_session(&mut command).spawn().context(program.to_owned())?;
 
     // Our child exits if another instance of the daemon was started at the same time. Then we wait for that instance.
-    Polling::new(START_TIMEOUT, POLL_INTERVAL)
-        .until(|| is_ready() || child.try_wait().is_ok_and(|status| status.is_some()) && !runs());
+    Polling::new(START_TIMEOUT, POLL_INTERVAL).until(|| {
+        if is_ready() {
+            return true;
+        }
+        let has_child_ended = child.try_wait().is_ok_and(|status| status.is_some());
+        has_child_ended && !runs()
+    });
     if is_ready() {
         return Ok(());
     }

@@ -11,19 +11,13 @@ use fence::describe::MetadataError;
 /// A lookup that fails after this long has waited for a name server.
 const SLOW_LOOKUP_TIME: Duration = Duration::from_secs(2);
 
-/// The agents of this host.
+/// The checks that need this host's fence agents or its resolver. Each method of [`Agents`] returns its complaints.
 #[derive(Debug)]
 pub struct Installed {
     /// Whether to run the agents, so that they print their metadata.
-    pub ask: bool,
+    pub runs_agents: bool,
     /// Whether to resolve names. Turned off once a name server does not answer, because each name would take seconds.
     pub looks_up: Cell<bool>,
-}
-
-impl Installed {
-    pub fn new(ask: bool, looks_up: bool) -> Self {
-        Self { ask, looks_up: looks_up.into() }
-    }
 }
 
 impl Agents for Installed {
@@ -32,13 +26,17 @@ impl Agents for Installed {
             return None;
         }
         let asked = Instant::now();
-        let resolved = (name, 0).to_socket_addrs();
-        match resolved.map(|found| found.map(|address| address.ip()).collect::<Vec<_>>()) {
-            Ok(found) if found.iter().all(IpAddr::is_loopback) => Some(format!(
-                "{name} is {} on this host, where no other host can reach it: give it its real address in /etc/hosts",
-                found.first()?
-            )),
-            Ok(_) => None,
+        match (name, 0).to_socket_addrs() {
+            Ok(found) => {
+                let addresses: Vec<_> = found.map(|address| address.ip()).collect();
+                if !addresses.iter().all(IpAddr::is_loopback) {
+                    return None;
+                }
+                let first = addresses.first()?;
+                Some(format!(
+                    "{name} is {first} on this host, where no other host can reach it: give it its real address in /etc/hosts"
+                ))
+            }
             Err(_) => {
                 self.looks_up.set(asked.elapsed() < SLOW_LOOKUP_TIME);
                 Some(format!("{name} has no address on this host: put it into /etc/hosts"))
@@ -51,7 +49,7 @@ impl Agents for Installed {
     }
 
     fn device(&self, device: &Device) -> Vec<(Severity, String)> {
-        if !self.ask {
+        if !self.runs_agents {
             return Vec::new();
         }
         match fence::Agents::from_env().metadata(&device.agent) {
@@ -72,15 +70,20 @@ mod tests {
 
     #[test]
     fn a_name_of_the_loopback_interface_is_no_name_for_a_node() {
-        assert!(Installed::new(false, true).name("localhost").unwrap().contains("no other host can reach it"));
-        assert_eq!(Installed::new(false, false).name("localhost"), None);
+        assert!(
+            Installed { runs_agents: false, looks_up: true.into() }
+                .name("localhost")
+                .unwrap()
+                .contains("no other host can reach it")
+        );
+        assert_eq!(Installed { runs_agents: false, looks_up: false.into() }.name("localhost"), None);
     }
 
     #[test]
     fn a_missing_agent_is_an_error() {
         let device = Device { name: "d".into(), agent: "fence_of_no_host".into(), attributes: Vec::new() };
-        assert!(Installed::new(false, false).device(&device).is_empty());
-        let found = Installed::new(true, false).device(&device);
+        assert!(Installed { runs_agents: false, looks_up: false.into() }.device(&device).is_empty());
+        let found = Installed { runs_agents: true, looks_up: false.into() }.device(&device);
         assert!(matches!(&found[..], [(Severity::Error, what)] if what.contains("fence_of_no_host")), "{found:?}");
     }
 }

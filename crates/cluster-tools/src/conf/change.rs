@@ -16,6 +16,7 @@ use crate::forecast::before_update;
 /// How long an update may take. Every member has to write it to its disk.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// `cluster-conf update`. With `agents`, the fence devices are also checked with their agents.
 pub fn update(client: &mut Client, file: &Path, agents: bool, json: bool) -> anyhow::Result<Exit> {
     let text = read_newer(client, file, agents)?;
     commit(client, &text, json)
@@ -48,6 +49,7 @@ fn read_newer(client: &mut Client, file: &Path, agents: bool) -> anyhow::Result<
     Ok(text)
 }
 
+/// `cluster-conf rollback`: installs the text of an earlier `version` under the next number.
 pub fn rollback(client: &mut Client, version: u32, json: bool) -> anyhow::Result<Exit> {
     let (_, text) = with_text(client.conf(Some(version))?)?;
     let present = client.status()?.config_version;
@@ -64,7 +66,8 @@ pub fn rollback(client: &mut Client, version: u32, json: bool) -> anyhow::Result
 
 /// Checks the text and prints all findings to stderr. Returns the text's version if there is no error.
 fn validate(name: &Path, text: &str, agents: bool) -> anyhow::Result<u32> {
-    let report = check(text, Some(&Installed::new(agents, false)));
+    let installed = Installed { runs_agents: agents, looks_up: false.into() };
+    let report = check(text, Some(&installed));
     for finding in &report.findings {
         nines_cli::log(format_args!("{}", found::line(name, finding)));
     }

@@ -35,7 +35,7 @@ pub fn print(file: &Path, report: &Report, json: bool) -> anyhow::Result<()> {
         }
         if let Some(bound) = report.bound() {
             let mut object = serde_json::Map::new();
-            for (name, _, time) in parts(&bound) {
+            for Part { name, time, .. } in parts(&bound) {
                 object.insert(format!("{name}_ms"), json!(u64::try_from(time.as_millis())?));
             }
             object.insert("after_lease_ms".into(), json!(u64::try_from(bound.after_lease().as_millis())?));
@@ -60,22 +60,30 @@ fn text(out: &mut impl Write, file: &Path, report: &Report) -> io::Result<()> {
     let first = bound.after_lease();
     let later = bound.after_election();
     writeln!(out, "a host that loses the others is reset after at most {} s:", whole_seconds(first))?;
-    for (_, what, time) in parts(&bound) {
+    for Part { what, time, .. } in parts(&bound) {
         writeln!(out, "{:>9} s  {what}", exact(time))?;
     }
     writeln!(out, "{:>9} s  in total; {} s if the leader changes meanwhile", exact(first), exact(later))
 }
 
-/// The parts of [`Bound::after_lease`]: the name in JSON, the explanation for people, and the time.
-fn parts(bound: &Bound) -> [(&'static str, &'static str, Duration); 6] {
+/// One of the times that add up to [`Bound::after_lease`].
+struct Part {
+    /// The name in JSON.
+    name: &'static str,
+    /// The explanation for people.
+    what: &'static str,
+    time: Duration,
+}
+
+fn parts(bound: &Bound) -> [Part; 6] {
     let sum = bound.lease + bound.grace + bound.decide + bound.watchdog + bound.reset;
     [
-        ("lease", "its lease: <totem token>", bound.lease),
-        ("grace", "<watchdog quorum_grace>", bound.grace),
-        ("decide", "until it notices that its lease has ended", bound.decide),
-        ("watchdog", "<watchdog timeout>", bound.watchdog),
-        ("reset", "until the reset has happened", bound.reset),
-        ("drift", "because clocks differ", bound.after_lease().saturating_sub(sum)),
+        Part { name: "lease", what: "its lease: <totem token>", time: bound.lease },
+        Part { name: "grace", what: "<watchdog quorum_grace>", time: bound.grace },
+        Part { name: "decide", what: "until it notices that its lease has ended", time: bound.decide },
+        Part { name: "watchdog", what: "<watchdog timeout>", time: bound.watchdog },
+        Part { name: "reset", what: "until the reset has happened", time: bound.reset },
+        Part { name: "drift", what: "because clocks differ", time: bound.after_lease().saturating_sub(sum) },
     ]
 }
 
@@ -106,8 +114,8 @@ mod tests {
     fn the_parts_of_the_bound_add_up() {
         let report = cluster_conf::check::check(TEXT, None);
         let bound = report.bound().unwrap();
-        assert_eq!(parts(&bound).iter().map(|(_, _, time)| *time).sum::<Duration>(), bound.after_lease());
-        assert_eq!(parts(&bound)[1].2, Duration::from_secs(10));
+        assert_eq!(parts(&bound).iter().map(|part| part.time).sum::<Duration>(), bound.after_lease());
+        assert_eq!(parts(&bound)[1].time, Duration::from_secs(10));
         let mut out = Vec::new();
         text(&mut out, Path::new("a.conf"), &report).unwrap();
         let out = String::from_utf8(out).unwrap();

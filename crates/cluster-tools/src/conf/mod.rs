@@ -5,6 +5,7 @@ pub(crate) mod change;
 mod check;
 mod show;
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -96,11 +97,18 @@ fn run(args: &Args) -> anyhow::Result<Exit> {
     match &args.subject {
         Subject::Check { file, agents, strict, no_lookup } => {
             let text = read(file)?;
-            let check = |looks_up| cluster_conf::check::check(&text, Some(&agents::Installed::new(*agents, looks_up)));
+            let check = |looks_up| {
+                let installed = agents::Installed { runs_agents: *agents, looks_up: Cell::new(looks_up) };
+                cluster_conf::check::check(&text, Some(&installed))
+            };
             let report = check(!no_lookup);
             check::print(file, &report, args.json)?;
             // A name that does not resolve is this host's fault, not the file's, so --strict ignores that warning.
-            let is_good = check::is_good(&report, *strict) || *strict && check::is_good(&check(false), true);
+            let mut is_good = check::is_good(&report, *strict);
+            if !is_good && *strict {
+                let without_lookups = check(false);
+                is_good = check::is_good(&without_lookups, *strict);
+            }
             Ok(if is_good { Exit::Ok } else { Exit::No })
         }
         Subject::Update { file, agents } => change::update(&mut connect()?, file, *agents, args.json),
@@ -114,7 +122,8 @@ fn run(args: &Args) -> anyhow::Result<Exit> {
 
 fn print_addresses() -> anyhow::Result<Exit> {
     let path = file::path();
-    let conf = cluster_conf::Conf::parse(&path.display().to_string(), &file::read(&path)?)?;
+    let text = file::read(&path)?;
+    let conf = cluster_conf::Conf::parse(&path.display().to_string(), &text)?;
     let names = conf.nodes.iter().flat_map(|node| [Some(&node.name), node.altname.as_ref()]).flatten();
     let found: Vec<_> = names.map(|name| (name.as_str(), 0).to_socket_addrs()).collect();
     let exit = if found.iter().all(Result::is_ok) { Exit::Ok } else { Exit::No };
@@ -134,6 +143,7 @@ fn read(path: &Path) -> anyhow::Result<String> {
     if path == Path::new("-") { file::read_from(std::io::stdin().lock(), path) } else { file::read(path) }
 }
 
+/// The entry and its text. Fails if the daemon has not sent the text.
 fn with_text(entry: ConfEntry) -> anyhow::Result<(ConfEntry, String)> {
     let text = entry.text.clone().with_context(|| {
         format!("version {}: cluster-join has not sent this version of cluster.conf", entry.version)

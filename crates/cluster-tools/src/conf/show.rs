@@ -63,24 +63,36 @@ struct Side {
 
 pub fn diff(client: &mut Client, what: Option<&Path>, version: Option<u32>, json: bool) -> anyhow::Result<Exit> {
     let number = |path: &Path| path.to_str().and_then(|text| text.parse::<u32>().ok());
+    // `None` is the version in force.
     let mut stored = |version: Option<u32>| -> anyhow::Result<Side> {
         let (entry, text) = with_text(client.conf(version)?)?;
         Ok(Side { name: format!("version {}", entry.version), text })
     };
     let file =
         |path: &Path| -> anyhow::Result<Side> { Ok(Side { name: path.display().to_string(), text: read(path)? }) };
-    let (old, new) = match (what, version) {
-        (Some(what), Some(new)) => {
+    let old;
+    let new;
+    match (what, version) {
+        (Some(what), Some(version)) => {
             let what = number(what).with_context(|| format!("{}: not the number of a version", what.display()))?;
-            (stored(Some(what))?, stored(Some(new))?)
+            old = stored(Some(what))?;
+            new = stored(Some(version))?;
         }
-        (Some(what), None) => match number(what) {
-            Some(old) => (stored(Some(old))?, stored(None)?),
-            None => (stored(None)?, file(what)?),
-        },
-        (None, None) => (stored(None)?, file(&cluster_conf::file::path())?),
+        (Some(what), None) => {
+            if let Some(version) = number(what) {
+                old = stored(Some(version))?;
+                new = stored(None)?;
+            } else {
+                old = stored(None)?;
+                new = file(what)?;
+            }
+        }
+        (None, None) => {
+            old = stored(None)?;
+            new = file(&cluster_conf::file::path())?;
+        }
         (None, Some(_)) => bail!("name two versions to compare"),
-    };
+    }
 
     let shown = cluster_conf::diff::unified(&old.name, &old.text, &new.name, &new.text);
     let mut out = nines_cli::stdout();

@@ -1,4 +1,5 @@
-//! The downtime of each enrolled domain, and the availability to expect over a year.
+//! `cluster-stat availability`: a table of each enrolled domain's downtime by its reason, and the availability to expect over
+//! a year. The numbers come from the domain's *ledger*, in which the keepers record its outages.
 
 use nines_cli::{age, aligned};
 use nines_proto::ctl::utc;
@@ -73,7 +74,8 @@ pub fn percent(part: f64) -> String {
 fn mean_host_outage(situation: &Situation) -> Option<u64> {
     let outages = situation.ledgers.values().flat_map(|ledger| &ledger.value.outages);
     let lengths: Vec<_> = outages.filter(|outage| outage.why == Why::Host).map(|outage| outage.seconds).collect();
-    lengths.iter().fold(0u64, |sum, length| sum.saturating_add(*length)).checked_div(lengths.len() as u64)
+    let total = lengths.iter().fold(0u64, |sum, length| sum.saturating_add(*length));
+    total.checked_div(lengths.len() as u64)
 }
 
 /// The availability to expect of a domain if its host fails `failures` times a year, and each failure causes an outage

@@ -11,10 +11,11 @@ use xen_plan::Standing;
 use super::causes::FEW;
 use super::survey::Survey;
 
-/// With this many guests everything is shown.
+/// With up to this many guests everything is shown.
 const FEW_GUESTS: usize = 6;
 
-pub fn is_due(survey: &Survey, notes: &[Note]) -> bool {
+/// Whether the overview needs the short tables: something is wrong, and there are many guests.
+pub fn is_needed(survey: &Survey, notes: &[Note]) -> bool {
     !notes.is_empty() && survey.domains().len() > FEW_GUESTS
 }
 
@@ -24,7 +25,7 @@ pub fn tables(survey: &Survey) -> String {
     let mut alike = BTreeMap::<_, Vec<_>>::new();
     for domain in survey.domains() {
         let host = situation.held.get(domain).map_or("-", |holder| &holder.node);
-        let copies = survey.current(domain).map_or_else(|| "-".into(), |(current, all)| format!("{current}/{all}"));
+        let copies = survey.copy_count(domain).map_or_else(|| "-".into(), |count| count.to_string());
         let state = match situation.standing(domain) {
             Standing::NotEnrolled => "not enrolled",
             Standing::Up { .. } if situation.wants_twin(domain) && !situation.twins.contains_key(domain) => {
@@ -42,9 +43,10 @@ pub fn tables(survey: &Survey) -> String {
         rows.push(vec![format!("  {who}"), host.into(), copies, state.into()]);
     }
 
-    let resyncs = survey
-        .old_copies()
-        .filter_map(|it| Some(format!("  {}: {}\n", clean(&it.volume), it.progress_for(Wording::People)?)));
+    let resyncs = survey.old_copies().filter_map(|copy| {
+        let progress = copy.progress_for(Wording::People)?;
+        Some(format!("  {}: {progress}\n", clean(&copy.volume)))
+    });
     let resyncs: String = resyncs.take(2 * FEW).collect();
     format!("\n{}{resyncs}\nFor each guest and finding: cluster-stat | less\n", aligned(&rows, &[0, 1, 3]))
 }

@@ -1,5 +1,7 @@
-//! Puts the findings together for a person: each cause once, and below it what follows from it. The terminal, the page and
-//! the alerts show this. Pipes, JSON and the Nagios line have each finding by itself.
+//! Groups the findings of the health check for a person. A dead host causes dozens of findings, so each cause is shown once,
+//! with its effects below it. Findings that say the same about many guests, a *series*, can share one line.
+//!
+//! The terminal, the HTML page and the alerts show these groups. Pipes, JSON and the Nagios line have each finding by itself.
 
 use std::fmt::Write;
 
@@ -45,6 +47,7 @@ pub enum Length {
     Screen,
 }
 
+/// The findings and the notices, grouped for a person.
 #[derive(Debug, Clone, Default)]
 pub struct Account {
     /// The worst comes first.
@@ -53,25 +56,31 @@ pub struct Account {
     pub notices: Vec<Note>,
 }
 
-/// `findings` have the worst first.
+/// The findings that follow from the absence of one host, or else those of one series.
+struct Group<'a> {
+    /// The finding about the absent host itself.
+    absence: Option<&'a Finding>,
+    members: Vec<&'a Finding>,
+}
+
+/// Groups the findings, which have the worst first.
 pub fn of(findings: &[Finding], notices: &[Finding], length: Length) -> Account {
     let absence_of = |finding: &Finding| absence(findings, finding.absent_host.as_deref()?);
-    // Each group has the findings of one absence, or else of one series.
-    let mut groups: Vec<(Option<&Finding>, Vec<&Finding>)> = Vec::new();
+    let mut groups: Vec<Group<'_>> = Vec::new();
     for finding in findings {
         let absence = absence_of(finding);
-        let belongs_to = |(other, members): &&mut (_, Vec<&Finding>)| {
-            *other == absence && (absence.is_some() || members[0].is_in_series_with(finding))
-        };
-        match groups.iter_mut().find(belongs_to) {
-            Some((_, members)) => members.push(finding),
-            None => groups.push((absence, vec![finding])),
+        let fitting = groups.iter_mut().find(|group| {
+            group.absence == absence && (absence.is_some() || group.members[0].is_in_series_with(finding))
+        });
+        match fitting {
+            Some(group) => group.members.push(finding),
+            None => groups.push(Group { absence, members: vec![finding] }),
         }
     }
 
     let notes = |lines: Vec<Problem>| lines.into_iter().map(|line| line.note).collect();
     let mut problems = Vec::new();
-    for (absence, members) in groups {
+    for Group { absence, members } in groups {
         let Some(mut problem) = absence.map(Problem::of) else {
             problems.extend(lines(members, length));
             continue;
@@ -85,7 +94,8 @@ pub fn of(findings: &[Finding], notices: &[Finding], length: Length) -> Account 
     }
     // Notices come with a healthy cluster, whose findings need no shortening.
     let length = if length == Length::Whole { Length::Screen } else { length };
-    Account { problems, notices: notes(lines(notices.iter().filter(|notice| absence_of(notice).is_none()), length)) }
+    let unrelated = notices.iter().filter(|notice| absence_of(notice).is_none());
+    Account { problems, notices: notes(lines(unrelated, length)) }
 }
 
 /// The finding that tells of the absence of `host` itself.

@@ -1,4 +1,7 @@
 //! Finds and prints the changes between two states of the cluster, for `--watch`.
+//!
+//! A state is a set of *facts*, which are compared as text. Some facts contain a number that grows all the time, such as an
+//! age. Such a fact also has a *gist*, its meaning without that number, and counts as changed only if its gist has changed.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -134,6 +137,7 @@ pub fn ignore_counts(before: &Picture, after: &mut Picture) {
     for (subject, gist) in after.gists.clone() {
         // The subject of a note is its text, so the earlier note may have another one.
         let earlier = before.facts.iter().find(|(old, _)| {
+            // An earlier subject that the new picture also has belongs to that other fact.
             let is_free = **old == subject || !after.facts.contains_key(*old);
             is_free && before.gists.get(*old) == Some(&gist)
         });

@@ -23,12 +23,14 @@ pub fn cluster_id(name: &str) -> u16 {
 
 /// The configuration in force, if it is known.
 pub fn conf(client: &mut Client) -> Option<Conf> {
-    Conf::parse("cluster.conf", &client.conf(None).ok()?.text?).ok()
+    let text = client.conf(None).ok()?.text?;
+    Conf::parse("cluster.conf", &text).ok()
 }
 
 /// The lockspaces of the kernels' DLM, if they are known.
 pub fn lockspaces(client: &mut Client) -> Spaces {
-    client.keys(keys::DLM_SPACES, true).ok().and_then(|(_, entries)| dlm::read(&entries).ok()).unwrap_or_default()
+    let Ok((_, entries)) = client.keys(keys::DLM_SPACES, true) else { return Spaces::default() };
+    dlm::read(&entries).unwrap_or_default()
 }
 
 /// The expected votes as cman shows them: 1 in a two-node cluster.
@@ -51,8 +53,13 @@ pub fn status(status: &Status, conf: Option<&Conf>, services: usize) -> String {
     // cman's generation grows with each join, and is never below a node's incarnation. This sum has both properties.
     let generation = status.members.iter().fold(0u64, |sum, member| sum.saturating_add(member.incarnation));
     let held = status.members.iter().any(|member| member.state == MemberState::Held);
-    let flags = [("2node ", two_node), ("DisallowedNodes ", held)];
-    let flags: String = flags.into_iter().filter(|(_, set)| *set).map(|(flag, _)| flag).collect();
+    let mut flags = String::new();
+    if two_node {
+        flags += "2node ";
+    }
+    if held {
+        flags += "DisallowedNodes ";
+    }
     let lines = [
         ("Version", VERSION.to_owned()),
         ("Config Version", status.config_version.to_string()),

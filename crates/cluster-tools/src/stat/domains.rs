@@ -1,4 +1,5 @@
-//! The domains below the overview of the cluster.
+//! The tables that `cluster-stat` prints below its overview of the hosts: the domains, their stale mirror copies, and their
+//! backups.
 
 use nines_cli::{age, aligned, clean};
 use nines_proto::records::copies::Wording;
@@ -21,7 +22,7 @@ pub fn text(survey: &Survey, is_terminal: bool) -> String {
     let heads = ["  domain", "host", "copies", if is_terminal { "down in 30 days" } else { "30 days" }, "state"];
     let mut rows = vec![heads.map(str::to_owned).to_vec()];
     let since = survey.now.saturating_sub(MONTH);
-    let account = |ledger: &Ledger| {
+    let last_month = |ledger: &Ledger| {
         if is_terminal {
             Some(downtime(ledger, since, survey.now))
         } else {
@@ -32,8 +33,8 @@ pub fn text(survey: &Survey, is_terminal: bool) -> String {
         rows.push(vec![
             format!("  {}", clean(domain)),
             situation.held.get(domain).map_or_else(|| "-".into(), |holder| holder.node.clone()),
-            survey.current(domain).map_or_else(|| "-".into(), |(current, all)| format!("{current}/{all}")),
-            situation.ledgers.get(domain).and_then(|ledger| account(&ledger.value)).unwrap_or_else(|| "-".into()),
+            survey.copy_count(domain).map_or_else(|| "-".into(), |count| count.to_string()),
+            situation.ledgers.get(domain).and_then(|ledger| last_month(&ledger.value)).unwrap_or_else(|| "-".into()),
             match situation.standing(domain) {
                 Standing::NotEnrolled => "not enrolled".into(),
                 Standing::Up { .. } => match situation.twins.get(domain) {
@@ -49,7 +50,8 @@ pub fn text(survey: &Survey, is_terminal: bool) -> String {
     format!("\n{}", aligned(&rows, &[0, 1, 4]))
 }
 
-/// Names the period if it is shorter, because the ledger has only sums of the earlier outages.
+/// How long the domain was down since `since`. If the ledger has only sums for a part of that period, the text also names
+/// the shorter period that it covers.
 pub fn downtime(ledger: &Ledger, since: u64, now: u64) -> String {
     let share = ledger.share(since, now);
     let lost = age(share.lost(), 0);
@@ -77,13 +79,18 @@ pub fn backups(survey: &Survey) -> String {
     if rows.len() == 1 { String::new() } else { format!("\n{}", aligned(&rows, &[0])) }
 }
 
+/// The state of each domain and of each resync, in which `--watch` looks for changes.
 pub fn facts(survey: &Survey) -> Facts {
     let of = |domain: &String| {
-        let copies = survey.current(domain).map(|(current, all)| format!(", {current} of {all} copies current"));
+        let copies =
+            survey.copy_count(domain).map(|count| format!(", {} of {} copies current", count.in_sync, count.all));
         let standing = survey.situation.standing(domain);
         (format!("domain {domain}"), format!("{} {}{}", standing.word(), standing.detail(), copies.unwrap_or_default()))
     };
-    let resyncing = survey.old_copies().filter_map(|copy| Some((format!("copy {}", copy.volume), copy.progress()?)));
+    let resyncing = survey.old_copies().filter_map(|copy| {
+        let progress = copy.progress()?;
+        Some((format!("copy {}", copy.volume), progress))
+    });
     survey.situation.domains.keys().map(of).chain(resyncing).collect()
 }
 

@@ -29,7 +29,7 @@ impl Filter {
 /// The time between two attempts to reach a daemon that has ended.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
-/// The highest number and the latest time of some records.
+/// How far the log has been read: the highest number and the latest time of its records.
 #[derive(Debug, Clone, Copy, Default)]
 struct Progress {
     number: u64,
@@ -93,7 +93,7 @@ fn reconnect(socket: Option<&Path>) -> anyhow::Result<Client> {
     }
 }
 
-/// Waits for records after number `after`.
+/// Waits for records after number `after`. The inner error is one of the connection, after which the caller may connect again.
 fn wait_for_records(client: &mut Client, after: u64) -> anyhow::Result<Result<Vec<AuditRecord>, ClientError>> {
     let id = match client.ask(Request::Log { after, wait: true }) {
         Ok(id) => id,

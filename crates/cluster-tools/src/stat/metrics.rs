@@ -60,8 +60,10 @@ fn of_cluster(out: &mut Metrics, survey: &Survey) {
         out.add("node_maintenance", &[("node", name)], u8::from(node.is_in_maintenance()));
     }
     out.family("link_up", "Whether this host hears a node at this address.");
-    for (member, link) in status.members.iter().flat_map(|member| member.links.iter().map(move |link| (member, link))) {
-        out.add("link_up", &[("node", &member.name), ("address", &link.address)], u8::from(link.up));
+    for member in &status.members {
+        for link in &member.links {
+            out.add("link_up", &[("node", &member.name), ("address", &link.address)], u8::from(link.up));
+        }
     }
 }
 
@@ -119,11 +121,13 @@ fn of_outages(out: &mut Metrics, survey: &Survey) {
 
 fn of_backups(out: &mut Metrics, survey: &Survey) {
     out.family("domain_backup_age_seconds", "Time since the domain's last complete backup began.");
-    for (domain, time) in survey.backups().filter_map(|(domain, backup)| Some((domain, backup.time?))) {
+    for (domain, backup) in survey.backups() {
+        let Some(time) = backup.time else { continue };
         out.add("domain_backup_age_seconds", &[("domain", domain)], survey.now.saturating_sub(time));
     }
     out.family("domain_backup_verified_age_seconds", "Time since the domain's backups were last read back whole.");
-    for (domain, time) in survey.backups().filter_map(|(domain, backup)| Some((domain, backup.verified?))) {
+    for (domain, backup) in survey.backups() {
+        let Some(time) = backup.verified else { continue };
         out.add("domain_backup_verified_age_seconds", &[("domain", domain)], survey.now.saturating_sub(time));
     }
 }
@@ -132,7 +136,8 @@ fn of_copies(out: &mut Metrics, survey: &Survey) {
     let mut of_each = |name: &str, help: &str, value: &dyn Fn(&Copy) -> Option<f64>| {
         out.family(name, help);
         for (domain, copies) in &survey.copies {
-            for (copy, value) in copies.iter().filter_map(|copy| Some((copy, value(copy)?))) {
+            for copy in copies {
+                let Some(value) = value(copy) else { continue };
                 out.add(name, &[("domain", domain), ("volume", &copy.volume)], value);
             }
         }
@@ -165,12 +170,14 @@ fn of_groups(out: &mut Metrics, survey: &Survey) {
 pub struct Metrics(String);
 
 impl Metrics {
+    /// Begins a metric: writes its `HELP` and `TYPE` lines.
     pub fn family(&mut self, name: &str, help: &str) {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
         // Writing to a string does not fail.
         let _ = writeln!(self.0, "# HELP fivenines_{name} {help}\n# TYPE fivenines_{name} {kind}");
     }
 
+    /// Writes one value of a metric. Each label is a name and its text.
     pub fn add(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         let labels: Vec<_> = labels.iter().map(|(label, text)| format!("{label}=\"{}\"", escaped(text))).collect();
         let labels = if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };

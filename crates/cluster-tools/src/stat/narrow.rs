@@ -6,15 +6,15 @@ const COLUMNS: usize = 80;
 pub fn wrapped(text: &str) -> String {
     let mut out = String::new();
     for mut line in text.lines() {
+        // The indentation of the line's continuation: for an item of a list, an indented line, and a line with a label.
         let indent = match line {
             _ if line.starts_with("    - ") => "      ",
             _ if line.starts_with(' ') => "    ",
             _ => "         ",
         };
-        let mut room = if line.trim_start().starts_with('#') { usize::MAX } else { COLUMNS };
-        while let Some((end, _)) = line.char_indices().nth(room)
-            && let Some(gap) = line[..end].trim_end().rfind(' ').filter(|gap| !line[..*gap].trim().is_empty())
-        {
+        let is_command = line.trim_start().starts_with('#');
+        let mut room = if is_command { usize::MAX } else { COLUMNS };
+        while let Some(gap) = break_point(line, room) {
             out.extend([line[..gap].trim_end(), "\n", indent]);
             line = &line[gap + 1..];
             room = COLUMNS - indent.len();
@@ -22,4 +22,12 @@ pub fn wrapped(text: &str) -> String {
         out.extend([line, "\n"]);
     }
     out
+}
+
+/// The position of the last space within the first `room` characters. `None`: the line fits, or cannot be broken there.
+fn break_point(line: &str, room: usize) -> Option<usize> {
+    let (end, _) = line.char_indices().nth(room)?;
+    let gap = line[..end].trim_end().rfind(' ')?;
+    let is_indentation = line[..gap].trim().is_empty();
+    if is_indentation { None } else { Some(gap) }
 }

@@ -11,6 +11,6 @@ pub struct Picture {
     pub good: bool,
     /// What `--watch` compares with the next picture to find changes.
     pub facts: Facts,
-    /// What it compares instead, for the facts that have a growing count.
+    /// What `--watch` compares instead for a fact whose text has a growing number, such as an age.
     pub gists: Gists,
 }

@@ -1,4 +1,5 @@
-//! The overview: the whole cluster on one screen.
+//! The overview that `cluster-stat` prints without arguments: the quorum, what is wrong, and a table of the nodes. It also
+//! derives the *notes* about the nodes: each is a sentence about one problem, with the command that helps.
 
 use std::fmt::Write;
 

@@ -1,6 +1,8 @@
-//! Reads everything that a host knows of its cluster, for the page, the metrics and the lists of domains.
+//! Reads everything that this host knows of its cluster into one [`Survey`]. The overview, the health check, the HTML page
+//! and the metrics are all computed from it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use cluster_conf::fence::is_a_person;
 use nines_proto::ctl::{AuditRecord, Client, Fences, MemberState, Note, NoteKind, Status};
@@ -17,6 +19,20 @@ use super::{screen, wrong_disks};
 
 /// How many records of the audit log are shown.
 const LOG_RECORDS_SHOWN: usize = 40;
+
+/// How many of a domain's mirror copies are in sync. It is shown as `1/2`.
+#[derive(Debug, Clone, Copy)]
+pub struct CopyCount {
+    pub in_sync: usize,
+    /// How many copies there should be.
+    pub all: usize,
+}
+
+impl fmt::Display for CopyCount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.in_sync, self.all)
+    }
+}
 
 #[derive(Debug, Default)]
 pub struct Survey {
@@ -35,12 +51,13 @@ pub struct Survey {
     pub wrong_disks: Vec<Note>,
     /// Findings about bad sectors, and volumes that stand still.
     pub disks: Vec<Finding>,
-    /// A keeper that was killed could not report its end, so only its own host knows.
+    /// This host's xen-keeper has ended. A keeper that was killed could not report that, so only its own host knows.
     pub keeper_has_ended: bool,
     /// See [`room::needed`].
     pub needed_keys: Option<usize>,
     pub backups: BTreeMap<String, Backup>,
     pub repository: Repository,
+    /// The record of the last alert that was sent for the cluster.
     pub told: Keyed<Told>,
     /// Findings about the alerts themselves.
     pub alerts: Vec<Finding>,
@@ -87,7 +104,7 @@ impl Survey {
         let (records, _) = copies::with_legs(&entries);
         let absent = records.iter().map(|entry| (entry.domain.clone(), entry.record.absent.clone())).collect();
         let copies = records.into_iter().filter(|entry| !entry.record.copies.is_empty());
-        let copies = with_resting(&situation, copies.map(|entry| (entry.domain, entry.record.copies)).collect());
+        let copies = with_unused_copies(&situation, copies.map(|entry| (entry.domain, entry.record.copies)).collect());
 
         let disks = check::of_disks(&situation, &entries);
         let wrong_disks = wrong_disks::notes(&status, &entries);
@@ -136,11 +153,12 @@ impl Survey {
         records.filter(|(_, backup)| !backup.skipped || backup.time.is_some() || backup.expected.is_some())
     }
 
-    /// How many mirror copies of the domain are in sync, and how many there should be.
-    pub fn current(&self, domain: &str) -> Option<(usize, usize)> {
+    /// `None`: the domain has no mirror.
+    pub fn copy_count(&self, domain: &str) -> Option<CopyCount> {
         let copies = self.copies.get(domain)?;
         let absent: usize = self.absent.get(domain).into_iter().flatten().map(|(_, count)| *count as usize).sum();
-        Some((copies.iter().filter(|copy| copy.is_in_sync()).count(), copies.len() + absent))
+        let in_sync = copies.iter().filter(|copy| copy.is_in_sync()).count();
+        Some(CopyCount { in_sync, all: copies.len() + absent })
     }
 
     /// The copies of each existing domain, and of each volume of no domain. The record of a domain's copies outlives the
@@ -217,8 +235,8 @@ impl Survey {
 }
 
 /// Adds the legs of the volumes that no running domain has. Nobody writes to these, or to the halves of a stopped domain,
-/// so their records stay as they are when a host dies. Its copies are shown as stale all the same.
-fn with_resting(situation: &Situation, mut copies: BTreeMap<String, Vec<Copy>>) -> BTreeMap<String, Vec<Copy>> {
+/// so their records stay as they are when a host dies. That host's copies are shown as stale all the same.
+fn with_unused_copies(situation: &Situation, mut copies: BTreeMap<String, Vec<Copy>>) -> BTreeMap<String, Vec<Copy>> {
     for (volume, legs) in &situation.loose {
         let stopped = situation.domain_of(volume).filter(|domain| !situation.held.contains_key(*domain));
         let own = copies.entry(stopped.unwrap_or(volume).to_owned()).or_default();
@@ -226,8 +244,8 @@ fn with_resting(situation: &Situation, mut copies: BTreeMap<String, Vec<Copy>>) 
         own.extend(legs.iter().cloned());
     }
 
-    let resting = copies.iter_mut().filter(|(owner, _)| !situation.held.contains_key(*owner)).flat_map(|(_, it)| it);
-    for copy in resting.filter(|copy| situation.is_away(copy)) {
+    let unused = copies.iter_mut().filter(|(owner, _)| !situation.held.contains_key(*owner)).flat_map(|(_, it)| it);
+    for copy in unused.filter(|copy| situation.is_away(copy)) {
         let away = situation.nodes.get(&copy.home).and_then(|node| node.since).unwrap_or(copy.since);
         let failed = situation.failed_since(copy).map(|since| (since, "its disk failed"));
         let (since, why) = failed.unwrap_or((away, "its host is away"));

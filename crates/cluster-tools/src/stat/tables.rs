@@ -24,11 +24,16 @@ impl Table {
         for row in &self.0 {
             picture.text.push_str(row);
             picture.text.push('\n');
-            let part = |wanted: bool| -> Vec<&str> {
-                let cells = row.split('\t').enumerate().filter(|(at, _)| key.contains(at) == wanted);
-                cells.map(|(_, cell)| cell).collect()
-            };
-            picture.facts.insert(part(true).join(" "), part(false).join(" "));
+            let mut identity = Vec::new();
+            let mut state = Vec::new();
+            for (column, cell) in row.split('\t').enumerate() {
+                if key.contains(&column) {
+                    identity.push(cell);
+                } else {
+                    state.push(cell);
+                }
+            }
+            picture.facts.insert(identity.join(" "), state.join(" "));
         }
         picture
     }

@@ -81,7 +81,9 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
             let status = client.status()?;
             let locks = client.locks()?;
             let rows = tables::locks(&locks);
-            Picture { good: is_good(&status), ..rows.picture(&[0, 2, 4], objects(&locks)?) }
+            let json = objects(&locks)?;
+            // The resource, the node and the generation identify a row.
+            Picture { good: is_good(&status), ..rows.picture(&[0, 2, 4], json) }
         }
         View::Fences => {
             let fences = client.fences()?;
@@ -101,10 +103,12 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
         View::Links => {
             let status = client.status()?;
             let rows = tables::links(&status.members);
-            Picture { good: is_good(&status), ..rows.picture(&[0, 1], objects(tables::link_objects(&status.members))?) }
+            let json = objects(tables::link_objects(&status.members))?;
+            Picture { good: is_good(&status), ..rows.picture(&[0, 1], json) }
         }
         View::Availability { since, failures } => {
-            availability::picture(&Survey::of_domains(client, now)?.situation, *since, *failures, now)
+            let survey = Survey::of_domains(client, now)?;
+            availability::picture(&survey.situation, *since, *failures, now)
         }
     })
 }
@@ -126,7 +130,7 @@ fn overview(client: &mut Client, is_terminal: bool, now: u64) -> anyhow::Result<
     };
     let notices = check::notices(&survey);
     let text = if is_terminal {
-        let is_crowded = brief::is_due(&survey, &notes);
+        let is_crowded = brief::is_needed(&survey, &notes);
         let length = if is_crowded { Length::Screen } else { Length::Whole };
         let mut account = causes::of(&check::overview(&survey), &notices, length);
         account.problems.iter_mut().for_each(Problem::ensure_command);
@@ -140,7 +144,9 @@ fn overview(client: &mut Client, is_terminal: bool, now: u64) -> anyhow::Result<
 
     let mut facts = changes::of_status(status, &notes);
     facts.extend(domains::facts(&survey));
-    Ok(Picture { good: is_good(status), text, facts, gists, json: objects([&Status { notes, ..survey.status }])? })
+    let good = is_good(status);
+    let json = objects([&Status { notes, ..survey.status }])?;
+    Ok(Picture { good, text, facts, gists, json })
 }
 
 /// Whether the cluster is quorate and no data is in danger.
@@ -152,6 +158,7 @@ fn fences(client: &mut Client) -> Fences {
     client.fences().unwrap_or_default()
 }
 
+/// Each value as one line of JSON.
 fn objects<T: Serialize>(values: impl IntoIterator<Item = T>) -> serde_json::Result<Vec<String>> {
     values.into_iter().map(|value| serde_json::to_string(&value)).collect()
 }

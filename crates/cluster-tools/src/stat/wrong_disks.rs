@@ -1,11 +1,12 @@
-//! Notes about AoE addresses that have the wrong disk.
+//! Warns when another disk than the expected one appears at an AoE address, as after a disk was swapped. The host that finds
+//! this reports it in a key, and this module turns those reports into notes for the overview.
 
 use nines_proto::ctl::{KeyEntry, MemberState, Note, NoteKind, Status};
 use nines_proto::records::WrongDisk;
 use nines_proto::records::keys::WRONG_DISKS;
 
 /// The command that shows the id of each disk of a host.
-const FIND: &str = "vg-tool pvs -o pv_name,pv_uuid";
+const LIST_DISKS: &str = "vg-tool pvs -o pv_name,pv_uuid";
 
 /// A note for each wrong disk that a member reports. Reports of hosts that are no longer members are ignored.
 pub fn notes(status: &Status, entries: &[KeyEntry]) -> Vec<Note> {
@@ -31,11 +32,11 @@ fn note(node: &str, WrongDisk { address, expected, found, path, volumes }: &Wron
                  its exports, and restart nvme-disks or aoe-vblade. If that is gone for good: \
                  cluster-setup replace --write {node}:{expected} {path}"
             ),
-            format!("on {node}: {FIND}"),
+            format!("on {node}: {LIST_DISKS}"),
         ),
         (_, Some(_)) => (
             format!("{wrong}; export the right disk there again, or stop the domain if that is gone for good"),
-            format!("on the host that exports {address}: {FIND}"),
+            format!("on the host that exports {address}: {LIST_DISKS}"),
         ),
         (_, None) => (
             format!("{wrong}; export the right disk there again, or have it looked up by its label"),

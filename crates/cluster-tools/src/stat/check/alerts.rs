@@ -1,4 +1,5 @@
-//! Findings about the alerts themselves. No alert tells of them, because each failure would then cause the next alert.
+//! Findings about the alerts themselves: a host has no alert program, or one of its programs fails. A failed alert causes no
+//! further alert, because that would never end.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +14,8 @@ use super::{Cause, Finding};
 /// in /etc, where no upgrade replaces them.
 const OLD_WEBHOOKS: [u32; 2] = [0x60c3_99f4, 0x1b3f_eb3f];
 
-/// cluster-setup leaves the folder empty on a node that cannot send mail. Without the folder, no alerts are meant.
+/// A notice if the folder of the alert programs is empty, as cluster-setup leaves it on a node that cannot send mail. If the
+/// folder is missing, the administrator wants no alerts.
 pub fn of_no_program(node: &str) -> Option<Finding> {
     let programs = programs(&cluster_conf::file::notify_folder()).ok()?;
     if !programs.is_empty() {
@@ -24,7 +26,7 @@ pub fn of_no_program(node: &str) -> Option<Finding> {
     Some(Finding::notice(Cause::NoAlerts, note))
 }
 
-/// `records` are those of the cluster's alerts and of this host's own.
+/// `records` are the records of the last alert for the cluster, and of the last one for this host.
 pub fn of_alerts(records: [&Told; 2]) -> Vec<Finding> {
     let folder = cluster_conf::file::notify_folder();
     let programs = programs(&folder).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Findings about backups and their repository.
+//! Findings about the guests' nightly backups: one is overdue or suspect, or their repository is damaged or not verified.
 
 use nines_cli::age;
 use nines_proto::ctl::{Note, NoteKind};
@@ -13,7 +13,8 @@ pub fn of_backups(survey: &Survey) -> Vec<Finding> {
     let mut findings = of_overdue(survey);
     let note = |what: String, command: &str| Note::new(NoteKind::Domain, what).with(command);
     let is_recent = |time: u64| survey.now.saturating_sub(time) < 7 * 86_400;
-    for (domain, _) in survey.backups().filter(|(_, it)| it.suspect.is_some_and(|suspect| is_recent(suspect.time))) {
+    let suspects = survey.backups().filter(|(_, it)| it.suspect.is_some_and(|suspect| is_recent(suspect.time)));
+    for (domain, _) in suspects {
         let what = format!("a volume of {domain} has changed without a known write, so earlier backups are suspect");
         findings.push(Finding::warning(Cause::BackupSuspect, note(what, &format!("domu-restore --list {domain}"))));
     }
@@ -28,14 +29,16 @@ pub fn of_backups(survey: &Survey) -> Vec<Finding> {
             Cause::BackupDamaged,
             note("the repository of backups is damaged".into(), "journalctl -u domu-backup"),
         ));
-    } else if let Some(last) = last.filter(|last| !is_recent(*last)) {
+    } else if let Some(last) = last
+        && !is_recent(last)
+    {
         let what = format!("the repository of backups was not verified for {}", age(survey.now, last));
         findings.push(Finding::warning(Cause::BackupUnverified, note(what, "journalctl -u domu-backup")).with_counts());
     }
     findings
 }
 
-/// A cluster without a repository may have backups of which we know nothing, so this is no warning.
+/// A notice if no nightly backups are set up. Such a cluster may have backups of which we know nothing, so this is no warning.
 pub fn of_no_repository(survey: &Survey) -> Option<Finding> {
     let is_skipped = |domain: &str| survey.backups.get(domain).is_some_and(|backup| backup.skipped);
     if repository_since(survey).is_some() || survey.domains().into_iter().all(is_skipped) {
@@ -66,7 +69,10 @@ fn of_overdue(survey: &Survey) -> Vec<Finding> {
         let backup = survey.backups.get(domain).cloned().unwrap_or_default();
         let since = match (backup.expected, backup.time) {
             (Some(expected), time) => Some(time.unwrap_or(expected)),
-            (None, None) if !backup.skipped => unmarked_since.zip(first_run(survey, domain)).map(|(a, b)| a.max(b)),
+            (None, None) if !backup.skipped => match (unmarked_since, first_run(survey, domain)) {
+                (Some(repository), Some(guest)) => Some(repository.max(guest)),
+                _ => None,
+            },
             (None, _) => None,
         };
         let Some(since) = since.filter(|since| is_overdue(*since)) else { continue };
@@ -74,14 +80,17 @@ fn of_overdue(survey: &Survey) -> Vec<Finding> {
         let what = format!("{domain} was not backed up for {}{never}", age(survey.now, since));
         let finding =
             Finding::warning(Cause::BackupOverdue, Note::new(NoteKind::Domain, what).with("domu-backup --all"));
-        findings
-            .push(finding.with_counts().in_series(Series::BackupOverdue { has_backup: backup.time.is_some() }, domain));
+        let series = Series::BackupOverdue { has_backup: backup.time.is_some() };
+        findings.push(finding.with_counts().in_series(series, domain));
     }
     findings
 }
 
+/// When the domain first ran, as far as the cluster knows.
 fn first_run(survey: &Survey, domain: &str) -> Option<u64> {
     let situation = &survey.situation;
-    let as_enrolled = situation.ledgers.get(domain).map(|ledger| ledger.value.from);
-    as_enrolled.or_else(|| Some(situation.held.get(domain)?.since))
+    match situation.ledgers.get(domain) {
+        Some(ledger) => Some(ledger.value.from),
+        None => situation.held.get(domain).map(|holder| holder.since),
+    }
 }

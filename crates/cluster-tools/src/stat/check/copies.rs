@@ -1,4 +1,4 @@
-//! Findings about mirrors that lack a copy.
+//! Findings about mirrors that lack a copy: a copy is stale, is yet to be made, or was missing when its guest started.
 
 use std::mem::discriminant;
 
@@ -48,6 +48,7 @@ pub fn of_copies(survey: &Survey) -> Vec<Finding> {
     findings
 }
 
+/// The finding for one stale copy. `owner` is its domain or volume, and `rebuild` the plan to replace it on another disk.
 fn of_stale(survey: &Survey, owner: &str, copy: &Copy, rebuild: Option<&Rebuild>) -> Finding {
     let (cause, next, command) = match (copy.state, rebuild) {
         (State::Slow { until }, _) => {

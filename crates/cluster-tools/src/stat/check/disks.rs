@@ -52,6 +52,7 @@ fn of_stalls(situation: &Situation, entries: &[KeyEntry], has_bad_sector: bool) 
     findings.into_values().collect()
 }
 
+/// Findings about disks of a group that fail, and about hosts that do not reach them. `views` has what each host sees.
 fn of_reach(Group { name, unwritable, .. }: &Group, views: &Views) -> Vec<Finding> {
     let group = clean(name);
     let failed = views.failing().flat_map(|(node, disks)| disks.failed.iter().map(move |id| (node, disks, id)));
@@ -65,7 +66,7 @@ fn of_reach(Group { name, unwritable, .. }: &Group, views: &Views) -> Vec<Findin
     failing.chain(outvoted).collect()
 }
 
-/// The finding for the failed disk `id` of `node`. Only an error condemns a disk.
+/// The finding for the failed disk `id` of `node`. Only an I/O error leads to the advice to replace the disk.
 fn of_own_disk(node: &str, group: &str, disks: &Disks, id: &str, is_unwritable: bool) -> Finding {
     let which = clean(&disks.models.get(id).cloned().unwrap_or_else(|| format!("PV {id}"))).to_string();
     let cannot =
@@ -105,11 +106,15 @@ pub fn replacement(node: &str, id: &str) -> String {
 
 /// The legs beside the leg `id`.
 fn other_legs(entries: &[KeyEntry], id: &str) -> Vec<Copy> {
-    let mut mirrors = entries.iter().filter_map(|entry| Some(Stored::read(entry)?.ok()?.mirror.legs));
+    let mut mirrors = entries.iter().filter_map(|entry| match Stored::read(entry) {
+        Some(Ok(stored)) => Some(stored.mirror.legs),
+        _ => None,
+    });
     let legs = mirrors.find(|legs| legs.iter().any(|leg| leg.copy.id == id)).unwrap_or_default();
     legs.into_iter().map(|leg| leg.copy).filter(|leg| leg.id != id).collect()
 }
 
+/// The finding for a volume's bad sectors, if it has any. `others` are the other legs of its mirror.
 fn of_sectors(
     situation: &Situation,
     Unreadable { volume, pages, .. }: &Unreadable,

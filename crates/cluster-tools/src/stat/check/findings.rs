@@ -15,6 +15,7 @@ use crate::stat::survey::Survey;
 /// Warn if a volume group has fewer percent free than this. A backup's snapshot needs a tenth of its volume's size.
 const MIN_FREE_PERCENT: u64 = 10;
 
+/// One problem, or one notice.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
     pub level: Level,
@@ -25,10 +26,10 @@ pub struct Finding {
     /// The host whose absence is the problem, or its reason.
     #[serde(skip)]
     pub absent_host: Option<String>,
-    /// `None`: no other finding can stand for this one.
+    /// Findings of the same series can be shown as one line. `None`: this one always has its own line.
     #[serde(skip)]
     pub series: Option<Series>,
-    /// What tells this finding from the others of its series, or of its cause.
+    /// What distinguishes this finding from the others of its series or of its cause, such as a domain's name.
     #[serde(skip)]
     pub subject: String,
     /// The text has an age or another number that keeps changing. That is no change for `--watch`.
@@ -37,7 +38,7 @@ pub struct Finding {
     /// What people read, if that differs from the note's text.
     #[serde(skip)]
     pub what_for_people: Option<String>,
-    /// In the words for scripts.
+    /// The text and the command that helps, in the words for scripts.
     #[serde(flatten)]
     pub note: Note,
 }
@@ -155,7 +156,7 @@ fn of_hosts(survey: &Survey) -> Vec<Finding> {
     findings
 }
 
-/// Witnesses that this host would lose together with its storage address.
+/// A finding for each witness (a node that only votes) that this host would lose together with its storage address.
 fn of_detours(survey: &Survey) -> impl Iterator<Item = Finding> {
     let host = &survey.status.node;
     let keep = if survey.fences.nodes.iter().any(|node| node.bound.is_some()) { "" } else { " --no-watchdog" };

@@ -28,10 +28,11 @@ pub fn of_guests(survey: &Survey) -> Vec<Finding> {
 
 fn of_crash(survey: &Survey, domain: &str) -> Option<Finding> {
     let ledger = &survey.situation.ledgers.get(domain)?.value;
-    let ended = ledger.outages.iter().map(|it| (it.why, it.from));
-    let mut outages = ended.chain(ledger.open.map(|it| (it.why, it.from)));
-    let (_, time) =
-        outages.rfind(|(why, time)| *why == Why::Crash && survey.now.abs_diff(*time) < CRASH_NEWS_SECONDS)?;
+    let is_recent_crash = |why: Why, time: u64| why == Why::Crash && survey.now.abs_diff(time) < CRASH_NEWS_SECONDS;
+    let time = match ledger.open {
+        Some(open) if is_recent_crash(open.why, open.from) => open.from,
+        _ => ledger.outages.iter().rfind(|outage| is_recent_crash(outage.why, outage.from))?.from,
+    };
     let what = format!("{domain} crashed {} ago", age(survey.now, time));
     let note = Note::new(NoteKind::Domain, what).with(format!("xen-domctl history {domain}"));
     Some(Finding::warning(Cause::Crashed { domain: domain.into() }, note).with_counts())

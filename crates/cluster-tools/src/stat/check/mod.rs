@@ -1,4 +1,7 @@
 //! `--check` and `--notify`: one verdict on the cluster's health, for a monitoring system and for alert programs.
+//!
+//! The verdict is made of *findings*, which are problems, and *notices*, which are only worth knowing. Most submodules look
+//! for the findings of one area, in functions named `of_AREA`.
 
 mod alerts;
 mod backups;
@@ -128,7 +131,9 @@ impl Verdict {
         // A mail's subject has only the beginning of the summary.
         let failovers = causes::lines(&notices::of_failovers(survey), Length::Screen);
         parts.splice(1..1, failovers.into_iter().take(SPELLED_OUT).map(|line| line.note.what));
-        parts.extend(findings.get(SPELLED_OUT..).and_then(see_also));
+        if let Some(rest) = findings.get(SPELLED_OUT..) {
+            parts.extend(see_also(rest));
+        }
         let summary = clean(&parts.join("; ")).to_string();
 
         let account = causes::of(&findings, &self.notices, Length::Short);

@@ -9,7 +9,7 @@ use xen_plan::Holder;
 use super::{Cause, Finding, Series, alerts, backups};
 use crate::stat::survey::Survey;
 
-/// For how many seconds a failover is told of, once the lost host is back.
+/// For how many seconds a failover is a notice. It stays one for longer while the lost host is still away.
 const FAILOVER_NEWS_SECONDS: u64 = 86_400;
 /// See [`Failovers::count`].
 const SAME_EVENT_SECONDS: u64 = 3600;
@@ -23,7 +23,7 @@ pub fn notices(survey: &Survey) -> Vec<Finding> {
     notices
 }
 
-/// The cluster knows of these guests only until their host is fenced.
+/// A notice for each guest of an absent host that is not enrolled. The cluster knows of it only until that host is fenced.
 fn of_unenrolled(survey: &Survey) -> Vec<Finding> {
     let situation = &survey.situation;
     let mut notices = Vec::new();
@@ -38,7 +38,7 @@ fn of_unenrolled(survey: &Survey) -> Vec<Finding> {
     notices
 }
 
-/// A single node that only hands out locks needs no second one.
+/// A notice if the guests have only one host. A single node that only hands out locks needs no second one.
 pub fn of_one_host(survey: &Survey) -> Option<Finding> {
     let situation = &survey.situation;
     let is_for_guests = !situation.domains.is_empty() || situation.nodes.values().any(|node| node.report.is_some());
@@ -82,7 +82,7 @@ fn recent_failovers(survey: &Survey) -> impl Iterator<Item = (&str, Failover)> {
     let situation = &survey.situation;
     // A start that is still in the plan may yet fail.
     let started = situation.domains.keys().filter(|domain| !situation.plan.value.starts.contains_key(*domain));
-    let all = started.filter_map(|domain| Some((domain.as_str(), situation.failover(domain)?)));
+    let all = started.filter_map(|domain| situation.failover(domain).map(|failover| (domain.as_str(), failover)));
     all.filter(|(_, it)| {
         survey.now.abs_diff(it.time) < FAILOVER_NEWS_SECONDS || is_still_away(survey, &it.from, it.time)
     })

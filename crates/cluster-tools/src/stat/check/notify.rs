@@ -2,7 +2,8 @@
 //! lasts.
 //!
 //! Cluster-wide findings are reported by only one host: the first that changes the key [`TOLD`]. Each host reports its
-//! local findings itself, such as a loss of quorum, and records that in a file.
+//! local findings itself, such as a loss of quorum, and records that in a file. Both records are a [`Told`]: what the last
+//! alert said, and which programs have not delivered it yet.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -37,6 +38,7 @@ const REMINDER_SECONDS: u64 = 86_400;
 /// The characters of an error that are recorded, because the size of a key is limited.
 const MAX_ERROR_LENGTH: usize = 200;
 
+/// Whether an alert is about the findings of the whole cluster, or about those that only this host knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Scope {
@@ -65,8 +67,10 @@ pub fn notify(socket: Option<&Path>) -> anyhow::Result<Exit> {
         return Ok(Exit::Ok);
     }
     let path = Client::path(socket);
-    let for_cluster =
-        |verdict: &Verdict| next(verdict, Scope::Cluster, &verdict.told.as_ref()?.value, &programs, now());
+    let for_cluster = |verdict: &Verdict| {
+        let former = verdict.told.as_ref()?;
+        next(verdict, Scope::Cluster, &former.value, &programs, now())
+    };
     let for_host = |verdict: &Verdict| next(verdict, Scope::Host, &own_record(&path), &programs, now());
 
     let mut verdict = Verdict::take(socket, Purpose::Alert)?;
@@ -84,18 +88,21 @@ pub fn notify(socket: Option<&Path>) -> anyhow::Result<Exit> {
 
     let shared = for_cluster(&verdict);
     let local = for_host(&verdict);
-    let mut is_told = true;
-    if let Some((told, former)) = shared.zip(verdict.told.as_ref()) {
+    let mut is_delivered = true;
+    if let Some(told) = shared
+        && let Some(former) = &verdict.told
+    {
         let mut revision = former.revision;
-        is_told &= tell(&folder, &verdict, Scope::Cluster, told, |told| record_in_key(socket, told, &mut revision))?;
+        is_delivered &=
+            send(&folder, &verdict, Scope::Cluster, told, |told| record_in_key(socket, told, &mut revision))?;
     }
     if let Some(told) = local {
-        is_told &= tell(&folder, &verdict, Scope::Host, told, |told| {
+        is_delivered &= send(&folder, &verdict, Scope::Host, told, |told| {
             record_in_file(&own_file(&path), told)?;
             Ok(true)
         })?;
     }
-    Ok(if is_told { Exit::Ok } else { Exit::No })
+    Ok(if is_delivered { Exit::Ok } else { Exit::No })
 }
 
 /// Returns false if another host has changed the key first. That host then sends the notification.
@@ -156,10 +163,11 @@ pub(super) fn next(
     let findings = || verdict.findings.iter().filter(|finding| finding.is_local == (scope == Scope::Host));
     let mark = mark(findings());
     let level = findings().map(|finding| finding.level).max().unwrap_or_default();
+    // Failovers belong to the cluster's alert, unless each host sends its own.
     let tells_failovers = verdict.is_mixed == (scope == Scope::Host);
     let failovers = if tells_failovers { verdict.failovers.max(former.failovers) } else { former.failovers };
 
-    let is_news = (mark, level, failovers) != (former.mark, former.level, former.failovers);
+    let is_news = mark != former.mark || level != former.level || failovers != former.failovers;
     let has_lasted = level != Level::Ok && now.abs_diff(former.first.unwrap_or(former.time)) >= REMINDER_SECONDS;
     let former = former.clone();
     if is_news || has_lasted {
@@ -186,15 +194,15 @@ pub(super) fn next(
 
 /// Runs the pending programs, unless `record` returns false. The event is first recorded with all programs pending, so
 /// that another host runs them if this host dies. Returns whether no program has failed.
-fn tell(
+fn send(
     folder: &Path,
     verdict: &Verdict,
     scope: Scope,
     mut told: Told,
     mut record: impl FnMut(&Told) -> anyhow::Result<bool>,
 ) -> anyhow::Result<bool> {
-    let is_ours_to_tell = record(&told)?;
-    if !is_ours_to_tell {
+    let is_ours_to_send = record(&told)?;
+    if !is_ours_to_send {
         return Ok(true);
     }
 

@@ -1,4 +1,5 @@
-//! Findings about fence devices that nobody has seen to reset their own machine.
+//! Findings about fence methods without a *proof*: no trial has shown yet that the method resets its own machine. A method
+//! with a wrong address would switch off another machine, and report success.
 
 use cluster_conf::{ClusterNode, Conf};
 use nines_proto::ctl::{Client, Note, NoteKind};
@@ -7,8 +8,10 @@ use super::{Cause, Finding};
 
 /// There are none if the daemon does not tell its configuration. Other findings then say what is wrong with it.
 pub fn of_proofs(client: &mut Client) -> Vec<Finding> {
-    let conf = client.conf(None).ok().and_then(|entry| Conf::parse("cluster.conf", &entry.text?).ok());
-    conf.iter().flat_map(|conf| conf.nodes.iter().filter_map(|node| of_node(conf, node))).collect()
+    let Ok(entry) = client.conf(None) else { return Vec::new() };
+    let Some(text) = entry.text else { return Vec::new() };
+    let Ok(conf) = Conf::parse("cluster.conf", &text) else { return Vec::new() };
+    conf.nodes.iter().filter_map(|node| of_node(&conf, node)).collect()
 }
 
 fn of_node(conf: &Conf, node: &ClusterNode) -> Option<Finding> {

@@ -1,4 +1,6 @@
 //! Findings about future risks: failovers that would fail, disks that are wearing out, wrong clocks.
+//!
+//! An [`Exposure`] says that one domain would not survive the loss of one host, and its [`Gap`] says what would be lacking.
 
 use std::collections::BTreeSet;
 
@@ -38,6 +40,7 @@ pub fn of_readiness(survey: &Survey, host: &str) -> Option<Finding> {
     None
 }
 
+/// A finding for each disk whose host is not known. Nobody can tell then which loss of a host would take that disk away.
 fn of_homes(situation: &Situation) -> Vec<Finding> {
     let finding = |(group, address): (&str, &str)| {
         let what = format!("{group} has a disk at {address}, and no host is known to have that address");
@@ -136,8 +139,13 @@ fn of_scrubs(situation: &Situation, now: u64) -> Vec<Finding> {
     for domain in situation.scrubbed_domains() {
         let scrub = format!("xen-domctl scrub {domain}");
         let last = situation.scrubs.get(domain);
-        let since = last.map(|last| last.time).or(situation.ledgers.get(domain).map(|ledger| ledger.value.from));
-        if let Some(since) = since.filter(|since| now.saturating_sub(*since) > SCRUB_OVERDUE_SECONDS) {
+        let since = match last {
+            Some(last) => Some(last.time),
+            None => situation.ledgers.get(domain).map(|ledger| ledger.value.from),
+        };
+        if let Some(since) = since
+            && now.saturating_sub(since) > SCRUB_OVERDUE_SECONDS
+        {
             let note = Note::new(NoteKind::Disk, format!("{domain} was not scrubbed for {}", age(now, since)));
             let finding = Finding::warning(Cause::ScrubOverdue, note.with(&scrub));
             findings.push(finding.with_counts().in_series(Series::ScrubOverdue, domain));
@@ -160,7 +168,7 @@ fn of_scrubs(situation: &Situation, now: u64) -> Vec<Finding> {
 
 fn reports_of_members(situation: &Situation) -> impl Iterator<Item = (&String, &Report)> {
     let members = situation.nodes.iter().filter(|(_, node)| node.state == MemberState::Member);
-    members.filter_map(|(name, node)| Some((name, &node.report.as_ref()?.value)))
+    members.filter_map(|(name, node)| node.report.as_ref().map(|report| (name, &report.value)))
 }
 
 fn of_reports(situation: &Situation) -> Vec<Finding> {

@@ -14,7 +14,9 @@ const LONG_OUTAGE_SECONDS: u64 = 300;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Day {
+    /// The CSS class, which gives the day its colour.
     class: &'static str,
+    /// The text of its tooltip.
     what: String,
 }
 
@@ -39,13 +41,16 @@ fn day(ledger: &Ledger, day: u64, now: u64) -> Day {
     let share = ledger.share(day * DAY, ((day + 1) * DAY).min(now));
     let lost = share.lost();
     let away = share.away.keys().map(|why| why.word()).collect::<Vec<_>>().join(", ");
-    let (class, what) = match lost {
-        _ if share.seconds == 0 => ("none", "nothing is known".into()),
-        0 if share.away.contains_key(&Why::Planned) => ("planned", "planned".into()),
-        0 => ("good", "no outage".into()),
-        _ => (if lost > LONG_OUTAGE_SECONDS { "bad" } else { "short" }, format!("down for {} ({away})", age(lost, 0))),
-    };
-    Day { class, what }
+    if share.seconds == 0 {
+        Day { class: "none", what: "nothing is known".into() }
+    } else if lost > 0 {
+        let class = if lost > LONG_OUTAGE_SECONDS { "bad" } else { "short" };
+        Day { class, what: format!("down for {} ({away})", age(lost, 0)) }
+    } else if share.away.contains_key(&Why::Planned) {
+        Day { class: "planned", what: "planned".into() }
+    } else {
+        Day { class: "good", what: "no outage".into() }
+    }
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ const SAME_CHANGE_SECONDS: u64 = 60;
 
 struct Line<'a> {
     time: u64,
+    /// The CSS class: `good`, `warn`, `bad`, or `off` for a routine change.
     class: &'static str,
     subject: &'a str,
     what: String,
@@ -21,8 +22,9 @@ pub fn add(page: &mut Markup, survey: &Survey) {
     let guests = survey.history.iter().rev().map(of_guest);
     let mut lines: Vec<_> = guests.chain(survey.log.iter().filter_map(of_host)).collect();
     lines.sort_by_key(|line| std::cmp::Reverse(line.time));
-    lines.dedup_by(|a, b| {
-        a.class == "off" && (a.subject, &a.what) == (b.subject, &b.what) && b.time - a.time < SAME_CHANGE_SECONDS
+    lines.dedup_by(|older, newer| {
+        let is_same = older.subject == newer.subject && older.what == newer.what;
+        older.class == "off" && is_same && newer.time - older.time < SAME_CHANGE_SECONDS
     });
 
     page.add("<section><h2>What happened</h2><ol class=log>\n");

@@ -67,6 +67,7 @@ fn end(mut page: Markup) -> String {
     page.finish()
 }
 
+/// The CSS class and the text of the page's headline.
 fn verdict(status: &Status, problems: usize) -> (&'static str, String) {
     match problems {
         _ if !status.danger.is_empty() => ("bad", "Data is in danger".into()),
